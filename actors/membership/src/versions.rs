@@ -33,8 +33,8 @@ pub(crate) struct Versions {
     peers: BTreeMap<NodeId, Version>,
     /// What the cluster speaks, durably.
     cluster: Version,
-    /// What another member says that it does.
-    told: Version,
+    /// What each says that the cluster does. Who is a member may be known only later.
+    told: BTreeMap<NodeId, Version>,
     /// Whether the disk is asked to take a conclusion.
     saving: bool,
     /// When it may be asked again.
@@ -50,7 +50,7 @@ impl Versions {
             own,
             peers: BTreeMap::new(),
             cluster,
-            told: Version::ONE,
+            told: BTreeMap::new(),
             saving: false,
             again: None,
             compare: Tick(0),
@@ -75,10 +75,12 @@ impl Versions {
             Some(version) => *version,
             None => Version::ONE,
         };
-        let heard = record.roster.iter().map(|entry| spoken(entry.member.node)).min();
+        let members = || record.roster.iter().map(|entry| entry.member.node);
+        let heard = members().map(spoken).min();
+        let told = members().filter_map(|node| self.told.get(&node).copied()).max();
         // There is none after the first before all members speak that.
         let implied = if record.step > Step(1) { COMPARES } else { Version::ONE };
-        let concluded = heard.unwrap_or(Version::ONE).max(self.told).max(implied).min(self.own);
+        let concluded = heard.max(told).unwrap_or(Version::ONE).max(implied).min(self.own);
         (concluded > self.cluster).then_some(concluded)
     }
 
@@ -141,10 +143,12 @@ impl Membership {
         others.filter(|node| self.versions.is_old(node)).collect()
     }
 
-    /// Another member knows what the cluster speaks.
+    /// Another node knows what the cluster speaks.
     pub(crate) fn hear_conclusion(&mut self, speaker: NodeId, version: Version) {
-        if self.ring.counts(&speaker) == Some(true) {
-            self.versions.told = self.versions.told.max(version);
+        let versions = &mut self.versions;
+        if self.ring.counts(&speaker).unwrap_or_else(|| versions.peers.contains_key(&speaker)) {
+            let told = versions.told.entry(speaker).or_insert(version);
+            *told = version.max(*told);
         }
     }
 

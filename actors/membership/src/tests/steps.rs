@@ -47,7 +47,7 @@ fn adopted(effects: &[Effect]) -> bool {
 }
 
 const INCARNATION: Feedback = Feedback::Saved { slot: SlotName::Incarnation };
-const RING: Feedback = Feedback::Saved { slot: SlotName::Ring };
+pub(super) const RING: Feedback = Feedback::Saved { slot: SlotName::Ring };
 const PEERS: Feedback = Feedback::Saved { slot: SlotName::Peers };
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::alone::{Alone, rumour, said};
 use super::harness::{Cluster, genesis, member};
+use super::steps::RING;
 use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback};
 use anser_model::ring::MemberState;
 use anser_proto::Version;
@@ -71,6 +72,27 @@ fn members_tell_each_other_what_was_concluded() {
     alone.own(Feedback::LeftTo(Version::TWO));
     let answer = said(&alone.hear(1, Gossip::Compare));
     assert!(matches!(answer[..], [(_, _, Gossip::Compared { cluster: Version::TWO, .. })]), "{answer:?}");
+}
+
+#[test]
+fn a_new_folder_follows_what_it_was_told_before_it_knew_who_is_a_member() {
+    let mut alone = Alone::speaking(0);
+    for n in [1, 2, 7] {
+        alone.hear(n, Gossip::PushPullReply { rumours: vec![rumour(n, 1, PeerState::Alive)] });
+        speaks(&mut alone, n, if n == 7 { Version::TWO } else { Version::ONE });
+    }
+    let push = || Gossip::PushRing { records: vec![genesis(3).encode()] };
+    let compared = |cluster| Gossip::Compared { wall_ms: 5, cluster };
+    alone.hear(7, compared(Version::TWO));
+    alone.hear(1, push());
+    alone.hear(2, push());
+    assert_eq!(concluded(&alone.own(RING)), None, "node 7 is no member");
+    let mut alone = Alone::speaking(0);
+    speaks(&mut alone, 1, Version::TWO);
+    assert_eq!(concluded(&alone.hear(1, compared(Version::TWO))), None);
+    alone.hear(1, push());
+    alone.hear(2, push());
+    assert_eq!(concluded(&alone.own(RING)), Some(Version::TWO), "node 2 may be dead");
 }
 
 #[test]
