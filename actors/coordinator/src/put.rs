@@ -394,7 +394,7 @@ impl Put {
                 issued: self.request.issued,
                 expires: self.request.expires,
                 body: self.request.body.clone(),
-                seen: seen_now(&self.seen, turn.view.supersedes_by_age(), retry),
+                seen: seen_now(&self.seen, turn.view.supersedes_by_age()),
                 retry,
             };
             let place = turn.view.place(self.keyspace, &self.plan);

@@ -218,15 +218,9 @@ impl Minting {
 
 /// What a write has seen, where blind writes supersede by age (`by_age`) or, as long as nodes of protocol version 1 are there,
 /// what is present.
-///
-/// In the latter case what came after an earlier attempt may have superseded it, and is not to be superseded in turn: merged,
-/// each would settle the other, and both would be gone. So a retry without a token supersedes nothing. What a token showed was
-/// there before the first attempt. (Left open: a first attempt that is still in a mailbox when its retry was minted and superseded
-/// elsewhere. Its deadline has nearly always passed by then.)
-pub(super) fn seen_now(seen: &Seen, by_age: bool, retry: bool) -> Seen {
+pub(super) fn seen_now(seen: &Seen, by_age: bool) -> Seen {
     match seen {
         Seen::Present if by_age => Seen::Older,
-        Seen::Present if retry => Seen::Nothing,
         Seen::Present | Seen::Nothing | Seen::Older | Seen::Token { .. } => seen.clone(),
     }
 }

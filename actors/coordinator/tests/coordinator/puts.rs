@@ -295,7 +295,7 @@ fn who_was_not_asked_to_mint_is_not_heard() {
 fn a_write_without_a_context_supersedes_what_is_older_once_all_know_the_rule() {
     let table = [
         (Version::ONE, false, Seen::Present),
-        (Version::ONE, true, Seen::Nothing),
+        (Version::ONE, true, Seen::Present),
         (Version::TWO, false, Seen::Older),
         (Version::TWO, true, Seen::Older),
     ];

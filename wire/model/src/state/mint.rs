@@ -10,9 +10,13 @@ use alloc::vec::Vec;
 
 impl KeyState {
     /// Mints a version for `write` as this copy's `counter`-th write. A write that is older than a blind one known here was under
-    /// way when that one came: it counts as known. A write that supersedes what is present supersedes what is older instead where
-    /// another has done so; and it becomes a sibling if it is older than all of a full memory of settled requests, since it may be
-    /// a forgotten retry.
+    /// way when that one came: it counts as known.
+    ///
+    /// A write that supersedes what is present supersedes what is older instead where another has done so. Elsewhere it becomes a
+    /// sibling if it is a retry: what came after an earlier attempt may have superseded that, and is not to be superseded in turn.
+    /// Merged, each would settle the other, and both would be gone. The same goes for one that is older than all of a full memory
+    /// of settled requests, since it may be a forgotten retry. (Left open: a first attempt that is still in a mailbox when its
+    /// retry was minted and superseded elsewhere. Its deadline has nearly always passed by then.)
     ///
     /// # Panics
     /// If the dot is known already, or `counter` is 0: its actor is no longer this copy's own, and the version would be
@@ -23,7 +27,7 @@ impl KeyState {
         }
         let seen = match &write.seen {
             Seen::Present if self.swept.is_some() => &Seen::Older,
-            Seen::Present if self.settled.may_have_forgotten(write.issued) => &Seen::Nothing,
+            Seen::Present if write.retry || self.settled.may_have_forgotten(write.issued) => &Seen::Nothing,
             seen => seen,
         };
         let stamp = Stamp { issued: write.issued, rid: write.rid };

@@ -57,6 +57,15 @@ fn a_write_that_is_older_than_a_blind_one_counts_as_known() {
 }
 
 #[test]
+fn a_retry_by_the_old_rule_is_a_sibling_only_where_nothing_was_swept() {
+    for (first, expected) in [(Seen::Present, &[1, 2][..]), (Seen::Older, &[2])] {
+        let mut state = minted(1, &[(1, first)]);
+        state.mint(actor(1), 2, &Write { retry: true, ..write(2, Seen::Present) }).unwrap();
+        assert_eq!(live(&state), expected);
+    }
+}
+
+#[test]
 fn younger_versions_stay_beside_a_blind_write() {
     let mut state = minted(1, &[(3, Seen::Nothing), (5, Seen::Nothing), (4, Seen::Older)]);
     assert_eq!(live(&state), [4, 5]);
