@@ -54,8 +54,8 @@ proptest! {
         prop_assert_eq!(memtable.through(), Lsn(inserts.len() as u64));
         // Frozen, it has the same entries in the order of their keys' bytes, and the next one is empty.
         let frozen = memtable.freeze(Depths::new(), false, Default::default());
-        prop_assert!(frozen.entries.values().all(|stored| stored.replaces == replaces));
-        prop_assert!(frozen.entries.values().all(|stored| stored.counts.0 == u128::from(stored.lsn.0)));
+        prop_assert!(frozen.entries.iter().all(|(_, stored)| stored.replaces == replaces));
+        prop_assert!(frozen.entries.iter().all(|(_, stored)| stored.counts.0 == u128::from(stored.lsn.0)));
         let frozen = frozen.entries.iter().map(|(key, stored)| (key.as_bytes().clone(), (stored.state.clone(), stored.lsn)));
         prop_assert_eq!(frozen.collect::<Vec<_>>(), map.into_iter().collect::<Vec<_>>());
         prop_assert!(memtable.is_empty() && memtable.bytes() == 0);

@@ -1,11 +1,13 @@
 //! What a memtable holds: the form in which it goes to the disk, to be written as tables.
 
 use crate::disk::Lsn;
+use crate::entries::Entries;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use anser_model::KeyspaceId;
 use anser_model::merkle::{Fingerprint, Tally, TreeId};
 use bytes::Bytes;
+use core::cmp::Ordering;
 
 /// What is known of a state that another one makes void.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,10 +53,10 @@ const HEAD_WORDS: usize = 4;
 const WORD_BYTES: usize = size_of::<u64>();
 
 /// A key in a map, ordered as its bytes are. Its first ones lie beside it, so that comparing two keys seldom follows a
-/// pointer: a look-up compares some twenty times, and each pointer's memory is a cache line of its own.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// pointer: each pointer's memory is a cache line of its own.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Headed {
-    /// Big endian, the missing bytes zero. Compared first, since it is the first field.
+    /// Big endian, the missing bytes zero.
     head: [u64; HEAD_WORDS],
     bytes: Bytes,
 }
@@ -63,6 +65,28 @@ impl Headed {
     /// Its bytes.
     pub fn as_bytes(&self) -> &Bytes {
         &self.bytes
+    }
+
+    /// Its first eight ones, ordered as they are.
+    pub(crate) fn first_word(&self) -> u64 {
+        self.head[0]
+    }
+}
+
+impl Ord for Headed {
+    fn cmp(&self, other: &Headed) -> Ordering {
+        let (own, others) = (&self.bytes, &other.bytes);
+        // Of equal heads, one that is all of its key is the beginning of the other.
+        let is_told = own.len().min(others.len()) <= HEAD_WORDS * WORD_BYTES;
+        self.head
+            .cmp(&other.head)
+            .then_with(|| if is_told { own.len().cmp(&others.len()) } else { own.cmp(others) })
+    }
+}
+
+impl PartialOrd for Headed {
+    fn partial_cmp(&self, other: &Headed) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
@@ -78,9 +102,6 @@ impl From<Bytes> for Headed {
         Headed { head, bytes }
     }
 }
-
-/// Store keys with what a memtable holds for them, in order.
-pub type Entries = BTreeMap<Headed, Stored>;
 
 /// How deep hash trees are.
 pub type Depths = BTreeMap<TreeId, u8>;

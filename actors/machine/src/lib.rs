@@ -8,6 +8,7 @@ extern crate alloc;
 
 mod count;
 mod disk;
+mod entries;
 mod event;
 mod facts;
 mod frozen;
@@ -17,12 +18,13 @@ mod table;
 
 pub use count::{Count, Op, OutcomeKind};
 pub use disk::{Asker, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, Lsn, SlotName, Ticket};
+pub use entries::{Entries, EntriesFrom};
 pub use event::{
     AcceptedLoss, ArrivalsSummary, Clocks, CopiesSummary, Event, Fact, FolderTrust, HintedTrees, PeerView,
     Peers, Room, RoomLevel, TreeRoots,
 };
 pub use facts::Facts;
-pub use frozen::{Depths, Entries, Frozen, Headed, PlainKeyspaces, Stored, Voided};
+pub use frozen::{Depths, Frozen, Headed, PlainKeyspaces, Stored, Voided};
 pub use outbox::{Effect, Outbox};
 pub use random::Random;
 pub use table::{Group, GroupTrees, Inputs, StoredTable, TableId, TableSummary};

@@ -4,9 +4,8 @@
 use crate::leaves::{behind, prefix_of};
 use crate::store_key::StoreKey;
 use alloc::collections::BTreeSet;
-use alloc::collections::btree_map::{Entry, Range};
 use alloc::sync::Arc;
-use anser_machine::{Depths, Entries, Frozen, Headed, Lsn, PlainKeyspaces, Stored, Voided};
+use anser_machine::{Depths, Entries, EntriesFrom, Frozen, Headed, Lsn, PlainKeyspaces, Stored, Voided};
 use anser_model::merkle::{Fingerprint, TreeId};
 use bytes::Bytes;
 
@@ -44,17 +43,13 @@ impl Memtable {
         self.through = self.through.max(lsn);
         let added = state.len();
         self.logged = self.logged.saturating_add(key.as_bytes().len() + added);
-        match self.entries.entry(key.headed().clone()) {
-            Entry::Occupied(mut entry) => {
-                let stored = entry.get_mut();
-                self.bytes = (self.bytes + added).saturating_sub(stored.state.len());
-                let old = stored.counts;
-                *stored = Stored { state, lsn, counts, replaces: stored.replaces };
-                old
+        match self.entries.insert(key.headed().clone(), Stored { state, lsn, counts, replaces }) {
+            Some(old) => {
+                self.bytes = (self.bytes + added).saturating_sub(old.state.len());
+                old.counts
             }
-            Entry::Vacant(entry) => {
+            None => {
                 self.bytes += 2 * key.as_bytes().len() + added + ENTRY_OVERHEAD_BYTES;
-                entry.insert(Stored { state, lsn, counts, replaces });
                 replaces.counts
             }
         }
@@ -62,7 +57,7 @@ impl Memtable {
 
     /// What is older than this memtable is void, of all keys from `from` on that begin as `within` says.
     pub fn replaces_nothing(&mut self, from: Headed, within: impl Fn(&[u8]) -> bool) {
-        for (key, stored) in self.entries.range_mut(from..) {
+        for (key, stored) in self.entries.range_mut(from) {
             if !within(key.as_bytes()) {
                 return;
             }
@@ -75,10 +70,10 @@ impl Memtable {
         self.drops += 1;
         for tree in trees {
             let [from, to] = [prefix_of(*tree), behind(*tree)].map(|end| Headed::from(Bytes::from(end)));
-            for (key, stored) in self.entries.extract_if(from..to, |_, _| true) {
+            self.entries.remove(from..to, |key, stored| {
                 let bytes = 2 * key.as_bytes().len() + stored.state.len() + ENTRY_OVERHEAD_BYTES;
                 self.bytes = self.bytes.saturating_sub(bytes);
-            }
+            });
         }
         if self.entries.is_empty() {
             // It keeps nothing of the log any more.
@@ -97,8 +92,8 @@ impl Memtable {
     }
 
     /// Its entries from a key on.
-    pub fn range(&self, from: &Headed) -> Range<'_, Headed, Stored> {
-        self.entries.range(from.clone()..)
+    pub fn range(&self, from: &Headed) -> EntriesFrom<'_> {
+        self.entries.range(from)
     }
 
     /// Its entries.

@@ -84,7 +84,7 @@ impl MerkleTrees {
 /// The entries of a memtable from a beginning of keys on, as far as they begin so.
 fn beginning<'a>(entries: &'a Entries, prefix: &'a [u8]) -> impl Iterator<Item = (&'a Bytes, &'a Stored)> {
     let from = Headed::from(Bytes::copy_from_slice(prefix));
-    let entries = entries.range(from..).map(|(key, stored)| (key.as_bytes(), stored));
+    let entries = entries.range(&from).map(|(key, stored)| (key.as_bytes(), stored));
     entries.take_while(move |(key, _)| key.starts_with(prefix))
 }
 

@@ -191,7 +191,7 @@ impl Engine {
         let group = group_of_key(&scan.from);
         let counts = |waiting: &&Waiting| group.is_none_or(|group| !waiting.void.contains(&group));
         for waiting in self.waiting.iter().rev().filter(counts) {
-            let range = waiting.frozen.entries.range(start.clone()..);
+            let range = waiting.frozen.entries.range(&start);
             sources.push(Source::Memory(Remembered { range, dropped: &waiting.dropped }.peekable()));
         }
         let walks = self.tables.of(&scan.from).iter().filter_map(|open| Walk::new(open, scan));

@@ -7,8 +7,7 @@ use super::scan::Scan;
 use super::tables::Open;
 use crate::cache::Cache;
 use crate::table::block::{Entries, StateIn};
-use alloc::collections::btree_map::Range;
-use anser_machine::{Headed, Lsn, Stored, TableId};
+use anser_machine::{EntriesFrom, Headed, Lsn, Stored, TableId};
 use bytes::Bytes;
 use core::iter::Peekable;
 
@@ -20,7 +19,7 @@ pub(super) enum Source<'a> {
 
 /// The entries of a memtable, but for those of trees that were dropped since it was frozen.
 pub(super) struct Remembered<'a> {
-    pub range: Range<'a, Headed, Stored>,
+    pub range: EntriesFrom<'a>,
     pub dropped: &'a [Trees],
 }
 

@@ -165,7 +165,7 @@ pub fn write_frozen(
 ) -> Result<Vec<(TableEntry, Bytes)>, StoreError> {
     let mut tables = Vec::new();
     let mut writing: Option<Flushing> = None;
-    for (key, stored) in &frozen.entries {
+    for (key, stored) in frozen.entries.iter() {
         let key = key.as_bytes();
         let group = group_of_key(key).unwrap_or_default();
         if let Some(before) = writing.take_if(|writing| writing.table.shelf.entry.group != group) {

@@ -235,7 +235,7 @@ fn a_table_of_sound_parts_that_do_not_fit_is_told() {
     assert_eq!(tampered(|_, _| ()), []);
     let block_of = |keys: std::ops::Range<u32>| {
         let mut writer = table::block::BlockWriter::default();
-        for (key, stored) in &frozen(keys, false).entries {
+        for (key, stored) in frozen(keys, false).entries.iter() {
             writer.push(key.as_bytes(), &stored.state);
         }
         chunk::cut(TableId(1), 0, &table::block::pack(&writer.finish(), Compression::Lz4)).remove(0)
