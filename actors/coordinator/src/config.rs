@@ -46,7 +46,7 @@ pub struct Config {
     pub inflight_max: usize,
     /// Hedged reads among a thousand.
     pub hedge_per_mille: u32,
-    /// One get among so many asks a replica that is not among the fastest, to learn whether it still is not; 0 for none.
+    /// At most one get among so many asks a replica that is not among the fastest, to learn whether it still is not; 0 for none.
     pub explore_one_in: u32,
     /// How far a client's clock may be ahead, in milliseconds.
     pub max_drift_ms: u64,

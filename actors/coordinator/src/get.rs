@@ -202,7 +202,7 @@ impl Get {
             let Some(node) = self.candidates.get(at) else { break };
             self.ask(*node, if at == 0 { Want::Full } else { Want::Digest }, turn);
         }
-        if let Some(node) = beside(count, &self.candidates, turn.view) {
+        if let Some(node) = beside(count, &self.candidates, turn.now.tick, turn.view) {
             self.ask_beside(node, turn);
         }
         self.expect(turn);

@@ -6,26 +6,39 @@ use alloc::collections::BTreeMap;
 use anser_model::NodeId;
 use anser_proto::Tick;
 
-/// The question that is out to each replica: of which operation, and since when.
+/// Least time between two questions. Each travels alone and wakes a node, which under load costs as much as several gets.
+const PAUSE_MS: u64 = 50;
+
+/// The questions that are out.
 #[derive(Debug, Default)]
-pub(crate) struct Paces(BTreeMap<NodeId, (OpNumber, Tick)>);
+pub(crate) struct Paces {
+    /// To each replica: of which operation, and since when.
+    out: BTreeMap<NodeId, (OpNumber, Tick)>,
+    pauses_until: Tick,
+}
 
 impl Paces {
+    /// Whether the last question is long enough ago for another.
+    pub fn may_ask(&self, now: Tick) -> bool {
+        self.pauses_until <= now
+    }
+
     /// One is asked. For how long its last question was out, if that is not answered yet: it takes so long at least.
     pub fn ask(&mut self, node: NodeId, op: OpNumber, now: Tick) -> Option<u64> {
-        self.0.insert(node, (op, now)).map(|(_, since)| now.since_us(since))
+        self.pauses_until = now.plus_ms(PAUSE_MS);
+        self.out.insert(node, (op, now)).map(|(_, since)| now.since_us(since))
     }
 
     /// How long its answer took, if it is the one that is waited for.
     pub fn answered(&mut self, node: NodeId, op: OpNumber, now: Tick) -> Option<u64> {
-        let (_, since) = self.0.get(&node).copied().filter(|(asked, _)| *asked == op)?;
-        self.0.remove(&node);
+        let (_, since) = self.out.get(&node).copied().filter(|(asked, _)| *asked == op)?;
+        self.out.remove(&node);
         Some(now.since_us(since))
     }
 
     /// Forgets all nodes but these.
     pub fn retain(&mut self, keep: impl Fn(&NodeId) -> bool) {
-        self.0.retain(|node, _| keep(node));
+        self.out.retain(|node, _| keep(node));
     }
 }
 

@@ -5,6 +5,7 @@ use crate::stand_ins::StandIns;
 use crate::view::View;
 use alloc::vec::Vec;
 use anser_model::{Need, NodeId};
+use anser_proto::Tick;
 
 /// The replicas that may be asked, the best first: the own copy, then by how they seem, where they are, how fast they are.
 pub(crate) fn candidates(view: &View, plan: &Plan) -> Vec<NodeId> {
@@ -23,10 +24,11 @@ pub(crate) fn candidates(view: &View, plan: &Plan) -> Vec<NodeId> {
 }
 
 /// Now and then, one of those that are not asked, to learn how fast it is by now.
-pub(crate) fn beside(count: usize, candidates: &[NodeId], view: &mut View) -> Option<NodeId> {
+pub(crate) fn beside(count: usize, candidates: &[NodeId], now: Tick, view: &mut View) -> Option<NodeId> {
     let others = candidates.get(count..).unwrap_or_default();
     let one_in = u64::from(view.config.explore_one_in);
-    if others.is_empty() || one_in == 0 || view.random.below(one_in) != 0 || !view.hedges.spend() {
+    let is_drawn = !others.is_empty() && one_in > 0 && view.random.below(one_in) == 0;
+    if !is_drawn || !view.paces.may_ask(now) || !view.hedges.spend() {
         return None;
     }
     let other = view.random.below(u64::try_from(others.len()).ok()?);
@@ -95,10 +97,13 @@ mod tests {
     fn now_and_then_one_more_is_asked_within_the_budget() {
         let mut view = view();
         let candidates = [1, 2, 3].map(node);
-        assert_eq!(beside(2, &candidates, &mut view), Some(node(3)));
-        assert_eq!(beside(3, &candidates, &mut view), None, "nobody is left");
+        assert_eq!(beside(2, &candidates, Tick(0), &mut view), Some(node(3)));
+        assert_eq!(beside(3, &candidates, Tick(0), &mut view), None, "nobody is left");
+        view.paces.ask(node(3), 1, Tick(0));
+        assert_eq!(beside(2, &candidates, Tick(49_999), &mut view), None, "too soon");
+        assert_eq!(beside(2, &candidates, Tick(50_000), &mut view), Some(node(3)));
         while view.hedges.spend() {}
-        assert_eq!(beside(2, &candidates, &mut view), None);
+        assert_eq!(beside(2, &candidates, Tick(50_000), &mut view), None);
     }
 
     #[test]
