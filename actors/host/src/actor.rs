@@ -132,6 +132,10 @@ impl Handler<Delivery> for Host {
     fn handle(&mut self, delivery: Delivery, ctx: &mut Self::Context) {
         match delivery {
             Delivery::Envelopes(batch) => self.batch = Batch::Envelopes(batch.into_iter()),
+            Delivery::Later(batch) => {
+                self.batch = Batch::Envelopes(batch.into_iter());
+                return Host::give_way(ctx);
+            }
             Delivery::Feedback { life, batch } if life == self.life => {
                 self.batch = Batch::Feedback(batch.into_iter());
             }
@@ -150,6 +154,11 @@ impl Handler<Delivery> for Host {
             Delivery::Stop => {}
             #[cfg(feature = "faults")]
             Delivery::Nudge => self.nudged = true,
+        }
+        // Rather before a batch than amid it: what comes of its two parts would travel apart.
+        let fits = |budget: u32| self.batch.len() <= budget as usize;
+        if !fits(self.budget) && fits(self.shared.config.yield_every) {
+            return Host::give_way(ctx);
         }
         self.run(ctx);
     }
@@ -200,15 +209,20 @@ impl Host {
             Ok((now, wish)) => {
                 self.arm(now, begun, wish, ctx);
                 if self.budget == 0 || self.batch.len() > 0 {
-                    let turn = tokio::task::yield_now();
-                    ctx.wait(wrap_future(turn).map(|(), host: &mut Host, ctx: &mut Context<Host>| {
-                        host.budget = host.shared.config.yield_every.max(1);
-                        host.run(ctx);
-                    }));
+                    Host::give_way(ctx);
                 }
             }
             Err(said) => self.crash(&said, ctx),
         }
+    }
+
+    /// Lets the other tasks of the thread run, then goes on with a new budget. The mailbox waits meanwhile.
+    fn give_way(ctx: &mut Context<Self>) {
+        let turn = tokio::task::yield_now();
+        ctx.wait(wrap_future(turn).map(|(), host: &mut Host, ctx: &mut Context<Host>| {
+            host.budget = host.shared.config.yield_every.max(1);
+            host.run(ctx);
+        }));
     }
 
     /// Sees to it that the machine's next timeout is met, with one timer, which is left alone if it goes off early enough.

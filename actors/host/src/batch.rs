@@ -8,6 +8,8 @@ use anser_proto::Envelope;
 pub(crate) enum Delivery {
     /// Messages that were let in.
     Envelopes(Vec<Envelope>),
+    /// The same, to be handled after the other tasks of the thread have had a turn.
+    Later(Vec<Envelope>),
     /// Answers of the disk.
     Feedback {
         /// The life that asked.

@@ -61,7 +61,16 @@ impl Handle {
 
     /// Delivers messages, in order. Requests without room are answered `Busy` (if the actor was stopped, `NotServing`)
     /// by way of the node; nothing happened to them. Hand over many at once: this costs one wake-up.
-    pub fn deliver(&self, mut batch: Vec<Envelope>) {
+    pub fn deliver(&self, batch: Vec<Envelope>) {
+        self.admit(batch, Delivery::Envelopes);
+    }
+
+    /// The same, but the other tasks of its thread have a turn before these are handled.
+    pub fn deliver_later(&self, batch: Vec<Envelope>) {
+        self.admit(batch, Delivery::Later);
+    }
+
+    fn admit(&self, mut batch: Vec<Envelope>, delivery: fn(Vec<Envelope>) -> Delivery) {
         let shared = &*self.inner.shared;
         let open = self.is_open();
         let mut refused: Vec<Envelope> = Vec::new();
@@ -81,7 +90,7 @@ impl Handle {
             }
         }
         if !batch.is_empty() {
-            self.push(batch.len(), Delivery::Envelopes(batch));
+            self.push(batch.len(), delivery(batch));
         }
         if !refused.is_empty() {
             shared.node.send(refused);

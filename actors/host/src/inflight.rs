@@ -8,6 +8,7 @@ use anser_model::Step;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Tick};
 use foldhash::HashMap;
+use std::collections::hash_map::Entry;
 
 /// A request that waits for its answer.
 #[derive(Clone, Copy, Debug)]
@@ -59,13 +60,14 @@ impl Inflight {
     }
 
     fn answered(&mut self, asked: (Address, OpId), freed: &mut Freed) {
-        let Some(waiting) = self.waiting.get_mut(&asked) else { return };
+        let Entry::Occupied(mut entry) = self.waiting.entry(asked) else { return };
+        let waiting = entry.get_mut();
         freed.requests += 1;
         if waiting.copies > 1 {
             waiting.copies -= 1;
         } else {
             freed.request_bytes += waiting.bytes;
-            self.waiting.remove(&asked);
+            entry.remove();
         }
     }
 

@@ -94,7 +94,9 @@ impl Switchboard {
     }
 
     /// Delivers messages for this node: one call for each actor that gets any. What is for nobody here is refused.
-    pub(super) fn deliver_here(&self, mut batch: Vec<Envelope>) {
+    ///
+    /// Where `others_leave` for other nodes at the same time, a replica lets these go first: then all work at once.
+    fn deliver_here(&self, mut batch: Vec<Envelope>, others_leave: bool) {
         let directory = self.directory.wait();
         let way = |envelope: &Envelope| directory.find(envelope.to.role, envelope.to.slot);
         while let Some(first) = batch.first() {
@@ -104,6 +106,7 @@ impl Switchboard {
                 |envelope: &mut Envelope| way(envelope).map(ptr::from_ref) != handle.map(ptr::from_ref);
             let others = batch.extract_if(.., is_other).collect();
             match handle {
+                Some(handle) if others_leave && handle.role() == Role::Replica => handle.deliver_later(batch),
                 Some(handle) => handle.deliver(batch),
                 None => self.refuse(batch),
             }
@@ -123,10 +126,18 @@ impl Switchboard {
 
 impl EffectSink for Switchboard {
     fn send(&self, mut batch: Vec<Envelope>) {
-        let goes_out =
-            |envelope: &mut Envelope| envelope.to.node != self.me || envelope.to.role == Role::Session;
-        let elsewhere: Vec<Envelope> = batch.extract_if(.., goes_out).collect();
-        self.deliver_here(batch);
+        let goes_out = |envelope: &Envelope| envelope.to.node != self.me || envelope.to.role == Role::Session;
+        // Envelopes are large: mostly all go one way, and stay where they lie then.
+        let elsewhere = match batch.iter().filter(|envelope| goes_out(envelope)).count() {
+            0 => Vec::new(),
+            all if all == batch.len() => std::mem::take(&mut batch),
+            some => {
+                let mut elsewhere = Vec::with_capacity(some);
+                elsewhere.extend(batch.extract_if(.., |envelope| goes_out(envelope)));
+                elsewhere
+            }
+        };
+        self.deliver_here(batch, !elsewhere.is_empty());
         if !elsewhere.is_empty() {
             self.peers.send(elsewhere);
         }

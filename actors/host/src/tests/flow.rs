@@ -30,6 +30,33 @@ fn a_long_batch_is_split_by_the_budget() {
     });
 }
 
+#[test]
+fn batches_that_fit_the_budget_are_not_split() {
+    virtually(async {
+        let scene = Scene::new(HostConfig { yield_every: 10, ..config() });
+        for turn in 0..5 {
+            scene.actor.deliver((0..7).map(|seq| ask(7 * turn + seq, "a")).collect());
+        }
+        scene.sent(35).await;
+        assert_eq!(scene.desk.send_calls.load(SeqCst), 5);
+    });
+}
+
+#[test]
+fn what_is_for_later_lets_other_tasks_go_first_and_keeps_its_place() {
+    virtually(async {
+        let scene = Scene::new(config());
+        until(|| scene.actor.status().up).await;
+        scene.actor.deliver_later(vec![ask(1, "a")]);
+        scene.actor.deliver(vec![ask(2, "a")]);
+        let desk = Arc::clone(&scene.desk);
+        let seen = tokio::spawn(async move { desk.answers().len() });
+        assert_eq!(seen.await.expect("a task"), 0);
+        scene.sent(2).await;
+        assert!(scene.desk.sent.lock().expect("a desk").is_sorted_by_key(|sent| sent.op.seq));
+    });
+}
+
 /// Real time, but judged by the steps of the flood that come between two timeouts, whatever else the machine does: a
 /// timeout each 10 ms and a step of 50 microseconds make 200, and a budget or two come on top.
 #[test]
