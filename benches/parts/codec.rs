@@ -50,7 +50,7 @@ fn put() -> Envelope {
         level: None,
         retry: false,
     };
-    envelope(Role::Session, Role::Coordinator, Body::Client(ClientRequest::Put(request)))
+    envelope(Role::Session, Role::Coordinator, Body::Client(ClientRequest::Put(Box::new(request))))
 }
 
 fn replicate() -> Envelope {

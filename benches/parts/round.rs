@@ -136,7 +136,7 @@ impl Cluster {
             retry: false,
         };
         let first = minter_order(rid, &self.order)[0];
-        match self.ask(self.place(first), ClientRequest::Put(request)) {
+        match self.ask(self.place(first), ClientRequest::Put(Box::new(request))) {
             Outcome::Put(put) => assert!(put.receipt.durable >= 2, "{put:?}"),
             other => panic!("a put ended as {other:?}"),
         }

@@ -199,7 +199,7 @@ pub(crate) async fn describe(
                 // It does not know its own address yet.
                 description.address = connection.address();
             }
-            Ok((connection, description))
+            Ok((connection, *description))
         }
         AdminReply::Founded
         | AdminReply::AlreadyFounded

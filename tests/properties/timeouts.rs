@@ -302,7 +302,17 @@ fn client_request<M: Machine + 'static>(pair: &mut Pair<M>) -> ClientRequest {
     let Write { issued, expires, body, .. } = write(0);
     let rid = Rid { writer: 7, seq: pair.random.below(50) };
     let (context, retry) = (ContextArg::Blind, pair.one_in(4));
-    ClientRequest::Put(PutRequest { keyspace, key: key(), rid, issued, expires, body, context, level, retry })
+    ClientRequest::Put(Box::new(PutRequest {
+        keyspace,
+        key: key(),
+        rid,
+        issued,
+        expires,
+        body,
+        context,
+        level,
+        retry,
+    }))
 }
 
 fn coordinator(seed: u64) -> u32 {
@@ -395,7 +405,7 @@ fn replica(seed: u64) -> u32 {
             1 | 2 => {
                 let (state, seq) = (state(&mut pair).encode(), pair.random.below(100));
                 let request = pair.pick(&[
-                    ReplicaRequest::MintVersion { place, key: key(), write: write(seq) },
+                    ReplicaRequest::MintVersion { place, key: key(), write: Box::new(write(seq)) },
                     ReplicaRequest::StoreState { place, key: key(), state },
                     ReplicaRequest::ReadState { place, key: key(), want: Want::Full },
                 ]);

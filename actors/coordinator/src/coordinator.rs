@@ -182,7 +182,7 @@ impl Coordinator {
         let asker = Asker { address: from, op, deadline, since: now.tick, asks: Op::Get, keyspace: None };
         match (from.role, body) {
             (Role::Session, Body::Client(ClientRequest::Put(request))) => {
-                self.put(asker, Minters::Any, request, now, out);
+                self.put(asker, Minters::Any, *request, now, out);
             }
             (Role::Session, Body::Client(ClientRequest::Get(request))) => self.get(asker, request, now, out),
             (Role::Coordinator, Body::ForwardPut(_))
@@ -192,7 +192,7 @@ impl Coordinator {
                 self.send(asker, Body::Refused(Refusal::FutureStep(own)), out);
             }
             (Role::Coordinator, Body::ForwardPut(request)) => {
-                self.put(asker, Minters::Own, request, now, out)
+                self.put(asker, Minters::Own, *request, now, out)
             }
             (_, Body::Replicated(ReplicaReply::DurableAll { seqs })) => {
                 for seq in seqs {

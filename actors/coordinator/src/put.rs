@@ -13,6 +13,7 @@ use crate::route::{Plan, Seat, Served};
 use crate::stand_ins::StandIns;
 use crate::timers::{OpNumber, earlier, take_due};
 use crate::view::{Asking, Generation, Turn, Verdict};
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -398,14 +399,15 @@ impl Put {
                 retry,
             };
             let place = turn.view.place(self.keyspace, &self.plan);
-            let request = ReplicaRequest::MintVersion { place, key: self.request.key.clone(), write };
+            let request =
+                ReplicaRequest::MintVersion { place, key: self.request.key.clone(), write: Box::new(write) };
             turn.view.ask(node, self.asking(), request, turn.out);
         } else {
             let to = Address { node, role: Role::Coordinator, slot: 0 };
             // Explicit, so that the other coordinator's default can't differ.
             let level = Some(self.plan.level);
             let request = PutRequest { retry, level, ..self.request.clone() };
-            turn.out.send(turn.view.envelope(to, self.asking(), Body::ForwardPut(request)));
+            turn.out.send(turn.view.envelope(to, self.asking(), Body::ForwardPut(Box::new(request))));
         }
     }
 

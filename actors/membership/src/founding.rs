@@ -5,6 +5,7 @@
 
 use crate::membership::Membership;
 use crate::ring_keeper::{Then, Verdict, judge};
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{AcceptedLoss, DiskRequest, Fact, FolderTrust, Outbox, SlotName};
@@ -39,7 +40,9 @@ impl Membership {
             Some(Body::Refused(Refusal::NotServing))
         } else {
             match request {
-                AdminRequest::DescribeNode => Some(Body::AdminReply(AdminReply::Node(self.describe_node()))),
+                AdminRequest::DescribeNode => {
+                    Some(Body::AdminReply(AdminReply::Node(Box::new(self.describe_node()))))
+                }
                 AdminRequest::FoundCluster { record, addresses } => {
                     self.found(now, asker, record, addresses, out)
                 }

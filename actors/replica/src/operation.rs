@@ -1,5 +1,6 @@
 //! One request being worked on: whom to answer, and what it asks.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
@@ -32,7 +33,7 @@ pub(crate) struct Asker {
 #[derive(Debug)]
 pub(crate) enum Task {
     /// Mint a version.
-    Mint(Write),
+    Mint(Box<Write>),
     /// Merge a state in.
     Store(Bytes),
     /// Show the state.

@@ -61,7 +61,8 @@ impl DiskHandle {
     pub fn submit(&self, asker: Asker, life: u32, requests: Vec<DiskRequest>) {
         let origin = (asker, life);
         self.port.lives.lock().unwrap_or_else(PoisonError::into_inner).insert(asker, life);
-        let (mut commits, mut flushes, mut fetches) = (Vec::new(), Vec::new(), Vec::new());
+        let appends = requests.iter().filter(|request| matches!(request, DiskRequest::Append(_))).count();
+        let (mut commits, mut flushes, mut fetches) = (Vec::with_capacity(appends), Vec::new(), Vec::new());
         let mut fetched = Vec::new();
         for request in requests {
             match request {

@@ -12,6 +12,7 @@ use crate::profile::{HostProfile, Profile};
 use crate::pursuit::{Cause, Ending, Move, Pursuit};
 use crate::repair::{Repair, RepairError};
 use crate::ring::{self, Ring};
+use crate::runs::Runs;
 use crate::view::View;
 use crate::{attempt, bootstrap, changes, keeper, keyspaces, losses, plan, renewal, route};
 use anser_model::key::VALUE_BYTES_MAX;
@@ -58,6 +59,7 @@ pub(crate) struct Shared {
     view: RwLock<Arc<View>>,
     writer: u128,
     seq: AtomicU64,
+    runs: Runs,
     draws: AtomicU64,
     attempts: AtomicU64,
     refused: AtomicU64,
@@ -97,6 +99,7 @@ impl Client {
             view: RwLock::new(Arc::new(found.view)),
             writer,
             seq: AtomicU64::new(0),
+            runs: Runs::new(writer),
             draws: AtomicU64::new(0),
             attempts: AtomicU64::new(0),
             refused: AtomicU64::new(0),
@@ -118,6 +121,7 @@ impl Client {
         if value.len() > VALUE_BYTES_MAX {
             return Err(PutError::ValueTooLarge { limit: VALUE_BYTES_MAX as u64 });
         }
+        self.shared.runs.carried(value.len());
         self.write(keyspace, key, Value::Value(value), options).await
     }
 
@@ -138,13 +142,15 @@ impl Client {
         key: &Key,
         options: GetOptions,
     ) -> Result<Found, GetError> {
-        let order = route::get_order(&self.shared.view(), keyspace, key, &mut self.shared.random());
-        let request = GetRequest { keyspace: keyspace.clone(), key: key.clone(), level: options.level };
-        let body = |_retry| Body::Client(ClientRequest::Get(request.clone()));
-        let done =
-            self.shared.pursue(&order, Role::Coordinator, body, options.timeout, Some(Work::Read)).await;
+        let run = self.shared.runs.join();
+        let (work, order) =
+            route::get_order(&self.shared.view(), keyspace, key, run, &mut self.shared.random());
+        let request = || GetRequest { keyspace: keyspace.clone(), key: key.clone(), level: options.level };
+        let body = |_retry| Body::Client(ClientRequest::Get(request()));
+        let done = self.shared.pursue(&order, Role::Coordinator, body, options.timeout, Some(work)).await;
         match done.map_err(GetError::of)? {
             Outcome::Get(reply) => {
+                self.shared.runs.carried(reply.versions.iter().map(|version| version.value.len()).sum());
                 Ok(Found { versions: reply.versions, context: reply.context, receipt: reply.receipt })
             }
             other => Err(GetError::Nonsense(format!("{other:?}"))),
@@ -321,21 +327,22 @@ impl Client {
         timeout: Duration,
     ) -> Result<Outcome, Ending> {
         let shared = &self.shared;
-        let rid = Rid { writer: shared.writer, seq: shared.seq.fetch_add(1, Ordering::Relaxed) };
+        let draw = || Rid { writer: shared.writer, seq: shared.seq.fetch_add(1, Ordering::Relaxed) };
+        let (rid, order) = route::put_order(&shared.view(), keyspace, key, shared.runs.join(), draw);
         let lasts = options.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
-        let request = PutRequest {
+        let expires = lasts.map(|ms| shared.clock.now_ms().saturating_add(ms));
+        let request = |retry| PutRequest {
             keyspace: keyspace.clone(),
             key: key.clone(),
             rid,
             issued,
-            expires: lasts.map(|ms| shared.clock.now_ms().saturating_add(ms)),
+            expires,
             body: value.clone(),
             context: options.context.clone(),
             level: options.level,
-            retry: false,
+            retry,
         };
-        let order = route::put_order(&shared.view(), keyspace, key, rid, &mut shared.random());
-        let body = |retry| Body::Client(ClientRequest::Put(PutRequest { retry, ..request.clone() }));
+        let body = |retry| Body::Client(ClientRequest::Put(Box::new(request(retry))));
         let done = shared.pursue(&order, Role::Coordinator, body, timeout, Some(Work::Write)).await;
         if done.as_ref().map_or_else(|ending| ending.maybe, |_| true) {
             shared.clock.note_taken(issued);
@@ -389,10 +396,13 @@ impl Shared {
         let timeout = timeout.min(TIMEOUT_MAX);
         let begun = Instant::now();
         let usual = measure.zip(order.first()).map(|(kind, peer)| peer.latency(kind)).unwrap_or_default();
-        let mut pursuit = Pursuit::new(order.len(), body(false).payload_bytes()).usually(usual);
+        let first = body(false);
+        let mut pursuit = Pursuit::new(order.len(), first.payload_bytes()).usually(usual);
+        let mut first = Some(first);
         let mut random = self.random();
         loop {
-            let left = timeout.saturating_sub(begun.elapsed());
+            let asked = if first.is_some() { begun } else { Instant::now() };
+            let (made, left) = (first.take(), timeout.saturating_sub(asked - begun));
             let (candidate, slice, retry) = match pursuit.next(left, random.f64()) {
                 Move::Try { candidate, slice, retry } => (candidate, slice, retry),
                 Move::Wait(wait) => {
@@ -407,8 +417,8 @@ impl Shared {
             };
             let Some(peer) = order.get(candidate) else { continue };
             self.attempts.fetch_add(1, Ordering::Relaxed);
-            let asked = Instant::now();
-            let (answer, clock) = attempt::answer(peer.call(&self.endpoint, to, body(retry), slice).await);
+            let body = made.unwrap_or_else(|| body(retry));
+            let (answer, clock) = attempt::answer(peer.call(&self.endpoint, to, body, slice).await);
             if let Some(clock) = clock {
                 self.clock.follow(clock);
             }

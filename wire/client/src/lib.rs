@@ -24,6 +24,7 @@ mod renewal;
 mod repair;
 pub mod ring;
 mod route;
+mod runs;
 mod view;
 
 pub use anser_model::{Key, KeyspaceName, Level};

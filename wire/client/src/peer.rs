@@ -33,6 +33,8 @@ pub(crate) struct Peer {
 pub(crate) enum Work {
     /// Answer from memory or a table.
     Read,
+    /// The same, by one that was passed over for being slow: what it took back then counts no more.
+    Trial,
     /// Have it durable on several nodes.
     Write,
 }
@@ -63,7 +65,7 @@ impl Peer {
     fn cell(&self, work: Work) -> &AtomicU64 {
         let [reads, writes] = &self.latency_us;
         match work {
-            Work::Read => reads,
+            Work::Read | Work::Trial => reads,
             Work::Write => writes,
         }
     }
@@ -82,7 +84,11 @@ impl Peer {
     pub fn note_latency(&self, work: Work, took: Duration) {
         let new = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         let old = self.cell(work).load(Ordering::Relaxed);
-        let next = if old == 0 { new } else { old - old / LATENCY_WEIGHT + new / LATENCY_WEIGHT };
+        let next = if old == 0 || work == Work::Trial {
+            new
+        } else {
+            old - old / LATENCY_WEIGHT + new / LATENCY_WEIGHT
+        };
         self.cell(work).store(next, Ordering::Relaxed);
     }
 
@@ -94,12 +100,16 @@ impl Peer {
         body: Body,
         slice: Duration,
     ) -> Result<Body, CallError> {
-        let begun = Instant::now();
-        let link = match self.link() {
-            Some(link) => link,
-            None => self.dial(endpoint, slice.min(DIAL_PATIENCE)).await.ok_or(CallError::NotSent)?,
+        let (link, left) = match self.link() {
+            Some(link) => (link, slice),
+            None => {
+                let begun = Instant::now();
+                // Boxed, so that the future of each operation is smaller by what few of them need.
+                let link = Box::pin(self.dial(endpoint, slice.min(DIAL_PATIENCE))).await;
+                (link.ok_or(CallError::NotSent)?, slice.saturating_sub(begun.elapsed()))
+            }
         };
-        let result = link.call(to, body, slice.saturating_sub(begun.elapsed())).await;
+        let result = link.call(to, body, left).await;
         match result {
             Ok(_) => {
                 if self.failures() != 0 {
@@ -165,5 +175,20 @@ impl Peer {
             self.note_failure();
         }
         link
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_trial_clears_a_node_that_was_slow_once() {
+        let (peer, ms) = (Peer::new(NodeId([1; 16]), ([127, 0, 0, 1], 1).into()), Duration::from_millis);
+        peer.note_latency(Work::Read, ms(80));
+        peer.note_latency(Work::Read, ms(8));
+        assert_eq!(peer.latency(Work::Read), ms(71));
+        peer.note_latency(Work::Trial, ms(8));
+        assert_eq!(peer.latency(Work::Read), ms(8));
     }
 }

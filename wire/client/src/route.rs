@@ -4,21 +4,26 @@
 //! A level that says "local" means the data centre of the node that is asked: a client that went from one to the other would not
 //! find what it has just written.
 //!
-//! Puts go to the minter that the request's id chooses, the same in all retries, so that a retry meets the copy that knows
-//! it. Gets are spread over the replicas that answer about equally fast.
+//! Among equals the operation's [run](crate::runs) decides; for gets, among those that answer about equally fast. Who mints a put is told by
+//! its request id, the same in all retries, so that a retry meets the copy that knows it: a put takes an id that tells what its run does.
 
 use crate::peer::{Peer, Work};
+use crate::runs::Run;
 use crate::view::View;
-use anser_model::{Key, KeyspaceName, NodeId, Rid};
+use anser_model::{Key, KeyspaceName, NodeId, Rid, minter_rank};
 use fastrand::Rng;
 use std::sync::Arc;
 
 /// Most candidates of one operation.
 const CANDIDATES_MAX: usize = 8;
+/// Most request ids that are drawn for one put. With three replicas every third one suits.
+const DRAWS_MAX: u32 = 32;
 /// A replica counts as slower than another from this factor on, in halves...
 const SLOWER_HALVES: u64 = 3;
 /// ...and this difference, in microseconds: between near nodes, spread matters more than speed.
 const SLOWER_US: u64 = 1000;
+/// One get in so many asks a slow replica all the same: else one that was slow once would never be asked again.
+const TRIAL_ONE_IN: u32 = 1024;
 
 /// A candidate, as the order sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,47 +35,52 @@ struct Candidate {
     latency_us: u64,
 }
 
-/// The candidates of a put, the best first.
+/// The request id of a put, one of those that `draw` gives, and its candidates, the best first.
 pub(crate) fn put_order(
     view: &View,
     keyspace: &KeyspaceName,
     key: &Key,
-    rid: Rid,
-    random: &mut Rng,
-) -> Vec<Arc<Peer>> {
-    let minters = anser_model::minter_order(rid, &replicas(view, keyspace, key));
-    let mut candidates = candidates(view, &minters, random);
-    order_puts(&mut candidates);
-    peers(view, &candidates)
+    run: Run,
+    draw: impl FnMut() -> Rid,
+) -> (Rid, Vec<Arc<Peer>>) {
+    let mut candidates = candidates(view, replicas(view, keyspace, key), run);
+    let rid = order_puts(&mut candidates, run, draw);
+    (rid, peers(view, &candidates))
 }
 
-/// The candidates of a get, the best first.
-pub(crate) fn get_order(view: &View, keyspace: &KeyspaceName, key: &Key, random: &mut Rng) -> Vec<Arc<Peer>> {
-    let mut replicas = replicas(view, keyspace, key);
-    random.shuffle(&mut replicas);
-    let mut candidates = candidates(view, &replicas, random);
-    order_gets(&mut candidates);
-    peers(view, &candidates)
+/// The candidates of a get, the best first; or, now and then, a slow one first, which is a [`Work::Trial`].
+pub(crate) fn get_order(
+    view: &View,
+    keyspace: &KeyspaceName,
+    key: &Key,
+    run: Run,
+    random: &mut Rng,
+) -> (Work, Vec<Arc<Peer>>) {
+    let mut candidates = candidates(view, replicas(view, keyspace, key), run);
+    order_gets(&mut candidates, run);
+    let is_trial = random.u32(..TRIAL_ONE_IN) == 0 && try_a_slow_one(&mut candidates, random);
+    (if is_trial { Work::Trial } else { Work::Read }, peers(view, &candidates))
 }
 
 /// The candidates of a question that any node can answer.
 pub(crate) fn any_order(view: &View, random: &mut Rng) -> Vec<Arc<Peer>> {
-    let mut nodes: Vec<NodeId> = view.peers.iter().map(|peer| peer.node).collect();
-    random.shuffle(&mut nodes);
-    let mut candidates = candidates(view, &nodes, random);
-    order_gets(&mut candidates);
+    let run = Run(random.usize(..));
+    let mut candidates = candidates(view, view.peers.iter().map(|peer| peer.node), run);
+    order_gets(&mut candidates, run);
     peers(view, &candidates)
 }
 
 /// The key's replicas that readers ask; none if the view doesn't know the keyspace (a node may).
-fn replicas(view: &View, keyspace: &KeyspaceName, key: &Key) -> Vec<NodeId> {
-    let Some(keyspace) = view.record.keyspace(keyspace) else { return Vec::new() };
-    let partition = view.record.partition_of(keyspace.id, key);
-    view.record.placement.replicas(&keyspace.replicas, partition).map(|member| member.node).collect()
+fn replicas(view: &View, keyspace: &KeyspaceName, key: &Key) -> impl Iterator<Item = NodeId> {
+    let record = &view.record;
+    let row = record
+        .keyspace(keyspace)
+        .map(|keyspace| record.placement.replicas(&keyspace.replicas, record.partition_of(keyspace.id, key)));
+    row.into_iter().flatten().map(|member| member.node)
 }
 
-/// `first` in its order, then enough others to coordinate where none of those is reached.
-fn candidates(view: &View, first: &[NodeId], random: &mut Rng) -> Vec<Candidate> {
+/// The replicas, and enough others to coordinate where none of those is reached.
+fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> Vec<Candidate> {
     let candidate = |peer: &Arc<Peer>, replica| Candidate {
         node: peer.node,
         home: view.is_home(&peer.node),
@@ -78,14 +88,17 @@ fn candidates(view: &View, first: &[NodeId], random: &mut Rng) -> Vec<Candidate>
         failures: peer.failures(),
         latency_us: u64::try_from(peer.latency(Work::Read).as_micros()).unwrap_or(u64::MAX),
     };
-    let mut all: Vec<Candidate> =
-        first.iter().filter_map(|node| view.peer(node)).map(|peer| candidate(peer, true)).collect();
-    all.sort_by_key(|candidate| !candidate.home);
-    all.truncate(CANDIDATES_MAX);
-    let start = random.usize(..view.peers.len().max(1));
-    let others = view.peers.iter().cycle().skip(start).take(view.peers.len());
-    let others = others.filter(|peer| !first.contains(&peer.node));
-    all.extend(others.take(CANDIDATES_MAX - all.len()).map(|peer| candidate(peer, false)));
+    let mut all = Vec::with_capacity(view.peers.len().min(CANDIDATES_MAX));
+    all.extend(replicas.filter_map(|node| view.peer(&node)).map(|peer| candidate(peer, true)));
+    let (last, first) = view.peers.split_at(run.choose(view.peers.len()));
+    for peer in first.iter().chain(last) {
+        if all.len() >= view.peers.len().min(CANDIDATES_MAX) {
+            break;
+        }
+        if all.iter().all(|known| known.node != peer.node) {
+            all.push(candidate(peer, false));
+        }
+    }
     all
 }
 
@@ -96,25 +109,58 @@ impl Candidate {
     }
 }
 
-/// By rank, and else in the minters' order.
-fn order_puts(candidates: &mut [Candidate]) {
-    candidates.sort_by_key(Candidate::rank);
+/// Sorts by a rank. Equals take turns, run by run; by their ids, since each key has its replicas in another order.
+fn take_turns<R: Ord>(candidates: &mut [Candidate], run: Run, rank: impl Fn(&Candidate) -> R) {
+    candidates.sort_unstable_by_key(|candidate| (rank(candidate), candidate.node));
+    for equals in candidates.chunk_by_mut(|a, b| rank(a) == rank(b)) {
+        equals.rotate_left(run.choose(equals.len()));
+    }
 }
 
-/// As puts, and those that are clearly slower than the fastest of their rank go behind it. What order they come in spreads the load.
-fn order_gets(candidates: &mut [Candidate]) {
-    let best = candidates.iter().map(Candidate::rank).min();
-    let among_best = candidates.iter().filter(|candidate| Some(candidate.rank()) == best);
-    let fastest_us = among_best.map(|candidate| candidate.latency_us).min().unwrap_or_default();
-    let slow = |candidate: &Candidate| {
-        let bound_us = (fastest_us / 2).saturating_mul(SLOWER_HALVES).saturating_add(SLOWER_US);
-        if candidate.latency_us > bound_us { candidate.latency_us } else { 0 }
-    };
-    candidates.sort_by_key(|candidate| (candidate.rank(), slow(candidate)));
+/// By rank, and else in the minters' order for the id that it gives: one that the replica mints whose turn it is, if that is drawn.
+fn order_puts(candidates: &mut [Candidate], run: Run, mut draw: impl FnMut() -> Rid) -> Rid {
+    take_turns(candidates, run, Candidate::rank);
+    let Some(wanted) = candidates.first().copied().filter(|first| first.replica) else { return draw() };
+    // A coordinator asks its own data centre first; also those there that only this client takes for failing.
+    let near =
+        candidates.iter().filter(|other| other.replica && other.home == wanted.home).map(|other| other.node);
+    let suits = |rid: &Rid| near.clone().min_by_key(minter_rank(*rid)) == Some(wanted.node);
+    let rid = (1..DRAWS_MAX).map(|_| draw()).find(suits).unwrap_or_else(draw);
+    let minter_rank = minter_rank(rid);
+    candidates.sort_unstable_by_key(|candidate| (candidate.rank(), minter_rank(&candidate.node)));
+    rid
+}
+
+/// Who takes longer than this is clearly slower than the fastest of the best rank.
+fn slow_from_us(candidates: &[Candidate]) -> u64 {
+    let best = candidates.iter().map(|candidate| (candidate.rank(), candidate.latency_us)).min();
+    let (_, fastest_us) = best.unwrap_or_default();
+    (fastest_us / 2).saturating_mul(SLOWER_HALVES).saturating_add(SLOWER_US)
+}
+
+/// By rank, and the slow ones behind the others of theirs.
+fn order_gets(candidates: &mut [Candidate], run: Run) {
+    let bound_us = slow_from_us(candidates);
+    let slow = |candidate: &Candidate| if candidate.latency_us > bound_us { candidate.latency_us } else { 0 };
+    take_turns(candidates, run, |candidate| (candidate.rank(), slow(candidate)));
+}
+
+/// Puts one first that is passed over only for being slow. Whether there is one.
+fn try_a_slow_one(ordered: &mut [Candidate], random: &mut Rng) -> bool {
+    let (best, bound_us) = (ordered.first().map(Candidate::rank), slow_from_us(ordered));
+    let equals = ordered.iter().take_while(|candidate| Some(candidate.rank()) == best);
+    let fast = equals.clone().filter(|candidate| candidate.latency_us <= bound_us).count();
+    let through = random.choice(fast..equals.count()).and_then(|slow| ordered.get_mut(..=slow));
+    through.map(|through| through.rotate_right(1)).is_some()
 }
 
 fn peers(view: &View, candidates: &[Candidate]) -> Vec<Arc<Peer>> {
-    candidates.iter().filter_map(|candidate| view.peer(&candidate.node)).cloned().collect()
+    candidates
+        .iter()
+        .take(CANDIDATES_MAX)
+        .filter_map(|candidate| view.peer(&candidate.node))
+        .cloned()
+        .collect()
 }
 
 #[cfg(test)]
@@ -129,23 +175,60 @@ mod tests {
         candidates.iter().map(|candidate| candidate.node.0[0]).collect()
     }
 
+    /// The first candidate of a put, and of a get.
+    fn firsts(all: &[Candidate], run: usize) -> (u8, u8) {
+        (put(all, run, 0).1[0], get(all, run)[0])
+    }
+
+    fn put(all: &[Candidate], run: usize, writer: u128) -> (Rid, Vec<u8>) {
+        let (mut all, mut seqs) = (all.to_vec(), 0..);
+        let rid = order_puts(&mut all, Run(run), || Rid { writer, seq: seqs.next().unwrap() });
+        (rid, ids(&all))
+    }
+
+    fn get(all: &[Candidate], run: usize) -> Vec<u8> {
+        let mut all = all.to_vec();
+        order_gets(&mut all, Run(run));
+        ids(&all)
+    }
+
+    #[test]
+    fn replicas_take_turns_by_runs_whatever_order_a_key_has_them_in() {
+        for row in [[1, 2, 3], [3, 1, 2], [2, 1, 3]] {
+            let all = row.map(|id| candidate(id, true, 0, 100));
+            assert_eq!([0, 1, 2, 3].map(|run| firsts(&all, run)), [(1, 1), (2, 2), (3, 3), (1, 1)]);
+        }
+    }
+
     #[test]
     fn puts_keep_the_minters_order_and_leave_failing_nodes_for_last() {
-        let mut all = [
-            candidate(3, true, 0, 9),
-            candidate(1, true, 2, 1),
-            candidate(2, true, 0, 1),
-            candidate(4, false, 0, 0),
-        ];
-        order_puts(&mut all);
-        assert_eq!(ids(&all), [3, 2, 4, 1]);
+        let all = [(3, true, 0), (1, true, 2), (2, true, 0), (5, true, 0), (4, false, 0)]
+            .map(|(id, replica, failures)| candidate(id, replica, failures, 1));
+        for writer in 0..50 {
+            let (rid, order) = put(&all, 1, writer);
+            let minters = anser_model::minter_order(rid, &[1, 2, 3, 5].map(|id| NodeId([id; 16])));
+            assert_eq!(minters[0], NodeId([3; 16]), "who is asked passes it on to nobody");
+            let sound = minters.iter().map(|node| node.0[0]).filter(|id| *id != 1);
+            assert_eq!(order, sound.chain([4, 1]).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_put_for_which_no_id_suits_goes_to_the_minter_of_the_last_one() {
+        let rid = Rid { writer: 1, seq: 1 };
+        let mut all = [1, 2, 3].map(|id| candidate(id, true, 0, 1));
+        let minters = anser_model::minter_order(rid, &all.map(|candidate| candidate.node));
+        for run in 0..3 {
+            assert_eq!(order_puts(&mut all, Run(run), || rid), rid);
+            assert_eq!(minters, all.map(|candidate| candidate.node));
+        }
+        assert_eq!(order_puts(&mut [], Run(0), || rid), rid);
     }
 
     #[test]
     fn gets_avoid_slow_replicas_but_spread_over_fast_ones() {
-        let mut all = [candidate(3, true, 0, 90_000), candidate(2, true, 0, 900), candidate(1, true, 0, 300)];
-        order_gets(&mut all);
-        assert_eq!(ids(&all), [2, 1, 3]);
+        let all = [candidate(3, true, 0, 90_000), candidate(2, true, 0, 900), candidate(1, true, 0, 300)];
+        assert_eq!([0, 1, 2].map(|run| get(&all, run)), [[1, 2, 3], [2, 1, 3], [1, 2, 3]]);
     }
 
     #[test]
@@ -157,20 +240,30 @@ mod tests {
             candidate(3, true, 1, 100),
             candidate(4, true, 0, 300),
         ];
-        let (mut puts, mut gets) = (all, all);
-        order_puts(&mut puts);
-        order_gets(&mut gets);
-        assert_eq!(ids(&puts), [2, 4, 1, 3]);
-        assert_eq!(ids(&gets), [4, 2, 1, 3]);
+        assert_eq!(put(&all, 0, 0).1, [2, 4, 1, 3]);
+        assert_eq!(get(&all, 0), [4, 2, 1, 3]);
+    }
+
+    #[test]
+    fn a_trial_is_for_replicas_that_are_slow_and_nothing_else() {
+        let mut random = Rng::with_seed(1);
+        let (fast, failing, other) =
+            (candidate(1, true, 0, 300), candidate(5, true, 1, 9_000), candidate(4, false, 0, 9_000));
+        assert!(!try_a_slow_one(&mut [fast, other, failing], &mut random));
+        let tried = (0..50).map(|_| {
+            let mut all = [fast, candidate(2, true, 0, 9_000), candidate(3, true, 0, 90_000), other, failing];
+            assert!(try_a_slow_one(&mut all, &mut random));
+            ids(&all)
+        });
+        assert_eq!(
+            std::collections::BTreeSet::from_iter(tried),
+            [vec![2, 1, 3, 4, 5], vec![3, 1, 2, 4, 5]].into()
+        );
     }
 
     #[test]
     fn a_replica_never_measured_is_tried() {
-        let mut all = [candidate(3, true, 0, 500), candidate(2, true, 0, 0)];
-        order_gets(&mut all);
-        assert_eq!(ids(&all), [3, 2]);
-        let mut all = [candidate(3, true, 0, 50_000), candidate(2, true, 0, 0)];
-        order_gets(&mut all);
-        assert_eq!(ids(&all), [2, 3]);
+        assert_eq!(get(&[candidate(3, true, 0, 500), candidate(2, true, 0, 0)], 1), [3, 2]);
+        assert_eq!(get(&[candidate(3, true, 0, 50_000), candidate(2, true, 0, 0)], 1), [2, 3]);
     }
 }

@@ -25,6 +25,6 @@ pub use id::{
 };
 pub use key::{Key, KeyspaceName};
 pub use level::{Level, Need};
-pub use minter::minter_order;
+pub use minter::{minter_order, minter_rank};
 pub use state::{Body, KeyState, Version};
 pub use token::Token;

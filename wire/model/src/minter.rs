@@ -10,14 +10,15 @@ use alloc::vec::Vec;
 /// The replicas in the order in which they are asked to mint `rid`: spread evenly over requests, the same for every
 /// attempt, whatever order they come in.
 pub fn minter_order(rid: Rid, replicas: &[NodeId]) -> Vec<NodeId> {
-    let seed = rid.hash64();
-    let mut scored: Vec<(u64, NodeId)> = replicas.iter().map(|node| (score(seed, node), *node)).collect();
-    scored.sort_unstable();
-    scored.into_iter().map(|(_, node)| node).collect()
+    let mut order = replicas.to_vec();
+    order.sort_unstable_by_key(minter_rank(rid));
+    order
 }
 
-fn score(seed: u64, node: &NodeId) -> u64 {
-    xxhash_rust::xxh3::xxh3_64_with_seed(&node.0, seed)
+/// What [`minter_order`] sorts by: the least is asked first.
+pub fn minter_rank(rid: Rid) -> impl Fn(&NodeId) -> (u64, NodeId) {
+    let seed = rid.hash64();
+    move |node| (xxhash_rust::xxh3::xxh3_64_with_seed(&node.0, seed), *node)
 }
 
 #[cfg(test)]

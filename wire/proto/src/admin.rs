@@ -1,6 +1,7 @@
 //! The conversation of an operator with a node: the founding of a cluster, and its changes.
 
 use crate::sync::TreeName;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::ring::{Change, ChangeError, ChangeId, DcName, NodeName, Weight, ZoneName};
 use anser_model::{Member, NodeId, PartitionId, Step};
@@ -49,7 +50,7 @@ pub enum AdminRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminReply {
     /// Itself.
-    Node(NodeDescription),
+    Node(Box<NodeDescription>),
     /// The genesis is durable here.
     Founded,
     /// This node is in another cluster already; its genesis stays. Nothing changed.

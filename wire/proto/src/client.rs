@@ -1,6 +1,7 @@
 //! The conversation of clients with coordinators (and, for the ring and the status, with membership).
 
 use crate::gossip::PeerState;
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use anser_model::ring::{DcName, Keyspace, NodeName, ZoneName};
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClientRequest {
     /// Put or delete. To a coordinator.
-    Put(PutRequest),
+    Put(Box<PutRequest>),
     /// Get. To a coordinator.
     Get(GetRequest),
     /// The ring record and the members' addresses. To membership.

@@ -5,6 +5,7 @@
 use crate::address::Address;
 use crate::frame::LANE_FRAME_BYTES_MAX;
 use crate::{admin, client, gossip, replicate, sync};
+use alloc::boxed::Box;
 use anser_model::{Hlc, Round, Step};
 use serde::{Deserialize, Serialize};
 
@@ -61,6 +62,9 @@ pub struct Envelope {
     pub body: Body,
 }
 
+// Each is moved a dozen times on its way, and is as large as the largest message: so large parts of messages are boxed.
+const _: () = assert!(size_of::<Envelope>() <= 208);
+
 /// What a message says: one variant a conversation and direction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Body {
@@ -71,7 +75,7 @@ pub enum Body {
     /// A replica answers.
     Replicated(replicate::ReplicaReply),
     /// A coordinator passes a client's write on to the coordinator beside the minting copy.
-    ForwardPut(client::PutRequest),
+    ForwardPut(Box<client::PutRequest>),
     /// Its answer.
     ForwardPutReply(client::ClientReply),
     /// A client asks.

@@ -5,6 +5,7 @@
 //! key's copies.
 
 use crate::sync::KeyRange;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::state::Write;
 use anser_model::{Key, KeyspaceId, PartitionId, Round};
@@ -33,7 +34,7 @@ pub enum ReplicaRequest {
         /// Which key.
         key: Key,
         /// What to write.
-        write: Write,
+        write: Box<Write>,
     },
     /// Merge a state in and make it durable. Answer: `Durable` or `Held`.
     StoreState {

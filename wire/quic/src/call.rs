@@ -7,7 +7,7 @@ use crate::queue::Queue;
 use anser_model::{NodeId, Step};
 use anser_proto::frame::{self, FrameError};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
-use std::collections::HashMap;
+use foldhash::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -34,7 +34,7 @@ pub enum CallError {
 
 /// How a call ended.
 pub(crate) enum Outcome {
-    Answered(Box<Body>),
+    Answered(Body),
     /// It never left this process.
     Unsent,
     /// The connection is gone.
@@ -136,7 +136,10 @@ fn tick_since(born: Instant) -> Tick {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        self.calls.lock().calls.remove(&self.seq);
+        // One that has ended was taken out by whoever ended it.
+        if !self.answer.is_terminated() {
+            self.calls.lock().calls.remove(&self.seq);
+        }
     }
 }
 
@@ -153,7 +156,7 @@ impl Port for Calls {
         let mut waiting = self.lock();
         for envelope in batch {
             if let Some(sender) = waiting.calls.remove(&envelope.op.seq) {
-                let _ = sender.send(Outcome::Answered(Box::new(envelope.body)));
+                let _ = sender.send(Outcome::Answered(envelope.body));
             }
         }
     }

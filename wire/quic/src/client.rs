@@ -188,7 +188,7 @@ impl ClientConnection {
         }
         queue.wake();
         match tokio::time::timeout(deadline, &mut call.answer).await {
-            Ok(Ok(Outcome::Answered(body))) => Ok(*body),
+            Ok(Ok(Outcome::Answered(body))) => Ok(body),
             Ok(Ok(Outcome::Unsent)) => Err(CallError::NotSent),
             Ok(Ok(Outcome::Lost) | Err(_)) => Err(self.unanswered(call.seq, CallError::Lost)),
             Err(_) => Err(self.unanswered(call.seq, CallError::TimedOut)),

@@ -125,23 +125,25 @@ impl Writer {
         let now = self.port.now();
         let mut buffer = BytesMut::with_capacity(weight.min(2 * WRITE_BYTES_MAX));
         let mut messages = 0;
-        for envelope in batch.drain(..) {
-            if is_late(&envelope, now) {
-                self.port.unsent(vec![envelope], Refusal::NotSent);
+        // By reference: envelopes are large, and few go any further.
+        for envelope in batch.iter() {
+            if is_late(envelope, now) {
+                self.port.unsent(vec![envelope.clone()], Refusal::NotSent);
             } else if envelope.body.payload_bytes() > LANE_FRAME_BYTES_MAX {
-                self.port.large(envelope);
+                self.port.large(envelope.clone());
             } else {
                 let start = buffer.len();
-                match frame::encode(&envelope, now, &mut buffer) {
+                match frame::encode(envelope, now, &mut buffer) {
                     Ok(()) if buffer.len() - start <= LANE_FRAME_BYTES_MAX => messages += 1,
                     Ok(()) => {
                         buffer.truncate(start);
-                        self.port.large(envelope);
+                        self.port.large(envelope.clone());
                     }
-                    Err(_) => self.port.unsent(vec![envelope], Refusal::NotSent),
+                    Err(_) => self.port.unsent(vec![envelope.clone()], Refusal::NotSent),
                 }
             }
         }
+        batch.clear();
         (messages, buffer.freeze())
     }
 

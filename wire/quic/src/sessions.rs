@@ -11,7 +11,7 @@ use crate::under_way::UnderWay;
 use anser_proto::client::ClientRequest;
 use anser_proto::frame::LANE_FRAME_BYTES_MAX;
 use anser_proto::{Body, Envelope, Role, Tick};
-use std::collections::HashMap;
+use foldhash::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;

@@ -4,7 +4,7 @@
 
 use crate::config::Limits;
 use anser_proto::{OpId, Tick};
-use std::collections::HashMap;
+use foldhash::HashMap;
 
 /// How long past its deadline a request without an answer keeps its place.
 const GRACE_MS: u64 = 5000;

@@ -86,17 +86,17 @@ impl Answers {
     pub fn choose(&self, need: &Need, stand_ins: &StandIns) -> ReadChoice {
         let known =
             |digest: u64| self.0.iter().any(|answer| answer.full.is_some() && answer.digest == digest);
-        let (covered, others): (Vec<&Answer>, Vec<&Answer>) =
-            self.0.iter().partition(|answer| answer.full.is_some() || known(answer.digest));
-        let mut nodes: Vec<NodeId> = covered.iter().map(|answer| answer.node).collect();
-        if stand_ins.meet(need, |node| nodes.contains(node)) {
+        let is_covered = |answer: &Answer| answer.full.is_some() || known(answer.digest);
+        let of = |node: &NodeId| self.0.iter().find(|answer| answer.node == *node);
+        if stand_ins.meet(need, |node| of(node).is_some_and(is_covered)) {
             return ReadChoice::Finish;
         }
-        nodes.extend(others.iter().map(|answer| answer.node));
-        if !stand_ins.meet(need, |node| nodes.contains(node)) {
+        if !stand_ins.meet(need, |node| of(node).is_some()) {
             return ReadChoice::Wait;
         }
-        ReadChoice::FetchFull(others.iter().map(|answer| answer.node).collect())
+        ReadChoice::FetchFull(
+            self.0.iter().filter(|answer| !is_covered(answer)).map(|answer| answer.node).collect(),
+        )
     }
 
     /// Merges what they know. None if no state is known.

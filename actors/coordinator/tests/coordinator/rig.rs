@@ -250,7 +250,7 @@ impl Rig {
     }
 
     pub fn put(&mut self, request: PutRequest) -> Vec<Envelope> {
-        self.client(ClientRequest::Put(request))
+        self.client(ClientRequest::Put(Box::new(request)))
     }
 
     pub fn get(&mut self, request: GetRequest) -> Vec<Envelope> {
@@ -258,7 +258,7 @@ impl Rig {
     }
 
     pub fn forwarded(&mut self, request: PutRequest) -> Vec<Envelope> {
-        self.ask(coordinator_of(2), Body::ForwardPut(request))
+        self.ask(coordinator_of(2), Body::ForwardPut(Box::new(request)))
     }
 
     /// Answers a request that was sent.

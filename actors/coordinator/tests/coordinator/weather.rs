@@ -285,13 +285,13 @@ impl World {
             ClientRequest::Get(GetRequest { keyspace, key: key.clone(), level: None })
         } else {
             let blind = self.random.below(3) > 0;
-            ClientRequest::Put(PutRequest {
+            ClientRequest::Put(Box::new(PutRequest {
                 keyspace,
                 key: key.clone(),
                 context: if blind { ContextArg::Blind } else { ContextArg::Sibling },
                 body: anser_model::Body::Value(Bytes::copy_from_slice(&number.to_be_bytes())),
                 ..put(number, "")
-            })
+            }))
         };
         let before = self.acked.get(&key).cloned().unwrap_or_default();
         let asked = Asked { request, began: self.now, before, attempts: 0, unknown: false, done: false };

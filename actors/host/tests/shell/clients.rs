@@ -93,7 +93,7 @@ impl Client {
         self.asked = Some(Asked::Put(self.written));
         let mut value = vec![self.number as u8; VALUE_BYTES];
         value[..8].copy_from_slice(&self.written.to_le_bytes());
-        ClientRequest::Put(PutRequest {
+        ClientRequest::Put(Box::new(PutRequest {
             keyspace: keyspace(),
             key: self.key(),
             rid: Rid { writer: self.number as u128, seq: self.written },
@@ -103,7 +103,7 @@ impl Client {
             context: self.context.clone().map_or(ContextArg::Blind, ContextArg::Token),
             level: None,
             retry: false,
-        })
+        }))
     }
 
     fn key(&self) -> Key {

@@ -149,8 +149,11 @@ fn two_bodies_under_one_request_are_counted() {
 fn answers_to_those_who_wait_no_more_are_dropped_but_the_write_stays() {
     let mut bench = Bench::new();
     let place = bench.place(&key("k"));
-    let request =
-        |seq| ReplicaRequest::MintVersion { place, key: key("k"), write: write(seq, "late", Seen::Present) };
+    let request = |seq| ReplicaRequest::MintVersion {
+        place,
+        key: key("k"),
+        write: Box::new(write(seq, "late", Seen::Present)),
+    };
     let soon = || Ask { deadline: Tick(20), ..Ask::default() };
     assert_eq!(bench.ask(soon(), request(1)).1.len(), 1);
     bench.now.tick = Tick(21);

@@ -404,7 +404,10 @@ impl Bench {
 
     pub fn mint(&mut self, name: &str, write: Write) -> (u64, Vec<Answer>) {
         let place = self.place(&key(name));
-        self.ask(Ask::default(), ReplicaRequest::MintVersion { place, key: key(name), write })
+        self.ask(
+            Ask::default(),
+            ReplicaRequest::MintVersion { place, key: key(name), write: Box::new(write) },
+        )
     }
 
     pub fn store(&mut self, name: &str, state: &KeyState) -> (u64, Vec<Answer>) {

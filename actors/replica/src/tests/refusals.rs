@@ -7,7 +7,7 @@ fn all_refused(bench: &mut Bench, ask: impl Fn() -> Ask, refusal: Refusal) {
     let mut place = ask().place.unwrap_or(bench.place(&key("k")));
     place.round = ask().round;
     let requests = [
-        ReplicaRequest::MintVersion { place, key: key("k"), write: write(1, "a", Seen::Present) },
+        ReplicaRequest::MintVersion { place, key: key("k"), write: Box::new(write(1, "a", Seen::Present)) },
         ReplicaRequest::StoreState { place, key: key("k"), state: foreign(1, "a").encode() },
         ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full },
     ];
@@ -79,7 +79,8 @@ fn strangers_are_refused_and_only_the_own_node_mints() {
     let mut bench = Bench::new();
     all_refused(&mut bench, || Ask { from: 8, ..Ask::default() }, Refusal::NotAllowed);
     let place = bench.place(&key("k"));
-    let mint = ReplicaRequest::MintVersion { place, key: key("k"), write: write(1, "a", Seen::Present) };
+    let mint =
+        ReplicaRequest::MintVersion { place, key: key("k"), write: Box::new(write(1, "a", Seen::Present)) };
     let (seq, answers) = bench.ask(Ask { from: 2, ..Ask::default() }, mint);
     assert_eq!(answers, [(seq, refused(Refusal::NotAllowed))]);
 }
@@ -203,7 +204,7 @@ fn while_room_is_short_what_little_is_written_goes_into_tables() {
     assert!(later(&mut bench).is_empty(), "nothing was written since");
     let (place, ask) = (bench.place(&key("k")), Ask { deadline: Tick(u64::MAX), ..Ask::default() });
     let write = Write { body: Value::Tombstone, ..write(2, "", Seen::Present) };
-    bench.ask(ask, ReplicaRequest::MintVersion { place, key: key("k"), write });
+    bench.ask(ask, ReplicaRequest::MintVersion { place, key: key("k"), write: Box::new(write) });
     assert!(matches!(later(&mut bench)[..], [DiskRequest::Flush { .. }]));
     assert_eq!(tell(&mut bench, RoomLevel::Full), None, "that would take the last room");
 }

@@ -206,8 +206,11 @@ fn filled(store: &mut Store) -> Bench {
             let name = number.to_string();
             let value = noise(2 * number + u64::from(keyspace.0));
             let write = write(2 * number + u64::from(keyspace.0), &value, Seen::Nothing);
-            let request =
-                ReplicaRequest::MintVersion { place: place(keyspace, &name), key: key(&name), write };
+            let request = ReplicaRequest::MintVersion {
+                place: place(keyspace, &name),
+                key: key(&name),
+                write: Box::new(write),
+            };
             bench.ask(Ask::default(), request);
             store.serve(&mut bench);
         }
@@ -261,7 +264,7 @@ fn a_keyspace_that_a_new_record_lacks_is_dropped_and_its_room_comes_back() {
     let request = ReplicaRequest::MintVersion {
         place: place(SECOND, "1"),
         key: key("1"),
-        write: write(1000, "late", Seen::Nothing),
+        write: Box::new(write(1000, "late", Seen::Nothing)),
     };
     let (seq, answers) = bench.ask(ask, request);
     assert_eq!(answers, [(seq, refused(Refusal::NotServing))], "nobody writes to it any more");

@@ -109,7 +109,7 @@ impl Stage {
         };
         self.names.christen(rid, format!("c{}.{}", c + 1, self.players[c].writes));
         self.players[c].last = Some((put.clone(), at));
-        self.ask(c, at, ClientRequest::Put(put), extras.within_ms);
+        self.ask(c, at, ClientRequest::Put(Box::new(put)), extras.within_ms);
         Ok(())
     }
 
@@ -117,7 +117,7 @@ impl Stage {
     pub(super) fn retry(&mut self, c: usize, extras: &Extras) -> Result<(), String> {
         let (put, at) = self.players[c].last.clone().ok_or("it has written nothing")?;
         let put = PutRequest { retry: true, ..put };
-        self.ask(c, extras.at.unwrap_or(at), ClientRequest::Put(put), extras.within_ms);
+        self.ask(c, extras.at.unwrap_or(at), ClientRequest::Put(Box::new(put)), extras.within_ms);
         Ok(())
     }
 

@@ -42,7 +42,7 @@ impl World {
             retry: false,
         };
         let request = match dice.below(3) {
-            0 => ReplicaRequest::MintVersion { place, key, write },
+            0 => ReplicaRequest::MintVersion { place, key, write: Box::new(write) },
             1 => ReplicaRequest::StoreState { place, key, state: KeyState::default().encode() },
             _ => ReplicaRequest::ReadState { place, key, want: Want::Full },
         };

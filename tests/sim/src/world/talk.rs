@@ -123,7 +123,7 @@ impl World {
             level: wish.level,
             retry: false,
         };
-        (ClientRequest::Put(put), Some(number), rid)
+        (ClientRequest::Put(Box::new(put)), Some(number), rid)
     }
 
     /// The nodes to ask: replicas in the order of minters, the near ones first; now and then any order.

@@ -18,6 +18,8 @@ async fn put(client: &Client, timeout: Duration) -> Result<Written, PutError> {
 }
 
 const SHORT: Duration = Duration::from_secs(5);
+/// Of so many puts in a row each of three nodes is asked some.
+const TO_ALL: usize = 200;
 
 /// A count of the writes that all nodes together were asked.
 fn turns() -> (Arc<AtomicUsize>, impl Fn() -> usize + Clone + Send + Sync) {
@@ -113,14 +115,29 @@ async fn a_wrong_clock_here_is_corrected_by_the_node_s() {
 }
 
 #[tokio::test]
+async fn puts_in_a_row_go_to_one_node_and_all_nodes_have_their_turn() {
+    let nodes = Nodes::start(3);
+    let client = nodes.client("client").await.unwrap();
+    for _ in 0..TO_ALL {
+        put(&client, SHORT).await.unwrap();
+    }
+    let mut writes = nodes.writes();
+    writes.sort_by_key(|(_, write)| write.rid.seq);
+    assert!(writes.is_sorted_by_key(|(_, write)| write.issued), "nodes tell a wrong clock by this");
+    let runs = writes.chunk_by(|(one, _), (other, _)| one == other).count();
+    let asked: std::collections::BTreeSet<_> = writes.iter().map(|(node, _)| node).collect();
+    assert!(runs < TO_ALL / 5 && asked.len() == 3, "{runs} runs at {asked:?}");
+}
+
+#[tokio::test]
 async fn a_killed_node_is_survived_and_its_address_is_named_when_all_are_gone() {
     let mut nodes = Nodes::start(3);
     let client = nodes.client("client").await.unwrap();
-    for _ in 0..20 {
+    for _ in 0..TO_ALL {
         put(&client, SHORT).await.unwrap();
     }
     nodes.kill(1);
-    for _ in 0..20 {
+    for _ in 0..TO_ALL {
         put(&client, SHORT * 2).await.unwrap();
     }
     let addresses = nodes.addresses();

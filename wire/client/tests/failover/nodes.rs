@@ -172,7 +172,7 @@ impl Seen {
         match request {
             ClientRequest::DescribeRing => self.ring.get().cloned().map(Outcome::Ring),
             ClientRequest::Put(put) => {
-                self.writes.lock().unwrap().push(put.clone());
+                self.writes.lock().unwrap().push(*put.clone());
                 match self.script.lock().unwrap().as_ref() {
                     Some(script) => script(put),
                     None => stored(),

@@ -72,8 +72,8 @@ fn body() -> impl Strategy<Value = Body> {
         prop::sample::select(bodies()),
         prop::collection::vec(rumour(), 0..40)
             .prop_map(|rumours| Body::Gossip(Gossip::Probe { rumours, mark: Mark::default() })),
-        put().prop_map(Body::ForwardPut),
-        put().prop_map(|put| Body::Client(ClientRequest::Put(put))),
+        put().prop_map(|put| Body::ForwardPut(Box::new(put))),
+        put().prop_map(|put| Body::Client(ClientRequest::Put(Box::new(put)))),
         (place(), key(), bytes()).prop_map(|(place, key, state)| {
             Body::Replicate(ReplicaRequest::StoreState { place, key, state: state.into() })
         }),

@@ -171,8 +171,11 @@ fn sync() -> Vec<Body> {
 fn replicate() -> Vec<Body> {
     let mut context = Context::default();
     context.insert(&dot());
-    let mint =
-        |body, seen| ReplicaRequest::MintVersion { place: place(), key: key(), write: write(body, seen) };
+    let mint = |body, seen| ReplicaRequest::MintVersion {
+        place: place(),
+        key: key(),
+        write: Box::new(write(body, seen)),
+    };
     let requests = [
         mint(value(), Seen::Token { context, rids: vec![1, u64::MAX], ages: Ages::default() }),
         mint(anser_model::Body::Tombstone, Seen::Present),
@@ -214,10 +217,10 @@ fn client_requests() -> Vec<Body> {
     let keyspace = KeyspaceName::new("default").unwrap();
     let get = GetRequest { keyspace: keyspace.clone(), key: key(), level: None };
     vec![
-        Body::ForwardPut(put(value(), ContextArg::Blind)),
-        Body::Client(ClientRequest::Put(put(value(), ContextArg::Blind))),
-        Body::Client(ClientRequest::Put(put(anser_model::Body::Tombstone, ContextArg::Sibling))),
-        Body::Client(ClientRequest::Put(put(value(), ContextArg::Token("AQID".into())))),
+        Body::ForwardPut(Box::new(put(value(), ContextArg::Blind))),
+        Body::Client(ClientRequest::Put(Box::new(put(value(), ContextArg::Blind)))),
+        Body::Client(ClientRequest::Put(Box::new(put(anser_model::Body::Tombstone, ContextArg::Sibling)))),
+        Body::Client(ClientRequest::Put(Box::new(put(value(), ContextArg::Token("AQID".into()))))),
         Body::Client(ClientRequest::Get(get)),
         Body::Client(ClientRequest::DescribeRing),
         Body::Client(ClientRequest::DescribeCluster),
@@ -323,7 +326,7 @@ fn admin() -> Vec<Body> {
         addresses: vec![(node(1), v4())],
     };
     let replies = [
-        AdminReply::Node(description),
+        AdminReply::Node(Box::new(description)),
         AdminReply::Founded,
         AdminReply::AlreadyFounded,
         AdminReply::BadGenesis,

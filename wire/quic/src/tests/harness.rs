@@ -290,12 +290,12 @@ impl Told {
 
 /// What a test tells a request by.
 fn mark(request: &Envelope) -> u64 {
-    match &request.body {
-        Body::Client(ClientRequest::Put(PutRequest { body: anser_model::Body::Value(value), .. })) => {
-            value.first_chunk().map_or(0, |mark| u64::from_le_bytes(*mark))
-        }
-        _ => request.op.seq,
+    if let Body::Client(ClientRequest::Put(put)) = &request.body
+        && let anser_model::Body::Value(value) = &put.body
+    {
+        return value.first_chunk().map_or(0, |mark| u64::from_le_bytes(*mark));
     }
+    request.op.seq
 }
 
 fn reply_with(value: Bytes) -> ClientReply {
@@ -311,7 +311,7 @@ fn reply_with(value: Bytes) -> ClientReply {
 
 /// A client's put.
 pub(super) fn put(value: Vec<u8>) -> Body {
-    Body::Client(ClientRequest::Put(PutRequest {
+    Body::Client(ClientRequest::Put(Box::new(PutRequest {
         keyspace: KeyspaceName::new("default").unwrap(),
         key: Key::new(&b"k"[..]).unwrap(),
         rid: Rid { writer: 1, seq: 1 },
@@ -321,7 +321,7 @@ pub(super) fn put(value: Vec<u8>) -> Body {
         context: ContextArg::Blind,
         level: None,
         retry: false,
-    }))
+    })))
 }
 
 /// The value in a node's answer to a put.
