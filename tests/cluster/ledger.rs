@@ -82,9 +82,13 @@ impl Load {
         let (name, flag, count) = (name.to_owned(), stop.clone(), acknowledged.clone());
         let thread = std::thread::spawn(move || {
             block_on(async {
-                let client = Client::connect(profile).await.expect("the cluster is reached");
+                // One each: a client asks one node at a time, and whichever is hit shall have requests in its hands.
+                let mut clients = Vec::new();
+                for _ in 0..plan.writers {
+                    clients.push(Client::connect(profile.clone()).await.expect("the cluster is reached"));
+                }
                 let mut writers = JoinSet::new();
-                for number in 0..plan.writers {
+                for (number, client) in clients.iter().enumerate() {
                     let name = format!("{name}-{number}");
                     let (stop, acknowledged) = (flag.clone(), count.clone());
                     let ledger = Ledger::default();
@@ -96,7 +100,9 @@ impl Load {
                 while let Some(ledger) = writers.join_next().await {
                     all.take_in(ledger.expect("a writer ends"));
                 }
-                client.close().await;
+                for client in clients {
+                    client.close().await;
+                }
                 all
             })
         });

@@ -95,7 +95,7 @@ impl Switchboard {
 
     /// Delivers messages for this node: one call for each actor that gets any. What is for nobody here is refused.
     ///
-    /// Where `others_leave` for other nodes at the same time, a replica lets these go first: then all work at once.
+    /// Where `others_leave` for other nodes or clients at the same time, a replica lets these go first: then all work at once.
     fn deliver_here(&self, mut batch: Vec<Envelope>, others_leave: bool) {
         let directory = self.directory.wait();
         let way = |envelope: &Envelope| directory.find(envelope.to.role, envelope.to.slot);

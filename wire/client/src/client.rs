@@ -327,8 +327,10 @@ impl Client {
         timeout: Duration,
     ) -> Result<Outcome, Ending> {
         let shared = &self.shared;
-        let draw = || Rid { writer: shared.writer, seq: shared.seq.fetch_add(1, Ordering::Relaxed) };
-        let (rid, order) = route::put_order(&shared.view(), keyspace, key, shared.runs.join(), draw);
+        // All at once, right after the stamp: nodes take ids and stamps in different orders for a wrong clock.
+        let first =
+            Rid { writer: shared.writer, seq: shared.seq.fetch_add(route::DRAWS_MAX, Ordering::Relaxed) };
+        let (rid, order) = route::put_order(&shared.view(), keyspace, key, shared.runs.join(), first);
         let lasts = options.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let expires = lasts.map(|ms| shared.clock.now_ms().saturating_add(ms));
         let request = |retry| PutRequest {
@@ -424,7 +426,7 @@ impl Shared {
             }
             if let Some(outcome) = pursuit.answered(answer) {
                 self.note_step(&outcome);
-                if let Some(kind) = measure {
+                if let Some(kind) = measure.filter(|kind| *kind != Work::Trial || candidate == 0) {
                     peer.note_latency(kind, asked.elapsed());
                 }
                 if pursuit.refused() > 0 {

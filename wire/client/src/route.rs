@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// Most candidates of one operation.
 const CANDIDATES_MAX: usize = 8;
 /// Most request ids that are drawn for one put. With three replicas every third one suits.
-const DRAWS_MAX: u32 = 32;
+pub(crate) const DRAWS_MAX: u64 = 32;
 /// A replica counts as slower than another from this factor on, in halves...
 const SLOWER_HALVES: u64 = 3;
 /// ...and this difference, in microseconds: between near nodes, spread matters more than speed.
@@ -35,16 +35,16 @@ struct Candidate {
     latency_us: u64,
 }
 
-/// The request id of a put, one of those that `draw` gives, and its candidates, the best first.
+/// The request id of a put, one of [`DRAWS_MAX`] from `first` on, and its candidates, the best first.
 pub(crate) fn put_order(
     view: &View,
     keyspace: &KeyspaceName,
     key: &Key,
     run: Run,
-    draw: impl FnMut() -> Rid,
+    first: Rid,
 ) -> (Rid, Vec<Arc<Peer>>) {
     let mut candidates = candidates(view, replicas(view, keyspace, key), run);
-    let rid = order_puts(&mut candidates, run, draw);
+    let rid = order_puts(&mut candidates, run, first);
     (rid, peers(view, &candidates))
 }
 
@@ -90,7 +90,7 @@ fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> 
     };
     let mut all = Vec::with_capacity(view.peers.len().min(CANDIDATES_MAX));
     all.extend(replicas.filter_map(|node| view.peer(&node)).map(|peer| candidate(peer, true)));
-    let (last, first) = view.peers.split_at(run.choose(view.peers.len()));
+    let (last, first) = view.peers.split_at(run.mixed().choose(view.peers.len()));
     for peer in first.iter().chain(last) {
         if all.len() >= view.peers.len().min(CANDIDATES_MAX) {
             break;
@@ -118,14 +118,14 @@ fn take_turns<R: Ord>(candidates: &mut [Candidate], run: Run, rank: impl Fn(&Can
 }
 
 /// By rank, and else in the minters' order for the id that it gives: one that the replica mints whose turn it is, if that is drawn.
-fn order_puts(candidates: &mut [Candidate], run: Run, mut draw: impl FnMut() -> Rid) -> Rid {
+fn order_puts(candidates: &mut [Candidate], run: Run, first: Rid) -> Rid {
     take_turns(candidates, run, Candidate::rank);
-    let Some(wanted) = candidates.first().copied().filter(|first| first.replica) else { return draw() };
+    let Some(wanted) = candidates.first().copied().filter(|best| best.replica) else { return first };
     // A coordinator asks its own data centre first; also those there that only this client takes for failing.
     let near =
         candidates.iter().filter(|other| other.replica && other.home == wanted.home).map(|other| other.node);
     let suits = |rid: &Rid| near.clone().min_by_key(minter_rank(*rid)) == Some(wanted.node);
-    let rid = (1..DRAWS_MAX).map(|_| draw()).find(suits).unwrap_or_else(draw);
+    let rid = (0..DRAWS_MAX).map(|nth| Rid { seq: first.seq + nth, ..first }).find(suits).unwrap_or(first);
     let minter_rank = minter_rank(rid);
     candidates.sort_unstable_by_key(|candidate| (candidate.rank(), minter_rank(&candidate.node)));
     rid
@@ -181,8 +181,8 @@ mod tests {
     }
 
     fn put(all: &[Candidate], run: usize, writer: u128) -> (Rid, Vec<u8>) {
-        let (mut all, mut seqs) = (all.to_vec(), 0..);
-        let rid = order_puts(&mut all, Run(run), || Rid { writer, seq: seqs.next().unwrap() });
+        let mut all = all.to_vec();
+        let rid = order_puts(&mut all, Run(run), Rid { writer, seq: 0 });
         (rid, ids(&all))
     }
 
@@ -214,15 +214,15 @@ mod tests {
     }
 
     #[test]
-    fn a_put_for_which_no_id_suits_goes_to_the_minter_of_the_last_one() {
-        let rid = Rid { writer: 1, seq: 1 };
-        let mut all = [1, 2, 3].map(|id| candidate(id, true, 0, 1));
-        let minters = anser_model::minter_order(rid, &all.map(|candidate| candidate.node));
-        for run in 0..3 {
-            assert_eq!(order_puts(&mut all, Run(run), || rid), rid);
-            assert_eq!(minters, all.map(|candidate| candidate.node));
+    fn a_put_for_which_no_id_suits_goes_to_the_minter_of_its_first_one() {
+        let all: Vec<Candidate> = (0..100).map(|id| candidate(id, true, 0, 1)).collect();
+        let nodes: Vec<NodeId> = all.iter().map(|candidate| candidate.node).collect();
+        for run in 0..all.len() {
+            let (rid, order) = put(&all, run, 1);
+            assert_eq!(order[0], anser_model::minter_order(rid, &nodes)[0].0[0]);
+            assert!(rid.seq == 0 || (usize::from(order[0]) == run && rid.seq < DRAWS_MAX));
         }
-        assert_eq!(order_puts(&mut [], Run(0), || rid), rid);
+        assert_eq!(put(&[], 0, 1), (Rid { writer: 1, seq: 0 }, Vec::new()));
     }
 
     #[test]

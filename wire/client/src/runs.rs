@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const RUN_OPERATIONS: usize = 32;
 /// So many bytes of values count as an operation more: large ones fill their packets by themselves, and are better spread.
 const OPERATION_BYTES: usize = 1024;
+/// After so many runs the turns go on anywhere, so that no pattern of requests stays in step with them.
+const ROUND_RUNS: usize = 12;
 
 /// The runs of one client.
 #[derive(Debug)]
@@ -28,7 +30,8 @@ impl Runs {
 
     /// The run of one more operation.
     pub fn join(&self) -> Run {
-        Run(self.operations.fetch_add(1, Ordering::Relaxed) / RUN_OPERATIONS)
+        let run = self.operations.fetch_add(1, Ordering::Relaxed) / RUN_OPERATIONS;
+        Run(Run(run / ROUND_RUNS).mixed().0.wrapping_add(run))
     }
 
     /// So many bytes of values are sent, or have come.
@@ -41,6 +44,11 @@ impl Runs {
 }
 
 impl Run {
+    /// One whose turns have nothing to do with this one's.
+    pub fn mixed(self) -> Run {
+        Run(fastrand::Rng::with_seed(self.0 as u64).usize(..))
+    }
+
     /// Whose turn it is, of so many; 0 of none.
     pub fn choose(self, among: usize) -> usize {
         self.0.checked_rem(among).unwrap_or(0)
@@ -52,13 +60,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_of_any_size_are_spread_evenly_and_large_ones_have_short_runs() {
+    fn replicas_take_turns_and_large_values_have_short_runs() {
         for (bytes, run) in [(100, 32), (3 << 10, 8), (95 << 10, 1), (16 << 20, 1)] {
-            let runs = Runs::new(0);
-            for nth in 0..200 {
-                assert_eq!(runs.join().choose(3), nth / run % 3, "{bytes} bytes");
+            let (runs, first) = (Runs::new(0), Runs::new(0).join().choose(3));
+            for nth in 0..run * ROUND_RUNS {
+                assert_eq!(runs.join().choose(3), (first + nth / run) % 3, "{bytes} bytes");
                 runs.carried(bytes);
             }
         }
+    }
+
+    #[test]
+    fn every_second_large_value_does_not_go_to_the_same_of_two() {
+        let runs = Runs::new(0);
+        let turns = (0..4_000).map(|_| runs.join().choose(2)).inspect(|_| runs.carried(1 << 20));
+        let to_second: usize = turns.step_by(2).sum();
+        assert!((800..1_200).contains(&to_second), "{to_second} of 2000");
     }
 }
