@@ -119,6 +119,8 @@ fn a_slow_replica_is_asked_beside_and_holds_nobody_up_until_it_is_fast_again() {
     let state = state(&[(1, "v")]);
     // Whom a get asks in its quorum and beside it; that one answers at once, or after the get has ended.
     let mut next = |fast: bool| {
+        // No sooner is another one asked beside.
+        rig.tick = rig.tick.plus_ms(50);
         let sent = rig.get(get());
         let [(1, "full"), (second, "digest"), (beside, "digest")] = brief(&sent)[..] else {
             panic!("{sent:?}")

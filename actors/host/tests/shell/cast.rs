@@ -100,6 +100,10 @@ impl Cast {
             && let Some(mail) = self.mailbox.pop_front()
         {
             self.open(mail);
+            // What fits a whole budget is not split.
+            if (self.budget + 1..=self.config.yield_every).contains(&(self.rest.len() as u32)) {
+                self.budget = self.config.yield_every;
+            }
             self.drain(ms, Vec::new());
         }
     }
