@@ -28,7 +28,7 @@ impl Store {
         match Dynomite::program() {
             Some(program) => stores.push(Store::Dynomite(Dynomite::start(&program, &redis).await)),
             None => println!(
-                "without Dynomite: build it as benches/README.md tells, and name the program in BENCH_DYNOMITE"
+                "without Dynomite: build it (see benches/README.md), and name the program in BENCH_DYNOMITE"
             ),
         }
         stores
