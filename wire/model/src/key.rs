@@ -14,7 +14,7 @@ pub const KEYSPACE_NAME_BYTES_MAX: usize = 64;
 
 /// A key: 1 byte to 16 KiB of anything.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Bytes")]
+#[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Key(Bytes);
 
 /// Why some bytes are no key. Nothing was stored.
@@ -81,7 +81,7 @@ impl fmt::Display for Key {
 
 /// A keyspace's name: `[a-z0-9_-]{1,64}`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String")]
+#[serde(try_from = "String", into = "String")]
 pub struct KeyspaceName(String);
 
 /// A text that is no keyspace name.
