@@ -307,9 +307,9 @@ impl Coordinator {
         };
         asker.keyspace = Some(served.id);
         let op = self.next_number();
-        let mut get = Get::new(op, answer_by, served, request, plan, now.tick);
+        let mut get = Box::new(Get::new(op, answer_by, served, request, plan, now.tick));
         let verdict = get.begin(&mut Turn { view: &mut self.view, now, out });
-        self.add(op, asker, Work::Get(Box::new(get)), verdict, now, out);
+        self.add(op, asker, Work::Get(get), verdict, now, out);
     }
 
     /// Whether there is room and time for another operation; if so, when it is to be answered.

@@ -17,7 +17,6 @@ use crate::stand_ins::StandIns;
 use crate::timers::{OpNumber, earlier, take_due};
 use crate::view::{Asking, Generation, Turn, Verdict, View};
 use alloc::collections::BTreeSet;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::Count;
 use anser_model::{Need, NodeId, PartitionId};
@@ -37,7 +36,7 @@ pub(crate) struct Get {
     generation: Generation,
     served: Served,
     request: GetRequest,
-    plan: Arc<Plan>,
+    plan: Plan,
     candidates: Vec<NodeId>,
     /// The place in `candidates` of the next to ask.
     next: usize,
@@ -62,7 +61,7 @@ impl Get {
         answer_by: Tick,
         served: Served,
         request: GetRequest,
-        plan: Arc<Plan>,
+        plan: Plan,
         now: Tick,
     ) -> Get {
         Get {
@@ -171,7 +170,7 @@ impl Get {
     }
 
     /// Where the key is now; none if its keyspace is gone.
-    fn route(&self, view: &mut View) -> Option<(Served, Arc<Plan>)> {
+    fn route(&self, view: &mut View) -> Option<(Served, Plan)> {
         let ring = view.ring.as_mut()?;
         let served = ring.keyspace(&self.request.keyspace).filter(|served| served.id == self.served.id)?;
         Some((served, ring.plan(&served, &self.request.key, self.plan.level)))
@@ -183,7 +182,7 @@ impl Get {
     }
 
     fn ask_first(&mut self, turn: &mut Turn<'_>) -> Verdict {
-        let plan = Arc::clone(&self.plan);
+        let plan = self.plan.clone();
         let need = match &plan.need {
             Ok(need) => need,
             Err(why) => return Verdict::failed(unmeetable(*why)),
@@ -287,7 +286,7 @@ impl Get {
         if self.repair.is_some() {
             return Verdict::Wait;
         }
-        let plan = Arc::clone(&self.plan);
+        let plan = self.plan.clone();
         let Ok(need) = &plan.need else { return Verdict::Wait };
         match self.answers.choose(need, &self.stand_ins) {
             ReadChoice::Wait => Verdict::Wait,

@@ -15,7 +15,6 @@ use crate::timers::{OpNumber, earlier, take_due};
 use crate::view::{Asking, Generation, Turn, Verdict};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_model::ring::Durability;
 use anser_model::state::{Seen, Write};
@@ -45,7 +44,7 @@ pub(crate) struct Put {
     durability: Durability,
     request: PutRequest,
     seen: Seen,
-    plan: Arc<Plan>,
+    plan: Plan,
     epoch: Step,
     minters: Minters,
     minting: Minting,
@@ -69,7 +68,7 @@ pub(crate) struct Order {
     pub served: Served,
     pub request: PutRequest,
     pub seen: Seen,
-    pub plan: Arc<Plan>,
+    pub plan: Plan,
     pub minters: Minters,
 }
 

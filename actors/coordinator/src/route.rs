@@ -9,8 +9,8 @@ use anser_model::level::{Site, Unmeetable};
 use anser_model::ring::{Blind, Conflicts, DcName, Durability, QuorumKind, Record, Replicas};
 use anser_model::{Key, KeyspaceId, KeyspaceName, Level, Need, NodeId, PartitionId, Step};
 
-/// Most levels kept for one partition; the oldest goes first.
-const PLANS_PER_PARTITION_MAX: usize = 8;
+/// Most quorums that partitions share. Small clusters have few different ones, and these stay in the processor's cache.
+const SHARED_QUORUMS_MAX: usize = 128;
 
 /// A keyspace, as requests need it.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +53,7 @@ pub(crate) struct Seat {
 }
 
 /// A member that holds no copy of a partition, and stands in for replicas that are away.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reserve {
     pub node: NodeId,
     /// The replicas of its data centre.
@@ -61,12 +61,18 @@ pub(crate) struct Reserve {
 }
 
 /// Whom a request of one level on one partition goes to, and how many answers it takes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Plan {
+    pub partition: PartitionId,
+    quorum: Arc<Quorum>,
+}
+
+/// All of a plan that partitions with the same replicas have in common.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Quorum {
     pub step: Step,
     /// That of the row.
     epoch: Step,
-    pub partition: PartitionId,
     pub level: Level,
     /// The replicas in preference order, each once; behind those of the row as it is who comes to it.
     pub seats: Vec<Seat>,
@@ -78,7 +84,22 @@ pub(crate) struct Plan {
     pub reserves: Vec<Reserve>,
 }
 
+impl core::ops::Deref for Plan {
+    type Target = Quorum;
+
+    fn deref(&self) -> &Quorum {
+        &self.quorum
+    }
+}
+
 impl Plan {
+    /// These seats and reserves, and no needs: for tests of whom to ask.
+    #[cfg(test)]
+    pub fn of_seats(level: Level, seats: Vec<Seat>, reserves: Vec<Reserve>) -> Plan {
+        let quorum = Quorum { seats, reserves, ..Quorum::nowhere(Step(1), level) };
+        Plan { partition: PartitionId(0), quorum: Arc::new(quorum) }
+    }
+
     /// The replicas of the row as it is.
     pub fn row(&self) -> impl Iterator<Item = &NodeId> {
         self.seats.iter().filter(|seat| !seat.joins).map(|seat| &seat.node)
@@ -109,8 +130,9 @@ impl Plan {
 #[derive(Debug)]
 struct Profile {
     replicas: Replicas,
-    /// By partition.
-    plans: Vec<Vec<Arc<Plan>>>,
+    /// By level, then by partition. Only levels that can be met, so no more than those with a name and one for each replica.
+    quorums: Vec<(Level, Vec<Option<Arc<Quorum>>>)>,
+    shared: Vec<Arc<Quorum>>,
 }
 
 /// The adopted ring record, ready for requests.
@@ -130,8 +152,11 @@ impl Ring {
         for keyspace in &record.keyspaces {
             let known = profiles.iter().position(|profile| profile.replicas == keyspace.replicas);
             let profile = known.unwrap_or_else(|| {
-                let plans = (0..record.partitions).map(|_| Vec::new()).collect();
-                profiles.push(Profile { replicas: keyspace.replicas.clone(), plans });
+                profiles.push(Profile {
+                    replicas: keyspace.replicas.clone(),
+                    quorums: Vec::new(),
+                    shared: Vec::new(),
+                });
                 profiles.len() - 1
             });
             let served = Served {
@@ -162,30 +187,53 @@ impl Ring {
     }
 
     /// Where a key's requests of a level go.
-    pub fn plan(&mut self, served: &Served, key: &Key, level: Level) -> Arc<Plan> {
+    pub fn plan(&mut self, served: &Served, key: &Key, level: Level) -> Plan {
         let partition = self.record.partition_of(served.id, key);
-        let (record, dc) = (&self.record, &self.dc);
-        let profile = self.profiles.get_mut(served.profile);
-        let Some(Profile { replicas, plans }) = profile else {
-            return Arc::new(Plan::nowhere(record, partition, level));
+        let quorum = match self.profiles.get_mut(served.profile) {
+            Some(profile) => profile.quorum(&self.record, &self.dc, partition, level),
+            None => Arc::new(Quorum::nowhere(self.record.step, level)),
         };
-        let Some(plans) = plans.get_mut(usize::from(partition.0)) else {
-            return Arc::new(Plan::make(record, replicas, dc, partition, level));
-        };
-        if let Some(plan) = plans.iter().find(|plan| plan.level == level) {
-            return Arc::clone(plan);
-        }
-        if plans.len() >= PLANS_PER_PARTITION_MAX {
-            plans.remove(0);
-        }
-        let plan = Arc::new(Plan::make(record, replicas, dc, partition, level));
-        plans.push(Arc::clone(&plan));
-        plan
+        Plan { partition, quorum }
     }
 }
 
-impl Plan {
-    fn make(record: &Record, replicas: &Replicas, dc: &DcName, partition: PartitionId, level: Level) -> Plan {
+impl Profile {
+    fn quorum(&mut self, record: &Record, dc: &DcName, partition: PartitionId, level: Level) -> Arc<Quorum> {
+        if let Some(Some(kept)) = self.place(partition, level) {
+            return Arc::clone(kept);
+        }
+        let mut quorum = Arc::new(Quorum::make(record, &self.replicas, dc, partition, level));
+        if quorum.need.is_err() {
+            return quorum;
+        }
+        match self.shared.iter().find(|shared| **shared == quorum) {
+            Some(shared) => quorum = Arc::clone(shared),
+            None if self.shared.len() < SHARED_QUORUMS_MAX => self.shared.push(Arc::clone(&quorum)),
+            None => {}
+        }
+        if self.quorums.iter().all(|(known, _)| *known != level) {
+            self.quorums.push((level, alloc::vec![None; usize::from(record.partitions)]));
+        }
+        if let Some(place) = self.place(partition, level) {
+            *place = Some(Arc::clone(&quorum));
+        }
+        quorum
+    }
+
+    fn place(&mut self, partition: PartitionId, level: Level) -> Option<&mut Option<Arc<Quorum>>> {
+        let (_, of_level) = self.quorums.iter_mut().find(|(known, _)| *known == level)?;
+        of_level.get_mut(usize::from(partition.0))
+    }
+}
+
+impl Quorum {
+    fn make(
+        record: &Record,
+        replicas: &Replicas,
+        dc: &DcName,
+        partition: PartitionId,
+        level: Level,
+    ) -> Quorum {
         let rows: Vec<Vec<Site>> = record.rows(replicas, partition).collect();
         let mut seats: Vec<Seat> = Vec::new();
         for (nth, site) in
@@ -199,10 +247,9 @@ impl Plan {
             let read = level.need(row, dc).ok()?.total();
             Some(Need::of_row(row, strict_copies(row.len(), read)))
         };
-        Plan {
+        Quorum {
             step: record.step,
             epoch: record.placement.epoch(replicas, partition).unwrap_or_default(),
-            partition,
             level,
             need: level.need_in_rows(&rows, dc),
             durable: rows.iter().map(durable).collect::<Option<Vec<Need>>>().map(Need::of_all),
@@ -211,29 +258,12 @@ impl Plan {
         }
     }
 
-    /// These seats, and no needs: for tests of whom to ask.
-    #[cfg(test)]
-    pub fn of_seats(level: Level, seats: Vec<Seat>) -> Plan {
+    /// That of a partition without replicas.
+    fn nowhere(step: Step, level: Level) -> Quorum {
         let none = Unmeetable::Count { asked: 1, there: 0 };
-        Plan {
-            step: Step(1),
-            epoch: Step(1),
-            partition: PartitionId(0),
-            level,
-            seats,
-            need: Err(none),
-            durable: None,
-            reserves: Vec::new(),
-        }
-    }
-
-    /// The plan of a partition without replicas.
-    fn nowhere(record: &Record, partition: PartitionId, level: Level) -> Plan {
-        let none = Unmeetable::Count { asked: 1, there: 0 };
-        Plan {
-            step: record.step,
-            epoch: record.step,
-            partition,
+        Quorum {
+            step,
+            epoch: step,
             level,
             seats: Vec::new(),
             need: Err(none),
@@ -273,6 +303,48 @@ fn reserves(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use anser_model::ring::{Founding, MemberState, NodeName, RosterEntry, Weight, ZoneName};
+    use anser_model::{ClusterId, FolderId, Member};
+
+    fn ring_of(members: u8) -> Ring {
+        let dc = DcName::new("dc1").unwrap();
+        let entry = |n: u8| RosterEntry {
+            member: Member { node: NodeId([n; 16]), folder: FolderId([n; 16]) },
+            name: NodeName::new(format!("n{n}")).unwrap(),
+            dc: dc.clone(),
+            zone: ZoneName::new("z1").unwrap(),
+            weight: Weight::default(),
+            state: MemberState::Member,
+        };
+        let (cluster, roster) = (ClusterId([1; 16]), (1..=members).map(entry).collect());
+        let founding = Founding {
+            cluster,
+            cluster_name: "test".into(),
+            roster,
+            partitions: 256,
+            seed: 5,
+            mac_key: [0; 32],
+        };
+        Ring::new(Arc::new(Record::genesis(founding).unwrap()), dc)
+    }
+
+    #[test]
+    fn a_kept_plan_is_what_would_be_worked_out_anew_and_few_are_kept() {
+        // Three replicas have six orders.
+        for (members, shared_max) in [(3, 3 * 6), (20, SHARED_QUORUMS_MAX)] {
+            let mut ring = ring_of(members);
+            let served = ring.keyspace(&KeyspaceName::default()).unwrap();
+            for (n, level) in (0..5_000).zip((1..=5).map(Level::Count).cycle()) {
+                let key = Key::new(format!("{n}")).unwrap();
+                let plan = ring.plan(&served, &key, level);
+                let partition = ring.record.partition_of(served.id, &key);
+                let anew = Quorum::make(&ring.record, &ring.profiles[0].replicas, &ring.dc, partition, level);
+                assert_eq!((plan.partition, &*plan), (partition, &anew));
+            }
+            assert_eq!(ring.profiles[0].quorums.len(), 3, "levels that can be met");
+            assert!(ring.profiles[0].shared.len() <= shared_max);
+        }
+    }
 
     #[test]
     fn strict_reads_meet_each_other() {

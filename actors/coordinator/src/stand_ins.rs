@@ -95,9 +95,7 @@ mod tests {
         let reserves = vec![reserve(5, &near), reserve(6, &near), reserve(7, &[node(4)])];
         let dc = |name| DcName::new(name).unwrap();
         let sites = (1..=4).map(|n| Site { node: node(n), dc: dc(if n < 4 { "dc1" } else { "dc2" }) });
-        let mut plan = Plan::of_seats(Level::Quorum, Vec::new());
-        plan.reserves = reserves;
-        (plan, sites.collect())
+        (Plan::of_seats(Level::Quorum, Vec::new(), reserves), sites.collect())
     }
 
     #[test]

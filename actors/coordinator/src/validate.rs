@@ -4,7 +4,6 @@ use crate::failure::{behind, unmeetable};
 use crate::route::{Plan, Ring, Served};
 use crate::view::View;
 use alloc::string::ToString;
-use alloc::sync::Arc;
 use anser_model::Body;
 use anser_model::Token;
 use anser_model::ring::{Blind, Conflicts};
@@ -12,7 +11,7 @@ use anser_model::state::Seen;
 use anser_proto::client::{ContextArg, Failure, GetRequest, PutRequest, body_bytes};
 
 /// Where a put goes and what it has seen, or why it goes nowhere.
-pub(crate) fn put_order(view: &mut View, request: &PutRequest) -> Result<(Served, Arc<Plan>, Seen), Failure> {
+pub(crate) fn put_order(view: &mut View, request: &PutRequest) -> Result<(Served, Plan, Seen), Failure> {
     let limit = view.config.value_bytes_max;
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let served = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
@@ -38,7 +37,7 @@ pub(crate) fn expiry(served: &Served, request: &PutRequest) -> Option<u64> {
 }
 
 /// Where a get goes, or why it goes nowhere.
-pub(crate) fn get_order(view: &mut View, request: &GetRequest) -> Result<(Served, Arc<Plan>), Failure> {
+pub(crate) fn get_order(view: &mut View, request: &GetRequest) -> Result<(Served, Plan), Failure> {
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let served = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
     let plan = ring.plan(&served, &request.key, request.level.unwrap_or(served.read));

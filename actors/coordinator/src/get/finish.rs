@@ -4,7 +4,6 @@ use super::Get;
 use super::repair::Repair;
 use crate::failure::{small, tiny};
 use crate::view::{Turn, Verdict};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::Count;
 use anser_model::{Body, KeyState, NodeId, Token, Version};
@@ -26,7 +25,7 @@ impl Get {
         if lacking.is_empty() && (!self.is_strict() || never_written) {
             return self.reply(&merged.state, turn);
         }
-        let plan = Arc::clone(&self.plan);
+        let plan = self.plan.clone();
         let Some(durable) = plan.durable.clone() else { return Verdict::Wait };
         let holders: Vec<NodeId> = self.answers.with_digest(merged.digest, true).collect();
         let repair = Repair::new(merged, holders, durable);

@@ -5,7 +5,6 @@
 
 use super::Get;
 use crate::view::{Turn, View};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_model::{Need, NodeId};
 use anser_proto::Tick;
@@ -51,7 +50,7 @@ impl Get {
     }
 
     fn ask_stand_ins(&mut self, hoped: impl Fn(&NodeId) -> bool, turn: &mut Turn<'_>) -> bool {
-        let plan = Arc::clone(&self.plan);
+        let plan = self.plan.clone();
         let Some(need) = plan.need.as_ref().ok().filter(|_| self.is_sloppy(turn.view)) else { return false };
         let is_there = |node: &NodeId| !turn.view.is_dead(node) && self.asks.hopes_for(node) != Some(false);
         let may_come = |node: &NodeId| hoped(node) || (plan.has_reserve(node) && is_there(node));

@@ -89,7 +89,7 @@ mod tests {
             view.latency.sample(node(n), us);
         }
         let seats = (1..=6).rev().map(|n| Seat { node: node(n), local: n != 2, joins: false }).collect();
-        let plan = Plan::of_seats(Level::Quorum, seats);
+        let plan = Plan::of_seats(Level::Quorum, seats, Vec::new());
         assert_eq!(candidates(&view, &plan), [1, 6, 3, 2, 4].map(node));
     }
 

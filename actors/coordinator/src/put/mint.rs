@@ -253,7 +253,7 @@ mod tests {
         let seat = |n| Seat { node: node(n), local: n % 2 == 0, joins: false };
         let seats: Vec<Seat> = (1..=6).map(seat).collect();
         for seq in 0..50 {
-            let plan = |level| Plan::of_seats(level, seats.clone());
+            let plan = |level| Plan::of_seats(level, seats.clone(), Vec::new());
             let order = |level| minters(&view, &plan(level), Rid { writer: 1, seq }, true).0;
             let local = order(Level::LocalQuorum);
             assert!(local.len() == 3 && local.iter().all(|near| near.0[0] % 2 == 0), "{local:?}");
