@@ -8,7 +8,10 @@ use anser_model::Step;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Tick};
 use foldhash::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::VecDeque;
+
+/// Who asked, and which operation of theirs it is.
+type Asked = (Address, OpId);
 
 /// A request that waits for its answer.
 #[derive(Clone, Copy, Debug)]
@@ -20,35 +23,46 @@ struct Waiting {
     copies: usize,
 }
 
-/// The requests that wait for their answers, by who asked and which operation of theirs it is.
+/// The requests that wait for their answers.
 #[derive(Debug, Default)]
 pub(crate) struct Inflight {
-    waiting: HashMap<(Address, OpId), Waiting>,
+    /// As they came. Most are answered in that order, and need no look-up.
+    in_order: VecDeque<(Asked, Waiting)>,
+    overtaken: HashMap<Asked, Waiting>,
 }
 
 impl Inflight {
     /// Whether none waits.
     pub(crate) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+        self.in_order.is_empty() && self.overtaken.is_empty()
     }
 
     /// Notes a request that the machine is handed. The same one twice is noted twice.
     pub(crate) fn note(&mut self, request: &Envelope) {
-        let waiting = self.waiting.entry((request.from, request.op)).or_insert(Waiting {
-            to: request.to,
-            step: request.step,
-            deadline: request.deadline,
-            bytes: 0,
-            copies: 0,
-        });
-        waiting.bytes = waiting.bytes.saturating_add(request_bytes(request));
-        waiting.deadline = waiting.deadline.max(request.deadline);
-        waiting.copies += 1;
+        let Envelope { from, to, op, step, deadline, .. } = *request;
+        self.in_order.push_back((
+            (from, op),
+            Waiting { to, step, deadline, bytes: request_bytes(request), copies: 1 },
+        ));
+    }
+
+    /// Takes the first request of its kind out of the queue. Those before it are overtaken: all, if it is not there.
+    fn take_in_order(&mut self, wanted: Option<Asked>) -> Option<Waiting> {
+        while let Some((asked, waiting)) = self.in_order.pop_front() {
+            if Some(asked) == wanted {
+                return Some(waiting);
+            }
+            let all = self.overtaken.entry(asked).or_insert(Waiting { bytes: 0, copies: 0, ..waiting });
+            all.bytes = all.bytes.saturating_add(waiting.bytes);
+            all.deadline = all.deadline.max(waiting.deadline);
+            all.copies += 1;
+        }
+        None
     }
 
     /// Notes what the machine sends; the last answer to a request frees its room.
     pub(crate) fn sent(&mut self, answer: &Envelope, freed: &mut Freed) {
-        if self.waiting.is_empty() || !answer.body.is_last_answer() {
+        if self.is_empty() || !answer.body.is_last_answer() {
             return;
         }
         match &answer.body {
@@ -59,21 +73,26 @@ impl Inflight {
         }
     }
 
-    fn answered(&mut self, asked: (Address, OpId), freed: &mut Freed) {
-        let Entry::Occupied(mut entry) = self.waiting.entry(asked) else { return };
-        let waiting = entry.get_mut();
-        freed.requests += 1;
-        if waiting.copies > 1 {
-            waiting.copies -= 1;
-        } else {
+    fn answered(&mut self, asked: Asked, freed: &mut Freed) {
+        let done = match self.overtaken.get_mut(&asked) {
+            Some(waiting) if waiting.copies > 1 => {
+                waiting.copies -= 1;
+                freed.requests += 1;
+                return;
+            }
+            Some(_) => self.overtaken.remove(&asked),
+            None => self.take_in_order(Some(asked)),
+        };
+        if let Some(waiting) = done {
+            freed.requests += 1;
             freed.request_bytes += waiting.bytes;
-            entry.remove();
         }
     }
 
     /// Forgets the requests that nobody waits for any more, so that one a machine never answers can't hold room for ever.
     pub(crate) fn expire(&mut self, now: Tick, freed: &mut Freed) {
-        self.waiting.retain(|_, waiting| {
+        self.take_in_order(None);
+        self.overtaken.retain(|_, waiting| {
             let kept = waiting.deadline >= now;
             if !kept {
                 freed.requests += waiting.copies;
@@ -86,8 +105,9 @@ impl Inflight {
     /// The answers for all that waited, when the machine is gone: by who asked, so that the same events are followed by the
     /// same answers.
     pub(crate) fn crash(&mut self, freed: &mut Freed) -> Vec<Envelope> {
-        let mut answers = Vec::with_capacity(self.waiting.len());
-        for ((from, op), waiting) in self.waiting.drain() {
+        self.take_in_order(None);
+        let mut answers = Vec::with_capacity(self.overtaken.len());
+        for ((from, op), waiting) in self.overtaken.drain() {
             freed.requests += waiting.copies;
             freed.request_bytes += waiting.bytes;
             answers.push(Envelope {
@@ -110,25 +130,58 @@ mod tests {
     use anser_model::NodeId;
     use anser_proto::Role;
 
+    fn envelope(from: Role, to: Role, seq: u64, body: Body) -> Envelope {
+        let address = |role| Address { node: NodeId([1; 16]), role, slot: 0 };
+        let op = OpId { life: 3, seq };
+        Envelope { from: address(from), to: address(to), op, step: Step(1), deadline: Tick(seq), body }
+    }
+
+    fn request(seq: u64) -> Envelope {
+        let body = Body::Client(anser_proto::client::ClientRequest::DescribeRing);
+        envelope(Role::Coordinator, Role::Replica, seq, body)
+    }
+
+    #[test]
+    fn each_request_gives_its_room_back_once_in_whatever_order_they_end() {
+        for seed in 0..200 {
+            let mut random = anser_machine::Random::new(seed);
+            let (mut inflight, mut freed) = (Inflight::default(), Freed::default());
+            let (mut waiting, mut noted) = (Vec::new(), 0);
+            for _ in 0..50 {
+                let seq = random.below(6);
+                match random.below(10) {
+                    0 => {
+                        inflight.expire(Tick(seq), &mut freed);
+                        waiting.retain(|deadline| *deadline >= seq);
+                    }
+                    1..5 => {
+                        inflight.sent(&request(seq).refusal(Refusal::Busy), &mut freed);
+                        waiting.extract_if(.., |other| *other == seq).next();
+                    }
+                    5.. => {
+                        inflight.note(&request(seq));
+                        waiting.push(seq);
+                        noted += 1;
+                    }
+                }
+                assert_eq!(
+                    (noted - freed.requests, inflight.is_empty()),
+                    (waiting.len(), waiting.is_empty())
+                );
+            }
+            let crashed = inflight.crash(&mut freed).into_iter().map(|answer| answer.op.seq);
+            assert!(crashed.eq(std::collections::BTreeSet::from_iter(waiting)), "seed {seed}");
+            assert_eq!((freed.requests, freed.request_bytes), (noted, noted * request_bytes(&request(0))));
+        }
+    }
+
     #[test]
     fn a_message_that_answers_several_frees_the_room_of_each() {
-        let address = |role| Address { node: NodeId([1; 16]), role, slot: 0 };
-        let envelope = |from, to, seq, body| Envelope {
-            from: address(from),
-            to: address(to),
-            op: OpId { life: 3, seq },
-            step: Step(1),
-            deadline: Tick(9),
-            body,
-        };
         let mut inflight = Inflight::default();
-        for seq in 0..3 {
-            let request = Body::Client(anser_proto::client::ClientRequest::DescribeRing);
-            inflight.note(&envelope(Role::Coordinator, Role::Replica, seq, request));
-        }
+        (0..3).for_each(|seq| inflight.note(&request(seq)));
         let all = Body::Replicated(ReplicaReply::DurableAll { seqs: vec![0, 2, 7] });
         let mut freed = Freed::default();
         inflight.sent(&envelope(Role::Replica, Role::Coordinator, 0, all), &mut freed);
-        assert_eq!((freed.requests, inflight.waiting.len()), (2, 1));
+        assert_eq!((freed.requests, inflight.overtaken.len()), (2, 1));
     }
 }
