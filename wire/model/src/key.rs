@@ -3,7 +3,7 @@
 use alloc::string::String;
 use bytes::Bytes;
 use core::fmt;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// Longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 16 * 1024;
@@ -13,8 +13,8 @@ pub const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const KEYSPACE_NAME_BYTES_MAX: usize = 64;
 
 /// A key: 1 byte to 16 KiB of anything.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Bytes", into = "Bytes")]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "Bytes")]
 pub struct Key(Bytes);
 
 /// Why some bytes are no key. Nothing was stored.
@@ -64,6 +64,13 @@ impl From<Key> for Bytes {
     }
 }
 
+// By hand, since `into` would clone it.
+impl Serialize for Key {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.serialize(serializer)
+    }
+}
+
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Key({})", self.0.escape_ascii())
@@ -80,8 +87,8 @@ impl fmt::Display for Key {
 }
 
 /// A keyspace's name: `[a-z0-9_-]{1,64}`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "String")]
 pub struct KeyspaceName(String);
 
 /// A text that is no keyspace name.
@@ -125,6 +132,13 @@ impl TryFrom<String> for KeyspaceName {
 impl From<KeyspaceName> for String {
     fn from(name: KeyspaceName) -> String {
         name.0
+    }
+}
+
+// By hand, since `into` would clone it.
+impl Serialize for KeyspaceName {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.serialize(serializer)
     }
 }
 

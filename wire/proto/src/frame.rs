@@ -115,12 +115,18 @@ struct Appender<'a>(&'a mut BytesMut);
 impl postcard::ser_flavors::Flavor for Appender<'_> {
     type Output = ();
 
+    #[inline]
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.put_u8(byte);
+        self.0.extend_from_slice(&[byte]);
         Ok(())
     }
 
+    #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        // Most numbers have one byte, which is not worth a call of `memcpy`.
+        if let [byte] = bytes {
+            return self.try_push(*byte);
+        }
         self.0.extend_from_slice(bytes);
         Ok(())
     }
