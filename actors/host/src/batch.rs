@@ -50,6 +50,14 @@ impl Batch {
         }
     }
 
+    /// The messages that come next, so many at most.
+    pub(crate) fn ahead(&self, count: usize) -> &[Envelope] {
+        match self {
+            Batch::Envelopes(rest) => rest.as_slice().get(..count).unwrap_or(rest.as_slice()),
+            Batch::Feedback(_) | Batch::Facts(_) => &[],
+        }
+    }
+
     pub(crate) fn next(&mut self) -> Option<Event> {
         match self {
             Batch::Envelopes(rest) => rest.next().map(Event::Message),

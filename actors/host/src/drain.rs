@@ -22,16 +22,28 @@ impl Host {
             self.step(now, Event::Fact(fact));
         }
         self.time_out_if_due(now);
+        let mut is_first = true;
         while self.budget > 0 {
             let Some(event) = self.batch.next() else { break };
             self.taken += 1;
             self.take(now, event);
+            // Not before the first step: a batch gets shorter even if this panics each time.
+            if std::mem::take(&mut is_first) {
+                self.prefetch();
+            }
         }
         self.time_out_if_due(now);
         self.expire_if_due(now);
         let machine = self.machine.as_ref().and_then(|machine| machine.next_timeout()).map(|(at, _)| at);
         let expiry = (!self.inflight.is_empty()).then_some(self.expire_at);
         machine.into_iter().chain(expiry).min()
+    }
+
+    /// Shows the machine the other messages of this drain.
+    fn prefetch(&self) {
+        if let (Some(machine), ahead @ [_, _, ..]) = (&self.machine, self.batch.ahead(self.budget as usize)) {
+            machine.prefetch(ahead);
+        }
     }
 
     /// Takes an event off the mailbox.

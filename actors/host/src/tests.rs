@@ -97,6 +97,14 @@ impl Machine for Toy {
         }
     }
 
+    fn prefetch(&self, messages: &[Envelope]) {
+        for message in messages {
+            if let Body::Client(ClientRequest::Get(get)) = &message.body {
+                assert_ne!(get.key.as_bytes(), "omen");
+            }
+        }
+    }
+
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
         self.timeout.map(|at| (at, "toy"))
     }

@@ -1,19 +1,34 @@
 //! A memtable's map: store keys in order, with what is held for each.
 //!
-//! A look-up waits for memory, not for the processor. So the tree holds only the first eight bytes of keys, which end in bits of their hash,
-//! and is a quarter as large as one of whole entries. The few keys that begin alike lie in a bucket. Keeps: buckets are sorted, and none is
-//! empty.
+//! A look-up waits for memory, not for the processor. So it goes through no tree: a hash table finds the first eight bytes of the key, which
+//! end in bits of its hash, and the few keys that begin alike lie in a bucket. [`Words`] gives their order. Keeps: it and the tables
+//! have the same words; buckets are sorted, and none is empty; nothing goes by a table's own order.
 
 use crate::frozen::{Headed, Stored};
-use alloc::collections::{BTreeMap, btree_map};
+use crate::words::{Words, WordsFrom};
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::hint::black_box;
+use core::ops::Range;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
 
-type Bucket = Vec<(Headed, Stored)>;
+/// Hash tables of one map. One that grows moves all that it holds, while the shard waits.
+const TABLES: usize = 32;
+/// So much of a state is prefetched. The processor follows longer ones by itself.
+const PREFETCH_BYTES_MAX: usize = 256;
+const CACHE_LINE_BYTES: usize = 64;
+
+/// Without spare room, which would be memory that no memtable counts.
+type Bucket = Box<[(Headed, Stored)]>;
+type Table = HashMap<u64, Bucket, FixedState>;
 
 /// Store keys with what a memtable holds for them, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entries {
-    buckets: BTreeMap<u64, Bucket>,
+    words: Words,
+    buckets: Buckets,
     len: usize,
 }
 
@@ -21,11 +36,27 @@ pub struct Entries {
 #[derive(Clone, Debug)]
 pub struct EntriesFrom<'a> {
     bucket: core::slice::Iter<'a, (Headed, Stored)>,
-    buckets: btree_map::Range<'a, u64, Bucket>,
+    words: WordsFrom<'a>,
+    buckets: &'a Buckets,
+}
+
+/// The buckets, by the first word of their keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Buckets(Box<[Table; TABLES]>);
+
+#[expect(clippy::indexing_slicing, reason = "a remainder is less than its divisor")]
+impl Buckets {
+    fn get(&self, word: u64) -> &[(Headed, Stored)] {
+        self.0[word as usize % TABLES].get(&word).map_or(&[], |bucket| bucket)
+    }
+
+    fn table_of(&mut self, word: u64) -> &mut Table {
+        &mut self.0[word as usize % TABLES]
+    }
 }
 
 /// Where a key is in its bucket, or where it would be.
-fn find(bucket: &Bucket, key: &Headed) -> Result<usize, usize> {
+fn find(bucket: &[(Headed, Stored)], key: &Headed) -> Result<usize, usize> {
     bucket.binary_search_by(|(other, _)| other.cmp(key))
 }
 
@@ -42,22 +73,50 @@ impl Entries {
 
     /// What is held for a key.
     pub fn get(&self, key: &Headed) -> Option<&Stored> {
-        let bucket = self.buckets.get(&key.first_word())?;
+        let bucket = self.buckets.get(key.first_word());
         bucket.get(find(bucket, key).ok()?).map(|(_, stored)| stored)
+    }
+
+    /// Brings into the processor's cache what is held for keys that begin with these eight bytes (big endian).
+    ///
+    /// A look-up waits for table, bucket and state in turn. Here each of these steps is taken for all keys before the next, so the waits overlap.
+    pub fn prefetch(&self, words: &[u64]) {
+        let mut found = Vec::with_capacity(words.len());
+        found.extend(words.iter().filter_map(|word| self.buckets.get(*word).first()));
+        for (key, stored) in &found {
+            black_box((
+                key.first_word(),
+                key.as_bytes().len(),
+                stored.counts,
+                stored.state.len(),
+                stored.lsn,
+            ));
+        }
+        for (_, Stored { state, .. }) in &found {
+            let front = state.get(..PREFETCH_BYTES_MAX).unwrap_or(state);
+            let lines = front.iter().step_by(CACHE_LINE_BYTES).chain(front.last());
+            // Its count of references lies elsewhere.
+            black_box((lines.fold(0, |sum, byte| sum ^ byte), state.is_unique()));
+        }
     }
 
     /// Holds this for a key, and gives what was held before. [`Stored::replaces`] stays as the key's first entry had it.
     pub fn insert(&mut self, key: Headed, stored: Stored) -> Option<Stored> {
-        let bucket = self.buckets.entry(key.first_word()).or_default();
+        let word = key.first_word();
+        let bucket = self.buckets.table_of(word).entry(word).or_default();
         match find(bucket, &key) {
             Ok(at) => {
                 let (_, held) = bucket.get_mut(at)?;
                 Some(core::mem::replace(held, Stored { replaces: held.replaces, ..stored }))
             }
             Err(at) => {
-                // Spare room would be memory that no memtable counts.
-                bucket.reserve_exact(1);
-                bucket.insert(at, (key, stored));
+                if bucket.is_empty() {
+                    self.words.add(word);
+                }
+                let mut grown = core::mem::take(bucket).into_vec();
+                grown.reserve_exact(1);
+                grown.insert(at, (key, stored));
+                *bucket = grown.into();
                 self.len += 1;
                 None
             }
@@ -66,34 +125,60 @@ impl Entries {
 
     /// All of them.
     pub fn iter(&self) -> EntriesFrom<'_> {
-        EntriesFrom { bucket: [].iter(), buckets: self.buckets.range(..) }
+        EntriesFrom { bucket: [].iter(), words: self.words.range(0), buckets: &self.buckets }
     }
 
     /// Those from a key on.
     pub fn range(&self, from: &Headed) -> EntriesFrom<'_> {
-        let mut buckets = self.buckets.range(from.first_word()..);
-        let first = buckets
-            .next()
-            .and_then(|(_, bucket)| bucket.get(bucket.partition_point(|(key, _)| key < from)..));
-        EntriesFrom { bucket: first.unwrap_or_default().iter(), buckets }
+        let mut words = self.words.range(from.first_word());
+        let first = words.next().map(|word| self.buckets.get(*word)).unwrap_or_default();
+        let (_, first) = first.split_at(first.partition_point(|(key, _)| key < from));
+        EntriesFrom { bucket: first.iter(), words, buckets: &self.buckets }
     }
 
-    /// The same, to be changed.
-    pub fn range_mut(&mut self, from: Headed) -> impl Iterator<Item = (&Headed, &mut Stored)> {
-        let entries = self.buckets.range_mut(from.first_word()..).flat_map(|(_, bucket)| bucket);
-        entries.skip_while(move |(key, _)| *key < from).map(|(key, stored)| (&*key, stored))
-    }
-
-    /// Takes out those of a range of keys; `gone` sees each.
-    pub fn remove(&mut self, keys: core::ops::Range<Headed>, mut gone: impl FnMut(&Headed, &Stored)) {
-        let emptied = |_: &u64, bucket: &mut Bucket| {
-            for (key, stored) in bucket.extract_if(.., |(key, _)| keys.contains(key)) {
-                self.len -= 1;
-                gone(&key, &stored);
+    /// Changes those from a key on, up to the first that is not `within`.
+    pub fn change(&mut self, from: &Headed, within: impl Fn(&Headed) -> bool, change: impl Fn(&mut Stored)) {
+        for word in self.words.range(from.first_word()) {
+            let bucket = self.buckets.table_of(*word).get_mut(word).into_iter().flatten();
+            for (key, stored) in bucket.filter(|(key, _)| key >= from) {
+                if !within(key) {
+                    return;
+                }
+                change(stored);
             }
-            bucket.is_empty()
-        };
-        self.buckets.extract_if(keys.start.first_word()..=keys.end.first_word(), emptied).for_each(drop);
+        }
+    }
+
+    /// Takes out those of some ranges of keys; `gone` sees each.
+    pub fn remove(
+        &mut self,
+        ranges: impl IntoIterator<Item = Range<Headed>>,
+        mut gone: impl FnMut(&Headed, &Stored),
+    ) {
+        let mut emptied = BTreeSet::new();
+        for keys in ranges {
+            let words = self.words.range(keys.start.first_word());
+            for word in words.take_while(|word| **word <= keys.end.first_word()) {
+                let table = self.buckets.table_of(*word);
+                let mut bucket = table.remove(word).unwrap_or_default().into_vec();
+                for (key, stored) in bucket.extract_if(.., |(key, _)| keys.contains(key)) {
+                    self.len -= 1;
+                    gone(&key, &stored);
+                }
+                if bucket.is_empty() {
+                    emptied.insert(*word);
+                } else {
+                    table.insert(*word, bucket.into());
+                }
+            }
+        }
+        self.words.remove(emptied);
+    }
+
+    /// Gives all of them away, in order.
+    pub fn into_all(self) -> impl Iterator<Item = (Headed, Stored)> {
+        let Entries { words, mut buckets, .. } = self;
+        words.into_sorted().into_iter().filter_map(move |word| buckets.table_of(word).remove(&word)).flatten()
     }
 }
 
@@ -102,18 +187,9 @@ impl<'a> Iterator for EntriesFrom<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.bucket.len() == 0 {
-            self.bucket = self.buckets.next()?.1.iter();
+            self.bucket = self.buckets.get(*self.words.next()?).iter();
         }
         self.bucket.next().map(|(key, stored)| (key, stored))
-    }
-}
-
-impl IntoIterator for Entries {
-    type Item = (Headed, Stored);
-    type IntoIter = core::iter::Flatten<btree_map::IntoValues<u64, Bucket>>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.buckets.into_values().flatten()
     }
 }
 
@@ -131,6 +207,7 @@ impl FromIterator<(Headed, Stored)> for Entries {
 mod tests {
     use super::*;
     use crate::{Lsn, Random, Voided};
+    use alloc::collections::BTreeMap;
     use anser_model::merkle::Fingerprint;
     use bytes::Bytes;
 
@@ -146,12 +223,13 @@ mod tests {
         let (mut entries, mut map) = (Entries::default(), BTreeMap::new());
         for lsn in (0..5_000).map(Lsn) {
             let (key, other) = (any_key(&mut random), any_key(&mut random));
-            if key < other && random.below(10) == 0 {
+            if random.below(10) == 0 {
+                let ranges = [key..other.clone(), any_key(&mut random)..any_key(&mut random)];
                 let mut gone = Vec::new();
-                entries.remove(key.clone()..other.clone(), |key, stored| {
-                    gone.push((key.clone(), stored.clone()))
-                });
-                assert!(map.extract_if(key..other.clone(), |_, _| true).eq(gone));
+                entries.remove(ranges.clone(), |key, stored| gone.push((key.clone(), stored.clone())));
+                let expected =
+                    ranges.map(|keys| Vec::from_iter(map.extract_if(.., |key, _| keys.contains(key))));
+                assert_eq!(gone, expected.concat());
             } else {
                 let stored =
                     Stored { state: Bytes::new(), lsn, counts: Fingerprint::NONE, replaces: Voided::NOTHING };
@@ -160,7 +238,12 @@ mod tests {
             assert_eq!((entries.len(), entries.get(&other)), (map.len(), map.get(&other)));
             assert!(entries.iter().eq(&map));
             assert!(entries.range(&other).eq(map.range(&other..)));
-            assert!(entries.range_mut(other.clone()).eq(map.range_mut(other..)));
+            let end = any_key(&mut random);
+            entries.change(&other, |key| *key != end, |stored| stored.lsn = lsn);
+            map.range_mut(other..)
+                .take_while(|(key, _)| **key != end)
+                .for_each(|(_, stored)| stored.lsn = lsn);
+            assert!(entries.clone().into_all().eq(map.clone()));
         }
     }
 }

@@ -15,6 +15,7 @@ mod frozen;
 mod outbox;
 mod random;
 mod table;
+mod words;
 
 pub use count::{Count, Op, OutcomeKind};
 pub use disk::{Asker, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, Lsn, SlotName, Ticket};
@@ -29,9 +30,9 @@ pub use outbox::{Effect, Outbox};
 pub use random::Random;
 pub use table::{Group, GroupTrees, Inputs, StoredTable, TableId, TableSummary};
 
-use anser_proto::Tick;
 /// What disks are asked about, for whoever leans on this crate alone.
 pub use anser_proto::Version;
+use anser_proto::{Envelope, Tick};
 
 /// What time it is, as the host hands it in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,6 +49,9 @@ pub struct Now {
 pub trait Machine: Send {
     /// Takes one event.
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox);
+
+    /// These messages come next: it may bring what they need into the processor's cache. A host need not tell.
+    fn prefetch(&self, _messages: &[Envelope]) {}
 
     /// When `handle_timeout` wants to be called next, and why.
     fn next_timeout(&self) -> Option<(Tick, &'static str)>;

@@ -326,6 +326,12 @@ impl Holdings {
         StoreKey::new(partition, keyspace, within, key)
     }
 
+    /// How that begins.
+    pub fn first_word(&self, keyspace: KeyspaceId, key: &Key) -> u64 {
+        let (partition, within) = self.record.place_of(keyspace, key);
+        StoreKey::first_word(partition, keyspace, within)
+    }
+
     /// The partition of a key.
     pub fn partition_of(&self, keyspace: KeyspaceId, key: &Key) -> PartitionId {
         self.record.partition_of(keyspace, key)

@@ -36,7 +36,7 @@ pub(crate) fn merge(
     if present == Some(&sent) {
         return Ok((Stored::Unchanged, 0));
     }
-    let other = KeyState::decode(&sent).map_err(Unreadable::Sent)?;
+    let other = KeyState::decode_shared(&sent).map_err(Unreadable::Sent)?;
     if other.context().get(&actor) > counter {
         return Ok((Stored::Clone, 0));
     }
@@ -45,7 +45,7 @@ pub(crate) fn merge(
         let stored = if is_empty { Stored::Unchanged } else { Stored::Changed(other, sent) };
         return Ok((stored, 0));
     };
-    let mut state = KeyState::decode(present).map_err(Unreadable::Present)?;
+    let mut state = KeyState::decode_shared(present).map_err(Unreadable::Present)?;
     let merged = state.merge(&other);
     let stored = match merged.changed {
         false => Stored::Unchanged,

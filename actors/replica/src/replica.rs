@@ -250,6 +250,10 @@ impl Machine for Replica {
         }
     }
 
+    fn prefetch(&self, messages: &[Envelope]) {
+        self.prefetch_keys(messages);
+    }
+
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
         match self.shard.phase {
             Phase::New => Some((Tick(0), "recover")),

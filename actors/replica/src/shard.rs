@@ -72,7 +72,7 @@ impl Loaded {
 
     fn decoded(&self) -> Result<KeyState, Broken> {
         let Some(bytes) = &self.state else { return Ok(KeyState::default()) };
-        KeyState::decode(bytes).map_err(|_| Broken::State)
+        KeyState::decode_shared(bytes).map_err(|_| Broken::State)
     }
 }
 

@@ -339,6 +339,11 @@ impl Engine {
         self.in_memory(key).unwrap_or_else(|| self.in_tables(key, 0, out))
     }
 
+    /// Prepares lookups in the active memtable, of keys by their [`StoreKey::first_word`]. Nothing changes but the time that they take.
+    pub fn prefetch(&self, words: &[u64]) {
+        self.active.entries().prefetch(words);
+    }
+
     /// Goes on with a lookup, now that its block is here.
     pub fn resume(&mut self, search: Search, content: Bytes, out: &mut Outbox) -> Lookup {
         let Search { key, table, block, place, generation } = search;

@@ -10,7 +10,7 @@ use anser_model::merkle::{Fingerprint, TreeId};
 use bytes::Bytes;
 
 /// What an entry is counted beside its key and state: the key's head, two `Bytes`, a position, two fingerprints, a length, its share of
-/// the map's nodes, and the frame of the record that its state lies in.
+/// the map's order and tables, and the frame of the record that its state lies in.
 pub const ENTRY_OVERHEAD_BYTES: usize = 272;
 
 /// An ordered map of whole states, each with the log position that wrote it.
@@ -57,24 +57,20 @@ impl Memtable {
 
     /// What is older than this memtable is void, of all keys from `from` on that begin as `within` says.
     pub fn replaces_nothing(&mut self, from: Headed, within: impl Fn(&[u8]) -> bool) {
-        for (key, stored) in self.entries.range_mut(from) {
-            if !within(key.as_bytes()) {
-                return;
-            }
-            stored.replaces = Voided::NOTHING;
-        }
+        self.entries.change(&from, |key| within(key.as_bytes()), |stored| stored.replaces = Voided::NOTHING);
     }
 
     /// All keys of these trees go.
     pub fn drop_trees(&mut self, trees: &BTreeSet<TreeId>) {
         self.drops += 1;
-        for tree in trees {
+        let ranges = trees.iter().map(|tree| {
             let [from, to] = [prefix_of(*tree), behind(*tree)].map(|end| Headed::from(Bytes::from(end)));
-            self.entries.remove(from..to, |key, stored| {
-                let bytes = 2 * key.as_bytes().len() + stored.state.len() + ENTRY_OVERHEAD_BYTES;
-                self.bytes = self.bytes.saturating_sub(bytes);
-            });
-        }
+            from..to
+        });
+        self.entries.remove(ranges, |key, stored| {
+            let bytes = 2 * key.as_bytes().len() + stored.state.len() + ENTRY_OVERHEAD_BYTES;
+            self.bytes = self.bytes.saturating_sub(bytes);
+        });
         if self.entries.is_empty() {
             // It keeps nothing of the log any more.
             (self.bytes, self.logged, self.drops) = (0, 0, 0);

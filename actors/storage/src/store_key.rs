@@ -55,6 +55,11 @@ impl StoreKey {
         StoreKey::new(partition, keyspace, within, key)
     }
 
+    /// The first eight bytes of all keys of a place, big endian.
+    pub fn first_word(partition: PartitionId, keyspace: KeyspaceId, within: Within) -> u64 {
+        u64::from(partition.0) << 48 | u64::from(keyspace.0) << 16 | u64::from(within.0 >> 16)
+    }
+
     /// What comes right before all keys of a place, and behind all before it.
     pub fn before(partition: PartitionId, keyspace: KeyspaceId, within: Within) -> Bytes {
         let parts = [&partition.0.to_be_bytes()[..], &keyspace.0.to_be_bytes(), &within.0.to_be_bytes()];
@@ -104,6 +109,8 @@ mod tests {
         let a = of(1, 2, 0x0304_0506, "k");
         assert_eq!(a.as_bytes().as_ref(), b"\x00\x01\x00\x00\x00\x02\x03\x04\x05\x06k");
         assert_eq!(a.parts(), Some((PartitionId(1), KeyspaceId(2), key("k"))));
+        let word = StoreKey::first_word(PartitionId(1), KeyspaceId(2), Within(0x0304_0506));
+        assert!(a.as_bytes().starts_with(&word.to_be_bytes()));
         assert!(a < of(256, 0, 0, "a"));
         assert!(a < of(1, 256, 0, "a"));
         assert!(a < of(1, 2, 0x0401_0101, "a"));

@@ -19,6 +19,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use settled::Settled;
+use smallvec::SmallVec;
 
 /// Most live versions of a key; a write that would make one more is refused.
 pub const SIBLINGS_MAX: usize = 64;
@@ -188,21 +189,26 @@ impl KeyState {
     /// A hash of the sorted live dots with their tombstone flags: equal digests mean that a reader is shown the same.
     /// Persisted in hash trees, so its value never changes.
     pub fn digest(&self) -> u64 {
-        let mut dots: Vec<(Dot, bool)> = Vec::with_capacity(self.live.len());
+        xxhash_rust::xxh3::xxh3_64(&self.live_dots(DIGEST_VERSION))
+    }
+
+    /// What digests and fingerprints are hashes of: their version, then the sorted live dots, each with its tombstone flag.
+    pub(crate) fn live_dots(&self, hash_version: u8) -> SmallVec<[u8; 128]> {
+        let mut dots: SmallVec<[(Dot, bool); 2]> = SmallVec::new();
         for (_, version) in &self.live {
             let tombstone = version.body == Body::Tombstone;
             dots.extend(version.dots.iter().map(|dot| (*dot, tombstone)));
         }
         dots.sort_unstable();
-        let mut bytes = Vec::with_capacity(1 + 33 * dots.len());
-        bytes.push(DIGEST_VERSION);
+        let mut bytes = SmallVec::new();
+        bytes.push(hash_version);
         for (dot, tombstone) in dots {
             bytes.extend_from_slice(&dot.actor.node.0);
             bytes.extend_from_slice(&dot.actor.life.0.to_le_bytes());
             bytes.extend_from_slice(&dot.counter.to_le_bytes());
             bytes.push(u8::from(tombstone));
         }
-        xxhash_rust::xxh3::xxh3_64(&bytes)
+        bytes
     }
 
     /// Where a request's live version is, or where it would be.

@@ -23,6 +23,17 @@ fn a_panicking_machine_heals_and_messages_behind_the_poison_are_answered() {
 }
 
 #[test]
+fn a_message_that_no_prefetch_survives_holds_nothing_up_for_good() {
+    virtually(async {
+        let scene = Scene::new(config());
+        scene.actor.deliver(vec![ask(1, "a"), ask(2, "b"), ask(3, "omen"), ask(4, "c"), ask(5, "d")]);
+        scene.sent(5).await;
+        assert_eq!(scene.desk.answers(), answers(&[1, 2, 3, 4, 5].map(|seq| (seq, "ok"))));
+        assert_eq!(scene.actor.status().restarts, 2);
+    });
+}
+
+#[test]
 fn what_a_panic_leaves_unanswered_is_answered_in_a_fixed_order() {
     virtually(async {
         let scene = Scene::new(config());

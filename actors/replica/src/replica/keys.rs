@@ -8,8 +8,8 @@ use crate::shard::{Broken, Loaded, Phase, Terms};
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox, TableId, Ticket};
 use anser_model::merkle::TreeId;
-use anser_proto::replicate::Place;
-use anser_proto::{Refusal, Role};
+use anser_proto::replicate::{Place, ReplicaRequest};
+use anser_proto::{Body, Envelope, Refusal, Role};
 use anser_storage::{Lookup, Search, StoreKey};
 use bytes::Bytes;
 
@@ -70,6 +70,23 @@ impl Replica {
                 None
             }
         }
+    }
+
+    /// Prepares the look-ups that these messages will lead to.
+    pub(super) fn prefetch_keys(&self, messages: &[Envelope]) {
+        let Some(holdings) = &self.holdings else { return };
+        let mut words = Vec::with_capacity(messages.len());
+        for message in messages {
+            if let Body::Replicate(
+                ReplicaRequest::ReadState { place, key, .. }
+                | ReplicaRequest::StoreState { place, key, .. }
+                | ReplicaRequest::MintVersion { place, key, .. },
+            ) = &message.body
+            {
+                words.push(holdings.first_word(place.keyspace, key));
+            }
+        }
+        self.shard.engine.prefetch(&words);
     }
 
     /// Looks the key up; carries the operation out, or lets it wait for a block.

@@ -50,7 +50,7 @@ impl FlushedMemtables {
         for (_, frozen) in self.0.extract_if(.., due) {
             let Some(Frozen { entries, .. }) = Arc::into_inner(frozen) else { continue };
             let slice = TimeSlice::begin();
-            entries.into_iter().for_each(|entry| {
+            entries.into_all().for_each(|entry| {
                 drop(entry);
                 slice.yield_if_over();
             });

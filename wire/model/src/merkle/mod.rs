@@ -16,9 +16,8 @@ mod tree;
 #[cfg(test)]
 mod tests;
 
-use crate::id::{Dot, KeyspaceId, PartitionId};
-use crate::state::{Body, KeyState};
-use alloc::vec::Vec;
+use crate::id::{KeyspaceId, PartitionId};
+use crate::state::KeyState;
 use core::ops::{Add, AddAssign, Neg, Sub};
 pub use delta::Delta;
 pub use tree::Tree;
@@ -26,8 +25,6 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// The version of what is hashed, hashed with it.
 const VERSION: u8 = 1;
-/// Bytes of a dot with its flag.
-const DOT_BYTES: usize = 33;
 /// Children of a node, as a power of two.
 const WAY_BITS: u32 = 4;
 /// Children of a node.
@@ -77,20 +74,7 @@ impl Fingerprint {
         if state.live().is_empty() {
             return Fingerprint::NONE;
         }
-        let mut dots: Vec<(Dot, bool)> = Vec::with_capacity(state.live().len());
-        for (_, version) in state.live() {
-            let tombstone = version.body == Body::Tombstone;
-            dots.extend(version.dots.iter().map(|dot| (*dot, tombstone)));
-        }
-        dots.sort_unstable();
-        let mut bytes = Vec::with_capacity(1 + store_key.len() + DOT_BYTES * dots.len());
-        bytes.push(VERSION);
-        for (dot, tombstone) in dots {
-            bytes.extend_from_slice(&dot.actor.node.0);
-            bytes.extend_from_slice(&dot.actor.life.0.to_le_bytes());
-            bytes.extend_from_slice(&dot.counter.to_le_bytes());
-            bytes.push(u8::from(tombstone));
-        }
+        let mut bytes = state.live_dots(VERSION);
         // Behind the dots, which are all of one length: nothing else reads the same.
         bytes.extend_from_slice(store_key);
         Fingerprint(xxh3_128(&bytes))

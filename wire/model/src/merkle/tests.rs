@@ -1,6 +1,7 @@
 //! Golden fingerprints, and single steps. The laws are in the crate's property tests.
 
 use super::*;
+use crate::Body;
 use crate::id::{Actor, Life, NodeId, Rid};
 use crate::ring::Within;
 use crate::state::{Seen, Write};

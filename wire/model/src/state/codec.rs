@@ -59,10 +59,21 @@ impl KeyState {
 
     /// Reads a state back. Total, and in memory bounded by the input's length.
     pub fn decode(bytes: &[u8]) -> Result<KeyState, BadState> {
+        KeyState::decode_with(bytes, Bytes::copy_from_slice)
+    }
+
+    /// The same without copying values: each keeps all of `bytes` in memory. For a state that is soon dropped.
+    pub fn decode_shared(bytes: &Bytes) -> Result<KeyState, BadState> {
+        KeyState::decode_with(bytes, |value| bytes.slice_ref(value))
+    }
+
+    fn decode_with(bytes: &[u8], keep: impl Fn(&[u8]) -> Bytes) -> Result<KeyState, BadState> {
         let mut reader = Reader::new(bytes);
         let state = match reader.byte() {
-            Some(KIND) => read_state(&mut reader),
-            Some(KIND_SWEPT) => read_state(&mut reader).and_then(|state| read_swept(&mut reader, state)),
+            Some(KIND) => read_state(&mut reader, keep),
+            Some(KIND_SWEPT) => {
+                read_state(&mut reader, keep).and_then(|state| read_swept(&mut reader, state))
+            }
             Some(kind) => return Err(BadState::UnknownKind(kind)),
             None => None,
         };
@@ -137,12 +148,12 @@ fn read_swept(reader: &mut Reader<'_>, mut state: KeyState) -> Option<KeyState> 
     state.live.iter().all(|live| stamp(live) >= swept).then_some(state)
 }
 
-fn read_state(reader: &mut Reader<'_>) -> Option<KeyState> {
+fn read_state(reader: &mut Reader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeyState> {
     let context = reader.context()?;
     let count = reader.count(VERSION_BYTES_MIN)?;
     let mut live: Vec<(Rid, Version)> = Vec::with_capacity(count);
     for _ in 0..count {
-        let (rid, version) = read_version(reader, &context)?;
+        let (rid, version) = read_version(reader, &context, &keep)?;
         if live.last().is_some_and(|(last, _)| *last >= rid) {
             return None;
         }
@@ -160,7 +171,11 @@ fn read_state(reader: &mut Reader<'_>) -> Option<KeyState> {
     (apart && dots_are_distinct(&live)).then_some(KeyState { context, live, settled, swept: None })
 }
 
-fn read_version(reader: &mut Reader<'_>, context: &Context) -> Option<(Rid, Version)> {
+fn read_version(
+    reader: &mut Reader<'_>,
+    context: &Context,
+    keep: impl Fn(&[u8]) -> Bytes,
+) -> Option<(Rid, Version)> {
     let rid = Rid { writer: u128::from_le_bytes(reader.array()?), seq: reader.varint()? };
     let count = reader.count(DOT_BYTES_MIN)?;
     let mut dots: Vec<Dot> = Vec::with_capacity(count);
@@ -182,7 +197,7 @@ fn read_version(reader: &mut Reader<'_>, context: &Context) -> Option<(Rid, Vers
     let expires = if flags & FLAG_EXPIRES == 0 { None } else { Some(reader.varint()?) };
     let body = if flags & FLAG_TOMBSTONE == 0 {
         let length = reader.count(1)?;
-        Body::Value(Bytes::copy_from_slice(reader.take(length)?))
+        Body::Value(keep(reader.take(length)?))
     } else {
         Body::Tombstone
     };

@@ -282,6 +282,7 @@ fn broken_bytes_are_refused() {
     for at in 1..bytes.len() {
         let mut altered = bytes.to_vec();
         altered[at] ^= 0x41;
+        assert_eq!(KeyState::decode_shared(&altered.clone().into()), KeyState::decode(&altered));
         if let Ok(other) = KeyState::decode(&altered) {
             assert_ne!(other, state);
             assert_eq!(other.encode().as_ref(), altered);

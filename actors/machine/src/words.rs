@@ -1,0 +1,106 @@
+//! The order of a memtable: the first eight bytes of its keys, as a sorted set of numbers.
+//!
+//! An insert into a large tree waits for memory at each level. Here new words go into a tree that fits the processor's cache, which is
+//! merged into a sorted vector when it is full.
+
+use alloc::collections::{BTreeSet, btree_set};
+use alloc::vec::Vec;
+use core::iter::Peekable;
+
+/// Most words that are not merged yet. A merge passes over all others.
+const RECENT_MAX: usize = 4096;
+
+/// The set. No word is in both of its parts.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Words {
+    merged: Vec<u64>,
+    recent: BTreeSet<u64>,
+}
+
+/// Words from one on, in order.
+#[derive(Clone, Debug)]
+pub(crate) struct WordsFrom<'a> {
+    merged: &'a [u64],
+    recent: Peekable<btree_set::Range<'a, u64>>,
+}
+
+impl Words {
+    /// Adds one that it does not have.
+    pub fn add(&mut self, word: u64) {
+        self.recent.insert(word);
+        if self.recent.len() >= RECENT_MAX {
+            self.merge();
+        }
+    }
+
+    /// Takes out some that it has, in one pass over all.
+    pub fn remove(&mut self, gone: BTreeSet<u64>) {
+        if !gone.is_empty() {
+            self.merge();
+            let mut gone = gone.into_iter().peekable();
+            self.merged.retain(|word| gone.next_if_eq(word).is_none());
+        }
+    }
+
+    /// Those from one on.
+    pub fn range(&self, from: u64) -> WordsFrom<'_> {
+        let (_, merged) = self.merged.split_at(self.merged.partition_point(|word| *word < from));
+        WordsFrom { merged, recent: self.recent.range(from..).peekable() }
+    }
+
+    /// All of them, in order.
+    pub fn into_sorted(mut self) -> Vec<u64> {
+        self.merge();
+        self.merged
+    }
+
+    fn merge(&mut self) {
+        self.merged.extend(core::mem::take(&mut self.recent));
+        // The stable sort finds the two sorted parts, and takes linear time.
+        self.merged.sort();
+    }
+}
+
+impl PartialEq for Words {
+    fn eq(&self, other: &Words) -> bool {
+        self.range(0).eq(other.range(0))
+    }
+}
+
+impl Eq for Words {}
+
+impl<'a> Iterator for WordsFrom<'a> {
+    type Item = &'a u64;
+
+    fn next(&mut self) -> Option<&'a u64> {
+        let merged = self.merged.first();
+        let recent = self.recent.next_if(|recent| merged.is_none_or(|merged| *recent < merged));
+        recent.or_else(|| self.merged.split_off_first())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Random;
+
+    #[test]
+    fn it_does_what_one_tree_does() {
+        let mut random = Random::new(1);
+        let (mut words, mut set) = (Words::default(), BTreeSet::new());
+        for nth in 1..8 * RECENT_MAX {
+            let word = random.below(100_000);
+            if set.insert(word) {
+                words.add(word);
+            }
+            if nth % (3 * RECENT_MAX) == 0 {
+                words.remove(set.extract_if(.., |word| word % 3 == 0).collect());
+            }
+            let from = random.below(100_000);
+            assert!(words.range(from).take(8).eq(set.range(from..).take(8)));
+            assert!(words.recent.len() < RECENT_MAX);
+        }
+        assert!(words.range(0).eq(&set));
+        assert_eq!(words.into_sorted(), Vec::from_iter(set));
+    }
+}
