@@ -395,6 +395,7 @@ impl Shared {
         measure: Option<Work>,
     ) -> Result<Outcome, Ending> {
         self.used.store(true, Ordering::Relaxed);
+        let _under_way = self.runs.begin();
         let timeout = timeout.min(TIMEOUT_MAX);
         let begun = Instant::now();
         let usual = measure.zip(order.first()).map(|(kind, peer)| peer.latency(kind)).unwrap_or_default();

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Small operations of one run. With longer ones, 64 at once keep one node busy while the others wait.
 const RUN_OPERATIONS: usize = 32;
+/// With so many operations under way runs are twice as long: there is still one for each of three replicas.
+const CROWD_OPERATIONS: usize = 3 * 2 * RUN_OPERATIONS;
 /// So many bytes of values count as an operation more: large ones fill their packets by themselves, and are better spread.
 const OPERATION_BYTES: usize = 1024;
 /// After so many runs the turns go on anywhere, so that no pattern of requests stays in step with them.
@@ -15,7 +17,18 @@ const ROUND_RUNS: usize = 12;
 /// The runs of one client.
 #[derive(Debug)]
 pub(crate) struct Runs {
-    operations: AtomicUsize,
+    /// Operations so far, in halves: one in a crowd counts as one half.
+    halves: AtomicUsize,
+    under_way: AtomicUsize,
+}
+
+/// An operation counts as under way until this is dropped.
+pub(crate) struct UnderWay<'a>(&'a Runs);
+
+impl Drop for UnderWay<'_> {
+    fn drop(&mut self) {
+        self.0.under_way.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// One of them, by its number.
@@ -25,12 +38,19 @@ pub(crate) struct Run(pub usize);
 impl Runs {
     /// They begin anywhere, by the client's random name: clients that ask once are spread too.
     pub fn new(writer: u128) -> Runs {
-        Runs { operations: AtomicUsize::new(writer as usize) }
+        Runs { halves: AtomicUsize::new(writer as usize), under_way: AtomicUsize::new(0) }
+    }
+
+    /// One more operation is under way.
+    pub fn begin(&self) -> UnderWay<'_> {
+        self.under_way.fetch_add(1, Ordering::Relaxed);
+        UnderWay(self)
     }
 
     /// The run of one more operation.
     pub fn join(&self) -> Run {
-        let run = self.operations.fetch_add(1, Ordering::Relaxed) / RUN_OPERATIONS;
+        let halves = if self.under_way.load(Ordering::Relaxed) < CROWD_OPERATIONS { 2 } else { 1 };
+        let run = self.halves.fetch_add(halves, Ordering::Relaxed) / (2 * RUN_OPERATIONS);
         Run(Run(run / ROUND_RUNS).mixed().0.wrapping_add(run))
     }
 
@@ -38,7 +58,7 @@ impl Runs {
     pub fn carried(&self, bytes: usize) {
         if bytes >= OPERATION_BYTES {
             // Not further than into the next run, or values of one size would skip the same nodes each time.
-            self.operations.fetch_add((bytes / OPERATION_BYTES).min(RUN_OPERATIONS - 1), Ordering::Relaxed);
+            self.halves.fetch_add(2 * (bytes / OPERATION_BYTES).min(RUN_OPERATIONS - 1), Ordering::Relaxed);
         }
     }
 }
@@ -68,6 +88,17 @@ mod tests {
                 runs.carried(bytes);
             }
         }
+    }
+
+    #[test]
+    fn runs_are_twice_as_long_while_many_operations_are_under_way() {
+        let runs = Runs::new(0);
+        let lengths =
+            || [(); 128].map(|()| runs.join()).chunk_by(Run::eq).map(<[Run]>::len).collect::<Vec<_>>();
+        let mut crowd: Vec<_> = (0..192).map(|_| runs.begin()).collect();
+        assert_eq!(lengths(), [64; 2]);
+        crowd.pop();
+        assert_eq!(lengths(), [32; 4]);
     }
 
     #[test]
