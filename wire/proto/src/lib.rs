@@ -22,4 +22,4 @@ mod version;
 
 pub use address::{Address, Role};
 pub use envelope::{Body, Class, Envelope, OpId, Refusal, Tick};
-pub use version::Version;
+pub use version::{Capability, Version};

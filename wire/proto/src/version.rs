@@ -15,10 +15,34 @@ impl Version {
     pub const ONE: Version = Version(1);
     /// Nodes compare their clocks, what their cluster speaks, and their copies.
     pub const TWO: Version = Version(2);
+    /// Release 0.3.0; [`Capability`] lists its features.
+    pub const THREE: Version = Version(3);
     /// All that this build speaks, the newest first.
-    pub const ALL: [Version; 2] = [Version::TWO, Version::ONE];
+    pub const ALL: [Version; 3] = [Version::THREE, Version::TWO, Version::ONE];
     /// The newest that this build speaks.
-    pub const NEWEST: Version = Version::TWO;
+    pub const NEWEST: Version = Version::THREE;
+
+    /// Whether a connection or a cluster at this version may use the capability.
+    pub fn supports(self, capability: Capability) -> bool {
+        self >= capability.since()
+    }
+}
+
+/// A protocol feature that older peers cannot decode. Capabilities are derived from the version and never sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Capability {
+    /// Revocations and per-keyspace grants in the ring record.
+    AccessControl,
+}
+
+impl Capability {
+    /// The first protocol version with this capability.
+    pub const fn since(self) -> Version {
+        match self {
+            Capability::AccessControl => Version::THREE,
+        }
+    }
 }
 
 impl fmt::Display for Version {

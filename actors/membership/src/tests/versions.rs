@@ -108,10 +108,10 @@ fn who_speaks_the_first_version_only_is_never_asked_to_compare() {
 fn a_cluster_of_one_concludes_by_itself() {
     let mut cluster = Cluster::founded(1, 1);
     let node = cluster.ids[0];
-    assert_eq!(cluster.hosts[&node].speaks, Version::TWO);
+    assert_eq!(cluster.hosts[&node].speaks, Version::NEWEST);
     cluster.restart(0);
     cluster.run_ms(1000);
-    assert_eq!(cluster.hosts[&node].speaks, Version::TWO, "also after a restart");
+    assert_eq!(cluster.hosts[&node].speaks, Version::NEWEST, "also after a restart");
 }
 
 /// Whether a node asks for votes within seconds in which all members but these give signs of life.

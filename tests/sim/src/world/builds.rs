@@ -31,13 +31,17 @@ impl World {
         let oldest = self.members().into_iter().map(|n| self.nodes[n].speaks).min().unwrap_or(Version::ONE);
         let result = only_what_is_understood::check_conclusion(version, oldest, durable);
         self.judge(Invariant::OnlyWhatIsUnderstood, result);
-        if self.all_are_upgraded() && self.truth.by_age_from.is_none() {
+        if self.all_have_concluded(Version::TWO) && self.truth.by_age_from.is_none() {
             self.truth.by_age_from = Some(self.truth.writes.len());
         }
     }
 
     /// Whether every node knows that all speak the newest version.
     pub fn all_are_upgraded(&self) -> bool {
-        self.members().into_iter().all(|n| self.nodes[n].disk.left_to() == Version::NEWEST)
+        self.all_have_concluded(Version::NEWEST)
+    }
+
+    fn all_have_concluded(&self, version: Version) -> bool {
+        self.members().into_iter().all(|n| self.nodes[n].disk.left_to() >= version)
     }
 }

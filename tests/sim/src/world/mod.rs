@@ -123,8 +123,10 @@ const OLD_NODES: u64 = 600_000;
 /// Some worlds begin in the middle of an upgrade. (What joins later is new: builds before can't be told to.)
 fn begin_upgrade(nodes: &mut [Node], dice: &mut Dice) {
     if dice.chance(UPGRADES) {
+        let released = [Version::ONE, Version::TWO];
+        let old = released[dice.index(released.len())];
         for node in nodes.iter_mut().filter(|_| dice.chance(OLD_NODES)) {
-            node.speaks = Version::ONE;
+            node.speaks = old;
         }
     }
 }

@@ -4,15 +4,19 @@ use super::harness::{Authority, Node, PATIENCE, Settings, put, value_of};
 use crate::{ClientEndpoint, Kind, Rejection};
 use anser_proto::{Role, Version};
 
-/// What the released builds speak: they know no other name.
+/// The protocol versions of release 0.1.0.
 const FIRST: &[Version] = &[Version::ONE];
+/// The protocol versions of release 0.2.0.
+const SECOND: &[Version] = &[Version::TWO, Version::ONE];
 const ALL: &[Version] = &Version::ALL;
 
 #[tokio::test]
 async fn nodes_speak_the_newest_version_that_both_know_whoever_dials() {
     let authority = Authority::new("prod");
     for (ours, theirs, expected) in [
-        (ALL, ALL, Version::TWO),
+        (ALL, ALL, Version::NEWEST),
+        (ALL, SECOND, Version::TWO),
+        (SECOND, ALL, Version::TWO),
         (ALL, FIRST, Version::ONE),
         (FIRST, ALL, Version::ONE),
         (FIRST, FIRST, Version::ONE),
@@ -34,9 +38,13 @@ async fn nodes_speak_the_newest_version_that_both_know_whoever_dials() {
 #[tokio::test]
 async fn clients_and_nodes_of_either_build_understand_each_other() {
     let authority = Authority::new("prod");
-    for (client, node, expected) in
-        [(ALL, ALL, Version::TWO), (ALL, FIRST, Version::ONE), (FIRST, ALL, Version::ONE)]
-    {
+    for (client, node, expected) in [
+        (ALL, ALL, Version::NEWEST),
+        (ALL, SECOND, Version::TWO),
+        (SECOND, ALL, Version::TWO),
+        (ALL, FIRST, Version::ONE),
+        (FIRST, ALL, Version::ONE),
+    ] {
         let credentials = authority.credentials(Kind::Node, "a").speaking(node);
         let node = Node::start(Settings::new(credentials));
         let client = ClientEndpoint::new(authority.credentials(Kind::Client, "someone").speaking(client));
