@@ -67,6 +67,8 @@ pub(crate) struct Copies {
     fence_save: Option<u64>,
     /// The folder of the ring's record that these copies stand in for; none before there was a record.
     seat: Option<FolderId>,
+    /// Whether this data directory replaces a lost one. A node that just joined has no fence either, but has lost nothing.
+    replaces_lost_directory: bool,
     /// Those that answer nothing.
     joining: BTreeSet<PartitionId>,
     /// Those of them that are refilled, which is not durable yet; by the save that says so, 0 for none yet.
@@ -87,6 +89,7 @@ impl Default for Copies {
             fence: Some(Fence::default()),
             fence_save: Some(0),
             seat: None,
+            replaces_lost_directory: false,
             joining: BTreeSet::new(),
             finished: BTreeMap::new(),
             gone: Gone::default(),
@@ -139,6 +142,7 @@ impl Copies {
     /// refilled when all that the ring may name were gone.
     pub fn fill(&mut self, own: FolderId, ring: FolderId, held: impl Iterator<Item = PartitionId>) {
         let stands_in = self.seat.is_some_and(|seat| seat != own);
+        self.replaces_lost_directory |= stands_in || own != ring;
         if self.seat.replace(ring) != Some(ring) && own != ring && !stands_in {
             self.joining.extend(held);
             self.fence = None;
@@ -157,7 +161,7 @@ impl Copies {
     /// member may be behind the ring: what it lists later may have been written before the loss too.
     pub fn lose_only_copies(&mut self, holdings: &Holdings) {
         self.gone.retain(|keyspace| holdings.lists(keyspace));
-        if self.fence.is_none() {
+        if self.replaces_lost_directory && self.fence.is_none() {
             self.gone.lose(holdings.only_copies());
         }
     }

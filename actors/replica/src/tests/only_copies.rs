@@ -119,3 +119,37 @@ fn where_nobody_else_has_anything_copies_are_silent_until_all_of_it_is_accepted(
     bench.settle();
     assert_eq!((bench.copies.serving, bench.copies.alone, bench.copies.gone.len()), (count, 0, 0));
 }
+
+/// Adopts these ring records before any member has reported the GC fence, then receives the fence.
+fn adopt_before_the_fence(config: ReplicaConfig, records: [Record; 2]) -> Bench {
+    let mut bench = Bench::cold(config, FakeDisk::default());
+    bench.timeout();
+    bench.recover();
+    for record in records {
+        bench.ring = Arc::new(record);
+        bench.step(Event::Fact(Fact::RingAdopted(bench.ring.clone())));
+        assert!(bench.copies.is_unfenced);
+    }
+    bench.fence();
+    bench
+}
+
+#[test]
+fn a_new_node_does_not_report_a_new_one_replica_keyspace_as_lost() {
+    let mut joined = ring_of(4);
+    let founders: Vec<_> = joined.roster.iter().filter(|entry| entry.member != member(1)).cloned().collect();
+    joined.placement = Placement::compute(Step(1), 8, &[Replicas::PerDc(3)], &founders, None).unwrap();
+    let created = Record { step: Step(2), ..ring_with(&[ONE]) };
+    let tree = *own_trees(&created).first().unwrap();
+    let mut bench = adopt_before_the_fence(config(1), [joined, created]);
+    assert_eq!(bench.copies.gone, BTreeSet::new());
+    assert!(answers(&mut bench, tree));
+}
+
+#[test]
+fn a_replacement_directory_reports_a_keyspace_missing_from_its_first_record_as_lost() {
+    let current = Record { step: Step(2), ..ring_with(&[ONE]) };
+    let lost = own_trees(&current);
+    let bench = adopt_before_the_fence(foreign_config(1), [ring(), current]);
+    assert_eq!(bench.copies.gone, lost);
+}
