@@ -286,7 +286,7 @@ impl Put {
         };
         turn.view.learn_round(round);
         // A copy that was rebuilt meanwhile may have lost what it minted: what it holds now would stand for another write.
-        let knows = KeyState::decode(&state)
+        let knows = KeyState::decode_without_values(&state)
             .is_ok_and(|state| state.has_seen(&self.request.rid, self.request.issued));
         if !knows {
             copying.reload_failed(turn.now.tick);

@@ -62,5 +62,5 @@ pub(crate) fn merge(
 /// Whether a state holds nothing but deletes.
 pub(crate) fn only_deletes(state: &[u8]) -> bool {
     let deletes = |state: KeyState| state.live().iter().all(|(_, version)| version.body == Body::Tombstone);
-    KeyState::decode(state).is_ok_and(deletes)
+    KeyState::decode_without_values(state).is_ok_and(deletes)
 }

@@ -48,7 +48,7 @@ pub(crate) fn behind(tree: TreeId) -> Vec<u8> {
 
 /// What a stored key counts as, with its encoded state.
 pub fn fingerprint_of(key: &[u8], state: &[u8]) -> Result<Fingerprint, BadState> {
-    Ok(Fingerprint::of(key, &KeyState::decode(state)?))
+    Ok(Fingerprint::of(key, &KeyState::decode_without_values(state)?))
 }
 
 /// Whether a tree over so many keys should be deeper than it can be with a table of this depth.

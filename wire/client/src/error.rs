@@ -4,6 +4,7 @@
 //! write unknown, whatever later attempts were told.
 
 use crate::pursuit::{Cause, Ending};
+use anser_model::state::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use anser_proto::client::Failure;
 use anser_quic::Unresolved;
 use std::net::SocketAddr;
@@ -132,9 +133,11 @@ pub enum PutError {
     /// The keyspace refuses writes without context. Nothing changed.
     #[error("the keyspace takes no write without context; read the key and write with the context it gives")]
     ContextNeeded,
-    /// As many siblings as a key may have. Nothing changed.
+    /// The key's siblings would exceed their limit in number or in total size. Nothing changed.
     #[error(
-        "the key has as many conflicting versions as it may; read it and write with its context to settle them"
+        "the key's conflicting versions would exceed the limit of {SIBLINGS_MAX} versions or {} MiB in total; nothing was written; \
+         read the key and write with its context to resolve them",
+        SIBLING_BYTES_MAX >> 20
     )]
     TooManySiblings,
     /// The client's clock is too far off the cluster's, even after following it. Nothing changed.
@@ -336,10 +339,14 @@ impl GetError {
                 needed,
                 why: "the level was not met in time".to_owned(),
             },
+            Failure::TooManySiblings => GetError::NotAnswered {
+                answered: 0,
+                needed: 0,
+                why: "the key's conflicting versions are too large for one reply (a put or delete without a context replaces them)".to_owned(),
+            },
             Failure::BadContext(_)
             | Failure::ContextNeeded
             | Failure::ValueTooLarge { .. }
-            | Failure::TooManySiblings
             | Failure::DiskFull
             | Failure::BadClock { .. }
             | Failure::TooOld => GetError::Nonsense(format!("{failure:?}")),

@@ -6,6 +6,7 @@
 
 mod codec;
 mod dead;
+mod limits;
 mod merge;
 mod mint;
 mod settled;
@@ -23,6 +24,12 @@ use smallvec::SmallVec;
 
 /// Most live versions of a key; a write that would make one more is refused.
 pub const SIBLINGS_MAX: usize = 64;
+/// Largest total of live values that a write may grow a key to. With its metadata, such a state fits one frame of every
+/// protocol version.
+///
+/// A merge is never refused, since both sides may have been acknowledged. It can exceed this limit and [`SIBLINGS_MAX`] by a
+/// factor of the number of nodes that minted without seeing each other's writes.
+pub const SIBLING_BYTES_MAX: usize = 63 << 20;
 pub use settled::SETTLED_MAX;
 pub use sweep::Stamp;
 /// The digest's own version, hashed with the dots.
@@ -111,8 +118,8 @@ pub enum Minted {
 /// Why nothing was minted. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MintError {
-    /// It would make more than [`SIBLINGS_MAX`] live versions.
-    #[error("the key has {SIBLINGS_MAX} versions already; read it and write with its context to settle them")]
+    /// It would make more than [`SIBLINGS_MAX`] live versions, or grow their values past [`SIBLING_BYTES_MAX`].
+    #[error("the key's siblings would exceed {SIBLINGS_MAX} versions or {} MiB", SIBLING_BYTES_MAX >> 20)]
     TooManySiblings,
 }
 

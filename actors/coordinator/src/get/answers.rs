@@ -7,6 +7,7 @@ use crate::stand_ins::StandIns;
 use alloc::vec::Vec;
 use anser_model::state::BadState;
 use anser_model::{KeyState, Need, NodeId, Round};
+use bytes::Bytes;
 
 /// One replica's answer.
 #[derive(Debug)]
@@ -52,8 +53,8 @@ impl Answers {
     }
 
     /// Takes a whole state, encoded.
-    pub fn add_full(&mut self, node: NodeId, state: &[u8], round: Round) -> Result<(), BadState> {
-        let state = KeyState::decode(state)?;
+    pub fn add_full(&mut self, node: NodeId, state: &Bytes, round: Round) -> Result<(), BadState> {
+        let state = KeyState::decode_shared(state)?;
         let answer = Answer { node, digest: state.digest(), full: Some(state), round };
         match self.find(&node) {
             Some(known) => *known = answer,
@@ -192,7 +193,7 @@ pub(super) mod tests {
         answers.add_digest(node(1), 7, Round(0));
         answers.add_digest(node(2), 7, Round(0));
         assert_eq!(choose(&answers), ReadChoice::FetchFull(vec![node(1), node(2)]));
-        assert!(answers.add_full(node(1), b"rubbish", Round(0)).is_err());
+        assert!(answers.add_full(node(1), &Bytes::from_static(b"rubbish"), Round(0)).is_err());
         assert_eq!((answers.len(), answers.has_full()), (2, false));
         answers.remove(&node(2));
         assert_eq!(choose(&answers), ReadChoice::Wait);

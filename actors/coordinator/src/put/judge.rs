@@ -72,7 +72,7 @@ impl Put {
     }
 
     fn receipt(&self, view: &mut View) -> Option<PutReply> {
-        let state = KeyState::decode(self.copying.as_ref()?.state()).ok()?;
+        let state = KeyState::decode_without_values(self.copying.as_ref()?.state()).ok()?;
         view.learn_stamp(state.newest());
         let mac_key = view.ring.as_ref()?.record().mac_keys.first()?;
         let durable = self.acks.durable().filter(|node| self.plan.is_in_row(node)).count();
@@ -100,7 +100,10 @@ impl Put {
 
     pub(super) fn failure_or(&self, failure: Failure) -> Failure {
         let open = self.copying.is_some() || self.minting.may_have_minted();
-        if open || (self.request.retry && !answers_retries(&failure)) {
+        // A large state loads slowly, so the forwarding coordinator often tries a second minter. It tracks the earlier
+        // attempts itself, and can report a definite refusal only if each minter reports one.
+        let is_forwarded_refusal = self.minters == Minters::Own && failure == Failure::TooManySiblings;
+        if open || (self.request.retry && !answers_retries(&failure) && !is_forwarded_refusal) {
             let needed = self.needed();
             // While a copy moves there may be enough of one row, and not of the other.
             let acked = small(self.acks.count()).max(self.heard).min(needed.saturating_sub(1));

@@ -421,3 +421,22 @@ fn another_epoch_drops_acks() {
     assert!(sent.iter().all(|envelope| envelope.step == Step(3)));
     assert_eq!(done(outcome(&rig.durable(&sent[1]))).receipt.durable, 2);
 }
+
+#[test]
+fn a_put_past_the_sibling_limits_fails_definitely_only_if_every_attempt_was_refused() {
+    let refused = Outcome::Failed(Failure::TooManySiblings);
+    for (retry, slow_minter, expected) in [
+        (false, Refusal::TooManySiblings, refused),
+        (false, Refusal::Crashed, UNKNOWN(0)),
+        (true, Refusal::TooManySiblings, UNKNOWN(0)),
+    ] {
+        let (mut entry, mut second) = (Rig::new(), Rig::new());
+        let slow_mint = entry.put(PutRequest { retry, ..put_minted_by(true) }).remove(0);
+        let forward = entry.pass(ANSWER_US / 3).remove(0);
+        let Body::ForwardPut(request) = forward.body.clone() else { panic!("{forward:?}") };
+        let mint = second.forwarded(*request).remove(0);
+        let reply = outcome(&second.refuse(&mint, Refusal::TooManySiblings));
+        assert_eq!(entry.answer(&forward, forward_reply(reply)), [], "the first attempt may still mint");
+        assert_eq!(outcome(&entry.refuse(&slow_mint, slow_minter)), expected);
+    }
+}

@@ -261,7 +261,7 @@ impl Replica {
     fn may_be_forgotten(&self, now: Now, state: &Bytes) -> bool {
         let Some(Work::Hold(floor)) = self.forgetting.work() else { return false };
         let ended_ms = now.wall_ms.saturating_sub(self.config.limits.max_drift_ms);
-        KeyState::decode(state).is_ok_and(|state| {
+        KeyState::decode_without_values(state).is_ok_and(|state| {
             !state.live().is_empty() && state.newest() <= floor && is_dead(&state, ended_ms)
         })
     }

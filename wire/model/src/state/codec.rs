@@ -67,6 +67,11 @@ impl KeyState {
         KeyState::decode_with(bytes, |value| bytes.slice_ref(value))
     }
 
+    /// Decodes the metadata only: every value is empty, so the cost does not depend on the values' size.
+    pub fn decode_without_values(bytes: &[u8]) -> Result<KeyState, BadState> {
+        KeyState::decode_with(bytes, |_| Bytes::new())
+    }
+
     fn decode_with(bytes: &[u8], keep: impl Fn(&[u8]) -> Bytes) -> Result<KeyState, BadState> {
         let mut reader = Reader::new(bytes);
         let state = match reader.byte() {

@@ -3,8 +3,8 @@
 //! Keeps I-1 (a known request is never minted again here) and I-2 (the context grows only by what the write's token
 //! showed and by the write's own dot).
 
-use super::{KeyState, MintError, Minted, SIBLINGS_MAX, Seen, Stamp, Version, Write};
-use crate::id::{Actor, Dot, Rid};
+use super::{KeyState, MintError, Minted, Seen, Stamp, Version, Write};
+use crate::id::{Actor, Dot};
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -31,7 +31,7 @@ impl KeyState {
             seen => seen,
         };
         let stamp = Stamp { issued: write.issued, rid: write.rid };
-        if self.live.len() >= SIBLINGS_MAX && self.staying(seen, stamp) >= SIBLINGS_MAX {
+        if !self.has_capacity_for(&write.body, seen, stamp) {
             return Err(MintError::TooManySiblings);
         }
         self.settle(seen, stamp);
@@ -48,21 +48,6 @@ impl KeyState {
             self.live.insert(at, (write.rid, version));
         }
         Ok(Minted::New(dot))
-    }
-
-    /// How many live versions a write would leave.
-    fn staying(&self, seen: &Seen, own: Stamp) -> usize {
-        match seen {
-            Seen::Nothing => self.live.len(),
-            Seen::Present | Seen::Older => {
-                let younger =
-                    |(rid, version): &&(Rid, Version)| own < Stamp { issued: version.issued, rid: *rid };
-                self.live.iter().filter(younger).count()
-            }
-            Seen::Token { .. } => {
-                self.live.iter().filter(|(rid, version)| !seen.settles(rid.hash64(), version)).count()
-            }
-        }
     }
 
     /// Settles what a write has seen; never its own request, whatever its token says.
@@ -110,7 +95,7 @@ impl KeyState {
 
 impl Seen {
     /// Whether a version was seen.
-    fn settles(&self, hash: u64, version: &Version) -> bool {
+    pub(super) fn settles(&self, hash: u64, version: &Version) -> bool {
         match self {
             Seen::Present => true,
             Seen::Nothing | Seen::Older => false,

@@ -1,0 +1,117 @@
+//! The limits on a key's siblings: their number and their total size.
+//!
+//! Invariant: a write that supersedes all siblings is accepted however far merges have grown the state.
+
+use super::{Body, KeyState, SIBLING_BYTES_MAX, SIBLINGS_MAX, Seen, Stamp, Version};
+use crate::id::Rid;
+
+impl KeyState {
+    /// Whether a write respects the limits. Above the size limit, it must not increase the total.
+    pub(super) fn has_capacity_for(&self, body: &Body, seen: &Seen, stamp: Stamp) -> bool {
+        let (present, added) = (total_bytes(self.live.iter()), value_bytes(body));
+        if self.live.len() < SIBLINGS_MAX && present + added <= SIBLING_BYTES_MAX {
+            return true;
+        }
+        let remaining = self.live.iter().filter(|(rid, version)| match seen {
+            Seen::Nothing => true,
+            Seen::Present | Seen::Older => stamp < Stamp { issued: version.issued, rid: *rid },
+            Seen::Token { .. } => !seen.settles(rid.hash64(), version),
+        });
+        remaining.clone().count() < SIBLINGS_MAX
+            && total_bytes(remaining) + added <= SIBLING_BYTES_MAX.max(present)
+    }
+}
+
+fn total_bytes<'a>(versions: impl Iterator<Item = &'a (Rid, Version)>) -> usize {
+    versions.map(|(_, version)| value_bytes(&version.body)).sum()
+}
+
+fn value_bytes(body: &Body) -> usize {
+    match body {
+        Body::Value(value) => value.len(),
+        Body::Tombstone => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::{MintError, Minted, Write};
+    use crate::{Actor, Hlc, Key, KeyspaceId, Life, NodeId, Token};
+
+    /// Seven values of this size are exactly at the limit.
+    const SEVENTH: usize = SIBLING_BYTES_MAX / 7;
+
+    fn value(bytes: usize) -> Body {
+        Body::Value(vec![0; bytes].into())
+    }
+
+    fn mint(state: &mut KeyState, node: u8, seq: u64, body: Body, seen: Seen) -> Result<Minted, MintError> {
+        let rid = Rid { writer: node.into(), seq };
+        let write = Write { rid, issued: Hlc::from_ms(seq), expires: None, body, seen, retry: false };
+        state.mint(Actor { node: NodeId([node; 16]), life: Life(1) }, seq, &write)
+    }
+
+    /// The merged state of `nodes` replicas that each accepted `count` siblings in isolation.
+    fn siblings(nodes: u8, count: u64, bytes: usize) -> KeyState {
+        let (mut merged, body) = (KeyState::default(), value(bytes));
+        for node in 1..=nodes {
+            let mut state = KeyState::default();
+            for seq in 1..=count {
+                mint(&mut state, node, seq, body.clone(), Seen::Nothing).unwrap();
+            }
+            merged.merge(&state);
+        }
+        merged
+    }
+
+    /// The context of a read, after its round trip through a client.
+    fn context(state: &KeyState) -> Seen {
+        let key = Key::new(&b"k"[..]).unwrap();
+        let text = Token::of(state).seal(&[1; 32], KeyspaceId(1), &key);
+        Token::open(&text, &[[1; 32]], KeyspaceId(1), &key).unwrap().into_seen()
+    }
+
+    #[test]
+    fn one_byte_past_the_size_limit_is_refused_and_changes_nothing() {
+        let full = siblings(1, 7, SEVENTH);
+        let mut state = full.clone();
+        assert_eq!(mint(&mut state, 1, 8, value(1), Seen::Nothing), Err(MintError::TooManySiblings));
+        assert_eq!(mint(&mut state, 1, 7, value(SEVENTH), Seen::Nothing), Ok(Minted::Known), "a retry");
+        assert!(state == full);
+    }
+
+    #[test]
+    fn a_state_past_the_size_limit_accepts_only_writes_that_do_not_grow_it() {
+        let first = context(&siblings(1, 1, SEVENTH));
+        for (body, seen, is_accepted) in [
+            (value(1), Seen::Nothing, false),
+            (Body::Tombstone, Seen::Nothing, true),
+            (value(SEVENTH), first.clone(), true),
+            (value(SEVENTH + 1), first, false),
+        ] {
+            assert_eq!(mint(&mut siblings(2, 7, SEVENTH), 1, 8, body, seen).is_ok(), is_accepted);
+        }
+    }
+
+    #[test]
+    fn a_state_merged_past_either_limit_keeps_every_sibling_until_one_write_resolves_it() {
+        for (merged, count) in [(siblings(3, 7, SEVENTH), 21), (siblings(3, 64, 1), 192)] {
+            assert_eq!(merged.live().len(), count);
+            for seen in [context(&merged), Seen::Older, Seen::Present] {
+                let mut resolved = merged.clone();
+                mint(&mut resolved, 1, 100, value(SEVENTH), seen).unwrap();
+                let mut replica = merged.clone();
+                replica.merge(&resolved);
+                assert_eq!((resolved.live().len(), replica.live().len()), (1, 1));
+            }
+        }
+    }
+
+    #[test]
+    fn a_state_merged_past_the_version_limit_can_be_decoded() {
+        let merged = siblings(3, 64, 1);
+        assert_eq!(KeyState::decode(&merged.encode()).as_ref(), Ok(&merged));
+        assert_eq!(KeyState::decode_without_values(&merged.encode()), Ok(merged.without_values()));
+    }
+}
