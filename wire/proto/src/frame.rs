@@ -6,6 +6,8 @@
 
 use crate::address::{Address, Role};
 use crate::envelope::{Body, Envelope, OpId, Tick};
+use crate::version::{Capability, Version};
+use anser_model::state::SIBLING_BYTES_MAX;
 use anser_model::{NodeId, Step};
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -16,8 +18,15 @@ pub const FRAME_VERSION: u8 = 1;
 pub const LENGTH_BYTES: usize = 4;
 /// Largest frame on a lane, length prefix included; larger ones go to the bulk endpoint.
 pub const LANE_FRAME_BYTES_MAX: usize = 32 * 1024;
-/// Largest frame at all: the largest value with its key, context and siblings.
+/// Largest frame that every protocol version accepts, and the largest that a client may send.
 pub const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Largest frame that a node sends with [`Capability::LargeStates`]: the merged siblings of 32 nodes that each filled a key to
+/// [`SIBLING_BYTES_MAX`] in isolation. A state is not sent as several smaller states, since the context of each would supersede
+/// the siblings left out of it.
+pub const MERGED_FRAME_BYTES_MAX: usize = 32 * FRAME_BYTES_MAX;
+/// Reserved in a frame for the key, the state's metadata and the other entries of a page.
+const METADATA_BYTES: usize = 1024 * 1024;
+const _: () = assert!(SIBLING_BYTES_MAX + METADATA_BYTES <= FRAME_BYTES_MAX);
 /// Largest frame that fits a datagram.
 pub const DATAGRAM_BYTES_MAX: usize = 1000;
 
@@ -31,7 +40,7 @@ pub enum FrameError {
     #[error("a frame of version {0}; this build reads version {FRAME_VERSION}")]
     Version(u8),
     /// Longer than the limit.
-    #[error("a frame of {0} bytes; the limit is {FRAME_BYTES_MAX}")]
+    #[error("a frame of {0} bytes exceeds the size limit")]
     TooLong(usize),
     /// Not decodable, or with bytes left over.
     #[error("a malformed frame")]
@@ -49,8 +58,23 @@ struct WireEnvelope<B> {
     body: B,
 }
 
+/// The largest frame that a node may send on a connection of this protocol version.
+pub fn bytes_max(version: Version) -> usize {
+    if version.supports(Capability::LargeStates) { MERGED_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX }
+}
+
 /// Appends an envelope's frame, length prefix included, to `out`. On an error `out` is as it was.
 pub fn encode(envelope: &Envelope, now: Tick, out: &mut BytesMut) -> Result<(), FrameError> {
+    encode_within(envelope, now, FRAME_BYTES_MAX, out)
+}
+
+/// Like [`encode`], with a connection's [`bytes_max`] as the limit instead of [`FRAME_BYTES_MAX`].
+pub fn encode_within(
+    envelope: &Envelope,
+    now: Tick,
+    bytes_max: usize,
+    out: &mut BytesMut,
+) -> Result<(), FrameError> {
     let start = out.len();
     out.put_u32_le(0);
     out.put_u8(FRAME_VERSION);
@@ -66,7 +90,7 @@ pub fn encode(envelope: &Envelope, now: Tick, out: &mut BytesMut) -> Result<(), 
     let length = out.len() - start - LENGTH_BYTES;
     let fits = if written.is_err() {
         Err(FrameError::Malformed)
-    } else if length + LENGTH_BYTES > FRAME_BYTES_MAX {
+    } else if length + LENGTH_BYTES > bytes_max {
         Err(FrameError::TooLong(length))
     } else {
         u32::try_from(length).map_err(|_| FrameError::TooLong(length))
@@ -85,9 +109,10 @@ pub fn encode(envelope: &Envelope, now: Tick, out: &mut BytesMut) -> Result<(), 
     }
 }
 
-/// Reads a frame's content (what follows the length prefix) that `from` sent to `me`.
+/// Reads a frame's content (what follows the length prefix) that `from` sent to `me`. The stream reader enforces the
+/// connection's own limit, before it buffers the content.
 pub fn decode(content: &[u8], from: NodeId, me: NodeId, now: Tick) -> Result<Envelope, FrameError> {
-    if content.len() + LENGTH_BYTES > FRAME_BYTES_MAX {
+    if content.len() + LENGTH_BYTES > MERGED_FRAME_BYTES_MAX {
         return Err(FrameError::TooLong(content.len()));
     }
     let (version, rest) = content.split_first().ok_or(FrameError::Empty)?;
@@ -107,6 +132,13 @@ pub fn decode(content: &[u8], from: NodeId, me: NodeId, now: Tick) -> Result<Env
         deadline: now.plus_us(wire.left_us),
         body: wire.body,
     })
+}
+
+/// The operation of a frame, from the first bytes of its content; `None` if they are too few or malformed.
+pub fn peek_op(content: &[u8]) -> Option<OpId> {
+    let header = content.strip_prefix(&[FRAME_VERSION])?;
+    let ((_from, _to, op), _) = postcard::take_from_bytes::<((Role, u32), (Role, u32), OpId)>(header).ok()?;
+    Some(op)
 }
 
 /// Lets postcard append to a buffer that already holds other frames.

@@ -34,13 +34,15 @@ impl Version {
 pub enum Capability {
     /// Revocations and per-keyspace grants in the ring record.
     AccessControl,
+    /// Frames up to [`crate::frame::MERGED_FRAME_BYTES_MAX`], for key states that merges have grown past the write limit.
+    LargeStates,
 }
 
 impl Capability {
     /// The first protocol version with this capability.
     pub const fn since(self) -> Version {
         match self {
-            Capability::AccessControl => Version::THREE,
+            Capability::AccessControl | Capability::LargeStates => Version::THREE,
         }
     }
 }

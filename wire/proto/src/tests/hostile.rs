@@ -68,7 +68,8 @@ fn a_hostile_length_inside_costs_nothing() {
 
 #[test]
 fn what_is_too_long_is_not_looked_at() {
-    let long = vec![FRAME_VERSION; FRAME_BYTES_MAX - LENGTH_BYTES + 1];
+    // Zeroed pages take no memory until they are touched.
+    let long = vec![0; frame::MERGED_FRAME_BYTES_MAX - LENGTH_BYTES + 1];
     assert_eq!(decode(&long), Err(FrameError::TooLong(long.len())));
     let long = vec![FRAME_VERSION; HELLO_BYTES_MAX + 1];
     assert_eq!(Hello::decode(&long), Err(FrameError::TooLong(long.len())));
@@ -102,4 +103,15 @@ fn the_longest_names_make_a_hello_that_fits() {
     assert_eq!(Hello::decode(&hello.encode().unwrap()), Ok(hello.clone()));
     let too_long = Hello { cluster_name: "x".repeat(HELLO_BYTES_MAX), ..hello };
     assert!(matches!(too_long.encode(), Err(FrameError::TooLong(_))));
+}
+
+#[test]
+fn a_truncated_frame_yields_its_own_operation_or_none() {
+    let sent = envelope(crate::Body::Refused(crate::Refusal::Busy));
+    let mut out = BytesMut::new();
+    frame::encode(&sent, Tick(0), &mut out).unwrap();
+    let mut seen: Vec<_> =
+        (LENGTH_BYTES..out.len()).map(|end| frame::peek_op(&out[LENGTH_BYTES..end])).collect();
+    seen.dedup();
+    assert_eq!(seen, [None, Some(sent.op)]);
 }
