@@ -3,6 +3,7 @@
 //! Keeps: a request is let in together with room for itself until it is answered; replies are never refused. Every kind
 //! has a bound: what is not a request and has no room is dropped, as a network might.
 
+use anser_machine::charged_bytes;
 use anser_proto::{Body, Envelope};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
@@ -90,7 +91,7 @@ impl Door {
                 if self.is_closed() || !take(&self.requests, 1, self.requests_max) {
                     return Entry::Refused;
                 }
-                if !take_bytes(&self.request_bytes, request_bytes(envelope), self.request_bytes_max) {
+                if !take(&self.request_bytes, self.charge(envelope), self.request_bytes_max) {
                     self.requests.fetch_sub(1, Relaxed);
                     return Entry::Refused;
                 }
@@ -100,6 +101,12 @@ impl Door {
             Lane::Reply if take(&self.replies, 1, REPLIES_QUEUED_MAX) => Entry::Admitted,
             Lane::Gossip | Lane::Reply => Entry::Dropped,
         }
+    }
+
+    /// The bytes that a request counts as until it is answered.
+    pub(crate) fn charge(&self, request: &Envelope) -> usize {
+        let bytes = request.body.payload_bytes().saturating_add(size_of::<Envelope>());
+        charged_bytes(bytes, self.request_bytes_max)
     }
 
     /// Takes back room that was left.
@@ -121,11 +128,6 @@ impl Door {
     pub(crate) fn requests(&self) -> (usize, usize) {
         (self.requests.load(Relaxed), self.request_bytes.load(Relaxed))
     }
-}
-
-/// Takes room for bytes. A request that is alone is never too large: all that a key holds goes at once.
-fn take_bytes(held: &AtomicUsize, wanted: usize, max: usize) -> bool {
-    take(held, wanted, max) || held.compare_exchange(0, wanted, Relaxed, Relaxed).is_ok()
 }
 
 /// Takes room if there is enough. Two takers at once may both be told no where one would fit; never both yes.
@@ -155,9 +157,4 @@ pub(crate) fn lane(body: &Body) -> Lane {
         | Body::Sync(_)
         | Body::Synced(_) => Lane::Reply,
     }
-}
-
-/// The room that a request takes.
-pub(crate) fn request_bytes(envelope: &Envelope) -> usize {
-    envelope.body.payload_bytes().saturating_add(size_of::<Envelope>())
 }

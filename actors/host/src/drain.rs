@@ -3,7 +3,7 @@
 //! Keeps: `done` is where the effects of completed steps end, at every moment at which a step may panic.
 
 use crate::actor::Host;
-use crate::admission::{Lane, lane, request_bytes};
+use crate::admission::{Lane, lane};
 use crate::meter;
 use crate::shared::Shared;
 use crate::supervision::Cause;
@@ -55,14 +55,14 @@ impl Host {
                 Lane::Request if envelope.deadline < now.tick => {
                     // Nobody waits for it any more; and nothing happened.
                     self.freed.requests += 1;
-                    self.freed.request_bytes += request_bytes(envelope);
+                    self.freed.request_bytes += self.shared.door.charge(envelope);
                     self.out.send(envelope.refusal(Refusal::Busy));
                     self.done = self.out.len();
                     self.budget = self.budget.saturating_sub(1);
                     self.meter.note(meter::kind(&event));
                     return;
                 }
-                Lane::Request => self.inflight.note(envelope),
+                Lane::Request => self.inflight.note(envelope, self.shared.door.charge(envelope)),
             }
         }
         self.step(now, event);

@@ -4,7 +4,7 @@
 //! stops nothing.
 
 use crate::actor::Host;
-use crate::admission::{Lane, lane, request_bytes};
+use crate::admission::{Lane, lane};
 use crate::batch::Batch;
 use crate::supervision::Cause;
 use crate::unwind::guard;
@@ -83,7 +83,7 @@ impl Host {
                 Lane::Reply => self.freed.replies += 1,
                 Lane::Request => {
                     self.freed.requests += 1;
-                    self.freed.request_bytes += request_bytes(&envelope);
+                    self.freed.request_bytes += self.shared.door.charge(&envelope);
                     refused.push(envelope.refusal(Refusal::NotServing));
                 }
             }

@@ -3,7 +3,7 @@
 //! Keeps: an admitted request is answered by the machine or, if that panics, as `Crashed`: it may or may not have
 //! happened. Only a request past its deadline, which nobody waits for any more, is forgotten.
 
-use crate::admission::{Freed, request_bytes};
+use crate::admission::Freed;
 use anser_model::Step;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Tick};
@@ -37,13 +37,10 @@ impl Inflight {
         self.in_order.is_empty() && self.overtaken.is_empty()
     }
 
-    /// Notes a request that the machine is handed. The same one twice is noted twice.
-    pub(crate) fn note(&mut self, request: &Envelope) {
+    /// Notes a request that the machine is handed, and the bytes charged for it. The same one twice is noted twice.
+    pub(crate) fn note(&mut self, request: &Envelope, bytes: usize) {
         let Envelope { from, to, op, step, deadline, .. } = *request;
-        self.in_order.push_back((
-            (from, op),
-            Waiting { to, step, deadline, bytes: request_bytes(request), copies: 1 },
-        ));
+        self.in_order.push_back(((from, op), Waiting { to, step, deadline, bytes, copies: 1 }));
     }
 
     /// Takes the first request of its kind out of the queue. Those before it are overtaken: all, if it is not there.
@@ -159,7 +156,7 @@ mod tests {
                         waiting.extract_if(.., |other| *other == seq).next();
                     }
                     5.. => {
-                        inflight.note(&request(seq));
+                        inflight.note(&request(seq), 100);
                         waiting.push(seq);
                         noted += 1;
                     }
@@ -171,14 +168,14 @@ mod tests {
             }
             let crashed = inflight.crash(&mut freed).into_iter().map(|answer| answer.op.seq);
             assert!(crashed.eq(std::collections::BTreeSet::from_iter(waiting)), "seed {seed}");
-            assert_eq!((freed.requests, freed.request_bytes), (noted, noted * request_bytes(&request(0))));
+            assert_eq!((freed.requests, freed.request_bytes), (noted, noted * 100));
         }
     }
 
     #[test]
     fn a_message_that_answers_several_frees_the_room_of_each() {
         let mut inflight = Inflight::default();
-        (0..3).for_each(|seq| inflight.note(&request(seq)));
+        (0..3).for_each(|seq| inflight.note(&request(seq), 100));
         let all = Body::Replicated(ReplicaReply::DurableAll { seqs: vec![0, 2, 7] });
         let mut freed = Freed::default();
         inflight.sent(&envelope(Role::Replica, Role::Coordinator, 0, all), &mut freed);

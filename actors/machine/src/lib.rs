@@ -6,6 +6,7 @@
 
 extern crate alloc;
 
+mod byte_budget;
 mod count;
 mod disk;
 mod entries;
@@ -17,6 +18,7 @@ mod random;
 mod table;
 mod words;
 
+pub use byte_budget::charged_bytes;
 pub use count::{Count, Op, OutcomeKind};
 pub use disk::{Asker, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, Lsn, SlotName, Ticket};
 pub use entries::{Entries, EntriesFrom};

@@ -6,7 +6,7 @@
 use crate::operation::Asker;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use anser_machine::Lsn;
+use anser_machine::{Lsn, charged_bytes};
 use anser_proto::replicate::ReplicaReply;
 
 /// An answer that waits for a sync.
@@ -35,7 +35,13 @@ impl Budget {
 
     /// Whether one more of so many bytes may wait. One alone always may, however large.
     pub fn has_room(&self, bytes: usize) -> bool {
-        self.count == 0 || (self.count < self.count_max && self.bytes.saturating_add(bytes) <= self.bytes_max)
+        self.count == 0
+            || (self.count < self.count_max
+                && self.bytes.saturating_add(self.charge(bytes)) <= self.bytes_max)
+    }
+
+    fn charge(&self, bytes: usize) -> usize {
+        charged_bytes(bytes, self.bytes_max)
     }
 
     /// How many wait.
@@ -46,13 +52,13 @@ impl Budget {
     /// One more waits.
     pub fn take(&mut self, bytes: usize) {
         self.count += 1;
-        self.bytes = self.bytes.saturating_add(bytes);
+        self.bytes = self.bytes.saturating_add(self.charge(bytes));
     }
 
     /// One less waits.
     pub fn give_back(&mut self, bytes: usize) {
         self.count = self.count.saturating_sub(1);
-        self.bytes = self.bytes.saturating_sub(bytes);
+        self.bytes = self.bytes.saturating_sub(self.charge(bytes));
     }
 
     #[cfg(test)]
@@ -180,5 +186,18 @@ mod tests {
         assert!(!budget.has_room(0));
         budget.give_back(6);
         assert!(budget.has_room(9));
+    }
+
+    #[test]
+    fn one_oversized_state_waits_beside_small_operations() {
+        let mut budget = Budget::new(10, 100);
+        budget.take(5);
+        assert!(budget.has_room(1000));
+        budget.take(1000);
+        assert!(budget.has_room(20) && !budget.has_room(21) && !budget.has_room(1000));
+        budget.give_back(1000);
+        assert!(!budget.is_unused());
+        budget.give_back(5);
+        assert!(budget.is_unused());
     }
 }

@@ -58,6 +58,18 @@ fn a_request_larger_than_all_room_is_taken_alone() {
 }
 
 #[test]
+fn one_oversized_request_is_admitted_beside_small_ones() {
+    virtually(async {
+        let scene = Scene::new(HostConfig { request_bytes_max: 4000, ..config() });
+        let oversized: &str = "a".repeat(8000).leak();
+        scene.actor.deliver(vec![ask(1, "a"), ask(2, oversized), ask(3, oversized), ask(4, "a")]);
+        scene.sent(4).await;
+        assert_eq!(scene.desk.answers(), answers(&[(1, "ok"), (2, "ok"), (3, "Busy"), (4, "ok")]));
+        assert_eq!(scene.actor.requests_inside(), (0, 0));
+    });
+}
+
+#[test]
 fn a_request_that_is_never_answered_gives_its_room_back_after_its_deadline() {
     virtually(async {
         let scene = Scene::new(HostConfig { requests_max: 1, ..config() });
