@@ -18,8 +18,11 @@ const ATTEMPT_FIRST_MAX: Duration = Duration::from_millis(800);
 const ATTEMPT_FIRST_USUAL: u32 = 20;
 /// But no less than this.
 const ATTEMPT_FIRST_MIN: Duration = Duration::from_millis(150);
-/// No attempt gets more.
-const ATTEMPT_MAX: Duration = Duration::from_secs(5);
+/// The initial cap on an attempt. It doubles after each attempt that reaches it: the size of a key's state is not known in
+/// advance, and a fixed cap would make a large one unreadable with any timeout.
+const ATTEMPT_CAP_FIRST: Duration = Duration::from_secs(5);
+/// The highest cap: coordinators end an operation after this time.
+const ATTEMPT_CAP_MAX: Duration = Duration::from_secs(60);
 /// Below this, what is left is not shared any more: the last attempt gets all of it.
 const ATTEMPT_SHARED_MIN: Duration = Duration::from_millis(250);
 /// What an attempt is given at least for each MiB that it carries.
@@ -118,6 +121,7 @@ pub(crate) struct Pursuit {
     candidates: usize,
     slice_min: Duration,
     first_max: Duration,
+    cap: Duration,
     at: usize,
     waits: u32,
     wait_due: bool,
@@ -138,6 +142,7 @@ impl Pursuit {
             candidates,
             slice_min,
             first_max: ATTEMPT_FIRST_MAX,
+            cap: ATTEMPT_CAP_FIRST,
             at: 0,
             waits: 0,
             wait_due: false,
@@ -168,7 +173,10 @@ impl Pursuit {
             self.waits = self.waits.saturating_add(1);
             return Move::Wait(doubled.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0)).min(left));
         }
-        let slice_max = self.first_max.saturating_mul(1 << self.silent.min(8)).min(ATTEMPT_MAX);
+        let slice_max = self.first_max.saturating_mul(1 << self.silent.min(16)).min(self.cap);
+        if slice_max == self.cap {
+            self.cap = (self.cap * 2).min(ATTEMPT_CAP_MAX);
+        }
         let slice = if left <= ATTEMPT_SHARED_MIN {
             left
         } else {

@@ -145,3 +145,16 @@ fn an_outcome_is_handed_over() {
 fn without_candidates_there_is_nothing_to_pursue() {
     assert_eq!(gives_up(Pursuit::new(0, 0).next(SECOND, 0.0)).cause, Cause::Unreachable { tried: 0 });
 }
+
+#[test]
+fn attempts_grow_until_a_large_reply_has_time_to_arrive() {
+    let mut pursuit = Pursuit::new(3, 0);
+    let mut seconds = Vec::new();
+    while seconds.len() < 9 {
+        if let Move::Try { slice, .. } = pursuit.next(SECOND * 300, 0.0) {
+            seconds.push(slice.as_secs());
+            pursuit.answered(Answer::Unsure { acked: 0, needed: 0, why: "silent" });
+        }
+    }
+    assert_eq!(seconds, [0, 1, 3, 5, 10, 20, 40, 60, 60]);
+}
