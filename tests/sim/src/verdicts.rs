@@ -41,6 +41,7 @@ invariants! {
     SettlingHasNoCycle = "settling_has_no_cycle",
     SettledStaysSettled = "settled_stays_settled",
     ForgottenStaysDead = "forgotten_stays_dead",
+    GcKeepsLiveValues = "gc_keeps_live_values",
     DeletesAreForgotten = "deletes_are_forgotten",
     HintsAreDelivered = "hints_are_delivered",
     StepsGrow = "steps_grow",

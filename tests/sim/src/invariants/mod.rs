@@ -14,6 +14,7 @@ pub(crate) mod dots_are_unique;
 pub(crate) mod failed_disks_stop_shards;
 pub(crate) mod failed_leaves_nothing;
 pub(crate) mod forgotten_stays_dead;
+pub(crate) mod gc_keeps_live_values;
 pub(crate) mod hints_are_delivered;
 pub(crate) mod incarnations_grow;
 pub(crate) mod joining_copies_are_silent;

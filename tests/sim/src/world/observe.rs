@@ -2,7 +2,7 @@
 
 use super::World;
 use super::cell::Actor;
-use super::node::{COORDINATOR, MAILBOX_MAX, MEMBERSHIP, SHARDS};
+use super::node::{COORDINATOR, MAILBOX_MAX, MEMBERSHIP, SHARDS, true_wall_ms};
 use super::strays::STRAY_LIFE;
 use crate::clients::Client;
 use crate::coverage::Situation;
@@ -11,7 +11,7 @@ use crate::invariants::incarnations_grow::Said;
 use crate::invariants::synced_is_read_back;
 use crate::invariants::{
     contexts_grow, dots_are_unique, failed_disks_stop_shards, failed_leaves_nothing, forgotten_stays_dead,
-    hints_are_delivered, new_replicas_know,
+    gc_keeps_live_values, hints_are_delivered, new_replicas_know,
 };
 use crate::invariants::{
     incarnations_grow, minters_remember, mints_settle_what_they_saw, only_copies_are_kept, only_tokens_settle,
@@ -125,6 +125,8 @@ impl World {
 
     /// A copy forgets a key, of which this was left.
     fn see_forgotten(&mut self, n: usize, slot: usize, dead: &KeyState) {
+        let result = gc_keeps_live_values::check(n, dead, true_wall_ms(self.now()));
+        self.judge(Invariant::GcKeepsLiveValues, result);
         let settled = self.truth.forget(n, slot, dead);
         let result = forgotten_stays_dead::check_all(&self.truth, slot);
         self.judge(Invariant::ForgottenStaysDead, result);

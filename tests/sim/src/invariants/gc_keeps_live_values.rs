@@ -1,0 +1,45 @@
+//! I-3 for tombstone GC: a replica erases a key only if every version of it is a tombstone or an expired value.
+//!
+//! The oracle exempts erased writes from the durability invariants, so only this check notices a wrong erasure. It does not use
+//! `KeyState::dead_from_ms`, on which the code under test relies.
+
+use super::shown;
+use anser_model::{Body, KeyState, Version};
+
+/// Checks the state that a replica replaces with the empty state, at the true time `wall_ms`.
+pub(crate) fn check(node: usize, erased: &KeyState, wall_ms: u64) -> Result<(), String> {
+    let is_readable = |version: &Version| {
+        version.body != Body::Tombstone && version.expires.is_none_or(|expires_ms| wall_ms < expires_ms)
+    };
+    match erased.live().iter().find(|(_, version)| is_readable(version)) {
+        None => Ok(()),
+        Some((rid, _)) => {
+            Err(format!("node {node} erases write {}, which is neither deleted nor expired", shown(rid)))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use anser_model::state::{Seen, Write};
+    use anser_model::{Actor, Hlc, Life, NodeId, Rid};
+
+    #[test]
+    fn only_tombstones_and_expired_values_may_be_erased() {
+        let value = |expires| (Body::Value("v".into()), expires);
+        for (versions, may_erase) in [
+            (vec![(Body::Tombstone, None), value(Some(100))], true),
+            (vec![(Body::Tombstone, None), value(None)], false),
+            (vec![value(Some(101))], false),
+        ] {
+            let mut state = KeyState::default();
+            for (seq, (body, expires)) in (1..).zip(versions) {
+                let rid = Rid { writer: 1, seq };
+                let write = Write { rid, issued: Hlc(1), expires, body, seen: Seen::Nothing, retry: false };
+                state.mint(Actor { node: NodeId([1; 16]), life: Life(1) }, seq, &write).unwrap();
+            }
+            assert_eq!(check(0, &state, 100).is_ok(), may_erase, "{state:?}");
+        }
+    }
+}
