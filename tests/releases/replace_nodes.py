@@ -5,9 +5,8 @@ A cluster is founded by the manual with the released build. One writer overwrite
 contexts, by the released client and by today's, while each node is stopped and started again with today's build. It
 fails if a command does, if an acknowledged write is lost, or if a read is older than the last acknowledged write.
 
-After a node was away, the released build (0.1.0) can leave one writer's overwrites in conflict, and show what a delete
-should have taken away. Such reads are counted apart until every node speaks a newer protocol. Then each node is away
-once more, and there must be none. Keyspaces can be made from then on, and no earlier.
+The released `anser bench` adds concurrent load throughout, and none of its requests may fail. Keyspaces can be created
+during the upgrade; access can be revoked only after it. Then each node is restarted once more.
 
 Run it before a release. It takes two minutes, and a build of each that is not given:
 
@@ -33,12 +32,14 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-RELEASED = "b001752457c4"
+RELEASED = "b4eec05dfded"
 """The commit of the newest release."""
 ROOT = Path(__file__).resolve().parents[2]
 KEYS = [f"key-{number:02}" for number in range(30)]
 WRITES_MAX = 100_000
 """More than any run gets to."""
+BENCH = "bench --workload a --keys 5000 --concurrency 16 --seconds 13 --json"
+BENCH_RUNS_MAX = 10
 READY_WITHIN_S = 60.0
 STOPS_WITHIN_S = 15.0
 AWAY_S = 5.0
@@ -194,8 +195,6 @@ class Writer:
     dice: random.Random = field(default_factory=lambda: random.Random(1))
     written: dict[str, str | None] = field(default_factory=lambda: dict.fromkeys(KEYS))
     commands: int = 0
-    conflicts: int = 0
-    conflicts_allowed: bool = True
     stopped: threading.Event = field(default_factory=threading.Event)
 
     def ask(self, *words: str, allowed: tuple[int, ...] = (0,)) -> str:
@@ -224,9 +223,7 @@ class Writer:
             return
         if last is not None and last not in values:
             raise Broken(f"{key} has {values}; {last!r} was acknowledged last")
-        self.conflicts += 1
-        if not self.conflicts_allowed:
-            raise Broken(f"{key} is in conflict: it has {values} instead of {wanted}")
+        raise Broken(f"{key} is in conflict: it has {values} instead of {wanted}")
 
     def run(self) -> None:
         """Writes and reads until it is stopped."""
@@ -240,6 +237,19 @@ class Writer:
         raise Broken(f"the writer was not stopped in {WRITES_MAX} writes")
 
 
+def generate_load(client: Path, writer: Writer) -> int:
+    """Runs `anser bench` until the writer is stopped, and returns the number of requests."""
+    requests = 0
+    for _ in range(BENCH_RUNS_MAX):
+        if writer.stopped.is_set():
+            break
+        report = json.loads(run(client, *BENCH.split(), "--profile", writer.profile))
+        if report["errors"]:
+            raise Broken(f"{report['errors']} bench requests failed")
+        requests += report["ops"]
+    return requests
+
+
 def let_work(work: Future[None], seconds: float) -> None:
     """Lets the writer work for a while; raises what it came upon."""
     wait([work], timeout=seconds)
@@ -251,10 +261,10 @@ def replace(
     node: Node, build: Path, writer: Writer, clients: tuple[Path, Path]
 ) -> None:
     """Stops a node and starts it with a build, while the writer works: with one client until then, then with the other."""
-    before = writer.conflicts
     writer.stopped.clear()
     writer.client = clients[0]
-    with ThreadPoolExecutor(1) as pool:
+    with ThreadPoolExecutor(2) as pool:
+        load = pool.submit(generate_load, clients[0], writer)
         work = pool.submit(writer.run)
         try:
             let_work(work, BESIDE_S)
@@ -269,27 +279,21 @@ def replace(
     work.result()
     for key in KEYS:
         writer.read(key)
-    conflicts = writer.conflicts - before
     print(
-        f"{node.name} was away: {writer.commands} commands so far, {conflicts} reads in conflict",
+        f"{node.name} was away: {writer.commands} commands so far, beside {load.result()} bench requests",
         flush=True,
     )
 
 
-def speak_anew(nodes: list[Node], writer: Writer) -> None:
-    """Waits until every node knows that no older one is left; from then on no write of one writer may be in conflict."""
+def speak_anew(nodes: list[Node], version: int) -> None:
+    """Waits until every node knows that no older one is left."""
     for node in nodes:
         wait_for(
             f"{node.name} logs that {ALL_SPEAK}",
             READY_WITHIN_S,
-            partial(node.logged, ALL_SPEAK),
+            partial(node.logged, f"version={version}"),
         )
-    print("every node speaks the new protocol", flush=True)
-    # What was left in conflict before is settled by the next write.
-    for key in KEYS:
-        writer.written[key] = "settled"
-        writer.ask("put", key, "settled")
-    writer.conflicts_allowed = False
+    print(f"every node speaks protocol {version}", flush=True)
 
 
 def replace_all(old: Path, new: Path, folder: Path, port: int) -> None:
@@ -305,28 +309,23 @@ def replace_all(old: Path, new: Path, folder: Path, port: int) -> None:
         for node in nodes:
             node.wait_ready()
         writer = Writer(folder / "web.toml", old)
-        create = (new, "keyspace", "create", "logs", "--profile", folder / "alice.toml")
+        operator = ("--profile", folder / "alice.toml")
+        revoke = (new, "access", "revoke", "leaked", *operator)
+        speak_anew(nodes, protocol(old))
         for node in nodes:
-            if protocol(new) > protocol(old):
-                run(*create, allowed=(3,))
+            run(new, "keyspace", "create", f"before-{node.name}", *operator)
+            run(*revoke, allowed=(3,))
             replace(node, new, writer, (old, new))
-        if protocol(new) > protocol(old):
-            speak_anew(nodes, writer)
-            run(*create)
-            print("a keyspace was refused until then, and can be made now", flush=True)
-        else:
-            print(
-                "today's build speaks no newer protocol: conflicts are counted only",
-                flush=True,
-            )
+        speak_anew(nodes, protocol(new))
+        run(*revoke)
+        run(old, "keyspace", "create", "after", *operator)
+        print("a revocation was refused until then, and succeeds now", flush=True)
         for node in nodes:
             replace(node, new, writer, (old, new))
         print(run(new, "cluster", "status", "--profile", folder / "web.toml"), end="")
         for node in nodes:
             node.stop()
-        print(
-            f"nothing was lost in {writer.commands} commands; {writer.conflicts} reads found a conflict"
-        )
+        print(f"nothing was lost in {writer.commands} commands, and no request failed")
     finally:
         for node in nodes:
             if node.process is not None:

@@ -4,11 +4,14 @@ use crate::harness::{TestCluster, block_on};
 
 #[path = "0.1.0/sdk.rs"]
 mod release_0_1_0;
+#[path = "0.2.0/sdk.rs"]
+mod release_0_2_0;
 
 #[test]
 fn programs_of_users_build_and_run() {
     let cluster = TestCluster::start();
     cluster.wait_whole();
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.quic).collect();
-    block_on(release_0_1_0::run(addresses, cluster.certs()));
+    block_on(release_0_1_0::run(addresses.clone(), cluster.certs()));
+    block_on(release_0_2_0::run(addresses, cluster.certs()));
 }

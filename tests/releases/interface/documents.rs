@@ -12,7 +12,8 @@ const PAGES: [&str; 4] = ["/live", "/ready", "/api/v1/cluster", "/api/v1/actors"
 /// A line for each field: the document, where in it the field is, its type.
 pub fn lines(cluster: &TestCluster) -> Lines {
     let mut lines = Lines::new();
-    let documents = keys(cluster).into_iter().chain(clusters(cluster)).chain(folders(cluster));
+    let documents =
+        keys(cluster).into_iter().chain(clusters(cluster)).chain(operations(cluster)).chain(folders(cluster));
     for (command, document) in documents {
         fields(&format!("anser {command} --json "), &document, &mut lines);
     }
@@ -78,6 +79,26 @@ fn clusters(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
         ("cluster status", cluster.anser(&["cluster", "status", "--json"]).exits(0).json()),
         ("demo", run(demo, b"").exits(0).json()),
     ]
+}
+
+/// Keyspace and topology commands. They leave the cluster as it was.
+fn operations(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
+    let commands = [
+        ("cluster ring", ""),
+        ("cluster plan", "drain=n3 --fewer-replicas"),
+        ("cluster accept-loss", ""),
+        ("repair", ""),
+        ("keyspace create", "documents --ttl 1h --replicas dc1=2"),
+        ("keyspace alter", "documents --ttl 2h"),
+        ("keyspace show", "documents"),
+        ("keyspace list", ""),
+        ("keyspace drop", "documents"),
+    ];
+    let document = |(command, arguments): (&'static str, &str)| {
+        let line = format!("{command} {arguments} --json");
+        (command, cluster.anser(&line.split_whitespace().collect::<Vec<_>>()).exits(0).json())
+    };
+    commands.map(document).into()
 }
 
 /// Of a folder with tables, which a release wrote: sound, and with a damaged witness.

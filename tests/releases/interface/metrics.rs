@@ -12,7 +12,8 @@ pub fn lines(node: &TestNode) -> Lines {
     let mut lines = Lines::from([format!("GET /metrics {status}")]);
     let kinds = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     lines.extend(kinds.map(|kind| format!("metric {kind}")));
-    for sample in samples(&page) {
+    // Whether a dropped keyspace still has series is not part of the interface.
+    for sample in samples(&page).iter().filter(|sample| !sample.is("keyspace", "documents")) {
         for (label, value) in &sample.labels {
             let value = if OPEN.contains(&label.as_str()) { "" } else { value };
             lines.insert(format!("metric {}{{{label}={value}}}", sample.name));

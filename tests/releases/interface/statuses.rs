@@ -27,6 +27,11 @@ pub fn lines(cluster: &TestCluster) -> Lines {
         (code(&["get", "nowhere/key"]), "a keyspace that does not exist"),
         (code(&["put", "key", "value", "--context", "nonsense"]), "a context that is none"),
         (code(&["get", "conflict"]), "a get of two versions"),
+        (code(&["keyspace", "create", "default"]), "creating a keyspace that exists"),
+        (code(&["keyspace", "drop", "nowhere"]), "dropping a keyspace that does not exist"),
+        (code(&["repair", "nowhere"]), "repairing a keyspace that does not exist"),
+        (code(&["cluster", "drain", "n9"]), "draining an unknown node"),
+        (code(&["cluster", "remove", "n3"]), "a removal that leaves fewer replicas"),
         (
             with_profile(cluster, &other, &cluster.nodes[0].quic.to_string()),
             "a certificate of another authority",
