@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The skew of the Zipfian distribution, as YCSB has it.
 const ZIPFIAN_THETA: f64 = 0.99;
+/// Terms of the Zipfian normalization constant that are summed one by one.
+const ZETA_TERMS_MAX: u64 = 10_000;
 
 /// A mix of operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -131,7 +133,6 @@ struct Zipfian {
 
 impl Zipfian {
     fn new(ranks: u64) -> Zipfian {
-        let zeta_of = |count: u64| (1..=count).map(|rank| (rank as f64).powf(-ZIPFIAN_THETA)).sum::<f64>();
         let zeta = zeta_of(ranks);
         let ranks = ranks.max(2) as f64;
         let eta = (1.0 - (2.0 / ranks).powf(1.0 - ZIPFIAN_THETA)) / (1.0 - zeta_of(2) / zeta);
@@ -152,6 +153,14 @@ impl Zipfian {
     }
 }
 
+/// The sum of `rank^-theta` over `1..=ranks`. The tail is a midpoint integral, so the time does not grow with `ranks`.
+fn zeta_of(ranks: u64) -> f64 {
+    let summed = ranks.min(ZETA_TERMS_MAX);
+    let head: f64 = (1..=summed).map(|rank| (rank as f64).powf(-ZIPFIAN_THETA)).sum();
+    let integral = |rank: u64| (rank as f64 + 0.5).powf(1.0 - ZIPFIAN_THETA) / (1.0 - ZIPFIAN_THETA);
+    head + (integral(ranks) - integral(summed))
+}
+
 /// Spreads ranks over the keys, so that the likely ones are not neighbours (FNV-1a of the rank's bytes).
 fn scramble(rank: u64) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
@@ -164,6 +173,15 @@ mod tests {
 
     fn share(workload: Workload, op: Op) -> usize {
         (0..100).filter(|percent| workload.op(*percent) == op).count()
+    }
+
+    #[test]
+    fn zeta_matches_the_exact_sum_and_handles_any_key_count() {
+        for ranks in [1, 2, ZETA_TERMS_MAX + 1, 1_000_000] {
+            let exact: f64 = (1..=ranks).map(|rank| (rank as f64).powf(-ZIPFIAN_THETA)).sum();
+            assert!((zeta_of(ranks) - exact).abs() < 1e-8, "{ranks}");
+        }
+        assert!(zeta_of(u64::MAX).is_finite());
     }
 
     #[test]
