@@ -13,6 +13,7 @@ fn files_are_loaded_whole_or_their_fault_is_named() {
     the_last_row_of_a_key_counts(&cluster);
     to_go_on_is_advised_where_it_helps(&cluster);
     odd_files_are_named(&cluster);
+    spreadsheet_export_loads_with_notes(&cluster);
 }
 
 fn file(cluster: &TestCluster, name: &str, content: impl AsRef<[u8]>) -> String {
@@ -81,4 +82,15 @@ fn odd_files_are_named(cluster: &TestCluster) {
     assert!(said.err.contains("has no rows") && said.text().contains("loaded 0 rows"), "{said:?}");
     let both = ["load", &empty, "--format", "json", "--separator", "tab"];
     cluster.anser(&both).refused(2, &["--separator"]);
+}
+
+fn spreadsheet_export_loads_with_notes(cluster: &TestCluster) {
+    let path = file(cluster, "export.csv", "Customers\n\nID,name\n101.0,Ada\n102.0,Bob\n");
+    let said = cluster.anser(&["load", &path, "--key-field", "id"]).exits(0);
+    for note in ["skipped line 1", "column \"ID\"", "line 4: the key \"101.0\"", "2 such keys"] {
+        assert!(said.err.contains(note), "{}", said.err);
+    }
+    assert_eq!(cluster.anser(&["get", "102.0"]).exits(0).text(), r#"{"ID":"102.0","name":"Bob"}"#);
+    cluster.anser(&["load", &path, "--keyspace", "missing"]).refused(2, &["no keyspace missing"]);
+    cluster.anser(&["bench", "--keyspace", "missing"]).refused(2, &["no keyspace missing"]);
 }

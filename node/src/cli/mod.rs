@@ -16,6 +16,7 @@ mod newcomer;
 pub mod output;
 pub mod parse;
 mod plan;
+mod preflight;
 pub mod profile;
 mod progress;
 pub mod repair;

@@ -87,6 +87,7 @@ impl BenchArgs {
             )));
         }
         let client = self.client.connect().await.map_err(at)?;
+        super::preflight::require_keyspace(&client, &self.keyspace).await.map_err(at)?;
         let bench = Bench::new(client, &self).map_err(at)?;
         if self.load {
             bench.preload().await.map_err(at)?;

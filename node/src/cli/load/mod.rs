@@ -1,6 +1,7 @@
 //! `load`: a file's rows into a keyspace, many at once, with progress, a report of what failed, and a place to resume; and
 //! the same rows read back and compared.
 
+mod float_keys;
 mod input;
 mod json;
 mod lines;
@@ -16,6 +17,7 @@ mod verify;
 mod work;
 
 use super::failure::{Failure, FailureKind};
+use super::preflight::require_keyspace;
 use super::{ClientArgs, output, parse, progress};
 use anser_client::{GetOptions, KeyspaceName, Level, PutOptions};
 use encoding_rs::Encoding;
@@ -51,6 +53,8 @@ CSV and TSV have a header row; their key is --key-field or the first column, the
 a JSON object. Commas, semicolons, tabs and | are found by themselves. Spaces around names and keys
 don't count. A row that has another number of fields than the header is refused; so is text after
 a closing quotation mark, and a mark that nothing closes ends the load, with its line.
+Title and comment lines above the header are skipped and reported where the header is unambiguous;
+--key-field helps to identify it, and matches a column name in any case.
 
 Files packed by gzip or zstd are unpacked, and UTF-16 is read, whatever the name says.
 
@@ -143,6 +147,7 @@ impl LoadArgs {
         let input = Input::open(&self.file)?;
         let bar = progress::bar(if self.verify { "verifying" } else { "loading" }, input.length(), true);
         let client = self.client.connect().await?;
+        require_keyspace(&client, &self.keyspace).await?;
         let reading = Reading {
             format: self.format,
             key_field: self.key_field.clone(),
@@ -184,6 +189,7 @@ impl LoadArgs {
 
     /// Prints what came of it, and tells how it ends.
     fn end(&self, tally: &Tally, took: Duration, end: End, reader: Option<Ended>) -> Result<(), Failure> {
+        reader.iter().flat_map(|reader| &reader.notes).for_each(|note| output::note(note));
         if let (Some(Ended { read: Err(why), .. }), true, false) = (&reader, tally.is_empty(), self.json) {
             return Err(why.clone());
         }

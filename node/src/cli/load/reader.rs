@@ -1,5 +1,6 @@
 //! The thread that reads the file, ahead of the rows under way.
 
+use super::float_keys::FloatKeys;
 use super::input::Input;
 use super::repeats::{Keys, LastRows};
 use super::row::Row;
@@ -41,6 +42,8 @@ pub(super) struct Ended {
     pub passed_over: Option<Place>,
     /// Some keys were too many to be remembered.
     pub keys_forgotten: bool,
+    /// Remarks on how the file was interpreted.
+    pub notes: Vec<String>,
 }
 
 impl Reader {
@@ -51,7 +54,7 @@ impl Reader {
     }
 
     fn read(self, sender: &mpsc::Sender<Next>) -> Ended {
-        let mut ended = Ended { read: Ok(()), passed_over: None, keys_forgotten: false };
+        let mut ended = Ended { read: Ok(()), passed_over: None, keys_forgotten: false, notes: Vec::new() };
         ended.read = self.read_rows(sender, &mut ended);
         ended
     }
@@ -68,14 +71,19 @@ impl Reader {
                 !sender.is_closed()
             };
             // What is wrong with the file is met, and told, when it is read again.
-            let _told_later = source::read(&mut first.text(encoding, &bar)?, &reading, &mut sink);
+            let _told_later =
+                source::read(&mut first.text(encoding, &bar)?, &reading, &mut Vec::new(), &mut sink);
             last_rows.end();
             input = second;
         }
+        let mut float_keys = FloatKeys::default();
         let mut sink = |Record { place, row }: Record| {
             if place.number() < from {
                 ended.passed_over = Some(place);
                 return true;
+            }
+            if let Ok(row) = &row {
+                float_keys.check(place, &row.key);
             }
             let repeated = row.as_ref().is_ok_and(|row| match compares {
                 true => last_rows.comes_again(&row.key, place.number()),
@@ -83,7 +91,8 @@ impl Reader {
             });
             sender.blocking_send(Next { place, row, repeated }).is_ok()
         };
-        let read = source::read(&mut input.text(encoding, &bar)?, &reading, &mut sink);
+        let read = source::read(&mut input.text(encoding, &bar)?, &reading, &mut ended.notes, &mut sink);
+        ended.notes.extend(float_keys.warning());
         ended.keys_forgotten = keys.full || last_rows.is_full();
         read
     }

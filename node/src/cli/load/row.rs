@@ -95,7 +95,7 @@ pub(super) fn of_table<'a>(
 
 fn key_of(object: &Object<'_>, field: &str) -> Result<Key, String> {
     let raw = object.get(field)?.ok_or_else(|| {
-        match alike(field, object.0.iter().map(|(name, _)| name.as_str())) {
+        match object.0.iter().map(|(name, _)| name).find(|name| same_name(name, field)) {
             Some(name) => format!("there is no field {field:?}, but {name:?}; case and spaces count"),
             None => format!("there is no field {field:?}; name the one that is the key by --key-field"),
         }
@@ -110,10 +110,9 @@ fn key_of(object: &Object<'_>, field: &str) -> Result<Key, String> {
     }
 }
 
-/// The name that differs only in spaces and case.
-pub(super) fn alike<'a>(name: &str, mut there: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let plain = |name: &str| name.trim().to_lowercase();
-    there.find(|other| plain(other) == plain(name))
+/// Whether two names are equal apart from case and surrounding spaces.
+pub(super) fn same_name(one: &str, other: &str) -> bool {
+    one.trim().to_lowercase() == other.trim().to_lowercase()
 }
 
 fn parse_key(text: &str) -> Result<Key, String> {

@@ -6,7 +6,7 @@
 use super::json;
 use super::lines::{Line, Lines};
 use super::row::Row;
-use super::table::{self, Dialect};
+use super::table::{self, Dialect, HeaderSearch};
 use crate::cli::failure::Failure;
 use std::ffi::OsStr;
 use std::fmt;
@@ -91,28 +91,33 @@ fn by_name(path: &Path) -> Option<Format> {
 /// Takes records until it answers false.
 pub(super) type Sink<'a> = &'a mut dyn FnMut(Record) -> bool;
 
-/// Reads all records of a text.
-pub(super) fn read(source: &mut dyn BufRead, reading: &Reading, sink: Sink<'_>) -> Result<(), Failure> {
+/// Reads all records of a text. Adds to `notes` the lines that were skipped and the names that were matched loosely.
+pub(super) fn read(
+    source: &mut dyn BufRead,
+    reading: &Reading,
+    notes: &mut Vec<String>,
+    sink: Sink<'_>,
+) -> Result<(), Failure> {
     let mut lines = Lines::of(source);
     let Some(first) = lines.first_byte()? else { return Ok(()) };
     let format = match reading.format {
         Some(format) => format,
         None if reading.separator.is_some() => Format::Csv,
-        None => by_content(first, &mut lines)?,
+        None => by_content(first, &mut lines, reading.key_field.as_deref())?,
     };
     let tabs = format == Format::Tsv;
     match format {
         Format::Json => json::read(lines, reading.key_field.as_deref(), sink),
         Format::Csv | Format::Tsv => {
             let dialect = Dialect { separator: reading.separator, tabs, plain_quotes: reading.plain_quotes };
-            table::read(lines, dialect, reading.key_field.as_deref(), sink)
+            table::read(lines, dialect, reading.key_field.as_deref(), notes, sink)
         }
     }
 }
 
 /// What a text is of which nothing is known: JSON if one of its first two lines begins like it, so that a bad first line
-/// hides no others; a table if its first line has columns.
-fn by_content(first: u8, lines: &mut Lines<'_>) -> Result<Format, Failure> {
+/// hides no others; a table if its first line has columns, or is a title above a header.
+fn by_content(first: u8, lines: &mut Lines<'_>, key_field: Option<&str>) -> Result<Format, Failure> {
     let like_json = |first: u8| matches!(first, b'{' | b'[');
     if like_json(first) {
         return Ok(Format::Json);
@@ -126,6 +131,9 @@ fn by_content(first: u8, lines: &mut Lines<'_>) -> Result<Format, Failure> {
     match (is_json, has_columns) {
         (true, _) => Ok(Format::Json),
         (false, true) => Ok(Format::Csv),
+        (false, false) if (HeaderSearch { separator: None, key_field }).preamble_length(lines)? > 0 => {
+            Ok(Format::Csv)
+        }
         (false, false) => Err(Failure::usage(format!(
             "it begins with {shown}, which is neither JSON nor a header with columns; say what it is by --format"
         ))),

@@ -20,7 +20,7 @@ fn rows_of(bytes: &[u8], reading: &Reading, encoding: Option<&'static Encoding>)
     };
     let input = Input::Stream(Box::new(Cursor::new(bytes.to_vec())));
     let text = input.text(encoding, &ProgressBar::hidden());
-    let ended = text.and_then(|mut text| read(&mut *text, reading, &mut sink));
+    let ended = text.and_then(|mut text| read(&mut *text, reading, &mut Vec::new(), &mut sink));
     (all, ended)
 }
 
@@ -139,7 +139,9 @@ fn what_is_ambiguous_in_a_table_is_refused_with_its_line() {
         ("id,name,\na1,Ada,x\n", "column 3 has no name"),
         ("id,name\n ,Ada\n", "the key is empty"),
         ("Report\nid;name\n", "line 1: it has one name"),
-        ("Report,,\n\nid,name,\n1,x,\n", "delete what stands above the header"),
+        ("Report\n1,Ada\n2,Bob\n", "if it is a title"),
+        ("name\nSmith, John\nDoe, Jane\n", "if it is a title"),
+        ("# export\n#id,name\na1,Ada\na2,Bob\n", "if it is a title"),
         ("id\na1\na2;x\n", "line 3: it may have several fields"),
         ("1,Ada\n2,Bob\n", "put a header above it"),
         ("<!DOCTYPE html>\n<html>\n", "no header"),
@@ -152,7 +154,7 @@ fn what_is_ambiguous_in_a_table_is_refused_with_its_line() {
         assert!(refusal.contains(said), "{text:?}: {refusal}");
     }
     let named = |name| refusal("Id,name\n1,x\n", &reading(Some(Format::Csv), Some(name)));
-    assert!(named("id").contains("but \"Id\""));
+    assert!(refusal("Id,ID\n1,2\n", &reading(None, Some("id"))).contains("matches both"));
     assert!(named("x").contains("there are Id, name"));
     assert!(refusal("words\nand more\n", &reading(None, None)).contains("--format"));
 }
@@ -247,4 +249,56 @@ fn nothing_has_no_records() {
     }
     assert_eq!(rows("id,name\n", Format::Csv, None), []);
     assert_eq!(Place::Line(3).to_string(), "line 3");
+}
+
+/// The keys of a text without bad rows, and the notes on it.
+fn keys_and_notes(text: &str, key_field: Option<&str>) -> (String, String) {
+    let (mut keys, mut notes) = (Vec::new(), Vec::new());
+    let mut sink = |record: Record| {
+        keys.push(record.row.unwrap_or_else(|why| panic!("{text:?}: {why}")).key.to_string());
+        true
+    };
+    let read = read(&mut text.as_bytes(), &reading(None, key_field), &mut notes, &mut sink);
+    read.unwrap_or_else(|failure| panic!("{text:?}: {failure}"));
+    (keys.join(" "), notes.join("; "))
+}
+
+#[test]
+fn titles_and_comments_above_the_header_are_skipped_and_reported() {
+    for (text, skipped) in [
+        ("Report\nid,name\na1,Ada\na2,Bob\n", "line 1 above the header: \"Report\""),
+        ("Report,,\n,,\nid,name,\na1,Ada,\na2,Bob,\n", "lines 1 to 2"),
+        ("# exported today, by hand\n// second\n\nid;name\na1;Ada\na2;Bob\n", "lines 1 to 2"),
+        ("sep=;\nReport, final\nid;name\na1;Ada\na2;Bob\n", "line 2"),
+        ("\"Report\n\nid, name\na1, Ada\na2, Bob\n", "line 1"),
+    ] {
+        for key_field in [None, Some("id")] {
+            let (keys, notes) = keys_and_notes(text, key_field);
+            assert_eq!(keys, "a1 a2", "{text:?}");
+            assert!(notes.starts_with(&format!("skipped {skipped}")), "{text:?}: {notes}");
+        }
+    }
+}
+
+#[test]
+fn key_field_identifies_the_header_below_lines_with_separators() {
+    for above in ["Sales, first quarter\n", "# one, two, three\n", "From:,May,June\n\n"] {
+        let (keys, notes) = keys_and_notes(&format!("{above}name,ID,age\nAda,a1,36\n"), Some("id"));
+        assert_eq!(keys, "a1");
+        assert!(notes.contains("skipped line 1") && notes.contains("matched the column \"ID\""), "{notes}");
+    }
+}
+
+#[test]
+fn possible_headers_and_rows_are_never_skipped() {
+    for (text, key_field, keys) in [
+        ("#id,name\na1,Ada\na2,Bob\n", None, "a1 a2"),
+        ("#id,name,note\na1,Ada,\na2,Bob,\n", None, "a1 a2"),
+        ("#id,name\na1,name\na2,Bob\n", Some("name"), "name Bob"),
+        ("#,name\na1,Ada\n#2,Bob\n", None, "a1 #2"),
+        ("ID,id\na1,b1\n", Some("id"), "b1"),
+    ] {
+        assert_eq!(keys_and_notes(text, key_field), (keys.to_owned(), String::new()), "{text:?}");
+    }
+    assert!(refusal("key,name\nid,Ada\na2,Bob\n", &reading(None, Some("id"))).contains("no column"));
 }

@@ -63,7 +63,10 @@ impl Input {
             Input::File(file) => file,
             Input::Stream(stream) => {
                 let no_copy = |why: std::io::Error| {
-                    Failure::usage(format!("no copy of the input can be made, to read it twice: {why}"))
+                    Failure::usage(format!(
+                        "--verify reads its input twice and cannot buffer it in {}: {why}; set TMPDIR or pass a file",
+                        std::env::temp_dir().display()
+                    ))
                 };
                 let mut file = tempfile::tempfile().map_err(no_copy)?;
                 let copied = std::io::copy(&mut stream.take(SPOOL_BYTES_MAX), &mut file).map_err(no_copy)?;

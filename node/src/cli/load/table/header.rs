@@ -8,7 +8,7 @@ use crate::cli::load::row;
 use crate::cli::load::source::shown;
 
 /// The separators that are looked for.
-const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+pub(super) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 
 /// A column.
 #[derive(Debug, PartialEq, Eq)]
@@ -18,11 +18,15 @@ pub(super) struct Column {
     pub padded: bool,
 }
 
-/// How many fields a line has.
-fn count(line: &str, separator: char) -> usize {
+/// The fields of one line.
+pub(super) fn split(line: &str, separator: char) -> Vec<Field> {
     let mut cutter = Cutter::new(separator, false);
     cutter.take(line);
-    cutter.end().len()
+    cutter.end()
+}
+
+fn count(line: &str, separator: char) -> usize {
+    split(line, separator).len()
 }
 
 /// Whether a line may be a header of several columns.
@@ -30,19 +34,22 @@ pub(in crate::cli::load) fn has_columns(line: &str) -> bool {
     SEPARATORS.iter().any(|separator| count(line, *separator) > 1)
 }
 
-/// Finds the separator: the one that the user said, or the first line (`sep=;`, for spreadsheets), or the only one that the
-/// header has. With several, the next line has to fit.
+/// Consumes a first line such as `sep=;`, which spreadsheets use, and returns its separator.
+pub(super) fn declared_separator(lines: &mut Lines<'_>) -> Result<Option<char>, Failure> {
+    let Some(first) = lines.next_full()? else { return Ok(None) };
+    let text = first.text().unwrap_or_default();
+    if let Some(declared) = text.trim_end_matches(['\r', '\n']).trim_matches('"').strip_prefix("sep=") {
+        return Ok(declared.chars().next());
+    }
+    lines.put_back([first].into_iter());
+    Ok(None)
+}
+
+/// Detects the separator from the header. If the header contains several, the first row decides.
 pub(super) fn separator(lines: &mut Lines<'_>, dialect: &Dialect) -> Result<char, Failure> {
     let default = if dialect.tabs { '\t' } else { ',' };
     let Some(first) = lines.next_full()? else { return Ok(default) };
     let text = String::from_utf8_lossy(&first.bytes).trim_start_matches('\u{feff}').to_owned();
-    if let Some(said) = text.trim_end_matches(['\r', '\n']).trim_matches('"').strip_prefix("sep=") {
-        return Ok(dialect.separator.or_else(|| said.chars().next()).unwrap_or(default));
-    }
-    if let Some(said) = dialect.separator {
-        lines.put_back([first].into_iter());
-        return Ok(said);
-    }
     let there: Vec<char> = SEPARATORS.into_iter().filter(|separator| count(&text, *separator) > 1).collect();
     let found = match there.as_slice() {
         [] => Ok(default),
@@ -100,7 +107,7 @@ pub(super) fn columns(fields: &[Field]) -> Result<Vec<Column>, String> {
         .collect())
 }
 
-/// Which column is the key: the named one, or the first.
+/// Which column is the key: the named one, or the first. Case matters only where several columns would match.
 pub(super) fn key_column(columns: &[Column], named: Option<&str>) -> Result<usize, String> {
     let names = || columns.iter().map(|column| column.name.as_str());
     let Some(name) = named else {
@@ -112,8 +119,18 @@ pub(super) fn key_column(columns: &[Column], named: Option<&str>) -> Result<usiz
             Some(_) | None => Ok(0),
         };
     };
-    names().position(|column| column == name.trim()).ok_or_else(|| match row::alike(name, names()) {
-        Some(other) => format!("there is no column {name:?}, but {other:?}; case counts"),
-        None => format!("there is no column {name:?}; there are {}", names().collect::<Vec<_>>().join(", ")),
-    })
+    if let Some(exact) = names().position(|column| column == name.trim()) {
+        return Ok(exact);
+    }
+    let mut matching = names().enumerate().filter(|(_, column)| row::same_name(column, name));
+    match (matching.next(), matching.next()) {
+        (Some((only, _)), None) => Ok(only),
+        (Some((_, first)), Some((_, second))) => {
+            Err(format!("--key-field {name:?} matches both {first:?} and {second:?}; give the exact name"))
+        }
+        (None, _) => {
+            let names: Vec<String> = names().map(|column| column.escape_debug().to_string()).collect();
+            Err(format!("there is no column {name:?}; there are {}", names.join(", ")))
+        }
+    }
 }

@@ -6,6 +6,7 @@
 
 mod fields;
 mod header;
+mod preamble;
 mod rows;
 
 use super::lines::Lines;
@@ -15,6 +16,7 @@ use crate::cli::failure::Failure;
 use fields::Field;
 use header::Column;
 pub(super) use header::has_columns;
+pub(super) use preamble::HeaderSearch;
 use rows::{Cut, Rows};
 
 /// What is known of how a table is written.
@@ -33,22 +35,35 @@ pub(super) fn read(
     mut lines: Lines<'_>,
     dialect: Dialect,
     key_field: Option<&str>,
+    notes: &mut Vec<String>,
     sink: Sink<'_>,
 ) -> Result<(), Failure> {
-    let separator = header::separator(&mut lines, &dialect)?;
+    let separator = dialect.separator.or(header::declared_separator(&mut lines)?);
+    notes.extend(HeaderSearch { separator, key_field }.skip_preamble(&mut lines)?);
+    let separator = separator.map_or_else(|| header::separator(&mut lines, &dialect), Ok)?;
     let mut rows = Rows { lines, separator, plain_quotes: dialect.plain_quotes };
     let Some(Cut { line, fields }) = rows.next()? else { return Ok(()) };
     let bad_header = |why: String| Failure::usage(format!("line {line}: {why}"));
     let names = fields.map_err(bad_header)?;
     let columns = header::columns(&names).map_err(bad_header)?;
     let key = header::key_column(&columns, key_field).map_err(bad_header)?;
+    if let Some((asked, column)) = key_field.zip(columns.get(key))
+        && column.name != asked.trim()
+    {
+        notes.push(format!("--key-field {asked:?} matched the column {:?}", column.name));
+    }
+    if key_field.is_none() && columns.first().is_some_and(|column| column.name.starts_with("# ")) {
+        notes.push(format!(
+            "line {line} was read as the header; if it is a comment, name the key column with --key-field"
+        ));
+    }
     let table = Table { columns, key, header_line: line, sure: dialect.separator.is_some() };
     let mut is_first = true;
     while let Some(Cut { line, fields }) = rows.next()? {
         if std::mem::take(&mut is_first) && fields.as_ref().is_ok_and(|fields| table.is_below_title(fields)) {
             return Err(bad_header(format!(
-                "it has one name, and line {line} has several fields; delete what stands above the header, or say the \
-                 separator by --separator"
+                "it has one name, and line {line} has several fields; if it is a title, name the key column with \
+                 --key-field; otherwise set --separator"
             )));
         }
         if table.columns.len() > 1 && fields.as_ref() == Ok(&names) {
