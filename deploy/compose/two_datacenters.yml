@@ -6,18 +6,15 @@
 # With `--profile grafana` before `up`, the dashboards are at http://127.0.0.1:3000. All is on one machine: for trying out,
 # for tests, and to copy from.
 
-x-image: &image
-  image: ${ANSER_IMAGE:-anser}
-  build:
-    context: ../..
-    dockerfile: deploy/image/Dockerfile
-    target: anser
-
 x-node: &node
-  <<: *image
+  # Built by the `founding` service alone: concurrent builds of one tag conflict.
+  image: &image ${ANSER_IMAGE:-anser}
+  pull_policy: never
   depends_on:
     certificates:
       condition: service_completed_successfully
+    founding:
+      condition: service_started
   restart: unless-stopped
   # A node ends within 10 s: it answers what it has begun, and syncs its log.
   stop_grace_period: 20s
@@ -29,6 +26,8 @@ x-node: &node
     timeout: 5s
     start_period: 60s
   read_only: true
+  # Counts towards mem_limit.
+  tmpfs: ["/tmp:size=128m,mode=1777"]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
@@ -59,7 +58,11 @@ services:
 
   # Founds the cluster as soon as every node answers. Of a cluster that is founded it changes nothing.
   founding:
-    <<: *image
+    image: *image
+    build:
+      context: ../..
+      dockerfile: deploy/image/Dockerfile
+      target: anser
     command:
       - init
       - --profile=/operator/operator.toml

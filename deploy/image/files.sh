@@ -10,6 +10,8 @@ install -D -m 0755 "$program" "$folder/bin/$(basename "$program")"
 ldd "$program" | grep -o '/[^ ]*' | while read -r library; do
     install -D -m 0755 "$library" "$folder$library"
 done
+# `anser load - --verify` buffers its input here.
+install -d -m 1777 "$folder/tmp"
 # Without it, the C library asks the name server for localhost.
 mkdir -p "$folder/etc"
 echo 'hosts: files dns' > "$folder/etc/nsswitch.conf"

@@ -40,7 +40,8 @@ pub enum OpenError {
         found: String,
     },
     /// Its permissions forbid it.
-    #[error("data folder {} can't be written ({what}); check its owner and permissions", dir.display())]
+    #[error("data folder {} can't be written ({what}); check its owner and permissions, and under systemd \
+         add its parent directory to ReadWritePaths=", dir.display())]
     NotWritable {
         /// The folder.
         dir: PathBuf,
