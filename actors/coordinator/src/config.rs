@@ -36,7 +36,7 @@ pub(crate) const HEDGE_BURST: u32 = 16;
 pub struct Config {
     /// The node it runs on.
     pub me: NodeId,
-    /// The node's data centre: what local levels mean.
+    /// The data centre for local consistency levels while the ring has no entry for this node.
     pub dc: DcName,
     /// How often it was rebuilt: answers to a predecessor are dropped.
     pub life: u32,

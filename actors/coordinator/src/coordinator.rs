@@ -236,7 +236,9 @@ impl Coordinator {
         }
         self.view.latency.retain(|node| record.entry(node).is_some());
         self.view.paces.retain(|node| record.entry(node).is_some());
-        self.view.ring = Some(Ring::new(record, self.view.config.dc.clone()));
+        let config = &self.view.config;
+        let dc = record.entry(&config.me).map_or(&config.dc, |entry| &entry.dc).clone();
+        self.view.ring = Some(Ring::new(record, dc));
         self.each(now, out, Work::on_ring);
     }
 
