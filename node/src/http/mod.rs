@@ -2,6 +2,7 @@
 //!
 //! It listens on 127.0.0.1 unless configured otherwise. Deliberately absent: anything that changes the node.
 
+mod connections;
 mod probe;
 
 pub use probe::{get, status_of};
@@ -37,6 +38,8 @@ pub trait View: Send + Sync + 'static {
     fn slow_disk(&self, delay_ms: u64);
     /// Brings gauges that are read from elsewhere up to date.
     fn refresh_metrics(&self);
+    /// Records the series that are labelled with a member, data centre or keyspace; see [`crate::metrics::snapshot`].
+    fn record_ring_metrics(&self);
 }
 
 #[derive(Clone)]
@@ -46,11 +49,7 @@ struct Pages {
 }
 
 /// Serves the pages until its task is ended.
-pub async fn serve(
-    listener: TcpListener,
-    view: Arc<dyn View>,
-    metrics: PrometheusHandle,
-) -> std::io::Result<()> {
+pub async fn serve(listener: TcpListener, view: Arc<dyn View>, metrics: PrometheusHandle) {
     let router = Router::new()
         .route("/metrics", on_get(metrics_page))
         .route("/live", on_get(|State(pages): State<Pages>| async move { health(pages.view.live()) }))
@@ -68,13 +67,13 @@ pub async fn serve(
         .route("/faults/panic/{actor}/{slot}", axum::routing::post(panic_page))
         .route("/faults/slow-disk/{delay_ms}", axum::routing::post(slow_disk_page));
     let router = router.with_state(Pages { view, metrics });
-    axum::serve(listener, router).await
+    connections::accept(listener, router).await;
 }
 
 async fn metrics_page(State(pages): State<Pages>) -> Response {
     pages.view.refresh_metrics();
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], pages.metrics.render())
-        .into_response()
+    let page = pages.metrics.render() + &crate::metrics::snapshot(|| pages.view.record_ring_metrics());
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page).into_response()
 }
 
 /// Makes an actor panic at its next step.

@@ -7,15 +7,16 @@ use anser_proto::gossip::PeerState;
 use anser_quic::Rejection;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::Instant;
 
 /// Counters of one keyspace's requests, by operation and outcome.
-type Requests = [[Counter; 4]; 3];
+type Requests = [[AtomicU64; 4]; 3];
 
 /// Keeps this node's metrics.
 pub struct Meter {
-    requests: RwLock<BTreeMap<Option<KeyspaceId>, Arc<Requests>>>,
+    requests: RwLock<BTreeMap<Option<KeyspaceId>, Requests>>,
     request_seconds: [Histogram; 3],
     shortfalls: [Counter; 3],
     siblings: Histogram,
@@ -45,8 +46,9 @@ struct Shards {
 }
 
 /// The newest facts that member counts are made of.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Seen {
+    hints_pending: BTreeMap<NodeId, u64>,
     record: Option<Arc<Record>>,
     peers: Arc<Peers>,
     /// When the copies in common with each of them were compared last; at first, when it was met.
@@ -58,7 +60,7 @@ impl Meter {
     pub fn new(me: NodeId) -> Meter {
         let by_op = |name: &'static str| Op::ALL.map(|op| counter!(name, "op" => op.name()));
         let meter = Meter {
-            requests: RwLock::default(),
+            requests: RwLock::new(BTreeMap::from([(None, Requests::default())])),
             request_seconds: Op::ALL.map(|op| histogram!("anser_request_seconds", "op" => op.name())),
             shortfalls: by_op("anser_quorum_shortfalls_total"),
             siblings: histogram!("anser_siblings"),
@@ -78,7 +80,6 @@ impl Meter {
             seen: Mutex::default(),
             me,
         };
-        meter.know_keyspace(None, "unknown");
         gauge!("anser_ring_step").set(0.0);
         for reason in Rejection::ALL.map(Rejection::words).into_iter().chain(["handshake failed"]) {
             counter!("anser_wire_rejected_total", "reason" => reason).absolute(0);
@@ -110,28 +111,18 @@ impl Meter {
         }
     }
 
-    fn know_keyspace(&self, keyspace: Option<KeyspaceId>, name: &str) -> Arc<Requests> {
-        let requests = Op::ALL.map(|op| {
-            OutcomeKind::ALL.map(|outcome| {
-                let labels = [
-                    ("op", op.name().to_owned()),
-                    ("keyspace", name.to_owned()),
-                    ("outcome", outcome.name().to_owned()),
-                ];
-                counter!("anser_requests_total", &labels)
-            })
-        });
-        let requests = Arc::new(requests);
-        let mut known = self.requests.write().unwrap_or_else(PoisonError::into_inner);
-        known.insert(keyspace, requests.clone());
-        requests
+    /// Keeps request counters for exactly the keyspaces of the record.
+    fn track_keyspaces(&self, record: &Record) {
+        let mut requests = self.requests.write().unwrap_or_else(PoisonError::into_inner);
+        let ids = record.keyspaces.iter().map(|keyspace| Some(keyspace.id)).chain([None]);
+        *requests = ids.map(|id| (id, requests.remove(&id).unwrap_or_default())).collect();
     }
 
     fn request(&self, op: Op, keyspace: Option<KeyspaceId>, outcome: OutcomeKind, us: u64) {
         let known = self.requests.read().unwrap_or_else(PoisonError::into_inner);
         let requests = known.get(&keyspace).or_else(|| known.get(&None));
         if let Some(counter) = requests.and_then(|by_op| by_op.get(op as usize)?.get(outcome as usize)) {
-            counter.increment(1);
+            counter.fetch_add(1, Ordering::Relaxed);
         }
         if let Some(seconds) = self.request_seconds.get(op as usize) {
             seconds.record(us as f64 / 1e6);
@@ -166,19 +157,39 @@ impl Meter {
                 self.sync_keys.increment(keys);
                 self.sync_bytes.increment(bytes);
             }
-            Count::HintsPending { target, copies } => self.show_pending(target, copies),
+            Count::HintsPending { target, copies } => {
+                self.seen().hints_pending.insert(target, copies);
+            }
             Count::HintsDelivered { keys } => self.hints_delivered.increment(keys),
             Count::Compacted { bytes } => self.compaction_bytes.increment(bytes),
             Count::Tables { shard, tables } => self.of_shard(shard, |shards| &shards.tables, tables),
         }
     }
 
-    /// So many copies wait here for a member.
-    fn show_pending(&self, target: NodeId, copies: u64) {
-        let seen = self.seen();
-        let entry = seen.record.as_ref().and_then(|record| record.entry(&target));
-        let name = entry.map_or_else(|| target.short(), |entry| entry.name.as_str().to_owned());
-        gauge!("anser_hints_pending", "target" => name).set(copies as f64);
+    /// Records the series labelled with a keyspace, member or data centre, inside a [`super::snapshot`].
+    pub fn record_ring_series(&self) {
+        // A copy, so that actors do not wait for the scrape.
+        let seen = self.seen().clone();
+        self.record_requests(None, "unknown");
+        let Some(record) = &seen.record else { return };
+        for keyspace in &record.keyspaces {
+            self.record_requests(Some(keyspace.id), keyspace.name.as_str());
+        }
+        for entry in record.roster.iter().filter(|entry| entry.member.node != self.me) {
+            let pending = seen.hints_pending.get(&entry.member.node).copied().unwrap_or(0);
+            gauge!("anser_hints_pending", "target" => entry.name.to_string()).set(pending as f64);
+        }
+        self.show_members(record, &seen.peers);
+    }
+
+    fn record_requests(&self, keyspace: Option<KeyspaceId>, name: &str) {
+        let requests = self.requests.read().unwrap_or_else(PoisonError::into_inner);
+        for (op, by_outcome) in Op::ALL.iter().zip(requests.get(&keyspace).into_iter().flatten()) {
+            for (outcome, count) in OutcomeKind::ALL.iter().zip(by_outcome) {
+                counter!("anser_requests_total", "op" => op.name(), "keyspace" => name.to_owned(), "outcome" => outcome.name())
+                    .increment(count.load(Ordering::Relaxed));
+            }
+        }
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {
@@ -187,7 +198,9 @@ impl Meter {
 
     /// Brings up to date what grows by itself.
     pub fn refresh(&self) {
-        let oldest = self.seen().compared.values().map(Instant::elapsed).max().unwrap_or_default();
+        let seen = self.seen();
+        let current = seen.compared.iter().filter(|(node, _)| seen.peers.contains_key(node));
+        let oldest = current.map(|(_, at)| at.elapsed()).max().unwrap_or_default();
         gauge!("anser_sync_oldest_seconds").set(oldest.as_secs_f64());
     }
 
@@ -201,9 +214,8 @@ impl Meter {
                 if let Some(before) = &seen.record {
                     self.count_moves(before, record);
                 }
-                for keyspace in &record.keyspaces {
-                    self.know_keyspace(Some(keyspace.id), keyspace.name.as_str());
-                }
+                self.track_keyspaces(record);
+                seen.hints_pending.retain(|node, _| record.entry(node).is_some());
                 seen.record = Some(record.clone());
             }
             Fact::PeersChanged(peers) => {
@@ -226,10 +238,7 @@ impl Meter {
             | Fact::ClusterSpeaks(_)
             | Fact::ClocksCompared(_)
             | Fact::PeerSpeaks { .. }
-            | Fact::PeerSeen { .. } => return,
-        }
-        if let Some(record) = &seen.record {
-            self.show_members(record, &seen.peers);
+            | Fact::PeerSeen { .. } => {}
         }
     }
 
@@ -248,10 +257,6 @@ impl Meter {
     }
 
     fn show_members(&self, record: &Record, peers: &Peers) {
-        for entry in record.roster.iter().filter(|entry| entry.member.node != self.me) {
-            // With nothing for anybody from the first moment on.
-            gauge!("anser_hints_pending", "target" => entry.name.as_str().to_owned()).increment(0.0);
-        }
         let mut counts: BTreeMap<(&str, PeerState), u64> = BTreeMap::new();
         for entry in &record.roster {
             for state in [PeerState::Alive, PeerState::Suspect, PeerState::Dead] {

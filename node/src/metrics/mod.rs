@@ -48,6 +48,21 @@ pub fn install() -> Result<PrometheusHandle> {
     Ok(handle)
 }
 
+/// Renders the series that `record` sets, and forgets them.
+///
+/// The global recorder keeps a series forever, so the last value of a removed member, data centre or keyspace would keep its alert
+/// firing. Metrics with such labels are recorded only here, from the current ring at each scrape.
+pub fn snapshot(record: impl FnOnce()) -> String {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    metrics::with_local_recorder(&recorder, || {
+        names::describe();
+        record();
+    });
+    let page = recorder.handle();
+    page.run_upkeep();
+    page.render()
+}
+
 /// Sums samples up at each interval, until its task is ended: till then the recorder keeps every one, whether or not somebody
 /// reads the page.
 pub async fn sum_up(page: PrometheusHandle, interval: Duration) {

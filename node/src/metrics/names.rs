@@ -67,7 +67,10 @@ const GAUGES: [(&str, &str); 22] = [
 
 /// Histograms: name and meaning.
 const HISTOGRAMS: [(&str, &str); 6] = [
-    ("anser_actor_handle_seconds", "Time of one step of an actor's machine"),
+    (
+        "anser_actor_handle_seconds",
+        "Mean time per message, sampled once for each batch that an actor handles",
+    ),
     ("anser_actor_drain_seconds", "Time for which an actor held its thread without a break"),
     ("anser_request_seconds", "Time from a client request's arrival to its answer"),
     ("anser_siblings", "Versions that a read found"),

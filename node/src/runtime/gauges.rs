@@ -13,14 +13,14 @@ pub(super) fn refresh(me: NodeId, peers: &PeerBook) {
     let known = peers.known();
     metrics::gauge!("anser_clock_ahead_seconds").set(clock_ahead_ms(&known.clocks, me) as f64 / 1e3);
     if let Some(network) = peers.network() {
-        refresh_wire(network, &known);
+        refresh_wire(network);
     }
     if let Some(record) = &known.record {
         refresh_partitions(me, record, &known);
     }
 }
 
-fn refresh_wire(network: &NetworkHandle, known: &Known) {
+fn refresh_wire(network: &NetworkHandle) {
     metrics::gauge!("anser_certificate_expiry_seconds").set(network.certificate_expires_at_s() as f64);
     for direction in Direction::ALL {
         for class in Traffic::ALL {
@@ -29,8 +29,16 @@ fn refresh_wire(network: &NetworkHandle, known: &Known) {
                 .absolute(network.stats().bytes(class, direction));
         }
     }
+}
+
+/// Records the gauges that have one series per member, inside a [`crate::metrics::snapshot`].
+pub(super) fn record_per_peer(peers: &PeerBook) {
+    let (Some(network), Some(record)) = (peers.network(), peers.known().record) else { return };
     for (node, rtt) in network.rtts() {
-        metrics::gauge!("anser_wire_rtt_seconds", "peer" => known.name_of(&node)).set(rtt.as_secs_f64());
+        if let Some(entry) = record.entry(&node) {
+            metrics::gauge!("anser_wire_rtt_seconds", "peer" => entry.name.to_string())
+                .set(rtt.as_secs_f64());
+        }
     }
 }
 

@@ -10,6 +10,7 @@ mod boot;
 mod budget;
 mod certificates;
 mod clock;
+mod config_drift;
 mod data_folder;
 mod directory;
 mod gauges;
@@ -28,6 +29,7 @@ mod silence;
 mod stuck;
 mod switchboard;
 mod threads;
+mod udp_buffers;
 mod upgrade;
 mod view;
 

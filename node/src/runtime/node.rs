@@ -8,7 +8,10 @@ use super::clock::Clock;
 use super::switchboard::Switchboard;
 use super::threads::Arbiters;
 use super::view::NodeView;
-use super::{awaited, certificates, data_folder, room, roster, seeds, silence, stuck, upgrade};
+use super::{
+    awaited, certificates, config_drift, data_folder, room, roster, seeds, silence, stuck, udp_buffers,
+    upgrade,
+};
 use crate::config::Config;
 use crate::disk::{self, Disk};
 use crate::{http, metrics};
@@ -38,7 +41,7 @@ pub(super) struct Node {
     /// What looks after the disk's room, the peers and their names; ended with the node.
     watches: JoinSet<()>,
     samples: JoinHandle<()>,
-    pages: JoinHandle<std::io::Result<()>>,
+    pages: JoinHandle<()>,
 }
 
 impl Node {
@@ -87,6 +90,7 @@ impl Node {
             node = identity.name, id = %identity.node, folder = %member.folder, quic = %config.quic,
             http = %config.http, "the node runs"
         );
+        udp_buffers::warn_if_capped();
         let reserve = data_folder::reserve(&config, opened.shards);
         ::metrics::gauge!("anser_disk_reserve_bytes").set(reserve as f64);
         ::metrics::gauge!("anser_memory_target_bytes").set(config.memory_bytes as f64);
@@ -94,6 +98,7 @@ impl Node {
         let room = room::watch(config.data_dir.clone(), reserve, disk.handle(), switchboard.clone());
         watches.spawn_local(room);
         watches.spawn_local(awaited::watch(switchboard.clone()));
+        watches.spawn_local(config_drift::watch(config.clone(), switchboard.clone()));
         watches.spawn_local(upgrade::watch(switchboard.clone()));
         watches.spawn_local(own.clone().follow(identity.node, switchboard.clone()));
         watches.spawn_local(seeds::dial(config.seeds.clone(), own, switchboard.clone(), network.handle()));

@@ -52,9 +52,9 @@ impl Switchboard {
         self.meter.set_shards(shards);
     }
 
-    /// Brings gauges up to date that grow by themselves.
-    pub fn refresh_metrics(&self) {
-        self.meter.refresh();
+    /// The node's metrics.
+    pub(super) fn meter(&self) -> &Meter {
+        &self.meter
     }
 
     /// For how long the disk owes somebody an answer.

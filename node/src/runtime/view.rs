@@ -156,6 +156,11 @@ impl View for NodeView {
 
     fn refresh_metrics(&self) {
         gauges::refresh(self.me, self.switchboard.peers());
-        self.switchboard.refresh_metrics();
+        self.switchboard.meter().refresh();
+    }
+
+    fn record_ring_metrics(&self) {
+        gauges::record_per_peer(self.switchboard.peers());
+        self.switchboard.meter().record_ring_series();
     }
 }

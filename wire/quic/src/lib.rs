@@ -74,4 +74,5 @@ pub use identity::{BadIdentity, Identity, Kind, Passport, is_name};
 pub use inbound_sink::{InboundSink, Source};
 pub use network::{NetworkHandle, NodeNetwork};
 pub use rejection::{ConnectError, Rejection};
+pub use settings::SOCKET_BUFFER_BYTES;
 pub use stats::{Direction, Stats, Traffic};

@@ -26,7 +26,8 @@ const CLIENT_KEEP_ALIVE_MS: u64 = 1000;
 const INITIAL_RTT_MS: u64 = 20;
 /// Largest UDP payload looked for on a path.
 const UDP_PAYLOAD_MAX: u16 = 6500;
-const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+/// The send and receive buffer size requested for each UDP socket.
+pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 const DATAGRAM_BUFFER_BYTES: usize = 1024 * 1024;
 /// Streams a peer may hold open: lanes, and one for each large message under way.
 const BIDI_STREAMS_MAX: u32 = 8;

@@ -1,0 +1,51 @@
+//! Accepts HTTP connections within fixed bounds.
+//!
+//! Invariant: HTTP holds a bounded number of file descriptors, so it cannot starve the store. At the cap the oldest connection
+//! is closed instead of refusing the newest, so that idle connections cannot lock out health probes.
+
+use axum::Router;
+use axum::serve::Listener;
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
+
+const CONNECTIONS_MAX: usize = 128;
+/// Time for a client to send its request head.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Lifetime of a connection. It carries one request, so this also ends clients that never read the response.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// Largest request head.
+const BUFFER_BYTES_MAX: usize = 64 * 1024;
+
+/// Serves until the task is aborted.
+pub(super) async fn accept(mut listener: TcpListener, router: Router) {
+    let mut open: VecDeque<JoinHandle<()>> = VecDeque::new();
+    loop {
+        // axum's `accept` pauses and retries after errors.
+        let (stream, _) = Listener::accept(&mut listener).await;
+        open.retain(|connection| !connection.is_finished());
+        if open.len() >= CONNECTIONS_MAX
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
+            // The descriptor is released only once the task has been dropped.
+            let _cancelled = oldest.await;
+        }
+        open.push_back(tokio::spawn(serve(stream, router.clone())));
+    }
+}
+
+async fn serve(stream: TcpStream, router: Router) {
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(REQUEST_TIMEOUT)
+        .keep_alive(false)
+        .max_buf_size(BUFFER_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+    // Failures are not logged: anyone who reaches the port could fill the log.
+    let _outcome = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
+}
