@@ -144,6 +144,7 @@ pub async fn found(
             | AdminReply::NotChanged(_)
             | AdminReply::Copies(_)
             | AdminReply::Met
+            | AdminReply::Access(_)
             | AdminReply::Stored { .. }
             | AdminReply::LossAccepted => {
                 bail!(
@@ -208,6 +209,7 @@ pub(crate) async fn describe(
         | AdminReply::NotChanged(_)
         | AdminReply::Copies(_)
         | AdminReply::Met
+        | AdminReply::Access(_)
         | AdminReply::Stored { .. }
         | AdminReply::LossAccepted => {
             bail!("{whom} answered out of turn; do all nodes run the same version?")

@@ -4,17 +4,30 @@ use crate::membership::Membership;
 use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
-use anser_model::ring::{Record, RosterEntry};
+use anser_model::ring::{AccessList, Record, RosterEntry};
 use anser_model::{Hlc, NodeId};
+use anser_proto::Body;
+use anser_proto::admin::{AccessDescription, AdminReply};
 use anser_proto::client::{
     ClientReply, ClusterReply, DifferencesReply, Failure, MemberView, Outcome, RingReply,
 };
 use anser_proto::gossip::PeerState;
 use core::net::SocketAddr;
 
-/// A record without its keys: it has one at least, so one of zeros stands for them.
+/// The record as clients receive it. A key of zeros replaces the MAC keys, since a record needs at least one. The access list is
+/// for operators only; without it the record encodes in format 2, which 0.2.0 clients read.
 fn blank(record: &Record) -> Record {
-    Record { mac_keys: vec![[0; 32]], ..record.clone() }
+    Record { mac_keys: vec![[0; 32]], access: AccessList::default(), ..record.clone() }
+}
+
+/// The reply to an operator's request for the access list.
+pub(crate) fn describe_access(record: &Record) -> Body {
+    let members = record.roster.iter().map(|entry| (entry.member.node, entry.name.clone())).collect();
+    Body::AdminReply(AdminReply::Access(AccessDescription {
+        step: record.step,
+        list: record.access.clone(),
+        members,
+    }))
 }
 
 impl Membership {

@@ -3,6 +3,7 @@
 //! Keeps: one node is in one cluster for ever; a second genesis is refused. Deliberately absent: who may ask (the session
 //! has read the certificate).
 
+use crate::answers::describe_access;
 use crate::membership::Membership;
 use crate::ring_keeper::{Then, Verdict, judge};
 use alloc::boxed::Box;
@@ -59,6 +60,11 @@ impl Membership {
                     }
                     Some(Body::AdminReply(AdminReply::Met))
                 }
+                AdminRequest::DescribeAccess => Some(
+                    self.ring
+                        .newest()
+                        .map_or(Body::Refused(Refusal::NotServing), |record| describe_access(record)),
+                ),
                 AdminRequest::DescribeStored => {
                     Some(Body::AdminReply(AdminReply::Stored { bytes: self.stored.values().sum() }))
                 }

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Outbox, SlotName};
 use anser_model::ring::{Change, ChangeId, Electorate, Franchise, Record};
 use anser_model::{Member, NodeId, Step};
-use anser_proto::admin::{AdminReply, NotChanged};
+use anser_proto::admin::{AdminReply, NotChanged, required_version};
 use anser_proto::gossip::{Ballot, Gossip, PeerState};
 use anser_proto::{Address, Body, Refusal, Role, Tick, Version};
 use bytes::Bytes;
@@ -128,7 +128,7 @@ impl Membership {
             Some(Body::Refused(Refusal::DiskFailed))
         } else if self.ring.newest().is_none() {
             Some(Body::Refused(Refusal::NotServing))
-        } else if self.versions.cluster() < DECIDES {
+        } else if self.versions.cluster() < required_version(&change) {
             let old = NotChanged::OldMembers(self.old_members());
             Some(Body::AdminReply(AdminReply::NotChanged(old)))
         } else {

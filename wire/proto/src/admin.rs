@@ -1,9 +1,10 @@
 //! The conversation of an operator with a node: the founding of a cluster, and its changes.
 
 use crate::sync::TreeName;
+use crate::{Capability, Version};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use anser_model::ring::{Change, ChangeError, ChangeId, DcName, NodeName, Weight, ZoneName};
+use anser_model::ring::{AccessList, Change, ChangeError, ChangeId, DcName, NodeName, Weight, ZoneName};
 use anser_model::{Member, NodeId, PartitionId, Step};
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -44,6 +45,22 @@ pub enum AdminRequest {
         /// Where they listen.
         addresses: Vec<(NodeId, SocketAddr)>,
     },
+    /// Asks for the access list that the node enforces. Needs [`Capability::AccessControl`].
+    DescribeAccess,
+}
+
+/// The protocol version that every member must run before a change is made.
+pub fn required_version(change: &Change) -> Version {
+    match change {
+        Change::CreateKeyspace { .. }
+        | Change::AlterKeyspace { .. }
+        | Change::DropKeyspace { .. }
+        | Change::RestoreVotes { .. }
+        | Change::TakeSeat { .. }
+        | Change::Members(_)
+        | Change::GiveUp { .. } => Version::TWO,
+        Change::Access(_) => Capability::AccessControl.since(),
+    }
 }
 
 /// What the node answers.
@@ -75,6 +92,19 @@ pub enum AdminReply {
         /// Bytes.
         bytes: u64,
     },
+    /// The reply to [`AdminRequest::DescribeAccess`].
+    Access(AccessDescription),
+}
+
+/// The access list that one node enforces.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccessDescription {
+    /// The node's ring version.
+    pub step: Step,
+    /// The list at that version.
+    pub list: AccessList,
+    /// The members at that version.
+    pub members: Vec<(NodeId, NodeName)>,
 }
 
 /// The copies of a node.

@@ -6,6 +6,7 @@
 
 extern crate alloc;
 
+pub mod access;
 pub mod address;
 pub mod admin;
 mod answer;

@@ -3,10 +3,12 @@
 //! Keeps: an id of a keyspace is never used twice; a change that was made already, by its id, is not made again. Deliberately absent: how a
 //! record is decided, and how copies come to where they shall be.
 
+mod access;
 mod away;
 mod members;
 mod voters;
 
+use super::access::{AccessChange, AccessError};
 use super::catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 use super::placement::{Placement, PlacementError};
 use super::record::{BadRecord, CHANGES_MAX, KEYSPACES_MAX, Record};
@@ -14,6 +16,7 @@ use super::roster::{DcName, MemberState, NodeName, RosterEntry};
 use crate::id::{KeyspaceId, Member, NodeId, Step};
 use crate::key::KeyspaceName;
 use crate::level::Level;
+use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 pub use members::{MemberChange, MemberChanges};
@@ -67,6 +70,8 @@ pub enum Change {
         /// Every other member, with its folder.
         members: Vec<Member>,
     },
+    /// Revokes a certificate name, or changes its grants. Since protocol 3.
+    Access(Box<AccessChange>),
 }
 
 /// Properties of a keyspace, as far as they are said.
@@ -182,6 +187,9 @@ pub enum ChangeError {
     /// Against another rule.
     #[error("{0}")]
     Other(String),
+    /// An access change breaks a rule. Since protocol 3.
+    #[error(transparent)]
+    Access(#[from] AccessError),
 }
 
 impl Record {
@@ -206,9 +214,18 @@ impl Record {
             Change::Members(changes) => next.change_members(changes, self.since)?,
             Change::RestoreVotes { members } => next.restore_votes(members, &[])?,
             Change::GiveUp { nodes, members } => next.restore_votes(members, nodes)?,
+            Change::Access(change) => {
+                next.change_access(change)?;
+                next.since = self.since;
+            }
         }
+        next.reconcile_access()?;
         let is_by_voters = change.electorate() == Electorate::Voters;
-        if next.keyspaces == self.keyspaces && next.roster == self.roster && is_by_voters {
+        if next.keyspaces == self.keyspaces
+            && next.roster == self.roster
+            && next.access == self.access
+            && is_by_voters
+        {
             return Ok(None);
         }
         let mut profiles: Vec<Replicas> = next.keyspaces.iter().map(|one| one.replicas.clone()).collect();
@@ -376,6 +393,7 @@ impl Change {
             | Change::AlterKeyspace { .. }
             | Change::DropKeyspace { .. }
             | Change::Members(_)
+            | Change::Access(_)
             | Change::TakeSeat { .. } => Electorate::Voters,
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! Placement is the ring chain's business, never liveness': rumours move no data.
 
+mod access;
 mod catalogue;
 mod change;
 mod hash;
@@ -10,6 +11,7 @@ mod record;
 mod roster;
 
 pub use crate::minter::minter_order;
+pub use access::{AccessAction, AccessChange, AccessError, AccessList, Permission, Rights};
 pub use catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 pub use change::{
     Change, ChangeError, ChangeId, Electorate, Franchise, MemberChange, MemberChanges, Properties,
@@ -17,4 +19,4 @@ pub use change::{
 pub use hash::{Within, place_of};
 pub use placement::{Placement, PlacementError};
 pub use record::{BadRecord, Founding, Move, Progress, Record};
-pub use roster::{BadName, DcName, MemberState, NodeName, RosterEntry, Weight, ZoneName};
+pub use roster::{BadName, CertificateName, DcName, MemberState, NodeName, RosterEntry, Weight, ZoneName};

@@ -11,6 +11,7 @@ mod rules;
 pub use moves::{Move, Progress};
 pub(super) use rules::{CHANGES_MAX, KEYSPACES_MAX};
 
+use super::access::AccessList;
 use super::change::ChangeId;
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, PartitionId, Step};
 use crate::key::{Key, KeyspaceName};
@@ -60,6 +61,9 @@ pub struct Record {
     pub changes: Vec<ChangeId>,
     /// Keys of the context tokens' MACs, the newest first; never empty.
     pub mac_keys: Vec<[u8; 32]>,
+    /// Revocations and grants. The derived encoding is format 2, which lacks this field; format 3 appends it.
+    #[serde(skip)]
+    pub access: AccessList,
 }
 
 /// Bytes that are no record, or a record that breaks its own rules.
@@ -121,6 +125,7 @@ impl Record {
             keyspaces: alloc::vec![keyspace],
             changes: Vec::new(),
             mac_keys: alloc::vec![founding.mac_key],
+            access: AccessList::default(),
             roster,
         };
         record.check()?;

@@ -70,6 +70,16 @@ place_name! {
     /// A zone's name, within its data centre: what fails together (a rack, a room).
     ZoneName
 }
+place_name! {
+    /// The holder's name in the certificate of a client, an operator or a node.
+    CertificateName
+}
+
+impl core::borrow::Borrow<str> for CertificateName {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
 
 /// How strong a member is beside the others: its share of partitions grows with it. 1 to 1000, usually 100.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

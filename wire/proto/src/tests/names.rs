@@ -6,7 +6,7 @@ use crate::gossip::Gossip;
 use crate::replicate::{ReplicaReply, ReplicaRequest, Want};
 use crate::sync::{KeyRange, SyncReply, SyncRequest};
 use crate::{Body, Refusal};
-use anser_model::ring::Change;
+use anser_model::ring::{AccessAction, Change, ChangeError};
 use anser_model::state::Seen;
 
 /// The variant, down to the last enum that tells one message from another.
@@ -98,6 +98,7 @@ fn admin_name(request: &AdminRequest) -> &'static str {
         AdminRequest::AcceptLoss { .. } => "admin accept loss",
         AdminRequest::Meet { .. } => "admin meet",
         AdminRequest::DescribeStored => "admin describe stored",
+        AdminRequest::DescribeAccess => "admin describe access",
         AdminRequest::ChangeRing { change, .. } => match change {
             Change::CreateKeyspace { .. } => "admin create keyspace",
             Change::AlterKeyspace { .. } => "admin alter keyspace",
@@ -106,6 +107,11 @@ fn admin_name(request: &AdminRequest) -> &'static str {
             Change::TakeSeat { .. } => "admin take seat",
             Change::RestoreVotes { .. } => "admin restore votes",
             Change::GiveUp { .. } => "admin give up",
+            Change::Access(change) => match change.action {
+                AccessAction::Revoke => "admin revoke",
+                AccessAction::Grant(..) => "admin grant",
+                AccessAction::Reset => "admin reset access",
+            },
         },
     }
 }
@@ -117,6 +123,8 @@ fn admin_reply_name(reply: &AdminReply) -> &'static str {
         AdminReply::AlreadyFounded => "admin reply already founded",
         AdminReply::BadGenesis => "admin reply bad genesis",
         AdminReply::Changed { .. } => "admin reply changed",
+        AdminReply::Access(_) => "admin reply access",
+        AdminReply::NotChanged(NotChanged::Refused(ChangeError::Access(_))) => "admin reply access refused",
         AdminReply::NotChanged(NotChanged::Refused(_)) => "admin reply refused",
         AdminReply::NotChanged(NotChanged::OldMembers(_)) => "admin reply old members",
         AdminReply::NotChanged(NotChanged::NoMajority { .. }) => "admin reply no majority",

@@ -1,7 +1,10 @@
 //! One message of every variant, with its name. A new variant does not compile until it has a name here, and the golden test
 //! fails until it has a sample.
 
-use crate::admin::{AdminReply, AdminRequest, CopiesDescription, NodeDescription, NotChanged};
+use super::access;
+use crate::admin::{
+    AccessDescription, AdminReply, AdminRequest, CopiesDescription, NodeDescription, NotChanged,
+};
 use crate::client::{
     ClientReply, ClientRequest, ClusterReply, ContextArg, DifferencesReply, Failure, GetReceipt, GetReply,
     GetRequest, MemberView, Outcome, PutReceipt, PutReply, PutRequest, RepairReply, RingReply, ShownVersion,
@@ -11,8 +14,9 @@ use crate::replicate::{PageEntry, PagePlace, Place, ReplicaReply, ReplicaRequest
 use crate::sync::{KeyRange, SyncReply, SyncRequest, TreeName};
 use crate::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_model::ring::{
-    Blind, Change, ChangeError, ChangeId, Compression, Conflicts, DcName, Durability, Keyspace, MemberChange,
-    MemberChanges, NodeName, Properties, QuorumKind, Replicas, Weight, ZoneName,
+    AccessAction, AccessError, Blind, Change, ChangeError, ChangeId, Compression, Conflicts, DcName,
+    Durability, Keyspace, MemberChange, MemberChanges, NodeName, Permission, Properties, QuorumKind,
+    Replicas, Weight, ZoneName,
 };
 use anser_model::state::{Seen, Write};
 use anser_model::token::Ages;
@@ -408,6 +412,22 @@ fn changes() -> Vec<Change> {
     ]
 }
 
+fn access_control() -> Vec<Body> {
+    let change = |action| {
+        Body::Admin(AdminRequest::ChangeRing { id: ChangeId(300), change: access::change("web", action) })
+    };
+    let members = vec![(node(1), NodeName::new("n1").unwrap())];
+    let description = AccessDescription { step: Step(300), list: access::record().access, members };
+    vec![
+        change(AccessAction::Revoke),
+        change(AccessAction::Grant(KeyspaceName::default(), Permission::Read)),
+        change(AccessAction::Reset),
+        Body::Admin(AdminRequest::DescribeAccess),
+        Body::AdminReply(AdminReply::Access(description)),
+        Body::AdminReply(AdminReply::NotChanged(NotChanged::Refused(AccessError::Full.into()))),
+    ]
+}
+
 fn refusals() -> Vec<Body> {
     let all = [
         Refusal::Busy,
@@ -430,5 +450,15 @@ fn refusals() -> Vec<Body> {
 
 /// A sample of every variant of everything that a body may hold.
 pub(super) fn bodies() -> Vec<Body> {
-    [gossip(), replicate(), client_requests(), client_replies(), admin(), refusals(), sync()].concat()
+    [
+        gossip(),
+        replicate(),
+        client_requests(),
+        client_replies(),
+        admin(),
+        refusals(),
+        sync(),
+        access_control(),
+    ]
+    .concat()
 }

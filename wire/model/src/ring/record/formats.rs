@@ -1,4 +1,6 @@
 //! A record's bytes. The genesis is written in format 1, which nodes and clients of version 1 read; what follows it in format 2.
+//! A record with a non-empty access list uses format 3. The content alone decides the format, so all nodes compute the same hash,
+//! and 0.2.0 nodes can read every record until the first access change.
 //!
 //! Format 1 also tells clients of a later record what they need of it, as if it were the first: they know no other.
 
@@ -6,6 +8,7 @@ use super::{BadRecord, Record};
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, Step};
 use crate::key::KeyspaceName;
 use crate::level::Level;
+use crate::ring::access::AccessList;
 use crate::ring::catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 use crate::ring::placement::PlacementOfFormat1;
 use crate::ring::roster::RosterEntry;
@@ -19,6 +22,8 @@ use serde::{Deserialize, Serialize};
 const FIRST: u8 = 1;
 /// That of all records behind it.
 const LATER: u8 = 2;
+/// Format 2 followed by the access list.
+const WITH_ACCESS: u8 = 3;
 
 /// What a record decided; no other kind was ever written.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -69,7 +74,13 @@ struct KeyspaceOfFormat1 {
 impl Record {
     /// A format byte, then the record.
     pub fn encode(&self) -> Bytes {
-        if self.step == Step(1) { self.encode_as_first() } else { encode(LATER, self) }
+        if self.step == Step(1) {
+            self.encode_as_first()
+        } else if self.access.is_empty() {
+            encode(LATER, self)
+        } else {
+            encode(WITH_ACCESS, &(self, &self.access))
+        }
     }
 
     /// As clients of version 1 read it: as a genesis.
@@ -82,6 +93,12 @@ impl Record {
         let record = match bytes.split_first() {
             Some((&FIRST, content)) => Record::from(decode::<RecordOfFormat1>(content)?),
             Some((&LATER, content)) => decode(content)?,
+            Some((&WITH_ACCESS, content)) => match decode::<(Record, AccessList)>(content)? {
+                (record, access) if access.is_empty() || record.step == Step(1) => {
+                    return Err(BadRecord::Malformed);
+                }
+                (record, access) => Record { access, ..record },
+            },
             Some((format, _)) => return Err(BadRecord::UnknownFormat(*format)),
             None => return Err(BadRecord::Malformed),
         };
@@ -148,6 +165,7 @@ impl From<RecordOfFormat1> for Record {
             last_keyspace: last_keyspace.unwrap_or(KeyspaceId(0)),
             changes: Vec::new(),
             mac_keys: first.mac_keys,
+            access: AccessList::default(),
         }
     }
 }

@@ -80,7 +80,7 @@ const GOLDEN: &str = concat!(
 fn broken_bytes_are_refused() {
     let bytes = genesis().encode();
     assert_eq!(Record::decode(&[]), Err(BadRecord::Malformed));
-    assert_eq!(Record::decode(&[3, 1, 1]), Err(BadRecord::UnknownFormat(3)));
+    assert_eq!(Record::decode(&[4, 1, 1]), Err(BadRecord::UnknownFormat(4)));
     assert_eq!(Record::decode(&[bytes.as_ref(), &[0]].concat()), Err(BadRecord::Malformed));
     for end in 1..bytes.len() {
         assert!(Record::decode(&bytes[..end]).is_err(), "cut at {end}");

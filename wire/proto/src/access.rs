@@ -1,0 +1,161 @@
+//! Authorization: which sender may send which message.
+//!
+//! Invariant: every message from a connection passes [`authorize`] before an actor receives it, in a node and in the simulator.
+//! Deliberately absent: authentication (TLS provides the [`Sender`]), and the gossip that membership accepts from non-members.
+
+use crate::admin::AdminRequest;
+use crate::client::ClientRequest;
+use crate::sync::SyncRequest;
+use crate::{Body, Envelope, Refusal, Role};
+use anser_model::ring::{AccessList, Change, Permission, Record};
+use anser_model::{NodeId, Step};
+
+/// The sender of a message, according to its certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sender<'a> {
+    /// A client with this name.
+    Client(&'a str),
+    /// An operator with this name.
+    Operator(&'a str),
+    /// A node with this name and key; not necessarily a member.
+    Node(&'a str, NodeId),
+}
+
+/// Why a message is denied. It had no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Denial {
+    /// This kind of certificate may never send the message.
+    WrongKind,
+    /// The certificate's name is revoked.
+    Revoked,
+    /// The name lacks the permission for the keyspace.
+    NoGrant,
+    /// The node was removed, or never joined.
+    NotMember,
+    /// The node is no member at the receiver's ring version, given here, but claims a later one: it may just have joined.
+    RingBehind(Step),
+    /// The receiver has no ring record yet, so it cannot decide.
+    NoRing,
+}
+
+impl Denial {
+    /// The denials that a retry cannot overcome.
+    pub const PERMANENT: [Denial; 4] =
+        [Denial::WrongKind, Denial::Revoked, Denial::NoGrant, Denial::NotMember];
+
+    /// The reason in logs and metric labels. `None` for a node that is starting, which is no fault of the sender.
+    pub fn reason(self) -> Option<&'static str> {
+        match self {
+            Denial::WrongKind => Some("wrong_kind"),
+            Denial::Revoked => Some("revoked"),
+            Denial::NoGrant => Some("no_grant"),
+            Denial::NotMember | Denial::RingBehind(_) => Some("not_member"),
+            Denial::NoRing => None,
+        }
+    }
+
+    /// The reply to a denied request. Other denied messages are dropped.
+    pub fn refusal(self) -> Refusal {
+        match self {
+            Denial::WrongKind | Denial::Revoked | Denial::NoGrant | Denial::NotMember => Refusal::NotAllowed,
+            Denial::RingBehind(step) => Refusal::FutureStep(step),
+            Denial::NoRing => Refusal::NotServing,
+        }
+    }
+}
+
+/// Decides whether a message may reach its actor, given the receiver's newest ring record.
+pub fn authorize(sender: Sender<'_>, envelope: &Envelope, record: Option<&Record>) -> Result<(), Denial> {
+    check_kind(sender, envelope)?;
+    let Some(record) = record else {
+        // The actor may load the record while the message is queued, and would then serve a revoked sender.
+        return if needs_ring(&envelope.body) { Err(Denial::NoRing) } else { Ok(()) };
+    };
+    match (sender, &envelope.body) {
+        (Sender::Node(_, node), _) if record.entry(&node).is_some() => Ok(()),
+        _ if is_revoked(sender, record) => Err(Denial::Revoked),
+        // Gossip tells a node that it was removed, and brings the ring to a member that missed the sender's join.
+        (Sender::Node(..), Body::Gossip(_)) if envelope.to.role == Role::Membership => Ok(()),
+        (Sender::Node(_, node), _) if envelope.step > record.step && !record.forgotten.contains(&node) => {
+            Err(Denial::RingBehind(record.step))
+        }
+        (Sender::Node(..), _) => Err(Denial::NotMember),
+        (Sender::Client(name) | Sender::Operator(name), Body::Client(request)) => {
+            if is_granted(name, request, &record.access) { Ok(()) } else { Err(Denial::NoGrant) }
+        }
+        (Sender::Operator(_), _) => Ok(()),
+        (Sender::Client(_), _) => Err(Denial::WrongKind),
+    }
+}
+
+/// Whether the sender's connections are refused.
+///
+/// A removed node may connect even with a revoked name: it must learn of its removal to stop serving, and can do nothing else.
+pub fn is_revoked(sender: Sender<'_>, record: &Record) -> bool {
+    match sender {
+        Sender::Client(name) | Sender::Operator(name) => record.access.is_revoked(name),
+        Sender::Node(name, node) => {
+            record.access.is_revoked(name)
+                && record.entry(&node).is_none()
+                && !record.forgotten.contains(&node)
+        }
+    }
+}
+
+/// The part of [`authorize`] that depends only on the certificate.
+pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial> {
+    let to = envelope.to.role;
+    let is_node = matches!(sender, Sender::Node(..));
+    let is_allowed = match &envelope.body {
+        Body::Client(ClientRequest::Repair { .. }) => !is_node && to == Role::Syncer,
+        Body::Client(_) => !is_node && matches!(to, Role::Coordinator | Role::Membership),
+        Body::Admin(AdminRequest::ChangeRing { change: Change::Access(change), .. }) => {
+            sender == Sender::Operator(change.operator.as_str()) && to == Role::Membership
+        }
+        Body::Admin(_) => matches!(sender, Sender::Operator(_)) && to == Role::Membership,
+        // Only a node's own actors answer its sessions and control its replicas.
+        Body::ClientReply(_)
+        | Body::AdminReply(_)
+        | Body::Sync(
+            SyncRequest::BeginAnew { .. }
+            | SyncRequest::Hold { .. }
+            | SyncRequest::Forget { .. }
+            | SyncRequest::DropHinted { .. },
+        ) => false,
+        // Hinted handoff: a node may only offer its own hints.
+        Body::Sync(SyncRequest::CatchUp { with, .. }) => {
+            is_node && *with == envelope.from.node && envelope.from.role == Role::Hints
+        }
+        Body::Gossip(_)
+        | Body::Replicate(_)
+        | Body::Replicated(_)
+        | Body::ForwardPut(_)
+        | Body::ForwardPutReply(_)
+        | Body::Refused(_)
+        | Body::Sync(SyncRequest::CompareRoots { .. } | SyncRequest::Fence { .. })
+        | Body::Synced(_) => is_node,
+    };
+    if is_allowed && to != Role::Session { Ok(()) } else { Err(Denial::WrongKind) }
+}
+
+/// Whether a message must wait until the receiver has a ring record. Gossip and administration are how it obtains one.
+fn needs_ring(body: &Body) -> bool {
+    !matches!(body, Body::Gossip(_) | Body::Admin(_))
+        || matches!(body, Body::Admin(AdminRequest::ChangeRing { .. }))
+}
+
+fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool {
+    let has = |keyspace, needed| access.permission(name, keyspace) >= needed;
+    match request {
+        ClientRequest::Get(get) => has(&get.keyspace, Permission::Read),
+        ClientRequest::Put(put) => has(&put.keyspace, Permission::Write),
+        ClientRequest::Repair { keyspace: Some(keyspace), .. } => has(keyspace, Permission::Write),
+        ClientRequest::Repair { keyspace: None, .. } => access.rights(name).is_none(),
+        // Every client needs the topology to route its requests.
+        ClientRequest::DescribeRing
+        | ClientRequest::DescribeCluster
+        | ClientRequest::DescribeDifferences
+        | ClientRequest::DescribeKeyspaces
+        | ClientRequest::DescribeRecord => true,
+    }
+}

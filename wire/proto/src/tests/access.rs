@@ -1,0 +1,232 @@
+//! Every kind of message against every kind of identity.
+//!
+//! A new request does not compile until [`rule`] lists its senders. The samples cover every variant, which `golden` checks.
+
+use super::names::name;
+use super::samples::{bodies, envelope, node};
+use crate::access::{Denial, Sender, authorize, is_revoked};
+use crate::admin::AdminRequest;
+use crate::client::ClientRequest;
+use crate::sync::SyncRequest;
+use crate::{Address, Body, Envelope, Refusal, Role};
+use Identity::*;
+use anser_model::ring::{
+    AccessAction, AccessChange, CertificateName, Change, ChangeId, DcName, Founding, MemberState, NodeName,
+    Permission, Record, RosterEntry, Weight, ZoneName,
+};
+use anser_model::{ClusterId, FolderId, KeyspaceName, Step};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Identity {
+    Unrestricted,
+    Writer,
+    Reader,
+    Ungranted,
+    RevokedClient,
+    /// A client certificate with the operator's name.
+    OperatorNamesake,
+    /// The operator that the sample access changes name as their author.
+    Operator,
+    ReadingOperator,
+    RevokedOperator,
+    Member,
+    /// A node with a member's name and another key.
+    MemberNamesake,
+    NeverJoined,
+    Removed,
+    RemovedAndRevoked,
+    RevokedNode,
+}
+
+fn identities() -> [(Identity, Sender<'static>); 15] {
+    [
+        (Unrestricted, Sender::Client("web")),
+        (Writer, Sender::Client("writer")),
+        (Reader, Sender::Client("reader")),
+        (Ungranted, Sender::Client("ungranted")),
+        (RevokedClient, Sender::Client("leaked")),
+        (OperatorNamesake, Sender::Client("alice")),
+        (Operator, Sender::Operator("alice")),
+        (ReadingOperator, Sender::Operator("reader")),
+        (RevokedOperator, Sender::Operator("leaked")),
+        (Member, Sender::Node("n1", node(1))),
+        (MemberNamesake, Sender::Node("n1", node(5))),
+        (NeverJoined, Sender::Node("n6", node(6))),
+        (Removed, Sender::Node("n7", node(7))),
+        (RemovedAndRevoked, Sender::Node("leaked", node(7))),
+        (RevokedNode, Sender::Node("leaked", node(8))),
+    ]
+}
+
+const UNRESTRICTED: &[Identity] = &[Unrestricted, OperatorNamesake, Operator];
+const WRITERS: &[Identity] = &[Unrestricted, OperatorNamesake, Operator, Writer];
+const READERS: &[Identity] = &[Unrestricted, OperatorNamesake, Operator, Writer, Reader, ReadingOperator];
+const SESSIONS: &[Identity] =
+    &[Unrestricted, OperatorNamesake, Operator, Writer, Reader, ReadingOperator, Ungranted];
+const OPERATORS: &[Identity] = &[Operator, ReadingOperator];
+const GOSSIPERS: &[Identity] = &[Member, MemberNamesake, NeverJoined, Removed, RemovedAndRevoked];
+
+/// The actor that handles a message, and the only identities that may send it.
+fn rule(body: &Body) -> (Role, &'static [Identity]) {
+    match body {
+        Body::Client(ClientRequest::Put(_)) => (Role::Coordinator, WRITERS),
+        Body::Client(ClientRequest::Get(_)) => (Role::Coordinator, READERS),
+        Body::Client(ClientRequest::Repair { keyspace: Some(_), .. }) => (Role::Syncer, WRITERS),
+        Body::Client(ClientRequest::Repair { keyspace: None, .. }) => (Role::Syncer, UNRESTRICTED),
+        Body::Client(
+            ClientRequest::DescribeRing
+            | ClientRequest::DescribeCluster
+            | ClientRequest::DescribeDifferences
+            | ClientRequest::DescribeKeyspaces
+            | ClientRequest::DescribeRecord,
+        ) => (Role::Membership, SESSIONS),
+        Body::Admin(AdminRequest::ChangeRing { change: Change::Access(_), .. }) => {
+            (Role::Membership, &[Operator])
+        }
+        Body::Admin(
+            AdminRequest::DescribeNode
+            | AdminRequest::FoundCluster { .. }
+            | AdminRequest::ChangeRing { .. }
+            | AdminRequest::DescribeCopies
+            | AdminRequest::AcceptLoss { .. }
+            | AdminRequest::DescribeStored
+            | AdminRequest::Meet { .. }
+            | AdminRequest::DescribeAccess,
+        ) => (Role::Membership, OPERATORS),
+        Body::Gossip(_) => (Role::Membership, GOSSIPERS),
+        Body::Replicate(_) | Body::Sync(SyncRequest::CatchUp { .. }) => (Role::Replica, &[Member]),
+        Body::ForwardPut(_) | Body::ForwardPutReply(_) | Body::Replicated(_) | Body::Refused(_) => {
+            (Role::Coordinator, &[Member])
+        }
+        Body::Sync(SyncRequest::CompareRoots { .. } | SyncRequest::Fence { .. }) | Body::Synced(_) => {
+            (Role::Syncer, &[Member])
+        }
+        Body::Sync(
+            SyncRequest::BeginAnew { .. }
+            | SyncRequest::Hold { .. }
+            | SyncRequest::Forget { .. }
+            | SyncRequest::DropHinted { .. },
+        ) => (Role::Replica, &[]),
+        Body::ClientReply(_) | Body::AdminReply(_) => (Role::Session, &[]),
+    }
+}
+
+/// An access change by the operator alice.
+pub(super) fn change(name: &str, action: AccessAction) -> Change {
+    let [operator, name] = ["alice", name].map(|name| CertificateName::new(name).unwrap());
+    Change::Access(Box::new(AccessChange { operator, name, action }))
+}
+
+/// The record that gives [`identities`] their meaning.
+pub(super) fn record() -> Record {
+    let entry = RosterEntry {
+        member: anser_model::Member { node: node(1), folder: FolderId([1; 16]) },
+        name: NodeName::new("n1").unwrap(),
+        dc: DcName::new("dc1").unwrap(),
+        zone: ZoneName::new("z1").unwrap(),
+        weight: Weight::default(),
+        state: MemberState::Member,
+    };
+    let founding = Founding {
+        cluster: ClusterId([9; 16]),
+        cluster_name: "prod".into(),
+        roster: vec![entry],
+        partitions: 2,
+        seed: 7,
+        mac_key: [5; 32],
+    };
+    let grant = |name, permission| change(name, AccessAction::Grant(KeyspaceName::default(), permission));
+    let changes = [
+        grant("writer", Permission::Write),
+        grant("reader", Permission::Read),
+        grant("ungranted", Permission::None),
+        change("leaked", AccessAction::Revoke),
+    ];
+    let genesis = Record { forgotten: vec![node(7)], ..Record::genesis(founding).unwrap() };
+    changes
+        .iter()
+        .fold(genesis, |record, change| record.next(ChangeId(record.step.0), change).unwrap().unwrap())
+}
+
+/// A message in the form most likely to be accepted from this sender.
+fn message(sender: Sender<'_>, mut body: Body, to: Role) -> Envelope {
+    let from = match sender {
+        Sender::Node(_, node) => Address { node, role: Role::Hints, slot: 0 },
+        Sender::Client(_) | Sender::Operator(_) => Address { node: node(2), role: Role::Session, slot: 0 },
+    };
+    if let Body::Sync(SyncRequest::CatchUp { with, .. }) = &mut body {
+        *with = from.node;
+    }
+    Envelope { from, to: Address { node: node(2), role: to, slot: 0 }, ..envelope(body) }
+}
+
+fn sample(wanted: &str) -> Body {
+    bodies().into_iter().find(|body| name(body) == wanted).unwrap()
+}
+
+#[test]
+fn every_message_is_accepted_from_its_senders_and_no_others() {
+    let record = record();
+    let repair_all = Body::Client(ClientRequest::Repair { begin: true, keyspace: None });
+    for body in bodies().into_iter().chain([repair_all]) {
+        let (handler, senders) = rule(&body);
+        for (identity, sender) in identities() {
+            for (to, step) in Role::ALL.into_iter().flat_map(|to| [(to, Step(1)), (to, Step(u64::MAX))]) {
+                let envelope = Envelope { step, ..message(sender, body.clone(), to) };
+                let decision = authorize(sender, &envelope, Some(&record));
+                if !senders.contains(&identity) || to == Role::Session {
+                    assert!(decision.is_err(), "{identity:?} may send {} to {to:?}", name(&body));
+                } else if to == handler {
+                    assert_eq!(decision, Ok(()), "{identity:?} sends {}", name(&body));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_node_without_a_ring_record_accepts_no_data_request_or_ring_change() {
+    let (operator, peer) = (Sender::Operator("alice"), Sender::Node("n1", node(1)));
+    for (sender, name, expected) in [
+        (operator, "client put blind", Err(Denial::NoRing)),
+        (operator, "client get", Err(Denial::NoRing)),
+        (operator, "admin drop keyspace", Err(Denial::NoRing)),
+        (peer, "forward put", Err(Denial::NoRing)),
+        (Sender::Client("web"), "admin found cluster", Err(Denial::WrongKind)),
+        (operator, "admin found cluster", Ok(())),
+        (operator, "admin meet", Ok(())),
+        (peer, "gossip push ring", Ok(())),
+    ] {
+        let envelope = message(sender, sample(name), rule(&sample(name)).0);
+        assert_eq!(authorize(sender, &envelope, None), expected, "{name}");
+    }
+}
+
+#[test]
+fn only_a_node_that_may_just_have_joined_is_told_to_retry() {
+    let record = record();
+    for (id, step, expected) in [
+        (6, record.step.next(), Refusal::FutureStep(record.step)),
+        (6, record.step, Refusal::NotAllowed),
+        (7, record.step.next(), Refusal::NotAllowed),
+    ] {
+        let sender = Sender::Node("n", node(id));
+        let envelope = Envelope { step, ..message(sender, sample("forward put"), Role::Coordinator) };
+        assert_eq!(authorize(sender, &envelope, Some(&record)).map_err(Denial::refusal), Err(expected));
+    }
+}
+
+#[test]
+fn a_member_cannot_offer_the_hints_of_another_node() {
+    let sender = Sender::Node("n1", node(1));
+    let offer = sample("sync catch up");
+    let envelope = Envelope { body: offer.clone(), ..message(sender, offer, Role::Replica) };
+    assert_eq!(authorize(sender, &envelope, Some(&record())), Err(Denial::WrongKind));
+}
+
+#[test]
+fn connections_of_revoked_names_are_refused_except_to_report_a_removal() {
+    let refused = identities().into_iter().filter(|(_, sender)| is_revoked(*sender, &record()));
+    let refused: Vec<Identity> = refused.map(|(identity, _)| identity).collect();
+    assert_eq!(refused, [RevokedClient, RevokedOperator, RevokedNode]);
+}
