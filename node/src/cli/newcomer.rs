@@ -6,6 +6,7 @@ use anser_client::{ClusterReply, HostPort, HostProfile};
 use anser_model::ring::Record;
 use anser_proto::Version;
 use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
+use anser_proto::gossip::PeerState;
 use anser_quic::{ClientConnection, ClientEndpoint, Credentials};
 
 /// See the module.
@@ -43,6 +44,15 @@ impl Newcomer {
         if description.genesis.as_ref().is_some_and(|bytes| !is_ours(bytes)) {
             return Err(Failure::usage(format!(
                 "node {name} is in another cluster already; give it an empty data folder, and it can join"
+            )));
+        }
+        let member = cluster.members.iter().find(|member| member.node == description.member.node);
+        let running_at =
+            member.filter(|member| member.state == PeerState::Alive).and_then(|member| member.address);
+        if let Some(original) = running_at.filter(|address| *address != description.address) {
+            return Err(Failure::usage(format!(
+                "the process at {host} is a duplicate of node {name}, which is running at {original} with the same key; nothing \
+                 changed; stop the duplicate, and give it its own name, a new key (`anser certs node`) and an empty data directory"
             )));
         }
         Ok(Newcomer { host: host.clone(), connection, description, _endpoint: endpoint })

@@ -16,8 +16,9 @@ use crate::metrics::Meter;
 use anser_host::EffectSink;
 use anser_machine::{Asker, Count, DiskRequest, Fact, Feedback, Now};
 use anser_model::NodeId;
+use anser_proto::admin::AdminRequest;
 use anser_proto::hello::Hello;
-use anser_proto::{Envelope, Refusal, Role, Version};
+use anser_proto::{Body, Envelope, Refusal, Role, Version};
 use anser_quic::{Identity, InboundSink, Source};
 use std::net::SocketAddr;
 use std::ptr;
@@ -93,6 +94,11 @@ impl Switchboard {
         &self.peers
     }
 
+    /// Why this process serves nothing, if it is a duplicate of a running node.
+    pub(super) fn fenced(&self) -> Option<String> {
+        self.peers.network()?.fenced()
+    }
+
     /// Delivers messages for this node: one call for each actor that gets any. What is for nobody here is refused.
     ///
     /// Where `others_leave` for other nodes or clients at the same time, a replica lets these go first: then all work at once.
@@ -114,7 +120,7 @@ impl Switchboard {
         }
     }
 
-    /// Answers requests for actors that this node does not have.
+    /// Answers requests that no actor of this node will serve.
     fn refuse(&self, batch: Vec<Envelope>) {
         let requests = batch.iter().filter(|envelope| envelope.body.is_request());
         let refused: Vec<Envelope> = requests.map(|request| request.refusal(Refusal::NotServing)).collect();
@@ -192,7 +198,14 @@ impl FeedbackSink for Switchboard {
 }
 
 impl InboundSink for Switchboard {
-    fn deliver(&self, _from: Source, batch: Vec<Envelope>) {
+    fn deliver(&self, _from: Source, mut batch: Vec<Envelope>) {
+        if self.fenced().is_some() {
+            // A duplicate may hold a stale copy of the original's data. It only identifies itself, so that `join` can name it.
+            let is_refused = |envelope: &mut Envelope| {
+                envelope.body.is_request() && envelope.body != Body::Admin(AdminRequest::DescribeNode)
+            };
+            self.refuse(batch.extract_if(.., is_refused).collect());
+        }
         // Refusals of the network's own are for actors here, but may also be for a session's request that came in.
         self.send(batch);
     }

@@ -44,6 +44,9 @@ impl View for NodeView {
         if self.draining.load(Ordering::Relaxed) {
             return Err("it is stopping".to_owned());
         }
+        if let Some(reason) = self.switchboard.fenced() {
+            return Err(reason);
+        }
         let directory = self.switchboard.directory().ok_or("it is starting")?;
         if let Some(handle) = directory.all().find(|handle| !handle.status().up) {
             return Err(format!("actor {} {} is down", handle.name(), handle.slot()));
@@ -95,6 +98,9 @@ impl View for NodeView {
 
     fn cluster(&self) -> Value {
         let known = self.switchboard.peers().known();
+        if known.folder == Some(FolderTrust::Removed) {
+            return json!({ "node": self.name, "id": self.me.to_string(), "founded": false, "removed": true });
+        }
         let Some(record) = known.record else {
             return json!({ "node": self.name, "id": self.me.to_string(), "founded": false });
         };

@@ -132,7 +132,9 @@ pub(crate) async fn ask(endpoint: &ClientEndpoint, address: SocketAddr) -> Resul
             Answer::NotReady | Answer::Overloaded if left > NOT_READY_RETRY => {
                 tokio::time::sleep(NOT_READY_RETRY).await;
             }
-            Answer::NotReady => return Err(plain("it does not serve yet")),
+            Answer::NotReady => {
+                return Err(plain("it does not serve yet, or was removed; its /ready page has the reason"));
+            }
             Answer::Overloaded => return Err(plain("it has no room")),
             Answer::NotSent => return Err(plain("the connection was lost")),
             Answer::Unsure { why, .. } => return Err(plain(why)),
@@ -165,9 +167,11 @@ fn denies(why: Rejection) -> bool {
         | Rejection::OtherCluster
         | Rejection::NotANode
         | Rejection::OtherNode => true,
-        Rejection::Oneself | Rejection::OtherProtocol | Rejection::BadHello | Rejection::TooManySessions => {
-            false
-        }
+        Rejection::Oneself
+        | Rejection::DuplicateNode
+        | Rejection::OtherProtocol
+        | Rejection::BadHello
+        | Rejection::TooManySessions => false,
     }
 }
 

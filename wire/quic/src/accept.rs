@@ -4,6 +4,7 @@
 //! first. Every refusal is told to the other side in words, logged and counted.
 
 use crate::dial::Streams;
+use crate::duplicates;
 use crate::handshake::{self, HelloError, lost};
 use crate::identity::{Identity, Kind};
 use crate::install;
@@ -103,6 +104,7 @@ async fn node(
     identity: &Identity,
     hello: &Hello,
 ) -> Result<(), &'static str> {
+    duplicates::admit(shared, connection, identity, hello).await.map_err(Rejection::words)?;
     if handshake::say(&mut streams.send, &shared.hello(hello.purpose)).await.is_err() {
         return Err(lost(connection));
     }

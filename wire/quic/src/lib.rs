@@ -15,8 +15,8 @@
 //! | frames on a connection | `queue`, `lane`, `reader` |
 //! | a connection, from the socket on | `host_port`, `resets`, `settings`, `dial` |
 //! | a client's network | `call`, `client` |
-//! | what a node's network knows | `cluster_cell`, `config`, `inbound_sink`, `stats`, `complaints`, `hearing`, `link`, `peer`, `under_way`, `sessions`, `trust`, `shared` |
-//! | what it does | `route`, `node_port`, `install`, `node_dial`, `session`, `accept`, `start`, `renewal`, `network` |
+//! | what a node's network knows | `cluster_cell`, `config`, `inbound_sink`, `stats`, `complaints`, `fence`, `hearing`, `link`, `peer`, `under_way`, `sessions`, `trust`, `shared` |
+//! | what it does | `route`, `node_port`, `duplicates`, `install`, `node_dial`, `session`, `accept`, `start`, `renewal`, `network` |
 
 mod accept;
 mod call;
@@ -28,6 +28,8 @@ mod config;
 mod credential_files;
 mod credentials;
 mod dial;
+mod duplicates;
+mod fence;
 mod handshake;
 mod hearing;
 mod host_port;

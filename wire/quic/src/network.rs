@@ -95,6 +95,12 @@ impl NetworkHandle {
         self.0.main.runtime.spawn(crate::node_dial::dial_seed(shared, address));
     }
 
+    /// An explanation for the operator, if a peer refused this process as a duplicate of a running node. It then connects to no node
+    /// until it is restarted.
+    pub fn fenced(&self) -> Option<String> {
+        self.0.fence.reported_by().map(crate::duplicates::explanation)
+    }
+
     /// Counters.
     pub fn stats(&self) -> &Stats {
         &self.0.stats

@@ -4,6 +4,7 @@
 //! up a dial because the other end's came first; both complete, and `Link::install` keeps one.
 
 use crate::dial::{Dialled, Target, dial};
+use crate::duplicates;
 use crate::install;
 use crate::link::{BACKOFF_MIN_MS, Link};
 use crate::peer::Peer;
@@ -116,9 +117,19 @@ async fn dial_node(
     address: SocketAddr,
     expected: Option<NodeId>,
 ) -> Result<Dialled, ConnectError> {
+    if shared.fence.reported_by().is_some() {
+        return Err(ConnectError::Socket { address, why: "this process is a duplicate".to_owned() });
+    }
     let target = Target { address, expected, timeout: Duration::from_millis(DIAL_MS) };
     let endpoint = &shared.half(purpose).endpoint;
-    dial(endpoint, shared.trust().dialler.clone(), target, &shared.hello(purpose), shared.judge()).await
+    let dialled =
+        dial(endpoint, shared.trust().dialler.clone(), target, &shared.hello(purpose), shared.judge()).await;
+    if let Err(ConnectError::RefusedByPeer { why: Rejection::DuplicateNode, .. }) = dialled {
+        duplicates::on_refused(shared, address);
+    }
+    let dialled = dialled?;
+    let admitted = duplicates::admit(shared, &dialled.connection, &dialled.identity, &dialled.hello).await;
+    admitted.map(|()| dialled).map_err(|why| ConnectError::RefusedByUs { address, why })
 }
 
 fn tell(shared: &Shared, address: SocketAddr, error: &ConnectError) {

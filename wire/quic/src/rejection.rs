@@ -33,6 +33,9 @@ pub enum Rejection {
     /// It is this very node.
     #[error("oneself")]
     Oneself,
+    /// Another running process with the same node key is connected.
+    #[error("duplicate node")]
+    DuplicateNode,
     /// Another version of the protocol.
     #[error("other protocol")]
     OtherProtocol,
@@ -46,7 +49,7 @@ pub enum Rejection {
 
 impl Rejection {
     /// Every reason.
-    pub const ALL: [Rejection; 11] = [
+    pub const ALL: [Rejection; 12] = [
         Rejection::OtherAuthority,
         Rejection::NoCertificate,
         Rejection::Expired,
@@ -55,6 +58,7 @@ impl Rejection {
         Rejection::NotANode,
         Rejection::OtherNode,
         Rejection::Oneself,
+        Rejection::DuplicateNode,
         Rejection::OtherProtocol,
         Rejection::BadHello,
         Rejection::TooManySessions,
@@ -71,6 +75,7 @@ impl Rejection {
             Rejection::NotANode => "not a node",
             Rejection::OtherNode => "other node than expected",
             Rejection::Oneself => "oneself",
+            Rejection::DuplicateNode => "duplicate node",
             Rejection::OtherProtocol => "other protocol",
             Rejection::BadHello => "bad hello",
             Rejection::TooManySessions => "too many sessions",
@@ -155,6 +160,7 @@ impl ConnectError {
             | Rejection::NotANode
             | Rejection::OtherNode => true,
             Rejection::Oneself
+            | Rejection::DuplicateNode
             | Rejection::OtherProtocol
             | Rejection::BadHello
             | Rejection::TooManySessions => false,

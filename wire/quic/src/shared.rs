@@ -5,6 +5,7 @@
 use crate::cluster_cell::ClusterCell;
 use crate::complaints::Complaints;
 use crate::config::{Clock, Limits};
+use crate::fence::Fence;
 use crate::handshake::Judge;
 use crate::hearing::Hearing;
 use crate::inbound_sink::InboundSink;
@@ -44,6 +45,7 @@ pub(crate) struct Shared {
     pub inbound: Arc<dyn InboundSink>,
     pub stats: Stats,
     pub complaints: Complaints,
+    pub fence: Fence,
     /// Control, data and sessions.
     pub main: Half,
     /// Large messages, on a thread of its own.

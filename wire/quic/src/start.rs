@@ -111,6 +111,7 @@ fn run(
         inbound,
         stats: Stats::default(),
         complaints: Default::default(),
+        fence: Default::default(),
         main: Half { endpoint: main, runtime: Handle::current() },
         bulk: Half { endpoint: bulk, runtime: bulk_runtime.clone() },
         bulk_port,

@@ -84,3 +84,45 @@ async fn a_clients_calls_to_a_killed_node_end_and_a_restart_is_noticed() {
     connection.call(Role::Coordinator, put(vec![1]), PATIENCE).await.unwrap();
     tokio::task::spawn_blocking(move || kill(b)).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_second_process_with_a_running_nodes_key_is_refused_and_stays_out() {
+    let authority = Authority::new("prod");
+    let credentials = authority.credentials(Kind::Node, "b");
+    let a = authority.node("a");
+    let original = Node::start(Settings::patient(credentials.clone()));
+    a.knows(&original);
+    a.ask(original.id, 1).await;
+    let duplicate = Node::start(Settings { boot: 2, ..Settings::patient(credentials) });
+
+    a.handle.dial_seed(duplicate.address());
+    a.told.until(|seen| seen.rejected.contains(&"duplicate node")).await;
+    duplicate.knows(&a);
+    duplicate.handle.send(vec![duplicate.request(a.id, 1, 10)]);
+    duplicate.told.until(|_| duplicate.handle.fenced().is_some()).await;
+    a.ask(original.id, 1).await;
+    assert_eq!(original.told.see(|seen| seen.requests), 2);
+
+    original.network.close().await;
+    a.handle.dial_seed(duplicate.address());
+    a.told.until(|seen| seen.rejected.contains(&"other node than expected")).await;
+    a.told.see(|seen| {
+        assert!(seen.requests == 0 && !seen.learned.contains(&(duplicate.id, duplicate.address())))
+    });
+    assert_eq!(a.handle.fenced(), None);
+}
+
+#[tokio::test]
+async fn a_killed_node_that_restarts_at_another_address_is_no_duplicate() {
+    let authority = Authority::new("prod");
+    let credentials = authority.credentials(Kind::Node, "b");
+    let a = authority.node("a");
+    let b = start(credentials.clone(), super::harness::LOOPBACK, 1);
+    let moved = Node::start(Settings { boot: 2, ..Settings::patient(credentials) });
+    a.knows(&b.node);
+    a.ask(b.node.id, 1).await;
+    tokio::task::spawn_blocking(move || kill(b)).await.unwrap();
+    moved.knows(&a);
+    moved.ask(a.id, 1).await;
+    assert_eq!(moved.handle.fenced(), None);
+}
