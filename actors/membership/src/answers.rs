@@ -77,7 +77,8 @@ impl Membership {
     }
 
     fn answer(&self, wall_ms: u64, outcome: impl FnOnce(&Record) -> Outcome) -> ClientReply {
-        let outcome = match self.ring.newest() {
+        // A removed node receives no more records, so its last one is stale for ever.
+        let outcome = match self.ring.newest().filter(|_| !self.ring.cell.removed) {
             Some(record) => outcome(record),
             None => Outcome::Failed(Failure::NotReady),
         };

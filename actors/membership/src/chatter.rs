@@ -8,7 +8,6 @@ use crate::detector::{Probe, Stage};
 use crate::membership::Membership;
 use crate::peers::Peer;
 use crate::ring_keeper::{RECORDS_PER_PUSH_MAX, Verdict, judge};
-use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Now, Outbox, SlotName};
@@ -41,8 +40,16 @@ impl Membership {
         out: &mut Outbox,
     ) {
         let (speaker, both, now) = (from.node, now, now.tick);
-        if !self.listens_to(now, from, op, step, out) {
-            return self.hear_stranger(now, from, step, gossip, out);
+        if from.role != Role::Membership {
+            return;
+        }
+        // This node's own votes go the same way as all others'.
+        if speaker != self.me() {
+            if !self.admits(&speaker) {
+                return self.on_non_member(now, (from, op), step, gossip, out);
+            }
+            self.detector.hear(now);
+            self.proposing.hear_step(speaker, step);
         }
         if self.ring.should_pull(step, now) {
             self.gossip(now, speaker, Gossip::PullRing { have: self.ring.step() }, out);
@@ -50,7 +57,7 @@ impl Membership {
         match gossip {
             Gossip::Probe { rumours, mark } => {
                 self.hear_all(now, speaker, &rumours, out);
-                let heard = self.hear_mark(speaker, &mark, None);
+                let heard = self.hear_mark(speaker, step, &mark, None);
                 let (rumours, mark) = (self.rumours_for(&speaker), self.own.mark());
                 self.reply(now, from, op, Gossip::ProbeAck { rumours, mark, heard }, out);
             }
@@ -58,7 +65,7 @@ impl Membership {
                 self.hear_all(now, speaker, &rumours, out);
                 // An answer to a former process may be about another folder.
                 let heard = (op.life == self.config.life).then_some(heard);
-                self.hear_mark(speaker, &mark, heard);
+                self.hear_mark(speaker, step, &mark, heard);
                 self.on_answered(now, op, &speaker, out);
             }
             Gossip::ProbeFor { target, rumours } => {
@@ -98,44 +105,16 @@ impl Membership {
         self.meet(now, speaker, out);
     }
 
-    /// Whether what somebody says counts. Strangers get no answer, but for those that were members, and are none any more.
-    fn listens_to(&mut self, now: Tick, from: Address, op: OpId, step: Step, out: &mut Outbox) -> bool {
-        // This node's own votes go the same way as all others'.
-        let is_own = from.node == self.me();
-        if from.role != Role::Membership || !(is_own || self.admits(&from.node)) {
-            if self.ring.newest().is_some_and(|record| record.forgotten.contains(&from.node)) {
-                self.reply(now, from, op, Gossip::Removed, out);
-            }
-            return false;
-        }
-        if !is_own {
-            self.detector.hear(now);
-            self.proposing.hear_step(from.node, step);
-        }
-        true
-    }
-
-    /// Somebody speaks whom the record in force does not name. To a node that slept while all others were exchanged nobody else does: who is
-    /// at a later step is asked for the record.
-    fn hear_stranger(&mut self, now: Tick, from: Address, step: Step, gossip: Gossip, out: &mut Outbox) {
-        let is_forgotten = |record: &Arc<Record>| record.forgotten.contains(&from.node);
-        if from.role != Role::Membership || self.ring.newest().is_none_or(is_forgotten) {
-            return;
-        }
-        if let Gossip::PushRing { records } = gossip {
-            self.take_records(now, from.node, records, out);
-        } else if self.ring.should_pull(step, now) {
-            self.gossip(now, from.node, Gossip::PullRing { have: self.ring.step() }, out);
-        }
-    }
-
     /// Takes in how far a member's folder is, and what it remembers of this node's. What is remembered here of its.
-    fn hear_mark(&mut self, speaker: NodeId, mark: &Mark, heard: Option<Heard>) -> Heard {
+    fn hear_mark(&mut self, speaker: NodeId, step: Step, mark: &Mark, heard: Option<Heard>) -> Heard {
         if self.ring.counts(&speaker) != Some(true) {
             return Heard::Nothing;
         }
         self.own.hear(speaker, mark.trust, heard);
-        self.folders.hear(speaker, mark)
+        match step {
+            Step(0) => self.folders.hear_without_record(speaker, mark),
+            Step(_) => self.folders.hear(speaker, mark),
+        }
     }
 
     /// Asks somebody whether it is there, with fresh rumours.
@@ -294,7 +273,7 @@ impl Membership {
     }
 
     /// Takes the first record that is newer than what is known. Only decided ones are told.
-    fn take_records(&mut self, now: Tick, teller: NodeId, records: Vec<Bytes>, out: &mut Outbox) {
+    pub(crate) fn take_records(&mut self, now: Tick, teller: NodeId, records: Vec<Bytes>, out: &mut Outbox) {
         if self.disk_failed {
             return;
         }

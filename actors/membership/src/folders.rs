@@ -63,6 +63,14 @@ impl Remembered {
     }
 }
 
+/// What a peer last reported to this process.
+#[derive(Clone, Copy, Debug)]
+struct Report {
+    folder: FolderId,
+    /// Whether it has a ring record, in a directory that is not known to be stale.
+    can_vote: bool,
+}
+
 /// What is remembered of the peers' folders.
 #[derive(Debug, Default)]
 pub(crate) struct Folders {
@@ -71,17 +79,19 @@ pub(crate) struct Folders {
     saved: BTreeMap<NodeId, Remembered>,
     /// As it is being written.
     saving: Option<BTreeMap<NodeId, Remembered>>,
+    reports: BTreeMap<NodeId, Report>,
 }
 
 impl Folders {
     /// As it was saved.
     pub fn restored(saved: Vec<(NodeId, Remembered)>) -> Folders {
         let peers: BTreeMap<_, _> = saved.into_iter().collect();
-        Folders { saved: peers.clone(), peers, saving: None }
+        Folders { saved: peers.clone(), peers, ..Folders::default() }
     }
 
     /// A peer says how far its folder is; it is told what is remembered of that folder from before.
     pub fn hear(&mut self, node: NodeId, mark: &Mark) -> Heard {
+        self.reports.insert(node, Report { folder: mark.folder, can_vote: mark.trust != Trust::Old });
         match self.peers.get_mut(&node) {
             Some(known) => {
                 let told = known.tell(&mark.folder);
@@ -95,18 +105,34 @@ impl Folders {
         }
     }
 
-    /// Whether a peer runs with this folder, and so has its vote.
+    /// The same for a peer without a ring record. Its directory has acknowledged nothing, so it does not supersede the remembered
+    /// one yet: it may belong to a second process with the member's key.
+    pub fn hear_without_record(&mut self, node: NodeId, mark: &Mark) -> Heard {
+        self.reports.insert(node, Report { folder: mark.folder, can_vote: false });
+        self.peers.get(&node).map_or(Heard::Nothing, |known| known.tell(&mark.folder))
+    }
+
+    /// The directory that a peer ran with last.
+    fn last_folder(&self, node: &NodeId) -> Option<FolderId> {
+        let reported = self.reports.get(node).map(|report| report.folder);
+        reported.or_else(|| self.peers.get(node).map(|known| known.folder))
+    }
+
+    /// Whether a peer runs with this directory and can vote with it.
     pub fn runs_with(&self, member: &Member) -> Franchise {
-        match self.peers.get(&member.node) {
-            Some(known) if known.folder == member.folder => Franchise::Has,
-            Some(_) => Franchise::Lost,
-            None => Franchise::Unheard,
+        if self.last_folder(&member.node).is_some_and(|folder| folder != member.folder) {
+            Franchise::Lost
+        } else if self.reports.get(&member.node).is_some_and(|report| report.can_vote) {
+            Franchise::Has
+        } else {
+            Franchise::Unheard
         }
     }
 
     /// Forgets all but these.
     pub fn retain(&mut self, keep: impl Fn(&NodeId) -> bool) {
         self.peers.retain(|node, _| keep(node));
+        self.reports.retain(|node, _| keep(node));
     }
 
     /// Whether something is to be saved.
@@ -129,7 +155,7 @@ impl Folders {
 
     /// Whether a member ran with this folder last.
     pub fn is_present(&self, member: &Member) -> bool {
-        self.peers.get(&member.node).is_some_and(|known| known.folder == member.folder)
+        self.last_folder(&member.node) == Some(member.folder)
     }
 
     /// What this node will remember of a peer's folder after a crash.
@@ -143,6 +169,8 @@ impl Folders {
 struct Said {
     heard: Option<Heard>,
     trust: Trust,
+    /// Whether it has confirmed to this process that the directory is current.
+    has_confirmed: bool,
 }
 
 /// Another member.
@@ -165,7 +193,8 @@ pub(crate) struct OwnFolder {
     joining: BTreeMap<u32, usize>,
     said: BTreeMap<NodeId, Said>,
     trust: Trust,
-    /// Whether it was sound by the word of all others. What is said later is then about another process of the same name.
+    /// Whether a report of a newer directory is about another process with this node's key: all members had confirmed this
+    /// directory, or the reporting member had. It is then never quarantined.
     was_sound: bool,
     /// Until when answers are waited for, once they were asked for.
     until: Option<Tick>,
@@ -233,7 +262,11 @@ impl OwnFolder {
 
     /// Another member says how far it trusts its own folder, and, if it was asked, what it remembers of this one.
     pub fn hear(&mut self, node: NodeId, trust: Trust, heard: Option<Heard>) {
-        let said = self.said.entry(node).or_insert(Said { heard: None, trust });
+        let is_further = heard.is_some_and(|heard| self.is_further(heard));
+        let confirms = heard.is_some() && !is_further && self.is_read_back() && self.trust != Trust::Old;
+        let said = self.said.entry(node).or_insert(Said { heard: None, trust, has_confirmed: false });
+        self.was_sound |= is_further && said.has_confirmed;
+        said.has_confirmed |= confirms;
         let is_first = said.heard.is_none() && heard.is_some();
         said.trust = trust;
         said.heard = heard.or(said.heard);
@@ -242,7 +275,7 @@ impl OwnFolder {
             Trust::Unsure => is_first,
             Trust::Sound => false,
         };
-        self.undecided |= matters || heard.is_some_and(|heard| self.is_further(heard));
+        self.undecided |= matters || is_further;
     }
 
     /// Whether it has to be judged.

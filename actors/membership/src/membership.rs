@@ -26,6 +26,7 @@ use anser_machine::{
     CopiesSummary, DiskRequest, Event, Fact, Feedback, Machine, Now, Outbox, Random, SlotName,
 };
 use anser_model::{FolderId, NodeId, Step};
+use anser_proto::admin::AdminRequest;
 use anser_proto::client::ClientRequest;
 use anser_proto::gossip::PeerState;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
@@ -168,6 +169,10 @@ impl Membership {
         let Envelope { from, op, step, deadline, body, .. } = envelope;
         match body {
             Body::Gossip(gossip) if self.speaks() => self.on_gossip(now, from, op, step, gossip, out),
+            // `join` asks a removed node for its identity, to explain why it cannot return.
+            Body::Admin(request) if self.ring.cell.removed && request != AdminRequest::DescribeNode => {
+                self.send(from, op, deadline, Body::Refused(Refusal::NotServing), out);
+            }
             Body::Admin(request) => self.on_admin(now.tick, (from, op, deadline), request, out),
             Body::Client(ClientRequest::DescribeRing) => {
                 let reply = Body::ClientReply(self.describe_ring(now.wall_ms));
@@ -351,7 +356,7 @@ impl Membership {
 
     /// What follows from any step: a refutation to save, news to publish, timers to set.
     fn settle(&mut self, now: Tick, out: &mut Outbox) {
-        if !self.is_loaded() {
+        if !self.is_loaded() || self.ring.cell.removed {
             return;
         }
         if !self.disk_failed
@@ -373,6 +378,7 @@ impl Membership {
             out.publish(Fact::PeersChanged(peers.into()));
         }
         if self.speaks() {
+            self.call_election(now, out);
             self.set_timers(now);
         }
     }

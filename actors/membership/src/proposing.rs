@@ -9,7 +9,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Outbox, SlotName};
-use anser_model::ring::{Change, ChangeId, Electorate, Franchise, Record};
+use anser_model::ring::{Change, ChangeId, Electorate, Record};
 use anser_model::{Member, NodeId, Step};
 use anser_proto::admin::{AdminReply, NotChanged, required_version};
 use anser_proto::gossip::{Ballot, Gossip, PeerState};
@@ -70,7 +70,7 @@ impl Attempt {
 pub(crate) struct Proposing {
     wishes: VecDeque<Wish>,
     attempt: Option<Attempt>,
-    /// Whether a vote of this node is to be brought to an end, though it was asked for nothing.
+    /// Whether a ballot is needed without a requested change: to finish an open vote, or to elect voters.
     finishes: bool,
     /// The highest ballot number that was heard of.
     highest: u64,
@@ -91,6 +91,11 @@ impl Proposing {
     /// Forgets all but these.
     pub fn retain(&mut self, keep: impl Fn(&NodeId) -> bool) {
         self.steps.retain(|node, _| keep(node));
+    }
+
+    /// Whether no ballot is running or waiting to start.
+    pub fn is_idle(&self, now: Tick) -> bool {
+        self.attempt.is_none() && !self.finishes && now >= self.not_before
     }
 
     /// When something is to be done.
@@ -271,7 +276,7 @@ impl Membership {
     /// A majority heeds the ballot: what may have been decided already is proposed again, else the next change.
     fn ask_for_votes(&mut self, now: Tick, out: &mut Outbox) {
         let Some(mut attempt) = self.proposing.attempt.take() else { return };
-        let Phase::Preparing { accepted, .. } = &mut attempt.phase else { return };
+        let Phase::Preparing { accepted, promised } = &mut attempt.phase else { return };
         let begun = accepted.take().and_then(|(_, bytes)| Some((Record::decode(&bytes).ok()?, bytes)));
         let electorate = &attempt.electorate;
         let record = match begun {
@@ -279,10 +284,10 @@ impl Membership {
             Some((record, _))
                 if *electorate != Electorate::Voters && record.step == attempt.base.step.next() =>
             {
-                self.next_record(now, &record, electorate, out)
+                self.next_record(now, &record, electorate, promised, out)
             }
             Some((_, bytes)) => Some(bytes),
-            None => self.next_record(now, &attempt.base, electorate, out),
+            None => self.next_record(now, &attempt.base, electorate, promised, out),
         };
         // No change may be left.
         let Some(record) = record else {
@@ -302,19 +307,14 @@ impl Membership {
         now: Tick,
         base: &Record,
         electorate: &Electorate,
+        promised: &BTreeSet<NodeId>,
         out: &mut Outbox,
     ) -> Option<Bytes> {
-        let mut record = self.changed_record(now, base, electorate, out)?;
-        let own = self.config.member;
-        record.seat_voters(&base.voters, |member| match member.node == own.node {
-            true if *member == own => Franchise::Has,
-            true => Franchise::Lost,
-            // Who is dead may come back with another folder.
-            false => match self.folders.runs_with(member) {
-                Franchise::Has if !self.seems_up(&member.node) => Franchise::Unheard,
-                known => known,
-            },
-        });
+        let Some(mut record) = self.changed_record(now, base, electorate, out) else {
+            let elected = self.record_of_election(base).filter(|_| *electorate == Electorate::Voters);
+            return elected.map(|record| record.encode());
+        };
+        record.seat_voters(&base.voters, |member| self.franchise(member, promised));
         Some(record.encode())
     }
 

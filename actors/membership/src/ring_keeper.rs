@@ -1,7 +1,8 @@
 //! This node's end of the ring: the newest record that it knows, and its vote on the next one, in one durable cell.
 //!
 //! Keeps I-13: a step grows only, and a record is durable before it is adopted, used or passed on; so is a vote before it is said.
-//! Another cluster's record is never taken. Deliberately absent: which ballots are heeded (`voting`), and what is proposed.
+//! A record of another cluster, or without this cluster's secret, is never taken.
+//! Deliberately absent: which ballots are heeded (`voting`), and what is proposed.
 
 use crate::slots::{BadSlot, KeptRing, decode_ring, encode_ring};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -37,7 +38,10 @@ pub(crate) fn judge(own: Option<&Record>, record: &Record, me: &NodeId, cluster_
         let is_for_me = record.entry(me).is_some() && record.cluster_name == cluster_name;
         return if is_for_me { Verdict::Adopt } else { Verdict::Refuse };
     };
-    if record.cluster != own.cluster || record.cluster_name != own.cluster_name {
+    if record.cluster != own.cluster
+        || record.cluster_name != own.cluster_name
+        || !record.shares_secret_with(own)
+    {
         Verdict::Refuse
     } else if record.step <= own.step {
         Verdict::Nothing

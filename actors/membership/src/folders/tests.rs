@@ -160,3 +160,32 @@ fn a_log_that_cannot_be_read_back_keeps_no_other_shard_waiting() {
     own.hear(node(2), Trust::Sound, Some(Heard::Replaced));
     assert!(matches!(own.judge(Tick(0), Some(&others)), Some(FolderTrust::Old { .. })));
 }
+
+#[test]
+fn a_directory_without_a_ring_record_supersedes_nothing_and_cannot_vote() {
+    let member = |folder| Member { node: node(1), folder };
+    let mut folders = Folders::default();
+    folders.hear(node(1), &mark(FOLDER, 5));
+    assert_eq!(folders.hear_without_record(node(1), &mark(OTHER, 0)), Heard::Nothing);
+    assert_eq!(folders.runs_with(&member(OTHER)), Franchise::Unheard);
+    assert_eq!(folders.hear(node(1), &mark(FOLDER, 5)), Heard::Records(5));
+    assert_eq!(folders.runs_with(&member(FOLDER)), Franchise::Has);
+}
+
+#[test]
+fn a_directory_superseded_while_its_node_runs_is_never_quarantined() {
+    let others = [alive(2), alive(3)];
+    let one_dead = [alive(2), Other { is_dead: true, ..alive(3) }];
+    // The node started before the cluster was initialized, or while a member was down.
+    for at_start in [None, Some(&one_dead[..])] {
+        // The duplicate has an empty directory, or a copied one.
+        for later in [Heard::Replaced, Heard::Records(11)] {
+            let mut own = own(10);
+            own.hear(node(2), Trust::Sound, Some(Heard::Records(10)));
+            assert_eq!(own.judge(Tick(0), at_start), SOUND);
+            own.hear(node(3), Trust::Sound, None);
+            own.hear(node(2), Trust::Sound, Some(later));
+            assert_eq!(own.judge(Tick(0), Some(&others)), Some(FolderTrust::Old { replaceable: false }));
+        }
+    }
+}

@@ -40,7 +40,8 @@ impl Alone {
         Alone::configured(config).join(record.roster.len(), Some(&record))
     }
 
-    fn join(mut self, of: usize, record: Option<&Record>) -> Alone {
+    /// Loads `record`, and hears from the nodes below `of`.
+    pub fn join(mut self, of: usize, record: Option<&Record>) -> Alone {
         let alone = &mut self;
         let ring = record.map(|record| crate::slots::encode_ring(&KeptRing::founded(record.encode())));
         let addresses: Vec<_> = (1..of).map(|n| (member(n).node, address(n))).collect();

@@ -30,7 +30,7 @@ fn create(name: &str) -> Change {
 
 impl Cluster {
     /// An operator at a node wants a change, for 5 s.
-    fn want(&mut self, at: usize, id: u64, change: Change) {
+    pub(super) fn want(&mut self, at: usize, id: u64, change: Change) {
         let request = AdminRequest::ChangeRing { id: ChangeId(id), change };
         let until = Tick(self.now_us).plus_ms(5000);
         self.ask_until(self.ids[at], id, until, Body::Admin(request));

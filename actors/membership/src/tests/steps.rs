@@ -400,16 +400,3 @@ fn clients_are_told_the_ring_without_its_keys_and_the_cluster() {
     let outcome = answer(homeless.ask(Body::Client(ClientRequest::DescribeRing)));
     assert_eq!(outcome, Outcome::Failed(Failure::NotReady));
 }
-
-#[test]
-fn whoever_slept_while_all_others_were_exchanged_asks_who_knows_more() {
-    let mut alone = Alone::speaking(3);
-    let greeting = || probe(vec![rumour(7, 1, PeerState::Alive)]);
-    assert!(alone.hear_at(7, Step(1), greeting()).is_empty(), "a stranger, at the same step");
-    let effects = alone.hear_at(7, Step(9), greeting());
-    assert!(matches!(said(&effects)[..], [(_, _, Gossip::PullRing { have: Step(1) })]), "{effects:?}");
-    let mut record = genesis(3);
-    (record.step, record.prev) = (Step(9), [7; 32]);
-    let effects = alone.hear_at(7, Step(9), Gossip::PushRing { records: vec![record.encode()] });
-    assert!(matches!(saves(&effects)[..], [(SlotName::Ring, _)]), "{effects:?}");
-}

@@ -9,6 +9,7 @@ mod hash;
 mod placement;
 mod record;
 mod roster;
+mod secret;
 
 pub use crate::minter::minter_order;
 pub use access::{AccessAction, AccessChange, AccessError, AccessList, Permission, Rights};

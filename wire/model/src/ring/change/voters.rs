@@ -1,5 +1,7 @@
 //! Who decides the next record: 1, 3 or 5 members, spread over data centres, then zones. More would cost each change more, and an even
 //! number would stand no further loss.
+//!
+//! Invariant: a majority of the elected voters is known to be able to vote, since only that majority can ever elect other voters.
 
 use super::ChangeError;
 use crate::id::{Member, NodeId};
@@ -17,9 +19,9 @@ const FORGOTTEN_KEYSPACES: u32 = 1 << 16;
 /// can't before it takes its seat again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Franchise {
-    /// It runs with that folder.
+    /// It is alive, runs with that folder and has a ring record.
     Has,
-    /// Nothing was heard of it, or not lately.
+    /// It seems down, or has not reported a ring record yet.
     Unheard,
     /// It runs with another.
     Lost,
@@ -78,6 +80,25 @@ impl Record {
             self.voters = elect_among(before, &self.roster, franchise);
         }
     }
+
+    /// The next record, if an election would give more serving members a vote: members that could not vote at the last election.
+    pub fn with_more_voters(&self, franchise: impl Fn(&Member) -> Franchise) -> Option<Record> {
+        let serving_voters = |voters: &[Member]| {
+            let entries = voters.iter().filter_map(|voter| self.entry(&voter.node));
+            entries.filter(|entry| entry.state == MemberState::Member).count()
+        };
+        let current = serving_voters(&self.voters);
+        if current >= voters_wanted(&self.roster) {
+            return None;
+        }
+        let voters = elect_among(&self.voters, &self.roster, franchise);
+        (serving_voters(&voters) > current).then(|| Record {
+            step: self.step.next(),
+            prev: self.hash(),
+            voters,
+            ..self.clone()
+        })
+    }
 }
 
 /// The voters after some others: these, if they may stay.
@@ -85,49 +106,97 @@ pub(super) fn elect(before: &[Member], roster: &[RosterEntry]) -> Vec<Member> {
     elect_among(before, roster, |_| Franchise::Has)
 }
 
+/// Kinds of candidates, the most preferred first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Serving,
+    /// A drained or leaving voter keeps its vote until a serving member can take it.
+    OutgoingVoter,
+    UnheardVoter,
+    /// A drained or leaving member may be stopped at any time, so it gains a vote only as a last resort.
+    Outgoing,
+    LostVoter,
+    /// It has no vote and is not known to be able to use one.
+    Ineligible,
+}
+
+impl Rank {
+    fn of(entry: &RosterEntry, franchise: Franchise, is_voter: bool) -> Rank {
+        match (entry.state, franchise, is_voter) {
+            (MemberState::Away, ..) | (_, Franchise::Unheard | Franchise::Lost, false) => Rank::Ineligible,
+            (MemberState::Member, Franchise::Has, _) => Rank::Serving,
+            (MemberState::Absent | MemberState::Leaving, Franchise::Has, true) => Rank::OutgoingVoter,
+            (MemberState::Absent | MemberState::Leaving, Franchise::Has, false) => Rank::Outgoing,
+            (_, Franchise::Unheard, true) => Rank::UnheardVoter,
+            (_, Franchise::Lost, true) => Rank::LostVoter,
+        }
+    }
+
+    fn can_vote(self) -> bool {
+        matches!(self, Rank::Serving | Rank::OutgoingVoter | Rank::Outgoing)
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Candidate<'a> {
+    entry: &'a RosterEntry,
+    rank: Rank,
+    is_voter: bool,
+}
+
+fn round_down_to_odd(count: usize) -> usize {
+    if count.is_multiple_of(2) { count.saturating_sub(1) } else { count }
+}
+
+fn voters_wanted(roster: &[RosterEntry]) -> usize {
+    let serving = roster.iter().filter(|entry| entry.state == MemberState::Member);
+    round_down_to_odd(serving.take(VOTERS_MAX).count())
+}
+
 fn elect_among(
     before: &[Member],
     roster: &[RosterEntry],
     franchise: impl Fn(&Member) -> Franchise,
 ) -> Vec<Member> {
-    let serving: Vec<&RosterEntry> =
-        roster.iter().filter(|entry| entry.state == MemberState::Member).collect();
-    let wanted = match serving.len().min(VOTERS_MAX) {
-        0 => return before.to_vec(),
-        even if even % 2 == 0 => even - 1,
-        odd => odd,
-    };
-    if before.len() == wanted
-        && before.iter().all(|voter| {
-            franchise(voter) != Franchise::Lost && serving.iter().any(|one| one.member == *voter)
-        })
-    {
+    let wanted = voters_wanted(roster);
+    if wanted == 0 {
         return before.to_vec();
     }
-    // One that gives its copies away may be stopped soon, but has a vote until then.
-    let preference = [MemberState::Member, MemberState::Absent, MemberState::Leaving];
-    let place = |entry: &RosterEntry| preference.iter().position(|state| *state == entry.state);
-    let mut elected: Vec<&RosterEntry> = Vec::with_capacity(wanted);
-    while elected.len() < wanted {
-        let next =
-            roster.iter().filter(|one| place(one).is_some() && !elected.contains(one)).min_by_key(|one| {
-                let of_dc = elected.iter().filter(|other| other.dc == one.dc);
-                let of_zone = of_dc.clone().filter(|other| other.zone == one.zone);
-                let is_new = !before.contains(&one.member);
-                (franchise(&one.member), place(one), of_dc.count(), of_zone.count(), is_new, one.member)
-            });
-        elected.extend(next);
+    let candidates = roster.iter().map(|entry| {
+        let is_voter = before.iter().any(|voter| voter.node == entry.member.node);
+        Candidate { entry, rank: Rank::of(entry, franchise(&entry.member), is_voter), is_voter }
+    });
+    let candidates: Vec<Candidate<'_>> = candidates.collect();
+    let best = |admits: fn(&Candidate<'_>) -> bool| {
+        spread(candidates.iter().copied().filter(admits).collect(), wanted)
+    };
+    let mut elected = best(|one| one.rank != Rank::Ineligible);
+    if elected.iter().filter(|one| one.rank.can_vote()).count() <= elected.len() / 2 {
+        elected = best(|one| one.rank.can_vote());
     }
-    // Those who can must be most of them: without a majority there would never be another record.
-    let count = |is: Franchise| elected.iter().filter(|one| franchise(&one.member) == is).count();
-    let able = count(Franchise::Has);
-    if count(Franchise::Lost) > 0 && able > 0 && able <= elected.len() / 2 {
-        // They were chosen first.
-        elected.truncate(if able.is_multiple_of(2) { able - 1 } else { able });
+    if elected.is_empty() {
+        // The last voters remove themselves while every other member seems down, and a record needs voters.
+        elected = best(|one| one.entry.state == MemberState::Member);
     }
-    let mut voters: Vec<Member> = elected.iter().map(|entry| entry.member).collect();
+    let mut voters: Vec<Member> = elected.iter().map(|one| one.entry.member).collect();
     voters.sort_unstable();
     voters
+}
+
+/// An odd number of candidates, at most `wanted`: by rank, then spread over data centres and zones, then the current voters.
+fn spread(mut candidates: Vec<Candidate<'_>>, wanted: usize) -> Vec<Candidate<'_>> {
+    let mut elected: Vec<Candidate<'_>> = Vec::with_capacity(wanted);
+    for _ in 0..round_down_to_odd(wanted.min(candidates.len())) {
+        let next = candidates.iter().enumerate().min_by_key(|(_, one)| {
+            let of_dc = elected.iter().filter(|other| other.entry.dc == one.entry.dc);
+            let of_zone = of_dc.clone().filter(|other| other.entry.zone == one.entry.zone);
+            (one.rank, of_dc.count(), of_zone.count(), !one.is_voter, one.entry.member)
+        });
+        if let Some((at, _)) = next {
+            elected.push(candidates.swap_remove(at));
+        }
+    }
+    elected
 }
 
 #[cfg(test)]
@@ -137,7 +206,7 @@ mod tests {
     use crate::ring::roster::{DcName, NodeName, Weight, ZoneName};
 
     #[test]
-    fn most_voters_can_vote_whoever_lost_a_folder() {
+    fn a_majority_of_the_elected_voters_can_vote() {
         let member = |id: u8| Member { node: NodeId([id; 16]), folder: FolderId([1; 16]) };
         let elected = |states: &[MemberState], lost: &[u8]| -> Vec<u8> {
             let entry = |(id, state): (u8, &MemberState)| RosterEntry {
@@ -168,6 +237,12 @@ mod tests {
             (&[Serves, Serves, Serves, Away], &[2], &[1, 2, 3]),
             (&[Serves, Serves, Absent], &[], &[1]),
             (&[Absent, Absent, Serves, Serves, Serves], &[3], &[1, 2, 4]),
+            // Members from 5 on have no ring record yet.
+            (&[Serves; 5], &[], &[1, 2, 3]),
+            (&[Leaving, Leaving, Leaving, Absent, Serves, Serves, Serves], &[], &[1, 2, 3]),
+            (&[Leaving, Leaving, Leaving, Serves, Serves, Serves], &[], &[1, 2, 4]),
+            (&[Away, Away, Leaving, Away, Serves, Serves, Serves], &[], &[3]),
+            (&[Away, Away, Away, Away, Serves], &[], &[5]),
         ] {
             assert_eq!(elected(states, lost), voters, "{states:?} without {lost:?}");
         }

@@ -1,0 +1,176 @@
+//! Every kind of membership message, from a member, a removed node and a node that never joined.
+
+use super::alone::{Alone, rumour, said};
+use super::harness::{ack, genesis, member, probe};
+use anser_machine::{Effect, Feedback, SlotName};
+use anser_model::Step;
+use anser_model::ring::{Change, ChangeId, Founding, Record};
+use anser_proto::admin::{AdminReply, AdminRequest};
+use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
+use anser_proto::gossip::{Ballot, Gossip, PeerState};
+use anser_proto::{Body, Refusal, Version};
+
+const MEMBER: usize = 1;
+const REMOVED: usize = 3;
+const UNKNOWN: usize = 4;
+const RING_SAVED: Feedback = Feedback::Saved { slot: SlotName::Ring };
+
+fn record(step: u64, members: &[usize], removed: &[usize]) -> Record {
+    let Record { cluster, cluster_name, mut roster, partitions, seed, mac_keys, .. } = genesis(8);
+    roster.retain(|entry| members.iter().any(|n| member(*n) == entry.member));
+    let founding = Founding { cluster, cluster_name, roster, partitions, seed, mac_key: mac_keys[0] };
+    let mut forgotten: Vec<_> = removed.iter().map(|n| member(*n).node).collect();
+    forgotten.sort_unstable();
+    Record { step: Step(step), prev: [7; 32], forgotten, ..Record::genesis(founding).unwrap() }
+}
+
+/// Node 0 of three members at step 5, of which `alive` are alive.
+fn node(alive: usize) -> Alone {
+    Alone::fresh().join(alive, Some(&record(5, &[0, 1, 2], &[REMOVED])))
+}
+
+/// The record after both other members were exchanged.
+fn exchanged() -> Record {
+    record(9, &[0, UNKNOWN, 5], &[1, 2, REMOVED])
+}
+
+/// A record as clients receive it.
+fn without_secret(record: Record) -> Record {
+    Record { mac_keys: vec![[0; 32]], ..record }
+}
+
+fn push(record: &Record) -> Gossip {
+    Gossip::PushRing { records: vec![record.encode()] }
+}
+
+/// One message of each kind. Each arm names the next kind, so a new kind does not compile without a place in the chain.
+fn every_kind(record: &Record) -> Vec<Gossip> {
+    let rumours = || vec![rumour(1, 50, PeerState::Dead), rumour(0, 50, PeerState::Dead)];
+    let (target, step) = (member(1).node, Step(6));
+    let ballot = Ballot { number: 99, proposer: target, draw: 0 };
+    let next = |previous: &Gossip| {
+        Some(match previous {
+            Gossip::Probe { .. } => ack(rumours()),
+            Gossip::ProbeAck { .. } => Gossip::ProbeFor { target, rumours: rumours() },
+            Gossip::ProbeFor { .. } => Gossip::ProbeForAck { target, rumours: rumours() },
+            Gossip::ProbeForAck { .. } => Gossip::PushPull { rumours: rumours() },
+            Gossip::PushPull { .. } => Gossip::PushPullReply { rumours: rumours() },
+            Gossip::PushPullReply { .. } => Gossip::PullRing { have: Step(0) },
+            Gossip::PullRing { .. } => push(record),
+            Gossip::PushRing { .. } => Gossip::Compare,
+            Gossip::Compare => Gossip::Compared { wall_ms: 1, cluster: Version::NEWEST },
+            Gossip::Compared { .. } => Gossip::Prepare { step, ballot },
+            Gossip::Prepare { .. } => Gossip::Promised { ballot, accepted: Some((ballot, record.encode())) },
+            Gossip::Promised { .. } => Gossip::Accept { ballot, record: record.encode() },
+            Gossip::Accept { .. } => Gossip::Accepted { ballot },
+            Gossip::Accepted { .. } => Gossip::Outvoted { by: ballot },
+            Gossip::Outvoted { .. } => Gossip::Moving { step, filled: vec![0], hopeless: vec![1] },
+            Gossip::Moving { .. } => Gossip::HoldsNothing { step },
+            Gossip::HoldsNothing { .. } => Gossip::Removed,
+            Gossip::Removed => return None,
+        })
+    };
+    std::iter::successors(Some(probe(rumours())), next).collect()
+}
+
+/// Delivers a message from step 9. Returns whether any state of the machine changed, and the effects.
+fn deliver(mut node: Alone, sender: usize, gossip: Gossip) -> (bool, Vec<Effect>) {
+    let before = format!("{:?}", node.machine);
+    let effects = node.hear_at(sender, Step(9), gossip);
+    (before != format!("{:?}", node.machine), effects)
+}
+
+fn assert_no_effect(alive: usize, sender: usize, record: &Record, allowed_reply: Option<&Gossip>) {
+    for gossip in every_kind(record) {
+        let (changed, effects) = deliver(node(alive), sender, gossip.clone());
+        let allowed = said(&effects).iter().filter(|(.., reply)| Some(reply) == allowed_reply).count();
+        assert!(!changed && allowed == effects.len(), "{gossip:?}: {effects:?}");
+    }
+}
+
+fn adopts(mut node: Alone, sender: usize, record: &Record) -> bool {
+    node.hear_at(sender, record.step, push(record));
+    node.own(RING_SAVED);
+    node.machine.ring.step() == record.step
+}
+
+#[test]
+fn every_message_of_a_member_is_processed() {
+    for gossip in every_kind(&exchanged()) {
+        assert!(deliver(node(3), MEMBER, gossip.clone()).0, "{gossip:?}");
+    }
+    assert!(adopts(node(3), MEMBER, &exchanged()));
+    assert!(!adopts(node(3), MEMBER, &without_secret(exchanged())), "not even passed on by a member");
+}
+
+#[test]
+fn no_message_of_a_removed_node_changes_anything_although_it_knows_the_secret() {
+    for alive in 1..=3 {
+        assert_no_effect(alive, REMOVED, &record(9, &[0, REMOVED], &[1, 2]), Some(&Gossip::Removed));
+    }
+    let (_, effects) = deliver(node(3), REMOVED, probe(Vec::new()));
+    assert!(matches!(said(&effects)[..], [(_, _, Gossip::Removed)]));
+}
+
+#[test]
+fn no_message_of_a_node_that_never_joined_changes_anything() {
+    let pull = Gossip::PullRing { have: Step(5) };
+    for alive in 1..=3 {
+        assert_no_effect(alive, UNKNOWN, &without_secret(exchanged()), Some(&pull));
+    }
+}
+
+#[test]
+fn an_unknown_node_is_ignored_while_all_members_are_alive() {
+    assert_no_effect(3, UNKNOWN, &exchanged(), None);
+}
+
+#[test]
+fn a_node_that_slept_through_a_full_exchange_gets_the_record_from_a_new_member() {
+    // Alone, or together with another sleeper.
+    for alive in [1, 2] {
+        let mut node = node(alive);
+        assert!(node.hear_at(UNKNOWN, Step(5), probe(Vec::new())).is_empty());
+        let effects = node.hear_at(UNKNOWN, Step(9), probe(Vec::new()));
+        assert!(matches!(said(&effects)[..], [(_, _, Gossip::PullRing { have: Step(5) })]));
+        assert!(adopts(node, UNKNOWN, &exchanged()));
+    }
+}
+
+#[test]
+fn a_record_from_an_unknown_node_must_continue_the_known_one() {
+    for (flaw, record) in [
+        ("the sender is no member", record(9, &[0, 5], &[1, 2, REMOVED])),
+        ("a removed node is back", record(9, &[0, REMOVED, UNKNOWN], &[1, 2])),
+        ("a member vanished", record(9, &[0, UNKNOWN], &[1, REMOVED])),
+        ("keys hash differently", Record { seed: 6, ..exchanged() }),
+    ] {
+        assert!(!adopts(node(1), UNKNOWN, &record), "{flaw}");
+    }
+}
+
+#[test]
+fn a_removed_node_answers_only_with_its_identity() {
+    let mut node = node(3);
+    node.hear(MEMBER, Gossip::Removed);
+    node.own(RING_SAVED);
+    let mut ask = |body| match &node.ask(body)[..] {
+        [Effect::Send(reply)] => reply.body.clone(),
+        other => panic!("{other:?}"),
+    };
+    for request in [
+        ClientRequest::DescribeRing,
+        ClientRequest::DescribeRecord,
+        ClientRequest::DescribeCluster,
+        ClientRequest::DescribeKeyspaces,
+        ClientRequest::DescribeDifferences,
+    ] {
+        let Body::ClientReply(ClientReply { outcome, .. }) = ask(Body::Client(request)) else { panic!() };
+        assert_eq!(outcome, Outcome::Failed(Failure::NotReady));
+    }
+    let change = Change::RestoreVotes { members: vec![member(0)] };
+    for request in [AdminRequest::ChangeRing { id: ChangeId(1), change }, AdminRequest::DescribeCopies] {
+        assert_eq!(ask(Body::Admin(request)), Body::Refused(Refusal::NotServing));
+    }
+    assert!(matches!(ask(Body::Admin(AdminRequest::DescribeNode)), Body::AdminReply(AdminReply::Node(_))));
+}
