@@ -14,8 +14,7 @@ use anser_proto::{Body, Refusal, Tick};
 
 /// Most trees of a shard that catch up at once.
 const ACTIVE_MAX: usize = 8;
-/// How long each answer of the other copy, and each part's becoming durable, is waited for: the largest value takes so long at 13
-/// megabits a second.
+/// How long each answer of the other copy, and each part's becoming durable, is waited for. Progress notices extend the wait for a page.
 const STEP_MS: u64 = 10_000;
 /// With more nodes of a level that differ, keys are compared from there on.
 const FRONTIER_MAX: usize = 4096;
@@ -108,6 +107,8 @@ pub(crate) struct CatchUp {
     until: Tick,
     /// When the other copy was asked last.
     pub asked: Tick,
+    /// Whether the source has reported the awaited page as in transit.
+    in_transit: bool,
 }
 
 impl CatchUp {
@@ -128,6 +129,7 @@ impl CatchUp {
             seq: 0,
             until: Tick(0),
             asked: Tick(0),
+            in_transit: false,
         }
     }
 
@@ -291,6 +293,7 @@ impl CatchingUp {
     pub fn wait(&mut self, now: Tick, mut catch_up: CatchUp) -> (u64, Tick) {
         self.last += 1;
         (catch_up.seq, catch_up.until) = (MARK | self.last, now.plus_ms(STEP_MS));
+        catch_up.in_transit = false;
         let waits_for = (catch_up.seq, catch_up.until);
         self.active.push(catch_up);
         waits_for
@@ -299,6 +302,19 @@ impl CatchingUp {
     /// One goes on waiting for the same.
     pub fn wait_on(&mut self, catch_up: CatchUp) {
         self.active.push(catch_up);
+    }
+
+    /// Marks a page as in transit, if it is awaited. Returns the GC generation of its request, and its timeout.
+    pub fn page_in_transit(&mut self, source: NodeId, seq: u64) -> Option<(Round, &mut Tick)> {
+        let catch_up =
+            self.active.iter_mut().find(|catch_up| (catch_up.with, catch_up.seq) == (source, seq))?;
+        catch_up.in_transit = true;
+        Some((catch_up.round, &mut catch_up.until))
+    }
+
+    /// Whether a slow page of this tree is in transit. A second repair of the tree would fetch the same keys again.
+    pub fn is_receiving(&self, tree: TreeId) -> bool {
+        self.active.iter().any(|catch_up| catch_up.tree == tree && catch_up.in_transit)
     }
 
     /// Takes out the one that waits for this.

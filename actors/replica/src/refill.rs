@@ -214,6 +214,12 @@ impl Refill {
         self.works.get_mut(&partition).map_or(Heard::Nothing, |work| work.hear(now, from, seq, body))
     }
 
+    /// If this page is awaited: the GC generation of its request, and its timeout.
+    pub fn awaited_page(&mut self, source: NodeId, seq: u64) -> Option<(Round, &mut Tick)> {
+        let mut requests = self.works.values_mut().filter_map(|work| work.request_to(source));
+        requests.find(|op| op.seq == seq).map(|op| (op.round, &mut op.until))
+    }
+
     /// So many entries of a page are merged now, each by this operation. None if the source does not go on with it.
     pub fn merge(
         &mut self,

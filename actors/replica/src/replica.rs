@@ -12,6 +12,7 @@ mod forget;
 mod graves;
 mod hints;
 mod keys;
+mod slow_pages;
 mod stages;
 mod unlisted;
 
@@ -34,7 +35,7 @@ use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Event, Fact, Feedback, Group, Lsn, Machine, Now, Outbox, SlotName};
 use anser_model::merkle::{Tree, TreeId};
 use anser_model::{KeyspaceId, Life, PartitionId, Round, Step};
-use anser_proto::sync::SyncRequest;
+use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Envelope, Refusal, Tick, Version};
 use anser_storage::StoreKey;
 use bytes::Bytes;
@@ -53,6 +54,8 @@ pub struct Replica {
     forgetting: Forgetting,
     /// Who waits until what is fenced off is durable, and the round that they asked for.
     fencing: Vec<(Asker, Round)>,
+    /// Until when a slow page keeps tombstone GC from starting a run.
+    gc_paused_until: Tick,
     hinted: Hinted,
     doubts: Doubts,
     /// Groups whose tables were given up, and what of them others may not have.
@@ -78,6 +81,7 @@ impl Replica {
             arrivals: Arrivals::default(),
             forgetting: Forgetting::default(),
             fencing: Vec::new(),
+            gc_paused_until: Tick(0),
             hinted: Hinted::default(),
             doubts: Doubts::default(),
             given_up: BTreeMap::new(),
@@ -141,7 +145,13 @@ impl Replica {
             }
             Body::Sync(request) => {
                 let partition = PartitionId(u16::try_from(to.slot).unwrap_or(0));
+                if self.postpones_gc(now, &request) {
+                    return asker(partition).refuse(Refusal::Busy, self.step(), out);
+                }
                 return self.on_forgetting(now, asker(partition), request, out);
+            }
+            Body::Synced(SyncReply::PageInTransit) => {
+                return self.on_page_in_transit(now, &Envelope { from, to, op, step, deadline, body }, out);
             }
             body if Forgetting::is_one(op.seq) => {
                 let answer = Envelope { from, to, op, step, deadline, body };

@@ -421,7 +421,8 @@ impl Shared {
             let Some(peer) = order.get(candidate) else { continue };
             self.attempts.fetch_add(1, Ordering::Relaxed);
             let body = made.unwrap_or_else(|| body(retry));
-            let (answer, clock) = attempt::answer(peer.call(&self.endpoint, to, body, slice).await);
+            let result = peer.call_while_progressing(&self.endpoint, to, body, slice, left).await;
+            let (answer, clock) = attempt::answer(result);
             if let Some(clock) = clock {
                 self.clock.follow(clock);
             }

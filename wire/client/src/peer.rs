@@ -100,6 +100,18 @@ impl Peer {
         body: Body,
         slice: Duration,
     ) -> Result<Body, CallError> {
+        self.call_while_progressing(endpoint, to, body, slice, slice).await
+    }
+
+    /// Like [`Peer::call`], but waits up to `limit` while a large request or reply makes progress.
+    pub async fn call_while_progressing(
+        self: &Arc<Self>,
+        endpoint: &ClientEndpoint,
+        to: Role,
+        body: Body,
+        slice: Duration,
+        limit: Duration,
+    ) -> Result<Body, CallError> {
         let (link, left) = match self.link() {
             Some(link) => (link, slice),
             None => {
@@ -109,7 +121,7 @@ impl Peer {
                 (link.ok_or(CallError::NotSent)?, slice.saturating_sub(begun.elapsed()))
             }
         };
-        let result = link.call(to, body, left).await;
+        let result = link.call_while_progressing(to, body, left, limit.saturating_sub(slice - left)).await;
         match result {
             Ok(_) => {
                 if self.failures() != 0 {

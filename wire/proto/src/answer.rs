@@ -2,6 +2,7 @@
 
 use crate::envelope::{Body, Envelope, Refusal};
 use crate::replicate::ReplicaReply;
+use crate::sync::SyncReply;
 
 impl Envelope {
     /// The answer to this request if it was not carried out.
@@ -18,11 +19,17 @@ impl Envelope {
 }
 
 impl Body {
+    /// Whether this is a page of keys for anti-entropy, hinted handoff, rebuild or rebalancing.
+    pub fn is_page(&self) -> bool {
+        matches!(self, Body::Replicated(ReplicaReply::Page { .. } | ReplicaReply::Range { .. }))
+    }
+
     /// Whether no other answer to the same request follows this message.
     pub fn is_last_answer(&self) -> bool {
         match self {
             // A mint is answered twice: `Minted`, then `Durable` or `Held`.
             Body::Replicated(ReplicaReply::Minted { .. }) | Body::Gossip(_) => false,
+            Body::Synced(SyncReply::PageInTransit | SyncReply::PageCancelled) => false,
             Body::Replicated(
                 ReplicaReply::Durable
                 | ReplicaReply::DurableAll { .. }

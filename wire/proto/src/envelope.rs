@@ -147,6 +147,8 @@ impl Body {
             // The record of a ring of many partitions is longer than a control lane takes.
             Body::Gossip(gossip) if gossip.record_bytes() > CONTROL_RECORD_BYTES_MAX => Class::Data,
             Body::Gossip(_) | Body::Admin(_) | Body::AdminReply(_) => Class::Control,
+            // These must not wait behind a backlog of data.
+            Body::Synced(sync::SyncReply::PageInTransit | sync::SyncReply::PageCancelled) => Class::Control,
             Body::Replicate(_)
             | Body::Replicated(_)
             | Body::ForwardPut(_)

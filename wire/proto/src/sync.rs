@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub const ROOTS_MAX: usize = 4096;
 /// Most trees that a shard is asked to drop at once: it answers nobody meanwhile.
 pub const DROPS_MAX: usize = 512;
+/// Least interval between two [`SyncReply::PageInTransit`] notices for one page.
+pub const PAGE_NOTICE_INTERVAL_MS: u64 = 500;
 
 /// A hash tree: that of a keyspace's keys in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -111,6 +113,11 @@ pub enum SyncReply {
     },
     /// What had not changed is gone, durably.
     Dropped,
+    /// The page that answers this operation is queued or in flight on a link that makes progress: keep waiting. Sent by the
+    /// source's network, with [`crate::Capability::TransferProgress`].
+    PageInTransit,
+    /// Answers `PageInTransit` if the requester has abandoned the page. The source's network stops sending it.
+    PageCancelled,
 }
 
 /// A range of a keyspace's keys in a partition, by place: from one key's hash to another's, within it.

@@ -34,6 +34,8 @@ impl Version {
 pub enum Capability {
     /// Revocations and per-keyspace grants in the ring record.
     AccessControl,
+    /// Progress notices for slow pages, and cancellation of large messages by their receiver.
+    TransferProgress,
     /// Frames up to [`crate::frame::MERGED_FRAME_BYTES_MAX`], for key states that merges have grown past the write limit.
     LargeStates,
 }
@@ -42,7 +44,9 @@ impl Capability {
     /// The first protocol version with this capability.
     pub const fn since(self) -> Version {
         match self {
-            Capability::AccessControl | Capability::LargeStates => Version::THREE,
+            Capability::AccessControl | Capability::TransferProgress | Capability::LargeStates => {
+                Version::THREE
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::lane::Port;
 use crate::queue::Queue;
 use anser_model::{NodeId, Step};
 use anser_proto::frame::{self, FrameError};
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use foldhash::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
@@ -14,6 +14,8 @@ use tokio::time::Instant;
 
 /// Most calls outstanding on one connection.
 pub const OUTSTANDING_MAX: usize = 8192;
+/// Only the progress of messages in flight for this long extends calls, so failover on a fast network is not delayed.
+const SLOW_MESSAGE_MS: u64 = 100;
 
 /// Why a call brought no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,6 +56,7 @@ pub(crate) struct Calls {
 struct Waiting {
     last: u64,
     ended: bool,
+    last_progress: Option<Tick>,
     calls: HashMap<u64, oneshot::Sender<Outcome>>,
 }
 
@@ -103,6 +106,11 @@ impl Calls {
 
     pub fn outstanding(&self) -> usize {
         self.lock().calls.len()
+    }
+
+    /// When a slow message on this connection last made progress.
+    pub fn last_progress(&self) -> Option<Tick> {
+        self.lock().last_progress
     }
 
     fn finish(&self, seq: u64, outcome: Outcome) {
@@ -175,4 +183,19 @@ impl Port for Calls {
     }
 
     fn wrote(&self, _messages: usize, _bytes: usize) {}
+
+    fn inbound_bytes_max(&self, version: Version) -> usize {
+        frame::bytes_max(version)
+    }
+
+    fn awaits(&self, op: OpId) -> bool {
+        self.lock().calls.contains_key(&op.seq)
+    }
+
+    fn progressed(&self, started: Tick) {
+        let now = self.now();
+        if started.plus_ms(SLOW_MESSAGE_MS) <= now {
+            self.lock().last_progress = Some(now);
+        }
+    }
 }

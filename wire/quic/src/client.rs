@@ -15,7 +15,7 @@ use crate::verify::version_of;
 use anser_model::NodeId;
 use anser_proto::frame::LANE_FRAME_BYTES_MAX;
 use anser_proto::hello::{Hello, Purpose};
-use anser_proto::{Body, Role, Version};
+use anser_proto::{Body, Role, Tick, Version};
 use quinn::{Connection, Endpoint};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,8 +29,9 @@ const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 const WAITING_LARGE_MAX: usize = 256;
 /// Bytes of large answers under way on one connection.
 const LARGE_ANSWERS_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Large calls under way on one connection.
-const LARGE_STREAMS: usize = 2;
+/// A slow transfer may pause this long, but at most for one in [`STALL_PARTS`] of its call's time limit.
+const STALL_MAX: Duration = Duration::from_secs(2);
+const STALL_PARTS: u32 = 4;
 /// How long an end waits until the other ends know, in milliseconds.
 const CLOSE_MS: u64 = 1000;
 
@@ -158,9 +159,7 @@ impl ClientConnection {
         let writer =
             |queue: &Arc<Queue>| Writer { port: port(), queue: Arc::clone(queue), life: Arc::clone(&life) };
         tokio::spawn(writer(&lane).run_lane(streams.send));
-        for _ in 0..LARGE_STREAMS {
-            tokio::spawn(writer(&large).run_streams(connection.clone()));
-        }
+        tokio::spawn(writer(&large).run_streams(connection.clone()));
         tokio::spawn(reader::read_lane(streams.recv, connection.clone(), port()));
         let inner = Arc::new(ConnectionInner {
             connection: connection.clone(),
@@ -176,6 +175,18 @@ impl ClientConnection {
 
     /// Asks, and waits for the answer. Dropping the future gives up waiting; the request may be carried out all the same.
     pub async fn call(&self, to: Role, body: Body, deadline: Duration) -> Result<Body, CallError> {
+        self.call_while_progressing(to, body, deadline, deadline).await
+    }
+
+    /// Like [`ClientConnection::call`], but keeps waiting up to `limit` while a large message on this connection makes progress:
+    /// the request, its reply, or a message ahead of them. A retry would send the same bytes over the same slow link again.
+    pub async fn call_while_progressing(
+        &self,
+        to: Role,
+        body: Body,
+        deadline: Duration,
+        limit: Duration,
+    ) -> Result<Body, CallError> {
         let inner = &self.0;
         let now = inner.calls.now();
         let until = now.plus_us(u64::try_from(deadline.as_micros()).unwrap_or(u64::MAX));
@@ -187,12 +198,27 @@ impl ClientConnection {
             return Err(CallError::Busy);
         }
         queue.wake();
-        match tokio::time::timeout(deadline, &mut call.answer).await {
-            Ok(Ok(Outcome::Answered(body))) => Ok(body),
-            Ok(Ok(Outcome::Unsent)) => Err(CallError::NotSent),
-            Ok(Ok(Outcome::Lost) | Err(_)) => Err(self.unanswered(call.seq, CallError::Lost)),
-            Err(_) => Err(self.unanswered(call.seq, CallError::TimedOut)),
+        let mut wait = deadline;
+        loop {
+            match tokio::time::timeout(wait, &mut call.answer).await {
+                Ok(Ok(Outcome::Answered(body))) => return Ok(body),
+                Ok(Ok(Outcome::Unsent)) => return Err(CallError::NotSent),
+                Ok(Ok(Outcome::Lost) | Err(_)) => return Err(self.unanswered(call.seq, CallError::Lost)),
+                Err(_) => wait = self.extension(now, deadline, limit),
+            }
+            if wait.is_zero() {
+                return Err(self.unanswered(call.seq, CallError::TimedOut));
+            }
         }
+    }
+
+    /// How much longer a call waits. The node's own deadline starts only when the whole request has arrived.
+    fn extension(&self, started: Tick, deadline: Duration, limit: Duration) -> Duration {
+        let calls = &self.0.calls;
+        let Some(progress) = calls.last_progress().filter(|at| *at >= started) else { return Duration::ZERO };
+        let elapsed = |since| Duration::from_micros(calls.now().since_us(since));
+        let stall = deadline.max(STALL_MAX.min(limit / STALL_PARTS));
+        stall.saturating_sub(elapsed(progress)).min(limit.saturating_sub(elapsed(started)))
     }
 
     /// What a call without an answer came to. A writer takes no request whose deadline is past, nor any once the connection is

@@ -27,8 +27,6 @@ use tokio::time::Instant;
 
 /// Lanes that a node opens beside the hello's stream on a data connection.
 const EXTRA_DATA_LANES: usize = 1;
-/// Large messages under way to one peer at a time.
-const BULK_STREAMS: usize = 4;
 /// How long a connection that gave way is still read.
 const LINGER_MS: u64 = 2000;
 
@@ -143,9 +141,7 @@ fn write(
     let writer = Writer { port, queue: Arc::clone(&link.queue), life };
     match link.purpose {
         Purpose::Bulk => {
-            for _ in 0..BULK_STREAMS {
-                shared.lanes.spawn(writer.clone().run_streams(connection.clone()));
-            }
+            shared.lanes.spawn(writer.run_streams(connection.clone()));
         }
         Purpose::Control | Purpose::Data | Purpose::Session => {
             let extra = if link.purpose == Purpose::Data { EXTRA_DATA_LANES } else { 0 };

@@ -5,14 +5,17 @@
 //!
 //! Small messages have no stream each: that takes two to three times the CPU.
 
+mod stream_writer;
+
 use crate::queue::Queue;
 use anser_proto::frame::{self, FrameError, LANE_FRAME_BYTES_MAX};
-use anser_proto::{Envelope, Refusal, Tick};
+use anser_proto::{Envelope, OpId, Refusal, Tick, Version};
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, SendStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
+use stream_writer::StreamWriter;
 
 /// About how much one write holds.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
@@ -33,6 +36,18 @@ pub(crate) trait Port: Send + Sync + 'static {
     fn unsent(&self, batch: Vec<Envelope>, why: Refusal);
     /// So much was handed to the transport.
     fn wrote(&self, messages: usize, bytes: usize);
+    /// The largest frame accepted from the other end.
+    fn inbound_bytes_max(&self, _version: Version) -> usize {
+        frame::FRAME_BYTES_MAX
+    }
+    /// Whether an operation's large messages are still wanted. Only a client can tell that they are not.
+    fn awaits(&self, _op: OpId) -> bool {
+        true
+    }
+    /// A large message, in flight since `started`, made progress in either direction.
+    fn progressed(&self, _started: Tick) {}
+    /// Sends a page's progress notice past the backlog. Only nodes request pages.
+    fn send_notice(&self, _notice: Envelope) {}
 }
 
 /// How far a connection's life has come, as its writers see it.
@@ -80,7 +95,7 @@ impl Writer {
 
     /// Writes each message to a stream of its own until the connection ends or is to send no more.
     pub async fn run_streams(self, connection: Connection) {
-        self.write_streams(&connection).await;
+        StreamWriter::new(&self, &connection).run().await;
         self.hand_over();
     }
 
@@ -146,52 +161,7 @@ impl Writer {
         batch.clear();
         (messages, buffer.freeze())
     }
-
-    async fn write_streams(&self, connection: &Connection) {
-        let mut batch = Vec::new();
-        loop {
-            let ready = self.queue.ready();
-            if self.life.is_stopped() {
-                break;
-            }
-            self.queue.take(0, &mut batch);
-            let Some(envelope) = batch.pop() else {
-                if !self.life.is_running() {
-                    break;
-                }
-                ready.await;
-                continue;
-            };
-            if self.write_stream(connection, envelope).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    async fn write_stream(&self, connection: &Connection, envelope: Envelope) -> Result<(), Closed> {
-        let now = self.port.now();
-        let mut buffer = BytesMut::with_capacity(crate::queue::weight(&envelope));
-        if is_late(&envelope, now) || frame::encode(&envelope, now, &mut buffer).is_err() {
-            self.port.unsent(vec![envelope], Refusal::NotSent);
-            return Ok(());
-        }
-        let Ok(mut stream) = connection.open_uni().await else {
-            self.port.unsent(vec![envelope], Refusal::NotSent);
-            return Err(Closed);
-        };
-        drop(envelope);
-        self.port.wrote(1, buffer.len());
-        stream.write_chunk(buffer.freeze()).await.map_err(|_| Closed)?;
-        let _ = stream.finish();
-        if !self.life.is_running() {
-            let _ = tokio::time::timeout(Duration::from_millis(DRAIN_MS), stream.stopped()).await;
-        }
-        Ok(())
-    }
 }
-
-/// The connection is gone.
-struct Closed;
 
 fn is_late(envelope: &Envelope, now: Tick) -> bool {
     envelope.body.is_request() && envelope.deadline <= now

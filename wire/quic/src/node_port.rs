@@ -10,7 +10,7 @@ use crate::stats::{Direction, Traffic};
 use anser_model::NodeId;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::sync::SyncRequest;
-use anser_proto::{Body, Envelope, Refusal, Role, Tick};
+use anser_proto::{Body, Envelope, Refusal, Role, Tick, Version};
 use quinn::Connection;
 use std::sync::Arc;
 
@@ -71,6 +71,9 @@ impl NodePort {
             self.shared.send(refusals);
             batch = allowed;
         }
+        if self.traffic == Traffic::Control {
+            self.shared.cancel_pages(self.node, &mut batch);
+        }
         if !batch.is_empty() {
             self.shared.inbound.deliver(Source::Node(self.node), batch);
         }
@@ -97,6 +100,14 @@ impl Port for NodePort {
 
     fn unsent(&self, batch: Vec<Envelope>, why: Refusal) {
         self.shared.unsent(batch, why);
+    }
+
+    fn inbound_bytes_max(&self, version: Version) -> usize {
+        frame::bytes_max(version)
+    }
+
+    fn send_notice(&self, notice: Envelope) {
+        self.shared.send(vec![notice]);
     }
 
     fn wrote(&self, messages: usize, bytes: usize) {

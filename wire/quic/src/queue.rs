@@ -4,7 +4,8 @@
 //! requests have paid for, have several times that room before they are dropped. Deliberately absent: order between lanes
 //! that share a queue.
 
-use anser_proto::{Envelope, Tick};
+use anser_model::Step;
+use anser_proto::{Address, Body, Envelope, OpId, Tick};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,6 +18,39 @@ const ANSWERS_ROOM: usize = 4;
 const ENVELOPE_BYTES: usize = 128;
 /// Most messages taken at once.
 const TAKEN_MAX: usize = 1024;
+/// Most cancellations that wait for the writer. A dropped one is repeated after the page's next notice.
+const CANCELLED_MAX: usize = 64;
+
+/// Identifies a page by its requester and operation.
+pub(crate) type PageId = (Address, OpId);
+
+/// A message without its body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Header {
+    from: Address,
+    to: Address,
+    pub op: OpId,
+    step: Step,
+    deadline: Tick,
+    pub is_page: bool,
+}
+
+impl Header {
+    pub fn of(envelope: &Envelope) -> Header {
+        let Envelope { from, to, op, step, deadline, .. } = *envelope;
+        Header { from, to, op, step, deadline, is_page: envelope.body.is_page() }
+    }
+
+    /// Another message of the same operation, to the same receiver.
+    pub fn with(self, body: Body) -> Envelope {
+        let Header { from, to, op, step, deadline, .. } = self;
+        Envelope { from, to, op, step, deadline, body }
+    }
+
+    pub fn is_page_of(&self, page: PageId) -> bool {
+        self.is_page && (self.to, self.op) == page
+    }
+}
 
 /// The queue.
 #[derive(Debug)]
@@ -32,6 +66,8 @@ pub(crate) struct Queue {
 struct Inner {
     waiting: VecDeque<Waiting>,
     bytes: usize,
+    /// Cancelled pages that the writer had already taken.
+    cancelled: Vec<PageId>,
 }
 
 #[derive(Debug)]
@@ -122,12 +158,46 @@ impl Queue {
 
     /// Takes out what has waited since before `before`, and requests whose deadline is past.
     pub fn expire(&self, before: Tick, now: Tick) -> Vec<Envelope> {
-        let mut inner = self.lock();
-        let stale = |waiting: &Waiting| {
+        self.extract(|waiting| {
             waiting.since <= before
                 || (waiting.envelope.body.is_request() && waiting.envelope.deadline <= now)
-        };
-        if !inner.waiting.iter().any(stale) {
+        })
+    }
+
+    /// Takes out the matching messages.
+    pub fn remove(&self, matches: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
+        self.extract(|waiting| matches(&waiting.envelope))
+    }
+
+    /// The queued pages.
+    pub fn pages(&self) -> Vec<Header> {
+        let inner = self.lock();
+        inner
+            .waiting
+            .iter()
+            .map(|waiting| Header::of(&waiting.envelope))
+            .filter(|header| header.is_page)
+            .collect()
+    }
+
+    /// Drops a queued page, or asks the writer to cancel its stream.
+    pub fn cancel(&self, page: PageId) {
+        if self.remove(|envelope| Header::of(envelope).is_page_of(page)).is_empty() {
+            let mut inner = self.lock();
+            if inner.cancelled.len() < CANCELLED_MAX {
+                inner.cancelled.push(page);
+            }
+        }
+    }
+
+    /// The pages whose streams the writer must cancel.
+    pub fn take_cancelled(&self) -> Vec<PageId> {
+        std::mem::take(&mut self.lock().cancelled)
+    }
+
+    fn extract(&self, stale: impl Fn(&Waiting) -> bool) -> Vec<Envelope> {
+        let mut inner = self.lock();
+        if !inner.waiting.iter().any(&stale) {
             return Vec::new();
         }
         let (expired, kept): (VecDeque<_>, VecDeque<_>) = inner.waiting.drain(..).partition(stale);

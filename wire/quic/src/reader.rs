@@ -3,19 +3,18 @@
 //! Keeps: memory is bounded by what has arrived, never by what a length prefix claims, and what one wakeup brought is handed
 //! on in one batch. A malformed frame closes its connection with a reason.
 
+mod stream_reader;
+
 use crate::lane::Port;
 use crate::rejection::CLOSE_MALFORMED;
-use anser_proto::frame::{FRAME_BYTES_MAX, FrameError, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
+use anser_proto::frame::{FrameError, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, RecvStream};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::Semaphore;
+pub(crate) use stream_reader::read_large;
 
 /// Chunks taken in one read: a packet's worth each.
 const CHUNKS: usize = 32;
-/// How long a large frame may be under way.
-const LARGE_MS: u64 = 30_000;
 /// The unit of the budget of large frames: a permit is so many bytes.
 pub(crate) const PERMIT_BYTES: usize = 1024;
 /// Room kept for a frame that spans chunks; more is given back.
@@ -126,46 +125,6 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, po
             return;
         }
     }
-}
-
-/// Reads one large frame, its stream's only content, within the budget.
-pub(crate) async fn read_large(
-    stream: RecvStream,
-    connection: Connection,
-    port: Arc<dyn Port>,
-    budget: Arc<Semaphore>,
-) {
-    let read = read_large_frame(stream, &port, &budget);
-    match tokio::time::timeout(Duration::from_millis(LARGE_MS), read).await {
-        // Cut off: the sender has its own ideas about that.
-        Ok(Ok(())) | Ok(Err(LargeError::CutOff)) | Err(_) => {}
-        Ok(Err(LargeError::Frame(error))) => close_malformed(&connection, error),
-    }
-}
-
-enum LargeError {
-    CutOff,
-    Frame(FrameError),
-}
-
-async fn read_large_frame(
-    mut stream: RecvStream,
-    port: &Arc<dyn Port>,
-    budget: &Arc<Semaphore>,
-) -> Result<(), LargeError> {
-    let mut prefix = [0; LENGTH_BYTES];
-    stream.read_exact(&mut prefix).await.map_err(|_| LargeError::CutOff)?;
-    let length = length(&prefix, FRAME_BYTES_MAX).map_err(LargeError::Frame)?.unwrap_or(0);
-    let permits = u32::try_from(length.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX);
-    let _held = budget.acquire_many(permits).await.map_err(|_| LargeError::CutOff)?;
-    let mut content = BytesMut::new();
-    while content.len() < length {
-        let chunk = stream.read_chunk(length - content.len(), true).await.map_err(|_| LargeError::CutOff)?;
-        content.extend_from_slice(&chunk.ok_or(LargeError::CutOff)?.bytes);
-    }
-    let envelope = port.decode(&content, port.now()).map_err(LargeError::Frame)?;
-    port.deliver(vec![envelope], length + LENGTH_BYTES);
-    Ok(())
 }
 
 /// Closes a connection on which a malformed frame came.

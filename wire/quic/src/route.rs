@@ -9,10 +9,18 @@ use crate::shared::Shared;
 use crate::stats::{Direction, Traffic};
 use anser_model::NodeId;
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
-use anser_proto::{Class, Envelope, Refusal, Role, Tick};
+use anser_proto::sync::SyncReply;
+use anser_proto::{Body, Class, Envelope, Refusal, Role, Tick};
 use bytes::{Buf, BytesMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// Larger pages take the bulk connection even if they fit a lane: only there do they get progress notices and cancellation.
+const LANE_PAGE_BYTES_MAX: usize = 8 * 1024;
+
+fn is_bulk(body: &Body) -> bool {
+    body.payload_bytes() > if body.is_page() { LANE_PAGE_BYTES_MAX } else { LANE_FRAME_BYTES_MAX }
+}
 
 /// The answer to a request that was not carried out; nothing, if it was no request.
 pub(crate) fn refusal(envelope: &Envelope, why: Refusal) -> Option<Envelope> {
@@ -61,7 +69,7 @@ impl Shared {
                 &peer.control
             }
             Class::Control => &peer.control,
-            Class::Data if envelope.body.payload_bytes() > LANE_FRAME_BYTES_MAX => &peer.bulk,
+            Class::Data if is_bulk(&envelope.body) => &peer.bulk,
             Class::Data => &peer.data,
         };
         match link.queue.push(envelope, now) {
@@ -103,6 +111,17 @@ impl Shared {
         match peer.bulk.queue.push(envelope, self.now()) {
             Ok(()) => self.poke(&peer, &peer.bulk),
             Err(envelope) => self.unsent(vec![*envelope], Refusal::Busy),
+        }
+    }
+
+    /// Carries out the page cancellations in a peer's batch, and removes them from it.
+    pub fn cancel_pages(&self, node: NodeId, batch: &mut Vec<Envelope>) {
+        let is_cancellation =
+            |envelope: &mut Envelope| matches!(envelope.body, Body::Synced(SyncReply::PageCancelled));
+        for cancellation in batch.extract_if(.., is_cancellation) {
+            if let Some(peer) = self.peer(node) {
+                peer.bulk.queue.cancel((cancellation.from, cancellation.op));
+            }
         }
     }
 

@@ -9,7 +9,7 @@ use anser_model::{NodeId, PartitionId};
 use anser_proto::replicate::{PagePlace, ReplicaReply};
 use anser_proto::{Body, Tick};
 
-/// How long a page may take at first, and at most after others were late.
+/// How long a page may take at first, and at most after others were late. Progress notices extend the wait.
 const PAGE_MS: u64 = 3_000;
 const PAGE_MS_MAX: u64 = 48_000;
 /// Between two pages of a partition: other work goes on beside it.
@@ -201,6 +201,14 @@ impl Work {
     pub fn ask(&mut self, source: NodeId, op: OwnOp) {
         self.present = Some(source);
         self.wait = Wait::Page { source, op };
+    }
+
+    /// The page request that this node has not answered yet, if any.
+    pub fn request_to(&mut self, node: NodeId) -> Option<&mut OwnOp> {
+        match &mut self.wait {
+            Wait::Page { source, op } if *source == node => Some(op),
+            Wait::Page { .. } | Wait::Pause(_) | Wait::Merge { .. } => None,
+        }
     }
 
     /// See [`super::Refill::hear`].

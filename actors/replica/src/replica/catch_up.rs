@@ -36,10 +36,10 @@ impl Replica {
         if !is_asked {
             return asker.refuse(Refusal::NotAllowed, self.step(), out);
         }
-        if self.catching_up.is_full() {
+        let tree = TreeId { partition: tree.partition, keyspace: tree.keyspace };
+        if self.catching_up.is_full() || self.catching_up.is_receiving(tree) {
             return asker.refuse(Refusal::Busy, self.step(), out);
         }
-        let tree = TreeId { partition: tree.partition, keyspace: tree.keyspace };
         self.begin_catching_up(now, CatchUp::new(asker, tree, with), out);
     }
 
@@ -52,8 +52,8 @@ impl Replica {
     fn go_on_catching_up(&mut self, now: Now, catch_up: CatchUp, next: Next, out: &mut Outbox) {
         let TreeId { partition, keyspace } = catch_up.tree;
         let holds = self.serving_holdings().is_ok_and(|ring| ring.takes_writes(keyspace, partition));
-        // Whoever had it do so has given up on it, and may have it begin again.
-        let is_late = catch_up.asker.is_gone(now);
+        // Past the requester's deadline no more pages are requested. One that has arrived is merged, so each attempt makes progress.
+        let is_late = catch_up.asker.is_gone(now) && matches!(next, Next::AskOther(_) | Next::AskOwn(_));
         if is_late || !holds || !self.shard.copies.serves_tree(catch_up.tree) {
             return catch_up.asker.refuse(Refusal::NotServing, self.step(), out);
         }

@@ -4,7 +4,7 @@ use super::*;
 use anser_proto::sync::{SyncReply, SyncRequest, TreeName};
 
 /// The node's syncer has a key's partition catch up with node 2's copy.
-fn catch_up(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
+pub fn catch_up(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
     let partition = bench.place(&key(name)).partition;
     let tree = TreeName { partition, keyspace: KEYSPACE };
     bench.step(Event::Message(Envelope {
@@ -17,12 +17,12 @@ fn catch_up(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
     }))
 }
 
-fn range(entries: Vec<PageEntry>, more: Option<Key>) -> Body {
+pub fn range(entries: Vec<PageEntry>, more: Option<Key>) -> Body {
     Body::Replicated(ReplicaReply::Range { entries, more })
 }
 
 /// What it asks node 2 beside, once it has read its own keys: for how many of them.
-fn asked_beside(bench: &mut Bench) -> (Envelope, usize) {
+pub fn asked_beside(bench: &mut Bench) -> (Envelope, usize) {
     bench.settle();
     let asked = bench.asked().remove(0);
     assert_eq!(asked.to.node, member(2).node);

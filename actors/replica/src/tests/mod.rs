@@ -11,6 +11,7 @@ mod only_copies;
 mod pages;
 mod refill;
 mod refusals;
+mod slow_pages;
 mod stopping;
 mod unlisted;
 

@@ -6,7 +6,7 @@ use anser_model::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The ring is of 8 partitions; the folder is not the one that it names.
-fn foreign_config(copy_life: u64) -> ReplicaConfig {
+pub fn foreign_config(copy_life: u64) -> ReplicaConfig {
     let other = Member { folder: FolderId([99; 16]), ..member(1) };
     ReplicaConfig { member: other, ..config(copy_life) }
 }

@@ -63,6 +63,8 @@ pub(super) fn kind(body: &Body) -> &'static str {
         Body::Sync(SyncRequest::Forget { .. }) => "Forget",
         Body::Sync(SyncRequest::DropHinted { .. }) => "DropHinted",
         Body::Synced(SyncReply::Dropped) => "Dropped",
+        Body::Synced(SyncReply::PageInTransit) => "PageInTransit",
+        Body::Synced(SyncReply::PageCancelled) => "PageCancelled",
         Body::Synced(SyncReply::Fenced { .. }) => "Fenced",
         Body::Synced(SyncReply::Held { .. }) => "HeldAll",
         Body::Synced(SyncReply::Forgotten { .. }) => "Forgotten",
@@ -136,7 +138,7 @@ impl Names {
             Body::Refused(refusal) => format!("{refusal:?}"),
             // What was minted is in the line of its append, or in those of the stores that follow.
             Body::Replicated(ReplicaReply::Minted { .. } | ReplicaReply::Durable | ReplicaReply::Held)
-            | Body::Synced(SyncReply::Dropped)
+            | Body::Synced(SyncReply::Dropped | SyncReply::PageInTransit | SyncReply::PageCancelled)
             | Body::Client(
                 ClientRequest::DescribeRing
                 | ClientRequest::DescribeCluster

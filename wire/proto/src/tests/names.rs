@@ -56,6 +56,8 @@ pub(super) fn name(body: &Body) -> String {
         Body::Synced(SyncReply::Held { .. }) => "synced held".into(),
         Body::Synced(SyncReply::Forgotten { .. }) => "synced forgotten".into(),
         Body::Synced(SyncReply::Dropped) => "synced dropped".into(),
+        Body::Synced(SyncReply::PageInTransit) => "synced page in transit".into(),
+        Body::Synced(SyncReply::PageCancelled) => "synced page cancelled".into(),
     }
 }
 

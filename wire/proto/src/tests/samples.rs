@@ -169,6 +169,8 @@ fn sync() -> Vec<Body> {
         Body::Synced(SyncReply::Forgotten { keys: 3 }),
         Body::Sync(SyncRequest::DropHinted { trees: vec![(tree, 300)] }),
         Body::Synced(SyncReply::Dropped),
+        Body::Synced(SyncReply::PageInTransit),
+        Body::Synced(SyncReply::PageCancelled),
     ]
 }
 

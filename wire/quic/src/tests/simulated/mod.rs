@@ -10,6 +10,7 @@ mod deaf;
 mod loss;
 mod not_sent;
 mod restarts;
+mod slow_links;
 mod trace;
 mod wire;
 

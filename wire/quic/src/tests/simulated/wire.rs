@@ -34,6 +34,9 @@ pub(super) struct Weather {
 const WAY_US: (u64, u64) = (200, 1000);
 /// The longest way of those that are late.
 const LATE_US_MAX: u64 = 15_000;
+/// One-way delay of a throttled link, and the longest wait in its drop-tail queue.
+const WAN_DELAY: Duration = Duration::from_millis(40);
+const WAN_QUEUE: Duration = Duration::from_millis(200);
 
 impl Weather {
     /// A local network on a good day.
@@ -75,6 +78,10 @@ struct Inner {
     cuts: BTreeSet<(IpAddr, IpAddr)>,
     sockets: BTreeMap<SocketAddr, Weak<Socket>>,
     passages: Vec<Passage>,
+    /// Bytes per second that each host can send, if limited.
+    rate: Option<usize>,
+    /// When each host's queue will be empty.
+    busy_until: BTreeMap<IpAddr, Instant>,
 }
 
 impl Wire {
@@ -86,6 +93,8 @@ impl Wire {
             cuts: BTreeSet::new(),
             sockets: BTreeMap::new(),
             passages: Vec::new(),
+            rate: None,
+            busy_until: BTreeMap::new(),
         })))
     }
 
@@ -111,6 +120,11 @@ impl Wire {
         self.lock().cuts.insert((from, to));
     }
 
+    /// Turns the network into a WAN on which each host can send this many bytes per second.
+    pub fn throttle(&self, rate: usize) {
+        self.lock().rate = Some(rate);
+    }
+
     pub fn mend(&self) {
         self.lock().cuts.clear();
     }
@@ -125,11 +139,12 @@ impl Inner {
     fn send(&mut self, from: SocketAddr, to: SocketAddr, content: &[u8]) {
         let socket = self.sockets.get(&to).and_then(Weak::upgrade);
         let cut = self.cuts.contains(&(from.ip(), to.ip()));
+        let queued = self.busy_until.get(&from.ip()).map_or(Duration::ZERO, |until| *until - Instant::now());
         let fate = match &socket {
             None => Fate::Cut,
             Some(_) if cut => Fate::Cut,
             Some(_) if content.len() > PAYLOAD_MAX => Fate::TooLarge,
-            Some(_) if self.chance(self.weather.lost) => Fate::Lost,
+            Some(_) if queued > WAN_QUEUE || self.chance(self.weather.lost) => Fate::Lost,
             Some(_) if self.chance(self.weather.doubled) => Fate::Doubled,
             Some(_) => Fate::Arrives,
         };
@@ -143,7 +158,15 @@ impl Inner {
         for _ in 0..copies {
             let (shortest, longest) = WAY_US;
             let longest = if self.chance(self.weather.late) { LATE_US_MAX } else { longest };
-            let arrives = Instant::now() + Duration::from_micros(self.dice.u64(shortest..=longest));
+            let arrives = match self.rate {
+                Some(rate) => {
+                    let sent =
+                        Instant::now() + queued + Duration::from_secs_f64(content.len() as f64 / rate as f64);
+                    self.busy_until.insert(from.ip(), sent);
+                    sent + WAN_DELAY
+                }
+                None => Instant::now() + Duration::from_micros(self.dice.u64(shortest..=longest)),
+            };
             if let Some(socket) = &socket {
                 socket.post(arrives, from, content);
             }

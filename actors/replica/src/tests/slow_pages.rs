@@ -1,0 +1,122 @@
+//! Pages that take longer than every timeout, while their source reports progress.
+
+use super::catching_up::{asked_beside, catch_up, range};
+use super::refill::{foreign_config, others_are_empty, page};
+use super::*;
+use anser_proto::sync::{SyncReply, SyncRequest};
+
+const IN_TRANSIT: Body = Body::Synced(SyncReply::PageInTransit);
+
+/// A shard that repairs the tree of key "k", and its page request.
+fn repairing() -> (Bench, Envelope) {
+    let mut bench = Bench::new();
+    assert_eq!(catch_up(&mut bench, "k", 1), []);
+    let (request, _) = asked_beside(&mut bench);
+    (bench, request)
+}
+
+fn report_progress(bench: &mut Bench, request: &Envelope, seconds: u64) {
+    for _ in 0..seconds {
+        bench.pass_ms(1_000);
+        assert_eq!(bench.answer(request, IN_TRANSIT), []);
+        assert_eq!(bench.asked(), [], "the page is neither cancelled nor requested again");
+    }
+}
+
+fn assert_notice_is_cancelled(bench: &mut Bench, request: &Envelope) {
+    assert_eq!(bench.answer(request, IN_TRANSIT), []);
+    assert_eq!(bench.asked(), [Envelope { body: Body::Synced(SyncReply::PageCancelled), ..*request }]);
+}
+
+fn stored_values(bench: &mut Bench) -> Vec<String> {
+    let read = ReplicaRequest::ReadState { place: bench.place(&key("k")), key: key("k"), want: Want::Full };
+    match bench.ask(Ask { deadline: Tick(u64::MAX), ..Ask::default() }, read).1.as_slice() {
+        [(_, Body::Replicated(ReplicaReply::State { state, .. }))] => values(state),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Whether the shard accepts a fence.
+fn accepts_fence(bench: &mut Bench, round: u64, floor: u64) -> bool {
+    let address = |role| Address { node: member(1).node, role, slot: 0 };
+    let mut answers = bench.step(Event::Message(Envelope {
+        from: address(Role::Syncer),
+        to: address(Role::Replica),
+        op: OpId { life: 4, seq: 7 },
+        step: Step(1),
+        deadline: Tick(u64::MAX),
+        body: Body::Sync(SyncRequest::Fence { round: Round(round), floor: Hlc(floor) }),
+    }));
+    answers.extend(bench.serve_disk());
+    answers.extend(bench.sync());
+    matches!(answers.as_slice(), [(7, Body::Synced(SyncReply::Fenced { .. }))])
+}
+
+#[test]
+fn repair_merges_a_page_that_arrives_after_the_requesters_deadline() {
+    let (mut bench, request) = repairing();
+    report_progress(&mut bench, &request, 300);
+    assert_eq!(bench.answer(&request, range(vec![bench.entry("k", &foreign(1, "slow"))], None)), []);
+    bench.sync();
+    assert_eq!(stored_values(&mut bench), ["slow"]);
+}
+
+#[test]
+fn rebuild_waits_for_a_page_in_transit() {
+    let mut bench = Bench::warm(foreign_config(1), FakeDisk::default());
+    bench.pass_ms(0);
+    let slot = u32::from(bench.place(&key("k")).partition.0);
+    let request = others_are_empty(&mut bench, |request| request.to.slot == slot).remove(0);
+    report_progress(&mut bench, &request, 300);
+    bench.answer(&request, page(vec![bench.entry("k", &foreign(1, "slow"))], false));
+    bench.settle();
+    others_are_empty(&mut bench, |_| false);
+    assert_eq!(stored_values(&mut bench), ["slow"]);
+}
+
+#[test]
+fn stalled_page_times_out_and_is_cancelled_when_it_resumes() {
+    let (mut bench, request) = repairing();
+    report_progress(&mut bench, &request, 30);
+    bench.now.tick = bench.now.tick.plus_ms(10_000);
+    assert_eq!(bench.timeout(), [(99, refused(Refusal::NotServing))]);
+    assert_notice_is_cancelled(&mut bench, &request);
+}
+
+#[test]
+fn notices_of_another_node_or_actor_generation_extend_nothing() {
+    let (mut bench, request) = repairing();
+    bench.pass_ms(1_000);
+    let timeout = bench.replica.next_timeout();
+    let (to, op) = (Address { node: member(3).node, ..request.to }, OpId { life: 77, ..request.op });
+    assert_notice_is_cancelled(&mut bench, &Envelope { to, ..request.clone() });
+    assert_notice_is_cancelled(&mut bench, &Envelope { op, ..request });
+    assert_eq!(bench.replica.next_timeout(), timeout);
+    assert!(accepts_fence(&mut bench, 0, 1));
+}
+
+#[test]
+fn tree_with_a_page_in_transit_is_not_repaired_twice() {
+    let (mut bench, request) = repairing();
+    bench.answer(&request, IN_TRANSIT);
+    assert_eq!(catch_up(&mut bench, "k", 1), [(99, refused(Refusal::Busy))]);
+}
+
+#[test]
+fn tombstone_gc_starts_no_run_while_a_page_is_in_transit() {
+    let (mut bench, request) = repairing();
+    report_progress(&mut bench, &request, 1);
+    assert!(!accepts_fence(&mut bench, 0, 1));
+    assert!(accepts_fence(&mut bench, 0, 0), "a rebuilt node may ask for the GC generation");
+    bench.answer(&request, range(Vec::new(), None));
+    bench.pass_ms(10_000);
+    assert!(accepts_fence(&mut bench, 0, 1));
+}
+
+#[test]
+fn page_of_an_earlier_gc_generation_is_cancelled() {
+    let (mut bench, request) = repairing();
+    assert!(accepts_fence(&mut bench, 1, 1));
+    assert_notice_is_cancelled(&mut bench, &request);
+    assert_eq!(bench.timeout(), [(99, refused(Refusal::NotServing))]);
+}

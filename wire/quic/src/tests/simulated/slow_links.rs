@@ -1,0 +1,225 @@
+//! Large messages on a slow link: they finish in order, take as long as they need, and stop when they are abandoned.
+
+use super::wire::{Fate, Weather};
+use super::{Process, Stage, ms, pass, virtually};
+use crate::CallError;
+use crate::tests::harness::{now, put, value_of};
+use anser_model::{Key, KeyspaceId};
+use anser_proto::replicate::{PageEntry, PagePlace, ReplicaReply};
+use anser_proto::sync::SyncReply;
+use anser_proto::{Body, Envelope, Role};
+use std::time::Duration;
+
+/// The link carries this many bytes per second in each direction.
+const RATE: usize = 50_000;
+/// Larger than a stream's flow-control window; takes a minute.
+const HUGE: usize = 60 * RATE;
+
+const fn secs(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+/// Two nodes whose link slows down once all their connections are up.
+async fn slow_pair(stage: &Stage) -> (Process, Process) {
+    let (a, b) = stage.two();
+    a.handle.send(vec![a.request(b.id, 0, RATE)]);
+    a.told.until(|seen| !seen.answers.is_empty()).await;
+    b.told.see(|seen| seen.taken.clear());
+    stage.wire.throttle(RATE);
+    (a, b)
+}
+
+async fn within(limit: Duration, what: &str, is_done: impl Fn() -> bool) {
+    let waited = async {
+        while !is_done() {
+            pass(ms(50)).await;
+        }
+    };
+    assert!(tokio::time::timeout(limit, waited).await.is_ok(), "not within {limit:?}: {what}");
+}
+
+fn write(a: &Process, b: &Process, seq: u64, bytes: usize) -> Envelope {
+    Envelope { deadline: now().plus_ms(2_000), ..a.request(b.id, seq, bytes) }
+}
+
+fn page(a: &Process, b: &Process, seq: u64, bytes: usize) -> Envelope {
+    let place = PagePlace { keyspace: KeyspaceId(1), key: Key::new(&b"k"[..]).unwrap() };
+    let entries = vec![PageEntry { place, state: vec![7; bytes].into() }];
+    Envelope { body: Body::Replicated(ReplicaReply::Range { entries, more: None }), ..write(a, b, seq, 0) }
+}
+
+/// The operations of the matching replies, in order of arrival.
+fn received(node: &Process, matches: impl Fn(&Body) -> bool) -> Vec<u64> {
+    node.told.see(|seen| {
+        seen.answers.iter().filter(|(_, reply)| matches(&reply.body)).map(|(_, reply)| reply.op.seq).collect()
+    })
+}
+
+fn notices(node: &Process, seq: u64) -> usize {
+    received(node, |body| *body == Body::Synced(SyncReply::PageInTransit))
+        .into_iter()
+        .filter(|of| *of == seq)
+        .count()
+}
+
+fn cancellation(page: &Envelope) -> Envelope {
+    Envelope { from: page.to, to: page.from, body: Body::Synced(SyncReply::PageCancelled), ..*page }
+}
+
+async fn assert_link_goes_idle(stage: &Stage) {
+    // Oversized datagrams are path MTU probes.
+    let sent = || {
+        stage
+            .wire
+            .passages()
+            .iter()
+            .filter(|passage| passage.fate != Fate::TooLarge)
+            .map(|passage| passage.bytes)
+            .sum::<usize>()
+    };
+    pass(secs(2)).await;
+    let before = sent();
+    pass(secs(5)).await;
+    assert!(sent() - before < RATE / 2, "{} bytes were still sent", sent() - before);
+}
+
+#[test]
+fn slow_and_queued_pages_outlive_their_deadline_and_report_progress() {
+    virtually(1, Weather { lost: 10, ..Weather::FINE }, async |stage| {
+        let (a, b) = slow_pair(&stage).await;
+        a.handle.send(vec![page(&a, &b, 1, HUGE), page(&a, &b, 2, 10_000)]);
+        for _ in 0..15 {
+            let before = [notices(&b, 1), notices(&b, 2)];
+            pass(secs(3)).await;
+            assert!(notices(&b, 1) > before[0] && notices(&b, 2) > before[1], "at {:?}", stage.now());
+        }
+        within(secs(45), "both pages", || received(&b, Body::is_page).len() == 2).await;
+        assert_link_goes_idle(&stage).await;
+    });
+}
+
+#[test]
+fn fast_pages_cause_no_notices() {
+    virtually(1, Weather::FINE, async |stage| {
+        let (a, b) = stage.two();
+        for seq in 0..100 {
+            a.handle.send(vec![page(&a, &b, seq, 10_000)]);
+            pass(ms(15)).await;
+        }
+        within(secs(1), "all pages", || received(&b, Body::is_page).len() == 100).await;
+        assert_eq!(received(&b, |body| !body.is_page()), []);
+    });
+}
+
+#[test]
+fn streams_finish_in_order() {
+    virtually(2, Weather::FINE, async |stage| {
+        let (a, b) = slow_pair(&stage).await;
+        a.handle.send((0..10).map(|seq| page(&a, &b, seq, 2 * RATE)).collect());
+        for count in 1..=10 {
+            within(secs(4), "the next page", || received(&b, Body::is_page).len() >= count).await;
+        }
+        assert_eq!(received(&b, Body::is_page), Vec::from_iter(0..10));
+    });
+}
+
+#[test]
+fn cancelled_pages_release_the_link_and_its_flow_control_credit() {
+    virtually(3, Weather::FINE, async |stage| {
+        let (a, b) = slow_pair(&stage).await;
+        // Together they exceed the connection's window. The first is buffered whole, the second in part, the third is queued.
+        for round in 0..5 {
+            let pages = [(1, HUGE / 2), (2, HUGE), (3, HUGE)]
+                .map(|(seq, bytes)| page(&a, &b, 10 * round + seq, bytes));
+            a.handle.send(pages.to_vec());
+            within(secs(3), "a notice", || notices(&b, 10 * round + 3) > 0).await;
+            b.handle.send(pages.iter().map(cancellation).collect());
+            assert_link_goes_idle(&stage).await;
+        }
+        a.handle.send(vec![page(&a, &b, 99, RATE)]);
+        within(secs(3), "the next page", || received(&b, Body::is_page) == [99]).await;
+    });
+}
+
+#[test]
+fn expired_writes_release_the_link() {
+    virtually(4, Weather::FINE, async |stage| {
+        let (a, b) = slow_pair(&stage).await;
+        a.handle.send(vec![write(&a, &b, 1, HUGE), write(&a, &b, 2, HUGE), page(&a, &b, 3, RATE)]);
+        within(secs(16), "the page behind the writes", || received(&b, Body::is_page) == [3]).await;
+        assert_eq!(received(&a, |body| matches!(body, Body::Refused(_))), [2], "only this one never left");
+        assert_link_goes_idle(&stage).await;
+    });
+}
+
+#[test]
+fn overloaded_link_still_delivers_whole_writes() {
+    virtually(5, Weather::FINE, async |stage| {
+        let (a, b) = slow_pair(&stage).await;
+        for seq in 0..200 {
+            a.handle.send(vec![write(&a, &b, seq, RATE)]);
+            pass(ms(250)).await;
+        }
+        assert!(b.taken().len() >= 35, "{} arrived, and the link has capacity for 50", b.taken().len());
+    });
+}
+
+#[test]
+fn stalled_frame_is_stopped() {
+    virtually(6, Weather::FINE, async |stage| {
+        let (a, b) = slow_pair(&stage).await;
+        let connection = a.handle.peer(b.id).unwrap().bulk.kept().unwrap().connection;
+        let mut stream = connection.open_uni().await.unwrap();
+        stream.write_all(&1_000_000_u32.to_le_bytes()).await.unwrap();
+        let stopped = tokio::time::timeout(secs(35), stream.stopped()).await;
+        assert!(matches!(stopped, Ok(Ok(Some(_)))), "{stopped:?}");
+    });
+}
+
+#[test]
+fn client_call_lasts_while_its_value_makes_progress() {
+    virtually(7, Weather::FINE, async |stage| {
+        let node = stage.start(1, 1);
+        let (_client, connection) = stage.connect(&node).await;
+        stage.wire.throttle(RATE);
+        let echo =
+            connection.call_while_progressing(Role::Coordinator, put(vec![1; 15 * RATE]), ms(800), secs(60));
+        assert_eq!(value_of(echo.await.unwrap()).len(), 15 * RATE);
+    });
+}
+
+#[test]
+fn client_cancels_the_transfer_of_a_call_that_timed_out() {
+    virtually(8, Weather::FINE, async |stage| {
+        let node = stage.start(1, 1);
+        let (_client, connection) = stage.connect(&node).await;
+        stage.wire.throttle(RATE);
+        let echo = |bytes, limit| {
+            connection.call_while_progressing(Role::Coordinator, put(vec![1; bytes]), ms(800), limit)
+        };
+        // The first call ends during the upload, the second early in the download.
+        for (limit, requests) in [(secs(5), 0), (secs(70), 1)] {
+            let started = stage.now();
+            assert_eq!(echo(HUGE, limit).await.err(), Some(CallError::TimedOut));
+            assert_eq!(((stage.now() - started).as_secs(), node.taken().len()), (limit.as_secs(), requests));
+            assert_link_goes_idle(&stage).await;
+        }
+        assert_eq!(value_of(echo(RATE, secs(10)).await.unwrap()).len(), RATE, "both writers survive");
+    });
+}
+
+#[test]
+fn client_call_ends_soon_after_progress_stops() {
+    virtually(9, Weather::FINE, async |stage| {
+        let node = stage.start(1, 1);
+        let (_client, connection) = stage.connect(&node).await;
+        stage.wire.throttle(RATE);
+        let call =
+            connection.call_while_progressing(Role::Coordinator, put(vec![1; HUGE]), ms(800), secs(300));
+        let (result, ()) = tokio::join!(call, async {
+            pass(secs(5)).await;
+            node.kill();
+        });
+        assert_eq!((result.err(), stage.now().as_secs()), (Some(CallError::TimedOut), 7));
+    });
+}
