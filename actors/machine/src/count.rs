@@ -128,6 +128,13 @@ pub enum Count {
         /// Which one.
         with: NodeId,
     },
+    /// The current replication lag behind a peer.
+    ReplicationLag {
+        /// The peer.
+        peer: NodeId,
+        /// Age of the oldest unfinished comparison with it or repair from it, in milliseconds.
+        ms: u64,
+    },
     /// A copy has caught up with another.
     CopyCaughtUp {
         /// How many keys it had lacked, or had less of.

@@ -13,6 +13,7 @@ extern crate alloc;
 mod collector;
 mod fencing;
 mod forget;
+mod lag;
 mod peer;
 #[cfg(test)]
 mod tests;
@@ -36,8 +37,8 @@ use peer::Peer;
 
 /// How often a member's copies are compared with this node's while they are equal.
 const EVERY_MS: u64 = 10_000;
-/// How long an answer is waited for.
-const ANSWER_MS: u64 = 2_000;
+/// Interval between reports of the replication lag.
+const LAG_REPORT_MS: u64 = 2_000;
 /// How long a copy may take to catch up with another. What it has merged by then stays.
 const CATCH_UP_MS: u64 = 60_000;
 /// Most copies that catch up at once: requests come first.
@@ -80,6 +81,7 @@ pub struct Syncer {
     catching_up: BTreeMap<u64, CatchUp>,
     /// No copy begins to catch up before.
     not_before: Tick,
+    next_lag_report: Tick,
     last: u64,
     repaired: BTreeMap<KeyspaceId, Repaired>,
     /// Whether this node's disk took no more when a copy last tried to catch up.
@@ -127,6 +129,7 @@ impl Syncer {
             peers: BTreeMap::new(),
             catching_up: BTreeMap::new(),
             not_before: Tick(0),
+            next_lag_report: Tick(0),
             last: 0,
             repaired: BTreeMap::new(),
             is_full: false,
@@ -306,7 +309,7 @@ impl Syncer {
         if let Some(peer) = self.peers.get_mut(&with) {
             // Where a copy has much to do, it takes its turn. Else the next try is likely to be in vain too.
             if refusal != Refusal::Busy {
-                peer.caught_up(now.tick, tree, false);
+                peer.back_off(tree);
             }
             peer.failed(now.tick, tree);
         }
@@ -348,9 +351,23 @@ impl Syncer {
         let busy: Vec<TreeId> = self.catching_up.values().map(|catch_up| catch_up.tree).collect();
         let next = |(node, peer): (&NodeId, &Peer)| {
             let (at, tree) = peer.next(&busy)?;
-            Some((at.max(self.not_before), *node, tree))
+            Some((at, *node, tree))
         };
-        if busy.len() < ACTIVE_MAX { self.peers.iter().filter_map(next).min() } else { None }
+        if busy.len() >= ACTIVE_MAX {
+            return None;
+        }
+        // The peer that has waited longest goes first.
+        let (at, node, tree) = self.peers.iter().filter_map(next).min()?;
+        Some((at.max(self.not_before), node, tree))
+    }
+
+    fn report_lag(&mut self, now: Now, out: &mut Outbox) {
+        if self.can_compare() && self.next_lag_report <= now.tick {
+            self.next_lag_report = now.tick.plus_ms(LAG_REPORT_MS);
+            for (node, peer) in &self.peers {
+                out.count(Count::ReplicationLag { peer: *node, ms: peer.lag_ms(now.tick) });
+            }
+        }
     }
 
     fn compare(&mut self, now: Now, node: NodeId, out: &mut Outbox) {
@@ -360,7 +377,7 @@ impl Syncer {
         if roots.is_empty() {
             return;
         }
-        let until = now.tick.plus_ms(ANSWER_MS);
+        let until = peer.answer_deadline(now.tick);
         let to = Address { node, role: Role::Syncer, slot: 0 };
         let seq = self.ask(to, until, SyncRequest::CompareRoots { roots }, out);
         if let Some(peer) = self.peers.get_mut(&node) {
@@ -427,7 +444,7 @@ impl Machine for Syncer {
         let compare = self.peers.values().filter_map(Peer::wakes_at).map(|at| (at, "compare"));
         let late = self.catching_up.values().map(|catch_up| (catch_up.until, "late"));
         let next = self.next_behind().map(|(at, ..)| (at, "catch up"));
-        compare.chain(late).chain(next).chain(forget).chain(anew).min()
+        compare.chain(late).chain(next).chain(forget).chain(anew).chain([(self.next_lag_report, "lag")]).min()
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
@@ -440,6 +457,7 @@ impl Machine for Syncer {
             }
         }
         self.peers.values_mut().for_each(|peer| peer.give_up_if_late(now.tick));
+        self.report_lag(now, out);
         self.begin_anew(now, out);
         self.begin(now, out);
     }

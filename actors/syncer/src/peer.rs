@@ -1,12 +1,14 @@
 //! How it stands with one other member: when its copies are compared with this node's, and which of them differ.
 
 use crate::EVERY_MS;
+use crate::lag::Lag;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::KeyspaceId;
 use anser_model::merkle::TreeId;
 use anser_proto::Tick;
 use anser_proto::sync::{ROOTS_MAX, TreeName};
+use core::ops::Bound::{Excluded, Unbounded};
 
 /// What differed is compared again after so long. Roots are told once a second: by then there are newer ones on both sides.
 const AGAIN_MS: u64 = 1_500;
@@ -16,6 +18,9 @@ const BACK_MS: u64 = 30_000;
 const BACK_PAUSE_MS: u64 = 1_000;
 /// A tree that lacked nothing is let be for a comparison, twice as many each time, and at most for two to this power.
 const VAIN_DOUBLINGS_MAX: u32 = 5;
+/// Timeout of a comparison. It doubles after each miss: the roots of many trees take seconds on a slow link.
+const ANSWER_MS: u64 = 2_000;
+const ANSWER_MS_MAX: u64 = 32_000;
 
 /// See the module.
 #[derive(Debug)]
@@ -47,6 +52,11 @@ pub(crate) struct Peer {
     counts: bool,
     /// Trees that lacked nothing though they differed.
     vain: BTreeMap<TreeId, Vain>,
+    /// The tree whose repair began last. Trees take turns, or on a saturated link the first few would starve the rest.
+    last_begun: Option<TreeId>,
+    /// Timeout of the next comparison.
+    answer_ms: u64,
+    lag: Lag,
 }
 
 /// A tree is let be for a while: it may be the other that lacks something, and will catch up itself.
@@ -78,6 +88,9 @@ impl Peer {
             looks_from: now,
             counts: false,
             vain: BTreeMap::new(),
+            last_begun: None,
+            answer_ms: ANSWER_MS,
+            lag: Lag::default(),
         }
     }
 
@@ -88,6 +101,10 @@ impl Peer {
             if self.is_known {
                 self.back_until = now.plus_ms(BACK_MS);
             }
+        }
+        if !is_alive {
+            self.lag.comparison_pending(now);
+            self.answer_ms = ANSWER_MS;
         }
         self.is_alive = is_alive;
         self.is_known |= is_alive;
@@ -121,6 +138,16 @@ impl Peer {
         self.is_alive
     }
 
+    /// The replication lag behind this peer, in milliseconds.
+    pub fn lag_ms(&self, now: Tick) -> u64 {
+        self.lag.ms(now)
+    }
+
+    /// When a comparison sent now times out.
+    pub fn answer_deadline(&self, now: Tick) -> Tick {
+        now.plus_ms(self.answer_ms)
+    }
+
     /// The trees that the last question was about.
     pub fn part(&self) -> &[TreeId] {
         &self.part
@@ -143,6 +170,7 @@ impl Peer {
             let all: BTreeSet<TreeId> = shared.iter().map(|(tree, _)| id(tree)).collect();
             self.doubted.retain(|tree| all.contains(tree));
             self.failed.retain(|tree| all.contains(tree));
+            self.lag.retain(|tree| all.contains(tree));
         }
         let is_next = |tree: &TreeName| self.after.is_none_or(|after| id(tree) > after);
         let mut rest: Vec<_> = shared.into_iter().filter(|(tree, _)| is_next(tree)).collect();
@@ -150,6 +178,7 @@ impl Peer {
         self.more = rest.len() > ROOTS_MAX;
         rest.truncate(ROOTS_MAX);
         self.part = rest.iter().map(|(tree, _)| id(tree)).collect();
+        self.lag.comparison_pending(now);
         if rest.is_empty() {
             self.compared_all(now);
         }
@@ -167,7 +196,10 @@ impl Peer {
 
     /// These of the trees that it was asked about differ. Whether all were compared.
     pub fn compared(&mut self, now: Tick, differ: impl Iterator<Item = TreeId>) -> bool {
-        self.asked = None;
+        if let Some((_, until)) = self.asked.take() {
+            let took_ms = self.answer_ms.saturating_sub(until.since_us(now) / 1000);
+            self.answer_ms = (2 * took_ms).clamp(ANSWER_MS, ANSWER_MS_MAX);
+        }
         let differ: BTreeSet<TreeId> = differ.collect();
         for tree in &self.part {
             if !differ.contains(tree) {
@@ -175,11 +207,13 @@ impl Peer {
                 self.behind.remove(tree);
                 self.failed.remove(tree);
                 self.vain.remove(tree);
+                self.lag.repair_done(*tree);
             } else if !self.doubted.insert(*tree) {
                 match self.vain.get_mut(tree) {
                     Some(vain) if vain.rounds > 0 => vain.rounds -= 1,
                     Some(_) | None => {
                         self.behind.insert(*tree);
+                        self.lag.repair_pending(now, *tree);
                     }
                 }
             }
@@ -194,6 +228,7 @@ impl Peer {
 
     fn compared_all(&mut self, now: Tick) {
         self.after = None;
+        self.lag.comparison_done();
         self.looks = self.looks.saturating_add(u32::from(self.counts));
         let is_equal = self.doubted.is_empty() && self.looks > 0;
         self.next = now.plus_ms(if is_equal { EVERY_MS } else { AGAIN_MS });
@@ -211,21 +246,22 @@ impl Peer {
         if let Some((seq, until)) = self.asked
             && until <= now
         {
+            self.answer_ms = (2 * self.answer_ms).min(ANSWER_MS_MAX);
             self.refused(now, seq);
         }
     }
 
     /// The next tree that is to catch up, and when; none that does with another member just now.
     pub fn next(&self, busy: &[TreeId]) -> Option<(Tick, TreeId)> {
-        let next = self.behind.iter().find(|tree| self.is_alive && !busy.contains(tree));
+        let later = self.behind.range((self.last_begun.map_or(Unbounded, Excluded), Unbounded));
+        let next = later.chain(&self.behind).find(|tree| self.is_alive && !busy.contains(tree));
         next.map(|tree| (self.rests_until, *tree))
     }
 
     /// A tree begins to catch up.
     pub fn begins(&mut self, now: Tick, tree: TreeId) {
-        if now < self.back_until {
-            self.rests_until = now.plus_ms(BACK_PAUSE_MS);
-        }
+        self.rests_until = if now < self.back_until { now.plus_ms(BACK_PAUSE_MS) } else { now };
+        self.last_begun = Some(tree);
         self.behind.remove(&tree);
         self.failed.remove(&tree);
     }
@@ -238,14 +274,20 @@ impl Peer {
 
     /// A tree has caught up, and had lacked something or not.
     pub fn caught_up(&mut self, now: Tick, tree: TreeId, lacked: bool) {
+        self.lag.repair_done(tree);
         if lacked {
             (self.back_until, self.rests_until) = (now, now);
             self.vain.remove(&tree);
             self.next = self.next.min(now.plus_ms(AGAIN_MS));
         } else {
-            let vain = self.vain.entry(tree).or_default();
-            vain.rounds = 1 << vain.times;
-            vain.times = (vain.times + 1).min(VAIN_DOUBLINGS_MAX);
+            self.back_off(tree);
         }
+    }
+
+    /// Skips a tree for some comparisons, twice as many each time.
+    pub fn back_off(&mut self, tree: TreeId) {
+        let vain = self.vain.entry(tree).or_default();
+        vain.rounds = 1 << vain.times;
+        vain.times = (vain.times + 1).min(VAIN_DOUBLINGS_MAX);
     }
 }

@@ -1,5 +1,7 @@
 //! What the syncer does, step by step.
 
+mod slow_links;
+
 use super::*;
 use anser_machine::{Effect, PeerView};
 use anser_model::ring::{DcName, Founding, MemberState, NodeName, RosterEntry, Weight, ZoneName};

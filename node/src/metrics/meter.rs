@@ -1,5 +1,6 @@
 //! From what machines count to the metrics page. Handles are looked up once, not per request.
 
+use super::replication_lag::ReplicationLag;
 use anser_machine::{Count, Fact, Op, OutcomeKind, Peers};
 use anser_model::ring::{Move, Record};
 use anser_model::{KeyspaceId, NodeId};
@@ -48,6 +49,7 @@ struct Shards {
 /// The newest facts that member counts are made of.
 #[derive(Clone, Default)]
 struct Seen {
+    lags: BTreeMap<NodeId, ReplicationLag>,
     hints_pending: BTreeMap<NodeId, u64>,
     record: Option<Arc<Record>>,
     peers: Arc<Peers>,
@@ -160,9 +162,17 @@ impl Meter {
             Count::HintsPending { target, copies } => {
                 self.seen().hints_pending.insert(target, copies);
             }
+            Count::ReplicationLag { peer, ms } => self.report_lag(peer, ms),
             Count::HintsDelivered { keys } => self.hints_delivered.increment(keys),
             Count::Compacted { bytes } => self.compaction_bytes.increment(bytes),
             Count::Tables { shard, tables } => self.of_shard(shard, |shards| &shards.tables, tables),
+        }
+    }
+
+    fn report_lag(&self, peer: NodeId, ms: u64) {
+        let Seen { record, lags, .. } = &mut *self.seen();
+        if let Some(entry) = record.as_ref().and_then(|record| record.entry(&peer)) {
+            lags.entry(peer).or_default().report(entry.name.as_str(), ms);
         }
     }
 
@@ -178,6 +188,8 @@ impl Meter {
         for entry in record.roster.iter().filter(|entry| entry.member.node != self.me) {
             let pending = seen.hints_pending.get(&entry.member.node).copied().unwrap_or(0);
             gauge!("anser_hints_pending", "target" => entry.name.to_string()).set(pending as f64);
+            let lag = seen.lags.get(&entry.member.node).map_or(0.0, ReplicationLag::seconds);
+            gauge!("anser_replication_lag_seconds", "peer" => entry.name.to_string()).set(lag);
         }
         self.show_members(record, &seen.peers);
     }
@@ -215,6 +227,7 @@ impl Meter {
                     self.count_moves(before, record);
                 }
                 self.track_keyspaces(record);
+                seen.lags.retain(|node, _| record.entry(node).is_some());
                 seen.hints_pending.retain(|node, _| record.entry(node).is_some());
                 seen.record = Some(record.clone());
             }

@@ -4,6 +4,7 @@
 
 mod meter;
 mod names;
+mod replication_lag;
 #[cfg(test)]
 mod tests;
 

@@ -34,7 +34,7 @@ const COUNTERS: [(&str, &str); 18] = [
 ];
 
 /// Gauges: name and meaning.
-const GAUGES: [(&str, &str); 22] = [
+const GAUGES: [(&str, &str); 23] = [
     ("anser_actor_mailbox_depth", "Messages that wait in an actor's mailbox"),
     ("anser_actors", "Actors of this node that are to work, by their kind"),
     ("anser_actor_up", "Whether an actor works (1) or has given up (0)"),
@@ -54,6 +54,10 @@ const GAUGES: [(&str, &str); 22] = [
     ("anser_disk_vacant_bytes", "Bytes of the tables' file that can be written to again"),
     ("anser_disk_bytes", "Bytes of the store's files"),
     ("anser_wire_rtt_seconds", "Round-trip time to a peer"),
+    (
+        "anser_replication_lag_seconds",
+        "Age of the oldest unfinished anti-entropy comparison with the peer, or repair from it",
+    ),
     (
         "anser_sync_oldest_seconds",
         "Since when copies were not compared with those of the member for which that is longest",

@@ -1,0 +1,96 @@
+//! Anti-entropy with a slow peer, and the lag that it reports.
+
+use super::*;
+
+const REPAIRED: Body = Body::Synced(SyncReply::CaughtUp { keys: 1, bytes: 9 });
+
+fn lag_ms(syncer: &mut Syncer, ms: u64) -> u64 {
+    let mut out = Outbox::new();
+    syncer.next_lag_report = Tick(0);
+    syncer.report_lag(at(ms), &mut out);
+    match out.drain().collect::<Vec<_>>().as_slice() {
+        [Effect::Count(Count::ReplicationLag { peer: OTHER, ms })] => *ms,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// A syncer that scheduled the repair of tree 1 at 2 s, and its request.
+fn repairing() -> (Syncer, Envelope) {
+    let (mut syncer, comparison) = asking();
+    step(&mut syncer, 1, differ(&comparison, &[1]));
+    assert_eq!(lag_ms(&mut syncer, 1_000), 0, "a write may be in flight");
+    let comparison = step(&mut syncer, 2_000, None).remove(0);
+    let repair = step(&mut syncer, 2_000, differ(&comparison, &[1])).remove(0);
+    (syncer, repair)
+}
+
+#[test]
+fn lag_grows_until_the_repair_succeeds() {
+    let (mut syncer, repair) = repairing();
+    assert_eq!(lag_ms(&mut syncer, 3_000), 1_000);
+    step(&mut syncer, 3_000, answer(&repair, REPAIRED));
+    assert_eq!(lag_ms(&mut syncer, 3_100), 0);
+}
+
+#[test]
+fn lag_survives_a_failed_repair_until_the_trees_are_equal() {
+    let (mut syncer, repair) = repairing();
+    let comparison = step(&mut syncer, 12_000, answer(&repair, Body::Refused(Refusal::NotServing))).remove(0);
+    assert_eq!(lag_ms(&mut syncer, 13_000), 11_000);
+    step(&mut syncer, 13_000, differ(&comparison, &[]));
+    assert_eq!(lag_ms(&mut syncer, 14_000), 0);
+}
+
+#[test]
+fn lag_ignores_a_tree_that_is_no_longer_shared() {
+    let (mut syncer, _) = repairing();
+    let comparison = step(&mut syncer, 4_000, Some(roots(&[(0, 5)]))).remove(0);
+    step(&mut syncer, 4_000, differ(&comparison, &[]));
+    assert_eq!(lag_ms(&mut syncer, 5_000), 0);
+}
+
+#[test]
+fn lag_grows_while_the_peer_is_silent_or_down() {
+    let (mut syncer, comparison) = asking();
+    assert_eq!(lag_ms(&mut syncer, 1_000), 1_000);
+    step(&mut syncer, 1_000, differ(&comparison, &[]));
+    step(&mut syncer, 2_000, Some(peers(PeerState::Dead)));
+    assert_eq!(lag_ms(&mut syncer, 62_000), 60_000);
+}
+
+#[test]
+fn comparison_timeout_follows_the_link() {
+    let (mut syncer, mut comparison) = asking();
+    let mut ms = 0;
+    for timeout_ms in [2_000, 4_000, 8_000, 16_000, 32_000, 32_000] {
+        ms += timeout_ms;
+        assert_eq!(comparison.deadline, at(ms).tick);
+        step(&mut syncer, ms, None);
+        ms += 1_500;
+        comparison = step(&mut syncer, ms, None).remove(0);
+    }
+    for (took_ms, timeout_ms) in [(5_000, 10_000), (1, 2_000)] {
+        step(&mut syncer, ms + took_ms, differ(&comparison, &[]));
+        ms += took_ms + EVERY_MS;
+        comparison = step(&mut syncer, ms, None).remove(0);
+        assert_eq!(comparison.deadline, at(ms + timeout_ms).tick);
+    }
+}
+
+#[test]
+fn every_tree_gets_a_turn_while_all_stay_behind() {
+    let all = [0, 1, 2, 3, 4, 5, 6, 7];
+    let (mut syncer, comparison) = asking_in(ring(), &all.map(|partition| (partition, 1)));
+    let (mut pending, mut repaired) = (vec![comparison], BTreeSet::new());
+    for ms in (0..30_000).step_by(1_500) {
+        pending.extend(step(&mut syncer, ms, None));
+        let comparisons: Vec<Envelope> = pending.extract_if(.., |request| request.to.node == OTHER).collect();
+        pending.extend(comparisons.iter().flat_map(|request| step(&mut syncer, ms, differ(request, &all))));
+        if !pending.is_empty() {
+            let repair = pending.remove(0);
+            repaired.insert(repair.to.slot);
+            pending.extend(step(&mut syncer, ms, answer(&repair, REPAIRED)));
+        }
+    }
+    assert_eq!(repaired.len(), all.len());
+}
