@@ -9,7 +9,6 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::Outbox;
-use anser_model::level::Site;
 use anser_model::ring::{MemberState, Move, Progress, Record};
 use anser_model::{Member, NodeId, Step};
 use anser_proto::gossip::Gossip;
@@ -154,7 +153,7 @@ impl Membership {
         };
         let holds_nothing = |member: &Member| self.moving.farewells.get(&member.node) == Some(&base.step);
         base.turned(&self.turns(now, base))
-            .or_else(|| base.moved(progress, takes))
+            .or_else(|| base.moved(progress, takes, |node| self.seems_up(node)))
             .or_else(|| base.without_leavers(holds_nothing))
     }
 
@@ -170,18 +169,8 @@ impl Membership {
             };
         }
         // Nobody comes: most of those who stay must hold what the one that goes has, of all and of its data centre.
-        let rows: Vec<_> = record.rows(&one.profile, one.partition).collect();
-        let Some(stays) = rows.last() else { return Progress::UnderWay };
-        let dc = one.leaves.and_then(|leaves| record.placement.dc_of(&leaves));
-        let has = |site: &&&Site| self.moving.progress(&site.node, record.step, place) == Progress::Filled;
-        let have_most = |row: Vec<&Site>| {
-            // Where most of them were removed, an operator goes on without.
-            let left = row.iter().filter(|site| record.entry(&site.node).is_some()).count();
-            row.iter().filter(has).count() >= (row.len() / 2 + 1).min(left)
-        };
-        let is_filled = have_most(stays.iter().collect())
-            && have_most(stays.iter().filter(|site| Some(&site.dc) == dc).collect());
-        if is_filled { Progress::Filled } else { Progress::UnderWay }
+        let is_filled = |node: &NodeId| self.moving.progress(node, record.step, place) == Progress::Filled;
+        if record.is_majority_after(one, is_filled) { Progress::Filled } else { Progress::UnderWay }
     }
 
     /// The next record for copies that move.

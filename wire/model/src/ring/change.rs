@@ -6,6 +6,7 @@
 mod access;
 mod away;
 mod members;
+mod stranded;
 mod voters;
 
 use super::access::{AccessChange, AccessError};
@@ -213,7 +214,10 @@ impl Record {
             Change::TakeSeat { member } => next.take_seat(*member)?,
             Change::Members(changes) => next.change_members(changes, self.since)?,
             Change::RestoreVotes { members } => next.restore_votes(members, &[])?,
-            Change::GiveUp { nodes, members } => next.restore_votes(members, nodes)?,
+            Change::GiveUp { nodes, members } => {
+                next.restore_votes(members, nodes)?;
+                next.drop_or_rescue_stranded();
+            }
             Change::Access(change) => {
                 next.change_access(change)?;
                 next.since = self.since;

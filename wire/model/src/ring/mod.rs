@@ -3,16 +3,21 @@
 //! Placement is the ring chain's business, never liveness': rumours move no data.
 
 mod access;
+mod blocker;
 mod catalogue;
 mod change;
 mod hash;
+mod names;
 mod placement;
 mod record;
 mod roster;
 mod secret;
+mod sources;
+mod warning;
 
 pub use crate::minter::minter_order;
 pub use access::{AccessAction, AccessChange, AccessError, AccessList, Permission, Rights};
+pub use blocker::Blocker;
 pub use catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 pub use change::{
     Change, ChangeError, ChangeId, Electorate, Franchise, MemberChange, MemberChanges, Properties,
@@ -21,3 +26,5 @@ pub use hash::{Within, place_of};
 pub use placement::{Placement, PlacementError};
 pub use record::{BadRecord, Founding, Move, Progress, Record};
 pub use roster::{BadName, CertificateName, DcName, MemberState, NodeName, RosterEntry, Weight, ZoneName};
+pub use sources::intersects_majorities;
+pub use warning::Warning;

@@ -11,6 +11,8 @@ mod merkle;
 #[cfg(test)]
 mod moves;
 #[cfg(test)]
+mod outages;
+#[cfg(test)]
 mod placement;
 #[cfg(test)]
 mod states;

@@ -9,11 +9,11 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use std::collections::{BTreeMap, BTreeSet};
 
-const PARTITIONS: u16 = 32;
+pub const PARTITIONS: u16 = 32;
 /// More records than any way takes.
-const STEPS_MAX: usize = 2_000;
+pub const STEPS_MAX: usize = 2_000;
 
-fn cluster(members: &[(u8, u8)]) -> Record {
+pub fn cluster(members: &[(u8, u8)]) -> Record {
     let entry = |(id, (dc, zone)): (u8, &(u8, u8))| RosterEntry {
         member: Member { node: NodeId([id; 16]), folder: FolderId([1; 16]) },
         name: NodeName::new(format!("n{id}")).unwrap(),
@@ -41,12 +41,12 @@ fn changed(record: &Record, id: u64, at: Index, change: MemberChange) -> Record 
     next.ok().flatten().unwrap_or_else(|| record.clone())
 }
 
-fn row(record: &Record, profile: &Replicas, partition: u16) -> BTreeSet<NodeId> {
+pub fn row(record: &Record, profile: &Replicas, partition: u16) -> BTreeSet<NodeId> {
     record.placement.replicas(profile, PartitionId(partition)).map(|member| member.node).collect()
 }
 
 /// What every record must keep of the one before.
-fn check_step(before: &Record, after: &Record, profile: &Replicas) {
+pub fn check_step(before: &Record, after: &Record, profile: &Replicas) {
     assert!(after.follows(before));
     assert_eq!(Record::decode(&after.encode()).as_ref(), Ok(after));
     assert!(Record::decode(&after.encode_as_first()).is_ok());
@@ -106,7 +106,7 @@ proptest! {
                     _ => Progress::Filled,
                 }
             };
-            let next = record.moved(progress, |_| true);
+            let next = record.moved(progress, |_| true, |_| true);
             fate = lot.get() + 1;
             steps += 1;
             prop_assert!(steps < STEPS_MAX, "no end");
@@ -145,7 +145,7 @@ fn another_weight_moves_no_copy_twice() {
     record = record.next(ChangeId(1), &change).unwrap().unwrap();
     let planned = record.moves_left();
     let mut begun = 0;
-    while let Some(next) = record.moved(|_| Progress::Filled, |_| true) {
+    while let Some(next) = record.moved(|_| Progress::Filled, |_| true, |_| true) {
         begun += next.moves.len();
         record = next;
     }

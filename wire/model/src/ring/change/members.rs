@@ -63,6 +63,7 @@ impl Record {
         if after.is_empty() {
             return Err(ChangeError::NobodyLeft);
         }
+        self.drop_or_refuse_stranded()?;
         for (dc, there) in before.into_iter().filter(|_| !asked.fewer_replicas) {
             let left = after.get(&dc).copied().unwrap_or(0);
             let wanted = self.keyspaces.iter().map(|keyspace| usize::from(keyspace.replicas.in_dc(&dc)));

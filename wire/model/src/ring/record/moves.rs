@@ -5,7 +5,7 @@
 //! will be; with the second the latter takes its place. Each step gives the row another epoch, and no other row.
 
 use super::Record;
-use crate::id::{Member, PartitionId};
+use crate::id::{Member, NodeId, PartitionId};
 use crate::level::Site;
 use crate::ring::catalogue::Replicas;
 use crate::ring::placement::{Placement, PlacementError};
@@ -13,7 +13,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Most copies that a member takes at once: requests come first.
+/// Most concurrent incoming moves per member and replication setting. Not per member alone, since a keyspace whose replicas are up but
+/// unreadable would then block all other keyspaces.
 const JOINS_MAX: usize = 8;
 /// Most copies that move at once.
 const MOVES_MAX: usize = 256;
@@ -106,10 +107,13 @@ impl Record {
 
     /// The record after this one, in which copies that are filled have taken their places, hopeless ones have not, and others begin to
     /// move: to members that can take some. None if there is nothing to change.
+    ///
+    /// A move runs only while `is_up` holds for enough of its sources. Otherwise it would occupy a slot that other partitions need.
     pub fn moved(
         &self,
         progress: impl Fn(&Move) -> Progress,
         takes: impl Fn(&Member) -> bool,
+        is_up: impl Fn(&NodeId) -> bool,
     ) -> Option<Record> {
         let goal = self.goal.as_ref()?;
         let step = self.step.next();
@@ -120,7 +124,9 @@ impl Record {
             let is_wanted = one.joins.is_none_or(|joins| names(&wanted, &joins))
                 && one.leaves.is_none_or(|leaves| !names(&wanted, &leaves));
             match progress(one) {
-                Progress::UnderWay if is_wanted => next.moves.push(one.clone()),
+                Progress::UnderWay if is_wanted && self.has_sources(one, &is_up) => {
+                    next.moves.push(one.clone())
+                }
                 Progress::Filled if is_wanted => {
                     let row: Vec<Member> = self.placement.replicas(&one.profile, one.partition).collect();
                     next.placement.set_row(&one.profile, one.partition, &one.after(&row), step);
@@ -132,7 +138,7 @@ impl Record {
                 }
             }
         }
-        let has_begun = next.begin_moves(goal, &ended, takes);
+        let has_begun = next.begin_moves(goal, &ended, takes, is_up);
         next.settle();
         (has_begun || !ended.is_empty() || next.goal.is_none()).then_some(next)
     }
@@ -143,10 +149,13 @@ impl Record {
         goal: &Placement,
         ended: &BTreeSet<RowName>,
         takes: impl Fn(&Member) -> bool,
+        is_up: impl Fn(&NodeId) -> bool,
     ) -> bool {
-        let mut taking: BTreeMap<Member, usize> = BTreeMap::new();
-        for joins in self.moves.iter().filter_map(|one| one.joins) {
-            *taking.entry(joins).or_default() += 1;
+        let mut incoming: BTreeMap<Replicas, BTreeMap<Member, usize>> = BTreeMap::new();
+        for one in &self.moves {
+            if let Some(joins) = one.joins {
+                *incoming.entry(one.profile.clone()).or_default().entry(joins).or_default() += 1;
+            }
         }
         let under_way: BTreeSet<RowName> = self.moves.iter().map(Move::row).collect();
         let before = self.moves.len();
@@ -157,8 +166,10 @@ impl Record {
             if under_way.contains(&row) || ended.contains(&row) {
                 continue;
             }
+            let taking = incoming.entry(row.1.clone()).or_default();
             let has_room = |member: &Member| taking.get(member).copied().unwrap_or(0) < JOINS_MAX;
-            let Some(one) = self.next_move(&row, goal, |member| has_room(member) && takes(member)) else {
+            let Some(one) = self.next_move(&row, goal, |member| has_room(member) && takes(member), &is_up)
+            else {
                 continue;
             };
             if let Some(joins) = one.joins {
@@ -172,28 +183,37 @@ impl Record {
     }
 
     /// The next copy of a row to move: best one that takes another's place in its data centre; and none goes for good before all others
-    /// have come.
-    fn next_move(
+    /// have come. None if no candidate has both a target and enough live sources.
+    pub(in crate::ring) fn next_move(
         &self,
         (partition, profile): &RowName,
         goal: &Placement,
         takes: impl Fn(&Member) -> bool,
+        is_up: impl Fn(&NodeId) -> bool,
     ) -> Option<Move> {
         let there: Vec<Member> = self.placement.replicas(profile, *partition).collect();
         let wanted: Vec<Member> = goal.replicas(profile, *partition).collect();
         let mut joining = wanted.iter().copied().filter(|member| !names(&there, member)).peekable();
         let leaving = || there.iter().copied().filter(|member| !names(&wanted, member));
-        let one = |leaves, joins| Move { partition: *partition, profile: profile.clone(), leaves, joins };
+        let feasible = |leaves, joins| {
+            let one = Move { partition: *partition, profile: profile.clone(), leaves, joins };
+            self.has_sources(&one, &is_up).then_some(one)
+        };
         if joining.peek().is_none() {
-            return Some(one(Some(leaving().next()?), None));
+            return leaving().find_map(|leaves| feasible(Some(leaves), None));
         }
-        let joins = joining.find(takes)?;
-        let dc = self.placement.dc_of(&joins);
-        Some(one(leaving().find(|leaves| self.placement.dc_of(leaves) == dc), Some(joins)))
+        joining.filter(takes).find_map(|joins| {
+            let dc = self.placement.dc_of(&joins);
+            let mut replaced = leaving().filter(|leaves| self.placement.dc_of(leaves) == dc).peekable();
+            match replaced.peek() {
+                Some(_) => replaced.find_map(|leaves| feasible(Some(leaves), Some(joins))),
+                None => feasible(None, Some(joins)),
+            }
+        })
     }
 
     /// The rows that are not as they shall be.
-    fn unsettled(&self, goal: &Placement) -> Vec<RowName> {
+    pub(in crate::ring) fn unsettled(&self, goal: &Placement) -> Vec<RowName> {
         let mut unsettled = Vec::new();
         for profile in self.placement.profiles() {
             for partition in (0..self.partitions).map(PartitionId) {
