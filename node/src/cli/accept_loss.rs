@@ -2,9 +2,11 @@
 //! left.
 
 use super::failure::Failure;
+use super::json::Explained;
 use super::status::name_of;
+use super::warnings::{self, PauseArgs};
 use super::{ClientArgs, keyspace, output, wishes};
-use anser_client::ring::NodeName;
+use anser_client::ring::{NodeName, Warning};
 use anser_client::{Client, ClusterReply, Losses};
 use anser_model::NodeId;
 use serde::Serialize;
@@ -18,6 +20,7 @@ that of a keyspace with one replica can't be refilled at all.
 First bring back what can be brought back: a node that is away, a folder that was set aside.
 Nodes that never come back are removed by `anser cluster remove NODE --dead`. That takes most of the nodes that decide on members; where these
 are gone too, name all that are gone here. They must be switched off: if one comes back, what it took since is lost.
+A keyspace that is replicated only to data centres whose nodes are all given up is dropped.
 
 Examples:
   anser cluster accept-loss                          list such partitions, and who still has a whole copy
@@ -51,6 +54,9 @@ struct LossesJson {
     old: Vec<String>,
     votes_lost: bool,
     accepted: bool,
+    /// The keyspaces that lose their last replicas with the nodes in `given_up`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<Explained<Warning>>,
 }
 
 /// Partitions of which the same is left.
@@ -81,6 +87,7 @@ impl AcceptLossArgs {
             let accepts = self.yes && !losses.is_empty();
             if accepts {
                 check_left(&cluster, &losses)?;
+                PauseArgs::SKIP.warn(&losses.warnings).await;
                 if let Err(error) = client.accept_losses(&losses).await {
                     return Err(keyspace::failure(client, error).await);
                 }
@@ -97,8 +104,15 @@ impl AcceptLossArgs {
             old: names(&cluster, &losses.old),
             votes_lost: losses.votes_lost,
             accepted,
+            warnings: Explained::all(&losses.warnings),
         };
-        if self.json { output::json(&shown) } else { output::line(&words(&shown)) }
+        if self.json {
+            return output::json(&shown);
+        }
+        if !accepted {
+            warnings::lines(&losses.warnings).try_for_each(|line| output::line(&line))?;
+        }
+        output::line(&words(&shown))
     }
 }
 
@@ -176,11 +190,13 @@ fn gone(losses: &Losses) -> Vec<GoneJson> {
 }
 
 fn words(shown: &LossesJson) -> String {
-    let LossesJson { waiting, gone, away, given_up, old, votes_lost, accepted } = shown;
+    let LossesJson { waiting, gone, away, given_up, old, votes_lost, accepted, .. } = shown;
     let mut lines: Vec<String> = Vec::new();
     for Left { whole, partitions } in waiting {
         lines.push(match whole.as_slice() {
-            [] => format!("{partitions} partitions are lost: nobody has a whole copy"),
+            [] => {
+                format!("{partitions} partitions are lost in at least one keyspace: nobody has a whole copy")
+            }
             whole => {
                 let whole = whole.join(", ");
                 format!("{partitions} partitions wait for each other's lost copies: whole on {whole}")
@@ -234,8 +250,16 @@ mod tests {
     fn nodes_of_an_older_build_are_not_called_away() {
         let old = vec!["n1".to_owned()];
         let (waiting, gone, away, given_up) = (vec![], vec![], vec![], vec![]);
-        let said =
-            words(&LossesJson { waiting, gone, away, given_up, old, votes_lost: false, accepted: false });
+        let said = words(&LossesJson {
+            waiting,
+            gone,
+            away,
+            given_up,
+            old,
+            votes_lost: false,
+            accepted: false,
+            warnings: vec![],
+        });
         assert!(said.contains("older build") && said.contains(": n1\n") && !said.contains("away"), "{said}");
     }
 }

@@ -1,7 +1,7 @@
 //! The JSON documents of the data commands, as scripts rely on them: fields are added, never renamed.
 
 use super::status::name_of;
-use anser_client::ring::Ring;
+use anser_client::ring::{Blocker, Ring};
 use anser_client::{
     ClusterReply, Differences, Found, GetReceipt, MemberView, PutReceipt, ShownVersion, Written,
 };
@@ -74,6 +74,23 @@ pub struct StatusJson {
     differences: Option<DifferencesJson>,
     /// Copies of partitions that are still to move, if it is known.
     moving: Option<usize>,
+    /// Why the ring cannot settle; none if the ring is not known.
+    blockers: Option<Vec<Explained<Blocker>>>,
+}
+
+/// A warning or a blocker: its fields for scripts, and its text for people.
+#[derive(Debug, Serialize)]
+pub struct Explained<T> {
+    #[serde(flatten)]
+    fields: T,
+    message: String,
+}
+
+impl<T: Clone + ToString> Explained<T> {
+    /// Adds the text to each item.
+    pub fn all(items: &[T]) -> Vec<Explained<T>> {
+        items.iter().map(|item| Explained { fields: item.clone(), message: item.to_string() }).collect()
+    }
 }
 
 /// What differs between the members and should not, by their names.
@@ -157,6 +174,7 @@ impl StatusJson {
             members: cluster.members.iter().map(MemberJson::from).collect(),
             differences,
             moving: ring.map(Ring::moving),
+            blockers: ring.map(|ring| Explained::all(&ring.blockers(cluster))),
         }
     }
 }

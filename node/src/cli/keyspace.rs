@@ -2,12 +2,14 @@
 
 use super::failure::{Failure, FailureKind};
 use super::status::name_of;
+use super::warnings::PauseArgs;
 use super::{ClientArgs, output, parse};
 use crate::duration;
 use anser_client::keyspaces::{
     Blind, ChangeError, Compression, Conflicts, DcName, Durability, Keyspace, Properties, QuorumKind,
     Replicas,
 };
+use anser_client::ring::Warning;
 use anser_client::{Client, KeyspaceName, Level, RingError};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -128,6 +130,8 @@ pub struct DropArgs {
     #[arg(value_parser = parse::keyspace)]
     name: KeyspaceName,
     #[command(flatten)]
+    pause: PauseArgs,
+    #[command(flatten)]
     output: OutputArgs,
 }
 
@@ -172,11 +176,8 @@ impl KeyspaceCommand {
                 let shown = output.client.with(show).await.map_err(|failure| failure.at("keyspace show"))?;
                 output.show(&shown)
             }
-            KeyspaceCommand::Drop(DropArgs { name, output: OutputArgs { json, client } }) => {
-                let drop = async |client: &Client| match client.drop_keyspace(&name).await {
-                    Ok(()) => Ok(()),
-                    Err(error) => Err(failure(client, error).await),
-                };
+            KeyspaceCommand::Drop(DropArgs { name, pause, output: OutputArgs { json, client } }) => {
+                let drop = async |client: &Client| drop_keyspace(client, &name, pause).await;
                 client.with_operators(drop).await.map_err(|failure| failure.at("keyspace drop"))?;
                 match json {
                     true => output::json(&json!({ "name": name.as_str(), "dropped": true })),
@@ -206,6 +207,18 @@ impl OutputArgs {
 
     fn show(&self, keyspace: &Keyspace) -> Result<(), Failure> {
         if self.json { output::json(&document(keyspace)) } else { output::line(&words(keyspace)) }
+    }
+}
+
+async fn drop_keyspace(client: &Client, name: &KeyspaceName, pause: PauseArgs) -> Result<(), Failure> {
+    // Without a pause the warning would only repeat the command. The cluster refuses to drop `default`.
+    if pause.pauses() && *name != KeyspaceName::default() {
+        let keyspace = find(client, name).await?.name;
+        pause.warn(&[Warning::KeyspaceDropped { keyspace }]).await;
+    }
+    match client.drop_keyspace(name).await {
+        Ok(()) => Ok(()),
+        Err(error) => Err(failure(client, error).await),
     }
 }
 

@@ -99,6 +99,7 @@ pub struct RemoveArgs {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 One node joins, as by `anser join`, and takes the place of another, which is removed.
+With --dead the new node may have the old node's name and address.
 
 Examples:
   anser cluster replace n3 10.0.0.4:7400

@@ -5,6 +5,7 @@
 
 mod accept_loss;
 pub mod bench;
+mod blockers;
 pub mod failure;
 mod json;
 pub mod keys;
@@ -24,6 +25,7 @@ mod ring;
 pub mod status;
 pub mod store;
 mod version;
+pub mod warnings;
 mod way_out;
 pub mod wishes;
 mod words;

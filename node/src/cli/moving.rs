@@ -2,15 +2,19 @@
 //! are there, and may be ended before: they go on moving.
 
 use super::failure::{Failure, FailureKind};
+use super::json::Explained;
+use super::warnings::PauseArgs;
 use super::wishes::{self, Wish};
-use super::{ClientArgs, keyspace, output, progress};
-use anser_client::ring::Ring;
+use super::{ClientArgs, blockers, keyspace, output, progress};
+use anser_client::ring::{MemberChange, Ring, Warning};
 use anser_client::{Client, HostProfile, RingError};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
 /// How often it is looked how many copies are left to move.
 const LOOK: Duration = Duration::from_millis(250);
+/// While no replica moves, the reason is looked up at this interval.
+const DIAGNOSE_EVERY: Duration = Duration::from_secs(5);
 /// After so long without a copy that moved, that is said.
 const STILL: Duration = Duration::from_secs(20);
 /// So long nobody need answer who could tell.
@@ -26,6 +30,8 @@ pub struct MovingArgs {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
+    pause: PauseArgs,
+    #[command(flatten)]
     client: ClientArgs,
 }
 
@@ -38,19 +44,21 @@ pub struct MovedJson {
     pub left: usize,
     /// So far.
     pub seconds: f64,
+    /// The warnings that preceded the change.
+    warnings: Vec<Explained<Warning>>,
 }
 
 impl MovingArgs {
     /// Has the members changed so; `name` is the command's.
     pub async fn run(self, name: &str, wishes: Vec<Wish>, fewer_replicas: bool) -> Result<(), Failure> {
         let change = async |client: &Client, profile: &HostProfile| {
-            change(client, profile, &wishes, fewer_replicas, self.no_wait).await
+            change(client, profile, &wishes, fewer_replicas, self.no_wait, self.pause).await
         };
         let done = self.client.as_operator(change).await.map_err(|failure| failure.at(name))?;
         if self.json {
             return output::json(&done);
         }
-        let MovedJson { moved, left, seconds } = done;
+        let MovedJson { moved, left, seconds, .. } = done;
         output::line(&match (moved, left) {
             (0, 0) => "done; no copy had to move".to_owned(),
             (_, 0) => format!("{moved} copies of partitions moved in {seconds:.1} s"),
@@ -66,14 +74,24 @@ pub async fn change(
     wishes: &[Wish],
     fewer_replicas: bool,
     no_wait: bool,
+    pause: PauseArgs,
 ) -> Result<MovedJson, Failure> {
-    let begun = Instant::now();
     let planned = match client.ring().await {
         Ok(planned) => planned,
         Err(error) => return Err(keyspace::failure(client, error).await),
     };
-    let cluster = client.cluster().await?;
+    let mut cluster = client.cluster().await?;
     let (changes, newcomers) = wishes::resolve(profile, &cluster, wishes).await?;
+    // A change that is refused here is refused by the cluster too, which may have a more fundamental reason to report.
+    let warnings = planned.warnings(&changes, fewer_replicas).unwrap_or_default();
+    pause.warn(&warnings).await;
+    if pause.pauses() && !warnings.is_empty() {
+        // A dead node may have returned during the pause.
+        wishes::check_removals(&client.cluster().await?, &changes)?;
+    }
+    // A replacement may have the address of the dead node, and must not be introduced to it.
+    cluster.members.retain(|member| !changes.contains(&(member.name.clone(), MemberChange::RemoveDead)));
+    let begun = Instant::now();
     if !changes.is_empty()
         && let Err(error) = client.change_members(&planned, changes, fewer_replicas).await
     {
@@ -84,7 +102,8 @@ pub async fn change(
     }
     let all = ring(client).await?.moving();
     let left = if no_wait { all } else { wait(client, all).await? };
-    Ok(MovedJson { moved: all - left.min(all), left, seconds: begun.elapsed().as_secs_f64() })
+    let seconds = begun.elapsed().as_secs_f64();
+    Ok(MovedJson { moved: all - left.min(all), left, seconds, warnings: Explained::all(&warnings) })
 }
 
 /// The ring, from whoever answers.
@@ -105,23 +124,39 @@ async fn ring(client: &Client) -> Result<Ring, Failure> {
 /// Waits until no copy is left to move, and who was to leave has left.
 async fn wait(client: &Client, all: usize) -> Result<usize, Failure> {
     let bar = progress::bar("moving", Some(u64::try_from(all).unwrap_or(u64::MAX)), false);
-    let (mut last, mut since, mut is_told) = (all, Instant::now(), false);
+    let (mut last, mut moved_at, mut checked_at) = (all, Instant::now(), Instant::now());
+    let mut reported = Vec::new();
     loop {
         let now = ring(client).await?;
         bar.set_position(u64::try_from(all.saturating_sub(now.moving())).unwrap_or(u64::MAX));
-        if now.moving() != last {
-            (last, since) = (now.moving(), Instant::now());
-        } else if since.elapsed() > STILL && !std::mem::replace(&mut is_told, true) {
-            let line = format!(
-                "{last} copies are to move, and none did for {} s: see anser cluster status",
-                STILL.as_secs()
-            );
-            bar.suspend(|| output::note(&line));
-        }
         if now.is_settled() {
             bar.finish_and_clear();
             return Ok(0);
         }
+        if now.moving() != last {
+            (last, moved_at, checked_at) = (now.moving(), Instant::now(), Instant::now());
+        } else if checked_at.elapsed() > DIAGNOSE_EVERY {
+            let reasons = stall_reasons(client, &now, moved_at.elapsed()).await;
+            if !reasons.is_empty() && reasons != reported {
+                bar.suspend(|| output::note(&reasons.join("\n")));
+                reported = reasons;
+            }
+            checked_at = Instant::now();
+        }
         tokio::time::sleep(LOOK).await;
     }
+}
+
+/// The lines to print when no replica has moved for `stalled`.
+async fn stall_reasons(client: &Client, ring: &Ring, stalled: Duration) -> Vec<String> {
+    let mut reasons = match client.cluster().await {
+        Ok(cluster) => blockers::diagnose(client, &cluster, ring).await,
+        Err(_) => Vec::new(),
+    };
+    if !reasons.is_empty() {
+        reasons.push("still waiting; Ctrl-C ends this command, and the change stays in effect".to_owned());
+    } else if stalled > STILL {
+        reasons.push(format!("no replica has moved for {} s: see `anser cluster status`", STILL.as_secs()));
+    }
+    reasons
 }

@@ -1,10 +1,11 @@
 //! `cluster plan`: what a change of the members would move, before it is made.
 
 use super::failure::Failure;
+use super::json::Explained;
 use super::wishes::{self, Wish};
-use super::{ClientArgs, keyspace, output};
+use super::{ClientArgs, keyspace, output, warnings};
 use crate::config::ByteSize;
-use anser_client::ring::NodeName;
+use anser_client::ring::{NodeName, Warning};
 use anser_client::{Client, HostProfile, PlannedMember, RingError};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Changes are written as for `anser cluster apply`. Nothing is changed.
+Warns if a keyspace would lose its last replicas, or a new data centre would be created.
 
 Example:
   anser cluster plan remove=n2 weight=n3:200")]
@@ -36,16 +38,22 @@ type Planned = BTreeMap<NodeName, PlannedMember>;
 impl PlanArgs {
     /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
-        let planned = self.plan().await.map_err(|failure| failure.at("cluster plan"))?;
-        if self.json { output::json(&document(&planned)) } else { output::line(&words(&planned)) }
+        let (planned, warnings) = self.plan().await.map_err(|failure| failure.at("cluster plan"))?;
+        if self.json {
+            return output::json(&document(&planned, &warnings));
+        }
+        output::line(&words(&planned))?;
+        warnings::lines(&warnings).try_for_each(|line| output::line(&line))
     }
 
-    async fn plan(&self) -> Result<Planned, Failure> {
+    async fn plan(&self) -> Result<(Planned, Vec<Warning>), Failure> {
         let plan = async |client: &Client, profile: &HostProfile| {
             let (changes, _) = wishes::resolve(profile, &client.cluster().await?, &self.changes).await?;
             let planned = async {
                 let (ring, stored) = (client.ring().await?, client.stored().await?);
-                ring.plan(changes, self.fewer_replicas, &stored).map_err(RingError::Refused)
+                let warnings = ring.warnings(&changes, self.fewer_replicas).map_err(RingError::Refused)?;
+                let planned = ring.plan(changes, self.fewer_replicas, &stored).map_err(RingError::Refused)?;
+                Ok((planned, warnings))
             };
             match planned.await {
                 Ok(planned) => Ok(planned),
@@ -56,7 +64,7 @@ impl PlanArgs {
     }
 }
 
-fn document(planned: &Planned) -> Value {
+fn document(planned: &Planned, warnings: &[Warning]) -> Value {
     let member = |(name, member): (&NodeName, &PlannedMember)| {
         (name.to_string(), json!({ "takes": member.takes, "gives": member.gives, "bytes": member.bytes }))
     };
@@ -65,6 +73,7 @@ fn document(planned: &Planned) -> Value {
     json!({
         "copies": copies,
         "bytes": bytes,
+        "warnings": Explained::all(warnings),
         "members": planned.iter().map(member).collect::<serde_json::Map<String, Value>>(),
     })
 }

@@ -6,12 +6,11 @@ use super::json::StatusJson;
 use super::members::{ApplyArgs, DrainArgs, KeepArgs, RemoveArgs, ReplaceArgs, WeightArgs};
 use super::plan::PlanArgs;
 use super::ring::RingArgs;
-use super::{ClientArgs, output};
+use super::{ClientArgs, blockers, output};
 use crate::runtime::{MOST, clock_words};
-use anser_client::ring::{NodeName, Ring};
+use anser_client::ring::Ring;
 use anser_client::{Client, ClusterReply, Differences};
 use anser_model::NodeId;
-use anser_proto::gossip::PeerState;
 
 /// `anser cluster`.
 #[derive(Debug, clap::Subcommand)]
@@ -41,6 +40,9 @@ pub enum ClusterCommand {
 /// `anser cluster status`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
+REPLICAS counts partition replicas over all keyspaces; keyspaces with the same replication setting share replica sets and count once.
+Lines that begin with `blocked:` report why a topology change cannot finish, and how to proceed.
+
 Examples:
   anser cluster status
   anser cluster status --json | jq '.members[] | select(.state != \"alive\")'")]
@@ -110,25 +112,26 @@ fn notes(cluster: &ClusterReply, differences: &Differences) -> Vec<String> {
     notes
 }
 
-/// A line on what moves, and on each member that others wait for, or stand in for.
+/// Notes on the replica counts, on rebalancing, and on anything that blocks it.
 fn moves(cluster: &ClusterReply, ring: &Ring) -> Vec<String> {
-    let is_dead = |name: &NodeName| {
-        cluster.members.iter().any(|member| member.name == *name && member.state == PeerState::Dead)
-    };
-    let mut lines = Vec::new();
+    let (members, mut lines) = (ring.members(), Vec::new());
+    if members.iter().any(|member| member.replicas != member.copies) {
+        lines.push(
+            "REPLICAS counts all keyspaces; `anser cluster ring` also counts keyspace default alone"
+                .to_owned(),
+        );
+    }
     if ring.moving() > 0 {
         lines.push(format!("{} copies of partitions are still to move", ring.moving()));
     }
-    for member in ring.members() {
-        let name = &member.name;
-        if member.is_leaving && is_dead(name) {
-            lines.push(format!(
-                "{name} is to leave, and is away with what it holds: start it, or see `anser cluster remove {name} --dead`"
-            ));
-        } else if member.is_away {
-            lines.push(format!("{name} was dead for long: others have its copies until it is back"));
-        }
+    for member in members.iter().filter(|member| member.is_away) {
+        let progress = match member.replicas {
+            0 => "other nodes hold its replicas until it returns".to_owned(),
+            left => format!("{left} of its replicas have not been re-replicated"),
+        };
+        lines.push(format!("{} has been down for longer than `replace_after`: {progress}", member.name));
     }
+    lines.extend(blockers::lines(&ring.blockers(cluster)));
     lines
 }
 
@@ -173,7 +176,8 @@ mod tests {
     use super::*;
     use anser_client::MemberView;
     use anser_model::Step;
-    use anser_model::ring::{DcName, ZoneName};
+    use anser_model::ring::{DcName, NodeName, ZoneName};
+    use anser_proto::gossip::PeerState;
 
     fn cluster() -> ClusterReply {
         let member = |name: &str, id: u8, state| MemberView {

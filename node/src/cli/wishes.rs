@@ -4,6 +4,7 @@ use super::failure::Failure;
 use super::newcomer::Newcomer;
 use anser_client::ring::{MemberChange, NodeName, Weight};
 use anser_client::{ClusterReply, HostPort, HostProfile};
+use anser_model::NodeId;
 use anser_proto::gossip::PeerState;
 use std::str::FromStr;
 
@@ -73,18 +74,7 @@ pub async fn resolve(
             Wish::Weight(name, weight) => (name.clone(), MemberChange::Weight(*weight)),
             Wish::Drain(name) => (name.clone(), MemberChange::Drain),
             Wish::Keep(name) => (name.clone(), MemberChange::Keep),
-            Wish::Remove(name) if is_dead(cluster, name) => {
-                return Err(Failure::usage(format!(
-                    "node {name} seems dead, and can't give its copies away: start it first; or, if it never comes back, remove it as dead \
-                     (`--dead`, or remove-dead={name}): the others go on with the copies that they have"
-                )));
-            }
             Wish::Remove(name) => (name.clone(), MemberChange::Remove),
-            Wish::RemoveDead(name) if !is_dead(cluster, name) && is_member(cluster, name) => {
-                return Err(Failure::usage(format!(
-                    "node {name} does not seem dead: stop it first, or remove it without that word, so that it gives its copies away"
-                )));
-            }
             Wish::RemoveDead(name) => (name.clone(), MemberChange::RemoveDead),
             Wish::Join(host) => {
                 let newcomer = Newcomer::meet(profile, host, cluster).await?;
@@ -102,7 +92,63 @@ pub async fn resolve(
         };
         changes.push(change);
     }
+    for newcomer in &newcomers {
+        let description = newcomer.description();
+        reuse_name(cluster, &description.name, description.member.node, &mut changes)?;
+    }
+    check_removals(cluster, &changes)?;
     Ok((changes, newcomers))
+}
+
+/// Adjusts the changes if the joining `node` has the name of a member.
+fn reuse_name(
+    cluster: &ClusterReply,
+    name: &NodeName,
+    node: NodeId,
+    changes: &mut Vec<(NodeName, MemberChange)>,
+) -> Result<(), Failure> {
+    let Some(member) = cluster.members.iter().find(|member| member.name == *name) else { return Ok(()) };
+    let removal = changes.iter().position(|change| *change == (name.clone(), MemberChange::RemoveDead));
+    let removal = removal.map(|at| changes.remove(at));
+    if member.node == node {
+        if changes.contains(&(name.clone(), MemberChange::Remove)) {
+            return Err(Failure::usage(format!(
+                "node {name} cannot replace itself; give the address of the new node"
+            )));
+        }
+        // The name already refers to the replacement, which a repeated command must not remove.
+        return Ok(());
+    }
+    let Some(removal) = removal else {
+        return Err(Failure::usage(format!(
+            "there is a node {name} already, with a different key; if it is dead, run `anser cluster replace {name} ADDRESS --dead`; \
+             otherwise give the new node another name, or run `anser cluster remove {name}` first"
+        )));
+    };
+    // Changes apply in order, and the name must be free before the join.
+    changes.insert(0, removal);
+    Ok(())
+}
+
+/// Refuses to decommission a dead node, and to remove a live node as dead.
+pub(super) fn check_removals(
+    cluster: &ClusterReply,
+    changes: &[(NodeName, MemberChange)],
+) -> Result<(), Failure> {
+    for (name, change) in changes {
+        if *change == MemberChange::Remove && is_dead(cluster, name) {
+            return Err(Failure::usage(format!(
+                "node {name} seems dead, and can't give its copies away: start it first; or, if it never comes back, remove it as dead \
+                 (`--dead`, or remove-dead={name}): the others go on with the copies that they have"
+            )));
+        }
+        if *change == MemberChange::RemoveDead && !is_dead(cluster, name) && is_member(cluster, name) {
+            return Err(Failure::usage(format!(
+                "node {name} does not seem dead: stop it first, or remove it without that word, so that it gives its copies away"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn is_dead(cluster: &ClusterReply, name: &NodeName) -> bool {

@@ -7,6 +7,7 @@ use super::layout::Layout;
 use super::marker::{Marker, Place, Shape, reshaped};
 use super::{DevArgs, LOOK_EVERY, STOP_WITHIN, ports};
 use crate::cli::moving::{self, MovedJson};
+use crate::cli::warnings::PauseArgs;
 use crate::cli::wishes::Wish;
 use crate::cli::{output, profile};
 use crate::{http, runtime};
@@ -69,7 +70,7 @@ fn with(layout: &Layout, alter: impl FnOnce(&mut Vec<Place>)) -> Layout {
 async fn change(layout: &Layout, wishes: &[Wish], fewer_replicas: bool, no_wait: bool) -> Result<MovedJson> {
     let profile = profile::read(&layout.operator_profile())?;
     let client = Client::connect_to_hosts(profile.clone()).await?;
-    let done = moving::change(&client, &profile, wishes, fewer_replicas, no_wait).await;
+    let done = moving::change(&client, &profile, wishes, fewer_replicas, no_wait, PauseArgs::SKIP).await;
     client.close().await;
     Ok(done?)
 }

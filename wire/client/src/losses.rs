@@ -5,7 +5,8 @@
 
 use crate::changes::{self, RingError};
 use crate::client::Shared;
-use anser_model::ring::Change;
+use crate::ring::{self, Warning};
+use anser_model::ring::{Change, Record};
 use anser_model::{KeyspaceName, Member, NodeId, PartitionId};
 use anser_proto::admin::{AdminReply, AdminRequest, CopiesDescription};
 use anser_proto::sync::TreeName;
@@ -33,6 +34,8 @@ pub struct Losses {
     pub old: BTreeSet<NodeId>,
     /// Whether the majority of the votes was lost too: the ring can't change until this is accepted.
     pub votes_lost: bool,
+    /// The keyspaces that lose their last replicas with the members in `given_up`.
+    pub warnings: Vec<Warning>,
     members: Vec<Member>,
     trees: Vec<TreeName>,
 }
@@ -67,7 +70,9 @@ pub(crate) async fn find(shared: &Shared, given_up: &BTreeSet<NodeId>) -> Result
             _ => {}
         }
     }
-    let record = &view.record;
+    // The routing view truncates replica sets while they grow or shrink.
+    let ring = ring::describe(shared).await?;
+    let record = &ring.record;
     let roster = record.roster.iter().map(|entry| entry.member.node);
     let mut losses =
         Losses { members: known.values().map(|copies| copies.member).collect(), old, ..Losses::default() };
@@ -75,23 +80,12 @@ pub(crate) async fn find(shared: &Shared, given_up: &BTreeSet<NodeId>) -> Result
     (losses.given_up, losses.away) = silent.partition(|node| given_up.contains(node));
     let votes = record.voters.iter().filter(|voter| losses.members.contains(voter)).count();
     losses.votes_lost = votes <= record.voters.len() / 2 && losses.away.is_empty() && losses.old.is_empty();
-    for partition in (0..record.partitions).map(PartitionId) {
-        let is_lost = |node: &NodeId| known.get(node).is_some_and(|copies| copies.lost.contains(&partition));
-        for keyspace in &record.keyspaces {
-            let row: Vec<NodeId> =
-                record.placement.replicas(&keyspace.replicas, partition).map(|member| member.node).collect();
-            let lost = row.iter().filter(|node| is_lost(node)).count();
-            let gone = row.iter().filter(|node| losses.given_up.contains(node)).count();
-            let others = row.len() - lost - gone;
-            if gone > 0 && gone == row.len() {
-                losses.waiting.entry(partition.0).or_default();
-            }
-            // A lost copy needs so many others that every majority is met. An only copy has nobody to wait for.
-            if lost > 0 && row.len() > 1 && others < row.len() - row.len() / 2 {
-                let whole = row.iter().filter(|node| known.contains_key(node) && !is_lost(node));
-                losses.waiting.entry(partition.0).or_default().extend(whole);
-            }
-        }
+    losses.waiting = waiting(record, &known, &losses.given_up);
+    if !losses.given_up.is_empty() {
+        let members = record.roster.iter().map(|entry| entry.member);
+        let members = members.filter(|member| !losses.given_up.contains(&member.node)).collect();
+        let change = Change::GiveUp { nodes: losses.given_up.iter().copied().collect(), members };
+        losses.warnings = ring.warnings_of(&change).map_err(RingError::Refused)?;
     }
     losses.trees = known.values().flat_map(|copies| copies.gone.iter().copied()).collect();
     for tree in &losses.trees {
@@ -100,6 +94,37 @@ pub(crate) async fn find(shared: &Shared, given_up: &BTreeSet<NodeId>) -> Result
         }
     }
     Ok(losses)
+}
+
+/// See [`Losses::waiting`].
+fn waiting(
+    record: &Record,
+    known: &BTreeMap<NodeId, CopiesDescription>,
+    given_up: &BTreeSet<NodeId>,
+) -> BTreeMap<u16, BTreeSet<NodeId>> {
+    let mut waiting: BTreeMap<u16, BTreeSet<NodeId>> = BTreeMap::new();
+    // A removed node stays in its replica sets until they have moved, and is no source for a rebuild.
+    let is_gone = |node: &NodeId| given_up.contains(node) || record.entry(node).is_none();
+    for partition in (0..record.partitions).map(PartitionId) {
+        let is_lost = |node: &NodeId| known.get(node).is_some_and(|copies| copies.lost.contains(&partition));
+        let (mut needs_operator, mut sources) = (false, BTreeSet::new());
+        for profile in record.placement.profiles() {
+            let row: Vec<NodeId> =
+                record.placement.replicas(profile, partition).map(|member| member.node).collect();
+            needs_operator |= row.iter().all(is_gone) && row.iter().any(|node| given_up.contains(node));
+            // A lost replica needs enough intact ones to intersect every majority. An only replica has none to wait for.
+            if row.len() > 1 && row.iter().any(is_lost) {
+                let intact = || row.iter().filter(|node| !is_lost(node) && !is_gone(node));
+                needs_operator |= intact().count() < row.len() - row.len() / 2;
+                // Accepting a loss restricts the sources for all keyspaces of the partition, so each keeps its own.
+                sources.extend(intact().filter(|node| known.contains_key(node)));
+            }
+        }
+        if needs_operator {
+            waiting.insert(partition.0, sources);
+        }
+    }
+    waiting
 }
 
 pub(crate) async fn accept(shared: &Shared, losses: &Losses) -> Result<(), RingError> {

@@ -2,7 +2,7 @@
 
 use crate::changes::RingError;
 use crate::client::Shared;
-use crate::ring::{MemberChange, NodeName, Ring};
+use crate::ring::{MemberChange, NodeName, Ring, Warning};
 use anser_model::ring::{Change, ChangeError, ChangeId, MemberChanges};
 use anser_model::{NodeId, PartitionId};
 use anser_proto::admin::{AdminReply, AdminRequest};
@@ -26,6 +26,25 @@ pub struct PlannedMember {
 }
 
 impl Ring {
+    /// The data that these changes would lose and the data centres that they would create, or why they would be refused.
+    /// [`Client::change_members`](crate::Client::change_members) does not ask for confirmation, so check this first.
+    pub fn warnings(
+        &self,
+        changes: &[(NodeName, MemberChange)],
+        fewer_replicas: bool,
+    ) -> Result<Vec<Warning>, ChangeError> {
+        self.warnings_of(&Change::Members(MemberChanges {
+            changes: changes.to_vec(),
+            since: None,
+            fewer_replicas,
+        }))
+    }
+
+    pub(crate) fn warnings_of(&self, change: &Change) -> Result<Vec<Warning>, ChangeError> {
+        let next = self.record.next(ChangeId(0), change)?;
+        Ok(next.map(|next| self.record.warnings(&next)).unwrap_or_default())
+    }
+
     /// What these changes would move, by node: or why they can't be made. `stored` is how much each node holds, as
     /// [`Client::stored`](crate::Client::stored) tells it.
     pub fn plan(
@@ -51,19 +70,20 @@ impl Ring {
         let copies: u64 =
             held.iter().filter(|(node, _)| stored.contains_key(node)).map(|(_, count)| count).sum();
         let bytes_a_copy = stored.values().sum::<u64>().checked_div(copies).unwrap_or(0);
-        let mut planned: BTreeMap<NodeId, PlannedMember> = BTreeMap::new();
+        // A node and its replacement may have the same name, and then share an entry.
+        let name = |node: &NodeId| Some(next.entry(node).or(self.record.entry(node))?.name.clone());
+        let mut planned: BTreeMap<NodeName, PlannedMember> = BTreeMap::new();
         for (now, then) in rows {
-            for node in then.iter().filter(|node| !now.contains(node)) {
-                let taking = planned.entry(*node).or_default();
+            for name in then.iter().filter(|node| !now.contains(node)).filter_map(name) {
+                let taking = planned.entry(name).or_default();
                 taking.takes += 1;
                 taking.bytes += bytes_a_copy;
             }
-            for node in now.iter().filter(|node| !then.contains(node)) {
-                planned.entry(*node).or_default().gives += 1;
+            for name in now.iter().filter(|node| !then.contains(node)).filter_map(name) {
+                planned.entry(name).or_default().gives += 1;
             }
         }
-        let name = |node: &NodeId| Some(next.entry(node).or(self.record.entry(node))?.name.clone());
-        Ok(planned.into_iter().filter_map(|(node, planned)| Some((name(&node)?, planned))).collect())
+        Ok(planned)
     }
 }
 

@@ -4,11 +4,13 @@ use crate::attempt;
 use crate::changes::{RingError, is_old, order};
 use crate::client::Shared;
 use crate::pursuit::Answer;
-pub use anser_model::ring::{MemberChange, NodeName, Weight};
+pub use anser_model::ring::{Blocker, MemberChange, NodeName, Warning, Weight};
 use anser_model::ring::{MemberState, Record, Replicas};
 use anser_model::{KeyspaceName, NodeId, PartitionId, Step};
-use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::client::{ClientRequest, ClusterReply, Failure, Outcome};
+use anser_proto::gossip::PeerState;
 use anser_proto::{Body, Role};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a node may take to tell it.
@@ -30,6 +32,8 @@ pub struct RingMember {
     pub weight: u16,
     /// How many copies of partitions it holds, of the keyspace `default`.
     pub copies: usize,
+    /// Its partition replicas over all keyspaces. Keyspaces with the same replication setting share replica sets and count once.
+    pub replicas: usize,
     /// Whether it shall hold none.
     pub is_drained: bool,
     /// Whether it is no member any more once it holds none.
@@ -60,6 +64,13 @@ impl Ring {
         self.moving() == 0 && self.record.roster.iter().all(|entry| entry.state != MemberState::Leaving)
     }
 
+    /// Why the ring cannot settle while the members that `cluster` reports as dead stay down. Empty if they block nothing.
+    pub fn blockers(&self, cluster: &ClusterReply) -> Vec<Blocker> {
+        let dead = cluster.members.iter().filter(|member| member.state == PeerState::Dead);
+        let dead: BTreeSet<NodeId> = dead.map(|member| member.node).collect();
+        self.record.blockers(|node| !dead.contains(node))
+    }
+
     /// How many partitions there are.
     pub fn partitions(&self) -> u16 {
         self.record.partitions
@@ -76,11 +87,13 @@ impl Ring {
     pub fn members(&self) -> Vec<RingMember> {
         let held: Vec<NodeId> =
             (0..self.record.partitions).flat_map(|partition| self.row(partition)).collect();
+        let replicas = self.replica_counts();
         let roster = self.record.roster.iter();
         let member = roster.map(|entry| RingMember {
             name: entry.name.clone(),
             weight: entry.weight.get(),
             copies: held.iter().filter(|node| **node == entry.member.node).count(),
+            replicas: replicas.get(&entry.member.node).copied().unwrap_or(0),
             is_drained: entry.state != MemberState::Member,
             is_leaving: entry.state == MemberState::Leaving,
             is_away: entry.state == MemberState::Away,
@@ -88,6 +101,18 @@ impl Ring {
         let mut members: Vec<RingMember> = member.collect();
         members.sort_by(|a, b| a.name.cmp(&b.name));
         members
+    }
+
+    fn replica_counts(&self) -> BTreeMap<NodeId, usize> {
+        let (placement, mut counts) = (&self.record.placement, BTreeMap::new());
+        for profile in placement.profiles() {
+            for member in
+                (0..self.record.partitions).flat_map(|at| placement.replicas(profile, PartitionId(at)))
+            {
+                *counts.entry(member.node).or_default() += 1;
+            }
+        }
+        counts
     }
 
     fn row(&self, partition: u16) -> impl Iterator<Item = NodeId> + '_ {
