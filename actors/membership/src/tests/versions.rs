@@ -57,8 +57,8 @@ fn a_disk_that_could_not_take_the_conclusion_is_asked_again_a_minute_later() {
     let mut alone = Alone::speaking(1);
     alone.own(Feedback::LeftTo(Version::ONE));
     assert_eq!(concluded(&alone.run_ms(59_000)), None);
-    assert_eq!(concluded(&alone.run_ms(2_000)), Some(Version::TWO));
-    assert_eq!(told(&alone.own(Feedback::LeftTo(Version::TWO))), Some(Version::TWO));
+    assert_eq!(concluded(&alone.run_ms(2_000)), Some(Version::NEWEST));
+    assert_eq!(told(&alone.own(Feedback::LeftTo(Version::NEWEST))), Some(Version::NEWEST));
 }
 
 #[test]
