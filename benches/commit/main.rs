@@ -10,6 +10,8 @@
 
 #[path = "../asked/mod.rs"]
 mod asked;
+#[path = "../commit_log/mod.rs"]
+mod commit_log;
 
 use anser_machine::{Asker, DiskRequest, Feedback, LogRecord, Lsn, Version, Voided};
 use anser_model::ring::Within;
@@ -49,6 +51,7 @@ fn main() {
     println!(
         "group commit of puts of 100 bytes beside a raw append + fdatasync of the same bytes; lower quartiles"
     );
+    println!("commit log: {:?}", commit_log::selected());
     println!("records  groups     raw us   store us   ratio   store us/record");
     for (records, count) in groups {
         let (mut raw_times, mut store_times) = (Vec::with_capacity(count), Vec::with_capacity(count));
@@ -108,7 +111,8 @@ impl Store {
     fn open(dir: &Path) -> Store {
         let (sender, answers) = channel();
         let sink = Arc::new(Sink(Mutex::new(sender)));
-        let disk = Disk::open(dir, &DiskConfig::new(NODE, 1), sink).unwrap().disk;
+        let config = DiskConfig { commit_log: commit_log::selected(), ..DiskConfig::new(NODE, 1) };
+        let disk = Disk::open(dir, &config, sink).unwrap().disk;
         let handle = disk.handle();
         // As a node's folder is, once its cluster has been formed.
         handle.submit(SHARD, 1, vec![DiskRequest::LeaveTo(Version::NEWEST), DiskRequest::Recover]);

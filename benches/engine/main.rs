@@ -11,6 +11,8 @@
 
 #[path = "../asked/mod.rs"]
 mod asked;
+#[path = "../commit_log/mod.rs"]
+mod commit_log;
 mod floor;
 mod ours;
 mod report;

@@ -75,7 +75,11 @@ impl Ours {
         let sink = Arc::new(Sink(Mutex::new(sender)));
         // A third of all cache; a node gives sled a fifth.
         let sled_bytes = cache_bytes / 3;
-        let config = DiskConfig { cache_bytes: sled_bytes as u64, ..DiskConfig::new(NodeId([7; 16]), 1) };
+        let config = DiskConfig {
+            cache_bytes: sled_bytes as u64,
+            commit_log: crate::commit_log::selected(),
+            ..DiskConfig::new(NodeId([7; 16]), 1)
+        };
         let disk = Disk::open(dir, &config, sink).unwrap().disk;
         let limits = Limits { memtable_bytes, frozen_max: 2, cache_bytes: cache_bytes - sled_bytes };
         let mut ours = Ours {

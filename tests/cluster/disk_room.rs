@@ -1,5 +1,6 @@
 //! A disk that fills up: writes are refused in time and by name, reads and deletes go on, and it mends by itself.
 
+use crate::harness::commit_log::{CommitLog, FILES, SLED};
 use crate::harness::{READY_WITHIN, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::{Load, Plan};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -62,11 +63,21 @@ fn a_disk_that_fills_up_takes_deletes_and_mends_by_itself() {
     assert_eq!(cluster.anser(&["get", "after"]).exits(0).out, b"v");
 }
 
+#[test]
+fn node_restarts_intact_after_a_failed_write_to_the_sled_log() {
+    writes_fail(SLED);
+}
+
+#[test]
+fn node_restarts_intact_after_a_failed_write_to_the_file_log() {
+    writes_fail(FILES);
+}
+
 /// What a write left behind that the disk refused is known only once the store is read anew. So the process ends, and whoever
 /// supervises it starts it again.
-#[test]
-fn a_node_whose_disk_refuses_to_write_ends_and_comes_back_whole() {
-    let cluster = TestCluster::start();
+fn writes_fail(commit_log: CommitLog) {
+    let settings = vec![commit_log.setting()].leak();
+    let cluster = TestCluster::start_as(Setup { settings, ..Setup::default() });
     let load = Load::start(cluster.profile(), "meanwhile", Plan::default());
     load.go_on(WRITES);
     let before = cluster.nodes[1].pid();

@@ -1,6 +1,7 @@
 //! A real cluster for a test: `anser dev` on free ports in a folder of its own, ended when the test ends.
 
 mod command;
+pub mod commit_log;
 mod confined;
 mod pages;
 mod ports;

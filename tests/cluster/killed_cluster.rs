@@ -1,10 +1,13 @@
 //! A killed cluster: all processes get SIGKILL at once in the middle of writing, again and again.
 
+use crate::harness::commit_log::FILES;
 use crate::harness::{READY_WITHIN, Signal, TestCluster, block_on, is_alive, signal, wait_for};
 use crate::ledger::{Ledger, Load, Plan};
 use std::time::Duration;
 
 const ROUNDS: usize = 10;
+/// After every so many kills the nodes switch to the file log. After the next one they are back on sled: `anser dev` rewrites `node.toml`.
+const FILE_LOG_EVERY: usize = 4;
 /// Writes that are acknowledged before each kill, at least.
 const WRITES: u64 = 400;
 /// Short, since nobody answers after the kill.
@@ -39,6 +42,11 @@ fn every_acknowledged_write_is_there_after_all_nodes_are_killed() {
     for round in 0..ROUNDS {
         let load = Load::start(cluster.profile(), &format!("round-{round}"), PLAN);
         load.go_on(WRITES);
+        let has_files = cluster.nodes[0].folder.join("data").join(FILES.path).exists();
+        assert_eq!(has_files, round > 0, "the default is sled");
+        if round % FILE_LOG_EVERY == 0 {
+            cluster.nodes.iter().for_each(|node| FILES.configure(node));
+        }
         kill_all(&mut cluster, round % 2 == 1);
         let ledger = load.end();
         ledger.sound();

@@ -1,6 +1,7 @@
 //! `anser store check` and `store stat` on the folder of a real node: in use, sound, damaged in each of its files.
 
-use crate::harness::{ANSER, Said, TestCluster, run};
+use crate::harness::commit_log::{CommitLog, FILES, SLED};
+use crate::harness::{ANSER, Said, Setup, TestCluster, run};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,8 +31,18 @@ pub fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn a_folder_is_checked_from_outside() {
-    let mut cluster = TestCluster::start();
+fn directory_with_sled_log_is_checked_offline() {
+    check_offline(SLED);
+}
+
+#[test]
+fn directory_with_file_log_is_checked_offline() {
+    check_offline(FILES);
+}
+
+fn check_offline(commit_log: CommitLog) {
+    let settings = vec![commit_log.setting()].leak();
+    let mut cluster = TestCluster::start_as(Setup { settings, ..Setup::default() });
     let row =
         |number: usize| format!("{{\"key\":\"row-{number:04}\",\"value\":\"value of row {number:04}\"}}");
     let rows: Vec<String> = (0..ROWS).map(row).collect();
@@ -45,7 +56,7 @@ fn a_folder_is_checked_from_outside() {
 
     sound(&node, &data);
     stat(&data);
-    damaged(&data);
+    damaged(&data, commit_log);
 }
 
 fn sound(node: &Path, data: &Path) {
@@ -80,14 +91,14 @@ fn stat(data: &Path) {
     assert!(["SHARD", "LOG SEGMENT", "PARTITION", "SLOT"].iter().all(|head| text.contains(head)), "{text}");
 }
 
-fn damaged(data: &Path) {
+fn damaged(data: &Path, commit_log: CommitLog) {
     let value = b"value of row 0123";
     let places_in = |content: &[u8]| -> Vec<usize> {
         (0..content.len().saturating_sub(value.len()))
             .filter(|at| content[*at..].starts_with(value))
             .collect()
     };
-    let log = contents(&data.join("store/segments")).into_iter();
+    let log = contents(data).into_iter().filter(|(file, _)| file.starts_with(data.join(commit_log.path)));
     let mut log = log.map(|(file, content)| (file, places_in(&content)));
     let (file, places) =
         log.find(|(_, places)| !places.is_empty()).expect("the value lies in the log as it is");

@@ -12,6 +12,7 @@ mod size;
 pub use paths::{locate, locate_typed};
 pub use size::ByteSize;
 
+use crate::disk::CommitLog;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::ring::{DcName, NodeName, Weight, ZoneName};
 use anser_quic::HostPort;
@@ -74,6 +75,8 @@ pub struct Config {
     pub disk_reserve_bytes: u64,
     /// In how long all tables are read and written anew; none if they never are.
     pub scrub_within: Option<Duration>,
+    /// Where the commit log is written.
+    pub commit_log: CommitLog,
     /// What to log: a level, or a filter such as `info,anser_quic=debug`.
     pub log_level: String,
     /// How to log.
@@ -195,6 +198,7 @@ impl Config {
             max_inflight: raw.limits.max_inflight.map_or(INFLIGHT_DEFAULT, |count| count.get()),
             disk_reserve_bytes: raw.limits.disk_reserve.map_or(256 << 20, |size| size.0),
             scrub_within: raw.limits.scrub.map_or(Some(SCRUB_WITHIN_DEFAULT), |scrub| scrub.0),
+            commit_log: raw.storage.commit_log.unwrap_or_default(),
             log_level: raw.log.level.unwrap_or_else(|| "info".to_owned()),
             log_format: raw.log.format.unwrap_or(LogFormat::Text),
             strays: Vec::new(),

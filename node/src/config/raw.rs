@@ -1,6 +1,7 @@
 //! The file's own shape, before anything is made of it: every key optional, unknown ones refused.
 
 use super::{ByteSize, LogFormat};
+use crate::disk::CommitLog;
 use crate::duration::OrOff;
 use anser_model::ring::{DcName, NodeName, Weight, ZoneName};
 use anser_quic::HostPort;
@@ -39,15 +40,17 @@ section!(Limits {
     disk_reserve: ByteSize,
     scrub: OrOff
 });
+section!(Storage { commit_log: CommitLog });
 section!(Log { level: String, format: LogFormat });
 
 /// The names of the sections and of their keys, as files and the environment have them.
-pub(super) const SETTINGS: [(&str, &[&str]); 6] = [
+pub(super) const SETTINGS: [(&str, &[&str]); 7] = [
     ("node", Node::KEYS),
     ("listen", Listen::KEYS),
     ("cluster", Cluster::KEYS),
     ("tls", Tls::KEYS),
     ("limits", Limits::KEYS),
+    ("storage", Storage::KEYS),
     ("log", Log::KEYS),
 ];
 
@@ -60,6 +63,7 @@ pub(super) struct Raw {
     pub(super) cluster: Cluster,
     pub(super) tls: Tls,
     pub(super) limits: Limits,
+    pub(super) storage: Storage,
     pub(super) log: Log,
 }
 
@@ -90,6 +94,7 @@ impl Raw {
         self.cluster.overlay(over.cluster);
         self.tls.overlay(over.tls);
         self.limits.overlay(over.limits);
+        self.storage.overlay(over.storage);
         self.log.overlay(over.log);
         Ok(())
     }

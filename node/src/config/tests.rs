@@ -1,6 +1,6 @@
 //! What the settings accept, and what they say when they don't.
 
-use super::{Config, LogFormat};
+use super::{CommitLog, Config, LogFormat};
 use std::path::Path;
 use std::time::Duration;
 
@@ -61,9 +61,19 @@ fn the_environment_goes_over_the_file() {
 }
 
 #[test]
+fn commit_log_is_sled_unless_configured() {
+    let files = format!("{GOOD}[storage]\ncommit_log = \"files\"\n");
+    let overridden = |text, value| parse(text, &[("ANSER_STORAGE_COMMIT_LOG", value)]).unwrap().commit_log;
+    assert_eq!(parse(GOOD, &[]).unwrap().commit_log, CommitLog::Sled);
+    assert_eq!(parse(&files, &[]).unwrap().commit_log, CommitLog::Files);
+    assert_eq!(overridden(GOOD, "files"), CommitLog::Files);
+    assert_eq!(overridden(&files, "sled"), CommitLog::Sled);
+}
+
+#[test]
 fn every_mistake_is_one_line_that_names_it() {
     type Case = (&'static str, &'static [(&'static str, &'static str)], &'static [&'static str]);
-    let cases: [Case; 11] = [
+    let cases: [Case; 13] = [
         ("[node]\nnmae = \"n1\"\n", &[], &["/etc/anser/node.toml:2", "nmae", "unknown field"]),
         ("[nod]\nname = \"n1\"\n", &[], &["/etc/anser/node.toml:1", "nod"]),
         ("[node]\nname = \"N 1\"\n", &[], &["node.toml:2", "name"]),
@@ -73,6 +83,8 @@ fn every_mistake_is_one_line_that_names_it() {
         ("[limits]\nmemory = \"lots\"\n", &[], &["node.toml:2", "memory", "no size"]),
         ("[limits]\nscrub = \"never\"\n", &[], &["node.toml:2", "scrub", "30d", "off"]),
         ("[node]\nname = \"n1\"\n", &[], &["[listen] quic is missing"]),
+        ("[storage]\ncommit_log = \"file\"\n", &[], &["node.toml:2", "commit_log", "`sled` or `files`"]),
+        (GOOD, &[("ANSER_STORAGE_COMMIT_LOG", "wal")], &["ANSER_STORAGE_COMMIT_LOG", "`sled` or `files`"]),
         (GOOD, &[("ANSER_NODE_WIEGHT", "2")], &["ANSER_NODE_WIEGHT", "unknown field"]),
         (GOOD, &[("ANSER_LIMITS_MEMORY", "1MiB")], &["[limits] memory", "128MiB"]),
     ];

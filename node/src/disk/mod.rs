@@ -10,7 +10,7 @@
 //! - `handle`, which takes requests, and `threads`, which carry them out; beside them `inspect`, which looks at a closed folder
 //! - `store`: what the threads share
 //! - `port`, with their queues and where answers go; `folder`, with `witness`: what lies beside the store; `background`
-//! - `store_trees`: where what is stored; below it `sled_trees`, all that deals with sled and its files, and `segment_files`, the log's
+//! - `store_trees`: where what is stored; below it `sled_trees`, all that deals with sled and its files, and `segment_files`, the opt-in file log
 //! - `jobs`, `config`, and what knows nothing of stores: queues, retries, time slices, syncs, the disk's room and how slow it is
 //!
 //! Keeps: nothing is answered durable before a completed flush and `fdatasync`; after a failed write or sync nothing is written
@@ -44,7 +44,7 @@ mod witness;
 #[cfg(test)]
 mod tests;
 
-pub use config::DiskConfig;
+pub use config::{CommitLog, DiskConfig};
 pub use folder::{FORMAT, OpenError, set_aside, set_aside_before};
 pub use handle::DiskHandle;
 pub use port::FeedbackSink;

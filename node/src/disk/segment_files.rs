@@ -1,6 +1,6 @@
-//! The log's segments, each in a file of its own: segment 17 is in `store/segments/17`.
+//! The commit log with `[storage] commit_log = "files"`: segment 17 is in `store/segments/17`.
 //!
-//! Why not in sled, where tables and slots are: a group of the log takes one write and one `fdatasync` here. sled wakes four threads for
+//! It is faster than the default log in sled: a group of the log takes one write and one `fdatasync` here. sled wakes four threads for
 //! it, and waits for the disk twice. A segment that is no longer needed leaves its file to a later one, which then is written to
 //! and synced without any change of the file system's own.
 //!
@@ -183,15 +183,27 @@ impl SegmentFiles {
         Ok(())
     }
 
-    /// Copies all as they are now, and tells where, and how many bytes of each are durable.
+    /// Returns preallocated space to the file system: the spare file, and the unwritten end of each open segment.
+    pub fn trim(&self) -> Result<(), StoreError> {
+        self.guard(|| {
+            let mut has_spare = lock(&self.has_spare);
+            if std::mem::take(&mut *has_spare) {
+                fs::remove_file(self.dir.join(SPARE))?;
+            }
+            self.all().iter().try_for_each(|(_, file)| file.trim())
+        })
+    }
+
+    /// No file is written, synced, created or removed while this is held.
     #[cfg(test)]
-    pub fn copy_to(&self, dir: &std::path::Path) -> Vec<(PathBuf, u64)> {
-        fs::create_dir_all(dir).unwrap();
-        let copy = |(segment, file): (u64, Arc<SegmentFile>)| {
-            let to = dir.join(segment.to_string());
-            file.copy_to(&to).map(|durable| (to, durable))
-        };
-        self.all().into_iter().filter_map(copy).collect()
+    pub fn still(&self) -> impl Sized {
+        (lock(&self.written), lock(&self.has_spare))
+    }
+
+    /// Whether a sync was issued for every record.
+    #[cfg(test)]
+    pub fn is_synced(&self) -> bool {
+        self.all().iter().all(|(_, file)| file.is_synced())
     }
 
     /// The store has stopped: nothing more is written.

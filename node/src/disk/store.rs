@@ -8,6 +8,7 @@ mod tables;
 pub(super) use tables::listed;
 
 use super::background::BackgroundTrees;
+use super::config::CommitLog;
 use super::folder::Identity;
 use super::port::Port;
 use super::space::try_to_write;
@@ -29,6 +30,7 @@ pub(super) struct Store {
     pub port: Arc<Port>,
     pub trees: StoreTrees,
     pub log_bytes_max: u64,
+    configured_log: CommitLog,
     dir: PathBuf,
     merge_free_bytes_min: u64,
     /// What the log held at the start, until each shard is read back.

@@ -1,6 +1,6 @@
-//! A store's trees: the log's segments in [files of their own](super::segment_files), all else [in sled](super::sled_trees).
+//! A store's trees: all [in sled](super::sled_trees), except for commit log segments that are [files](super::segment_files).
 //!
-//! A folder that the build before may open has its log in sled too. So a segment is where it was begun, until it goes.
+//! A segment stays where it was created until it is dropped, so `[storage] commit_log` can change at any restart without a migration.
 //!
 //! Keeps: of what was written to a part, a crash leaves what was written first, whichever of the two it is in.
 
@@ -169,18 +169,16 @@ mod tests {
         };
         *trees.sled.databases()[0].watched.lock().unwrap() = Some(Box::new(count));
         let in_log = |number: u64| trees.put(TreeName::Log(1), &number.to_be_bytes(), b"record").unwrap();
-        let durable = || trees.segments.copy_to(&folder.path().join("copy"))[0].1;
+        let synced = || (syncs.load(Ordering::Relaxed), trees.segments.is_synced());
 
-        let empty = durable();
         in_log(0);
-        assert_eq!((syncs.load(Ordering::Relaxed), durable()), (0, empty), "nothing is written before it");
+        assert_eq!(synced(), (0, false), "nothing is written before it");
         trees.put(TreeName::Slots, b"slot", b"1").unwrap();
-        let first = durable();
-        assert!(first > empty);
+        assert_eq!(synced(), (0, true));
         in_log(1);
-        assert_eq!((syncs.load(Ordering::Relaxed), durable()), (1, first));
+        assert_eq!(synced(), (1, false));
         trees.remove(TreeName::Slots, b"slot").unwrap();
-        assert!(durable() > first);
+        assert_eq!(synced(), (1, true));
     }
 
     #[test]

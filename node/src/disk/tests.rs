@@ -1,6 +1,7 @@
 //! A node's folder as the tests use it: requests, and waits for their answers.
 
 mod block_reader;
+mod commit_logs;
 mod conformance;
 mod damage;
 mod folders;
@@ -9,7 +10,7 @@ mod killed;
 mod power;
 mod read_only;
 
-use super::store_trees::{SEGMENTS, StoreTrees};
+use super::store_trees::StoreTrees;
 use super::*;
 use anser_machine::{
     Asker, DiskRequest, Feedback, Frozen, Group, LogRecord, Lsn, SlotName, Stored, StoredTable, TableId,
@@ -26,6 +27,7 @@ use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
 const NODE: NodeId = NodeId([7; 16]);
+const COMMIT_LOGS: [CommitLog; 2] = [CommitLog::Sled, CommitLog::Files];
 /// How long a test waits for an answer: syncs may be slow, and the machine busy.
 const WAIT: Duration = Duration::from_secs(120);
 
@@ -84,6 +86,10 @@ fn config() -> DiskConfig {
     DiskConfig { cache_bytes: 4 << 20, ..DiskConfig::new(NODE, 2) }
 }
 
+fn config_for(commit_log: CommitLog) -> DiskConfig {
+    DiskConfig { commit_log, ..config() }
+}
+
 fn open_with(dir: &Path, config: &DiskConfig) -> Result<Node, OpenError> {
     let answers = Arc::new(Answers::default());
     let opened = Disk::open(dir, config, answers.clone())?;
@@ -93,6 +99,13 @@ fn open_with(dir: &Path, config: &DiskConfig) -> Result<Node, OpenError> {
 
 fn open(dir: &Path) -> Node {
     open_with(dir, &config()).unwrap()
+}
+
+/// Opens a directory and raises it to the newest format, in which `commit_log` takes effect.
+fn open_with_log(dir: &Path, commit_log: CommitLog) -> Node {
+    let node = open_with(dir, &config_for(commit_log)).unwrap();
+    assert_eq!(formats::leave_to(&node, Version::NEWEST), Version::NEWEST);
+    node
 }
 
 impl Node {
@@ -191,7 +204,7 @@ impl Node {
     fn copy(&self, from: &Path, to: &Path) {
         let _unchanged = self.opened.disk.store.as_ref().unwrap().manifest();
         copy_witness(from, to);
-        self.trees().segments.copy_to(&to.join("store").join(SEGMENTS));
+        let _still = self.trees().segments.still();
         copy(from, to);
     }
 
@@ -207,10 +220,7 @@ fn copy(from: &Path, to: &Path) {
         let entry = entry.unwrap();
         let target = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
-            // The log's files are copied one by one while they are written.
-            if !(target.ends_with(SEGMENTS) && target.exists()) {
-                copy(&entry.path(), &target);
-            }
+            copy(&entry.path(), &target);
         } else if !target.exists() {
             std::fs::copy(entry.path(), target).unwrap();
         }

@@ -24,6 +24,7 @@ pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>
     let budget = Budget::of(config.memory_bytes, shards);
     let wanted = DiskConfig {
         cache_bytes: budget.sled,
+        commit_log: config.commit_log,
         log_bytes_max: budget.log,
         merge_free_bytes_min: room::merge_free_bytes_min(reserve(config, shards)),
         ..DiskConfig::new(node, shards)

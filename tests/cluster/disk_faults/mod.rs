@@ -3,10 +3,12 @@
 //!
 //! sled opens its files itself, so the faults come from beneath: `faulty.c` is compiled, and preloaded into the nodes.
 
+use crate::harness::commit_log::{CommitLog, FILES, SLED};
 use crate::harness::{ANSER, READY_WITHIN, Setup, TestCluster, TestNode, block_on, http_get, run, wait_for};
 use crate::ledger::{Load, Plan, keyspace, name};
 use crate::store_check::contents;
 use anser_client::{Client, GetOptions, Level, PutOptions};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -37,10 +39,11 @@ const HANG_SEEN_WITHIN: Duration = Duration::from_secs(90);
 struct Faulty {
     rules: PathBuf,
     folder: TempDir,
+    commit_log: CommitLog,
 }
 
 impl Faulty {
-    fn new() -> Faulty {
+    fn new(commit_log: CommitLog) -> Faulty {
         let folder = TempDir::new().unwrap();
         let mut compiler = Command::new("cc");
         compiler
@@ -49,17 +52,19 @@ impl Faulty {
             .arg(SOURCE)
             .arg("-ldl");
         run(compiler, b"").exits(0);
-        Faulty { rules: folder.path().join("rules"), folder }
+        Faulty { rules: folder.path().join("rules"), folder, commit_log }
     }
 
     /// What a process is to have in its environment.
-    fn settings(&self) -> [(&'static str, String); 3] {
+    fn settings(&self) -> [(&'static str, String); 4] {
+        let (log_variable, log) = self.commit_log.setting();
         let text = |path: &Path| path.to_str().unwrap().to_owned();
         let library = text(&self.folder.path().join(LIBRARY));
         [
             ("LD_PRELOAD", library),
             ("FAULTY_RULES", text(&self.rules)),
             ("ANSER_LIMITS_MEMORY", MEMORY.to_owned()),
+            (log_variable, log.to_owned()),
         ]
     }
 
@@ -122,7 +127,7 @@ fn log_of(node: &TestNode) -> String {
 
 #[test]
 fn replicas_whose_common_disk_refuses_reads_for_a_while_lose_nothing() {
-    let disk = Faulty::new();
+    let disk = Faulty::new(SLED);
     let mut cluster = TestCluster::start_as(disk.setup(&[]));
     block_on(async { write_all(&cluster.client().await).await });
     // What is in tables is read from the disk then.
@@ -150,20 +155,29 @@ fn replicas_whose_common_disk_refuses_reads_for_a_while_lose_nothing() {
 }
 
 #[test]
-fn a_store_that_can_not_be_read_is_not_opened_and_not_written_to() {
-    let disk = Faulty::new();
+fn unreadable_store_with_sled_log_is_neither_opened_nor_written() {
+    start_on_unreadable_store(SLED);
+}
+
+#[test]
+fn unreadable_store_with_file_log_is_neither_opened_nor_written() {
+    start_on_unreadable_store(FILES);
+}
+
+fn start_on_unreadable_store(commit_log: CommitLog) {
+    let disk = Faulty::new(commit_log);
     let mut cluster = TestCluster::start_as(disk.setup(&["--nodes", "1"]));
     block_on(async { write_all(&cluster.client().await).await });
     cluster.stop();
     let folder = cluster.nodes[0].folder.clone();
     let store = folder.join("data/store");
     let before = contents(&store);
-    let in_log = before
-        .iter()
-        .filter(|(path, _)| path.starts_with(store.join("segments")) && !path.ends_with("spare"));
+    let in_log = before.iter().filter(|(path, _)| {
+        path.starts_with(folder.join("data").join(commit_log.path)) && !path.ends_with("spare")
+    });
     let (segment, _) = in_log.max_by_key(|(_, content)| content.len()).unwrap();
     // Their heads, and something within them.
-    for file in [&store.join("log/db"), &store.join("tables/db"), segment] {
+    for file in BTreeSet::from([&store.join("log/db"), &store.join("tables/db"), segment]) {
         for at in [0, before[file].len() as u64 / 4] {
             let file = file.strip_prefix(&folder).unwrap().display();
             disk.begin("pread", &format!("{file}"), (at, at + 1), EIO);
@@ -183,14 +197,14 @@ fn a_store_that_can_not_be_read_is_not_opened_and_not_written_to() {
 }
 
 /// One node's log can't be synced for a while, amid writes: that process ends, and nothing is lost.
-fn syncs_fail(what: u32, meanwhile: impl FnOnce(&TestNode)) {
-    let disk = Faulty::new();
+fn syncs_fail(commit_log: CommitLog, what: u32, meanwhile: impl FnOnce(&TestNode)) {
+    let disk = Faulty::new(commit_log);
     let cluster = TestCluster::start_as(disk.setup(&[]));
     let load = Load::start(cluster.profile(), "meanwhile", Plan::default());
     load.go_on(WRITES);
     let node = &cluster.nodes[1];
     let before = node.pid();
-    disk.begin("sync", &format!("{}/data/store/segments/", node.name), ALL, what);
+    disk.begin("sync", &format!("{}/data/{}", node.name, commit_log.path), ALL, what);
     meanwhile(node);
     wait_for("it has ended, and is started anew", READY_WITHIN, || node.pid() != before);
     disk.end();
@@ -203,8 +217,18 @@ fn syncs_fail(what: u32, meanwhile: impl FnOnce(&TestNode)) {
 }
 
 #[test]
-fn a_node_whose_disk_hangs_says_so_and_ends() {
-    syncs_fail(HANGS, |node| {
+fn node_reports_a_hanging_sled_log_and_exits() {
+    syncs_hang(SLED);
+}
+
+#[test]
+#[ignore = "takes over a minute"]
+fn node_reports_a_hanging_file_log_and_exits() {
+    syncs_hang(FILES);
+}
+
+fn syncs_hang(commit_log: CommitLog) {
+    syncs_fail(commit_log, HANGS, |node| {
         let live = || http_get(node.http, "/live");
         wait_for("it says that its disk hangs", HANG_SEEN_WITHIN, || {
             live()
@@ -214,6 +238,11 @@ fn a_node_whose_disk_hangs_says_so_and_ends() {
 }
 
 #[test]
-fn a_node_whose_log_can_not_be_synced_ends() {
-    syncs_fail(EIO, |_| ());
+fn node_exits_when_syncing_the_sled_log_fails() {
+    syncs_fail(SLED, EIO, |_| ());
+}
+
+#[test]
+fn node_exits_when_syncing_the_file_log_fails() {
+    syncs_fail(FILES, EIO, |_| ());
 }

@@ -265,21 +265,23 @@ impl SegmentFile {
         self.tail().file.iter().for_each(forget_unwritten);
     }
 
-    /// Copies it as it is now, and tells how many bytes of it are durable; none if it was removed meanwhile.
-    #[cfg(test)]
-    pub fn copy_to(&self, to: &std::path::Path) -> Option<u64> {
-        let tail = self.tail();
-        match std::fs::copy(&self.path, to) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
-            copied => copied.unwrap(),
-        };
-        let Some(file) = &tail.file else { return Some(tail.length) };
-        let mut reader = Reader { file, label: self.label, content: Vec::new() };
-        let mut end = End::default();
-        while end.records < tail.durable {
-            end.pass(&reader.record(end).unwrap().unwrap());
+    /// Truncates an open segment's file after its last record.
+    pub fn trim(&self) -> io::Result<()> {
+        let mut tail = self.tail();
+        if let Some(file) = &tail.file
+            && tail.end.at < tail.length
+        {
+            file.set_len(tail.end.at)?;
+            tail.length = tail.end.at;
         }
-        Some(end.at)
+        Ok(())
+    }
+
+    /// Whether a sync was issued for every record.
+    #[cfg(test)]
+    pub fn is_synced(&self) -> bool {
+        let tail = self.tail();
+        tail.durable == tail.end.records
     }
 
     /// Visits the records that were written before, by their numbers. More may be written meanwhile.

@@ -64,6 +64,7 @@ impl Store {
             next_table: AtomicU64::new(opened.manifest.next_table),
             trees,
             log_bytes_max: config.log_bytes_max,
+            configured_log: config.commit_log,
             dir: folder.dir().to_path_buf(),
             merge_free_bytes_min: config.merge_free_bytes_min,
             unflushed: Mutex::new(opened.unflushed),

@@ -1,6 +1,7 @@
 //! The log's segments: the next one is laid out before it is needed, and one goes once tables hold all that is in it.
 
 use super::{Store, lock};
+use crate::disk::config::CommitLog;
 use anser_machine::{LogRecord, Lsn};
 use anser_proto::Version;
 use anser_storage::store::{Manifest, Part, Segments, StoreError, TreeName, TreeStore as _, log, recovery};
@@ -36,7 +37,11 @@ impl Store {
             self.trees.drop_tree(TreeName::Log(segment))?;
             self.segments().remove(segment);
         }
-        Ok(())
+        match self.configured_log {
+            // After a switch from files, no segment would reuse the spare file.
+            CommitLog::Sled => self.trees.segments.trim(),
+            CommitLog::Files => Ok(()),
+        }
     }
 
     /// Lays out the segment that comes next, unless there is one.
@@ -65,9 +70,9 @@ impl Store {
         Ok(())
     }
 
-    /// Whether the log goes on in files: builds that know the folder's first format read it in sled only.
+    /// Whether new segments are files. Not while 0.1.0 may still open the directory: it reads the log from sled only.
     fn logs_in_files(&self) -> bool {
-        lock(&self.identity).left_to >= Version::TWO
+        self.configured_log == CommitLog::Files && lock(&self.identity).left_to >= Version::TWO
     }
 
     /// Whether a segment was begun in sled, and the log goes on in files.

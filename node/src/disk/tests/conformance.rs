@@ -18,11 +18,15 @@ const PATIENCE: Duration = Duration::from_secs(20);
 pub struct OnDisk {
     pub node: Node,
     pub dir: PathBuf,
+    /// The commit logs of the following starts, in rotation.
+    pub logs: Vec<CommitLog>,
 }
 
 impl OnDisk {
-    pub fn open(dir: PathBuf) -> OnDisk {
-        OnDisk { node: open(&dir), dir }
+    pub fn open(dir: PathBuf, mut logs: Vec<CommitLog>) -> OnDisk {
+        let node = open_with(&dir, &config_for(logs[0])).unwrap();
+        logs.rotate_left(1);
+        OnDisk { node, dir, logs }
     }
 
     /// Where it goes on after a crash.
@@ -44,31 +48,33 @@ impl Port for OnDisk {
 
     fn reopened(self) -> OnDisk {
         self.node.close();
-        OnDisk::open(self.dir)
+        OnDisk::open(self.dir, self.logs)
     }
 
     fn killed(self) -> OnDisk {
         let left = self.next_dir();
         self.node.copy(&self.dir, &left);
         self.node.close();
-        OnDisk::open(left)
+        OnDisk::open(left, self.logs)
     }
 }
 
 /// The engine of a folder's shard 0.
 pub fn open_shard(dir: &Path, config: &DiskConfig, limits: Limits) -> Result<Shard<OnDisk>, Refused> {
     let node = open_with(dir, config).map_err(|_| Refused)?;
-    Shard::over(OnDisk { node, dir: dir.to_path_buf() }, limits)
+    Shard::over(OnDisk { node, dir: dir.to_path_buf(), logs: vec![config.commit_log] }, limits)
 }
 
 #[test]
 fn a_folder_answers_as_all_disks_do() {
     let temporary = tempfile::tempdir().unwrap();
     let mut folders = 0;
-    disk::check(|| {
-        folders += 1;
-        OnDisk::open(temporary.path().join(format!("{folders}")))
-    });
+    for commit_log in COMMIT_LOGS {
+        disk::check(|| {
+            folders += 1;
+            OnDisk::open(temporary.path().join(format!("{folders}")), vec![commit_log])
+        });
+    }
 }
 
 /// What an inspection says is damaged.
@@ -90,9 +96,15 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 12, max_shrink_iters: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_folder_is_a_map(steps in prop::collection::vec(any::<[u32; 3]>(), 1..120)) {
+    fn a_folder_is_a_map(
+        steps in prop::collection::vec(any::<[u32; 3]>(), 1..120),
+        logs in prop::collection::vec(prop::sample::select(&COMMIT_LOGS), 1..4),
+        version in prop::sample::select(&Version::ALL),
+    ) {
         let temporary = tempfile::tempdir().unwrap();
-        let OnDisk { node, dir } = model::check(OnDisk::open(temporary.path().join("data")), steps);
+        let mut opened = OnDisk::open(temporary.path().join("data"), logs);
+        disk::leave_to(&mut opened, version);
+        let OnDisk { node, dir, .. } = model::check(opened, steps);
         node.close();
         prop_assert_eq!(told(&dir), Vec::<String>::new());
     }

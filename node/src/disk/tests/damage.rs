@@ -6,15 +6,16 @@
 //! the segment that was hit and goes on with the next; and nothing, where the bytes held nothing.
 
 use super::conformance::{open_shard, told};
-use super::{NODE, SlotName, TableId, WAIT, config, copy, open_with};
-use crate::disk::DiskConfig;
+use super::{NODE, SlotName, TableId, WAIT, config, config_for, copy, open_with};
 use crate::disk::sled_trees::{DATABASES, SledTrees};
 use crate::disk::store_trees::{SEGMENTS, StoreTrees};
+use crate::disk::{CommitLog, DiskConfig};
+use anser_machine::Voided;
 use anser_proto::Version;
 use anser_storage::conformance::disk::leave_to;
 use anser_storage::conformance::shard::{key, noise, state};
 use anser_storage::store::{Manifest, TableEntry, TreeName, TreeStore};
-use anser_storage::{Limits, StoreKey};
+use anser_storage::{Limits, StoreKey, record};
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -50,8 +51,11 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
     let mut slots = [Bytes::new(), Bytes::new()];
     // Twice, so that sled has written a snapshot, and over several of its segments. Then the log has files of its own.
     for round in 0..3 {
-        let mut shard = open_shard(&dir, &config(), LIMITS).unwrap();
+        let mut shard = open_shard(&dir, &config_for(CommitLog::Files), LIMITS).unwrap();
         if round == 2 {
+            // The other shard never flushes this record, so a segment in sled stays live beside the files.
+            shard.disk.node.append(1, 1, record::encode(&key(0), &state(0, 6000), Voided::NOTHING).bytes);
+            shard.disk.node.answers.durable(1, 1);
             leave_to(&mut shard.disk, Version::TWO);
         }
         for number in 0..KEYS {
@@ -321,10 +325,14 @@ fn a_byte_changed_in_every_copy_of_what_counts_is_told() {
         let (first, last) = (of_tree.first().cloned(), of_tree.last().cloned());
         values.extend(first.into_iter().chain(last));
     }
+    let in_files = trees.segments.segments();
+    assert!(!in_files.is_empty() && in_files.len() < manifest.segments.len(), "both logs have segments");
     drop(trees);
     let path_of = |dir: &Path, name: TreeName| match name {
-        TreeName::Log(segment) => dir.join("store").join(SEGMENTS).join(segment.to_string()),
-        TreeName::Slots => db(dir, DATABASES[0]),
+        TreeName::Log(segment) if in_files.contains(&segment) => {
+            dir.join("store").join(SEGMENTS).join(segment.to_string())
+        }
+        TreeName::Log(_) | TreeName::Slots => db(dir, DATABASES[0]),
         TreeName::Manifest | TreeName::Table(_) => db(dir, DATABASES[1]),
     };
     let mut hit = HashSet::new();

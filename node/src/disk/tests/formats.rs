@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn leave_to(node: &Node, version: Version) -> Version {
+pub fn leave_to(node: &Node, version: Version) -> Version {
     node.handle.submit(Asker::Control, 1, vec![DiskRequest::LeaveTo(version)]);
     node.answers.wait(Asker::Control, |feedback| match feedback {
         Feedback::LeftTo(version) => Some(*version),
@@ -44,13 +44,14 @@ fn a_folder_whose_identity_cannot_be_written_now_goes_on_and_is_left_later() {
 #[test]
 fn a_log_goes_on_in_files_and_is_read_back_from_wherever_it_is() {
     let (guard, dir) = folder();
-    let node = open(&dir);
+    let node = open_with(&dir, &config_for(CommitLog::Files)).unwrap();
     let lot = noise(1, 1 << 20);
     let append = |range: std::ops::RangeInclusive<u64>| {
         range.clone().for_each(|lsn| node.append(0, lsn, lot.clone()));
         node.answers.durable(0, *range.end());
     };
     append(1..=10);
+    assert!(node.trees().segments.segments().is_empty(), "0.1.0 reads the log from sled only");
     assert_eq!(leave_to(&node, Version::TWO), Version::TWO);
     append(11..=100);
     assert!(node.trees().segments.segments().len() >= 3);

@@ -19,9 +19,13 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 /// Rounds unless told.
-const ROUNDS: u64 = 8;
+const ROUNDS: u64 = 12;
 /// Says which folder the process is to write to.
 const FOLDER: &str = "ANSER_KILLED_FOLDER";
+/// Set if the process is to write its commit log to files.
+const FILE_LOG: &str = "ANSER_KILLED_FILE_LOG";
+/// The commit log of each round, in rotation. Each log is recovered by itself and by the other one.
+const LOGS: [CommitLog; 4] = [CommitLog::Sled, CommitLog::Files, CommitLog::Files, CommitLog::Sled];
 /// Where the process says how far it was told that all is durable.
 const TOLD: &str = "told";
 const KEYS: u64 = 3_000;
@@ -31,8 +35,8 @@ const TABLES_MAX: usize = 60;
 const BUSY: Occasion = Occasion { idle: false, short: false, free_bytes: u64::MAX };
 /// Writes that are not durable yet, at most.
 const AHEAD: u64 = 500;
-/// With this write the folder is left to builds of today.
-const LEFT_AT: u64 = 4_000;
+/// With this write the folder is left to builds of today; again with its multiples, in case a kill came first.
+const LEFT_AT: u64 = 2_000;
 /// More writes than the memtables hold: once they are durable, a table has been written.
 const FLUSHED: u64 = 3_000;
 
@@ -87,9 +91,9 @@ struct Shard {
 }
 
 impl Shard {
-    fn open(dir: &Path) -> Shard {
+    fn open(dir: &Path, commit_log: CommitLog) -> Shard {
         let (sender, answers) = mpsc::channel();
-        let config = DiskConfig { cache_bytes: 1 << 20, ..DiskConfig::new(NODE, 1) };
+        let config = DiskConfig { cache_bytes: 1 << 20, commit_log, ..DiskConfig::new(NODE, 1) };
         let opened = Disk::open(dir, &config, Arc::new(Channel(sender))).unwrap();
         let handle = opened.disk.handle();
         let limits = Limits { memtable_bytes: 300_000, frozen_max: 2, cache_bytes: 1 << 20 };
@@ -141,7 +145,7 @@ impl Shard {
     }
 
     fn write(&mut self) {
-        if self.next == LEFT_AT {
+        if self.next.is_multiple_of(LEFT_AT) {
             self.ask(Asker::Control, DiskRequest::LeaveTo(Version::TWO));
         }
         let (key, lsn) = (key_of(self.next), Lsn(self.next));
@@ -229,7 +233,8 @@ impl Shard {
 
 /// The process that is killed: writes for ever, and says how far it was told that all is durable.
 fn write_until_killed(dir: &Path) -> ! {
-    let mut shard = Shard::open(&dir.join("data"));
+    let commit_log = std::env::var_os(FILE_LOG).map_or(CommitLog::Sled, |_| CommitLog::Files);
+    let mut shard = Shard::open(&dir.join("data"), commit_log);
     let told = File::options().write(true).open(dir.join(TOLD)).unwrap();
     loop {
         shard.write();
@@ -283,11 +288,13 @@ fn a_process_killed_at_any_moment_keeps_what_it_was_told() {
     let guard = tempfile::TempDir::new().unwrap();
     std::fs::write(guard.path().join(TOLD), 0_u64.to_be_bytes()).unwrap();
     let (mut longest, mut tables) = (Duration::ZERO, 0);
+    let log_of = |round: u64| LOGS[usize::try_from(round).unwrap() % LOGS.len()];
     for round in 0..rounds {
         let test = "disk::tests::killed::a_process_killed_at_any_moment_keeps_what_it_was_told";
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", test, "--nocapture"])
             .env(FOLDER, guard.path())
+            .envs((log_of(round) == CommitLog::Files).then_some((FILE_LOG, "1")))
             .stdout(std::process::Stdio::null())
             .spawn()
             .unwrap();
@@ -306,7 +313,7 @@ fn a_process_killed_at_any_moment_keeps_what_it_was_told() {
 
         let told = told(guard.path());
         let began = Instant::now();
-        let mut shard = Shard::open(&guard.path().join("data"));
+        let mut shard = Shard::open(&guard.path().join("data"), log_of(round + 1));
         longest = longest.max(began.elapsed());
         check(&mut shard, told);
         tables += shard.engine.tables().len();

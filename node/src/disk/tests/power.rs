@@ -1,12 +1,15 @@
 //! Power cuts: of what was written since the last `fdatasync`, the disk has any pages, and not the others.
 
+mod recorder;
+
 use super::conformance::OnDisk;
-use super::{SEGMENTS, copy, copy_witness};
+use super::{COMMIT_LOGS, CommitLog, copy, copy_witness};
 use crate::disk::sled_trees::DATABASES;
 use crate::disk::sled_trees::database::Database;
 use crate::disk::sled_trees::pieces::Piece;
-use anser_machine::{Asker, DiskRequest, Feedback, TableId};
-use anser_storage::conformance::disk::Port;
+use crate::disk::store_trees::SEGMENTS;
+use anser_machine::{Asker, DiskRequest, Feedback, TableId, Version};
+use anser_storage::conformance::disk::{Port, leave_to};
 use anser_storage::conformance::model;
 use anser_storage::store::TreeName;
 use std::collections::BTreeMap;
@@ -28,7 +31,6 @@ const OPENINGS: u64 = 2;
 const WRITERS: u64 = 2;
 /// One cut at about so many syncs.
 const CUT_EVERY: u32 = 6;
-const SEEDS: u64 = 3;
 /// Of a whole folder's story.
 const STEPS: u32 = 300;
 const CUT_EVERY_STEPS: u32 = 15;
@@ -36,42 +38,25 @@ const CUT_EVERY_STEPS: u32 = 15;
 /// By table and key, the tag that each value is filled with.
 type Held = BTreeMap<(u64, u32), u8>;
 
-/// A database's file, and how much of it is there for sure.
-struct DbFile {
-    path: PathBuf,
-    durable: Vec<u8>,
-}
-
-impl DbFile {
-    fn new(dir: &Path) -> DbFile {
-        DbFile { path: dir.join("db"), durable: Vec::new() }
-    }
-
-    /// It is synced.
-    fn synced(&mut self) {
-        self.durable = std::fs::read(&self.path).unwrap();
-    }
-
-    /// The file after a power cut now: each page that has changed is there or not. Pages that lie near each other mostly share that.
-    fn after_a_cut(&self, random: &mut fastrand::Rng) -> Vec<u8> {
-        let now = std::fs::read(&self.path).unwrap();
-        let together = [1, 4, SEGMENT_BYTES / PAGE_BYTES][random.usize(..3)];
-        let length = if random.bool() { now.len() } else { self.durable.len().min(now.len()) };
-        let mut file = self.durable.clone();
-        file.resize(length, 0);
-        for (place, pages) in now[..length].chunks(together * PAGE_BYTES).enumerate() {
-            if random.bool() {
-                file[place * together * PAGE_BYTES..][..pages.len()].copy_from_slice(pages);
-            }
+/// A file after a power cut now: each page that changed since its last sync is there or not. Neighbouring pages mostly share that.
+fn after_a_cut(path: &Path, random: &mut fastrand::Rng) -> Vec<u8> {
+    let mut file = recorder::synced_content(path);
+    let now = std::fs::read(path).unwrap();
+    let together = [1, 4, SEGMENT_BYTES / PAGE_BYTES][random.usize(..3)];
+    let synced = file.len().min(now.len());
+    let length = [synced, random.usize(synced..=now.len()), now.len(), now.len()][random.usize(..4)];
+    file.resize(length, 0);
+    for (place, pages) in now[..length].chunks(together * PAGE_BYTES).enumerate() {
+        if random.bool() {
+            file[place * together * PAGE_BYTES..][..pages.len()].copy_from_slice(pages);
         }
-        file
     }
+    file
 }
 
-/// What is written to a database, and what of it is durable.
+/// What is written to a database, and what of it the database claims to be durable.
 struct Disk {
     dir: PathBuf,
-    file: DbFile,
     random: fastrand::Rng,
     /// What was written before the last complete sync began, and not dropped since.
     kept: Held,
@@ -83,8 +68,7 @@ impl Disk {
     fn new(dir: &Path, seed: u64) -> Disk {
         let random = fastrand::Rng::with_seed(seed);
         let (kept, written) = Default::default();
-        let (dir, file) = (dir.to_path_buf(), DbFile::new(dir));
-        Disk { dir, file, random, kept, written, cuts: 0 }
+        Disk { dir: dir.to_path_buf(), random, kept, written, cuts: 0 }
     }
 
     /// Nobody needs this table any more.
@@ -98,7 +82,8 @@ impl Disk {
         self.cuts += 1;
         let folder = tempfile::tempdir().unwrap();
         copy(&self.dir, folder.path());
-        std::fs::write(folder.path().join("db"), self.file.after_a_cut(&mut self.random)).unwrap();
+        std::fs::write(folder.path().join("db"), after_a_cut(&self.dir.join("db"), &mut self.random))
+            .unwrap();
         let database = open(folder.path());
         for ((table, key), tag) in &self.kept {
             let found =
@@ -110,7 +95,6 @@ impl Disk {
 
     fn synced(&mut self, is_durable: bool) {
         if is_durable {
-            self.file.synced();
             self.kept = self.written.clone();
         } else if self.random.u32(..CUT_EVERY) == 0 {
             self.cut();
@@ -167,59 +151,18 @@ fn run(seed: u64) -> u32 {
     disk.cuts
 }
 
-/// `ANSER_POWER_SEEDS=100` tries so many runs.
-fn seeds() -> Range<u64> {
-    0..std::env::var("ANSER_POWER_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap())
-}
-
 #[test]
 fn what_was_durable_is_there_after_a_power_cut() {
-    let cuts: u32 = seeds().map(run).sum();
-    assert!(u64::from(cuts) > 4 * seeds().end, "{cuts}");
+    recorder::for_each_seed(|seed| {
+        let cuts = run(seed);
+        assert!(cuts > 4, "{cuts}");
+    });
 }
 
 /// A folder whose power is cut where others are killed.
 struct Powered {
     disk: OnDisk,
-    files: [Arc<Mutex<DbFile>>; 2],
     random: fastrand::Rng,
-}
-
-impl Powered {
-    fn new(disk: OnDisk, random: fastrand::Rng) -> Powered {
-        let files = DATABASES
-            .map(|database| Arc::new(Mutex::new(DbFile::new(&disk.dir.join("store").join(database)))));
-        for (database, file) in disk.node.trees().sled.databases().into_iter().zip(&files) {
-            let file = file.clone();
-            let watch = move |durable| {
-                if durable {
-                    file.lock().unwrap().synced();
-                }
-            };
-            *database.watched.lock().unwrap() = Some(Box::new(watch));
-            database.sync().unwrap();
-        }
-        Powered { disk, files, random }
-    }
-}
-
-/// Cuts the power of a segment's file, of which so many bytes are durable: each page of the rest is there or not, and the end may be missing.
-fn cut_segment(path: &Path, durable: u64, random: &mut fastrand::Rng) {
-    let mut content = std::fs::read(path).unwrap();
-    let durable = usize::try_from(durable).unwrap();
-    for start in (durable / PAGE_BYTES * PAGE_BYTES..content.len()).step_by(PAGE_BYTES) {
-        let end = content.len().min(start + PAGE_BYTES);
-        // A file may have had other records before.
-        match random.u32(..4) {
-            0 => content[start.max(durable)..end].fill(0),
-            1 => content.copy_within(..end - start.max(durable), start.max(durable)),
-            _ => {}
-        }
-    }
-    if random.u32(..4) == 0 {
-        content.truncate(random.usize(durable..=content.len()));
-    }
-    std::fs::write(path, content).unwrap();
 }
 
 impl Port for Powered {
@@ -232,29 +175,31 @@ impl Port for Powered {
     }
 
     fn reopened(self) -> Powered {
-        Powered::new(self.disk.reopened(), self.random)
+        Powered { disk: self.disk.reopened(), ..self }
     }
 
     fn killed(mut self) -> Powered {
         let left = self.disk.next_dir();
         copy_witness(&self.disk.dir, &left);
-        let still = self.disk.node.trees().sled.databases().map(Database::still);
-        let segments = self.disk.node.trees().segments.copy_to(&left.join("store").join(SEGMENTS));
-        segments.iter().for_each(|(segment, durable)| cut_segment(segment, *durable, &mut self.random));
+        let trees = self.disk.node.trees();
+        let still = (trees.sled.databases().map(Database::still), trees.segments.still());
         copy(&self.disk.dir, &left);
-        for (database, file) in DATABASES.iter().zip(&self.files) {
-            let file = file.lock().unwrap().after_a_cut(&mut self.random);
-            std::fs::write(left.join("store").join(database).join("db"), file).unwrap();
+        let store = self.disk.dir.join("store");
+        let segments = std::fs::read_dir(store.join(SEGMENTS)).into_iter().flatten();
+        let databases = DATABASES.map(|database| store.join(database).join("db"));
+        for file in segments.map(|entry| entry.unwrap().path()).chain(databases) {
+            let copied = left.join(file.strip_prefix(&self.disk.dir).unwrap());
+            std::fs::write(copied, after_a_cut(&file, &mut self.random)).unwrap();
         }
         drop(still);
         self.disk.node.close();
-        Powered::new(OnDisk::open(left), self.random)
+        Powered { disk: OnDisk::open(left, self.disk.logs), random: self.random }
     }
 }
 
-#[test]
-fn a_folder_is_a_map_whose_power_is_cut_again_and_again() {
-    for seed in seeds() {
+/// Checks a directory against a map over repeated power cuts. Its starts use these commit logs in rotation.
+fn survives_power_cuts(logs: &[CommitLog]) {
+    recorder::for_each_seed(|seed| {
         let temporary = tempfile::tempdir().unwrap();
         let mut random = fastrand::Rng::with_seed(seed);
         let mut number = || random.u32(..);
@@ -262,7 +207,25 @@ fn a_folder_is_a_map_whose_power_is_cut_again_and_again() {
             if step % CUT_EVERY_STEPS == 0 { model::KILL } else { [number(), number(), number()] }
         });
         let steps: Vec<[u32; 3]> = steps.collect();
-        let disk = Powered::new(OnDisk::open(temporary.path().join("data")), random);
-        model::check(disk, steps).disk.node.close();
-    }
+        let mut disk = OnDisk::open(temporary.path().join("data"), logs.to_vec());
+        leave_to(&mut disk, Version::NEWEST);
+        let OnDisk { node, dir, .. } = model::check(Powered { disk, random }, steps).disk;
+        node.close();
+        assert_eq!(dir.join("store").join(SEGMENTS).exists(), logs.contains(&CommitLog::Files));
+    });
+}
+
+#[test]
+fn sled_log_survives_power_cuts() {
+    survives_power_cuts(&[CommitLog::Sled]);
+}
+
+#[test]
+fn file_log_survives_power_cuts() {
+    survives_power_cuts(&[CommitLog::Files]);
+}
+
+#[test]
+fn switching_logs_at_every_start_survives_power_cuts() {
+    survives_power_cuts(&COMMIT_LOGS);
 }

@@ -1,0 +1,41 @@
+//! The choice of commit log, and switching it at a restart.
+
+use super::*;
+use crate::disk::store_trees::SEGMENTS;
+
+fn segment_files(dir: &Path) -> usize {
+    std::fs::read_dir(dir.join("store").join(SEGMENTS)).map_or(0, Iterator::count)
+}
+
+#[test]
+fn default_log_stays_in_sled_in_the_newest_format() {
+    let (_guard, dir) = folder();
+    let node = open_with_log(&dir, config().commit_log);
+    node.append(0, 1, noise(1, 100));
+    node.answers.durable(0, 1);
+    node.close();
+    assert_eq!(segment_files(&dir), 0);
+}
+
+#[test]
+fn switching_logs_after_a_kill_keeps_every_record_and_leaves_no_files() {
+    let (guard, mut dir) = folder();
+    let mut written = Vec::new();
+    for (lsn, commit_log) in (1..=5).zip(COMMIT_LOGS.into_iter().cycle()) {
+        let node = open_with_log(&dir, commit_log);
+        assert_eq!(node.recover(0).1, written);
+        written.push(LogRecord { lsn: Lsn(lsn), bytes: noise(lsn, 100_000) });
+        node.append(0, lsn, noise(lsn, 100_000));
+        node.answers.durable(0, lsn);
+        assert_eq!(segment_files(&dir) as u64, lsn / 2, "one for each start with files");
+        let killed = guard.path().join(format!("killed-{lsn}"));
+        node.copy(&dir, &killed);
+        node.close();
+        dir = killed;
+    }
+    let node = open_with_log(&dir, CommitLog::Sled);
+    assert_eq!(node.recover(0).1, written);
+    node.flush(0, &[("k".to_owned(), noise(0, 1))], 5);
+    assert_eq!(segment_files(&dir), 0, "not even a spare one");
+    node.close();
+}
