@@ -1,7 +1,7 @@
 //! A disk that fills up: writes are refused in time and by name, reads and deletes go on, and it mends by itself.
 
 use crate::harness::commit_log::{CommitLog, FILES, SLED};
-use crate::harness::{READY_WITHIN, Setup, TestCluster, block_on, wait_for};
+use crate::harness::{READY_WITHIN, Setup, TestCluster, TestNode, block_on, wait_for};
 use crate::ledger::{Load, Plan};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
@@ -16,6 +16,21 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const FILE_BYTES_MAX: u64 = 64 << 10;
 /// Writes that must get through before and after.
 const WRITES: u64 = 200;
+/// A keyspace of so many values of 1 MiB grows the commit log beyond the size that it keeps on a full disk.
+const JUNK_VALUES: usize = 48;
+const RECLAIMED_LOG_BYTES_MAX: u64 = 40 << 20;
+
+fn restart(node: &TestNode) {
+    let before = node.kill();
+    wait_for("the node has restarted", READY_WITHIN, || node.pid() != before && node.is_ready());
+}
+
+/// Disk space that a node's commit log takes, in sled and in files.
+fn log_bytes(node: &TestNode) -> u64 {
+    let data = node.folder.join("data");
+    let files = fs::read_dir(data.join(FILES.path)).into_iter().flatten().map(|file| file.unwrap().path());
+    files.chain([data.join(SLED.path)]).filter_map(|file| Some(file.metadata().ok()?.len())).sum()
+}
 
 fn free_bytes() -> u64 {
     let space = statvfs(std::env::temp_dir().as_path()).unwrap();
@@ -38,6 +53,15 @@ fn a_disk_that_fills_up_takes_deletes_and_mends_by_itself() {
     let reserve: &'static str = (free - spare).to_string().leak();
     let settings: &'static [_] = vec![("ANSER_LIMITS_DISK_RESERVE", reserve)].leak();
     let cluster = TestCluster::start_as(Setup { settings, ..Setup::default() });
+    FILES.configure(&cluster.nodes[0]);
+    restart(&cluster.nodes[0]);
+    cluster.wait_whole();
+    cluster.anser(&["keyspace", "create", "junk"]).exits(0);
+    for number in 0..JUNK_VALUES {
+        let put = ["put", &format!("junk/{number}"), "--consistency", "all"];
+        cluster.anser_with_input(&put, &vec![b'v'; 1 << 20]).exits(0);
+    }
+    assert!(cluster.nodes.iter().all(|node| log_bytes(node) > RECLAIMED_LOG_BYTES_MAX));
     cluster.anser(&["put", "before", "v"]).exits(0);
     cluster.anser(&["put", "gone", "v"]).exits(0);
 
@@ -56,6 +80,11 @@ fn a_disk_that_fills_up_takes_deletes_and_mends_by_itself() {
     assert_eq!(cluster.anser(&["get", "before", "--consistency", "all"]).exits(0).out, b"v");
     cluster.anser(&["del", "gone"]).exits(0);
     cluster.anser(&["get", "gone"]).refused(1, &["does not exist"]);
+    cluster.anser(&["keyspace", "drop", "junk"]).exits(0);
+    wait_for("both kinds of commit log have released their space", PATIENCE, || {
+        fill(&file, full).unwrap();
+        cluster.nodes.iter().all(|node| log_bytes(node) <= RECLAIMED_LOG_BYTES_MAX)
+    });
 
     drop(file);
     fs::remove_file(&hog).unwrap();

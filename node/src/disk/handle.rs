@@ -52,6 +52,11 @@ impl DiskHandle {
         self.port.vacant_bytes.load(Ordering::Relaxed)
     }
 
+    /// Starts to release disk space that holds no live data. Only for a node that refuses writes: otherwise that space is reused anyway.
+    pub fn reclaim_space(&self) {
+        self.port.commit.push([CommitJob::Reclaim]);
+    }
+
     /// Whether there are nearly as many tables as the store can have.
     pub fn is_crowded(&self) -> bool {
         self.port.is_crowded.load(Ordering::Relaxed)

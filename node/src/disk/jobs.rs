@@ -16,6 +16,8 @@ pub(super) enum CommitJob {
     Request(Origin, DiskRequest),
     /// What is left of a segment, to be written anew.
     Carry { segment: u64, rest: Vec<Entry> },
+    /// Writes are refused for lack of disk space: seal the open segment, then continue with [`TableJob::Reclaim`].
+    Reclaim,
 }
 
 /// Work of the thread that writes tables.
@@ -47,6 +49,8 @@ pub(super) enum TableJob {
     },
     /// Lay out the segment that comes next.
     Prepare,
+    /// Release disk space that holds no live data.
+    Reclaim,
     /// A segment's rest is synced elsewhere.
     Carried {
         segment: u64,

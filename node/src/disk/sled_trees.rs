@@ -153,7 +153,8 @@ impl SledTrees {
         [&self.log, &self.tables]
     }
 
-    fn database(&self, part: Part) -> &Database {
+    /// The database of a part.
+    pub(super) fn database(&self, part: Part) -> &Database {
         match part {
             Part::Log => &self.log,
             Part::Tables => &self.tables,

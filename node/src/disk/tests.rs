@@ -9,6 +9,7 @@ mod formats;
 mod killed;
 mod power;
 mod read_only;
+mod reclaim;
 
 use super::store_trees::StoreTrees;
 use super::*;

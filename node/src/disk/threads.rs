@@ -6,6 +6,7 @@ mod commit;
 mod fetch;
 mod flushed_memtables;
 mod merging;
+mod reclaim;
 mod tables;
 
 use super::port::Port;

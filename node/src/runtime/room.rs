@@ -10,10 +10,12 @@ use anser_host::EffectSink as _;
 use anser_machine::{Fact, Room, RoomLevel};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How often it looks.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// While writes are refused, the store releases unused space at this interval. By the first time, the memtables have been flushed.
+const RECLAIM_EVERY: Duration = Duration::from_secs(10);
 /// Writes are taken only if so many sixteenths of the reserve are free on the disk: the log has no use for what is vacant in the
 /// tables' file.
 const WRITES_LEAVE: u64 = 4;
@@ -31,6 +33,9 @@ const REGAINED_SHARE: u64 = 16;
 const REGAINED_BYTES_MAX: u64 = 256 << 20;
 /// A change of the free bytes by less than one part in this many is not told.
 const TOLD_SHARE: u64 = 16;
+/// Logged when writes are refused for lack of space.
+const CONSEQUENCE: &str = "rebalancing, rebuilds and repair cannot transfer data to this node meanwhile. Free disk space, drop a keyspace, \
+                           or lower the node's share with `anser cluster weight`";
 
 fn sixteenths(count: u64, reserve: u64) -> u64 {
     reserve / 16 * count
@@ -68,6 +73,7 @@ fn judge(space: Space, vacant_bytes: u64, reserve: u64, before: RoomLevel) -> Ro
 pub(super) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchboard: Arc<Switchboard>) {
     let mut told = Room::default();
     let mut every = tokio::time::interval(LOOK_EVERY);
+    let mut reclaims_at = Instant::now() + RECLAIM_EVERY;
     loop {
         every.tick().await;
         let Ok(there) = Space::of(&dir) else { continue };
@@ -92,6 +98,13 @@ pub(super) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchbo
             told = room;
             switchboard.publish(Fact::RoomChanged(room));
         }
+        let now = Instant::now();
+        if room.level == RoomLevel::Enough {
+            reclaims_at = now + RECLAIM_EVERY;
+        } else if reclaims_at <= now && !space.read_only {
+            reclaims_at = now + RECLAIM_EVERY;
+            disk.reclaim_space();
+        }
         let may_be_written = || judge(there, 0, reserve, RoomLevel::Full).level != RoomLevel::Full;
         if disk.is_read_only() && may_be_written() && can_be_written(&dir).await {
             disk.end_reads();
@@ -112,13 +125,15 @@ fn say(dir: &Path, space: Space, reserve: u64, level: RoomLevel) {
         RoomLevel::Low => {
             tracing::warn!(
                 "{dir}: {free} free of a reserve of {reserve} (as [limits] disk_reserve and memory ask): only reads and deletes \
-                 until there is room"
+                 until there is room; {CONSEQUENCE}"
             );
         }
         RoomLevel::Full if space.read_only => {
             tracing::error!("{dir} takes no writes: only reads until it does");
         }
-        RoomLevel::Full => tracing::error!("{dir}: {free} free of a reserve of {reserve}: only reads"),
+        RoomLevel::Full => {
+            tracing::error!("{dir}: {free} free of a reserve of {reserve}: only reads; {CONSEQUENCE}")
+        }
     }
 }
 

@@ -10,6 +10,8 @@ use std::sync::atomic::Ordering;
 const SHORT_TIMES: u64 = 3;
 /// With room for less than so many segments of the tables' file, on the disk or in it, nothing is cleared any more.
 const CLEANING_SEGMENTS: u64 = 8;
+/// Free bytes that sealing a log segment and changing the manifest may need.
+const RECLAIM_FREE_BYTES_MIN: u64 = 2 << 20;
 
 impl Store {
     /// Whether merges may go on: on the disk, or in what is free of the tables' file.
@@ -17,7 +19,13 @@ impl Store {
         self.has_free(self.merge_free_bytes_min) || self.trees.sled.vacant_bytes() > 0
     }
 
-    fn has_free(&self, bytes: u64) -> bool {
+    /// Whether log segments can be sealed and dropped without running out of disk space.
+    pub fn has_room_to_reclaim(&self) -> bool {
+        self.has_free(RECLAIM_FREE_BYTES_MIN)
+    }
+
+    /// Whether the file system has this many bytes free.
+    pub fn has_free(&self, bytes: u64) -> bool {
         Space::of(&self.dir).is_ok_and(|space| space.free_bytes >= bytes)
     }
 
@@ -39,7 +47,7 @@ impl Store {
     pub fn measure(&self) {
         let [log, tables] = [Part::Log, Part::Tables].map(|part| self.trees.bytes_on_disk(part));
         metrics::gauge!("anser_disk_bytes").set(as_f64(log + tables));
-        // The file of the slots can't give its room to tables, and has enough for itself.
+        // The log's database can't give its room to tables, and has enough for itself.
         let vacant = self.trees.sled.vacant_bytes();
         metrics::gauge!("anser_disk_vacant_bytes").set(as_f64(vacant));
         self.port.vacant_bytes.store(vacant, Ordering::Relaxed);

@@ -80,13 +80,19 @@ impl Store {
         !self.trees.segments.has(segment) && self.logs_in_files()
     }
 
+    /// Closes a segment for writes. It is dropped once SSTables hold all its records.
+    pub fn seal_segment(&self, segment: u64) -> Result<(), StoreError> {
+        self.trees.segments.end(segment)?;
+        self.segments().entry(segment).sealed = true;
+        Ok(())
+    }
+
     /// The segment that the log goes on in; `before` takes no more.
     pub fn next_segment(&self, before: Option<u64>) -> Result<u64, StoreError> {
         self.prepare_segment()?;
         let segment = lock(&self.prepared).take();
         if let Some(before) = before {
-            self.trees.segments.end(before)?;
-            self.segments().entry(before).sealed = true;
+            self.seal_segment(before)?;
         }
         segment.ok_or_else(|| StoreError::Failed("no segment of the log was prepared".into()))
     }

@@ -13,6 +13,9 @@ use std::time::{Duration, Instant};
 
 /// Most jobs of one group.
 const GROUP_JOBS_MAX: usize = 16_384;
+/// A smaller segment is not worth sealing early to reclaim its space.
+const RECLAIMED_SEGMENT_BYTES_MIN: u64 = 1 << 20;
+
 /// Where a slot of an asker is stored.
 fn cell_of(asker: Asker, slot: SlotName) -> Cell {
     match asker {
@@ -37,6 +40,7 @@ struct Group {
     durable: BTreeMap<Origin, Lsn>,
     answers: BTreeMap<Origin, Vec<Feedback>>,
     saves: bool,
+    reclaims: bool,
     stale: Vec<Stale>,
     /// What the thread of the tables goes on with, in this order.
     for_tables: Vec<TableJob>,
@@ -102,6 +106,9 @@ fn commit(
         metrics::histogram!("anser_commit_seconds").record(began.elapsed().as_secs_f64());
         metrics::histogram!("anser_commit_batch").record(f64::from(group.records));
     }
+    if group.reclaims {
+        seal_early(store, open)?;
+    }
     let bytes = group.content.len();
     group.answer(store)?;
     Ok(bytes)
@@ -116,6 +123,11 @@ impl Group {
                     self.put(entry.shard, entry.lsn, &entry.bytes);
                 }
                 self.carried.push(segment);
+                Ok(())
+            }
+            CommitJob::Reclaim => {
+                self.reclaims = true;
+                self.for_tables.push(TableJob::Reclaim);
                 Ok(())
             }
         }
@@ -177,6 +189,14 @@ impl Group {
         store.port.tables.push(self.for_tables.into_iter().chain(carried));
         self.stale.into_iter().try_for_each(|stale| stale.sweep(&store.trees))
     }
+}
+
+/// Seals the open segment so that it can be dropped: while writes are refused it would never fill up.
+fn seal_early(store: &Store, open: &mut Option<OpenSegment>) -> Result<(), StoreError> {
+    let bytes = |open: &OpenSegment| store.segments().entry(open.tail.segment()).bytes;
+    let sealed =
+        open.take_if(|open| bytes(open) >= RECLAIMED_SEGMENT_BYTES_MIN && store.has_room_to_reclaim());
+    sealed.map_or(Ok(()), |sealed| store.seal_segment(sealed.tail.segment()))
 }
 
 /// Writes a group to the open segment, or to the next one if that is full; tells which, and how many pieces it has.

@@ -3,6 +3,7 @@
 
 use super::flushed_memtables::FlushedMemtables;
 use super::merging::Merging;
+use super::reclaim::Reclaim;
 use crate::disk::jobs::{CommitJob, DroppedTrees, Origin, TableJob};
 use crate::disk::sled_trees::database::Cleaning;
 use crate::disk::store::{Store, listed};
@@ -22,7 +23,7 @@ pub(super) fn run(store: &Store) {
             return;
         }
         under_way.flushed.let_go();
-        if !jobs.is_empty() {
+        if jobs.iter().any(|job| !matches!(job, TableJob::Reclaim)) {
             under_way.cleaning = Some(store.trees.sled.cleaning());
         }
         let began = Instant::now();
@@ -30,6 +31,7 @@ pub(super) fn run(store: &Store) {
             Some(job) => carry_out(store, job, &mut under_way)
                 .and_then(|()| Merging::take_share(&mut under_way.merging, store, began.elapsed())),
             None if under_way.merging.is_some() => Merging::go_on_if_due(&mut under_way.merging, store),
+            None if under_way.reclaim.is_active() => under_way.reclaim.step(store),
             None => clean(store, &mut under_way.cleaning),
         };
         if let Err(error) = done {
@@ -47,12 +49,13 @@ struct UnderWay {
     merging: Option<Merging>,
     /// Begins with each job: something may have been dropped.
     cleaning: Option<Cleaning>,
+    reclaim: Reclaim,
     flushed: FlushedMemtables,
 }
 
 /// The next job; none of them if it is time to go on with something else.
 fn next(store: &Store, under_way: &UnderWay) -> Option<Vec<TableJob>> {
-    let cleans = under_way.cleaning.is_some().then_some(Duration::ZERO);
+    let cleans = (under_way.cleaning.is_some() || under_way.reclaim.is_active()).then_some(Duration::ZERO);
     let rests = under_way.merging.as_ref().map(Merging::rests_for).or(cleans);
     match rests.into_iter().chain(under_way.flushed.looks_within()).min() {
         Some(within) => store.port.tables.take_within(1, within),
@@ -85,6 +88,7 @@ fn carry_out(store: &Store, job: TableJob, under_way: &mut UnderWay) -> Result<(
         TableJob::Wipe { origin, group } => wipe(store, origin, group, &mut under_way.merging)?,
         TableJob::DropTrees { origin, trees } => drop_trees(store, origin, trees)?,
         TableJob::Prepare => store.prepare_segment()?,
+        TableJob::Reclaim => under_way.reclaim.begin(store)?,
         TableJob::Carried { segment } => {
             store.segments().carried(segment);
             store.drop_needless(|_| ())?;

@@ -14,6 +14,8 @@ const CLEANING_LEAVES: usize = 64;
 const CLEANING_BYTES: u64 = 128 << 10;
 /// Bytes of a large one.
 const FILLER_BYTES: usize = 16 << 10;
+/// A thorough pass is this many times as long.
+const THOROUGH_TIMES: usize = 8;
 /// For so long at a time.
 const CLEANING_WITHIN: Duration = Duration::from_millis(200);
 
@@ -24,13 +26,16 @@ pub(in crate::disk) struct Cleaning {
     left_bytes: u64,
     /// How often in a row there was nothing to move.
     quiet: usize,
+    /// The count of `quiet` that ends a pass.
+    quiet_max: usize,
     /// Writes that were made for it.
     writes: u64,
 }
 
 impl Database {
     /// Has sled clear segments that are half empty, for a moment. It does so only as it writes, and gives free what is cleared or
-    /// dropped once the segment that it writes to is full. Whether there may be more to clear.
+    /// dropped once the segment that it writes to is full. Whether there may be more to clear; if not, a further call
+    /// starts another pass within the same budget.
     pub fn clean(&self, cleaning: &mut Cleaning) -> Result<bool, StoreError> {
         let tree = self.write(|| write_past_damage(|| self.db.open_tree(CLEANING_TREE)))?;
         let mut writes = cleaning.writes;
@@ -40,8 +45,6 @@ impl Database {
             let value: Vec<u8> = writes.to_le_bytes().into_iter().cycle().take(bytes).collect();
             self.insert(&tree, CLEANING_TREE.as_bytes(), &value)
         };
-        // Of a table that is being taken apart, leaves may be listed that are gone: so many in a row.
-        let quiet_max = (self.segment_bytes / FILLER_BYTES / CLEANING_LEAVES).max(2);
         let begun = Instant::now();
         while begun.elapsed() < CLEANING_WITHIN {
             let before = self.log().stable_offset();
@@ -51,10 +54,11 @@ impl Database {
             let written = u64::try_from(written).unwrap_or_default();
             cleaning.left_bytes = cleaning.left_bytes.saturating_sub(written);
             cleaning.quiet = if written < CLEANING_BYTES { cleaning.quiet + 1 } else { 0 };
-            if cleaning.quiet >= quiet_max || cleaning.left_bytes == 0 {
+            if cleaning.quiet >= cleaning.quiet_max || cleaning.left_bytes == 0 {
                 (0..=self.segment_bytes / FILLER_BYTES).try_for_each(|_| put(FILLER_BYTES))?;
                 put(size_of::<u64>())?;
                 self.sync()?;
+                (cleaning.quiet, cleaning.writes) = (0, writes);
                 return Ok(false);
             }
         }
@@ -64,7 +68,15 @@ impl Database {
 
     /// The clearing of what was dropped lately.
     pub fn cleaning(&self) -> Cleaning {
-        Cleaning { left_bytes: self.bytes_on_disk(), quiet: 0, writes: 0 }
+        // Of a table that is being taken apart, leaves may be listed that are gone: so many in a row.
+        let quiet_max = (self.segment_bytes / FILLER_BYTES / CLEANING_LEAVES).max(2);
+        Cleaning { left_bytes: self.bytes_on_disk(), quiet: 0, quiet_max, writes: 0 }
+    }
+
+    /// The same with longer passes, so that the end of the file is emptied too and the file can shrink.
+    pub fn thorough_cleaning(&self) -> Cleaning {
+        let cleaning = self.cleaning();
+        Cleaning { quiet_max: cleaning.quiet_max * THOROUGH_TIMES, ..cleaning }
     }
 }
 
