@@ -13,6 +13,7 @@ mod refill;
 mod refusals;
 mod slow_pages;
 mod stopping;
+mod tombstone_gc;
 mod unlisted;
 
 use crate::fences::Fence;

@@ -6,6 +6,7 @@ mod garbage;
 mod harness;
 mod hearing;
 mod lanes;
+mod large_states;
 mod links;
 mod rejections;
 mod renewal;

@@ -1,0 +1,28 @@
+//! A replica erases only the tombstones that the GC request names.
+
+use super::*;
+
+#[test]
+fn a_value_written_after_gc_selected_the_tombstone_survives() {
+    for (later, expected) in
+        [(None, vec![]), (Some(write(2, "new", Seen::Nothing)), vec!["tombstone", "new"])]
+    {
+        let mut bench = Bench::new();
+        let delete = Write { body: anser_model::Body::Tombstone, ..write(1, "", Seen::Present) };
+        let (_, tombstone) = bench.minted("k", delete);
+        if let Some(later) = later {
+            bench.minted("k", later);
+        }
+        bench.now.wall_ms += 60_000;
+        let place = bench.place(&key("k"));
+        let (gc, _) =
+            bench.ask(Ask::default(), ReplicaRequest::ForgetState { place, key: key("k"), state: tombstone });
+        assert!(bench.sync().contains(&(gc, DURABLE)));
+        let (_, answers) = bench.read("k", Want::Full);
+        let Body::Replicated(ReplicaReply::State { state, .. }) = &answers[0].1 else {
+            panic!("{answers:?}")
+        };
+        assert_eq!(*state == KeyState::default().encode(), expected.is_empty());
+        assert_eq!(values(state), expected);
+    }
+}
