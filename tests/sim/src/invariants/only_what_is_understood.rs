@@ -3,11 +3,13 @@
 use anser_model::KeyState;
 use anser_proto::gossip::Gossip;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Version};
 
 /// The first version that has a message.
 fn since(body: &Body) -> Version {
     match body {
+        Body::Synced(SyncReply::PageInTransit | SyncReply::PageCancelled) => Version::THREE,
         Body::Gossip(Gossip::Compare | Gossip::Compared { .. })
         | Body::Replicated(
             ReplicaReply::DurableAll { .. } | ReplicaReply::Nodes { .. } | ReplicaReply::Range { .. },
