@@ -1,8 +1,8 @@
 //! Nodes that do not start, or start and do not join: each says why in one line, and harms nobody.
 
 use crate::harness::{
-    ANSER, READY_WITHIN, SOON, STOP_WITHIN, Said, Signal, TestCluster, free_port, http_get, is_alive, run,
-    signal, wait_for,
+    ANSER, READY_WITHIN, SOON, STOP_WITHIN, Said, Setup, Signal, TestCluster, free_port, http_get, is_alive,
+    run, signal, wait_for,
 };
 use std::fs;
 use std::net::SocketAddr;
@@ -197,6 +197,53 @@ fn a_node_with_a_members_name_and_another_key_is_told_of() {
         page.is_some_and(|(status, text)| status == 503 && text.contains("no member of the cluster"))
     });
     running.stop();
+}
+
+#[test]
+fn a_clone_of_a_running_member_is_refused_and_the_member_keeps_its_data() {
+    let cluster = TestCluster::start();
+    cluster.anser(&["put", "k", "kept", "--consistency", "all"]).exits(0);
+    let original = &cluster.nodes[2];
+    let seeds: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.quic).collect();
+    let [empty, copied] = [(); 2].map(|()| Stray { seeds: seeds.clone(), ..Stray::new(&cluster, "n3") });
+    signal(original.pid(), Signal::STOP);
+    let copy = Command::new("cp").arg("-r").arg(original.folder.join("data")).arg(&copied.data).status();
+    signal(original.pid(), Signal::CONT);
+    assert!(copy.unwrap().success());
+    cluster.wait_whole();
+    let _still_running = [empty, copied].map(|clone| {
+        let running = clone.start();
+        wait_for("the clone reports that it is one", SOON, || {
+            http_get(clone.http(), "/ready")
+                .is_some_and(|(status, page)| status == 503 && page.contains("is a duplicate"))
+        });
+        let address = format!("127.0.0.1:{}", clone.port);
+        cluster.anser(&["join", &address]).refused(2, &["duplicate of node n3", &original.quic.to_string()]);
+        running
+    });
+    let mut logs = cluster.nodes.iter().map(|node| fs::read_to_string(node.folder.join("log")).unwrap());
+    assert!(logs.any(|log| log.contains("refused a duplicate of node n3")));
+
+    let killed = original.kill();
+    wait_for("the member restarts", READY_WITHIN, || original.pid() != killed && original.is_ready());
+    cluster.wait_whole();
+    assert_eq!(original.page("/api/v1/cluster")["this_node"]["set_aside"], serde_json::json!([]));
+    assert_eq!(cluster.anser(&["get", "k", "--consistency", "all"]).exits(0).out, b"kept");
+}
+
+#[test]
+fn replacing_the_only_node_finishes_and_the_removed_node_returns_no_ring() {
+    let cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
+    let certs = cluster.certs();
+    let certs = certs.to_str().unwrap();
+    cluster.anser(&["certs", "node", "n2", "--ca", certs, "--dir", certs]).exits(0);
+    let replacement = Stray::new(&cluster, "n2");
+    let _running = replacement.start();
+    cluster.anser(&["cluster", "replace", "n1", &format!("127.0.0.1:{}", replacement.port)]).exits(0);
+    wait_for("n1 knows that it was removed", SOON, || {
+        cluster.nodes[0].page("/api/v1/cluster")["removed"] == true
+    });
+    cluster.anser(&["cluster", "ring"]).refused(7, &["was removed"]);
 }
 
 fn certificates(cluster: &TestCluster, folder: &Path, name: &str, node: &str) {

@@ -5,7 +5,7 @@ use super::failure::{Failure, FailureKind};
 use super::json::Explained;
 use super::warnings::PauseArgs;
 use super::wishes::{self, Wish};
-use super::{ClientArgs, blockers, keyspace, output, progress};
+use super::{ClientArgs, blockers, keyspace, newcomer, output, progress};
 use anser_client::ring::{MemberChange, Ring, Warning};
 use anser_client::{Client, HostProfile, RingError};
 use serde::Serialize;
@@ -97,11 +97,16 @@ pub async fn change(
     {
         return Err(keyspace::failure(client, error).await);
     }
-    for newcomer in newcomers {
+    for newcomer in &newcomers {
         newcomer.introduce(&cluster).await?;
     }
+    let follower = newcomer::client_including(profile, &newcomers).await;
+    let client = follower.as_ref().unwrap_or(client);
     let all = ring(client).await?.moving();
     let left = if no_wait { all } else { wait(client, all).await? };
+    if let Some(follower) = follower {
+        follower.close().await;
+    }
     let seconds = begun.elapsed().as_secs_f64();
     Ok(MovedJson { moved: all - left.min(all), left, seconds, warnings: Explained::all(&warnings) })
 }

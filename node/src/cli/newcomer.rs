@@ -2,7 +2,7 @@
 
 use super::failure::{Failure, FailureKind};
 use crate::init;
-use anser_client::{ClusterReply, HostPort, HostProfile};
+use anser_client::{Client, ClusterReply, HostPort, HostProfile};
 use anser_model::ring::Record;
 use anser_proto::Version;
 use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
@@ -79,4 +79,14 @@ impl Newcomer {
             )),
         }
     }
+}
+
+/// A client that also knows the addresses of the newcomers, if there are any: the change may remove every node of the profile.
+pub async fn client_including(profile: &HostProfile, newcomers: &[Newcomer]) -> Option<Client> {
+    if newcomers.is_empty() {
+        return None;
+    }
+    let mut profile = profile.clone();
+    profile.hosts.extend(newcomers.iter().map(|newcomer| newcomer.host.clone()));
+    Client::connect_to_hosts(profile).await.ok()
 }

@@ -46,6 +46,13 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     });
 }
 
+/// Schedules a refresh of the view, which may list removed nodes or lack new ones.
+pub(crate) fn refresh_soon(shared: &Shared) {
+    shared.used.store(true, Ordering::Relaxed);
+    shared.outdated.store(true, Ordering::Relaxed);
+    shared.trouble.notify_one();
+}
+
 /// Looks after the view once; how long to pause then, or none if the client is gone.
 async fn look(shared: &Weak<Shared>, refreshed: &mut Instant) -> Option<Duration> {
     let shared = shared.upgrade()?;

@@ -3,6 +3,7 @@
 use crate::attempt;
 use crate::changes::{RingError, is_old, order};
 use crate::client::Shared;
+use crate::keeper;
 use crate::pursuit::Answer;
 pub use anser_model::ring::{Blocker, MemberChange, NodeName, Warning, Weight};
 use anser_model::ring::{MemberState, Record, Replicas};
@@ -141,9 +142,15 @@ pub(crate) async fn describe(shared: &Shared) -> Result<Ring, RingError> {
         match attempt::answer(answer).0 {
             Answer::Done(Outcome::Record(bytes)) => {
                 if let Ok(record) = Record::decode(&bytes) {
+                    let view = shared.view();
+                    if record.roster.iter().any(|entry| view.peer(&entry.member.node).is_none()) {
+                        // The members that this client knows may be about to leave.
+                        keeper::refresh_soon(shared);
+                    }
                     return Ok(Ring { record });
                 }
             }
+            Answer::NotReady => keeper::refresh_soon(shared),
             Answer::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
             _ => {}
         }
