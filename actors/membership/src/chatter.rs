@@ -96,7 +96,7 @@ impl Membership {
             }
             Gossip::Moving { step, filled, hopeless } => self.moving.hear(speaker, step, filled, hopeless),
             Gossip::HoldsNothing { step } => self.moving.hear_farewell(speaker, step),
-            Gossip::Removed => self.leave(&speaker, out),
+            Gossip::Removed | Gossip::RemovedWithProof { .. } => self.leave(out),
             Gossip::Compare => self.on_compare(both, from, op, out),
             Gossip::Compared { wall_ms, cluster } => {
                 self.on_compared(both, speaker, op, (wall_ms, cluster), out);

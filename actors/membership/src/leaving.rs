@@ -8,6 +8,8 @@ use crate::ring_keeper::Then;
 use anser_machine::{DiskRequest, FolderTrust, HintedTrees, Outbox, SlotName};
 use anser_model::ring::{MemberState, Record};
 use anser_model::{NodeId, Step};
+use anser_proto::gossip::Gossip;
+use anser_proto::{Capability, Tick, Version};
 
 impl Membership {
     /// A shard holds this for others, by the record of a step.
@@ -26,9 +28,19 @@ impl Membership {
             && self.hinted.values().all(is_empty)
     }
 
-    /// A member says that this node was removed.
-    pub(crate) fn leave(&mut self, teller: &NodeId, out: &mut Outbox) {
-        if self.ring.counts(teller) != Some(true) || self.ring.cell.removed || self.disk_failed {
+    /// A node has connected. If it was removed it is sent a proof, because all the members that it knows may be gone too.
+    pub(crate) fn notify_if_removed(&mut self, now: Tick, node: NodeId, version: Version, out: &mut Outbox) {
+        if self.speaks()
+            && version.supports(Capability::RemovalProof)
+            && let Some(proof) = self.ring.newest().and_then(|record| record.removal_proof(&node))
+        {
+            self.gossip(now, node, Gossip::RemovedWithProof { proof }, out);
+        }
+    }
+
+    /// A member reports that this node was removed. Without a record this node cannot tell members from other nodes.
+    pub(crate) fn leave(&mut self, out: &mut Outbox) {
+        if self.ring.newest().is_none() || self.ring.cell.removed || self.disk_failed {
             return;
         }
         self.ring.cell.removed = true;

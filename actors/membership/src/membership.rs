@@ -398,6 +398,7 @@ impl Machine for Membership {
             }
             Event::Fact(Fact::PeerSpeaks { node, version }) => {
                 self.on_peer_speaks(now.tick, node, version, out);
+                self.notify_if_removed(now.tick, node, version, out);
             }
             Event::Fact(Fact::ClusterSpeaks(version)) => self.versions.remember(version),
             Event::Fact(Fact::ClocksCompared(clocks)) => self.clocks.corrected(clocks),

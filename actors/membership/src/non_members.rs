@@ -50,6 +50,10 @@ impl Membership {
             {
                 self.take_records(now, from.node, vec![bytes], out);
             }
+        } else if let Gossip::RemovedWithProof { proof } = gossip {
+            if own.verifies_removal(&self.me(), &proof) {
+                self.leave(out);
+            }
         } else if matches!(gossip, Gossip::Probe { .. }) && step > own.step {
             // Not `should_pull`: a node that never joined could use up its rate limit and starve the pulls from members.
             self.reply(now, from, op, Gossip::PullRing { have: own.step }, out);

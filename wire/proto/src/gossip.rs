@@ -122,6 +122,11 @@ pub enum Gossip {
     },
     /// You were removed from the cluster for good.
     Removed,
+    /// The same, from a member that the receiver may not know. Needs [`crate::Capability::RemovalProof`].
+    RemovedWithProof {
+        /// See `Record::removal_proof`.
+        proof: [u8; 32],
+    },
 }
 
 /// One try to have a record decided. The later one wins.
@@ -227,7 +232,8 @@ impl Gossip {
             | Gossip::Outvoted { .. }
             | Gossip::Moving { .. }
             | Gossip::HoldsNothing { .. }
-            | Gossip::Removed => false,
+            | Gossip::Removed
+            | Gossip::RemovedWithProof { .. } => false,
         }
     }
 
@@ -253,7 +259,8 @@ impl Gossip {
             | Gossip::Outvoted { .. }
             | Gossip::Moving { .. }
             | Gossip::HoldsNothing { .. }
-            | Gossip::Removed => 0,
+            | Gossip::Removed
+            | Gossip::RemovedWithProof { .. } => 0,
         }
     }
 }

@@ -34,6 +34,8 @@ impl Version {
 pub enum Capability {
     /// Revocations and per-keyspace grants in the ring record.
     AccessControl,
+    /// A removed node learns of its removal from members that it has never known.
+    RemovalProof,
     /// Progress notices for slow pages, and cancellation of large messages by their receiver.
     TransferProgress,
     /// Frames up to [`crate::frame::MERGED_FRAME_BYTES_MAX`], for key states that merges have grown past the write limit.
@@ -44,9 +46,10 @@ impl Capability {
     /// The first protocol version with this capability.
     pub const fn since(self) -> Version {
         match self {
-            Capability::AccessControl | Capability::TransferProgress | Capability::LargeStates => {
-                Version::THREE
-            }
+            Capability::AccessControl
+            | Capability::RemovalProof
+            | Capability::TransferProgress
+            | Capability::LargeStates => Version::THREE,
         }
     }
 }

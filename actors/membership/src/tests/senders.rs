@@ -2,7 +2,7 @@
 
 use super::alone::{Alone, rumour, said};
 use super::harness::{ack, genesis, member, probe};
-use anser_machine::{Effect, Feedback, SlotName};
+use anser_machine::{Effect, Event, Fact, Feedback, SlotName};
 use anser_model::Step;
 use anser_model::ring::{Change, ChangeId, Founding, Record};
 use anser_proto::admin::{AdminReply, AdminRequest};
@@ -67,7 +67,11 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
             Gossip::Outvoted { .. } => Gossip::Moving { step, filled: vec![0], hopeless: vec![1] },
             Gossip::Moving { .. } => Gossip::HoldsNothing { step },
             Gossip::HoldsNothing { .. } => Gossip::Removed,
-            Gossip::Removed => return None,
+            Gossip::Removed => {
+                let removal = Record { forgotten: vec![member(0).node], ..record.clone() };
+                Gossip::RemovedWithProof { proof: removal.removal_proof(&member(0).node).unwrap() }
+            }
+            Gossip::RemovedWithProof { .. } => return None,
         })
     };
     std::iter::successors(Some(probe(rumours())), next).collect()
@@ -173,4 +177,21 @@ fn a_removed_node_answers_only_with_its_identity() {
         assert_eq!(ask(Body::Admin(request)), Body::Refused(Refusal::NotServing));
     }
     assert!(matches!(ask(Body::Admin(AdminRequest::DescribeNode)), Body::AdminReply(AdminReply::Node(_))));
+}
+
+#[test]
+fn a_node_removed_during_a_full_exchange_learns_it_from_a_new_member() {
+    let greet = |n: usize, version| {
+        said(&node(3).event(Event::Fact(Fact::PeerSpeaks { node: member(n).node, version })))
+    };
+    assert!(greet(UNKNOWN, Version::NEWEST).is_empty() && greet(REMOVED, Version::TWO).is_empty());
+    let [(_, _, Gossip::RemovedWithProof { proof })] = greet(REMOVED, Version::NEWEST)[..] else { panic!() };
+    assert!(genesis(4).verifies_removal(&member(REMOVED).node, &proof));
+
+    let mut sleeper = node(1);
+    sleeper.hear(UNKNOWN, Gossip::RemovedWithProof { proof });
+    assert!(sleeper.machine.speaks(), "that proof is for another node");
+    let proof = record(9, &[UNKNOWN], &[0, 1, 2, REMOVED]).removal_proof(&member(0).node).unwrap();
+    sleeper.hear(UNKNOWN, Gossip::RemovedWithProof { proof });
+    assert!(!sleeper.machine.speaks());
 }

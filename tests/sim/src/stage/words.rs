@@ -45,6 +45,7 @@ pub(super) fn kind(body: &Body) -> &'static str {
             Gossip::Moving { .. } => "Moving",
             Gossip::HoldsNothing { .. } => "HoldsNothing",
             Gossip::Removed => "Removed",
+            Gossip::RemovedWithProof { .. } => "RemovedWithProof",
         },
         Body::Replicate(ReplicaRequest::MintVersion { .. }) => "MintVersion",
         Body::Replicate(ReplicaRequest::StoreState { .. }) => "StoreState",
@@ -232,7 +233,7 @@ impl Names {
             }
             Gossip::PullRing { have } => format!("after step {}", have.0),
             Gossip::PushRing { records } => format!("{} records", records.len()),
-            Gossip::Compare | Gossip::Removed => String::new(),
+            Gossip::Compare | Gossip::Removed | Gossip::RemovedWithProof { .. } => String::new(),
             Gossip::HoldsNothing { step } => format!("by the record of step {}", step.0),
             Gossip::Compared { cluster, .. } => format!("all members speak version {cluster}"),
             Gossip::Prepare { step, ballot } => format!("step {} by ballot {}", step.0, ballot.number),

@@ -89,5 +89,5 @@ fn every_sample_is_of_another_variant() {
     let distinct: BTreeSet<&String> = names.iter().collect();
     assert_eq!(distinct.len(), names.len());
     // As many as there are arms in `name`: a variant without a sample shows here.
-    assert_eq!(names.len(), 138);
+    assert_eq!(names.len(), 139);
 }

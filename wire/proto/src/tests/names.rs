@@ -175,6 +175,7 @@ fn gossip_name(gossip: &Gossip) -> &'static str {
         Gossip::Moving { .. } => "moving",
         Gossip::HoldsNothing { .. } => "holds nothing",
         Gossip::Removed => "removed",
+        Gossip::RemovedWithProof { .. } => "removed with proof",
     }
 }
 

@@ -124,6 +124,7 @@ fn gossip() -> Vec<Body> {
         Gossip::Moving { step: Step(3), filled: vec![0, 300], hopeless: vec![1] },
         Gossip::HoldsNothing { step: Step(300) },
         Gossip::Removed,
+        Gossip::RemovedWithProof { proof: [9; 32] },
     ];
     all.into_iter().map(Body::Gossip).collect()
 }
