@@ -170,3 +170,19 @@ tests:
             exp_annotations:
               summary: "40 copies of partitions are to move, and don't"
               what_to_do: "`anser cluster status`: start what is down, or take it out by `anser cluster remove NODE --dead`. Without a majority of the members with a vote nothing moves."
+
+  - name: lasting replication lag alerts until it ends, and a short peak does not
+    interval: 1m
+    input_series:
+      - {series: 'anser_replication_lag_seconds{job="anser", instance="n4", peer="n1"}', values: '0+60x20 0x10'}
+      - {series: 'anser_replication_lag_seconds{job="anser", instance="n4", peer="n2"}', values: '0+60x8 20x22'}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: AnserReplicationLag}
+      - eval_time: 15m
+        alertname: AnserReplicationLag
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n4, job: anser, peer: n1}
+            exp_annotations:
+              summary: "n4 is 15m 0s behind n1"
+              what_to_do: "Reads at local levels may be stale there, and losing the peer's data centre may lose writes. See deploy/README.md, \"Replication lag\"."
+      - {eval_time: 22m, alertname: AnserReplicationLag}

@@ -111,6 +111,14 @@ groups:
           summary: "{{ $labels.instance }} holds {{ $value }} copies for {{ $labels.target }}, which has not read them"
           what_to_do: "Start {{ $labels.target }}, or make room on its disk. Until then keep the disk of {{ $labels.instance }}: it may have the only copy of some writes."
 
+      - alert: AnserReplicationLag
+        expr: anser_replication_lag_seconds{job="anser"} > 300
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} is {{ $value | humanizeDuration }} behind {{ $labels.peer }}"
+          what_to_do: "Reads at local levels may be stale there, and losing the peer's data centre may lose writes. See deploy/README.md, \"Replication lag\"."
+
       - alert: AnserDiskNearlyFull
         expr: >-
           anser_disk_free_bytes{job="anser"} + anser_disk_vacant_bytes < 2 * anser_disk_reserve_bytes

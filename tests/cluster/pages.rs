@@ -70,6 +70,7 @@ const COUNTERS: &[(&str, Labels)] = &[
 ];
 const GAUGES: &[(&str, Labels)] = &[
     ("anser_sync_oldest_seconds", &[]),
+    ("anser_replication_lag_seconds", &["peer"]),
     ("anser_hints_pending", &[("target", &["n2", "n3"])]),
     ("anser_actor_mailbox_depth", &[("actor", ACTORS)]),
     ("anser_actors", &[("actor", ACTORS)]),
