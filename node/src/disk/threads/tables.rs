@@ -14,6 +14,9 @@ use std::time::{Duration, Instant};
 
 /// Bytes of log records from which they are handed over while a shard is read back.
 const RECOVER_BYTES: usize = 1 << 20;
+/// Cleaning waits for this long after other work, which is more than the compactor pauses between two compactions. Cleaning in those pauses
+/// would delay each compaction, only to move data that the next ones drop.
+const CLEANING_DELAY: Duration = Duration::from_millis(250);
 
 /// Works until the queue is closed and empty, or the store stops.
 pub(super) fn run(store: &Store) {
@@ -27,16 +30,21 @@ pub(super) fn run(store: &Store) {
             under_way.cleaning = Some(store.trees.sled.cleaning());
         }
         let began = Instant::now();
+        let is_busy = !jobs.is_empty() || under_way.merging.is_some();
         let done = match jobs.into_iter().next() {
             Some(job) => carry_out(store, job, &mut under_way)
                 .and_then(|()| Merging::take_share(&mut under_way.merging, store, began.elapsed())),
             None if under_way.merging.is_some() => Merging::go_on_if_due(&mut under_way.merging, store),
+            None if !under_way.cleans_in().is_zero() => Ok(()),
             None if under_way.reclaim.is_active() => under_way.reclaim.step(store),
             None => clean(store, &mut under_way.cleaning),
         };
         if let Err(error) = done {
             store.write_failed(&error);
             return;
+        }
+        if is_busy {
+            under_way.idle_since = Some(Instant::now());
         }
     }
 }
@@ -50,12 +58,22 @@ struct UnderWay {
     /// Begins with each job: something may have been dropped.
     cleaning: Option<Cleaning>,
     reclaim: Reclaim,
+    /// When the last job or compaction step ended.
+    idle_since: Option<Instant>,
     flushed: FlushedMemtables,
+}
+
+impl UnderWay {
+    /// Time until cleaning and reclaiming may continue.
+    fn cleans_in(&self) -> Duration {
+        self.idle_since.map_or(Duration::ZERO, |since| CLEANING_DELAY.saturating_sub(since.elapsed()))
+    }
 }
 
 /// The next job; none of them if it is time to go on with something else.
 fn next(store: &Store, under_way: &UnderWay) -> Option<Vec<TableJob>> {
-    let cleans = (under_way.cleaning.is_some() || under_way.reclaim.is_active()).then_some(Duration::ZERO);
+    let cleans =
+        (under_way.cleaning.is_some() || under_way.reclaim.is_active()).then(|| under_way.cleans_in());
     let rests = under_way.merging.as_ref().map(Merging::rests_for).or(cleans);
     match rests.into_iter().chain(under_way.flushed.looks_within()).min() {
         Some(within) => store.port.tables.take_within(1, within),
