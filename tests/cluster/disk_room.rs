@@ -93,6 +93,35 @@ fn a_disk_that_fills_up_takes_deletes_and_mends_by_itself() {
 }
 
 #[test]
+fn moves_to_a_full_disk_are_reported_and_finish_once_it_has_space() {
+    let cluster = TestCluster::start_as(Setup { words: &["--nodes", "4"], ..Setup::default() });
+    cluster.anser(&["cluster", "drain", "n4"]).exits(0);
+    let rows: String = (0..50).map(|key| format!("{{\"key\":\"{key}\",\"value\":\"v\"}}\n")).collect();
+    cluster.anser_with_input(&["load", "-"], rows.as_bytes()).exits(0);
+    let node = &cluster.nodes[3];
+    let path = node.folder.join("node.toml");
+    let settings = fs::read_to_string(&path).unwrap();
+    fs::write(&path, format!("{settings}\n[limits]\ndisk_reserve = {}\n", 4 * free_bytes())).unwrap();
+    restart(node);
+    cluster.wait_whole();
+
+    cluster.anser(&["cluster", "keep", "n4", "--no-wait"]).exits(0);
+    let reports = |command| cluster.anser(&["cluster", command]).text().contains("the disk of n4 is full");
+    let is_settled = || cluster.anser(&["cluster", "ring", "--json"]).json()["settled"] == true;
+    wait_for("status and ring name the full disk", PATIENCE, || reports("status") && reports("ring"));
+    let log = fs::read_to_string(node.folder.join("log")).unwrap();
+    assert!(log.contains("cannot transfer data to this node"), "{log}");
+    let status = cluster.anser(&["cluster", "status", "--json"]).exits(0).json();
+    assert_eq!(status["blockers"][0]["kind"], "disk_full", "{status}");
+    assert!(!is_settled());
+
+    fs::write(&path, settings).unwrap();
+    restart(node);
+    wait_for("the replicas have moved", PATIENCE, is_settled);
+    assert!(!reports("status"));
+}
+
+#[test]
 fn node_restarts_intact_after_a_failed_write_to_the_sled_log() {
     writes_fail(SLED);
 }

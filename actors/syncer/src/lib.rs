@@ -21,7 +21,7 @@ mod tests;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{Count, Event, Fact, Machine, Now, Outbox, Peers, TreeRoots};
+use anser_machine::{Count, Event, Fact, Machine, Now, Outbox, Peers, RoomLevel, TreeRoots};
 use anser_model::merkle::TreeId;
 use anser_model::ring::Record;
 use anser_model::{Hlc, KeyspaceId, KeyspaceName, NodeId, Step};
@@ -84,7 +84,7 @@ pub struct Syncer {
     next_lag_report: Tick,
     last: u64,
     repaired: BTreeMap<KeyspaceId, Repaired>,
-    /// Whether this node's disk took no more when a copy last tried to catch up.
+    /// Whether this node's disk has too little space for writes.
     is_full: bool,
     collector: Collector,
     fencings: Fencings,
@@ -229,7 +229,6 @@ impl Syncer {
                 } else if from.node == self.me
                     && let Some(CatchUp { tree, with, .. }) = self.catching_up.remove(&op.seq)
                 {
-                    self.is_full = refusal == Refusal::DiskFull;
                     self.put_off(now, with, tree, refusal);
                 }
             }
@@ -297,7 +296,6 @@ impl Syncer {
         repaired.keys += keys;
         repaired.bytes += bytes;
         if keys > 0 {
-            self.is_full = false;
             out.count(Count::CopyCaughtUp { keys, bytes });
         } else {
             self.not_before = now.tick.plus_ms(VAIN_PAUSE_MS);
@@ -429,6 +427,7 @@ impl Machine for Syncer {
                 self.begin_anew(now, out);
             }
             Event::Fact(Fact::ClusterSpeaks(version)) => self.cluster_speaks = version,
+            Event::Fact(Fact::RoomChanged(room)) => self.is_full = room.level != RoomLevel::Enough,
             // It asks the disk for nothing, and the rest of the node is nothing to it.
             Event::Fact(_) | Event::Own(_) => {}
         }

@@ -314,11 +314,10 @@ fn trees_that_an_answer_was_lost_about_are_asked_about_again() {
 }
 
 #[test]
-fn a_client_hears_that_a_full_disk_keeps_copies_behind() {
-    let (mut syncer, asked) = asking();
-    let mut said = step(&mut syncer, 1, differ(&asked, &[1]));
-    said.extend(step(&mut syncer, 1501, None));
-    let catch_up = step(&mut syncer, 1502, differ(&said[0], &[1])).remove(0);
-    let refused = |refusal| answer(&catch_up, Body::Refused(refusal));
-    assert!(repair(&mut syncer, 1503, true, refused(Refusal::DiskFull)).1.is_full);
+fn repair_status_reports_a_full_disk_until_it_has_space() {
+    let (mut syncer, _) = asking();
+    for (level, is_full) in [(RoomLevel::Low, true), (RoomLevel::Full, true), (RoomLevel::Enough, false)] {
+        let room = Event::Fact(Fact::RoomChanged(anser_machine::Room { level, free_bytes: 0 }));
+        assert_eq!(repair(&mut syncer, 1, false, Some(room)).1.is_full, is_full);
+    }
 }

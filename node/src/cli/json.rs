@@ -158,7 +158,12 @@ impl From<&ShownVersion> for VersionJson {
 
 impl StatusJson {
     /// Of the cluster, and of what differs between its members if that is known.
-    pub fn of(cluster: &ClusterReply, differences: Option<&Differences>, ring: Option<&Ring>) -> StatusJson {
+    pub fn of(
+        cluster: &ClusterReply,
+        differences: Option<&Differences>,
+        ring: Option<&Ring>,
+        blockers: &[Blocker],
+    ) -> StatusJson {
         let name = |node: &NodeId| name_of(cluster, node);
         let differences = differences.map(|differences| DifferencesJson {
             old: differences.old.iter().map(name).collect(),
@@ -174,7 +179,7 @@ impl StatusJson {
             members: cluster.members.iter().map(MemberJson::from).collect(),
             differences,
             moving: ring.map(Ring::moving),
-            blockers: ring.map(|ring| Explained::all(&ring.blockers(cluster))),
+            blockers: ring.map(|_| Explained::all(blockers)),
         }
     }
 }

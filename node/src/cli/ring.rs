@@ -28,7 +28,7 @@ impl RingArgs {
     /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         let what = async |client: &Client| match client.ring().await {
-            Ok(ring) => Ok((ring.blockers(&client.cluster().await?), ring)),
+            Ok(ring) => Ok((blockers::find(client, &client.cluster().await?, &ring).await, ring)),
             Err(error) => Err(keyspace::failure(client, error).await),
         };
         let (blockers, ring) = self.client.with(what).await.map_err(|failure| failure.at("cluster ring"))?;

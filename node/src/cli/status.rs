@@ -76,16 +76,21 @@ impl StatusArgs {
     async fn run(self) -> Result<(), Failure> {
         let describe = async |client: &Client| {
             let cluster = client.cluster().await?;
+            let ring = client.ring().await.ok();
+            let blockers = match &ring {
+                Some(ring) => blockers::find(client, &cluster, ring).await,
+                None => Vec::new(),
+            };
             // It is beside the point if nobody tells: a node of the build before, say.
-            Ok((cluster, client.differences().await.ok().flatten(), client.ring().await.ok()))
+            Ok((cluster, client.differences().await.ok().flatten(), ring, blockers))
         };
-        let (cluster, differences, ring) =
+        let (cluster, differences, ring, blockers) =
             self.client.with(describe).await.map_err(|failure| failure.at("cluster status"))?;
         if self.json {
-            return output::json(&StatusJson::of(&cluster, differences.as_ref(), ring.as_ref()));
+            return output::json(&StatusJson::of(&cluster, differences.as_ref(), ring.as_ref(), &blockers));
         }
         let notes = differences.iter().flat_map(|differences| notes(&cluster, differences));
-        let notes = notes.chain(ring.iter().flat_map(|ring| moves(&cluster, ring)));
+        let notes = notes.chain(ring.iter().flat_map(moves)).chain(blockers::lines(&blockers));
         output::line(&core::iter::once(table(&cluster)).chain(notes).collect::<Vec<_>>().join("\n"))
     }
 }
@@ -112,8 +117,8 @@ fn notes(cluster: &ClusterReply, differences: &Differences) -> Vec<String> {
     notes
 }
 
-/// Notes on the replica counts, on rebalancing, and on anything that blocks it.
-fn moves(cluster: &ClusterReply, ring: &Ring) -> Vec<String> {
+/// Notes on the replica counts and on rebalancing.
+fn moves(ring: &Ring) -> Vec<String> {
     let (members, mut lines) = (ring.members(), Vec::new());
     if members.iter().any(|member| member.replicas != member.copies) {
         lines.push(
@@ -131,7 +136,6 @@ fn moves(cluster: &ClusterReply, ring: &Ring) -> Vec<String> {
         };
         lines.push(format!("{} has been down for longer than `replace_after`: {progress}", member.name));
     }
-    lines.extend(blockers::lines(&ring.blockers(cluster)));
     lines
 }
 
@@ -214,7 +218,7 @@ mod tests {
 
     #[test]
     fn the_document_names_states() {
-        let json = serde_json::to_value(StatusJson::of(&cluster(), None, None)).unwrap();
+        let json = serde_json::to_value(StatusJson::of(&cluster(), None, None, &[])).unwrap();
         assert_eq!(json["step"], 1);
         assert_eq!(json["partitions"], 256);
         assert_eq!(json["members"][0]["state"], "dead");

@@ -189,6 +189,12 @@ impl Client {
         }
     }
 
+    /// Those of `members` that refuse writes because their disk is full or read-only. Omits members that do not reply within a second,
+    /// or joined in the last few seconds. A node of release 0.2.0 reports its disk only after a repair has run into it.
+    pub async fn full_disks(&self, members: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        crate::disk_space::full_members(&self.shared, members).await
+    }
+
     /// Tells the nodes that this client goes: no operation succeeds any more. Dropping the last clone closes the connections
     /// too, but if the process ends at once, the nodes notice only after a while.
     pub async fn close(&self) {

@@ -11,6 +11,7 @@ mod changes;
 mod client;
 mod clock;
 mod differences;
+mod disk_space;
 mod error;
 mod keeper;
 pub mod keyspaces;

@@ -1,7 +1,7 @@
-//! Why a topology change cannot finish while some members are down, and how to proceed.
+//! Why a topology change cannot finish, and how to proceed.
 //!
-//! Invariant: a partition is reported as blocked by the same rule that keeps its move from starting. Deliberately absent: conditions that only
-//! the affected node knows, such as a full disk or a lost replica.
+//! Invariant: a partition is reported as blocked by the same rule that keeps its move from starting. Deliberately absent: finding conditions
+//! that only the affected node knows, such as a full disk or a lost replica.
 
 use super::catalogue::Replicas;
 use super::names::joined;
@@ -39,6 +39,11 @@ pub enum Blocker {
         leaving: Vec<NodeName>,
         /// The members that are down.
         down: Vec<NodeName>,
+    },
+    /// A member refuses writes for lack of disk space. The member itself reports this; the ring record does not.
+    DiskFull {
+        /// The member.
+        node: NodeName,
     },
 }
 
@@ -94,6 +99,11 @@ impl fmt::Display for Blocker {
                 write_down(f, down)?;
                 write_removal(f, down)
             }
+            Blocker::DiskFull { node } => write!(
+                f,
+                "the disk of {node} is full or read-only (see its log), so it accepts no writes and no replicas; free disk space \
+                 there, lower its share with `anser cluster weight {node} WEIGHT`, or run `anser cluster remove {node}`"
+            ),
             Blocker::HandoffPending { leaving, down } => {
                 write!(f, "the removal of {} waits for hinted handoff", joined(leaving, ", "))?;
                 write_down(f, down)?;
