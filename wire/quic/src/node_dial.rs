@@ -9,6 +9,7 @@ use crate::install;
 use crate::link::{BACKOFF_MIN_MS, Link};
 use crate::peer::Peer;
 use crate::rejection::{ConnectError, Rejection};
+use crate::settings::{self, End};
 use crate::shared::Shared;
 use anser_model::NodeId;
 use anser_proto::hello::Purpose;
@@ -122,8 +123,11 @@ async fn dial_node(
     }
     let target = Target { address, expected, timeout: Duration::from_millis(DIAL_MS) };
     let endpoint = &shared.half(purpose).endpoint;
-    let dialled =
-        dial(endpoint, shared.trust().dialler.clone(), target, &shared.hello(purpose), shared.judge()).await;
+    let mut config = shared.trust().dialler.clone();
+    if purpose == Purpose::Bulk {
+        config.transport_config(settings::transport(End::NodeDialsBulk));
+    }
+    let dialled = dial(endpoint, config, target, &shared.hello(purpose), shared.judge()).await;
     if let Err(ConnectError::RefusedByPeer { why: Rejection::DuplicateNode, .. }) = dialled {
         duplicates::on_refused(shared, address);
     }

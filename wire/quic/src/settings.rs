@@ -15,6 +15,8 @@ use std::time::Duration;
 
 /// Between nodes: how long silence may last.
 const NODE_IDLE_MS: u32 = 3000;
+/// The same for bulk connections. They detect no failures, and losing one restarts the message in flight.
+const BULK_IDLE_MS: u32 = 10_000;
 /// Between nodes: how often the dialler breaks the silence.
 const NODE_KEEP_ALIVE_MS: u64 = 500;
 /// What an accepting node allows at most; the dialler's lower value holds for both.
@@ -41,6 +43,8 @@ const SEND_WINDOW_BYTES: u64 = 8 * 1024 * 1024;
 pub(crate) enum End {
     /// A node dials a node.
     NodeDials,
+    /// A node dials a node's bulk endpoint.
+    NodeDialsBulk,
     /// A client dials a node.
     ClientDials,
     /// A node accepts.
@@ -51,6 +55,7 @@ pub(crate) enum End {
 pub(crate) fn transport(end: End) -> Arc<TransportConfig> {
     let (idle_ms, keep_alive_ms) = match end {
         End::NodeDials => (NODE_IDLE_MS, Some(NODE_KEEP_ALIVE_MS)),
+        End::NodeDialsBulk => (BULK_IDLE_MS, Some(NODE_KEEP_ALIVE_MS)),
         End::ClientDials => (CLIENT_IDLE_MS, Some(CLIENT_KEEP_ALIVE_MS)),
         End::Accepts => (ACCEPTED_IDLE_MS, None),
     };

@@ -25,6 +25,8 @@ async fn slow_pair(stage: &Stage) -> (Process, Process) {
     a.handle.send(vec![a.request(b.id, 0, RATE)]);
     a.told.until(|seen| !seen.answers.is_empty()).await;
     b.told.see(|seen| seen.taken.clear());
+    // Path MTU discovery finishes.
+    pass(secs(30)).await;
     stage.wire.throttle(RATE);
     (a, b)
 }
@@ -95,6 +97,19 @@ fn slow_and_queued_pages_outlive_their_deadline_and_report_progress() {
         }
         within(secs(45), "both pages", || received(&b, Body::is_page).len() == 2).await;
         assert_link_goes_idle(&stage).await;
+    });
+}
+
+#[test]
+fn page_survives_a_short_outage() {
+    virtually(1, Weather::FINE, async |stage| {
+        let (a, b) = slow_pair(&stage).await;
+        a.handle.send(vec![page(&a, &b, 1, 6 * RATE)]);
+        pass(secs(2)).await;
+        stage.part(&a, &b);
+        pass(secs(5)).await;
+        stage.wire.mend();
+        within(secs(15), "the page", || received(&b, Body::is_page) == [1]).await;
     });
 }
 
