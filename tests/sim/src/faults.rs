@@ -144,6 +144,7 @@ impl World {
                 self.coverage.inject(Injected::Stray);
                 self.stray(n, dice);
             }
+            Kind::ChangeAccess => self.change_access(n, dice),
             Kind::ChangeRing if self.nodes[n].up => self.change_ring(n, dice),
             Kind::ChangeMembers if self.nodes[n].up => self.change_members(n, dice),
             Kind::Pause | Kind::Panic | Kind::Stray | Kind::ChangeRing | Kind::ChangeMembers => {}

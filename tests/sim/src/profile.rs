@@ -198,6 +198,7 @@ const STEPS: &[(Kind, u64)] = &[
     (Kind::BadTable, 1_000),
     (Kind::LostFolder, 12_000),
     (Kind::Upgrade, 2_000),
+    (Kind::ChangeAccess, 600),
 ];
 /// Copies move all the time.
 const RING: &[(Kind, u64)] = &[
@@ -221,6 +222,7 @@ const RING: &[(Kind, u64)] = &[
     (Kind::ShortDisk, 8_000),
     (Kind::OldCopy, 30_000),
     (Kind::Upgrade, 1_000),
+    (Kind::ChangeAccess, 2_000),
 ];
 const OLD_COPIES: &[(Kind, u64)] = &[(Kind::Crash, 2_000), (Kind::PowerLoss, 10_000), (Kind::OldCopy, 4_000)];
 

@@ -49,6 +49,7 @@ invariants! {
     MovesEnd = "moves_end",
     OneRecordAStep = "one_record_a_step",
     RemovedNodesStayOut = "removed_nodes_stay_out",
+    AccessIsEnforced = "access_is_enforced",
     IncarnationsGrow = "incarnations_grow",
     ViewsAgree = "views_agree",
     ReplicasAgree = "replicas_agree",

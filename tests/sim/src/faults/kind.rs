@@ -61,6 +61,8 @@ pub(crate) enum Kind {
     ChangeRing,
     /// An operator changes who shall hold how much.
     ChangeMembers,
+    /// An operator revokes a name, or changes its grants.
+    ChangeAccess,
 }
 
 impl Kind {
@@ -95,6 +97,7 @@ impl Kind {
             | Kind::Swizzle
             | Kind::Upgrade
             | Kind::ChangeRing
+            | Kind::ChangeAccess
             | Kind::ChangeMembers => false,
         }
     }
@@ -129,6 +132,7 @@ impl Kind {
             | Kind::ClockJump
             | Kind::Storm
             | Kind::ChangeRing
+            | Kind::ChangeAccess
             | Kind::ChangeMembers
             | Kind::LongPartition => false,
         }

@@ -3,6 +3,7 @@
 //! They are called where the thing happens (`world::observe`) or at the end of a run (`phases`), and counted by
 //! [`Verdicts`](crate::verdicts::Verdicts).
 
+pub(crate) mod access_is_enforced;
 pub(crate) mod acked_write_survives;
 pub(crate) mod acks_are_durable;
 pub(crate) mod acks_outlast_losses;

@@ -1,9 +1,12 @@
 //! The ring's records, as they were decided, and what operators were told of their changes.
 
 use anser_model::Step;
-use anser_model::ring::{ChangeId, Record};
+use anser_model::ring::{Change, ChangeId, Record};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// A record lists only this many of the latest changes.
+const LISTED_CHANGES_MAX: usize = 64;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -13,6 +16,8 @@ pub(crate) struct Rings {
     unmade: BTreeSet<ChangeId>,
     /// How many changes were asked for.
     pub asked: u64,
+    /// The access changes that operators requested, committed or not.
+    pub access_changes: BTreeMap<ChangeId, Change>,
 }
 
 impl Rings {
@@ -29,6 +34,12 @@ impl Rings {
     /// The record of a step.
     pub fn at(&self, step: Step) -> Option<&Record> {
         self.decided.get(&step).map(|record| &**record)
+    }
+
+    /// The access changes that a record includes, oldest first; `None` if it no longer lists them all.
+    pub fn access_history(&self, record: &Record) -> Option<Vec<&Change>> {
+        let history = record.changes.iter().filter_map(|id| self.access_changes.get(id));
+        (record.changes.len() < LISTED_CHANGES_MAX).then(|| history.collect())
     }
 
     /// An operator was told that nothing changed.

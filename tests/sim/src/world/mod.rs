@@ -2,6 +2,7 @@
 //!
 //! One seed decides all. Nothing here decides for the machines: they get events, and their effects are carried out.
 
+mod access;
 pub(crate) mod aim;
 mod builds;
 pub(crate) mod cell;

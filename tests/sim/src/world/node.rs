@@ -11,7 +11,7 @@ use anser_coordinator::Coordinator;
 use anser_hints::HintStore;
 use anser_machine::{CopiesSummary, Now, Peers};
 use anser_membership::{Membership, Probing};
-use anser_model::ring::RosterEntry;
+use anser_model::ring::{Record, RosterEntry};
 use anser_model::{Actor as Minter, Dot, Life, NodeId, Step};
 use anser_proto::{Tick, Version};
 use anser_replica::{Limits, Replica, ReplicaConfig};
@@ -98,6 +98,8 @@ pub(crate) struct Node {
     pub boot: u32,
     pub up: bool,
     pub paused: bool,
+    /// The ring record by which this process authorizes messages.
+    pub enforced: Option<Arc<Record>>,
     /// It does not start before this.
     pub away_until: u64,
     /// What came while it was paused.
@@ -151,6 +153,7 @@ impl Node {
             boot: 0,
             up: false,
             paused: false,
+            enforced: None,
             away_until: 0,
             held: Vec::new(),
             cells: Vec::new(),
@@ -194,6 +197,7 @@ impl Node {
         self.up = true;
         self.born = at;
         self.view = None;
+        self.enforced = None;
         self.serving.clear();
         self.copies.clear();
         self.met.clear();

@@ -165,7 +165,7 @@ impl World {
         }
     }
 
-    fn ask_as_operator(&mut self, n: usize, patience_ms: u64, asked: AdminRequest) {
+    pub(super) fn ask_as_operator(&mut self, n: usize, patience_ms: u64, asked: AdminRequest) {
         self.truth.rings.asked += 1;
         let seq = self.truth.rings.asked;
         let at = self.now();

@@ -142,7 +142,9 @@ impl World {
         if from < self.nodes.len() {
             self.meet(from, to, &envelope.body);
         }
-        self.deliver(to, envelope);
+        if self.is_authorized(from, to, &envelope) {
+            self.deliver(to, envelope);
+        }
     }
 
     fn send_to_session(&mut self, n: usize, envelope: &Envelope) {

@@ -230,6 +230,9 @@ impl World {
     /// All of a node's actors are told.
     pub(crate) fn publish(&mut self, n: usize, fact: &Fact) {
         self.see_fact(n, fact);
+        if let Fact::RingAdopted(record) = fact {
+            self.enforce(n, record);
+        }
         for to in 0..self.nodes[n].cells.len() {
             self.post(n, to, Mail::Fact(fact.clone()));
         }

@@ -1,0 +1,75 @@
+//! A node serves exactly the senders that the committed changes in its ring record allow, and one operator always remains.
+//!
+//! Expected permissions come from replaying the operators' requests, not from the record's access list.
+
+use anser_model::ring::{AccessAction, Change, Permission, Record};
+use anser_model::{KeyspaceName, NodeId};
+use anser_proto::client::ClientRequest;
+use anser_proto::{Body, Capability, Version};
+
+/// The names in the operators' certificates.
+pub(crate) const OPERATORS: [&str; 2] = ["alice", "bob"];
+
+fn expected_permission(history: &[&Change], name: &str, keyspace: &KeyspaceName) -> Permission {
+    let (mut is_listed, mut granted) = (false, Permission::None);
+    for change in history {
+        if let Change::Access(change) = change
+            && change.name.as_str() == name
+        {
+            is_listed = change.action != AccessAction::Reset;
+            match &change.action {
+                AccessAction::Grant(target, permission) if target == keyspace => granted = *permission,
+                AccessAction::Grant(..) => {}
+                AccessAction::Revoke | AccessAction::Reset => granted = Permission::None,
+            }
+        }
+    }
+    if is_listed { granted } else { Permission::Write }
+}
+
+/// A node whose record includes the changes of `history` decided on a client's request.
+pub(crate) fn check_client(
+    history: &[&Change],
+    name: &str,
+    body: &Body,
+    is_allowed: bool,
+) -> Result<(), String> {
+    let (keyspace, needed) = match body {
+        Body::Client(ClientRequest::Put(put)) => (&put.keyspace, Permission::Write),
+        Body::Client(ClientRequest::Get(get)) => (&get.keyspace, Permission::Read),
+        _ => return Ok(()),
+    };
+    let expected = expected_permission(history, name, keyspace);
+    if is_allowed == (expected >= needed) {
+        return Ok(());
+    }
+    Err(format!("{name} has {expected:?} in {keyspace} and needs {needed:?}; allowed: {is_allowed}"))
+}
+
+/// A node decided on another node's message: members may send everything that their actors produce, other nodes only gossip.
+pub(crate) fn check_node(
+    record: &Record,
+    sender: &NodeId,
+    body: &Body,
+    is_allowed: bool,
+) -> Result<(), String> {
+    let is_member = record.entry(sender).is_some();
+    if is_allowed == (is_member || matches!(body, Body::Gossip(_))) {
+        return Ok(());
+    }
+    Err(format!("{} from node {}; member: {is_member}, allowed: {is_allowed}", body.name(), sender.short()))
+}
+
+/// A record was adopted while its oldest member runs protocol version `oldest`.
+pub(crate) fn check_record(record: &Record, oldest: Version) -> Result<(), String> {
+    if !record.access.is_empty() && !oldest.supports(Capability::AccessControl) {
+        return Err(format!(
+            "step {} has an access list while a member runs version {oldest}",
+            record.step.0
+        ));
+    }
+    if OPERATORS.iter().all(|name| record.access.is_revoked(name)) {
+        return Err(format!("step {} revokes every operator", record.step.0));
+    }
+    Ok(())
+}
