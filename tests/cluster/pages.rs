@@ -33,6 +33,7 @@ const REASONS: &[&str] = &[
     "not a node",
     "other node than expected",
     "oneself",
+    "duplicate node",
     "other protocol",
     "bad hello",
     "too many sessions",
@@ -70,7 +71,7 @@ const COUNTERS: &[(&str, Labels)] = &[
 ];
 const GAUGES: &[(&str, Labels)] = &[
     ("anser_sync_oldest_seconds", &[]),
-    ("anser_replication_lag_seconds", &["peer"]),
+    ("anser_replication_lag_seconds", &[("peer", &["n2", "n3"])]),
     ("anser_hints_pending", &[("target", &["n2", "n3"])]),
     ("anser_actor_mailbox_depth", &[("actor", ACTORS)]),
     ("anser_actors", &[("actor", ACTORS)]),
