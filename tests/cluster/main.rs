@@ -28,6 +28,7 @@ mod http_limits;
 mod keyspaces;
 mod killed_cluster;
 mod killed_node;
+mod large_states;
 mod ledger;
 mod load;
 mod lone;
