@@ -5,6 +5,7 @@
 //! restart (4 bytes each), their count (4 bytes). Packed: compression (1 byte: 0 none, 1 LZ4), length before compression
 //! (4 bytes), content. Its checksum is that of the chunks it is stored in.
 
+use super::chunk::CHUNK_BYTES;
 use crate::cursor::{Cursor, put_length};
 use alloc::vec::Vec;
 use anser_model::ring::Compression;
@@ -62,6 +63,8 @@ impl BlockWriter {
         put_length(&mut self.out, unshared.len());
         put_length(&mut self.out, state.len());
         self.out.extend_from_slice(unshared);
+        // With the trailer, or `finish` would reallocate the block of a large state at twice its size.
+        self.out.reserve(state.len() + size_of::<u32>() * (self.restarts.len() + 1));
         self.out.extend_from_slice(state);
         self.last.clear();
         self.last.extend_from_slice(key);
@@ -110,6 +113,8 @@ pub fn unpack(packed: &Bytes) -> Result<Bytes, BadBlock> {
     let kind = cursor.byte().ok_or(BadBlock)?;
     let length = cursor.u32().and_then(|length| usize::try_from(length).ok()).ok_or(BadBlock)?;
     match kind {
+        // A block of several chunks was joined into an allocation of its own.
+        PLAIN if cursor.0.len() == length && length > CHUNK_BYTES => Ok(packed.slice_ref(cursor.0)),
         // Not a part of what it was read with, which is larger and would stay as long.
         PLAIN if cursor.0.len() == length => Ok(Bytes::copy_from_slice(cursor.0)),
         LZ4 if length / LZ4_RATIO_MAX <= cursor.0.len() => {

@@ -102,7 +102,9 @@ pub fn join<E: From<BadChunk>>(
     if count == 1 {
         return Ok((stored.slice_ref(opened.content), 1));
     }
-    let mut out = opened.content.to_vec();
+    // No chunk is longer than the first, whose checksum covers the count. Growing instead would copy a large block twice.
+    let mut out = Vec::with_capacity(opened.content.len().min(CHUNK_BYTES).saturating_mul(count as usize));
+    out.extend_from_slice(opened.content);
     for index in 1..count {
         let number = first.checked_add(index).ok_or(BadChunk::Misplaced(first))?;
         let stored = get(number)?.ok_or(BadChunk::Missing(number))?;
