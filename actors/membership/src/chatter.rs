@@ -39,18 +39,30 @@ impl Membership {
         gossip: Gossip,
         out: &mut Outbox,
     ) {
-        let (speaker, both, now) = (from.node, now, now.tick);
         if from.role != Role::Membership {
             return;
         }
         // This node's own votes go the same way as all others'.
-        if speaker != self.me() {
-            if !self.admits(&speaker) {
-                return self.on_non_member(now, (from, op), step, gossip, out);
+        if from.node != self.me() {
+            if !self.admits(&from.node) {
+                return self.on_non_member(now.tick, (from, op), step, gossip, out);
             }
-            self.detector.hear(now);
-            self.proposing.hear_step(speaker, step);
+            self.detector.hear(now.tick);
+            self.proposing.hear_step(from.node, step);
         }
+        self.on_member(now, (from, op), step, gossip, out);
+    }
+
+    /// Handles a message from a member, or from any node while this one has no record.
+    fn on_member(
+        &mut self,
+        now: Now,
+        (from, op): (Address, OpId),
+        step: Step,
+        gossip: Gossip,
+        out: &mut Outbox,
+    ) {
+        let (speaker, both, now) = (from.node, now, now.tick);
         if self.ring.should_pull(step, now) {
             self.gossip(now, speaker, Gossip::PullRing { have: self.ring.step() }, out);
         }

@@ -23,6 +23,7 @@ fn since(body: &Body) -> Version {
         {
             Version::TWO
         }
+        Body::Gossip(Gossip::RemovedWithProof { .. }) => Version::THREE,
         _ => Version::ONE,
     }
 }

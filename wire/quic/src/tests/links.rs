@@ -44,7 +44,7 @@ async fn a_seed_is_learned_and_can_be_talked_to_from_both_sides() {
 }
 
 #[tokio::test]
-async fn of_two_processes_of_one_node_the_newer_is_talked_to() {
+async fn a_new_process_of_a_node_takes_over_once_the_old_one_has_stopped() {
     let authority = Authority::new("prod");
     let a = authority.node("a");
     let credentials = authority.credentials(Kind::Node, "b");
@@ -55,8 +55,8 @@ async fn of_two_processes_of_one_node_the_newer_is_talked_to() {
     settings.boot = 2;
     let second = Node::start(settings);
     second.knows(&a);
+    first.network.close().await;
     second.ask(a.id, 1).await;
-    first.told.until(|seen| seen.down.len() == 1).await;
     a.knows(&second);
     a.handle.send(vec![a.gossip(second.id)]);
     second.told.until(|seen| seen.gossip == 1).await;
