@@ -8,6 +8,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 mod accepted_loss;
+mod access;
+mod certificate_expiry;
 mod certificates;
 mod command_line;
 mod config_drift;
@@ -35,6 +37,7 @@ mod lone;
 mod members;
 mod names;
 mod new_version;
+mod non_members;
 mod pages;
 mod refill;
 mod refused_nodes;

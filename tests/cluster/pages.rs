@@ -37,6 +37,7 @@ const REASONS: &[&str] = &[
     "other protocol",
     "bad hello",
     "too many sessions",
+    "revoked certificate",
     "handshake failed",
 ];
 const COUNTERS: &[(&str, Labels)] = &[
@@ -67,6 +68,7 @@ const COUNTERS: &[(&str, Labels)] = &[
             ("class", &["datagram", "control", "data", "bulk", "session"]),
         ],
     ),
+    ("anser_access_denied_total", &[("reason", &["wrong_kind", "revoked", "no_grant", "not_member"])]),
     ("anser_wire_rejected_total", &[("reason", REASONS)]),
 ];
 const GAUGES: &[(&str, Labels)] = &[

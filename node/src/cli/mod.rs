@@ -4,6 +4,7 @@
 //! the commands of nodes and clusters do; each has a module of its own, with an `Args` to parse and a function to run.
 
 mod accept_loss;
+mod access;
 pub mod bench;
 mod blockers;
 pub mod failure;
@@ -91,6 +92,9 @@ pub enum Command {
     /// Keyspaces and their properties
     #[command(subcommand)]
     Keyspace(keyspace::KeyspaceCommand),
+    /// Revoke certificates, and grant access to keyspaces
+    #[command(subcommand)]
+    Access(access::AccessCommand),
     /// Have all copies compared now, and made equal
     Repair(repair::RepairArgs),
     /// Look at a data folder that no node uses
@@ -135,6 +139,7 @@ impl Command {
             Command::Bench(args) => on_one_thread(args.run()),
             Command::Cluster(command) => on_one_thread(command.run()),
             Command::Keyspace(command) => on_one_thread(command.run()),
+            Command::Access(command) => on_one_thread(command.run()),
             Command::Repair(args) => on_one_thread(args.run()),
             Command::Store(command) => on_one_thread(command.run()),
             Command::Completions(args) => args.run(),

@@ -59,7 +59,9 @@ impl RepairArgs {
                 RepairError::OldMembers => ": `anser cluster status` names them",
                 _ => "",
             };
-            Failure::usage(format!("{error}{hint}")).at("repair")
+            let kind =
+                if error == RepairError::NotAllowed { FailureKind::NotAllowed } else { FailureKind::Usage };
+            Failure::new(kind, format!("{error}{hint}")).at("repair")
         })?;
         let seconds = begun.elapsed().as_secs_f64();
         let names = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| name_of(&cluster, node)).collect();

@@ -1,7 +1,7 @@
 //! Words that other stores and tools have for what this one does, too.
 
 /// Words, and the command that is meant.
-const MEANT: [(&[&str], &str); 10] = [
+const MEANT: [(&[&str], &str); 11] = [
     (&["set", "write", "insert", "add", "update", "upsert", "save", "create"], "anser put KEY VALUE"),
     (&["read", "fetch", "show", "cat", "query", "select", "find"], "anser get KEY"),
     (&["delete", "remove", "rm", "unset", "erase", "drop"], "anser del KEY"),
@@ -11,6 +11,7 @@ const MEANT: [(&[&str], &str); 10] = [
     (&["import", "restore", "mset"], "anser load FILE"),
     (&["benchmark", "perf"], "anser bench"),
     (&["check", "fsck", "verify"], "anser store check DIR"),
+    (&["revoke", "grant", "acl", "auth", "permissions"], "anser access"),
     (&["ca", "cert", "certificate", "certificates", "tls"], "anser certs"),
 ];
 

@@ -3,7 +3,7 @@
 use metrics::{describe_counter, describe_gauge, describe_histogram};
 
 /// Counters: name and meaning.
-const COUNTERS: [(&str, &str); 18] = [
+const COUNTERS: [(&str, &str); 19] = [
     ("anser_actor_messages_total", "Messages that an actor has handled, by their kind"),
     ("anser_actor_restarts_total", "Restarts of an actor's machine, by their cause"),
     ("anser_requests_total", "Client requests that this node answered, by operation, keyspace and outcome"),
@@ -30,6 +30,7 @@ const COUNTERS: [(&str, &str); 18] = [
         "Copies of partitions that came to this node, or left it for good, by whether they did or were given up",
     ),
     ("anser_wire_bytes_total", "Bytes sent to and received from other nodes and clients, by class"),
+    ("anser_access_denied_total", "Messages and connections that access control denied, by reason"),
     ("anser_wire_rejected_total", "Connections that were refused, by reason"),
 ];
 

@@ -40,6 +40,17 @@ pub(super) async fn watch(config: Arc<Config>, mut files: CredentialFiles, netwo
     }
 }
 
+/// Fails with the reason for `/ready` if the node's certificate has expired.
+pub(super) fn check_expiry(network: Option<&NetworkHandle>, name: &str) -> Result<(), String> {
+    if network.is_some_and(NetworkHandle::is_certificate_expired) {
+        return Err(format!(
+            "this node's certificate has expired, so every new connection fails; renew it with `anser certs renew {name}` and \
+             replace the file named by [tls] cert; no restart is needed"
+        ));
+    }
+    Ok(())
+}
+
 fn days_left(expires_at_s: i64) -> i64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);

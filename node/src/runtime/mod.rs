@@ -5,6 +5,7 @@
 //! HTTP and signals.
 
 mod advertised;
+mod authorizer;
 mod awaited;
 mod boot;
 mod budget;

@@ -8,6 +8,7 @@
 //!
 //! Keeps: nobody is waited for. Deliberately absent: any decision about what a message says.
 
+use super::authorizer::{self, Authorizer};
 use super::clock::Clock;
 use super::directory::Directory;
 use super::peers::PeerBook;
@@ -16,6 +17,7 @@ use crate::metrics::Meter;
 use anser_host::EffectSink;
 use anser_machine::{Asker, Count, DiskRequest, Fact, Feedback, Now};
 use anser_model::NodeId;
+use anser_proto::access::Denial;
 use anser_proto::admin::AdminRequest;
 use anser_proto::hello::Hello;
 use anser_proto::{Body, Envelope, Refusal, Role, Version};
@@ -32,6 +34,7 @@ pub(super) struct Switchboard {
     disk: OnceLock<DiskHandle>,
     directory: OnceLock<Directory>,
     peers: PeerBook,
+    authorizer: Authorizer,
     meter: Meter,
 }
 
@@ -44,6 +47,7 @@ impl Switchboard {
             disk: OnceLock::new(),
             directory: OnceLock::new(),
             peers: PeerBook::default(),
+            authorizer: Authorizer::new(),
             meter: Meter::new(me),
         }
     }
@@ -165,6 +169,7 @@ impl EffectSink for Switchboard {
             // In force before anybody hears of it: who compares clocks counts on that.
             self.clock.correct(clocks.correction_ms);
         }
+        self.authorizer.note(&fact);
         self.meter.note(&fact);
         self.peers.note(&fact);
         for handle in self.directory.wait().all() {
@@ -198,6 +203,18 @@ impl FeedbackSink for Switchboard {
 }
 
 impl InboundSink for Switchboard {
+    fn authorize(&self, sender: &Identity, envelope: &Envelope) -> Result<(), Denial> {
+        self.authorizer.authorize(sender, envelope)
+    }
+
+    fn is_revoked(&self, identity: &Identity) -> bool {
+        self.authorizer.is_revoked(identity)
+    }
+
+    fn denied(&self, reason: &'static str) {
+        authorizer::count_denial(reason);
+    }
+
     fn deliver(&self, _from: Source, mut batch: Vec<Envelope>) {
         if self.fenced().is_some() {
             // A duplicate may hold a stale copy of the original's data. It only identifies itself, so that `join` can name it.

@@ -4,7 +4,7 @@ use super::advertised::Advertised;
 use super::awaited::Awaited;
 use super::readiness::{copies_are_whole, unknown_cluster};
 use super::switchboard::Switchboard;
-use super::{gauges, news, silence};
+use super::{certificates, gauges, news, silence};
 use crate::http::View;
 use anser_machine::FolderTrust;
 use anser_model::NodeId;
@@ -79,6 +79,8 @@ impl View for NodeView {
     }
 
     fn ready(&self) -> Result<(), String> {
+        // First, because an expired certificate causes several of the other reasons.
+        certificates::check_expiry(self.switchboard.peers().network(), &self.name)?;
         self.serves()?;
         copies_are_whole(&self.switchboard.peers().known(), &self.set_aside)
     }

@@ -158,11 +158,12 @@ fn unanswered(error: DialError) -> Unanswered {
 }
 
 /// Whether it is a matter of certificates, which trying again does not change.
-fn denies(why: Rejection) -> bool {
+pub(crate) fn denies(why: Rejection) -> bool {
     match why {
         Rejection::OtherAuthority
         | Rejection::NoCertificate
         | Rejection::Expired
+        | Rejection::Revoked
         | Rejection::BadCertificate
         | Rejection::OtherCluster
         | Rejection::NotANode

@@ -7,9 +7,9 @@ use crate::client::Shared;
 use crate::peer::Peer;
 use crate::route;
 use crate::{attempt, pursuit::Answer};
-use anser_model::NodeId;
 use anser_model::ring::{Change, ChangeError, ChangeId};
-use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
+use anser_model::{NodeId, Step};
+use anser_proto::admin::{AdminReply, AdminRequest, NotChanged, required_version};
 use anser_proto::{Body, Refusal, Role, Version};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -64,6 +64,12 @@ fn no_majority(alive: usize, voters: usize) -> String {
 
 /// Has a change made.
 pub(crate) async fn change(shared: &Shared, change: Change) -> Result<(), RingError> {
+    commit(shared, change).await.map(|_| ())
+}
+
+/// Commits a change, and returns a ring version that includes it.
+pub(crate) async fn commit(shared: &Shared, change: Change) -> Result<Step, RingError> {
+    let required = required_version(&change);
     let id = ChangeId(shared.random().u64(..));
     let begun = Instant::now();
     let mut is_open = false;
@@ -74,13 +80,20 @@ pub(crate) async fn change(shared: &Shared, change: Change) -> Result<(), RingEr
             if left.is_zero() {
                 break;
             }
-            if is_old(shared, &peer).await {
-                return Err(RingError::OldMembers(vec![peer.node]));
+            match peer.version(&shared.endpoint).await {
+                Some(version) if version >= required => {}
+                Some(_) if is_open => continue,
+                Some(_) => return Err(RingError::OldMembers(older_than(shared, required).await)),
+                None if peer.has_refused_certificate() => {
+                    last = RingError::NotAllowed;
+                    continue;
+                }
+                None => continue,
             }
             let request = AdminRequest::ChangeRing { id, change: change.clone() };
             let answer = peer.call(&shared.endpoint, Role::Membership, Body::Admin(request), left).await;
             match heard(answer) {
-                Heard::Done => return Ok(()),
+                Heard::Done(step) => return Ok(step),
                 Heard::Refused(error) if !is_open => return Err(error),
                 // An earlier attempt may have made it, and others altered it since.
                 Heard::Refused(_) => return Err(RingError::Unknown),
@@ -93,9 +106,20 @@ pub(crate) async fn change(shared: &Shared, change: Change) -> Result<(), RingEr
     Err(if is_open { RingError::Unknown } else { last })
 }
 
+/// The reachable members that run a protocol version before `required`.
+async fn older_than(shared: &Shared, required: Version) -> Vec<NodeId> {
+    let mut old = Vec::new();
+    for peer in &shared.view().peers {
+        if peer.version(&shared.endpoint).await.is_some_and(|version| version < required) {
+            old.push(peer.node);
+        }
+    }
+    old
+}
+
 /// What an attempt came to.
 enum Heard {
-    Done,
+    Done(Step),
     /// It is of no use to ask others.
     Refused(RingError),
     /// It may yet be made.
@@ -106,7 +130,7 @@ enum Heard {
 
 fn heard(answer: Result<Body, anser_quic::CallError>) -> Heard {
     match answer {
-        Ok(Body::AdminReply(AdminReply::Changed { .. })) => Heard::Done,
+        Ok(Body::AdminReply(AdminReply::Changed { step })) => Heard::Done(step),
         Ok(Body::AdminReply(AdminReply::NotChanged(why))) => match why {
             NotChanged::Refused(error) => Heard::Refused(RingError::Refused(error)),
             NotChanged::OldMembers(old) => Heard::Refused(RingError::OldMembers(old)),

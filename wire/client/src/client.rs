@@ -41,7 +41,7 @@ const CLOSE_MAX: Duration = Duration::from_millis(5);
 /// A client of one cluster. Clones share its connections, its clock and its request ids.
 #[derive(Clone)]
 pub struct Client {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 /// What all clones of a client share.
@@ -418,7 +418,12 @@ impl Shared {
                     tokio::time::sleep(wait).await;
                     continue;
                 }
-                Move::GiveUp(ending) => {
+                Move::GiveUp(mut ending) => {
+                    if matches!(ending.cause, Cause::Unreachable { .. })
+                        && order.iter().any(|peer| peer.has_refused_certificate())
+                    {
+                        ending.cause = Cause::Denied(Failure::NotAllowed);
+                    }
                     self.refused.fetch_add(pursuit.refused(), Ordering::Relaxed);
                     self.trouble.notify_one();
                     return Err(ending);

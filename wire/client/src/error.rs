@@ -38,7 +38,7 @@ pub enum ConnectError {
     Credentials(String),
     /// A node refused the client's certificate, or the node's own is not of the profile's authority; no other answered.
     #[error(
-        "not allowed: {why}; use a certificate of the cluster's own authority (tried {})",
+        "not allowed: {why}; use a valid, unrevoked certificate of the cluster's own authority (tried {})",
         addresses(tried)
     )]
     NotAllowed {
@@ -150,7 +150,10 @@ pub enum PutError {
     #[error("the write is too old to be taken; write it anew")]
     TooOld,
     /// The certificate does not allow it. Nothing changed.
-    #[error("the certificate does not allow this; use another profile")]
+    #[error(
+        "the certificate does not allow this: it is revoked, no longer valid, or lacks a grant for the keyspace; \
+         use another profile, or ask an operator to check `anser access list`"
+    )]
     NotAllowed,
     /// Too few replicas are up; none was asked. Nothing changed.
     #[error(
@@ -268,7 +271,10 @@ pub enum GetError {
         there: u32,
     },
     /// The certificate does not allow it.
-    #[error("the certificate does not allow this; use another profile")]
+    #[error(
+        "the certificate does not allow this: it is revoked, no longer valid, or lacks a grant for the keyspace; \
+         use another profile, or ask an operator to check `anser access list`"
+    )]
     NotAllowed,
     /// Too few replicas are up; none was asked.
     #[error(

@@ -5,6 +5,7 @@
 //! `client`, `peer` and `clock` are the shell that reaches sockets and time. Deliberately absent: parsing of profile
 //! files, resolving of conflicts, and caching of values.
 
+pub mod access;
 mod attempt;
 mod bootstrap;
 mod changes;

@@ -1,9 +1,10 @@
 //! One node, as the client sees it: its address, the connection to it once there is one, how fast it answers, and
 //! whether it lately failed to.
 
+use crate::bootstrap::denies;
 use anser_model::NodeId;
-use anser_proto::{Body, Role, Version};
-use anser_quic::{CallError, ClientConnection, ClientEndpoint};
+use anser_proto::{Body, Refusal, Role, Version};
+use anser_quic::{CallError, ClientConnection, ClientEndpoint, ConnectError, Credentials, Rejection};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -26,6 +27,8 @@ pub(crate) struct Peer {
     dialling: Arc<tokio::sync::Mutex<()>>,
     latency_us: [AtomicU64; 2],
     failures: AtomicU32,
+    /// The reason, if the node refused the latest dial.
+    rejection: RwLock<Option<Rejection>>,
 }
 
 /// What a node is asked to do, as far as its time goes.
@@ -49,6 +52,7 @@ impl Peer {
             dialling: Arc::default(),
             latency_us: Default::default(),
             failures: AtomicU32::new(0),
+            rejection: RwLock::new(None),
         }
     }
 
@@ -118,6 +122,9 @@ impl Peer {
                 let begun = Instant::now();
                 // Boxed, so that the future of each operation is smaller by what few of them need.
                 let link = Box::pin(self.dial(endpoint, slice.min(DIAL_PATIENCE))).await;
+                if link.is_none() && self.rejection() == Some(Rejection::Revoked) {
+                    return Ok(Body::Refused(Refusal::NotAllowed));
+                }
                 (link.ok_or(CallError::NotSent)?, slice.saturating_sub(begun.elapsed()))
             }
         };
@@ -140,6 +147,22 @@ impl Peer {
             Some(link) => Some(link.version()),
             None => self.dial(endpoint, DIAL_PATIENCE).await.map(|link| link.version()),
         }
+    }
+
+    /// Whether the node refused the latest dial because of the client's certificate.
+    pub fn has_refused_certificate(&self) -> bool {
+        self.rejection().is_some_and(denies)
+    }
+
+    /// Closes the connection unless a CA of these credentials issued the node's certificate.
+    pub fn close_if_untrusted(&self, credentials: &Credentials) {
+        if let Some(link) = self.link().filter(|link| !link.is_trusted_by(credentials)) {
+            link.close();
+        }
+    }
+
+    fn rejection(&self) -> Option<Rejection> {
+        *self.rejection.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn note_failure(&self) {
@@ -175,8 +198,12 @@ impl Peer {
             let (peer, endpoint) = (Arc::clone(self), endpoint.clone());
             let dial = tokio::spawn(async move {
                 let _turn = turn;
-                let link = endpoint.connect(peer.address, DIAL_MAX).await.ok();
-                let link = link.filter(|link| link.node() == peer.node)?;
+                let link = endpoint.connect(peer.address, DIAL_MAX).await;
+                *peer.rejection.write().unwrap_or_else(PoisonError::into_inner) = match &link {
+                    Err(ConnectError::RefusedByPeer { why, .. }) => Some(*why),
+                    Ok(_) | Err(_) => None,
+                };
+                let link = link.ok().filter(|link| link.node() == peer.node)?;
                 peer.set_link(link.clone());
                 Some(link)
             });

@@ -1,6 +1,7 @@
 //! Takes up new certificates, and another authority, when the profile's files have changed.
 //!
-//! Keeps: connections that there are stay. What can't be used changes nothing: it may be that not all files have been copied yet.
+//! Invariant: open connections stay, unless the node's CA was removed. Unusable files change nothing, since they may be only
+//! partly copied.
 
 use crate::client::Shared;
 use anser_quic::CredentialFiles;
@@ -26,7 +27,8 @@ pub(crate) fn spawn(shared: &Arc<Shared>, mut files: CredentialFiles) {
             let Ok((looked, found)) = look.await else { return };
             files = looked;
             if let (Some(shared), Some(Ok(credentials))) = (shared.upgrade(), found) {
-                shared.endpoint.renew(credentials);
+                shared.endpoint.renew(credentials.clone());
+                shared.view().peers.iter().for_each(|peer| peer.close_if_untrusted(&credentials));
             }
         }
     });

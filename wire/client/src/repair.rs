@@ -48,6 +48,9 @@ pub enum RepairError {
     /// Not all members can: some run a build before this one.
     #[error("some members run a build before this one, and can't compare copies")]
     OldMembers,
+    /// The certificate is revoked, or lacks the write permission.
+    #[error("the certificate does not allow this; name a keyspace that it may write, or use another profile")]
+    NotAllowed,
 }
 
 /// A node's part in it.
@@ -124,6 +127,7 @@ impl Part {
                 (self.known, self.has_begun, self.silent) = (reply, true, 0);
             }
             Answer::Denied(Failure::UnknownKeyspace) => return Err(RepairError::UnknownKeyspace),
+            Answer::Denied(Failure::NotAllowed) => return Err(RepairError::NotAllowed),
             _ => self.silent += 1,
         }
         Ok(())

@@ -149,6 +149,8 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
     match request {
         ClientRequest::Get(get) => has(&get.keyspace, Permission::Read),
         ClientRequest::Put(put) => has(&put.keyspace, Permission::Write),
+        // Only reads counters and the disk state, which `cluster status` shows.
+        ClientRequest::Repair { begin: false, .. } => true,
         ClientRequest::Repair { keyspace: Some(keyspace), .. } => has(keyspace, Permission::Write),
         ClientRequest::Repair { keyspace: None, .. } => access.rights(name).is_none(),
         // Every client needs the topology to route its requests.

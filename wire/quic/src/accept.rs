@@ -5,6 +5,7 @@
 
 use crate::dial::Streams;
 use crate::duplicates;
+use crate::gate::Remote;
 use crate::handshake::{self, HelloError, lost};
 use crate::identity::{Identity, Kind};
 use crate::install;
@@ -84,6 +85,7 @@ async fn admit(shared: &Arc<Shared>, incoming: Incoming, bulk: bool) -> Result<(
         Err(HelloError::Lost) => return Err(lost(&connection)),
     };
     shared.judge().dialler(&identity, &hello).map_err(refuse)?;
+    Remote::new(identity.clone(), &connection).admit(shared, &connection).map_err(refuse)?;
     let streams = Streams { send, recv };
     match (identity.kind, hello.purpose) {
         (Kind::Node, Purpose::Bulk) if bulk => node(shared, &connection, streams, &identity, &hello).await,

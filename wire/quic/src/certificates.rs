@@ -97,6 +97,16 @@ pub fn renew(
     leaf: &PemPair,
     days: u32,
 ) -> Result<String, CertificateError> {
+    renew_until(ca_certificate, ca_key, leaf, dated(days)?.not_after.into())
+}
+
+/// Like [`renew`], with an exact expiry time.
+pub fn renew_until(
+    ca_certificate: &str,
+    ca_key: &str,
+    leaf: &PemPair,
+    expires: SystemTime,
+) -> Result<String, CertificateError> {
     let unusable = |what, why: String| CertificateError::Leaf { what, why };
     let issuer = issuer(ca_certificate, ca_key)?;
     let holder = identity_of(&leaf.certificate).map_err(|why| unusable("certificate", why))?;
@@ -107,7 +117,8 @@ pub fn renew(
         ));
     }
     let key = KeyPair::from_pem(&leaf.key).map_err(|error| unusable("key", error.to_string()))?;
-    let params = leaf_params(&holder.cluster, holder.kind, &holder.name, days)?;
+    let mut params = leaf_params(&holder.cluster, holder.kind, &holder.name, LEAF_DAYS)?;
+    params.not_after = expires.into();
     let certificate = params.signed_by(&key, &issuer).map_err(making)?.pem();
     match identity_of(&certificate) {
         Ok(renewed) if renewed == holder => Ok(certificate),

@@ -11,7 +11,7 @@ use crate::queue::Queue;
 use crate::reader::{self, PERMIT_BYTES};
 use crate::rejection::{CLOSE_ENDING, ConnectError};
 use crate::settings::{self, End};
-use crate::verify::version_of;
+use crate::verify::{has_trusted_issuer, version_of};
 use anser_model::NodeId;
 use anser_proto::frame::LANE_FRAME_BYTES_MAX;
 use anser_proto::hello::{Hello, Purpose};
@@ -236,6 +236,11 @@ impl ClientConnection {
     /// What both ends speak.
     pub fn version(&self) -> Version {
         version_of(&self.0.connection)
+    }
+
+    /// Whether a CA of these credentials issued the node's certificate.
+    pub fn is_trusted_by(&self, credentials: &Credentials) -> bool {
+        has_trusted_issuer(&self.0.connection, credentials)
     }
 
     /// Its address.

@@ -14,9 +14,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// Remembered at most. With more of them, all are begun anew.
 const KEPT_MAX: usize = 1024;
 
-/// Who was complained of, and of what.
-#[derive(Default)]
-pub(crate) struct Complaints(Mutex<BTreeMap<(IpAddr, &'static str), Told>>);
+/// A log rate limiter, per offender `K` and reason.
+pub(crate) struct Complaints<K = IpAddr>(Mutex<BTreeMap<(K, &'static str), Told>>);
+
+impl<K> Default for Complaints<K> {
+    fn default() -> Complaints<K> {
+        Complaints(Mutex::default())
+    }
+}
 
 struct Told {
     next: Instant,
@@ -25,9 +30,9 @@ struct Told {
     unsaid: u64,
 }
 
-impl Complaints {
+impl<K: Copy + Ord> Complaints<K> {
     /// Whether to say it now; then how often it was not said since the last time.
-    pub fn due(&self, of: IpAddr, why: &'static str) -> Option<u64> {
+    pub fn due(&self, of: K, why: &'static str) -> Option<u64> {
         let now = Instant::now();
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.len() >= KEPT_MAX && !known.contains_key(&(of, why)) {
@@ -50,7 +55,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_tries_for_ever_is_complained_of_ever_more_seldom() {
-        let complaints = Complaints::default();
+        let complaints: Complaints = Complaints::default();
         let mut said = Vec::new();
         for second in 0..1000 {
             said.extend(complaints.due([127, 0, 0, 1].into(), "bad hello").map(|unsaid| (second, unsaid)));

@@ -156,6 +156,11 @@ impl Credentials {
         self.0.passport.expires_at_s
     }
 
+    /// Whether the certificate has expired.
+    pub(crate) fn is_expired(&self) -> bool {
+        self.0.passport.is_expired()
+    }
+
     pub(crate) fn roots(&self) -> Arc<RootCertStore> {
         Arc::clone(&self.0.roots)
     }

@@ -4,8 +4,9 @@
 //! The names stand in two subject alternative names: DNS `<name>.<cluster>` and URI `anser://<cluster>/<kind>/<name>`.
 
 use anser_model::NodeId;
+use anser_proto::access::Sender;
 use core::fmt;
-use rustls_pki_types::CertificateDer;
+use rustls_pki_types::{CertificateDer, UnixTime};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 /// Longest name of a cluster, node, client or operator, in bytes.
@@ -86,6 +87,15 @@ pub fn is_name(text: &str) -> bool {
 }
 
 impl Identity {
+    /// The holder as the sender of a message.
+    pub fn sender(&self) -> Sender<'_> {
+        match self.kind {
+            Kind::Node => Sender::Node(&self.name, self.node),
+            Kind::Client => Sender::Client(&self.name),
+            Kind::Operator => Sender::Operator(&self.name),
+        }
+    }
+
     /// The DNS name in its certificate.
     pub fn dns_name(&self) -> String {
         dns_name(&self.cluster, &self.name)
@@ -98,6 +108,11 @@ impl Identity {
 }
 
 impl Passport {
+    /// Whether the certificate has expired by the system clock, which TLS handshakes also use.
+    pub fn is_expired(&self) -> bool {
+        i128::from(UnixTime::now().as_secs()) > i128::from(self.expires_at_s)
+    }
+
     /// Reads a certificate.
     pub fn of_certificate(der: &CertificateDer<'_>) -> Result<Passport, BadIdentity> {
         let (_, certificate) =

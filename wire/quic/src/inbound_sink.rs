@@ -2,6 +2,7 @@
 
 use crate::identity::Identity;
 use anser_model::NodeId;
+use anser_proto::access::{self, Denial};
 use anser_proto::hello::Hello;
 use anser_proto::{Envelope, Version};
 use std::net::SocketAddr;
@@ -21,6 +22,20 @@ pub enum Source {
 /// Takes what comes in from other nodes and from clients: the network calls its node. Called on the network's threads and, for
 /// refusals, within `send`: it must not wait.
 pub trait InboundSink: Send + Sync + 'static {
+    /// Decides whether a message may be delivered. The default considers only the kind of certificate; a node must also apply its
+    /// ring record, with [`access::authorize`].
+    fn authorize(&self, sender: &Identity, envelope: &Envelope) -> Result<(), Denial> {
+        access::check_kind(sender.sender(), envelope)
+    }
+
+    /// Whether this identity's connections are refused, and closed if open.
+    fn is_revoked(&self, _identity: &Identity) -> bool {
+        false
+    }
+
+    /// A message or a connection was denied, for a [`Denial::reason`].
+    fn denied(&self, _reason: &'static str) {}
+
     /// Messages came in: all that one wakeup brought.
     fn deliver(&self, from: Source, batch: Vec<Envelope>);
 

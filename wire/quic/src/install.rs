@@ -7,6 +7,7 @@
 //! number of a start. What is still queued when a peer restarts goes to its new process, which judges it anew.
 
 use crate::dial::{Dialled, Streams};
+use crate::gate::Remote;
 use crate::identity::Identity;
 use crate::lane::{Life, Port, Writer};
 use crate::link::{Installed, Kept, Link};
@@ -70,7 +71,9 @@ pub(crate) fn node(
         shared.inbound.met(identity, connection.remote_address(), hello);
         shared.inbound.learned(node, connection.remote_address(), version_of(&connection), hello);
     }
-    let port = Arc::new(NodePort { shared: Arc::clone(shared), node, traffic: traffic(link.purpose) });
+    let remote = Remote::new(identity.clone(), &connection);
+    let port =
+        Arc::new(NodePort { shared: Arc::clone(shared), node, remote, traffic: traffic(link.purpose) });
     match link.install(kept, shared.me, node) {
         Installed::Lingers => {
             life.stop();

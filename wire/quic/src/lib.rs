@@ -16,7 +16,7 @@
 //! | a connection, from the socket on | `host_port`, `resets`, `settings`, `dial` |
 //! | a client's network | `call`, `client` |
 //! | what a node's network knows | `cluster_cell`, `config`, `inbound_sink`, `stats`, `complaints`, `fence`, `hearing`, `link`, `peer`, `under_way`, `sessions`, `trust`, `shared` |
-//! | what it does | `route`, `node_port`, `duplicates`, `install`, `node_dial`, `session`, `accept`, `start`, `renewal`, `network` |
+//! | what it does | `route`, `gate`, `node_port`, `duplicates`, `install`, `node_dial`, `session`, `accept`, `revalidation`, `start`, `renewal`, `network` |
 
 mod accept;
 mod call;
@@ -30,6 +30,7 @@ mod credentials;
 mod dial;
 mod duplicates;
 mod fence;
+mod gate;
 mod handshake;
 mod hearing;
 mod host_port;
@@ -47,6 +48,7 @@ mod reader;
 mod rejection;
 mod renewal;
 mod resets;
+mod revalidation;
 mod route;
 #[cfg(test)]
 mod samples;
@@ -65,6 +67,7 @@ mod verify;
 pub use call::{CallError, OUTSTANDING_MAX};
 pub use certificates::{
     AUTHORITY_DAYS, CertificateError, LEAF_DAYS, PemPair, cluster_of_authority, create_ca, issue, renew,
+    renew_until,
 };
 pub use client::{ClientConnection, ClientEndpoint};
 pub use cluster_cell::ClusterCell;

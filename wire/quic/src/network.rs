@@ -137,6 +137,11 @@ impl NetworkHandle {
         self.0.trust().credentials.expires_at_s()
     }
 
+    /// Whether this node's certificate has expired, so that every new connection fails.
+    pub fn is_certificate_expired(&self) -> bool {
+        self.0.trust().credentials.is_expired()
+    }
+
     /// Goes by other credentials of this node from now on, and has connections that are up give way to new ones over some minutes. On an
     /// error all is as it was.
     pub fn renew(&self, credentials: Credentials) -> Result<(), BindError> {

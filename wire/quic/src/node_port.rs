@@ -2,6 +2,7 @@
 //!
 //! Keeps: nodes say only what is theirs to say.
 
+use crate::gate::Remote;
 use crate::inbound_sink::Source;
 use crate::lane::Port;
 use crate::route::refusal;
@@ -9,8 +10,7 @@ use crate::shared::Shared;
 use crate::stats::{Direction, Traffic};
 use anser_model::NodeId;
 use anser_proto::frame::{self, FrameError};
-use anser_proto::sync::SyncRequest;
-use anser_proto::{Body, Envelope, Refusal, Role, Tick, Version};
+use anser_proto::{Envelope, Refusal, Tick, Version};
 use quinn::Connection;
 use std::sync::Arc;
 
@@ -29,47 +29,24 @@ pub(crate) async fn read_datagrams(connection: Connection, port: Arc<NodePort>) 
 pub(crate) struct NodePort {
     pub shared: Arc<Shared>,
     pub node: NodeId,
+    pub remote: Remote,
     pub traffic: Traffic,
-}
-
-/// Whether a node may say this to us: not what is for clients to say, and nothing to our clients.
-fn is_allowed(envelope: &Envelope) -> bool {
-    match &envelope.body {
-        // What a node's copies do, only its own syncer and hint store say; but for what another holds for them.
-        Body::Client(_)
-        | Body::Admin(_)
-        | Body::Sync(
-            SyncRequest::BeginAnew { .. }
-            | SyncRequest::Hold { .. }
-            | SyncRequest::Forget { .. }
-            | SyncRequest::DropHinted { .. },
-        ) => false,
-        Body::Sync(SyncRequest::CatchUp { with, .. }) => {
-            *with == envelope.from.node && envelope.from.role == Role::Hints
-        }
-        Body::Gossip(_)
-        | Body::Replicate(_)
-        | Body::Replicated(_)
-        | Body::ForwardPut(_)
-        | Body::ForwardPutReply(_)
-        | Body::ClientReply(_)
-        | Body::AdminReply(_)
-        | Body::Refused(_)
-        | Body::Sync(SyncRequest::CompareRoots { .. } | SyncRequest::Fence { .. })
-        | Body::Synced(_) => envelope.to.role != Role::Session,
-    }
 }
 
 impl NodePort {
     fn hand_in(&self, mut batch: Vec<Envelope>) {
-        if !batch.iter().all(is_allowed) {
-            let (allowed, bad): (Vec<_>, Vec<_>) = batch.into_iter().partition(is_allowed);
-            let refusals: Vec<Envelope> =
-                bad.iter().filter_map(|envelope| refusal(envelope, Refusal::NotAllowed)).collect();
-            self.shared.stats.count_dropped(bad.len() - refusals.len());
+        let mut refusals = Vec::new();
+        batch.retain(|envelope| {
+            let Err(why) = self.remote.authorize(&self.shared, envelope) else { return true };
+            match refusal(envelope, why) {
+                Some(refusal) => refusals.push(refusal),
+                None => self.shared.stats.count_dropped(1),
+            }
+            false
+        });
+        if !refusals.is_empty() {
             self.shared.stats.count_refused(refusals.len());
             self.shared.send(refusals);
-            batch = allowed;
         }
         if self.traffic == Traffic::Control {
             self.shared.cancel_pages(self.node, &mut batch);

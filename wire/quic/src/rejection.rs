@@ -45,11 +45,14 @@ pub enum Rejection {
     /// As many sessions as a node takes.
     #[error("too many sessions")]
     TooManySessions,
+    /// The name in the certificate is revoked.
+    #[error("revoked certificate")]
+    Revoked,
 }
 
 impl Rejection {
     /// Every reason.
-    pub const ALL: [Rejection; 12] = [
+    pub const ALL: [Rejection; 13] = [
         Rejection::OtherAuthority,
         Rejection::NoCertificate,
         Rejection::Expired,
@@ -62,6 +65,7 @@ impl Rejection {
         Rejection::OtherProtocol,
         Rejection::BadHello,
         Rejection::TooManySessions,
+        Rejection::Revoked,
     ];
 
     /// The reason in plain words: what travels, and what metrics are labelled with.
@@ -79,6 +83,7 @@ impl Rejection {
             Rejection::OtherProtocol => "other protocol",
             Rejection::BadHello => "bad hello",
             Rejection::TooManySessions => "too many sessions",
+            Rejection::Revoked => "revoked certificate",
         }
     }
 
@@ -155,6 +160,7 @@ impl ConnectError {
             Rejection::OtherAuthority
             | Rejection::NoCertificate
             | Rejection::Expired
+            | Rejection::Revoked
             | Rejection::BadCertificate
             | Rejection::OtherCluster
             | Rejection::NotANode

@@ -3,7 +3,7 @@
 //!
 //! Keeps: nothing that is said gets lost. A connection between nodes ends once the next one is up, so it stays where the other end does not
 //! believe the new certificate; a session ends when it has nothing under way, and its client connects again. Deliberately absent: when
-//! files have changed, which the node looks after.
+//! files have changed, which the node looks after; closing connections from a removed CA (`revalidation`).
 
 use crate::config::BindError;
 use crate::credentials::Credentials;

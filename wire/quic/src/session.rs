@@ -4,6 +4,7 @@
 //! are bounded in count and bytes, and more requests are refused as busy. Deliberately absent: what requests mean.
 
 use crate::dial::Streams;
+use crate::gate::Remote;
 use crate::handshake::{self, lost};
 use crate::identity::Identity;
 use crate::inbound_sink::Source;
@@ -28,7 +29,7 @@ pub(crate) async fn open(
     mut streams: Streams,
     identity: Identity,
 ) -> Result<(), &'static str> {
-    let Some(session) = shared.sessions.open(identity.kind, &shared.limits) else {
+    let Some(session) = shared.sessions.open(connection.clone(), &shared.limits) else {
         handshake::refuse(connection, Rejection::TooManySessions);
         return Err(Rejection::TooManySessions.words());
     };
@@ -37,7 +38,8 @@ pub(crate) async fn open(
         return Err(lost(connection));
     }
     shared.inbound.session_opened(session.number, &identity);
-    let port = Arc::new(SessionPort { shared: Arc::clone(shared), session: Arc::clone(&session) });
+    let remote = Remote::new(identity, connection);
+    let port = Arc::new(SessionPort { shared: Arc::clone(shared), session: Arc::clone(&session), remote });
     write(shared, &session, connection, streams.send, Arc::clone(&port) as Arc<dyn Port>);
     tokio::spawn(read(Arc::clone(shared), session, connection.clone(), streams.recv, port));
     Ok(())
@@ -90,13 +92,14 @@ async fn read(
 struct SessionPort {
     shared: Arc<Shared>,
     session: Arc<Session>,
+    remote: Remote,
 }
 
 impl SessionPort {
     /// Whether a request is handed in; if not, it is answered here.
     fn takes(&self, envelope: &Envelope, now: Tick) -> bool {
-        let why = if !self.session.may_say(envelope) {
-            Refusal::NotAllowed
+        let why = if let Err(refusal) = self.remote.authorize(&self.shared, envelope) {
+            refusal
         } else if self.session.reads_slowly(&self.shared.limits) {
             Refusal::Busy
         } else {

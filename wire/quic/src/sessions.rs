@@ -1,17 +1,16 @@
-//! The table of a node's sessions: who each is, what it may say, and what waits for it.
+//! The table of a node's sessions: their connections, and the replies queued for each.
 //!
 //! Keeps: they are bounded in number, and each in what it has under way.
 
 use crate::config::Limits;
-use crate::identity::Kind;
 use crate::lane::Life;
 use crate::queue::Queue;
 use crate::stats::Stats;
 use crate::under_way::UnderWay;
-use anser_proto::client::ClientRequest;
 use anser_proto::frame::LANE_FRAME_BYTES_MAX;
-use anser_proto::{Body, Envelope, Role, Tick};
+use anser_proto::{Envelope, Tick};
 use foldhash::HashMap;
+use quinn::Connection;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
@@ -32,7 +31,7 @@ pub(crate) struct Sessions {
 /// One session.
 pub(crate) struct Session {
     pub number: u32,
-    kind: Kind,
+    pub connection: Connection,
     pub lane: Arc<Queue>,
     pub large: Arc<Queue>,
     pub life: Arc<Life>,
@@ -54,7 +53,7 @@ impl Sessions {
         self.table.read().unwrap_or_else(PoisonError::into_inner).get(&number).cloned()
     }
 
-    pub fn open(&self, kind: Kind, limits: &Limits) -> Option<Arc<Session>> {
+    pub fn open(&self, connection: Connection, limits: &Limits) -> Option<Arc<Session>> {
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         if table.len() >= limits.sessions_max {
             return None;
@@ -64,7 +63,7 @@ impl Sessions {
         let number = free.into_iter().find(|number| !table.contains_key(number))?;
         let session = Arc::new(Session {
             number,
-            kind,
+            connection,
             lane: Arc::new(Queue::new(limits.lane_messages_max, limits.session_bytes_max)),
             large: Arc::new(Queue::new(limits.lane_messages_max, limits.session_bytes_max)),
             life: Arc::default(),
@@ -134,28 +133,5 @@ impl Session {
     pub fn wake_all(&self) {
         self.lane.wake_all();
         self.large.wake_all();
-    }
-
-    pub fn may_say(&self, envelope: &Envelope) -> bool {
-        match (&envelope.body, envelope.to.role) {
-            (Body::Client(_), Role::Coordinator | Role::Membership)
-            | (Body::Client(ClientRequest::Repair { .. }), Role::Syncer) => true,
-            (Body::Admin(_), Role::Membership) => self.kind == Kind::Operator,
-            (
-                Body::Client(_)
-                | Body::Admin(_)
-                | Body::Gossip(_)
-                | Body::Replicate(_)
-                | Body::Replicated(_)
-                | Body::ForwardPut(_)
-                | Body::ForwardPutReply(_)
-                | Body::ClientReply(_)
-                | Body::AdminReply(_)
-                | Body::Refused(_)
-                | Body::Sync(_)
-                | Body::Synced(_),
-                _,
-            ) => false,
-        }
     }
 }

@@ -45,6 +45,8 @@ pub(crate) struct Shared {
     pub inbound: Arc<dyn InboundSink>,
     pub stats: Stats,
     pub complaints: Complaints,
+    /// Limits the log of denials, per certificate key.
+    pub denials: Complaints<NodeId>,
     pub fence: Fence,
     /// Control, data and sessions.
     pub main: Half,

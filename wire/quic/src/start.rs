@@ -8,6 +8,7 @@ use crate::inbound_sink::InboundSink;
 use crate::node_dial;
 use crate::reader::PERMIT_BYTES;
 use crate::rejection::CLOSE_ENDING;
+use crate::revalidation;
 use crate::settings;
 use crate::shared::{Half, Shared};
 use crate::stats::Stats;
@@ -111,6 +112,7 @@ fn run(
         inbound,
         stats: Stats::default(),
         complaints: Default::default(),
+        denials: Default::default(),
         fence: Default::default(),
         main: Half { endpoint: main, runtime: Handle::current() },
         bulk: Half { endpoint: bulk, runtime: bulk_runtime.clone() },
@@ -129,6 +131,7 @@ fn run(
     });
     tokio::spawn(accept(Arc::clone(&shared), false));
     bulk_runtime.spawn(accept(Arc::clone(&shared), true));
+    tokio::spawn(revalidation::run(Arc::clone(&shared)));
     tokio::spawn(sweep(Arc::clone(&shared)));
     shared
 }

@@ -7,7 +7,7 @@
 //! Both ends name the versions that they speak (ALPN), and the acceptor takes the first of its own that the dialler named.
 
 use crate::credentials::Credentials;
-use crate::identity::{Identity, Kind};
+use crate::identity::{Identity, Kind, Passport};
 use crate::rejection::Rejection;
 use anser_proto::Version;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -23,6 +23,7 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The protocol's name in the handshake, before its version.
 const ALPN: &str = "anser/";
@@ -103,10 +104,30 @@ fn provider() -> Arc<CryptoProvider> {
 
 /// What the other end's certificate says, once its handshake is done.
 pub(crate) fn identity_of(connection: &quinn::Connection) -> Result<Identity, Rejection> {
-    let shown =
-        connection.peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
-    let leaf = shown.as_ref().and_then(|chain| chain.first()).ok_or(Rejection::NoCertificate)?;
-    Identity::of_certificate(leaf).map_err(|_| Rejection::BadCertificate)
+    passport_of(connection).map(|passport| passport.identity)
+}
+
+/// The identity and expiry time in the other end's certificate.
+pub(crate) fn passport_of(connection: &quinn::Connection) -> Result<Passport, Rejection> {
+    let chain = chain_of(connection);
+    let leaf = chain.first().ok_or(Rejection::NoCertificate)?;
+    Passport::of_certificate(leaf).map_err(|_| Rejection::BadCertificate)
+}
+
+fn chain_of(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
+    connection.peer_identity().and_then(|any| any.downcast().ok()).map(|chain| *chain).unwrap_or_default()
+}
+
+/// Whether a CA of `credentials` issued the other end's certificate, even if that certificate has expired since the handshake.
+pub(crate) fn has_trusted_issuer(connection: &quinn::Connection, credentials: &Credentials) -> bool {
+    let chain = chain_of(connection);
+    let Some((leaf, intermediates)) = chain.split_first() else { return false };
+    let Ok(passport) = Passport::of_certificate(leaf) else { return false };
+    let last_valid_s = UnixTime::now().as_secs().min(u64::try_from(passport.expires_at_s).unwrap_or(0));
+    let at = UnixTime::since_unix_epoch(Duration::from_secs(last_valid_s));
+    // Node certificates also allow client authentication, so one verifier serves both directions.
+    let verifier = WebPkiClientVerifier::builder_with_provider(credentials.roots(), provider()).build();
+    verifier.is_ok_and(|verifier| verifier.verify_client_cert(leaf, intermediates, at).is_ok())
 }
 
 /// What is wrong with a holder's certificate whose chain is good.

@@ -71,6 +71,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
     match body {
         Body::Client(ClientRequest::Put(_)) => (Role::Coordinator, WRITERS),
         Body::Client(ClientRequest::Get(_)) => (Role::Coordinator, READERS),
+        Body::Client(ClientRequest::Repair { begin: false, .. }) => (Role::Syncer, SESSIONS),
         Body::Client(ClientRequest::Repair { keyspace: Some(_), .. }) => (Role::Syncer, WRITERS),
         Body::Client(ClientRequest::Repair { keyspace: None, .. }) => (Role::Syncer, UNRESTRICTED),
         Body::Client(
@@ -167,8 +168,8 @@ fn sample(wanted: &str) -> Body {
 #[test]
 fn every_message_is_accepted_from_its_senders_and_no_others() {
     let record = record();
-    let repair_all = Body::Client(ClientRequest::Repair { begin: true, keyspace: None });
-    for body in bodies().into_iter().chain([repair_all]) {
+    let repair_all = [true, false].map(|begin| Body::Client(ClientRequest::Repair { begin, keyspace: None }));
+    for body in bodies().into_iter().chain(repair_all) {
         let (handler, senders) = rule(&body);
         for (identity, sender) in identities() {
             for (to, step) in Role::ALL.into_iter().flat_map(|to| [(to, Step(1)), (to, Step(u64::MAX))]) {

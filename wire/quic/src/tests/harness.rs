@@ -121,6 +121,8 @@ pub(super) struct Seen {
     pub rejected: Vec<&'static str>,
     pub opened: Vec<u32>,
     pub closed: Vec<u32>,
+    /// The names that the node treats as revoked; set by the test.
+    pub revoked: Vec<&'static str>,
 }
 
 impl Told {
@@ -143,6 +145,10 @@ impl Told {
 }
 
 impl InboundSink for Told {
+    fn is_revoked(&self, identity: &Identity) -> bool {
+        self.see(|seen| seen.revoked.contains(&identity.name.as_str()))
+    }
+
     fn deliver(&self, from: Source, batch: Vec<Envelope>) {
         let mut answers = Vec::new();
         {

@@ -11,6 +11,7 @@ mod links;
 mod rejections;
 mod renewal;
 mod restart;
+mod revalidation;
 mod simulated;
 mod undeliverable;
 mod versions;

@@ -7,16 +7,16 @@ use anser_proto::hello::Purpose;
 use std::time::Duration;
 
 /// A holder whose key stays.
-struct Holder(PemPair);
+pub(super) struct Holder(pub PemPair);
 
 impl Holder {
-    fn new(authority: &Authority, kind: Kind, name: &str) -> Holder {
+    pub fn new(authority: &Authority, kind: Kind, name: &str) -> Holder {
         let Authority { ca, cluster } = authority;
         Holder(issue(&ca.certificate, &ca.key, cluster, kind, name, 10).unwrap())
     }
 
     /// With a new certificate of `by`, believing these.
-    fn credentials(&self, by: &Authority, believes: &[&Authority]) -> Credentials {
+    pub fn credentials(&self, by: &Authority, believes: &[&Authority]) -> Credentials {
         let certificate = renew(&by.ca.certificate, &by.ca.key, &self.0, 20).unwrap();
         let roots: String = believes.iter().map(|authority| authority.ca.certificate.as_str()).collect();
         Credentials::from_pem(&roots, &certificate, &self.0.key).unwrap()

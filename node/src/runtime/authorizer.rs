@@ -1,0 +1,57 @@
+//! Gives the network the node's newest ring record for its authorization decisions, and counts denials.
+//!
+//! Invariant: a record is enforced before any other actor learns of it.
+
+use anser_machine::Fact;
+use anser_model::ring::Record;
+use anser_proto::Envelope;
+use anser_proto::access::{self, Denial};
+use anser_quic::Identity;
+use std::sync::{Arc, PoisonError, RwLock};
+
+const DENIED: &str = "anser_access_denied_total";
+
+/// See the module.
+pub(super) struct Authorizer {
+    record: RwLock<Option<Arc<Record>>>,
+}
+
+impl Authorizer {
+    /// An authorizer without a ring record. Registers the denial counters.
+    pub(super) fn new() -> Authorizer {
+        for reason in Denial::PERMANENT.into_iter().filter_map(Denial::reason) {
+            metrics::counter!(DENIED, "reason" => reason).increment(0);
+        }
+        Authorizer { record: RwLock::new(None) }
+    }
+
+    /// Follows the ring record.
+    pub(super) fn note(&self, fact: &Fact) {
+        let Fact::RingAdopted(record) = fact else { return };
+        let previous =
+            self.record.write().unwrap_or_else(PoisonError::into_inner).replace(Arc::clone(record));
+        if previous.is_some_and(|previous| previous.access != record.access) {
+            tracing::info!(
+                step = record.step.0,
+                "enforcing a changed access list; `anser access list` shows it"
+            );
+        }
+    }
+
+    /// Decides whether a message may be delivered.
+    pub(super) fn authorize(&self, sender: &Identity, envelope: &Envelope) -> Result<(), Denial> {
+        let record = self.record.read().unwrap_or_else(PoisonError::into_inner);
+        access::authorize(sender.sender(), envelope, record.as_deref())
+    }
+
+    /// Whether an identity's connections are refused.
+    pub(super) fn is_revoked(&self, identity: &Identity) -> bool {
+        let record = self.record.read().unwrap_or_else(PoisonError::into_inner);
+        record.as_deref().is_some_and(|record| access::is_revoked(identity.sender(), record))
+    }
+}
+
+/// Counts a denied message or connection.
+pub(super) fn count_denial(reason: &'static str) {
+    metrics::counter!(DENIED, "reason" => reason).increment(1);
+}

@@ -1,0 +1,154 @@
+//! Revocations and grants, through the command line and on open SDK connections.
+
+use crate::harness::{SOON, Said, Setup, TestCluster, block_on, wait_for};
+use crate::ledger::{keyspace, name};
+use anser_client::{Client, GetError, GetOptions, Profile, PutError, PutOptions};
+use anser_proto::client::{ClientReply, ClientRequest, Outcome};
+use anser_proto::{Body, Role};
+use anser_quic::{ClientEndpoint, Credentials};
+use serde_json::json;
+use std::fs;
+use std::time::Duration;
+
+/// Issues a certificate, and writes the profile that [`run_as`] uses.
+fn issue(cluster: &TestCluster, kind: &str, holder: &str) -> Profile {
+    let certs = cluster.certs();
+    let dir = certs.to_str().unwrap();
+    cluster.anser(&["certs", kind, holder, "--ca", dir, "--dir", dir]).exits(0);
+    let profile =
+        fs::read_to_string(cluster.profile_path()).unwrap().replace("/client.", &format!("/{holder}."));
+    fs::write(cluster.dir.join(format!("{holder}.toml")), profile).unwrap();
+    Profile {
+        cert: certs.join(format!("{holder}.pem")),
+        key: certs.join(format!("{holder}.key")),
+        ..cluster.profile()
+    }
+}
+
+fn run_as(cluster: &TestCluster, holder: &str, command: &str) -> Said {
+    let profile = cluster.dir.join(format!("{holder}.toml"));
+    cluster.anser(&command.split(' ').chain(["--profile", profile.to_str().unwrap()]).collect::<Vec<_>>())
+}
+
+async fn put(client: &Client) -> Result<(), PutError> {
+    let options = PutOptions { timeout: SOON, ..PutOptions::default() };
+    client.put(&keyspace(), &name("k"), "v", options).await.map(|_| ())
+}
+
+async fn get(client: &Client) -> Result<(), GetError> {
+    client
+        .get(&keyspace(), &name("k"), GetOptions { timeout: SOON, ..GetOptions::default() })
+        .await
+        .map(|_| ())
+}
+
+/// The format of the ring record that a client receives.
+async fn record_format(profile: &Profile) -> u8 {
+    let endpoint = ClientEndpoint::new(Credentials::load(&profile.ca, &profile.cert, &profile.key).unwrap());
+    let connection = endpoint.connect(profile.addresses[0], SOON).await.unwrap();
+    match connection.call(Role::Membership, Body::Client(ClientRequest::DescribeRecord), SOON).await {
+        Ok(Body::ClientReply(ClientReply { outcome: Outcome::Record(bytes), .. })) => bytes[0],
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn grants_limit_a_client_to_its_keyspaces() {
+    let cluster = TestCluster::start();
+    let profile = issue(&cluster, "client", "web");
+    let (admin, web) =
+        (|command| run_as(&cluster, "operator", command), |command| run_as(&cluster, "web", command));
+    admin("keyspace create logs").exits(0);
+    web("put logs/k v").exits(0);
+    block_on(async {
+        let client = Client::connect(profile.clone()).await.unwrap();
+        assert_eq!(put(&client).await, Ok(()));
+        assert_eq!(admin("access grant web default read --json").exits(0).json()["unconfirmed"], json!([]));
+        for _ in 0..100 {
+            assert_eq!(put(&client).await, Err(PutError::NotAllowed));
+        }
+        assert_eq!(get(&client).await, Ok(()));
+        assert_eq!(record_format(&profile).await, 2, "0.2.0 clients know no later format");
+    });
+    let denied =
+        cluster.nodes.iter().map(|node| node.metric("anser_access_denied_total", &[("reason", "no_grant")]));
+    assert_eq!(denied.sum::<f64>(), 100.0);
+    let logged = || -> usize {
+        let logs = cluster.nodes.iter().map(|node| fs::read_to_string(node.folder.join("log")).unwrap());
+        logs.map(|log| {
+            log.lines().filter(|line| line.contains("access denied") && line.contains("web")).count()
+        })
+        .sum()
+    };
+    wait_for("a denial is logged", SOON, || logged() > 0);
+    assert!(logged() <= cluster.nodes.len(), "the log is rate-limited");
+
+    for command in
+        ["get logs/k", "del k", "repair", "access list", "access reset web", "access revoke client"]
+    {
+        web(command).refused(6, &["certificate"]);
+    }
+    admin("access grant web missing read").refused(2, &["no keyspace missing"]);
+    admin("access grant web logs all").refused(2, &["none, read or write"]);
+    admin("access grant web logs write").exits(0);
+    web("put logs/k v").exits(0);
+    web("get logs/k").exits(0);
+    let listed =
+        json!([{ "name": "web", "revoked": false, "grants": { "default": "read", "logs": "write" } }]);
+    assert_eq!(admin("access list --json").exits(0).json(), json!({ "names": listed, "unconfirmed": [] }));
+    admin("access reset web").exits(0);
+    web("del k").exits(0);
+}
+
+#[test]
+fn revocation_applies_to_open_connections_and_spares_the_last_operator() {
+    let cluster = TestCluster::start();
+    let admin = |command| run_as(&cluster, "operator", command);
+    let profile = issue(&cluster, "operator", "bob");
+    run_as(&cluster, "bob", "access revoke bob").refused(2, &["last operator"]);
+    admin("access revoke n2").refused(2, &["anser cluster remove n2"]);
+    block_on(async {
+        let client = Client::connect(profile).await.unwrap();
+        assert_eq!(put(&client).await, Ok(()));
+        admin("access revoke bob").exits(0);
+        assert_eq!(put(&client).await, Err(PutError::NotAllowed));
+        let has_closed = |log: String| log.contains("closed a connection");
+        let denied_until_closed = async {
+            while !cluster
+                .nodes
+                .iter()
+                .any(|node| has_closed(fs::read_to_string(node.folder.join("log")).unwrap()))
+            {
+                assert_eq!(get(&client).await, Err(GetError::NotAllowed));
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::time::timeout(SOON, denied_until_closed).await.unwrap();
+        assert_eq!(get(&client).await, Err(GetError::NotAllowed));
+    });
+    for command in ["get k", "keyspace create x", "access revoke operator", "access reset bob"] {
+        run_as(&cluster, "bob", command).refused(6, &["revoked certificate"]);
+    }
+    assert!(admin("access list").exits(0).text().starts_with("bob: revoked\n"));
+}
+
+#[test]
+fn revocation_names_absent_members_needs_a_majority_and_survives_restarts() {
+    let mut cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    issue(&cluster, "client", "leaked");
+    cluster.anser(&["keyspace", "create", "logs"]).exits(0);
+    cluster.nodes[2].kill();
+    let revoked = cluster.anser(&["access", "revoke", "leaked"]).exits(0);
+    assert!(revoked.err.starts_with("not confirmed by n3:"), "{revoked:?}");
+
+    cluster.nodes[1].kill();
+    wait_for("n2 is seen dead", SOON, || cluster.nodes[0].state_of("n2") == "dead");
+    cluster.anser(&["access", "revoke", "client"]).refused(3, &["access remains", "CA rotation"]);
+
+    cluster.stop();
+    cluster.run_dev();
+    let is_confirmed = || cluster.anser(&["access", "list", "--json"]).json()["unconfirmed"] == json!([]);
+    wait_for("n3 has the revocation", SOON, is_confirmed);
+    run_as(&cluster, "leaked", "put k v").refused(6, &["revoked certificate"]);
+    run_as(&cluster, "client", "put k v").exits(0);
+}

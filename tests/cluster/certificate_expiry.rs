@@ -1,0 +1,62 @@
+//! Certificates that expire, or lose their CA, while they are in use.
+
+use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
+use crate::ledger::{keyspace, name};
+use anser_client::{Client, GetError, GetOptions, Profile};
+use anser_quic::{PemPair, create_ca, renew_until};
+use std::fs;
+use std::time::{Duration, SystemTime};
+
+fn single_node() -> TestCluster {
+    TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() })
+}
+
+fn set_expiry(cluster: &TestCluster, holder: &str, expires: SystemTime) {
+    let path = |name: &str, extension| cluster.certs().join(name).with_extension(extension);
+    let read = |name, extension| fs::read_to_string(path(name, extension)).unwrap();
+    let leaf = PemPair { certificate: read(holder, "pem"), key: read(holder, "key") };
+    let renewed = renew_until(&read("ca", "pem"), &read("ca", "key"), &leaf, expires).unwrap();
+    fs::write(path(holder, "pem"), renewed).unwrap();
+}
+
+/// Reads repeatedly until a read fails with this error.
+async fn read_until(client: &Client, expected: GetError) {
+    let fails = async {
+        while client.get(&keyspace(), &name("k"), GetOptions::default()).await.as_ref().err()
+            != Some(&expected)
+        {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    assert!(tokio::time::timeout(SOON, fails).await.is_ok(), "no read failed with {expected:?}");
+}
+
+#[test]
+fn a_connected_client_is_shut_out_on_expiry_and_a_node_is_unready_until_renewal() {
+    let cluster = single_node();
+    let node = &cluster.nodes[0];
+    set_expiry(&cluster, "client", SystemTime::now() + Duration::from_secs(4));
+    block_on(async { read_until(&cluster.client().await, GetError::NotAllowed).await });
+
+    set_expiry(&cluster, "n1", SystemTime::now());
+    wait_for("the node is not ready", SOON, || !node.is_ready());
+    let reason = node.page("/ready")["reason"].to_string();
+    assert!(
+        reason.contains("certificate has expired") && reason.contains("anser certs renew n1"),
+        "{reason}"
+    );
+    set_expiry(&cluster, "n1", SystemTime::now() + Duration::from_secs(3600));
+    cluster.wait_ready(0);
+}
+
+#[test]
+fn a_client_disconnects_from_a_node_whose_ca_it_no_longer_trusts() {
+    let cluster = single_node();
+    let ca = cluster.scratch().join("ca.pem");
+    fs::copy(cluster.profile().ca, &ca).unwrap();
+    block_on(async {
+        let client = Client::connect(Profile { ca: ca.clone(), ..cluster.profile() }).await.unwrap();
+        fs::write(&ca, create_ca("other").unwrap().certificate).unwrap();
+        read_until(&client, GetError::Unreachable { tried: 1 }).await;
+    });
+}

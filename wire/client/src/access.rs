@@ -1,0 +1,162 @@
+//! Access control: revocation of certificate names, and per-keyspace grants. Every call needs an operator's certificate.
+//!
+//! ```no_run
+//! use anser_client::access::{CertificateName, Permission};
+//! use anser_client::{Client, KeyspaceName};
+//!
+//! # async fn example(operator: Client) -> Result<(), Box<dyn std::error::Error>> {
+//! operator.grant(&CertificateName::new("reports")?, &KeyspaceName::new("orders")?, Permission::Read).await?;
+//! for node in operator.revoke(&CertificateName::new("old-laptop")?).await?.unconfirmed {
+//!     eprintln!("{node} may still accept the certificate");
+//! }
+//! # Ok(())
+//! # }
+//! ```
+
+use crate::changes::{self, RingError};
+use crate::client::{Client, Shared};
+use crate::peer::Peer;
+use anser_model::ring::{AccessAction, AccessChange, Change, NodeName};
+pub use anser_model::ring::{AccessError, AccessList, CertificateName, Permission, Rights};
+use anser_model::{KeyspaceName, NodeId, Step};
+use anser_proto::admin::{AccessDescription, AdminReply, AdminRequest};
+use anser_proto::{Body, Capability, Refusal, Role};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// How long a member has to report its access list.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
+/// The pause before a member is asked again.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The cluster's access list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Access {
+    /// The newest list that any member reported.
+    pub list: AccessList,
+    /// The members that did not answer or enforce an older list, sorted by name.
+    pub unconfirmed: Vec<NodeName>,
+}
+
+/// A committed access change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AccessChanged {
+    /// The members that did not confirm the change within three seconds, sorted by name. Each enforces the previous rights until
+    /// it hears from another member.
+    pub unconfirmed: Vec<NodeName>,
+}
+
+impl Client {
+    /// Returns the revocations and grants, and the members that are not known to enforce them.
+    pub async fn access(&self) -> Result<Access, RingError> {
+        let reports = collect(&self.shared, Step(0)).await?;
+        let newest = newest(&reports).ok_or(RingError::Unreachable)?;
+        let is_current = |node: &NodeId| reports.get(node).is_some_and(|report| report.list == newest.list);
+        Ok(Access { list: newest.list.clone(), unconfirmed: unconfirmed(&newest.members, is_current) })
+    }
+
+    /// Revokes every certificate with this name, including future ones, and closes their connections.
+    ///
+    /// # Errors
+    /// The caller's own name and the names of members are refused. Like the other access changes, it needs a majority of the voters
+    /// and 0.3.0 or later on every member. After any error except [`RingError::Unknown`], access is unchanged.
+    pub async fn revoke(&self, name: &CertificateName) -> Result<AccessChanged, RingError> {
+        change(&self.shared, name, AccessAction::Revoke).await
+    }
+
+    /// Sets a name's permission for one keyspace. From its first grant on, a name has only the permissions granted to it.
+    pub async fn grant(
+        &self,
+        name: &CertificateName,
+        keyspace: &KeyspaceName,
+        permission: Permission,
+    ) -> Result<AccessChanged, RingError> {
+        change(&self.shared, name, AccessAction::Grant(keyspace.clone(), permission)).await
+    }
+
+    /// Removes a name's revocation or grants, so that it may read and write every keyspace again.
+    pub async fn reset_access(&self, name: &CertificateName) -> Result<AccessChanged, RingError> {
+        change(&self.shared, name, AccessAction::Reset).await
+    }
+}
+
+async fn change(
+    shared: &Arc<Shared>,
+    name: &CertificateName,
+    action: AccessAction,
+) -> Result<AccessChanged, RingError> {
+    let operator = shared.endpoint.credentials().identity().name.clone();
+    let operator = CertificateName::new(operator).map_err(|_| RingError::NotAllowed)?;
+    let change = AccessChange { operator, name: name.clone(), action };
+    let step = changes::commit(shared, Change::Access(Box::new(change))).await?;
+    // The change is committed, so a failure from here on only leaves members unconfirmed.
+    let reports = collect(shared, step).await.unwrap_or_default();
+    let members = newest(&reports).map_or_else(|| known_members(shared), |report| report.members.clone());
+    Ok(AccessChanged { unconfirmed: unconfirmed(&members, |node| reports.contains_key(node)) })
+}
+
+/// The reports of all members that reach ring version `step` in time.
+async fn collect(shared: &Arc<Shared>, step: Step) -> Result<BTreeMap<NodeId, AccessDescription>, RingError> {
+    let mut requests = JoinSet::new();
+    for peer in &shared.view().peers {
+        requests
+            .spawn(tokio::time::timeout(CONFIRM_WITHIN, poll(Arc::clone(shared), Arc::clone(peer), step)));
+    }
+    let answers: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
+    // One member that refuses the certificate, as during a CA rotation, is merely unconfirmed.
+    let is_accepted = answers.iter().any(Result::is_ok);
+    answers.into_iter().filter(|answer| answer.is_ok() || !is_accepted).collect()
+}
+
+/// Asks one member until it has reached ring version `step`. The caller bounds the time.
+async fn poll(
+    shared: Arc<Shared>,
+    peer: Arc<Peer>,
+    step: Step,
+) -> Result<(NodeId, AccessDescription), RingError> {
+    loop {
+        if let Some(report) = describe(&shared, &peer).await?.filter(|report| report.step >= step) {
+            return Ok((peer.node, report));
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn describe(shared: &Shared, peer: &Arc<Peer>) -> Result<Option<AccessDescription>, RingError> {
+    match peer.version(&shared.endpoint).await {
+        None if peer.has_refused_certificate() => Err(RingError::NotAllowed),
+        None => Ok(None),
+        Some(version) if !version.supports(Capability::AccessControl) => Ok(Some(AccessDescription {
+            step: Step(0),
+            list: AccessList::default(),
+            members: known_members(shared),
+        })),
+        Some(_) => {
+            let request = Body::Admin(AdminRequest::DescribeAccess);
+            match peer.call(&shared.endpoint, Role::Membership, request, CONFIRM_WITHIN).await {
+                Ok(Body::AdminReply(AdminReply::Access(report))) => Ok(Some(report)),
+                Ok(Body::Refused(Refusal::NotAllowed)) => Err(RingError::NotAllowed),
+                Ok(_) | Err(_) => Ok(None),
+            }
+        }
+    }
+}
+
+fn newest(reports: &BTreeMap<NodeId, AccessDescription>) -> Option<&AccessDescription> {
+    reports.values().max_by_key(|report| report.step)
+}
+
+fn known_members(shared: &Shared) -> Vec<(NodeId, NodeName)> {
+    shared.view().record.roster.iter().map(|entry| (entry.member.node, entry.name.clone())).collect()
+}
+
+fn unconfirmed(members: &[(NodeId, NodeName)], has_confirmed: impl Fn(&NodeId) -> bool) -> Vec<NodeName> {
+    let missing = members.iter().filter(|(node, _)| !has_confirmed(node));
+    let mut names: Vec<NodeName> = missing.map(|(_, name)| name.clone()).collect();
+    names.sort_unstable();
+    names
+}
