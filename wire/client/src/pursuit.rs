@@ -27,6 +27,9 @@ const ATTEMPT_CAP_MAX: Duration = Duration::from_secs(60);
 const ATTEMPT_SHARED_MIN: Duration = Duration::from_millis(250);
 /// What an attempt is given at least for each MiB that it carries.
 const ATTEMPT_A_MIB: Duration = Duration::from_millis(100);
+/// If the timeout allows, a large write gets this many times as long. Its siblings are replicated with it, and a premature retry
+/// sends and logs all of them again.
+const SIBLINGS_ALLOWANCE: u32 = 5;
 /// With less time than this left, no attempt is begun.
 const ATTEMPT_MIN: Duration = Duration::from_millis(2);
 /// The first wait after a refusal; it doubles with each.
@@ -177,6 +180,7 @@ impl Pursuit {
         if slice_max == self.cap {
             self.cap = (self.cap * 2).min(ATTEMPT_CAP_MAX);
         }
+        let slice_max = slice_max.max(self.slice_min * SIBLINGS_ALLOWANCE);
         let slice = if left <= ATTEMPT_SHARED_MIN {
             left
         } else {

@@ -158,3 +158,9 @@ fn attempts_grow_until_a_large_reply_has_time_to_arrive() {
     }
     assert_eq!(seconds, [0, 1, 3, 5, 10, 20, 40, 60, 60]);
 }
+
+#[test]
+fn a_large_write_with_a_long_timeout_has_time_to_replicate_its_siblings() {
+    let first = Pursuit::new(3, 12 << 20).next(SECOND * 60, 0.0);
+    assert_eq!(first, Move::Try { candidate: 0, slice: SECOND * 6, retry: false });
+}
