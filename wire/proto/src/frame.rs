@@ -65,7 +65,7 @@ pub fn bytes_max(version: Version) -> usize {
 
 /// Appends an envelope's frame, length prefix included, to `out`. On an error `out` is as it was.
 pub fn encode(envelope: &Envelope, now: Tick, out: &mut BytesMut) -> Result<(), FrameError> {
-    encode_within(envelope, now, FRAME_BYTES_MAX, out)
+    append(envelope, now, FRAME_BYTES_MAX, out)
 }
 
 /// Like [`encode`], with a connection's [`bytes_max`] as the limit instead of [`FRAME_BYTES_MAX`].
@@ -75,6 +75,15 @@ pub fn encode_within(
     bytes_max: usize,
     out: &mut BytesMut,
 ) -> Result<(), FrameError> {
+    // Refused before it is copied: an older peer may request an oversized state repeatedly.
+    let payload_bytes = envelope.body.payload_bytes();
+    if payload_bytes > bytes_max {
+        return Err(FrameError::TooLong(payload_bytes));
+    }
+    append(envelope, now, bytes_max, out)
+}
+
+fn append(envelope: &Envelope, now: Tick, bytes_max: usize, out: &mut BytesMut) -> Result<(), FrameError> {
     let start = out.len();
     out.put_u32_le(0);
     out.put_u8(FRAME_VERSION);
