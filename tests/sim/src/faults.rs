@@ -172,6 +172,7 @@ impl World {
                 self.undo_after(dice.wait(SECOND), Undo::Storm);
             }
             Kind::LostFolder | Kind::OldCopy | Kind::FlippedBits => self.spoil(kind, n, dice),
+            Kind::SlowLink => self.slow_down_link(),
             Kind::Swizzle => self.swizzle(dice),
             Kind::Upgrade => self.upgrade(dice),
             Kind::LossAtWrite => self.take_aim(n, dice),

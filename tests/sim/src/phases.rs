@@ -40,6 +40,8 @@ const HOUR_MS: i64 = 3_600_000;
 const HANDED_OVER_US: u64 = 30 * SECOND;
 /// Copies are equal within this after the last write: what they lack is noticed within a round, and once more.
 const EQUAL_US: u64 = 60 * SECOND;
+/// The same over a slow link.
+const EQUAL_SLOWLY_US: u64 = 180 * SECOND;
 /// And then deletes are forgotten within this.
 const FORGOTTEN_US: u64 = 60 * SECOND;
 /// A question of one node to another is answered or forgotten within this.
@@ -133,6 +135,7 @@ impl World {
         let idle = self.wait_for(10 * SECOND, |world| world.clients.iter().all(|client| client.is_idle()));
         self.judge(Invariant::HealedClusterAnswers, idle);
         self.check_leaves();
+        self.converge_over_slow_link();
         let delivered = self.wait_for(HANDED_OVER_US, |world| world.hints_are_delivered().is_ok());
         let delivered = delivered.map_err(|late| format!("{late}: {:?}", self.hints_are_delivered()));
         self.judge(Invariant::HintsAreDelivered, delivered);
@@ -144,6 +147,16 @@ impl World {
             let forgotten = self.wait_for(FORGOTTEN_US, |world| world.deletes_are_forgotten().is_ok());
             let forgotten = forgotten.map_err(|late| format!("{late}: {:?}", self.deletes_are_forgotten()));
             self.judge(Invariant::DeletesAreForgotten, forgotten);
+        }
+    }
+
+    /// Replicas must converge while the link is still slow. The final requests need it at full speed.
+    fn converge_over_slow_link(&mut self) {
+        if self.network.slow_link {
+            let equal = self.wait_for(EQUAL_SLOWLY_US, |world| world.replicas_agree().is_ok());
+            let equal = equal.map_err(|late| format!("{late}: {:?}", self.replicas_agree()));
+            self.judge(Invariant::CopiesBecomeEqual, equal);
+            self.network.slow_link = false;
         }
     }
 

@@ -224,6 +224,15 @@ const RING: &[(Kind, u64)] = &[
     (Kind::Upgrade, 1_000),
     (Kind::ChangeAccess, 2_000),
 ];
+/// Repairs, rebuilds and tombstone GC over a slow link.
+const SLOW_LINK: &[(Kind, u64)] = &[
+    (Kind::SlowLink, 2_000),
+    (Kind::Crash, 4_000),
+    (Kind::Partition, 6_000),
+    (Kind::Panic, 3_000),
+    (Kind::BadTable, 5_000),
+    (Kind::LostFolder, 12_000),
+];
 const OLD_COPIES: &[(Kind, u64)] = &[(Kind::Crash, 2_000), (Kind::PowerLoss, 10_000), (Kind::OldCopy, 4_000)];
 
 const FAULTS: Profile = Profile {
@@ -262,7 +271,7 @@ impl Profile {
 }
 
 /// Every profile.
-pub const PROFILES: [Profile; 17] = [
+pub const PROFILES: [Profile; 18] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: DISKS, ..FAULTS },
@@ -316,6 +325,15 @@ pub const PROFILES: [Profile; 17] = [
         keys: 3,
         forgets: true,
         faults: FALLBACKS,
+        ..FAULTS
+    },
+    Profile {
+        name: "slow_link",
+        dcs: 2,
+        nodes_per_dc: (2, 4),
+        think_ms: 100,
+        forgets: true,
+        faults: SLOW_LINK,
         ..FAULTS
     },
     Profile { name: "long", nodes_per_dc: (3, 7), faults_ms: 180_000, keys: 8, faults: LONG, ..FAULTS },

@@ -41,6 +41,8 @@ pub(crate) enum Kind {
     ClockJump,
     /// Much is lost, and late.
     Storm,
+    /// The link between the data centres becomes slow, until the replicas have converged over it.
+    SlowLink,
     /// A folder is lost: the node starts with an empty one, and is refilled.
     LostFolder,
     /// A folder is put back as it was some time ago.
@@ -83,6 +85,7 @@ impl Kind {
             | Kind::Panic
             | Kind::Poison
             | Kind::Stray
+            | Kind::SlowLink
             | Kind::SlowDisk
             | Kind::DiskFailure
             | Kind::BadBlocks
@@ -127,6 +130,7 @@ impl Kind {
             | Kind::Grey
             | Kind::Pause
             | Kind::Stray
+            | Kind::SlowLink
             | Kind::SlowDisk
             | Kind::ShortDisk
             | Kind::ClockJump

@@ -18,6 +18,7 @@ mod operators;
 mod power;
 mod reads;
 pub(crate) mod route;
+mod slow_link;
 mod steps;
 mod strays;
 mod talk;

@@ -33,6 +33,8 @@ pub(crate) struct Network {
     pub not_sent: u64,
     /// Whether every message takes the same time.
     pub steady: bool,
+    /// Whether the link between the data centres is slow; see [`super::slow_link`].
+    pub slow_link: bool,
 }
 
 impl Network {
@@ -40,7 +42,17 @@ impl Network {
     pub fn new(mut dice: Dice, dcs: Vec<usize>, loss: u64, late: u64) -> Network {
         let distance_us = dice.between(5, 60) * MS;
         let cuts = vec![vec![0; dcs.len()]; dcs.len()];
-        Network { dice, dcs, distance_us, cuts, loss, late, not_sent: 500_000, steady: false }
+        Network {
+            dice,
+            dcs,
+            distance_us,
+            cuts,
+            loss,
+            late,
+            not_sent: 500_000,
+            steady: false,
+            slow_link: false,
+        }
     }
 
     /// Cuts a way, or takes one cut away.

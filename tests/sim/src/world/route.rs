@@ -89,7 +89,7 @@ impl World {
         }
     }
 
-    fn encode(&mut self, envelope: &Envelope, now: Tick) -> Bytes {
+    pub(super) fn encode(&mut self, envelope: &Envelope, now: Tick) -> Bytes {
         if self.buffer.capacity() < FRAME_BYTES_MOSTLY {
             self.buffer.reserve(FRAMES_BYTES);
         }
@@ -108,6 +108,7 @@ impl World {
             self.coverage.inject(Injected::Lost);
             return false;
         };
+        let Some(slow_us) = self.cross_slow_link(from, to, envelope, now) else { return true };
         if late {
             self.coverage.inject(Injected::Late);
         }
@@ -115,9 +116,9 @@ impl World {
         let boot = self.nodes[to].boot;
         if let Some(us) = again_us {
             self.coverage.inject(Injected::Doubled);
-            self.schedule.after(us, Job::Frame { from, to, boot, bytes: bytes.clone() });
+            self.schedule.after(us + slow_us, Job::Frame { from, to, boot, bytes: bytes.clone() });
         }
-        self.schedule.after(us, Job::Frame { from, to, boot, bytes });
+        self.schedule.after(us + slow_us, Job::Frame { from, to, boot, bytes });
         true
     }
 

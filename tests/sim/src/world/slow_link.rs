@@ -1,0 +1,69 @@
+//! A slow link between the data centres. Some keys stand for values that are too large to cross it within any request's deadline:
+//! their writes are cancelled on the way, and their pages arrive late, preceded by progress notices.
+//!
+//! The link stays slow after all other faults have ended, so a transfer that keeps restarting fails the run. Deliberately absent:
+//! bandwidth and queues, which the tests of `wire/quic` have. A cancelled page still arrives, as it may in a race.
+
+use super::{Job, World};
+use crate::schedule::{MS, SECOND};
+use anser_model::{Key, KeyspaceId};
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
+use anser_proto::{Body, Envelope, Role, Tick};
+
+/// One key in this many is large.
+const LARGE_ONE_IN: usize = 7;
+/// How long its page takes: longer than a replica waits without a notice.
+const PAGE_US: u64 = 11 * SECOND;
+
+impl World {
+    /// Injects the fault.
+    pub(crate) fn slow_down_link(&mut self) {
+        self.network.slow_link = true;
+    }
+
+    /// The extra delay of a message in microseconds; `None` if no actor receives it. Schedules the notices of a slow page.
+    pub(super) fn cross_slow_link(
+        &mut self,
+        from: usize,
+        to: usize,
+        envelope: &Envelope,
+        now: Tick,
+    ) -> Option<u64> {
+        if envelope.body == Body::Synced(SyncReply::PageCancelled) {
+            return None;
+        }
+        if !self.network.slow_link || self.network.are_near(from, to) {
+            return Some(0);
+        }
+        match &envelope.body {
+            Body::Replicate(ReplicaRequest::StoreState { place, key, .. })
+                if envelope.from.role == Role::Coordinator && self.is_large(place.keyspace, key) =>
+            {
+                None
+            }
+            Body::Replicated(ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. })
+                if entries.iter().any(|entry| self.is_large(entry.place.keyspace, &entry.place.key)) =>
+            {
+                let notice =
+                    self.encode(&Envelope { body: Body::Synced(SyncReply::PageInTransit), ..*envelope }, now);
+                let (boot, interval_us) = (self.nodes[to].boot, PAGE_NOTICE_INTERVAL_MS * MS);
+                // The last notice may arrive after its page.
+                for nth in 1..=PAGE_US / interval_us + 1 {
+                    self.schedule
+                        .after(nth * interval_us, Job::Frame { from, to, boot, bytes: notice.clone() });
+                }
+                Some(PAGE_US)
+            }
+            _ => Some(0),
+        }
+    }
+
+    fn is_large(&self, keyspace: KeyspaceId, key: &Key) -> bool {
+        self.truth
+            .slots
+            .iter()
+            .step_by(LARGE_ONE_IN)
+            .any(|slot| slot.keyspace == keyspace && slot.key == *key)
+    }
+}
