@@ -10,7 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::level::Site;
 use anser_model::merkle::TreeId;
-use anser_model::ring::Replicas;
+use anser_model::ring::{Replicas, intersects_majorities};
 use anser_model::{NodeId, PartitionId, Step};
 use anser_proto::Tick;
 
@@ -175,14 +175,8 @@ impl Arrival {
         if one.leaves.is_some_and(|leaves| self.has_read(&leaves, one)) {
             return true;
         }
-        let meets_majorities = |row: Vec<&Site>| {
-            let met = row.iter().filter(|site| site.node == *me || self.has_read(&site.node, one)).count();
-            // What was removed with most of the row, an operator goes on without.
-            let left = row.iter().filter(|site| !one.removed.contains(&site.node)).count();
-            met >= (row.len() - row.len() / 2).min(left)
-        };
-        meets_majorities(one.row.iter().collect())
-            && meets_majorities(one.row.iter().filter(|site| site.dc == one.dc).collect())
+        let is_read = |node: &NodeId| node == me || self.has_read(node, one);
+        intersects_majorities(&one.row, &one.dc, |node| one.removed.contains(node), is_read)
     }
 
     /// Whose copy of what is read next.
