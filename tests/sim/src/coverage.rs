@@ -122,6 +122,7 @@ names! {
         NonMemberDenied = "a message from a non-member node was denied",
         CopyMoves = "a copy began to move",
         CopyMoved = "a copy took another's place",
+        MovesBlocked = "an operator changed members while moves were blocked by a down node",
         Replaced = "a member that was dead for long was replaced",
         NodeJoined = "a node joined",
         NodeRemoved = "a node learnt that it was removed",

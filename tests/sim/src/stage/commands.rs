@@ -15,6 +15,8 @@
 //! | `panic n1.coordinator`, `panic n1.replica KEY` | the next step of an actor panics |
 //! | `change n1 drain=n4 keep=n3 remove=n2` | an operator asks a node to have others hold nothing, their share again, or leave |
 //! | `change n1 without=n3,n4` | an operator asks a node to go on without others, for ever, though most votes are gone with them |
+//! | `change n1 remove-dead=n4` | an operator removes a node immediately, without moving its replicas first |
+//! | `keyspace n1 NAME dc1=2`, `ring KEYSPACE…` | creates a keyspace through a node; prints replicas per node, and pending moves |
 //! | `time 500ms` | time passes |
 //! | `where KEY`, `show KEY [keyspace=quick]`, `beliefs` | who has a key; what they hold of it; what nodes believe of each other |
 //!
@@ -130,6 +132,8 @@ impl Stage {
             }
             ("panic", [actor, rest @ ..]) => self.panic(actor, rest)?,
             ("change", [at]) => self.change_members(self.node(at)?, named)?,
+            ("keyspace", [at, name]) => self.create_keyspace(self.node(at)?, name, named)?,
+            ("ring", keyspaces) => self.print_ring(keyspaces),
             ("time", [text]) => {
                 us = ms(text)? * MS;
                 self.since = Some(self.world.now());
@@ -161,6 +165,7 @@ impl Stage {
             Some(("drain", name)) => Ok((self.node(name)?, MemberChange::Drain)),
             Some(("keep", name)) => Ok((self.node(name)?, MemberChange::Keep)),
             Some(("remove", name)) => Ok((self.node(name)?, MemberChange::Remove)),
+            Some(("remove-dead", name)) => Ok((self.node(name)?, MemberChange::RemoveDead)),
             _ => Err(format!("{word} is unknown")),
         };
         let changes = named.iter().map(change).collect::<Result<Vec<_>, String>>()?;

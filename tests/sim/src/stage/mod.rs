@@ -10,6 +10,7 @@ mod commands;
 mod names;
 mod script;
 mod seen;
+mod topology;
 mod wires;
 mod words;
 

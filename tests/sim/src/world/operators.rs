@@ -9,7 +9,7 @@ use crate::dice::Dice;
 use crate::schedule::{MS, SECOND};
 use anser_model::merkle::TreeId;
 use anser_model::ring::{
-    Change, ChangeId, Compression, MemberChange, MemberChanges, MemberState, Properties, QuorumKind,
+    Blocker, Change, ChangeId, Compression, MemberChange, MemberChanges, MemberState, Properties, QuorumKind,
     Replicas, RosterEntry, Weight,
 };
 use anser_model::{KeyspaceName, NodeId, Step};
@@ -63,6 +63,10 @@ impl World {
     /// An operator at a node wants other members to hold more, or less.
     pub(crate) fn change_members(&mut self, n: usize, dice: &mut Dice) {
         self.coverage.inject(Injected::MemberChange);
+        let blockers = self.truth.rows.blockers(|node| self.nodes[self.truth.node(node)].up);
+        if blockers.iter().any(|blocker| matches!(blocker, Blocker::ReplicasDown { .. })) {
+            self.coverage.sometimes(Situation::MovesBlocked);
+        }
         let whom = dice.index(self.nodes.len());
         let RosterEntry { member, name, dc, zone, weight, .. } = self.nodes[whom].entry.clone();
         let strength = u16::try_from(dice.between(30, 300)).ok().and_then(Weight::new);
@@ -96,6 +100,11 @@ impl World {
         let name = |n: usize| self.nodes[n].entry.name.clone();
         let changes = changes.into_iter().map(|(n, change)| (name(n), change)).collect();
         let change = Change::Members(MemberChanges { changes, since: None, fewer_replicas: true });
+        self.ask_for_change(at, change);
+    }
+
+    /// An operator asks a node for a change.
+    pub(crate) fn ask_for_change(&mut self, at: usize, change: Change) {
         let id = ChangeId(self.truth.rings.asked + 1);
         self.ask_as_operator(at, PATIENCE_MS.1, AdminRequest::ChangeRing { id, change });
     }

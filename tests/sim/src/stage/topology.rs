@@ -1,0 +1,42 @@
+//! Scenario commands that create keyspaces and inspect the ring.
+
+use super::Stage;
+use anser_model::ring::{Change, DcName, Properties, Replicas};
+use anser_model::{KeyspaceName, PartitionId};
+use std::collections::BTreeMap;
+
+impl Stage {
+    /// Asks node `at` for a keyspace; `named` holds its replication factors, such as `dc1=2`.
+    pub(super) fn create_keyspace(&mut self, at: usize, name: &str, named: &[&str]) -> Result<(), String> {
+        let factor = |word: &&str| {
+            let (dc, count) = word.split_once('=')?;
+            Some((DcName::new(dc).ok()?, count.parse().ok()?))
+        };
+        let factors = named.iter().map(factor).collect::<Option<_>>().ok_or("write replicas as dc1=2")?;
+        let name = KeyspaceName::new(name).map_err(|error| error.to_string())?;
+        let properties = Properties { replicas: Some(Replicas::Table(factors)), ..Properties::default() };
+        self.world.ask_for_change(at, Change::CreateKeyspace { name, properties });
+        Ok(())
+    }
+
+    /// Prints the number of replicas per node for each named keyspace, and the state of rebalancing.
+    pub(super) fn print_ring(&mut self, keyspaces: &[&str]) {
+        let record = &self.world.truth.rows;
+        for name in keyspaces {
+            let Some(keyspace) = record.keyspaces.iter().find(|keyspace| keyspace.name.as_str() == *name)
+            else {
+                self.lines.push(format!("{name}: no such keyspace"));
+                continue;
+            };
+            let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+            for partition in (0..record.partitions).map(PartitionId) {
+                for member in record.placement.replicas(&keyspace.replicas, partition) {
+                    *counts.entry(self.names.id(&member.node)).or_default() += 1;
+                }
+            }
+            let counts: Vec<String> = counts.iter().map(|(node, count)| format!("{node}={count}")).collect();
+            self.lines.push(format!("{name}: {}", counts.join(" ")));
+        }
+        self.lines.push(format!("{} moves left, {} in flight", record.moves_left(), record.moves.len()));
+    }
+}
