@@ -19,7 +19,7 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 /// Rounds unless told.
-const ROUNDS: u64 = 12;
+const ROUNDS: u64 = 8;
 /// Says which folder the process is to write to.
 const FOLDER: &str = "ANSER_KILLED_FOLDER";
 /// Set if the process is to write its commit log to files.

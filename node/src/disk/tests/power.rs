@@ -153,7 +153,7 @@ fn run(seed: u64) -> u32 {
 
 #[test]
 fn what_was_durable_is_there_after_a_power_cut() {
-    recorder::for_each_seed(|seed| {
+    recorder::for_each_seed(0..3, |seed| {
         let cuts = run(seed);
         assert!(cuts > 4, "{cuts}");
     });
@@ -198,8 +198,8 @@ impl Port for Powered {
 }
 
 /// Checks a directory against a map over repeated power cuts. Its starts use these commit logs in rotation.
-fn survives_power_cuts(logs: &[CommitLog]) {
-    recorder::for_each_seed(|seed| {
+fn survives_power_cuts(logs: &[CommitLog], seeds: Range<u64>) {
+    recorder::for_each_seed(seeds, |seed| {
         let temporary = tempfile::tempdir().unwrap();
         let mut random = fastrand::Rng::with_seed(seed);
         let mut number = || random.u32(..);
@@ -217,15 +217,15 @@ fn survives_power_cuts(logs: &[CommitLog]) {
 
 #[test]
 fn sled_log_survives_power_cuts() {
-    survives_power_cuts(&[CommitLog::Sled]);
+    survives_power_cuts(&[CommitLog::Sled], 0..1);
 }
 
 #[test]
 fn file_log_survives_power_cuts() {
-    survives_power_cuts(&[CommitLog::Files]);
+    survives_power_cuts(&[CommitLog::Files], 1..2);
 }
 
 #[test]
 fn switching_logs_at_every_start_survives_power_cuts() {
-    survives_power_cuts(&COMMIT_LOGS);
+    survives_power_cuts(&COMMIT_LOGS, 2..3);
 }

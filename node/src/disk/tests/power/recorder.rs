@@ -4,6 +4,7 @@
 //! Deliberately absent: the loss of directory entries.
 
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -11,11 +12,10 @@ const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/disk/tests/power/
 /// The directory of images, and the seed, of a process that runs under the recorder.
 const IMAGES: &str = "ANSER_POWER_IMAGES";
 const SEED: &str = "ANSER_POWER_SEED";
-/// Seeds of each test, unless `ANSER_POWER_SEEDS` is set.
-const SEEDS: u64 = 3;
 
 /// Runs the calling test again for each seed, in a process with the recorder preloaded; there it runs `body`.
-pub fn for_each_seed(body: impl FnOnce(u64)) {
+/// `ANSER_POWER_SEEDS=100` replaces `seeds` with the first 100.
+pub fn for_each_seed(seeds: Range<u64>, body: impl FnOnce(u64)) {
     if let Ok(seed) = std::env::var(SEED) {
         return body(seed.parse().unwrap());
     }
@@ -24,7 +24,7 @@ pub fn for_each_seed(body: impl FnOnce(u64)) {
     run(Command::new("cc").args(["-shared", "-fPIC", "-pthread", "-O1", SOURCE, "-o"]).arg(&library));
     // The test harness names each thread after its test.
     let test = std::thread::current().name().unwrap().to_owned();
-    for seed in 0..std::env::var("ANSER_POWER_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap()) {
+    for seed in std::env::var("ANSER_POWER_SEEDS").map_or(seeds, |count| 0..count.parse().unwrap()) {
         let images = tempfile::tempdir_in(&scratch).unwrap();
         let mut child = Command::new(std::env::current_exe().unwrap());
         child.args(["--exact", &test]).env("LD_PRELOAD", &library);
