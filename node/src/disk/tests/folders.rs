@@ -195,7 +195,8 @@ fn a_folder_of_another_format_or_without_identity_is_refused() {
         std::fs::write(&identity, content).unwrap();
         open_with(&dir, &config()).err().unwrap()
     };
-    assert!(matches!(refusal(&text.replace("format 6", "format 9")), OpenError::UnknownFormat { .. }));
+    let newer = format!("format {}", FORMAT + 1);
+    assert!(matches!(refusal(&text.replace("format 6", &newer)), OpenError::UnknownFormat { .. }));
     assert!(matches!(refusal(&text.replace("shards 2", "shards 3")), OpenError::Damaged { .. }));
     assert!(matches!(refusal(""), OpenError::Damaged { .. }));
     std::fs::remove_file(&identity).unwrap();
