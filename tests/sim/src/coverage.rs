@@ -124,6 +124,8 @@ names! {
         CopyMoved = "a copy took another's place",
         MovesBlocked = "an operator changed members while moves were blocked by a down node",
         Replaced = "a member that was dead for long was replaced",
+        ForgedRing = "a node that never joined sent a ring record",
+        EmptyClone = "an empty clone of a member reached another member",
         NodeJoined = "a node joined",
         NodeRemoved = "a node learnt that it was removed",
         GoneForGood = "a dead node was removed",

@@ -48,6 +48,7 @@ invariants! {
     NewReplicasKnow = "new_replicas_know",
     MovesEnd = "moves_end",
     OneRecordAStep = "one_record_a_step",
+    VotersCanVote = "voters_can_vote",
     RemovedNodesStayOut = "removed_nodes_stay_out",
     AccessIsEnforced = "access_is_enforced",
     IncarnationsGrow = "incarnations_grow",

@@ -51,6 +51,7 @@ pub(crate) mod strays_are_refused;
 pub(crate) mod strict_reads_never_go_back;
 pub(crate) mod synced_is_read_back;
 pub(crate) mod views_agree;
+pub(crate) mod voters_can_vote;
 
 use crate::truth::{Truth, Written};
 use anser_model::{Context, Rid};

@@ -23,30 +23,34 @@ pub(super) fn actor(place: usize) -> &'static str {
     }
 }
 
+fn gossip_kind(gossip: &Gossip) -> &'static str {
+    match gossip {
+        Gossip::Probe { .. } => "Probe",
+        Gossip::ProbeAck { .. } => "ProbeAck",
+        Gossip::ProbeFor { .. } => "ProbeFor",
+        Gossip::ProbeForAck { .. } => "ProbeForAck",
+        Gossip::PushPull { .. } => "PushPull",
+        Gossip::PushPullReply { .. } => "PushPullReply",
+        Gossip::PullRing { .. } => "PullRing",
+        Gossip::PushRing { .. } => "PushRing",
+        Gossip::Compare => "Compare",
+        Gossip::Compared { .. } => "Compared",
+        Gossip::Prepare { .. } => "Prepare",
+        Gossip::Promised { .. } => "Promised",
+        Gossip::Accept { .. } => "Accept",
+        Gossip::Accepted { .. } => "Accepted",
+        Gossip::Outvoted { .. } => "Outvoted",
+        Gossip::Moving { .. } => "Moving",
+        Gossip::HoldsNothing { .. } => "HoldsNothing",
+        Gossip::Removed => "Removed",
+        Gossip::RemovedWithProof { .. } => "RemovedWithProof",
+    }
+}
+
 /// The kind of a message, as stories name it.
 pub(super) fn kind(body: &Body) -> &'static str {
     match body {
-        Body::Gossip(gossip) => match gossip {
-            Gossip::Probe { .. } => "Probe",
-            Gossip::ProbeAck { .. } => "ProbeAck",
-            Gossip::ProbeFor { .. } => "ProbeFor",
-            Gossip::ProbeForAck { .. } => "ProbeForAck",
-            Gossip::PushPull { .. } => "PushPull",
-            Gossip::PushPullReply { .. } => "PushPullReply",
-            Gossip::PullRing { .. } => "PullRing",
-            Gossip::PushRing { .. } => "PushRing",
-            Gossip::Compare => "Compare",
-            Gossip::Compared { .. } => "Compared",
-            Gossip::Prepare { .. } => "Prepare",
-            Gossip::Promised { .. } => "Promised",
-            Gossip::Accept { .. } => "Accept",
-            Gossip::Accepted { .. } => "Accepted",
-            Gossip::Outvoted { .. } => "Outvoted",
-            Gossip::Moving { .. } => "Moving",
-            Gossip::HoldsNothing { .. } => "HoldsNothing",
-            Gossip::Removed => "Removed",
-            Gossip::RemovedWithProof { .. } => "RemovedWithProof",
-        },
+        Body::Gossip(gossip) => gossip_kind(gossip),
         Body::Replicate(ReplicaRequest::MintVersion { .. }) => "MintVersion",
         Body::Replicate(ReplicaRequest::StoreState { .. }) => "StoreState",
         Body::Replicate(ReplicaRequest::ForgetState { .. }) => "ForgetState",

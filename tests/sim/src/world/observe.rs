@@ -18,6 +18,7 @@ use crate::invariants::{
 };
 use crate::invariants::{
     one_record_a_step, queues_are_bounded, settling_has_no_cycle, steps_grow, strays_are_refused,
+    voters_can_vote,
 };
 use crate::stage::Seen;
 use crate::truth::{Appended, Mint};
@@ -332,6 +333,8 @@ impl World {
 
     /// A newer record than all before is in force at some node: copies may have moved.
     fn follow_rows(&mut self, record: &Arc<Record>) {
+        let result = voters_can_vote::check(&self.truth.rows, record, &self.nodes);
+        self.judge(Invariant::VotersCanVote, result);
         let at = self.now();
         if !record.moves.is_empty() {
             self.coverage.sometimes(Situation::CopyMoves);

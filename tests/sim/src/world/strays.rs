@@ -1,6 +1,8 @@
 //! Requests that go astray: to a copy of another partition than the key's, at a node that does not hold the key, or for a page
 //! of a copy that is being refilled itself.
 
+mod impostors;
+
 use super::World;
 use super::cell::Mail;
 use super::node::SHARDS;
@@ -56,6 +58,7 @@ impl World {
             body: Body::Replicate(request),
         };
         self.post_stray(n, partition, envelope);
+        self.impersonate(n, dice);
     }
 
     /// Another copy asks for a page of one that is being refilled, as if both had lost what they held.

@@ -1,0 +1,72 @@
+//! Membership messages from processes that are no members: a node that never joined, and an empty clone of a member.
+//!
+//! Deliberately absent: the transport's refusal of clones, which has its own tests. Here the clone has reached one member.
+
+use crate::coverage::Situation;
+use crate::dice::Dice;
+use crate::schedule::SECOND;
+use crate::world::World;
+use crate::world::cell::Mail;
+use crate::world::node::MEMBERSHIP;
+use anser_model::ring::{NodeName, Record, RosterEntry};
+use anser_model::{FolderId, Member, NodeId, Step};
+use anser_proto::gossip::{Gossip, Mark, Trust};
+use anser_proto::{Address, Body, Envelope, OpId, Role};
+
+/// An actor generation that no actor has, so that a member ignores the replies to its clone.
+const IMPOSTOR_LIFE: u32 = u32::MAX - 2;
+/// Its ID sorts last in a roster.
+const OUTSIDER: Member = Member { node: NodeId([0xff; 16]), folder: FolderId([0xff; 16]) };
+
+impl World {
+    /// Sends node `n` a forged ring record, or the probe of a clone.
+    pub(super) fn impersonate(&mut self, n: usize, dice: &mut Dice) {
+        if self.nodes[n].step == Step(0) || self.nodes[n].put_back {
+            return;
+        }
+        let cloned = dice.index(self.nodes.len());
+        if cloned == n {
+            self.coverage.sometimes(Situation::ForgedRing);
+            let record = self.forged_record();
+            self.post_gossip(
+                OUTSIDER.node,
+                n,
+                record.step,
+                Gossip::PushRing { records: vec![record.encode()] },
+            );
+        } else {
+            self.coverage.sometimes(Situation::EmptyClone);
+            let mark = Mark { folder: OUTSIDER.folder, records: 0, trust: Trust::Unsure };
+            self.post_gossip(
+                self.nodes[cloned].id(),
+                n,
+                Step(0),
+                Gossip::Probe { rumours: Vec::new(), mark },
+            );
+        }
+    }
+
+    /// The newest record as clients receive it, changed to make the outsider the only voter.
+    fn forged_record(&self) -> Record {
+        let mut record = Record::clone(&self.truth.rows);
+        let name = NodeName::new("outsider").expect("a valid name");
+        record.roster.push(RosterEntry { member: OUTSIDER, name, ..self.nodes[0].entry.clone() });
+        let (step, prev) = (record.step.next(), self.truth.rows.hash());
+        let record = Record { step, prev, voters: vec![OUTSIDER], mac_keys: vec![[0; 32]], ..record };
+        record.check().expect("only the secret is wrong");
+        record
+    }
+
+    fn post_gossip(&mut self, sender: NodeId, n: usize, step: Step, gossip: Gossip) {
+        let address = |node| Address { node, role: Role::Membership, slot: 0 };
+        let envelope = Envelope {
+            from: address(sender),
+            to: address(self.nodes[n].id()),
+            op: OpId { life: IMPOSTOR_LIFE, seq: 1 },
+            step,
+            deadline: self.nodes[n].tick(self.schedule.now() + SECOND),
+            body: Body::Gossip(gossip),
+        };
+        self.post(n, MEMBERSHIP, Mail::Message(Box::new(envelope)));
+    }
+}
