@@ -1,10 +1,15 @@
 //! Members come, go and are gone for good, while clients read and write.
 
+mod outages;
+mod terminal;
+
 use crate::harness::{ANSER, READY_WITHIN, SOON, Setup, TestCluster, block_on, http_get, run, wait_for};
 use anser_client::ring::{MemberChange, NodeName, Weight};
 use anser_client::{Client, Profile, RingError};
 use anser_model::ring::ChangeError;
 use serde_json::Value;
+use std::net::SocketAddr;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 /// What `anser bench` checks beside a change.
@@ -30,6 +35,43 @@ impl Drop for Running {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
+    }
+}
+
+/// Runs the node whose `node.toml` is in `directory`.
+fn start_node(directory: &Path) -> Running {
+    let mut command = Command::new(ANSER);
+    command.arg("node").arg("--config").arg(directory.join("node.toml"));
+    Running(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+}
+
+/// Runs a node with a new key and an empty data directory, ready to join.
+fn start_new_node(cluster: &TestCluster, name: &str, dc: &str, port: u16) -> Running {
+    let (directory, certs, seed) = (cluster.scratch().join(name), cluster.certs(), cluster.nodes[0].quic);
+    let certs = certs.to_str().unwrap();
+    cluster.anser(&["certs", "node", name, "--ca", certs, "--dir", directory.to_str().unwrap()]).exits(0);
+    let config = format!(
+        "[node]\nname = '{name}'\ndc = '{dc}'\nzone = 'new'\ndata_dir = 'data'\n[listen]\nquic = '127.0.0.1:{port}'\n\
+         [cluster]\nseeds = ['{seed}']\n[tls]\nca = '{certs}/ca.pem'\ncert = '{name}.pem'\nkey = '{name}.key'\n\
+         [limits]\nmemory = '256MiB'\n"
+    );
+    std::fs::write(directory.join("node.toml"), config).unwrap();
+    let (node, http) = (start_node(&directory), SocketAddr::from(([127, 0, 0, 1], port + 1)));
+    wait_for("the new node runs", READY_WITHIN, || {
+        http_get(http, "/live").is_some_and(|(status, _)| status == 200)
+    });
+    node
+}
+
+/// Kills these nodes, and waits until every other node reports them as dead.
+fn kill(cluster: &TestCluster, victims: &[usize]) {
+    for victim in victims {
+        cluster.nodes[*victim].kill();
+    }
+    for (_, node) in cluster.nodes.iter().enumerate().filter(|(at, _)| !victims.contains(at)) {
+        wait_for("the killed nodes are reported as dead", SOON, || {
+            victims.iter().all(|victim| node.state_of(&cluster.nodes[*victim].name) == "dead")
+        });
     }
 }
 
@@ -88,9 +130,7 @@ fn a_node_that_is_gone_for_good_is_removed_and_stays_out() {
     assert_eq!(cluster.anser(&["get", "k", "--consistency", "all"]).exits(0).out, b"kept");
 
     let node = &cluster.nodes[1];
-    let mut command = Command::new(ANSER);
-    command.arg("node").arg("--config").arg(node.folder.join("node.toml"));
-    let _node = Running(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    let _node = start_node(&node.folder);
     wait_for("it knows that it was removed", READY_WITHIN, || {
         http_get(node.http, "/ready").is_some_and(|(_, page)| page.contains("was removed from its cluster"))
     });

@@ -1,0 +1,119 @@
+//! On a terminal, a destructive command warns and pauses, so that Ctrl-C changes nothing. It never reads standard input.
+
+use super::{Running, kill, ring, start_new_node};
+use crate::harness::{ANSER, SOON, Setup, Signal, TestCluster, free_port, signal, wait_for};
+use rustix::fs::{Mode, OFlags};
+use rustix::io::ioctl_fionread;
+use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+use std::fs::File;
+use std::io::{Read, Write};
+use std::process::{Command, ExitStatus};
+use std::time::{Duration, Instant};
+
+const PAUSE_NOTICE: &str = "press Ctrl-C to cancel";
+/// Typed before each command starts, and still unread when it ends.
+const TYPED_AHEAD: &[u8] = b"no\n";
+
+/// A command whose three standard streams are a pseudo-terminal.
+struct OnTerminal {
+    command: Running,
+    controller: File,
+    device: File,
+    screen: String,
+}
+
+impl OnTerminal {
+    fn start(cluster: &TestCluster, words: &[&str]) -> OnTerminal {
+        let mut controller =
+            File::from(openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap());
+        grantpt(&controller).unwrap();
+        unlockpt(&controller).unwrap();
+        let (path, flags) =
+            (ptsname(&controller, Vec::new()).unwrap(), OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC);
+        let device = File::from(rustix::fs::open(path, flags, Mode::empty()).unwrap());
+        controller.write_all(TYPED_AHEAD).unwrap();
+        let stream = || device.try_clone().unwrap();
+        // A test run in the background inherits an ignored SIGINT, unlike a command at a prompt.
+        let mut command = Command::new("env");
+        command
+            .args(["--default-signal=INT", ANSER])
+            .args(words)
+            .env("ANSER_PROFILE", cluster.profile_path());
+        let command = Running(command.stdin(stream()).stdout(stream()).stderr(stream()).spawn().unwrap());
+        OnTerminal { command, controller, device, screen: String::new() }
+    }
+
+    fn read(&mut self) {
+        let mut bytes = vec![0; usize::try_from(ioctl_fionread(&self.controller).unwrap()).unwrap()];
+        self.controller.read_exact(&mut bytes).unwrap();
+        self.screen.push_str(&String::from_utf8_lossy(&bytes));
+    }
+
+    fn shows(mut self, text: &str) -> OnTerminal {
+        wait_for(&format!("the terminal shows {text:?}"), SOON, || {
+            self.read();
+            self.screen.contains(text)
+        });
+        self
+    }
+
+    fn wait(&mut self) -> ExitStatus {
+        wait_for("the command ends", SOON, || {
+            self.read();
+            self.command.0.try_wait().unwrap().is_some()
+        });
+        assert_eq!(ioctl_fionread(&self.device), Ok(TYPED_AHEAD.len() as u64), "standard input was read");
+        self.command.0.wait().unwrap()
+    }
+
+    fn interrupt(mut self) {
+        signal(self.command.0.id(), Signal::INT);
+        assert!(!self.wait().success(), "{}", self.screen);
+    }
+
+    fn exits_without_pause(mut self, code: i32) {
+        assert_eq!(self.wait().code(), Some(code), "{}", self.screen);
+        assert!(!self.screen.contains(PAUSE_NOTICE), "{}", self.screen);
+    }
+}
+
+#[test]
+fn keyspace_drop_and_new_data_centre_pause_unless_confirmed() {
+    let cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
+    let start = |words: &[&str]| OnTerminal::start(&cluster, words);
+    cluster.anser(&["keyspace", "create", "logs"]).exits(0);
+    start(&["keyspace", "drop", "logs"]).shows("warning: keyspace logs").shows(PAUSE_NOTICE).interrupt();
+    cluster.anser(&["keyspace", "show", "logs"]).exits(0);
+    start(&["keyspace", "drop", "logs", "--yes"]).shows("is gone").exits_without_pause(0);
+    start(&["keyspace", "drop", "logs"]).shows("no keyspace logs").exits_without_pause(2);
+    start(&["cluster", "weight", "n1", "200"]).shows("done").exits_without_pause(0);
+
+    let port = free_port(2);
+    let (_node, address) = (start_new_node(&cluster, "n2", "dc-1", port), format!("127.0.0.1:{port}"));
+    let (warning, before) = ("creates a new data centre dc-1 (existing: dc1)", ring(&cluster));
+    start(&["cluster", "plan", &format!("join={address}")]).shows(warning).exits_without_pause(0);
+    start(&["join", &address]).shows(warning).shows(PAUSE_NOTICE).interrupt();
+    assert_eq!(ring(&cluster), before);
+    let begun = Instant::now();
+    let mut join = start(&["join", &address, "--no-wait"]);
+    assert!(join.wait().success() && begun.elapsed() >= Duration::from_secs(5), "{}", join.screen);
+    assert!(ring(&cluster)["members"]["n2"].is_object());
+}
+
+#[test]
+fn blocked_command_names_the_remedy_and_the_remedy_pauses_before_losing_data() {
+    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    let start = |words: &[&str]| OnTerminal::start(&cluster, words);
+    cluster.anser(&["keyspace", "create", "cache", "--replicas", "1"]).exits(0);
+    kill(&cluster, &[2]);
+    start(&["cluster", "weight", "n3", "50"])
+        .shows("keyspace cache cannot move while n3 is down")
+        .interrupt();
+
+    let (remove, warning) =
+        (["cluster", "remove", "n3", "--dead", "--fewer-replicas"], "cache loses the last");
+    start(&remove).shows(warning).shows(PAUSE_NOTICE).interrupt();
+    assert!(ring(&cluster)["members"]["n3"].is_object());
+    start(&[&remove[..], &["--yes"]].concat()).shows(warning).shows("moved in").exits_without_pause(0);
+    assert!(ring(&cluster)["members"]["n3"].is_null());
+}
