@@ -7,7 +7,7 @@ use crate::profile::HostProfile;
 use crate::pursuit::Answer;
 use crate::view::View;
 use anser_model::Hlc;
-use anser_proto::client::{ClientRequest, Outcome, RingReply};
+use anser_proto::client::{ClientRequest, Failure, Outcome, RingReply};
 use anser_proto::{Body, Role};
 use anser_quic::{
     ClientConnection, ClientEndpoint, ConnectError as DialError, CredentialFiles, Credentials, Rejection,
@@ -138,6 +138,10 @@ pub(crate) async fn ask(endpoint: &ClientEndpoint, address: SocketAddr) -> Resul
             Answer::Overloaded => return Err(plain("it has no room")),
             Answer::NotSent => return Err(plain("the connection was lost")),
             Answer::Unsure { why, .. } => return Err(plain(why)),
+            // The node learned of the revocation only after the handshake.
+            Answer::Denied(Failure::NotAllowed) => {
+                return Err(unanswered(DialError::RefusedByPeer { address, why: Rejection::Revoked }));
+            }
             Answer::Denied(failure) => return Err(plain(&format!("refused: {failure:?}"))),
             Answer::Done(_) | Answer::Unavailable { .. } => return Err(plain("it answered something else")),
         }

@@ -1,12 +1,15 @@
 //! Every kind of message against every kind of identity.
 //!
-//! A new request does not compile until [`rule`] lists its senders. The samples cover every variant, which `golden` checks.
+//! A new request or gossip message does not compile until [`rule`] lists its senders. A new reply is tested against the rule of its
+//! conversation, since the samples cover every variant.
 
 use super::names::name;
 use super::samples::{bodies, envelope, node};
 use crate::access::{Denial, Sender, authorize, is_revoked};
 use crate::admin::AdminRequest;
 use crate::client::ClientRequest;
+use crate::gossip::Gossip;
+use crate::replicate::ReplicaRequest;
 use crate::sync::SyncRequest;
 use crate::{Address, Body, Envelope, Refusal, Role};
 use Identity::*;
@@ -94,8 +97,17 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | AdminRequest::Meet { .. }
             | AdminRequest::DescribeAccess,
         ) => (Role::Membership, OPERATORS),
-        Body::Gossip(_) => (Role::Membership, GOSSIPERS),
-        Body::Replicate(_) | Body::Sync(SyncRequest::CatchUp { .. }) => (Role::Replica, &[Member]),
+        Body::Gossip(gossip) => (Role::Membership, gossip_senders(gossip)),
+        Body::Replicate(
+            ReplicaRequest::MintVersion { .. }
+            | ReplicaRequest::StoreState { .. }
+            | ReplicaRequest::ReadState { .. }
+            | ReplicaRequest::ReadPage { .. }
+            | ReplicaRequest::ReadNodes { .. }
+            | ReplicaRequest::ReadRange { .. }
+            | ReplicaRequest::ForgetState { .. },
+        )
+        | Body::Sync(SyncRequest::CatchUp { .. }) => (Role::Replica, &[Member]),
         Body::ForwardPut(_) | Body::ForwardPutReply(_) | Body::Replicated(_) | Body::Refused(_) => {
             (Role::Coordinator, &[Member])
         }
@@ -109,6 +121,31 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | SyncRequest::DropHinted { .. },
         ) => (Role::Replica, &[]),
         Body::ClientReply(_) | Body::AdminReply(_) => (Role::Session, &[]),
+    }
+}
+
+/// Membership decides which gossip it accepts from non-members, and has its own test for that.
+fn gossip_senders(gossip: &Gossip) -> &'static [Identity] {
+    match gossip {
+        Gossip::Probe { .. }
+        | Gossip::ProbeAck { .. }
+        | Gossip::ProbeFor { .. }
+        | Gossip::ProbeForAck { .. }
+        | Gossip::PushPull { .. }
+        | Gossip::PushPullReply { .. }
+        | Gossip::PullRing { .. }
+        | Gossip::PushRing { .. }
+        | Gossip::Compare
+        | Gossip::Compared { .. }
+        | Gossip::Prepare { .. }
+        | Gossip::Promised { .. }
+        | Gossip::Accept { .. }
+        | Gossip::Accepted { .. }
+        | Gossip::Outvoted { .. }
+        | Gossip::Moving { .. }
+        | Gossip::HoldsNothing { .. }
+        | Gossip::Removed
+        | Gossip::RemovedWithProof { .. } => GOSSIPERS,
     }
 }
 
