@@ -42,6 +42,7 @@ mod pages;
 mod refill;
 mod refused_nodes;
 mod refused_requests;
+mod replication_lag;
 mod samples;
 mod scrub;
 mod service_unit;

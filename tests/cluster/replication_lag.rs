@@ -1,0 +1,29 @@
+//! The replication lag of a real node follows the state of each peer.
+
+use crate::harness::{READY_WITHIN, Signal, TestCluster, signal, wait_for};
+
+/// Resumes a stopped process when dropped.
+struct Stopped(u32);
+
+impl Drop for Stopped {
+    fn drop(&mut self) {
+        signal(self.0, Signal::CONT);
+    }
+}
+
+#[test]
+fn lag_grows_behind_a_silent_peer_and_clears_when_it_returns() {
+    let cluster = TestCluster::start();
+    cluster.wait_whole();
+    let lag = |peer: usize| {
+        cluster.nodes[0].metric("anser_replication_lag_seconds", &[("peer", &cluster.nodes[peer].name)])
+    };
+    wait_for("anti-entropy runs", READY_WITHIN, || {
+        cluster.nodes[0].metric("anser_sync_rounds_total", &[]) > 0.0
+    });
+    let stopped = Stopped(cluster.nodes[1].pid());
+    signal(stopped.0, Signal::STOP);
+    wait_for("only the silent peer has lag", READY_WITHIN, || lag(1) > 1.0 && lag(2) < 1.0);
+    drop(stopped);
+    wait_for("the lag clears", READY_WITHIN, || lag(1) < 1.0);
+}
