@@ -40,6 +40,7 @@ names! {
         BadTable = "bad_table",
         ClockJump = "clock_jump",
         Storm = "storm",
+        SlowLink = "slow_link",
         LostFolder = "lost_folder",
         LossAtWrite = "loss_at_write",
         OldCopy = "old_copy",

@@ -5,6 +5,7 @@
 //! bandwidth and queues, which the tests of `wire/quic` have. A cancelled page still arrives, as it may in a race.
 
 use super::{Job, World};
+use crate::coverage::Injected;
 use crate::schedule::{MS, SECOND};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
@@ -19,6 +20,7 @@ const PAGE_US: u64 = 11 * SECOND;
 impl World {
     /// Injects the fault.
     pub(crate) fn slow_down_link(&mut self) {
+        self.coverage.inject(Injected::SlowLink);
         self.network.slow_link = true;
     }
 
