@@ -296,6 +296,23 @@ def speak_anew(nodes: list[Node], version: int) -> None:
     print(f"every node speaks protocol {version}", flush=True)
 
 
+def refuse_released_node(old: Path, new: Path, first: Node, port: int) -> None:
+    """Checks that a node of the released build is not added to an upgraded cluster."""
+    folder, certs = first.folder, first.folder / "certs"
+    node = Node("n4", f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}", folder)
+    run(old, "certs", "node", node.name, "--ca", certs, "--dir", certs)
+    config = (folder / f"{first.name}.toml").read_text().replace(first.name, node.name)
+    config = config.replace(first.quic, node.quic).replace(first.http, node.http)
+    (folder / f"{node.name}.toml").write_text(config)
+    node.start(old)
+    try:
+        wait_for("n4 is live", READY_WITHIN_S, lambda: node.answers("/live", 200))
+        operator = ("--profile", folder / "alice.toml")
+        run(new, "join", node.quic, "--no-wait", *operator, allowed=(3,))
+    finally:
+        node.stop()
+
+
 def replace_all(old: Path, new: Path, folder: Path, port: int) -> None:
     """The whole story."""
     nodes = found_cluster(old, folder, port)
@@ -317,6 +334,7 @@ def replace_all(old: Path, new: Path, folder: Path, port: int) -> None:
             run(*revoke, allowed=(3,))
             replace(node, new, writer, (old, new))
         speak_anew(nodes, protocol(new))
+        refuse_released_node(old, new, nodes[0], port + 6)
         run(*revoke)
         run(old, "keyspace", "create", "after", *operator)
         print("a revocation was refused until then, and succeeds now", flush=True)
@@ -346,7 +364,7 @@ def main() -> int:
         "--port",
         type=int,
         default=17600,
-        help="the first of six ports [default: 17600]",
+        help="the first of eight ports [default: 17600]",
     )
     arguments = parser.parse_args()
     folder = Path(tempfile.mkdtemp(prefix="anser-replace-"))

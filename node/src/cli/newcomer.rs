@@ -8,6 +8,10 @@ use anser_proto::Version;
 use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
 use anser_proto::gossip::PeerState;
 use anser_quic::{ClientConnection, ClientEndpoint, Credentials};
+use std::time::Duration;
+
+/// How long a member gets to show its protocol version.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// See the module.
 pub struct Newcomer {
@@ -31,11 +35,11 @@ impl Newcomer {
         let endpoint = ClientEndpoint::new(credentials);
         let (connection, description) = init::describe(&endpoint, "the node", host).await?;
         let name = &description.name;
-        if connection.version() < Version::TWO {
+        if !can_join(connection.version(), &endpoint, cluster).await {
             return Err(Failure::new(
                 FailureKind::Unavailable,
                 format!(
-                    "node {name} runs a build before this one, which can't join: replace its program, and try again"
+                    "node {name} runs an older release than the cluster accepts; nothing changed; upgrade it and try again"
                 ),
             ));
         }
@@ -89,4 +93,21 @@ pub async fn client_including(profile: &HostProfile, newcomers: &[Newcomer]) -> 
     let mut profile = profile.clone();
     profile.hosts.extend(newcomers.iter().map(|newcomer| newcomer.host.clone()));
     Client::connect_to_hosts(profile).await.ok()
+}
+
+/// Whether members will accept a node of this protocol version. They refuse an older one once all of them have been upgraded.
+async fn can_join(version: Version, endpoint: &ClientEndpoint, cluster: &ClusterReply) -> bool {
+    if version == Version::NEWEST {
+        return true;
+    }
+    if version == Version::ONE {
+        return false;
+    }
+    let alive = cluster.members.iter().filter(|member| member.state == PeerState::Alive);
+    for address in alive.filter_map(|member| member.address) {
+        if endpoint.connect(address, CONNECT_TIMEOUT).await.is_ok_and(|member| member.version() <= version) {
+            return true;
+        }
+    }
+    false
 }
