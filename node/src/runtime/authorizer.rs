@@ -3,6 +3,7 @@
 //! Invariant: a record is enforced before any other actor learns of it.
 
 use anser_machine::Fact;
+use anser_model::NodeId;
 use anser_model::ring::Record;
 use anser_proto::Envelope;
 use anser_proto::access::{self, Denial};
@@ -42,6 +43,12 @@ impl Authorizer {
     pub(super) fn authorize(&self, sender: &Identity, envelope: &Envelope) -> Result<(), Denial> {
         let record = self.record.read().unwrap_or_else(PoisonError::into_inner);
         access::authorize(sender.sender(), envelope, record.as_deref())
+    }
+
+    /// Whether the newest record lists a node.
+    pub(super) fn is_member(&self, node: &NodeId) -> bool {
+        let record = self.record.read().unwrap_or_else(PoisonError::into_inner);
+        record.as_deref().is_some_and(|record| record.entry(node).is_some())
     }
 
     /// Whether an identity's connections are refused.

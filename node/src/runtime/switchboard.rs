@@ -211,6 +211,10 @@ impl InboundSink for Switchboard {
         self.authorizer.is_revoked(identity)
     }
 
+    fn is_member(&self, node: &NodeId) -> bool {
+        self.authorizer.is_member(node)
+    }
+
     fn denied(&self, reason: &'static str) {
         authorizer::count_denial(reason);
     }

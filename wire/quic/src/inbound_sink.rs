@@ -33,6 +33,11 @@ pub trait InboundSink: Send + Sync + 'static {
         false
     }
 
+    /// Whether a node is in the ring. Frames are buffered before they are authorized, so other nodes get tighter limits.
+    fn is_member(&self, _node: &NodeId) -> bool {
+        true
+    }
+
     /// A message or a connection was denied, for a [`Denial::reason`].
     fn denied(&self, _reason: &'static str) {}
 

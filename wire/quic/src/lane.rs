@@ -40,6 +40,11 @@ pub(crate) trait Port: Send + Sync + 'static {
     fn inbound_bytes_max(&self, _version: Version) -> usize {
         frame::FRAME_BYTES_MAX
     }
+    /// Whether the other end's slow frames give up their share of the receive budget when it runs out. Frames of members do not,
+    /// since replication would never finish on a slow link.
+    fn yields_budget(&self) -> bool {
+        false
+    }
     /// Whether an operation's large messages are still wanted. Only a client can tell that they are not.
     fn awaits(&self, _op: OpId) -> bool {
         true

@@ -80,7 +80,15 @@ impl Port for NodePort {
     }
 
     fn inbound_bytes_max(&self, version: Version) -> usize {
-        frame::bytes_max(version)
+        if self.shared.inbound.is_member(&self.node) {
+            frame::bytes_max(version)
+        } else {
+            frame::FRAME_BYTES_MAX
+        }
+    }
+
+    fn yields_budget(&self) -> bool {
+        !self.shared.inbound.is_member(&self.node)
     }
 
     fn send_notice(&self, notice: Envelope) {

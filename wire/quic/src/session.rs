@@ -126,6 +126,10 @@ impl SessionPort {
 }
 
 impl Port for SessionPort {
+    fn yields_budget(&self) -> bool {
+        true
+    }
+
     fn now(&self) -> Tick {
         self.shared.now()
     }

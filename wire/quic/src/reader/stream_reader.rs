@@ -1,6 +1,6 @@
 //! Reads a large frame, the only content of its stream.
 //!
-//! Invariant: a frame may take any time while it makes progress; a stalled or abandoned frame releases its memory.
+//! Invariant: a member's frame may take any time while it makes progress; a stalled or abandoned frame releases its memory.
 
 use super::{PERMIT_BYTES, close_malformed, length};
 use crate::lane::Port;
@@ -17,6 +17,8 @@ use tokio::time::{Instant, timeout_at};
 /// A frame is dropped if less than [`PROGRESS_BYTES`] of it arrive in this time.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const PROGRESS_BYTES: usize = 4096;
+/// How long a frame of a client or non-member may keep other frames waiting for the budget.
+const CONTENDED_HOLD_MS_MAX: u64 = 30_000;
 
 enum ReadError {
     /// Cancelled by either end, stalled, or lost with its connection.
@@ -64,6 +66,11 @@ async fn read_frame(
     while content.len() < length {
         if content.len() >= progress_bytes + PROGRESS_BYTES {
             if can_cancel && frame::peek_op(&content).is_some_and(|op| !port.awaits(op)) {
+                return Err(ReadError::Incomplete);
+            }
+            // Waiting frames claim all free permits.
+            let is_contended = budget.available_permits() == 0;
+            if is_contended && started.plus_ms(CONTENDED_HOLD_MS_MAX) <= port.now() && port.yields_budget() {
                 return Err(ReadError::Incomplete);
             }
             port.progressed(started);

@@ -123,6 +123,7 @@ pub(super) struct Seen {
     pub closed: Vec<u32>,
     /// The names that the node treats as revoked; set by the test.
     pub revoked: Vec<&'static str>,
+    pub non_members: Vec<NodeId>,
 }
 
 impl Told {
@@ -145,6 +146,10 @@ impl Told {
 }
 
 impl InboundSink for Told {
+    fn is_member(&self, node: &NodeId) -> bool {
+        self.see(|seen| !seen.non_members.contains(node))
+    }
+
     fn is_revoked(&self, identity: &Identity) -> bool {
         self.see(|seen| seen.revoked.contains(&identity.name.as_str()))
     }

@@ -5,6 +5,7 @@ use super::{Process, Stage, ms, pass, virtually};
 use crate::CallError;
 use crate::tests::harness::{now, put, value_of};
 use anser_model::{Key, KeyspaceId};
+use anser_proto::frame::FRAME_BYTES_MAX;
 use anser_proto::replicate::{PageEntry, PagePlace, ReplicaReply};
 use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Envelope, Role};
@@ -189,6 +190,39 @@ fn stalled_frame_is_stopped() {
         let stopped = tokio::time::timeout(secs(35), stream.stopped()).await;
         assert!(matches!(stopped, Ok(Ok(Some(_)))), "{stopped:?}");
     });
+}
+
+/// Trickles frames of these lengths for 50 s. Returns whether the receiver still reads all of them.
+fn trickled_frames_survive(is_member: bool, lengths: &[usize]) -> bool {
+    virtually(10, Weather::FINE, async |stage| {
+        let (a, b) = slow_pair(&stage).await;
+        b.told.see(|seen| seen.non_members.extend((!is_member).then_some(a.id)));
+        let connection = a.handle.peer(b.id).unwrap().bulk.kept().unwrap().connection;
+        let mut streams = Vec::new();
+        for length in lengths {
+            let mut stream = connection.open_uni().await.unwrap();
+            stream.write_all(&u32::try_from(*length).unwrap().to_le_bytes()).await.unwrap();
+            streams.push(stream);
+        }
+        for _ in 0..10 {
+            pass(secs(5)).await;
+            for stream in &mut streams {
+                if stream.write_all(&[0; 8192]).await.is_err() {
+                    return false;
+                }
+            }
+        }
+        true
+    })
+}
+
+#[test]
+fn only_members_may_send_oversized_frames_or_hold_an_exhausted_budget() {
+    for lengths in [&[2 * FRAME_BYTES_MAX][..], &[FRAME_BYTES_MAX - 1024; 5]] {
+        assert!(trickled_frames_survive(true, lengths));
+        assert!(!trickled_frames_survive(false, lengths));
+    }
+    assert!(trickled_frames_survive(false, &[HUGE]), "no other frame waits");
 }
 
 #[test]
