@@ -79,7 +79,7 @@ tests:
           - exp_labels: {severity: page, instance: n1, job: anser, state: joining}
             exp_annotations:
               summary: "92 partitions of n1 lost what they held and are not being refilled"
-              what_to_do: "GET /api/v1/cluster has this_node.waiting: whom they wait for. Start what is down. Members that lost the same partitions wait for each other: see deploy/README.md."
+              what_to_do: "GET /api/v1/cluster has this_node.waiting: whom they wait for. Start what is down. Members that lost the same partitions wait for each other: see deploy/docs/recovery.md."
 
   - name: a disk is told of before writes are refused, also one that others fill
     interval: 1m
@@ -155,7 +155,7 @@ tests:
           - exp_labels: {severity: ticket, instance: n1, job: anser}
             exp_annotations:
               summary: "the certificate of n1 expires in 10d 0h 0m 0s"
-              what_to_do: "See deploy/README.md, \"A new certificate\"."
+              what_to_do: "See deploy/docs/security.md, \"Renewal and expiry\"."
 
   - name: copies that are to move and don't are told of, those that do are not
     interval: 1m
@@ -184,5 +184,5 @@ tests:
           - exp_labels: {severity: ticket, instance: n4, job: anser, peer: n1}
             exp_annotations:
               summary: "n4 is 15m 0s behind n1"
-              what_to_do: "Reads at local levels may be stale there, and losing the peer's data centre may lose writes. See deploy/README.md, \"Replication lag\"."
+              what_to_do: "Reads at local levels may be stale there, and losing the peer's data centre may lose writes. See deploy/docs/monitoring.md, \"Replication lag\"."
       - {eval_time: 22m, alertname: AnserReplicationLag}

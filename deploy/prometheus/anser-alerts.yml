@@ -1,5 +1,5 @@
 # Alerts on a cluster of Anser. `promtool check rules anser-alerts.yml` and `promtool test rules anser-alerts-test.yml` check them.
-# They expect a job named "anser"; see deploy/README.md.
+# They expect a job named "anser"; see deploy/docs/monitoring.md.
 
 groups:
   - name: anser
@@ -69,7 +69,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.instance }} lost what they held and are not being refilled"
-          what_to_do: "GET /api/v1/cluster has this_node.waiting: whom they wait for. Start what is down. Members that lost the same partitions wait for each other: see deploy/README.md."
+          what_to_do: "GET /api/v1/cluster has this_node.waiting: whom they wait for. Start what is down. Members that lost the same partitions wait for each other: see deploy/docs/recovery.md."
 
       - alert: AnserCommitsSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(anser_commit_seconds_bucket{job="anser"}[5m]))) > 0.1
@@ -117,7 +117,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} is {{ $value | humanizeDuration }} behind {{ $labels.peer }}"
-          what_to_do: "Reads at local levels may be stale there, and losing the peer's data centre may lose writes. See deploy/README.md, \"Replication lag\"."
+          what_to_do: "Reads at local levels may be stale there, and losing the peer's data centre may lose writes. See deploy/docs/monitoring.md, \"Replication lag\"."
 
       - alert: AnserDiskNearlyFull
         expr: >-
@@ -150,7 +150,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          what_to_do: "See deploy/README.md, \"A new certificate\"."
+          what_to_do: "See deploy/docs/security.md, \"Renewal and expiry\"."
 
       - alert: AnserConnectionsRefused
         expr: sum by (instance, reason) (rate(anser_wire_rejected_total{job="anser"}[15m])) > 0.1
