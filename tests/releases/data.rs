@@ -39,6 +39,11 @@ fn everything_that_releases_wrote_is_found() {
             let own = &node.page("/api/v1/cluster")["this_node"];
             assert_eq!(own["set_aside"], serde_json::json!([]), "{} gave its folder up", node.name);
         }
+        if let Ok(saved) = fs::read_to_string(cluster.dir.join("access.json")) {
+            let listed = cluster.anser(&["access", "list", "--json"]).exits(0).json();
+            assert_eq!(listed["names"][0]["name"], "leaked");
+            assert_eq!(listed["names"], serde_json::from_str::<serde_json::Value>(&saved).unwrap()["names"]);
+        }
         let context = fs::read_to_string(cluster.dir.join("cart.context")).unwrap();
         block_on(read_back(&cluster, context.trim()));
         cluster.stop();

@@ -22,6 +22,10 @@ put() { "$anser" put --consistency all --timeout 30s "$@" > /dev/null; }
 rows() { seq "$1" "$2" | sed "s/.*/{\"key\":\"row-&\",\"value\":\"the $3 value of row &\"}/" | "$anser" load --consistency all -; }
 context() { "$anser" get "$1" --json | sed 's/.*"context":"\([^"]*\)","receipt".*/\1/'; }
 
+# An access list, which makes the ring record format 3.
+for _ in {1..30}; do "$anser" access revoke leaked && break; sleep 1; done
+"$anser" access list --json > cluster/access.json
+
 # What tables will hold.
 rows 1 100 first
 rows 41 60 second
