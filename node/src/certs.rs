@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, clap::Subcommand)]
 pub enum CertsCommand {
     /// Make the cluster's certificate authority: ca.pem for every machine, ca.key to be kept safe
-    #[command(after_help = "Example:\n  anser certs ca --cluster shop --dir /etc/anser")]
+    #[command(
+        after_help = "Example:\n  anser certs ca --cluster shop --dir ca\n\nKeep ca/ca.key off the nodes: it can issue any certificate."
+    )]
     Ca {
         /// The cluster's name: part of every certificate, so that clusters can't be mixed up
         #[arg(long)]
@@ -20,18 +22,18 @@ pub enum CertsCommand {
         dir: PathBuf,
     },
     /// Make a node's certificate
-    #[command(after_help = "Example:\n  anser certs node n1 --ca /etc/anser --dir /etc/anser")]
+    #[command(after_help = "Example:\n  anser certs node n1 --ca ca --dir n1")]
     Node(LeafArgs),
     /// Make a client's certificate
-    #[command(after_help = "Example:\n  anser certs client web --ca /etc/anser --dir /etc/anser")]
+    #[command(after_help = "Example:\n  anser certs client web --ca ca --dir clients")]
     Client(LeafArgs),
     /// Make an operator's certificate: a client's that may also found and change the cluster
-    #[command(after_help = "Example:\n  anser certs operator alice --ca /etc/anser --dir /etc/anser")]
+    #[command(after_help = "Example:\n  anser certs operator alice --ca ca --dir clients")]
     Operator(LeafArgs),
     /// Replace a certificate by one of the same name, kind and key that is good for longer
     #[command(after_help = "\
 Example:
-  anser certs renew n1 --ca /etc/anser --dir /etc/anser
+  anser certs renew n1 --ca ca --dir n1
 
 A node stays the node it is, since that is its key. A running one takes up its new certificate within seconds.")]
     Renew(LeafArgs),

@@ -45,7 +45,7 @@ const GAUGES: [(&str, &str); 23] = [
     ("anser_partitions", "Partition replicas of this node, by state"),
     ("anser_memtable_bytes", "Bytes in memtables"),
     ("anser_tree_bytes", "Bytes of the copies' hash trees in memory"),
-    ("anser_tombstones", "Deleted keys that are not forgotten yet"),
+    ("anser_tombstones", "Tombstones and values with a TTL that tombstone GC is tracking"),
     ("anser_hints_pending", "Copies of a partition's keyspace that are held here for a member that was away"),
     ("anser_index_bytes", "Bytes of tables' indexes and filters in memory"),
     ("anser_sstables", "Tables on disk"),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// How long an operation may take over all its attempts, unless told.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
-/// The longest that an operation may take. Request ids are remembered for 15 minutes: a retry within 5 is always known.
+/// The longest that an operation may take. Nodes refuse retries older than six minutes, so that tombstone GC is safe.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
 /// Options of a put or a delete.

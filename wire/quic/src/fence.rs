@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// A process that got its first peer this long ago is the original: a peer that refuses it has met the duplicate first.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// Set once, by the first refusal that reaches a process before it is established.
 #[derive(Default)]
 pub(crate) struct Fence {
     first_connected: OnceLock<Instant>,
