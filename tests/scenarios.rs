@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 const STORIES_MIN: usize = 10;
 
 fn stories() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
-    let entries = fs::read_dir(folder).expect("tests/scenarios").flatten();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
+    let entries = fs::read_dir(directory).expect("tests/scenarios").flatten();
     let mut stories: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     stories.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
     stories.sort();

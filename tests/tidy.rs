@@ -117,14 +117,14 @@ fn root() -> PathBuf {
 }
 
 fn sources() -> Vec<PathBuf> {
-    let mut folders: Vec<PathBuf> =
+    let mut directories: Vec<PathBuf> =
         ["wire", "actors", "node", "tests", "benches"].map(|dir| root().join(dir)).into();
     let mut files = Vec::new();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
             let path = entry.path();
             if path.is_dir() && path.file_name().is_some_and(|name| name != "target") {
-                folders.push(path);
+                directories.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 files.push(path);
             }
@@ -182,9 +182,12 @@ fn arrows_point_one_way() {
 
 #[test]
 fn pure_crates_have_no_standard_library() {
-    for folder in PURE {
-        let text = fs::read_to_string(root().join(folder).join("src/lib.rs")).expect("lib.rs");
-        assert!(text.contains("#![cfg_attr(not(test), no_std)]"), "{folder} can reach the standard library");
+    for directory in PURE {
+        let text = fs::read_to_string(root().join(directory).join("src/lib.rs")).expect("lib.rs");
+        assert!(
+            text.contains("#![cfg_attr(not(test), no_std)]"),
+            "{directory} can reach the standard library"
+        );
     }
 }
 

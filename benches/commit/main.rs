@@ -15,7 +15,7 @@ mod commit_log;
 
 use anser_machine::{Asker, DiskRequest, Feedback, LogRecord, Lsn, Version, Voided};
 use anser_model::ring::Within;
-use anser_model::{Hlc, Key, KeyState, KeyspaceId, Life, NodeId, PartitionId, Rid};
+use anser_model::{Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId};
 use anser_node::disk::{Disk, DiskConfig, DiskHandle, FeedbackSink};
 use anser_storage::{StoreKey, record};
 use asked::Asked;
@@ -45,9 +45,9 @@ fn main() {
         Asked::Test => GROUPS.map(|(records, _)| (records, 3)),
     };
     // Not the system's folder for temporary files, which may be in memory.
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let mut store = Store::open(&folder.path().join("data"));
-    let mut raw = File::create(folder.path().join("raw")).unwrap();
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut store = Store::open(&directory.path().join("data"));
+    let mut raw = File::create(directory.path().join("raw")).unwrap();
     println!(
         "group commit of puts of 100 bytes beside a raw append + fdatasync of the same bytes; lower quartiles"
     );
@@ -159,13 +159,13 @@ fn put(n: u64) -> Bytes {
     );
     let mut state = KeyState::default();
     let write = anser_model::state::Write {
-        rid: Rid { writer: 1, seq: n },
+        rid: RequestId { writer: 1, seq: n },
         issued: Hlc(n),
         expires: None,
         body: anser_model::Body::Value(Bytes::from(vec![b'v'; 100])),
         seen: anser_model::state::Seen::Present,
         retry: false,
     };
-    state.mint(anser_model::Actor { node: NODE, life: Life(1) }, n + 1, &write).unwrap();
+    state.mint(anser_model::DotAuthor { node: NODE, instance: InstanceId(1) }, n + 1, &write).unwrap();
     record::encode(&key, &state.encode(), Voided::NOTHING).bytes
 }

@@ -107,8 +107,8 @@ fn main() {
         cache_bytes >> 10
     );
     // Not the system's folder for temporary files, which may be in memory.
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let dir = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let dir = |name: &str| directory.path().join(name);
     let mut stores: [Box<dyn Store>; 2] = [
         Box::new(Ours::create(&dir("ours"), memtable_bytes, cache_bytes)),
         Box::new(Theirs::create(&dir("fjall"), memtable_bytes, cache_bytes)),

@@ -25,10 +25,10 @@ pub struct Written {
 impl Written {
     /// So far. With the device's, all that was written before is there by now.
     pub fn so_far() -> Written {
-        let Some(folder) = &sizes().device else { return Written { calls: handed_over(), device: 0 } };
-        let folder = File::open(folder).unwrap();
-        syncfs(&folder).unwrap();
-        let device = folder.metadata().unwrap().dev();
+        let Some(directory) = &sizes().device else { return Written { calls: handed_over(), device: 0 } };
+        let directory = File::open(directory).unwrap();
+        syncfs(&directory).unwrap();
+        let device = directory.metadata().unwrap().dev();
         let place = format!("/sys/dev/block/{}:{}/stat", major(device), minor(device));
         let stat = fs::read_to_string(&place).unwrap();
         let sectors: u64 = stat.split_whitespace().nth(SECTORS_WRITTEN).unwrap().parse().unwrap();

@@ -2,7 +2,7 @@
 
 use anser_model::ring::place_of;
 use anser_model::state::{Seen, Write};
-use anser_model::{Actor, Body, Hlc, Key, KeyState, KeyspaceId, Life, NodeId, Rid};
+use anser_model::{Body, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, RequestId};
 use anser_storage::StoreKey;
 use bytes::Bytes;
 
@@ -31,7 +31,7 @@ pub fn key(number: u64) -> StoreKey {
 /// A whole state with a value of so many bytes, of which about a half can be compressed away.
 pub fn state(number: u64, version: u64, length: usize) -> Bytes {
     let write = Write {
-        rid: Rid { writer: 1, seq: number },
+        rid: RequestId { writer: 1, seq: number },
         issued: Hlc(1),
         expires: None,
         body: Body::Value(value(number, version, length)),
@@ -39,7 +39,7 @@ pub fn state(number: u64, version: u64, length: usize) -> Bytes {
         retry: false,
     };
     let mut state = KeyState::default();
-    state.mint(Actor { node: NodeId([7; 16]), life: Life(1) }, version + 1, &write).unwrap();
+    state.mint(DotAuthor { node: NodeId([7; 16]), instance: InstanceId(1) }, version + 1, &write).unwrap();
     state.encode()
 }
 

@@ -1,7 +1,7 @@
 //! Frames of a put of 100 bytes and of its replicate, and the key state inside: what every hop of a write pays.
 
 use crate::sample::{self, KEYSPACE};
-use anser_model::{KeyState, KeyspaceName, PartitionId, Round, Step};
+use anser_model::{GcGeneration, KeyState, KeyspaceName, PartitionId, RingVersion};
 use anser_proto::client::{ClientRequest, ContextArg, PutRequest};
 use anser_proto::frame::{self, LENGTH_BYTES};
 use anser_proto::replicate::{Place, ReplicaRequest};
@@ -55,7 +55,7 @@ fn put() -> Envelope {
 
 fn replicate() -> Envelope {
     let request = ReplicaRequest::StoreState {
-        place: Place { keyspace: KEYSPACE, partition: PartitionId(200), round: Round(0) },
+        place: Place { keyspace: KEYSPACE, partition: PartitionId(200), gc_generation: GcGeneration(0) },
         key: sample::key(1),
         state: sample::state(0).encode(),
     };
@@ -66,8 +66,8 @@ fn envelope(from: Role, to: Role, body: Body) -> Envelope {
     Envelope {
         from: Address { node: sample::node(0), role: from, slot: 1 },
         to: Address { node: sample::node(1), role: to, slot: 200 },
-        op: OpId { life: 1, seq: 1_000_000 },
-        step: Step(1),
+        op: OpId { generation: 1, seq: 1_000_000 },
+        step: RingVersion(1),
         deadline: Tick(2_000_000),
         body,
     }

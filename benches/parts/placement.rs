@@ -2,7 +2,7 @@
 
 use crate::sample::{self, KEYSPACE};
 use anser_model::ring::{Placement, Replicas};
-use anser_model::{NodeId, PartitionId, Step};
+use anser_model::{NodeId, PartitionId, RingVersion};
 use criterion::Criterion;
 use std::hint::black_box;
 use std::time::Duration;
@@ -17,17 +17,19 @@ pub fn bench(criterion: &mut Criterion) {
     let profiles = [profile.clone()];
     let roster = sample::roster(NODES, DCS);
     let more = sample::roster(NODES + 1, DCS);
-    let before = Placement::compute(Step(1), PARTITIONS, &profiles, &roster, None).unwrap();
+    let before = Placement::compute(RingVersion(1), PARTITIONS, &profiles, &roster, None).unwrap();
 
     let mut group = criterion.benchmark_group("placement at 1,000 nodes");
     group.sample_size(10).measurement_time(Duration::from_secs(4));
     group.bench_function("compute", |bencher| {
-        bencher
-            .iter(|| Placement::compute(Step(1), PARTITIONS, &profiles, black_box(&roster), None).unwrap());
+        bencher.iter(|| {
+            Placement::compute(RingVersion(1), PARTITIONS, &profiles, black_box(&roster), None).unwrap()
+        });
     });
     group.bench_function("add a node", |bencher| {
         bencher.iter(|| {
-            Placement::compute(Step(2), PARTITIONS, &profiles, black_box(&more), Some(&before)).unwrap()
+            Placement::compute(RingVersion(2), PARTITIONS, &profiles, black_box(&more), Some(&before))
+                .unwrap()
         });
     });
     group.finish();

@@ -6,10 +6,10 @@
 use crate::sample::{self, WALL_MS, key};
 use anser_coordinator::{Config, Coordinator};
 use anser_machine::{
-    DiskRequest, Effect, Event, Fact, Feedback, FolderTrust, Lsn, Machine, Now, Outbox, PeerView, Peers,
+    DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Lsn, Machine, Now, Outbox, PeerView, Peers,
 };
 use anser_model::ring::{DcName, Record};
-use anser_model::{KeyspaceName, Level, Life, NodeId, Rid, Step, minter_order};
+use anser_model::{InstanceId, KeyspaceName, Level, NodeId, RequestId, RingVersion, minter_order};
 use anser_proto::client::{ClientReply, ClientRequest, ContextArg, GetRequest, Outcome, PutRequest};
 use anser_proto::gossip::PeerState;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
@@ -108,7 +108,7 @@ impl Cluster {
         for role in [Role::Coordinator, Role::Replica] {
             self.todo.push_back((at, role, Event::Fact(Fact::RingAdopted(record.clone()))));
         }
-        self.todo.push_back((at, Role::Replica, Event::Fact(Fact::FolderJudged(FolderTrust::Sound))));
+        self.todo.push_back((at, Role::Replica, Event::Fact(Fact::DirectoryJudged(DirectoryTrust::Sound))));
         self.todo.push_back((at, Role::Coordinator, Event::Fact(Fact::PeersChanged(Arc::new(peers)))));
         self.run();
         self.nodes[at].replica.handle_timeout(now(0), &mut self.out);
@@ -123,7 +123,7 @@ impl Cluster {
 
     /// Puts the `k`-th key in the `n`-th request.
     fn put_as(&mut self, n: u64, k: u64) {
-        let rid: Rid = sample::rid(n);
+        let rid: RequestId = sample::rid(n);
         let request = PutRequest {
             keyspace: KeyspaceName::default(),
             key: key(k),
@@ -158,8 +158,8 @@ impl Cluster {
         let envelope = Envelope {
             from: Address { node, role: Role::Session, slot: 1 },
             to: Address { node, role: Role::Coordinator, slot: 0 },
-            op: OpId { life: 1, seq: self.tick },
-            step: Step(0),
+            op: OpId { generation: 1, seq: self.tick },
+            step: RingVersion(0),
             deadline: Tick(self.tick).plus_ms(2_000),
             body: Body::Client(request),
         };
@@ -220,8 +220,8 @@ impl Node {
                 member: sample::member(n),
                 shard: 0,
                 shards: 1,
-                life: 1,
-                copy_life: Life(u64::from(n) + 1),
+                generation: 1,
+                instance_id: InstanceId(u64::from(n) + 1),
                 limits: Limits { engine, ..Limits::default() },
             }),
         }

@@ -2,7 +2,9 @@
 
 use anser_model::ring::{DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::state::{Body, Seen, Write};
-use anser_model::{Actor, ClusterId, FolderId, Hlc, Key, KeyState, KeyspaceId, Life, Member, NodeId, Rid};
+use anser_model::{
+    ClusterId, DirectoryId, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, Member, NodeId, RequestId,
+};
 use bytes::Bytes;
 
 /// Bytes of every value.
@@ -33,17 +35,17 @@ pub fn node(n: u16) -> NodeId {
 
 /// The member that serves from the `n`-th node.
 pub fn member(n: u16) -> Member {
-    Member { node: node(n), folder: FolderId(node(n).0) }
+    Member { node: node(n), directory: DirectoryId(node(n).0) }
 }
 
 /// The `n`-th node's copy, as it mints.
-pub fn actor(n: u16) -> Actor {
-    Actor { node: node(n), life: Life(u64::from(n) + 1) }
+pub fn actor(n: u16) -> DotAuthor {
+    DotAuthor { node: node(n), instance: InstanceId(u64::from(n) + 1) }
 }
 
 /// The `n`-th request.
-pub fn rid(n: u64) -> Rid {
-    Rid { writer: WRITER, seq: n }
+pub fn rid(n: u64) -> RequestId {
+    RequestId { writer: WRITER, seq: n }
 }
 
 /// The client's clock at the `n`-th request: no two are equal.

@@ -21,7 +21,7 @@ const TOKEN: u32 = 1_383_429_731;
 pub struct Dynomite {
     servers: Vec<Running>,
     connections: Vec<Connection>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Dynomite {
@@ -32,18 +32,18 @@ impl Dynomite {
 
     /// Starts the nodes, and waits until each reaches a quorum.
     pub async fn start(program: &Path, redis: &Path) -> Dynomite {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let port = free_ports(NODES * PORTS_EACH);
         let mut servers = Vec::new();
         for node in 0..NODES {
-            servers.push(server(redis, folder.path(), port + node * PORTS_EACH, &[]));
+            servers.push(server(redis, directory.path(), port + node * PORTS_EACH, &[]));
         }
         for node in 0..NODES {
             // A node that finds its Redis missing lets go of it for a while.
             connect(port + node * PORTS_EACH).await;
         }
         for node in 0..NODES {
-            let home = folder.path().join(format!("rack{node}"));
+            let home = directory.path().join(format!("rack{node}"));
             std::fs::create_dir(&home).unwrap();
             std::fs::write(home.join("dynomite.yml"), settings(port, node)).unwrap();
             servers.push(Running::start(program, &["--conf-file", "dynomite.yml"], &home));
@@ -57,7 +57,7 @@ impl Dynomite {
             .await;
             connections.push(connection);
         }
-        Dynomite { servers, connections, _folder: folder }
+        Dynomite { servers, connections, _directory: directory }
     }
 
     /// The processes, those of Redis included.

@@ -13,8 +13,10 @@ pub fn find(variable: &str, name: &str) -> Option<PathBuf> {
         // It is started in another folder.
         return Some(named.canonicalize().unwrap());
     }
-    let folders = std::env::var_os("PATH")?;
-    std::env::split_paths(&folders).map(|folder| folder.join(name)).find(|program| program.is_file())
+    let directories = std::env::var_os("PATH")?;
+    std::env::split_paths(&directories)
+        .map(|directory| directory.join(name))
+        .find(|program| program.is_file())
 }
 
 /// A running process. It ends when this is dropped.
@@ -25,11 +27,11 @@ pub struct Running {
 
 impl Running {
     /// Starts a program in a folder, and writes what it says to a log there.
-    pub fn start(program: &Path, words: &[&str], folder: &Path) -> Running {
-        let log = folder.join(format!("{}.log", program.file_name().unwrap().display()));
+    pub fn start(program: &Path, words: &[&str], directory: &Path) -> Running {
+        let log = directory.join(format!("{}.log", program.file_name().unwrap().display()));
         let said = File::create(&log).unwrap();
         let mut command = Command::new(program);
-        command.args(words).current_dir(folder).stdin(Stdio::null());
+        command.args(words).current_dir(directory).stdin(Stdio::null());
         command.stdout(said.try_clone().unwrap()).stderr(said);
         Running { process: command.spawn().unwrap(), log }
     }

@@ -25,7 +25,7 @@ pub struct Redis {
     idle: RefCell<Vec<Connection>>,
     /// For gets, which share it, as those of Anser share its client's.
     shared: Connection,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Redis {
@@ -36,13 +36,13 @@ impl Redis {
 
     /// Starts the servers, and waits until both replicas follow.
     pub async fn start(program: &Path, outstanding_max: u64) -> Redis {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let port = free_ports(3);
         let primary = format!("127.0.0.1 {port}");
         let servers = vec![
-            server(program, folder.path(), port, &[]),
-            server(program, folder.path(), port + 1, &["--replicaof", &primary]),
-            server(program, folder.path(), port + 2, &["--replicaof", &primary]),
+            server(program, directory.path(), port, &[]),
+            server(program, directory.path(), port + 1, &["--replicaof", &primary]),
+            server(program, directory.path(), port + 2, &["--replicaof", &primary]),
         ];
         let shared = connect(port).await;
         until("both replicas follow", async || {
@@ -54,7 +54,7 @@ impl Redis {
         for _ in 0..outstanding_max {
             idle.push(connect(port).await);
         }
-        Redis { servers, idle: RefCell::new(idle), shared, _folder: folder }
+        Redis { servers, idle: RefCell::new(idle), shared, _directory: directory }
     }
 
     /// The processes.
@@ -83,14 +83,14 @@ impl Redis {
 }
 
 /// Starts a server that keeps and syncs a log of all writes.
-pub fn server(program: &Path, folder: &Path, port: u16, more: &[&str]) -> Running {
-    let folder = folder.join(port.to_string());
-    std::fs::create_dir(&folder).unwrap();
+pub fn server(program: &Path, directory: &Path, port: u16, more: &[&str]) -> Running {
+    let directory = directory.join(port.to_string());
+    std::fs::create_dir(&directory).unwrap();
     let port = port.to_string();
     let mut words = vec!["--port", &port, "--bind", "127.0.0.1", "--save", ""];
     words.extend(["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]);
     words.extend(more);
-    Running::start(program, &words, &folder)
+    Running::start(program, &words, &directory)
 }
 
 /// Connects to a server that has just been started.

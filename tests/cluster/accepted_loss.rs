@@ -11,7 +11,7 @@ use std::time::Duration;
 const KEYS: usize = 500;
 
 #[test]
-fn a_cluster_goes_on_with_what_one_of_three_folders_has() {
+fn a_cluster_goes_on_with_what_one_of_three_directories_has() {
     let mut cluster = TestCluster::start();
     block_on(async {
         let client = cluster.client().await;
@@ -26,7 +26,7 @@ fn a_cluster_goes_on_with_what_one_of_three_folders_has() {
     cluster.anser(&["cluster", "accept-loss"]).exits(0);
     cluster.stop();
     for node in &cluster.nodes[1..] {
-        fs::remove_dir_all(node.folder.join("data")).unwrap();
+        fs::remove_dir_all(node.directory.join("data")).unwrap();
     }
     cluster.run_dev();
     let losses = || cluster.anser(&["cluster", "accept-loss", "--json"]).exits(0).json();
@@ -82,7 +82,7 @@ fn a_keyspace_with_one_replica_that_was_lost_keeps_no_other_waiting() {
         }
     });
     cluster.stop();
-    fs::remove_dir_all(cluster.nodes[1].folder.join("data")).unwrap();
+    fs::remove_dir_all(cluster.nodes[1].directory.join("data")).unwrap();
     cluster.run_dev();
     wait_for("it is refilled", SOON, || {
         let partitions = &cluster.nodes[1].page("/api/v1/cluster")["this_node"]["partitions"];

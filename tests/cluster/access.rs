@@ -74,7 +74,7 @@ fn grants_limit_a_client_to_its_keyspaces() {
         cluster.nodes.iter().map(|node| node.metric("anser_access_denied_total", &[("reason", "no_grant")]));
     assert_eq!(denied.sum::<f64>(), 100.0);
     let logged = || -> usize {
-        let logs = cluster.nodes.iter().map(|node| fs::read_to_string(node.folder.join("log")).unwrap());
+        let logs = cluster.nodes.iter().map(|node| fs::read_to_string(node.directory.join("log")).unwrap());
         logs.map(|log| {
             log.lines().filter(|line| line.contains("access denied") && line.contains("web")).count()
         })
@@ -117,7 +117,7 @@ fn revocation_applies_to_open_connections_and_spares_the_last_operator() {
             while !cluster
                 .nodes
                 .iter()
-                .any(|node| has_closed(fs::read_to_string(node.folder.join("log")).unwrap()))
+                .any(|node| has_closed(fs::read_to_string(node.directory.join("log")).unwrap()))
             {
                 assert_eq!(get(&client).await, Err(GetError::NotAllowed));
                 tokio::time::sleep(Duration::from_millis(100)).await;

@@ -18,12 +18,12 @@ fn text(path: &Path) -> &str {
 }
 
 /// Makes another authority in a folder; and for each node a profile by which a client of that authority asks it alone.
-fn make_authority(cluster: &TestCluster, folder: &Path) -> Vec<PathBuf> {
+fn make_authority(cluster: &TestCluster, directory: &Path) -> Vec<PathBuf> {
     let called = cluster.nodes[0].page("/api/v1/cluster")["cluster"].as_str().unwrap().to_owned();
-    cluster.anser(&["certs", "ca", "--cluster", &called, "--dir", text(folder)]).exits(0);
-    cluster.anser(&["certs", "client", "web", "--ca", text(folder), "--dir", text(folder)]).exits(0);
+    cluster.anser(&["certs", "ca", "--cluster", &called, "--dir", text(directory)]).exits(0);
+    cluster.anser(&["certs", "client", "web", "--ca", text(directory), "--dir", text(directory)]).exits(0);
     let profile = |node: &TestNode| {
-        let file = folder.join(format!("{}.toml", node.name));
+        let file = directory.join(format!("{}.toml", node.name));
         let tls = "[tls]\nca = \"both.pem\"\ncert = \"web.pem\"\nkey = \"web.key\"\n";
         fs::write(&file, format!("[cluster]\naddresses = [\"{}\"]\n\n{tls}", node.quic)).unwrap();
         file

@@ -9,8 +9,8 @@ use tempfile::TempDir;
 fn the_demo_ends_well_and_leaves_nothing() {
     // Alone: its time-outs are the client's own, and none of its operations may fail.
     let _turn = Turn::take(true);
-    let folder = TempDir::new().unwrap();
-    let (files, temporary) = (folder.path().join("files"), folder.path().join("tmp"));
+    let directory = TempDir::new().unwrap();
+    let (files, temporary) = (directory.path().join("files"), directory.path().join("tmp"));
     fs::create_dir_all(&temporary).unwrap();
     fs::create_dir_all(files.join("deep")).unwrap();
     for i in 0..200 {

@@ -52,7 +52,7 @@ fn layout(cluster: &TestCluster, nodes: u16) {
         assert_eq!(row["pid"], node.pid(), "{row}");
         assert!(is_alive(node.pid()), "{row}");
         for file in ["node.toml", "pid", "log", "data"] {
-            assert!(node.folder.join(file).exists(), "{} has {file}", node.name);
+            assert!(node.directory.join(file).exists(), "{} has {file}", node.name);
         }
     }
     let mut names: Vec<&str> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();

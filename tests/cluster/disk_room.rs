@@ -27,7 +27,7 @@ fn restart(node: &TestNode) {
 
 /// Disk space that a node's commit log takes, in sled and in files.
 fn log_bytes(node: &TestNode) -> u64 {
-    let data = node.folder.join("data");
+    let data = node.directory.join("data");
     let files = fs::read_dir(data.join(FILES.path)).into_iter().flatten().map(|file| file.unwrap().path());
     files.chain([data.join(SLED.path)]).filter_map(|file| Some(file.metadata().ok()?.len())).sum()
 }
@@ -99,7 +99,7 @@ fn moves_to_a_full_disk_are_reported_and_finish_once_it_has_space() {
     let rows: String = (0..50).map(|key| format!("{{\"key\":\"{key}\",\"value\":\"v\"}}\n")).collect();
     cluster.anser_with_input(&["load", "-"], rows.as_bytes()).exits(0);
     let node = &cluster.nodes[3];
-    let path = node.folder.join("node.toml");
+    let path = node.directory.join("node.toml");
     let settings = fs::read_to_string(&path).unwrap();
     fs::write(&path, format!("{settings}\n[limits]\ndisk_reserve = {}\n", 4 * free_bytes())).unwrap();
     restart(node);
@@ -109,7 +109,7 @@ fn moves_to_a_full_disk_are_reported_and_finish_once_it_has_space() {
     let reports = |command| cluster.anser(&["cluster", command]).text().contains("the disk of n4 is full");
     let is_settled = || cluster.anser(&["cluster", "ring", "--json"]).json()["settled"] == true;
     wait_for("status and ring name the full disk", PATIENCE, || reports("status") && reports("ring"));
-    let log = fs::read_to_string(node.folder.join("log")).unwrap();
+    let log = fs::read_to_string(node.directory.join("log")).unwrap();
     assert!(log.contains("cannot transfer data to this node"), "{log}");
     let status = cluster.anser(&["cluster", "status", "--json"]).exits(0).json();
     assert_eq!(status["blockers"][0]["kind"], "disk_full", "{status}");
@@ -148,6 +148,6 @@ fn writes_fail(commit_log: CommitLog) {
     let ledger = load.end();
     ledger.sound();
     block_on(async { ledger.check(&cluster.client().await, None).await });
-    let log = fs::read_to_string(cluster.nodes[1].folder.join("log")).unwrap();
+    let log = fs::read_to_string(cluster.nodes[1].directory.join("log")).unwrap();
     assert!(log.contains("the store has stopped, and must be opened anew"), "{log}");
 }

@@ -77,7 +77,7 @@ pub struct TestCluster {
 /// One of its nodes.
 pub struct TestNode {
     pub name: String,
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     pub quic: SocketAddr,
     pub http: SocketAddr,
 }
@@ -229,7 +229,7 @@ impl TestCluster {
     }
 
     fn show_logs(&self) {
-        let logs = self.nodes.iter().map(|node| node.folder.join("log")).chain([self.dev_log()]);
+        let logs = self.nodes.iter().map(|node| node.directory.join("log")).chain([self.dev_log()]);
         for log in logs {
             let text = fs::read(&log).unwrap_or_default();
             let text = String::from_utf8_lossy(&text).into_owned();
@@ -261,7 +261,7 @@ impl TestNode {
     fn of(dir: &Path, node: &Value) -> TestNode {
         let text = |key: &str| node[key].as_str().expect(key).to_owned();
         TestNode {
-            folder: dir.join(text("node")),
+            directory: dir.join(text("node")),
             name: text("node"),
             quic: text("quic").parse().expect("an address"),
             http: text("http").parse().expect("an address"),
@@ -270,7 +270,7 @@ impl TestNode {
 
     /// Its process.
     pub fn pid(&self) -> u32 {
-        let text = fs::read_to_string(self.folder.join("pid")).expect("a pid file");
+        let text = fs::read_to_string(self.directory.join("pid")).expect("a pid file");
         text.trim().parse().expect("a process id")
     }
 

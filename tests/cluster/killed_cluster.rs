@@ -42,7 +42,7 @@ fn every_acknowledged_write_is_there_after_all_nodes_are_killed() {
     for round in 0..ROUNDS {
         let load = Load::start(cluster.profile(), &format!("round-{round}"), PLAN);
         load.go_on(WRITES);
-        let has_files = cluster.nodes[0].folder.join("data").join(FILES.path).exists();
+        let has_files = cluster.nodes[0].directory.join("data").join(FILES.path).exists();
         assert_eq!(has_files, round > 0, "the default is sled");
         if round % FILE_LOG_EVERY == 0 {
             cluster.nodes.iter().for_each(|node| FILES.configure(node));

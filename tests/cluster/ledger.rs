@@ -367,10 +367,10 @@ fn number_in(value: &[u8]) -> Option<u64> {
 mod tests {
     use super::*;
     use anser_client::{GetReceipt, ShownVersion};
-    use anser_model::{Actor, Dot, Life, NodeId, Step};
+    use anser_model::{Dot, DotAuthor, InstanceId, NodeId, RingVersion};
 
     fn found(values: &[Vec<u8>]) -> Found {
-        let dot = Dot { actor: Actor { node: NodeId([1; 16]), life: Life(1) }, counter: 1 };
+        let dot = Dot { actor: DotAuthor { node: NodeId([1; 16]), instance: InstanceId(1) }, counter: 1 };
         let version = |value: &Vec<u8>| ShownVersion {
             value: value.clone().into(),
             dot,
@@ -378,7 +378,7 @@ mod tests {
             expires_at_ms: None,
         };
         let receipt =
-            GetReceipt { replicas: 3, answered: 2, fallbacks: 0, step: Step(1), level: Level::Quorum };
+            GetReceipt { replicas: 3, answered: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
         Found { versions: values.iter().map(version).collect(), context: String::new(), receipt }
     }
 

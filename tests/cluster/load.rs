@@ -73,8 +73,8 @@ fn to_go_on_is_advised_where_it_helps(cluster: &TestCluster) {
 }
 
 fn odd_files_are_named(cluster: &TestCluster) {
-    let folder = cluster.scratch().to_str().unwrap();
-    cluster.anser(&["load", folder]).refused(2, &["it is a folder"]);
+    let directory = cluster.scratch().to_str().unwrap();
+    cluster.anser(&["load", directory]).refused(2, &["it is a folder"]);
     let sheet = file(cluster, "sheet.csv", b"PK\x03\x04\x14\x00\x06\x00\x08\x00\x00\x00");
     cluster.anser(&["load", &sheet]).refused(2, &["spreadsheet", "save the sheet as CSV"]);
     let empty = file(cluster, "empty.csv", "id,name\n");

@@ -130,7 +130,7 @@ fn a_node_that_is_gone_for_good_is_removed_and_stays_out() {
     assert_eq!(cluster.anser(&["get", "k", "--consistency", "all"]).exits(0).out, b"kept");
 
     let node = &cluster.nodes[1];
-    let _node = start_node(&node.folder);
+    let _node = start_node(&node.directory);
     wait_for("it knows that it was removed", READY_WITHIN, || {
         http_get(node.http, "/ready").is_some_and(|(_, page)| page.contains("was removed from its cluster"))
     });

@@ -19,7 +19,7 @@ const LINES_MAX: usize = 8;
 fn names_do_wherever_addresses_do() {
     let mut cluster = TestCluster::start_as(SEEDS);
     cluster.wait_whole();
-    let log = |node: usize| fs::read_to_string(cluster.nodes[node].folder.join("log")).unwrap();
+    let log = |node: usize| fs::read_to_string(cluster.nodes[node].directory.join("log")).unwrap();
     assert!(log(0).contains(NOWHERE), "the seed that has no address is named:\n{}", log(0));
 
     let by_name = |text: &str| text.replace("127.0.0.1", "localhost");
@@ -61,7 +61,7 @@ fn names_do_wherever_addresses_do() {
 fn a_member_that_is_away_is_named_in_few_lines() {
     let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
     cluster.wait_whole();
-    let log = || fs::read_to_string(cluster.nodes[0].folder.join("log")).unwrap();
+    let log = || fs::read_to_string(cluster.nodes[0].directory.join("log")).unwrap();
     let before = log().lines().count();
     cluster.nodes[2].kill();
     wait_for("it counts as dead", SOON, || cluster.nodes[0].state_of("n3") == "dead");

@@ -8,7 +8,7 @@ fn a_cluster_of_new_nodes_is_soon_and_for_good_left_to_new_builds() {
     let cluster = TestCluster::start();
     let left = || {
         cluster.nodes.iter().all(|node| {
-            let identity = fs::read_to_string(node.folder.join("data/identity")).unwrap();
+            let identity = fs::read_to_string(node.directory.join("data/identity")).unwrap();
             identity.contains("\nformat 9\n")
         })
     };

@@ -4,7 +4,7 @@
 
 use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::{keyspace, name};
-use anser_model::{FolderId, Hlc, Member, NodeId, Rid, Step};
+use anser_model::{DirectoryId, Hlc, Member, NodeId, RequestId, RingVersion};
 use anser_proto::client::{ContextArg, PutRequest};
 use anser_proto::hello::Hello;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
@@ -44,7 +44,7 @@ async fn forward_put(cluster: &TestCluster, credentials: Credentials, to: NodeId
         credentials,
         quic: loopback,
         bulk: loopback,
-        member: Member { node: from, folder: FolderId([1; 16]) },
+        member: Member { node: from, directory: DirectoryId([1; 16]) },
         cluster: Arc::default(),
         boot: 1,
         clock: Arc::new(|| Tick(0)),
@@ -55,7 +55,7 @@ async fn forward_put(cluster: &TestCluster, credentials: Credentials, to: NodeId
     let put = PutRequest {
         keyspace: keyspace(),
         key: name("k"),
-        rid: Rid { writer: 1, seq: 1 },
+        rid: RequestId { writer: 1, seq: 1 },
         issued: Hlc::from_ms(UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap()),
         expires: None,
         body: anser_model::Body::Value("v".into()),
@@ -66,7 +66,14 @@ async fn forward_put(cluster: &TestCluster, credentials: Credentials, to: NodeId
     network.handle().set_address(to, cluster.nodes[0].quic);
     let [from, to] = [from, to].map(|node| Address { node, role: Role::Coordinator, slot: 0 });
     let (deadline, body) = (Tick(0).plus_ms(20_000), Body::ForwardPut(Box::new(put)));
-    network.handle().send(vec![Envelope { from, to, op: OpId::default(), step: Step(1), deadline, body }]);
+    network.handle().send(vec![Envelope {
+        from,
+        to,
+        op: OpId::default(),
+        step: RingVersion(1),
+        deadline,
+        body,
+    }]);
     tokio::time::timeout(SOON, replies.recv()).await.unwrap().unwrap()
 }
 

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 
 /// A node beside the cluster's own, with settings of its own.
 struct Stray {
-    folder: PathBuf,
+    directory: PathBuf,
     name: String,
     certs: PathBuf,
     data: PathBuf,
@@ -23,10 +23,10 @@ impl Stray {
     /// One that has its own ports and data, and the name and certificate of a node of the cluster. It knows nobody.
     fn new(cluster: &TestCluster, name: &str) -> Stray {
         let port = free_port(2);
-        let folder = cluster.scratch().join(format!("stray-{port}"));
-        fs::create_dir_all(&folder).unwrap();
-        let data = folder.join("data");
-        Stray { folder, name: name.to_owned(), certs: cluster.certs(), data, port, seeds: Vec::new() }
+        let directory = cluster.scratch().join(format!("stray-{port}"));
+        fs::create_dir_all(&directory).unwrap();
+        let data = directory.join("data");
+        Stray { directory, name: name.to_owned(), certs: cluster.certs(), data, port, seeds: Vec::new() }
     }
 
     fn http(&self) -> SocketAddr {
@@ -49,7 +49,7 @@ impl Stray {
     }
 
     fn command(&self, config: &str) -> Command {
-        let path = self.folder.join("node.toml");
+        let path = self.directory.join("node.toml");
         fs::write(&path, config).unwrap();
         let mut command = Command::new(ANSER);
         // What it logs on its way up is not the line that tells why it ends.
@@ -98,7 +98,7 @@ fn a_node_that_can_not_start_says_why() {
     let cluster = TestCluster::start();
     configurations(&cluster);
     ports(&cluster);
-    data_folders(&cluster);
+    data_directories(&cluster);
     another_cluster(&cluster);
     cluster.wait_whole();
     cluster.anser(&["put", "still", "here", "--consistency", "all"]).exits(0);
@@ -139,8 +139,8 @@ fn ports(cluster: &TestCluster) {
     }
 }
 
-fn data_folders(cluster: &TestCluster) {
-    let running = cluster.nodes[0].folder.join("data");
+fn data_directories(cluster: &TestCluster) {
+    let running = cluster.nodes[0].directory.join("data");
     let stray = Stray { data: running, ..Stray::new(cluster, "n1") };
     stray.runs().refused(2, &["data folder", "in use by another process"]);
 
@@ -184,13 +184,13 @@ fn another_cluster(cluster: &TestCluster) {
 fn a_node_with_a_members_name_and_another_key_is_told_of() {
     let cluster = TestCluster::start();
     let (ca, certs) = (cluster.certs(), cluster.scratch().join("other-key"));
-    let [from, to] = [&ca, &certs].map(|folder| folder.to_str().unwrap());
+    let [from, to] = [&ca, &certs].map(|directory| directory.to_str().unwrap());
     cluster.anser(&["certs", "node", "n3", "--ca", from, "--dir", to]).exits(0);
     fs::copy(ca.join("ca.pem"), certs.join("ca.pem")).unwrap();
     let seeds = cluster.nodes.iter().map(|node| node.quic).collect();
     let stray = Stray { certs, seeds, ..Stray::new(&cluster, "n3") };
     let running = stray.start();
-    let log = || fs::read_to_string(cluster.nodes[0].folder.join("log")).unwrap();
+    let log = || fs::read_to_string(cluster.nodes[0].directory.join("log")).unwrap();
     wait_for("the members tell of it", SOON, || log().contains("another key than the member n3"));
     wait_for("and so does it itself", SOON, || {
         let page = http_get(stray.http(), "/ready");
@@ -207,7 +207,7 @@ fn a_clone_of_a_running_member_is_refused_and_the_member_keeps_its_data() {
     let seeds: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.quic).collect();
     let [empty, copied] = [(); 2].map(|()| Stray { seeds: seeds.clone(), ..Stray::new(&cluster, "n3") });
     signal(original.pid(), Signal::STOP);
-    let copy = Command::new("cp").arg("-r").arg(original.folder.join("data")).arg(&copied.data).status();
+    let copy = Command::new("cp").arg("-r").arg(original.directory.join("data")).arg(&copied.data).status();
     signal(original.pid(), Signal::CONT);
     assert!(copy.unwrap().success());
     cluster.wait_whole();
@@ -221,7 +221,7 @@ fn a_clone_of_a_running_member_is_refused_and_the_member_keeps_its_data() {
         cluster.anser(&["join", &address]).refused(2, &["duplicate of node n3", &original.quic.to_string()]);
         running
     });
-    let mut logs = cluster.nodes.iter().map(|node| fs::read_to_string(node.folder.join("log")).unwrap());
+    let mut logs = cluster.nodes.iter().map(|node| fs::read_to_string(node.directory.join("log")).unwrap());
     assert!(logs.any(|log| log.contains("refused a duplicate of node n3")));
 
     let killed = original.kill();
@@ -246,8 +246,8 @@ fn replacing_the_only_node_finishes_and_the_removed_node_returns_no_ring() {
     cluster.anser(&["cluster", "ring"]).refused(7, &["was removed"]);
 }
 
-fn certificates(cluster: &TestCluster, folder: &Path, name: &str, node: &str) {
-    let folder = folder.to_str().unwrap();
-    cluster.anser(&["certs", "ca", "--cluster", name, "--dir", folder]).exits(0);
-    cluster.anser(&["certs", "node", node, "--ca", folder, "--dir", folder]).exits(0);
+fn certificates(cluster: &TestCluster, directory: &Path, name: &str, node: &str) {
+    let directory = directory.to_str().unwrap();
+    cluster.anser(&["certs", "ca", "--cluster", name, "--dir", directory]).exits(0);
+    cluster.anser(&["certs", "node", node, "--ca", directory, "--dir", directory]).exits(0);
 }

@@ -135,12 +135,14 @@ fn with_profile(profile: &Path, words: &[&str]) -> Said {
 
 fn certificates(cluster: &TestCluster) {
     let (own, other) = (cluster.certs(), cluster.scratch().join("other"));
-    let folder = other.to_str().unwrap();
-    cluster.anser(&["certs", "ca", "--cluster", "dev", "--dir", folder]).exits(0);
+    let directory = other.to_str().unwrap();
+    cluster.anser(&["certs", "ca", "--cluster", "dev", "--dir", directory]).exits(0);
     for kind in ["client", "operator"] {
-        cluster.anser(&["certs", kind, kind, "--ca", folder, "--dir", folder]).exits(0);
+        cluster.anser(&["certs", kind, kind, "--ca", directory, "--dir", directory]).exits(0);
     }
-    cluster.anser(&["certs", "ca", "--cluster", "dev", "--dir", folder]).refused(2, &["never overwritten"]);
+    cluster
+        .anser(&["certs", "ca", "--cluster", "dev", "--dir", directory])
+        .refused(2, &["never overwritten"]);
     let addresses: Vec<String> = cluster.nodes.iter().map(|node| node.quic.to_string()).collect();
 
     // The nodes refuse it; then it refuses the nodes; then both.

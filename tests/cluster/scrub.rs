@@ -38,7 +38,7 @@ fn damage_that_nobody_reads_is_found_and_made_good() {
     // What was written since the last start is read at the next one: damage there is found then.
     cluster.run_dev();
     cluster.stop();
-    let node = cluster.nodes[2].folder.clone();
+    let node = cluster.nodes[2].directory.clone();
     let (data, log) = (node.join("data"), node.join("log"));
     let check = || store(&["check"], &data);
     check().exits(0);

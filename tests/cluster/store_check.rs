@@ -48,7 +48,7 @@ fn check_offline(commit_log: CommitLog) {
     let rows: Vec<String> = (0..ROWS).map(row).collect();
     let load = ["load", "-", "--consistency", "all"];
     cluster.anser_with_input(&load, rows.join("\n").as_bytes()).exits(0);
-    let node = cluster.nodes[0].folder.clone();
+    let node = cluster.nodes[0].directory.clone();
     let data = node.join("data");
     store(&["check"], &data).refused(2, &["in use", "stop"]);
     store(&["stat", "--json"], &data).refused(2, &["in use"]);

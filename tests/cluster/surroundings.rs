@@ -42,7 +42,7 @@ fn variables_that_are_no_settings_do_not_stop_a_node() {
 }
 
 #[test]
-fn a_home_folder_is_meant_where_it_is_written() {
+fn a_home_directory_is_meant_where_it_is_written() {
     let site = Site::new(1);
     let home = site.path().join("home");
     std::fs::create_dir(&home).unwrap();
@@ -52,9 +52,9 @@ fn a_home_folder_is_meant_where_it_is_written() {
         command.env("HOME", &home);
         command
     };
-    for (written, folder) in [("~/one", "one"), ("$HOME/two", "two"), ("${HOME}/three", "three")] {
+    for (written, directory) in [("~/one", "one"), ("$HOME/two", "two"), ("${HOME}/three", "three")] {
         site.start(1, with_data(written)).stop();
-        assert!(home.join(folder).join("identity").exists(), "{written}");
+        assert!(home.join(directory).join("identity").exists(), "{written}");
     }
     run(with_data("$DATA/n1"), b"").refused(2, &["n1.toml", "[node] data_dir", "$DATA/n1"]);
     // In a profile, and where a shell leaves it to the program.

@@ -50,7 +50,7 @@ impl Drop for Trial {
 }
 
 #[test]
-fn printed_commands_can_be_pasted_whatever_the_folder_is_called() {
+fn printed_commands_can_be_pasted_whatever_the_directory_is_called() {
     let root = TempDir::new().unwrap();
     let here = root.path().join("Ada's \"Büro\" $HOME `x` \\ !!");
     fs::create_dir(&here).unwrap();

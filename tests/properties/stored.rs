@@ -6,7 +6,7 @@ use anser_model::merkle::Fingerprint;
 use anser_model::ring::{
     DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, Within, ZoneName,
 };
-use anser_model::{ClusterId, FolderId, Key, KeyspaceId, Member, NodeId, PartitionId};
+use anser_model::{ClusterId, DirectoryId, Key, KeyspaceId, Member, NodeId, PartitionId};
 use anser_storage::store::{Drops, Manifest, TableEntry};
 use anser_storage::{StoreKey, record};
 use bytes::Bytes;
@@ -52,8 +52,8 @@ fn rings() -> impl Strategy<Value = Record> {
     let member = (any::<[u8; 16]>(), 0..3_u8, 0..3_u8, 1..300_u16);
     (prop::collection::btree_map(any::<[u8; 16]>(), member, 1..8), any::<u64>(), any::<[u8; 32]>()).prop_map(
         |(members, seed, mac_key)| {
-            let entry = |(number, (node, (folder, dc, zone, weight)))| RosterEntry {
-                member: Member { node: NodeId(node), folder: FolderId(folder) },
+            let entry = |(number, (node, (directory, dc, zone, weight)))| RosterEntry {
+                member: Member { node: NodeId(node), directory: DirectoryId(directory) },
                 name: NodeName::new(format!("n{number}")).unwrap(),
                 dc: DcName::new(format!("dc{dc}")).unwrap(),
                 zone: ZoneName::new(format!("z{zone}")).unwrap(),

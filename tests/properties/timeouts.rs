@@ -6,15 +6,15 @@
 
 use anser_coordinator::{Config, Coordinator};
 use anser_machine::{
-    DiskRequest, Effect, Event, Fact, Feedback, FolderTrust, Machine, Now, Outbox, PeerView, Peers, Random,
-    SlotName,
+    DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Machine, Now, Outbox, PeerView, Peers,
+    Random, SlotName,
 };
 use anser_membership::{Membership, Probing};
 use anser_model::ring::{DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::state::Write;
 use anser_model::{
-    Actor, Body as Value, ClusterId, FolderId, Hlc, Key, KeyState, KeyspaceId, KeyspaceName, Level, Life,
-    Member, NodeId, Rid, Round, Step,
+    Body as Value, ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState,
+    KeyspaceId, KeyspaceName, Level, Member, NodeId, RequestId, RingVersion,
 };
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, PutRequest};
 use anser_proto::gossip::{Gossip, Heard, Mark, PeerState, Rumour};
@@ -33,7 +33,7 @@ const WALL_MS: u64 = 1_700_000_000_000;
 const NODES: u8 = 4;
 
 fn member(n: u8) -> Member {
-    Member { node: NodeId([n; 16]), folder: FolderId([n; 16]) }
+    Member { node: NodeId([n; 16]), directory: DirectoryId([n; 16]) }
 }
 
 fn address(n: u8, role: Role, slot: u32) -> Address {
@@ -165,7 +165,7 @@ impl<M: Machine + 'static> Pair<M> {
 
     fn message(&mut self, from: Address, to: Address, op: OpId, body: Body) {
         let deadline = self.now.tick.plus_us(self.random.below(900_000));
-        self.step(Some(Event::Message(Envelope { from, to, op, step: Step(1), deadline, body })));
+        self.step(Some(Event::Message(Envelope { from, to, op, step: RingVersion(1), deadline, body })));
     }
 }
 
@@ -191,7 +191,7 @@ fn config(random_seed: u64) -> anser_membership::Config {
         address: ([127, 0, 0, 1], 4001).into(),
         cluster_name: "laws".into(),
         probing: Probing::default(),
-        life: 7,
+        generation: 7,
         random_seed,
         replace_after_ms: None,
         speaks: Version::NEWEST,
@@ -226,14 +226,16 @@ fn membership(seed: u64) -> u32 {
                 pair.step(Some(Event::Own(feedback)));
             }
             2 => {
-                let (from, op) =
-                    (address(pair.node(), Role::Membership, 0), OpId { life: 3, seq: pair.random.u64() });
+                let (from, op) = (
+                    address(pair.node(), Role::Membership, 0),
+                    OpId { generation: 3, seq: pair.random.u64() },
+                );
                 let (rumours, target) = (rumours(&mut pair), member(pair.node()).node);
                 let gossip = pair.pick(&[
                     Gossip::Probe { rumours: rumours.clone(), mark: Mark::default() },
                     Gossip::ProbeFor { target, rumours: rumours.clone() },
                     Gossip::PushPull { rumours },
-                    Gossip::PullRing { have: Step(0) },
+                    Gossip::PullRing { have: RingVersion(0) },
                     Gossip::Compare,
                     Gossip::Compared { wall_ms: 5, cluster: Version::TWO },
                 ]);
@@ -273,14 +275,14 @@ fn state<M: Machine + 'static>(pair: &mut Pair<M>) -> KeyState {
     for counter in 1..=pair.random.below(3) {
         let n = pair.node();
         let write = write(u64::from(n) * 10 + counter);
-        state.mint(Actor { node: member(n).node, life: Life(1) }, counter, &write).unwrap();
+        state.mint(DotAuthor { node: member(n).node, instance: InstanceId(1) }, counter, &write).unwrap();
     }
     state
 }
 
 fn write(seq: u64) -> Write {
     Write {
-        rid: Rid { writer: 5, seq },
+        rid: RequestId { writer: 5, seq },
         issued: Hlc::from_ms(WALL_MS),
         expires: None,
         body: Value::Value(Bytes::from_static(b"v")),
@@ -300,7 +302,7 @@ fn client_request<M: Machine + 'static>(pair: &mut Pair<M>) -> ClientRequest {
         return ClientRequest::Get(GetRequest { keyspace, key: key(), level });
     }
     let Write { issued, expires, body, .. } = write(0);
-    let rid = Rid { writer: 7, seq: pair.random.below(50) };
+    let rid = RequestId { writer: 7, seq: pair.random.below(50) };
     let (context, retry) = (ContextArg::Blind, pair.one_in(4));
     ClientRequest::Put(Box::new(PutRequest {
         keyspace,
@@ -322,32 +324,32 @@ fn coordinator(seed: u64) -> u32 {
         match pair.random.below(8) {
             0 => {
                 let request = client_request(&mut pair);
-                let op = OpId { life: 0, seq: u64::from(number) };
+                let op = OpId { generation: 0, seq: u64::from(number) };
                 let (from, to) = (address(1, Role::Session, 3), address(1, Role::Coordinator, 0));
                 pair.message(from, to, op, Body::Client(request));
             }
             1..5 => {
                 let Some(asked) = pair.take(|pair| &mut pair.asked) else { continue };
-                let (state, round) = (state(&mut pair), Round(0));
+                let (state, gc_generation) = (state(&mut pair), GcGeneration(0));
                 let refusal = pair.pick(&[
                     Refusal::Busy,
                     Refusal::NotServing,
                     Refusal::Crashed,
-                    Refusal::StaleRound(Round(1)),
+                    Refusal::StaleGcGeneration(GcGeneration(1)),
                 ]);
                 let answer = match asked.body {
                     Body::Replicate(_) | Body::ForwardPut(_) if pair.one_in(4) => Body::Refused(refusal),
                     Body::Replicate(ReplicaRequest::MintVersion { .. }) => {
-                        Body::Replicated(ReplicaReply::Minted { state: state.encode(), round })
+                        Body::Replicated(ReplicaReply::Minted { state: state.encode(), gc_generation })
                     }
                     Body::Replicate(ReplicaRequest::StoreState { .. }) => {
                         Body::Replicated(ReplicaReply::Durable)
                     }
                     Body::Replicate(ReplicaRequest::ReadState { want: Want::Full, .. }) => {
-                        Body::Replicated(ReplicaReply::State { state: state.encode(), round })
+                        Body::Replicated(ReplicaReply::State { state: state.encode(), gc_generation })
                     }
                     Body::Replicate(ReplicaRequest::ReadState { want: Want::Digest, .. }) => {
-                        Body::Replicated(ReplicaReply::Digest { digest: state.digest(), round })
+                        Body::Replicated(ReplicaReply::Digest { digest: state.digest(), gc_generation })
                     }
                     _ => continue,
                 };
@@ -374,17 +376,17 @@ fn replica(seed: u64) -> u32 {
         member: member(1),
         shard: 0,
         shards: 1,
-        life: 2,
-        copy_life: Life(seed),
+        generation: 2,
+        instance_id: InstanceId(seed),
         limits: Limits::default(),
     };
     let (mut pair, ring) = (Pair::new(seed, || Replica::new(config())), ring());
     pair.step(Some(Event::Fact(Fact::RingAdopted(ring.clone()))));
-    pair.step(Some(Event::Fact(Fact::FolderJudged(FolderTrust::Sound))));
+    pair.step(Some(Event::Fact(Fact::DirectoryJudged(DirectoryTrust::Sound))));
     let place = Place {
         keyspace: KeyspaceId(1),
         partition: ring.partition_of(KeyspaceId(1), &key()),
-        round: Round(0),
+        gc_generation: GcGeneration(0),
     };
     for number in 0..STEPS {
         match pair.random.below(4) {
@@ -413,7 +415,12 @@ fn replica(seed: u64) -> u32 {
                     address(1, Role::Coordinator, 0),
                     address(1, Role::Replica, u32::from(place.partition.0)),
                 );
-                pair.message(from, to, OpId { life: 4, seq: u64::from(number) }, Body::Replicate(request));
+                pair.message(
+                    from,
+                    to,
+                    OpId { generation: 4, seq: u64::from(number) },
+                    Body::Replicate(request),
+                );
             }
             _ => pair.pass(),
         }

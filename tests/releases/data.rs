@@ -33,7 +33,7 @@ fn everything_that_releases_wrote_is_found() {
         fs::remove_dir_all(&cluster.dir).unwrap();
         unpack(&saved, &cluster.dir);
         renew_certificates(&cluster);
-        check_folders(&cluster);
+        check_directories(&cluster);
         cluster.run_dev();
         for node in &cluster.nodes {
             let own = &node.page("/api/v1/cluster")["this_node"];
@@ -47,7 +47,7 @@ fn everything_that_releases_wrote_is_found() {
         let context = fs::read_to_string(cluster.dir.join("cart.context")).unwrap();
         block_on(read_back(&cluster, context.trim()));
         cluster.stop();
-        check_folders(&cluster);
+        check_directories(&cluster);
     }
 }
 
@@ -61,7 +61,7 @@ fn renew_certificates(cluster: &TestCluster) {
     }
 }
 
-fn check_folders(cluster: &TestCluster) {
+fn check_directories(cluster: &TestCluster) {
     for node in ["n1", "n2", "n3"] {
         let mut check = Command::new(ANSER);
         check.args(["store", "check", "--json"]).arg(cluster.dir.join(node).join("data"));

@@ -19,10 +19,10 @@ type Lines = BTreeSet<String>;
 fn everything_that_releases_offered_is_there() {
     let today = offered();
     if let Some(release) = std::env::var_os("ANSER_RELEASE") {
-        let folder = crate::folder().join(release);
-        let list = folder.join("interface.txt");
+        let directory = crate::directory().join(release);
+        let list = directory.join("interface.txt");
         assert!(!list.exists(), "{} is written once and stays", list.display());
-        fs::create_dir_all(&folder).unwrap();
+        fs::create_dir_all(&directory).unwrap();
         let text: String = today.iter().map(|line| format!("{line}\n")).collect();
         fs::write(&list, text).unwrap();
     }

@@ -25,7 +25,8 @@ use std::path::PathBuf;
 
 /// The files of this name, the oldest release's first. One that is still to come has its stored data alone.
 fn of_releases(name: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder()).expect("this folder").map(|entry| entry.expect("an entry").path());
+    let entries =
+        fs::read_dir(directory()).expect("this folder").map(|entry| entry.expect("an entry").path());
     let mut files: Vec<PathBuf> = entries.map(|path| path.join(name)).filter(|path| path.exists()).collect();
     files.sort();
     assert!(!files.is_empty(), "no release has a {name}");
@@ -33,6 +34,6 @@ fn of_releases(name: &str) -> Vec<PathBuf> {
 }
 
 /// Where they are.
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/releases")
 }

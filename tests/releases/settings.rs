@@ -15,14 +15,14 @@ fn nodes_start_with_the_settings_of_releases() {
 }
 
 fn start(settings: &Path) {
-    let folder = TempDir::new().unwrap();
-    let certs = folder.path().join("certs");
+    let directory = TempDir::new().unwrap();
+    let certs = directory.path().join("certs");
     for words in ["ca --cluster settings", "node n1 --ca certs"] {
         let mut command = Command::new(ANSER);
-        command.arg("certs").args(words.split(' ')).arg("--dir").arg(&certs).current_dir(folder.path());
+        command.arg("certs").args(words.split(' ')).arg("--dir").arg(&certs).current_dir(directory.path());
         run(command, b"").exits(0);
     }
-    let config = folder.path().join("node.toml");
+    let config = directory.path().join("node.toml");
     fs::copy(settings, &config).unwrap();
     let port = free_port(2);
     let mut node = Command::new(ANSER);
@@ -31,7 +31,7 @@ fn start(settings: &Path) {
         node.env(format!("ANSER_LISTEN_{setting}"), format!("127.0.0.1:{port}"));
     }
     node.env("ANSER_CLUSTER_SEEDS", format!("127.0.0.1:{port},127.0.0.1:{port}"));
-    let log = folder.path().join("log");
+    let log = directory.path().join("log");
     let mut node = node.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
     let http = format!("127.0.0.1:{}", port + 1).parse().unwrap();
     let mut ended = None;

@@ -5,7 +5,7 @@ use anser_machine::{Effect, TableId};
 use anser_model::ring::{
     Compression, DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
 };
-use anser_model::{ClusterId, FolderId, KeyspaceId, Member, NodeId};
+use anser_model::{ClusterId, DirectoryId, KeyspaceId, Member, NodeId};
 
 const SMALL: u64 = 1000;
 
@@ -236,7 +236,7 @@ fn a_merge_is_not_kept_waiting_by_tables_that_are_always_due() {
 #[test]
 fn a_merge_is_told_which_keyspaces_are_not_compressed() {
     let member = RosterEntry {
-        member: Member { node: NodeId([1; 16]), folder: FolderId([1; 16]) },
+        member: Member { node: NodeId([1; 16]), directory: DirectoryId([1; 16]) },
         name: NodeName::new("n1").unwrap(),
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z").unwrap(),

@@ -39,7 +39,7 @@ pub struct Config {
     /// The data centre for local consistency levels while the ring has no entry for this node.
     pub dc: DcName,
     /// How often it was rebuilt: answers to a predecessor are dropped.
-    pub life: u32,
+    pub generation: u32,
     /// Largest value taken.
     pub value_bytes_max: usize,
     /// Most operations at a time; their bytes are the host's admission's business.
@@ -56,11 +56,11 @@ pub struct Config {
 
 impl Config {
     /// The usual settings.
-    pub fn new(me: NodeId, dc: DcName, life: u32, seed: u64) -> Config {
+    pub fn new(me: NodeId, dc: DcName, generation: u32, seed: u64) -> Config {
         Config {
             me,
             dc,
-            life,
+            generation,
             value_bytes_max: VALUE_BYTES_MAX,
             inflight_max: 16 * 1024,
             hedge_per_mille: 20,

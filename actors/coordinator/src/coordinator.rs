@@ -15,7 +15,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{CopiesSummary, Count, Event, Fact, FolderTrust, Machine, Now, Op, Outbox, Peers};
+use anser_machine::{CopiesSummary, Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox, Peers};
 use anser_model::ring::Record;
 use anser_model::state::Body as ValueBody;
 use anser_model::{KeyspaceId, PartitionId};
@@ -124,7 +124,7 @@ impl Machine for Coordinator {
             Event::Fact(Fact::ClusterSpeaks(version)) => self.view.learn_version(version),
             Event::Fact(Fact::RingAdopted(record)) => self.on_ring(now, record, out),
             Event::Fact(Fact::PeersChanged(peers)) => self.on_peers(now, peers, out),
-            Event::Fact(Fact::FolderJudged(FolderTrust::Removed)) => self.view.ring = None,
+            Event::Fact(Fact::DirectoryJudged(DirectoryTrust::Removed)) => self.view.ring = None,
             Event::Fact(Fact::CopiesChanged { shard, copies }) => self.on_copies(now, shard, copies, out),
             Event::Fact(
                 Fact::ShardChanged { .. }
@@ -135,7 +135,7 @@ impl Machine for Coordinator {
                 | Fact::LossAccepted(_)
                 | Fact::RoomChanged(_)
                 | Fact::LogGrown { .. }
-                | Fact::FolderJudged(_)
+                | Fact::DirectoryJudged(_)
                 | Fact::ClocksCompared(_)
                 | Fact::PeerSpeaks { .. }
                 | Fact::PeerSeen { .. },
@@ -215,7 +215,7 @@ impl Coordinator {
 
     fn on_answer(&mut self, from: Address, op: OpId, body: Body, now: Now, out: &mut Outbox) {
         let (number, generation) = addressed(op.seq);
-        if op.life != self.view.config.life {
+        if op.generation != self.view.config.generation {
             return;
         }
         if generation == Generation::BESIDE {
@@ -287,7 +287,7 @@ impl Coordinator {
         };
         asker.keyspace = Some(served.id);
         let me = self.view.config.me;
-        let stands_in = served.is_sloppy() && plan.has_reserve(&me) && self.view.knows_stand_ins();
+        let stands_in = served.is_sloppy() && plan.has_reserve(&me) && self.view.knows_fallbacks();
         if minters == Minters::Own && !plan.is_in_row(&me) && !stands_in {
             return self.send(asker, Body::Refused(Refusal::NotServing), out);
         }

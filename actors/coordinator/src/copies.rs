@@ -5,10 +5,10 @@
 
 use crate::config::{RELOADS_MAX, TRIES_MAX, pause_us};
 use crate::failure::{CopyAnswer, of_copy};
-use crate::stand_ins::StandIns;
+use crate::fallbacks::Fallbacks;
 use crate::view::Generation;
 use alloc::vec::Vec;
-use anser_model::{Need, NodeId, Round};
+use anser_model::{GcGeneration, Need, NodeId};
 use anser_proto::{Refusal, Tick};
 use bytes::Bytes;
 
@@ -65,8 +65,8 @@ impl Acks {
     }
 
     /// Whether a need is met, with those who stand in.
-    pub fn meet(&self, need: &Need, stand_ins: &StandIns) -> bool {
-        stand_ins.meet(need, |node| self.has(node))
+    pub fn meet(&self, need: &Need, fallbacks: &Fallbacks) -> bool {
+        fallbacks.meet(need, |node| self.has(node))
     }
 
     /// A replica lost what it held: what it said to requests before `since` is void, heard already or not. Whether it had
@@ -115,7 +115,7 @@ enum Reload {
 #[derive(Debug)]
 pub(crate) struct Copying {
     state: Bytes,
-    round: Round,
+    gc_generation: GcGeneration,
     laggards: Vec<Laggard>,
     reload: Reload,
     reloads: u8,
@@ -125,8 +125,15 @@ pub(crate) struct Copying {
 
 impl Copying {
     /// A state, just minted in a round.
-    pub fn new(state: Bytes, round: Round) -> Copying {
-        Copying { state, round, laggards: Vec::new(), reload: Reload::No, reloads: 0, to_be_held: false }
+    pub fn new(state: Bytes, gc_generation: GcGeneration) -> Copying {
+        Copying {
+            state,
+            gc_generation,
+            laggards: Vec::new(),
+            reload: Reload::No,
+            reloads: 0,
+            to_be_held: false,
+        }
     }
 
     /// The state, encoded.
@@ -135,23 +142,25 @@ impl Copying {
     }
 
     /// The round that it was minted or reloaded in.
-    pub fn round(&self) -> Round {
-        self.round
+    pub fn gc_generation(&self) -> GcGeneration {
+        self.gc_generation
     }
 
     /// A replica refused it. Gives the round in which the state is to be reloaded, if it is.
-    pub fn refused(&mut self, node: NodeId, refusal: Refusal, now: Tick) -> Option<Round> {
+    pub fn refused(&mut self, node: NodeId, refusal: Refusal, now: Tick) -> Option<GcGeneration> {
         match of_copy(refusal) {
-            CopyAnswer::Later | CopyAnswer::Step => self.lag(node, Some(now)),
+            CopyAnswer::Later | CopyAnswer::RingVersion => self.lag(node, Some(now)),
             CopyAnswer::Never => self.lag(node, None),
-            CopyAnswer::Round(round) if round > self.round => match self.reload {
-                Reload::No if self.reloads < RELOADS_MAX => return Some(round),
-                Reload::No => self.lag(node, None),
-                // It gets the reloaded state with the others.
-                Reload::Asked(_) | Reload::At(_) => {}
-            },
+            CopyAnswer::GcGeneration(gc_generation) if gc_generation > self.gc_generation => {
+                match self.reload {
+                    Reload::No if self.reloads < RELOADS_MAX => return Some(gc_generation),
+                    Reload::No => self.lag(node, None),
+                    // It gets the reloaded state with the others.
+                    Reload::Asked(_) | Reload::At(_) => {}
+                }
+            }
             // An answer to what was sent before the reload.
-            CopyAnswer::Round(_) => {}
+            CopyAnswer::GcGeneration(_) => {}
         }
         None
     }
@@ -200,9 +209,9 @@ impl Copying {
     }
 
     /// The own copy's state now, for all who don't hold it yet.
-    pub fn reloaded(&mut self, state: Bytes, round: Round) {
+    pub fn reloaded(&mut self, state: Bytes, gc_generation: GcGeneration) {
         self.state = state;
-        self.round = self.round.max(round);
+        self.gc_generation = self.gc_generation.max(gc_generation);
         self.reload = Reload::No;
         self.laggards.clear();
     }
@@ -264,7 +273,7 @@ mod tests {
     use super::*;
     use anser_model::level::Site;
     use anser_model::ring::DcName;
-    use anser_model::{Level, Step};
+    use anser_model::{Level, RingVersion};
 
     const A: NodeId = NodeId([1; 16]);
     const B: NodeId = NodeId([2; 16]);
@@ -289,11 +298,11 @@ mod tests {
         let mut acks = Acks::default();
         acks.add(A, Generation(1), true);
         acks.add(B, Generation(1), true);
-        assert!(!acks.meet(&need, &StandIns::default()), "the row to come has one");
+        assert!(!acks.meet(&need, &Fallbacks::default()), "the row to come has one");
         acks.add(B, Generation(1), true);
         assert_eq!(nodes(&acks), [A, B]);
         acks.add(e, Generation(1), true);
-        assert!(acks.meet(&need, &StandIns::default()));
+        assert!(acks.meet(&need, &Fallbacks::default()));
     }
 
     #[test]
@@ -323,7 +332,7 @@ mod tests {
 
     #[test]
     fn refused_stores_are_tried_again_a_bounded_number_of_times() {
-        let mut copying = Copying::new(Bytes::new(), Round(0));
+        let mut copying = Copying::new(Bytes::new(), GcGeneration(0));
         let mut tries = 0;
         let mut now = Tick(0);
         while copying.given_up().next().is_none() {
@@ -338,22 +347,25 @@ mod tests {
         assert_eq!(tries, TRIES_MAX);
         copying.refused(C, Refusal::DiskFailed, now);
         assert_eq!(copying.given_up().collect::<Vec<_>>(), [B, C]);
-        copying.refused(C, Refusal::StaleStep(Step(2)), now);
+        copying.refused(C, Refusal::StaleStep(RingVersion(2)), now);
         assert_eq!(copying.given_up().collect::<Vec<_>>(), [B], "it knew a newer step");
     }
 
     #[test]
     fn a_newer_round_reloads_once_for_all() {
-        let mut copying = Copying::new(Bytes::new(), Round(0));
-        assert_eq!(copying.refused(B, Refusal::StaleRound(Round(3)), Tick(0)), Some(Round(3)));
+        let mut copying = Copying::new(Bytes::new(), GcGeneration(0));
+        assert_eq!(
+            copying.refused(B, Refusal::StaleGcGeneration(GcGeneration(3)), Tick(0)),
+            Some(GcGeneration(3))
+        );
         copying.reloading(Generation(2));
-        assert_eq!(copying.refused(C, Refusal::StaleRound(Round(3)), Tick(0)), None);
+        assert_eq!(copying.refused(C, Refusal::StaleGcGeneration(GcGeneration(3)), Tick(0)), None);
         assert!(copying.is_reload(Generation(2)) && !copying.is_reload(Generation(1)));
         copying.reload_failed(Tick(0));
         assert!(!copying.reload_is_due(Tick(0)) && copying.reload_is_due(copying.wakes_at().unwrap()));
         copying.reloading(Generation(3));
-        copying.reloaded(Bytes::from_static(b"new"), Round(3));
-        assert_eq!((copying.round(), copying.wakes_at()), (Round(3), None));
-        assert_eq!(copying.refused(C, Refusal::StaleRound(Round(3)), Tick(0)), None, "late");
+        copying.reloaded(Bytes::from_static(b"new"), GcGeneration(3));
+        assert_eq!((copying.gc_generation(), copying.wakes_at()), (GcGeneration(3), None));
+        assert_eq!(copying.refused(C, Refusal::StaleGcGeneration(GcGeneration(3)), Tick(0)), None, "late");
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn of_refusal(refusal: Refusal, unavailable: &Failure, node_ms: u64) 
         Refusal::DiskFull => MintAnswer::Elsewhere(Failure::DiskFull),
         Refusal::NotSent => MintAnswer::Elsewhere(unavailable.clone()),
         Refusal::NotServing | Refusal::NotAllowed => MintAnswer::Elsewhere(Failure::NotReady),
-        Refusal::StaleStep(_) | Refusal::FutureStep(_) | Refusal::StaleRound(_) => MintAnswer::Again,
+        Refusal::StaleStep(_) | Refusal::FutureStep(_) | Refusal::StaleGcGeneration(_) => MintAnswer::Again,
         Refusal::TooOld => MintAnswer::Final(Failure::TooOld),
         Refusal::BadClock => MintAnswer::Final(Failure::BadClock { node_ms }),
         Refusal::ClockBehind(than) => MintAnswer::Final(behind(than)),
@@ -87,9 +87,9 @@ pub(crate) enum CopyAnswer {
     /// It may take it after a pause.
     Later,
     /// It is ahead in the ring chain.
-    Step,
+    RingVersion,
     /// It is ahead in the partition's rounds.
-    Round(anser_model::Round),
+    GcGeneration(anser_model::GcGeneration),
     /// It will not.
     Never,
 }
@@ -103,8 +103,8 @@ pub(crate) fn of_copy(refusal: Refusal) -> CopyAnswer {
         | Refusal::NotServing
         | Refusal::Crashed
         | Refusal::FutureStep(_) => CopyAnswer::Later,
-        Refusal::StaleStep(_) => CopyAnswer::Step,
-        Refusal::StaleRound(round) => CopyAnswer::Round(round),
+        Refusal::StaleStep(_) => CopyAnswer::RingVersion,
+        Refusal::StaleGcGeneration(gc_generation) => CopyAnswer::GcGeneration(gc_generation),
         Refusal::NotAllowed
         | Refusal::TooOld
         | Refusal::BadClock
@@ -165,7 +165,7 @@ pub(crate) fn tiny(count: usize) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::{Round, Step};
+    use anser_model::{GcGeneration, RingVersion};
 
     const UNAVAILABLE: Failure = Failure::Unavailable { needed: 2, alive: 1 };
 
@@ -177,9 +177,9 @@ mod tests {
             (Refusal::NotSent, MintAnswer::Elsewhere(UNAVAILABLE)),
             (Refusal::NotServing, MintAnswer::Elsewhere(Failure::NotReady)),
             (Refusal::NotAllowed, MintAnswer::Elsewhere(Failure::NotReady)),
-            (Refusal::StaleStep(Step(2)), MintAnswer::Again),
-            (Refusal::FutureStep(Step(1)), MintAnswer::Again),
-            (Refusal::StaleRound(Round(3)), MintAnswer::Again),
+            (Refusal::StaleStep(RingVersion(2)), MintAnswer::Again),
+            (Refusal::FutureStep(RingVersion(1)), MintAnswer::Again),
+            (Refusal::StaleGcGeneration(GcGeneration(3)), MintAnswer::Again),
             (Refusal::TooOld, MintAnswer::Final(Failure::TooOld)),
             (Refusal::BadClock, MintAnswer::Final(Failure::BadClock { node_ms: 9 })),
             (Refusal::ClockBehind(Hlc::from_ms(9)), MintAnswer::Final(Failure::BadClock { node_ms: 10 })),

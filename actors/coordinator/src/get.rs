@@ -12,8 +12,8 @@ mod repair;
 
 use crate::config::{HEDGE_FREE_PARTS, HEDGE_US_MIN, RESTARTS_MAX, pause_us};
 use crate::failure::{CopyAnswer, of_copy, small, unmeetable};
+use crate::fallbacks::Fallbacks;
 use crate::route::{Plan, Served};
-use crate::stand_ins::StandIns;
 use crate::timers::{OpNumber, earlier, take_due};
 use crate::view::{Asking, Generation, Turn, Verdict, View};
 use alloc::collections::BTreeSet;
@@ -47,7 +47,7 @@ pub(crate) struct Get {
     hedge_free_at: Tick,
     /// When others stand in for replicas that are silent.
     patient_until: Option<Tick>,
-    stand_ins: StandIns,
+    fallbacks: Fallbacks,
     restart_at: Option<Tick>,
     restarts: u8,
     /// Once enough is known, while a strict read waits.
@@ -78,7 +78,7 @@ impl Get {
             hedge_at: None,
             hedge_free_at: now.plus_us(answer_by.since_us(now) / HEDGE_FREE_PARTS),
             patient_until: None,
-            stand_ins: StandIns::default(),
+            fallbacks: Fallbacks::default(),
             restart_at: None,
             restarts: 0,
             repair: None,
@@ -188,10 +188,10 @@ impl Get {
             Err(why) => return Verdict::failed(unmeetable(*why)),
         };
         self.candidates = candidates(turn.view, &plan);
-        if !need.met_by(&self.candidates) && !self.add_stand_ins(need, turn.view) {
+        if !need.met_by(&self.candidates) && !self.add_fallbacks(need, turn.view) {
             return Verdict::failed(self.unavailable(turn.view));
         }
-        let mut count = arrange(need, &self.stand_ins, &mut self.candidates);
+        let mut count = arrange(need, &self.fallbacks, &mut self.candidates);
         if self.is_strict() {
             // These are waited for in any case, so they are asked at once.
             count = count.max(plan.durable.as_ref().map_or(0, Need::total)).min(self.candidates.len());
@@ -219,7 +219,7 @@ impl Get {
         self.generation = self.generation.next();
         self.asks = Asks::default();
         self.answers = Answers::default();
-        self.stand_ins = StandIns::default();
+        self.fallbacks = Fallbacks::default();
         (self.hedge_at, self.restart_at, self.repair) = (None, None, None);
         self.ask_first(turn)
     }
@@ -244,9 +244,9 @@ impl Get {
 
     fn on_reply(&mut self, node: NodeId, reply: ReplicaReply, turn: &mut Turn<'_>) -> Verdict {
         let now = turn.now.tick;
-        let (want, round) = match &reply {
-            ReplicaReply::State { round, .. } => (Want::Full, *round),
-            ReplicaReply::Digest { round, .. } => (Want::Digest, *round),
+        let (want, gc_generation) = match &reply {
+            ReplicaReply::State { gc_generation, .. } => (Want::Full, *gc_generation),
+            ReplicaReply::Digest { gc_generation, .. } => (Want::Digest, *gc_generation),
             ReplicaReply::Durable => return self.on_durable(node, turn),
             // A strict keyspace has no copies that say so, and no other waits for a repair.
             ReplicaReply::Held
@@ -258,19 +258,19 @@ impl Get {
                 return Verdict::Wait;
             }
         };
-        turn.view.learn_round(round);
+        turn.view.learn_round(gc_generation);
         let Some(sent) = self.asks.answered(node, want) else { return Verdict::Wait };
         turn.view.latency.sample(node, now.since_us(sent));
         match reply {
             ReplicaReply::State { state, .. } => {
-                if self.answers.add_full(node, &state, round).is_err() {
+                if self.answers.add_full(node, &state, gc_generation).is_err() {
                     self.asks.spoilt(node);
                     self.answers.remove(&node);
                     self.replace(turn);
                     return self.judge(turn);
                 }
             }
-            ReplicaReply::Digest { digest, .. } => self.answers.add_digest(node, digest, round),
+            ReplicaReply::Digest { digest, .. } => self.answers.add_digest(node, digest, gc_generation),
             ReplicaReply::Durable
             | ReplicaReply::DurableAll { .. }
             | ReplicaReply::Held
@@ -288,7 +288,7 @@ impl Get {
         }
         let plan = self.plan.clone();
         let Ok(need) = &plan.need else { return Verdict::Wait };
-        match self.answers.choose(need, &self.stand_ins) {
+        match self.answers.choose(need, &self.fallbacks) {
             ReadChoice::Wait => Verdict::Wait,
             ReadChoice::FetchFull(mut nodes) => {
                 nodes.retain(|node| !self.asks.wants_full(node));
@@ -307,14 +307,14 @@ impl Get {
     fn on_refused(&mut self, node: NodeId, refusal: Refusal, turn: &mut Turn<'_>) -> Verdict {
         let now = turn.now.tick;
         match of_copy(refusal) {
-            CopyAnswer::Step => {
+            CopyAnswer::RingVersion => {
                 // Without the record there is nothing to start over with; it may come with the next gossip.
                 let pause = now.plus_us(pause_us(self.restarts));
                 self.restart_at = earlier(self.restart_at, Some(pause));
                 return Verdict::Wait;
             }
-            CopyAnswer::Round(round) => {
-                turn.view.learn_round(round);
+            CopyAnswer::GcGeneration(gc_generation) => {
+                turn.view.learn_round(gc_generation);
                 if let Some(want) = self.asks.once_more(node).filter(|_| self.repair.is_none()) {
                     self.ask(node, want, turn);
                     return Verdict::Wait;
@@ -399,7 +399,7 @@ impl Get {
             let asked = self.asks.hopes_for(node);
             asked.unwrap_or_else(|| unasked.contains(node) && !view.is_dead(node))
         };
-        self.plan.need.as_ref().is_ok_and(|need| self.stand_ins.meet(need, hoped))
+        self.plan.need.as_ref().is_ok_and(|need| self.fallbacks.meet(need, hoped))
     }
 
     fn failure(&self, view: &View) -> Failure {

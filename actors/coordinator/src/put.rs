@@ -9,8 +9,8 @@ mod mint;
 use crate::config::MARGIN_US_MAX;
 use crate::copies::{Acks, Copying};
 use crate::failure::{MintAnswer, of_failure, of_refusal};
+use crate::fallbacks::Fallbacks;
 use crate::route::{Plan, Seat, Served};
-use crate::stand_ins::StandIns;
 use crate::timers::{OpNumber, earlier, take_due};
 use crate::view::{Asking, Generation, Turn, Verdict};
 use alloc::boxed::Box;
@@ -18,7 +18,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_model::ring::Durability;
 use anser_model::state::{Seen, Write};
-use anser_model::{KeyState, KeyspaceId, NodeId, PartitionId, Round, Step};
+use anser_model::{GcGeneration, KeyState, KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_proto::client::{ClientReply, Failure, Outcome, PutRequest};
 use anser_proto::replicate::{Place, ReplicaReply, ReplicaRequest, Want};
 use anser_proto::{Address, Body, Refusal, Role, Tick};
@@ -45,7 +45,7 @@ pub(crate) struct Put {
     request: PutRequest,
     seen: Seen,
     plan: Plan,
-    epoch: Step,
+    epoch: RingVersion,
     minters: Minters,
     minting: Minting,
     acks: Acks,
@@ -55,7 +55,7 @@ pub(crate) struct Put {
     copying: Option<Copying>,
     /// Whether others may stand in for replicas, and who does.
     is_sloppy: bool,
-    stand_ins: StandIns,
+    fallbacks: Fallbacks,
     /// When replicas that are silent by then are taken for away; none once they are, or before there is anything to acknowledge.
     patient_until: Option<Tick>,
     is_patient: bool,
@@ -91,8 +91,8 @@ impl Put {
             acks: Acks::default(),
             heard: 0,
             copying: None,
-            is_sloppy: served.is_sloppy() && turn.view.knows_stand_ins(),
-            stand_ins: StandIns::default(),
+            is_sloppy: served.is_sloppy() && turn.view.knows_fallbacks(),
+            fallbacks: Fallbacks::default(),
             patient_until: None,
             is_patient: true,
         };
@@ -147,12 +147,12 @@ impl Put {
         }
         let Some(copying) = &mut self.copying else { return Verdict::Wait };
         let due = copying.due(turn.now.tick);
-        let reload = copying.reload_is_due(turn.now.tick).then(|| copying.round());
+        let reload = copying.reload_is_due(turn.now.tick).then(|| copying.gc_generation());
         for node in due {
             self.store(node, turn);
         }
-        if let Some(round) = reload {
-            self.reload(round, turn);
+        if let Some(gc_generation) = reload {
+            self.reload(gc_generation, turn);
         }
         if take_due(&mut self.patient_until, turn.now.tick) {
             self.is_patient = false;
@@ -190,8 +190,8 @@ impl Put {
         }
         self.generation = self.generation.next();
         self.acks.begin_epoch(self.generation);
-        self.stand_ins = StandIns::default();
-        self.is_sloppy = served.is_sloppy() && turn.view.knows_stand_ins();
+        self.fallbacks = Fallbacks::default();
+        self.is_sloppy = served.is_sloppy() && turn.view.knows_fallbacks();
         self.durability = served.durability;
         self.minting.reroute(self.minters(turn.view), turn.now.tick);
         let Some(copying) = &mut self.copying else { return self.on_time(turn) };
@@ -230,16 +230,18 @@ impl Put {
     ) -> Verdict {
         let own = from.node == turn.view.config.me;
         match reply {
-            ReplicaReply::Minted { state, round } if own && self.minting.has(from.node, generation) => {
-                turn.view.learn_round(round);
+            ReplicaReply::Minted { state, gc_generation }
+                if own && self.minting.has(from.node, generation) =>
+            {
+                turn.view.learn_round(gc_generation);
                 if self.copying.is_some() {
                     return Verdict::Wait;
                 }
-                self.copying = Some(Copying::new(state, round));
+                self.copying = Some(Copying::new(state, gc_generation));
                 self.patient_until = self.is_sloppy.then(|| self.patience_ends(turn.now.tick));
                 self.spread(Some(from.node), turn);
                 if !self.plan.has_seat(&from.node) {
-                    self.stand_ins.join(from.node, &self.plan, |node| turn.view.is_dead(node));
+                    self.fallbacks.join(from.node, &self.plan, |node| turn.view.is_dead(node));
                 }
                 self.judge(turn)
             }
@@ -248,7 +250,9 @@ impl Put {
                 Durability::Interval => self.on_ack(from.node, generation, false, turn),
                 Durability::Fsync => Verdict::Wait,
             },
-            ReplicaReply::State { state, round } if own => self.on_reloaded(generation, state, round, turn),
+            ReplicaReply::State { state, gc_generation } if own => {
+                self.on_reloaded(generation, state, gc_generation, turn)
+            }
             ReplicaReply::Minted { .. }
             | ReplicaReply::DurableAll { .. }
             | ReplicaReply::State { .. }
@@ -278,13 +282,13 @@ impl Put {
         &mut self,
         generation: Generation,
         state: Bytes,
-        round: Round,
+        gc_generation: GcGeneration,
         turn: &mut Turn<'_>,
     ) -> Verdict {
         let Some(copying) = self.copying.as_mut().filter(|copying| copying.is_reload(generation)) else {
             return Verdict::Wait;
         };
-        turn.view.learn_round(round);
+        turn.view.learn_round(gc_generation);
         // A copy that was rebuilt meanwhile may have lost what it minted: what it holds now would stand for another write.
         let knows = KeyState::decode_without_values(&state)
             .is_ok_and(|state| state.has_seen(&self.request.rid, self.request.issued));
@@ -292,7 +296,7 @@ impl Put {
             copying.reload_failed(turn.now.tick);
             return Verdict::failed(self.failure(turn.view));
         }
-        copying.reloaded(state, round);
+        copying.reloaded(state, gc_generation);
         self.spread(None, turn);
         Verdict::Wait
     }
@@ -332,8 +336,8 @@ impl Put {
         refusal: Refusal,
         turn: &mut Turn<'_>,
     ) -> Verdict {
-        if let Refusal::StaleRound(round) = refusal {
-            turn.view.learn_round(round);
+        if let Refusal::StaleGcGeneration(gc_generation) = refusal {
+            turn.view.learn_round(gc_generation);
         }
         let Some(copying) = &mut self.copying else {
             let answer = of_refusal(refusal, &self.unavailable(turn.view), turn.now.wall_ms);
@@ -344,8 +348,8 @@ impl Put {
         }
         if from.node == turn.view.config.me && copying.is_reload(generation) {
             copying.reload_failed(turn.now.tick);
-        } else if let Some(round) = copying.refused(from.node, refusal, turn.now.tick) {
-            self.reload(round, turn);
+        } else if let Some(gc_generation) = copying.refused(from.node, refusal, turn.now.tick) {
+            self.reload(gc_generation, turn);
         }
         self.judge(turn)
     }
@@ -426,19 +430,20 @@ impl Put {
 
     fn store(&self, node: NodeId, turn: &mut Turn<'_>) {
         let Some(copying) = &self.copying else { return };
-        let place = Place { round: copying.round(), ..turn.view.place(self.keyspace, &self.plan) };
+        let place =
+            Place { gc_generation: copying.gc_generation(), ..turn.view.place(self.keyspace, &self.plan) };
         let state = copying.state().clone();
         let request = ReplicaRequest::StoreState { place, key: self.request.key.clone(), state };
         turn.view.ask(node, self.asking(), request, turn.out);
     }
 
     /// Asks the own copy for its state in a round, which all are then sent.
-    fn reload(&mut self, round: Round, turn: &mut Turn<'_>) {
+    fn reload(&mut self, gc_generation: GcGeneration, turn: &mut Turn<'_>) {
         self.generation = self.generation.next();
         let asking = self.asking();
         let Some(copying) = &mut self.copying else { return };
         copying.reloading(asking.generation);
-        turn.view.learn_round(round);
+        turn.view.learn_round(gc_generation);
         let place = turn.view.place(self.keyspace, &self.plan);
         let request = ReplicaRequest::ReadState { place, key: self.request.key.clone(), want: Want::Full };
         turn.view.ask(turn.view.config.me, asking, request, turn.out);

@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_model::level::{Site, Unmeetable};
 use anser_model::ring::{Blind, Conflicts, DcName, Durability, QuorumKind, Record, Replicas};
-use anser_model::{Key, KeyspaceId, KeyspaceName, Level, Need, NodeId, PartitionId, Step};
+use anser_model::{Key, KeyspaceId, KeyspaceName, Level, Need, NodeId, PartitionId, RingVersion};
 
 /// Most quorums that partitions share. Small clusters have few different ones, and these stay in the processor's cache.
 const SHARED_QUORUMS_MAX: usize = 128;
@@ -24,7 +24,7 @@ pub(crate) struct Served {
     pub durability: Durability,
     pub blind: Blind,
     pub ttl_ms: Option<u64>,
-    since: Step,
+    since: RingVersion,
 }
 
 impl Served {
@@ -37,7 +37,7 @@ impl Served {
     }
 
     /// The epoch of its keys that a plan is for.
-    pub fn epoch(&self, plan: &Plan) -> Step {
+    pub fn epoch(&self, plan: &Plan) -> RingVersion {
         plan.epoch.max(self.since)
     }
 }
@@ -70,9 +70,9 @@ pub(crate) struct Plan {
 /// All of a plan that partitions with the same replicas have in common.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Quorum {
-    pub step: Step,
+    pub step: RingVersion,
     /// That of the row.
-    epoch: Step,
+    epoch: RingVersion,
     pub level: Level,
     /// The replicas in preference order, each once; behind those of the row as it is who comes to it.
     pub seats: Vec<Seat>,
@@ -96,7 +96,7 @@ impl Plan {
     /// These seats and reserves, and no needs: for tests of whom to ask.
     #[cfg(test)]
     pub fn of_seats(level: Level, seats: Vec<Seat>, reserves: Vec<Reserve>) -> Plan {
-        let quorum = Quorum { seats, reserves, ..Quorum::nowhere(Step(1), level) };
+        let quorum = Quorum { seats, reserves, ..Quorum::nowhere(RingVersion(1), level) };
         Plan { partition: PartitionId(0), quorum: Arc::new(quorum) }
     }
 
@@ -259,7 +259,7 @@ impl Quorum {
     }
 
     /// That of a partition without replicas.
-    fn nowhere(step: Step, level: Level) -> Quorum {
+    fn nowhere(step: RingVersion, level: Level) -> Quorum {
         let none = Unmeetable::Count { asked: 1, there: 0 };
         Quorum {
             step,
@@ -304,12 +304,12 @@ fn reserves(
 mod tests {
     use super::*;
     use anser_model::ring::{Founding, MemberState, NodeName, RosterEntry, Weight, ZoneName};
-    use anser_model::{ClusterId, FolderId, Member};
+    use anser_model::{ClusterId, DirectoryId, Member};
 
     fn ring_of(members: u8) -> Ring {
         let dc = DcName::new("dc1").unwrap();
         let entry = |n: u8| RosterEntry {
-            member: Member { node: NodeId([n; 16]), folder: FolderId([n; 16]) },
+            member: Member { node: NodeId([n; 16]), directory: DirectoryId([n; 16]) },
             name: NodeName::new(format!("n{n}")).unwrap(),
             dc: dc.clone(),
             zone: ZoneName::new("z1").unwrap(),

@@ -7,7 +7,7 @@ use crate::route::{Plan, Ring};
 use crate::timers::OpNumber;
 use alloc::sync::Arc;
 use anser_machine::{Now, Outbox, Peers, Random};
-use anser_model::{Hlc, KeyspaceId, NodeId, Round, Step, Token};
+use anser_model::{GcGeneration, Hlc, KeyspaceId, NodeId, RingVersion, Token};
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{Place, ReplicaRequest};
@@ -54,7 +54,7 @@ pub(crate) struct View {
     pub paces: Paces,
     pub random: Random,
     /// The highest that a copy told: all follow it.
-    round: Round,
+    gc_generation: GcGeneration,
     clock: Hlc,
     /// The wall clock, in milliseconds since 1970, as the present step has it.
     wall_ms: u64,
@@ -72,7 +72,7 @@ impl View {
             hedges: HedgeBudget::new(config.hedge_per_mille),
             paces: Paces::default(),
             random: Random::new(config.seed),
-            round: Round(0),
+            gc_generation: GcGeneration(0),
             clock: Hlc::default(),
             wall_ms: 0,
             version: Version::ONE,
@@ -86,8 +86,8 @@ impl View {
     }
 
     /// The adopted step; 0 before the first.
-    pub fn step(&self) -> Step {
-        self.ring.as_ref().map_or(Step(0), |ring| ring.record().step)
+    pub fn step(&self) -> RingVersion {
+        self.ring.as_ref().map_or(RingVersion(0), |ring| ring.record().step)
     }
 
     /// How a node seems. One that membership has not told of may yet be there.
@@ -113,12 +113,12 @@ impl View {
 
     /// Where a key is, in the round that copies are known to be in.
     pub fn place(&self, keyspace: KeyspaceId, plan: &Plan) -> Place {
-        Place { keyspace, partition: plan.partition, round: self.round }
+        Place { keyspace, partition: plan.partition, gc_generation: self.gc_generation }
     }
 
     /// A copy told its round.
-    pub fn learn_round(&mut self, round: Round) {
-        self.round = self.round.max(round);
+    pub fn learn_round(&mut self, gc_generation: GcGeneration) {
+        self.gc_generation = self.gc_generation.max(gc_generation);
     }
 
     /// The clock's answer for replies.
@@ -159,7 +159,7 @@ impl View {
     }
 
     /// Whether members take copies for replicas that are away: every one knows how to hand them over.
-    pub fn knows_stand_ins(&self) -> bool {
+    pub fn knows_fallbacks(&self) -> bool {
         self.version >= Version::TWO
     }
 
@@ -180,7 +180,7 @@ impl View {
         Envelope {
             from: self.address(),
             to,
-            op: OpId { life: self.config.life, seq: asking.seq() },
+            op: OpId { generation: self.config.generation, seq: asking.seq() },
             step: asking.epoch,
             deadline: asking.deadline,
             body,
@@ -194,7 +194,7 @@ pub(crate) struct Asking {
     pub op: OpNumber,
     pub generation: Generation,
     /// That of the key: copies refuse any other.
-    pub epoch: Step,
+    pub epoch: RingVersion,
     pub deadline: Tick,
 }
 
@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn a_wire_number_holds_operation_and_generation() {
-        let asking = Asking { op: 7, generation: Generation(9), epoch: Step(1), deadline: Tick(0) };
+        let asking = Asking { op: 7, generation: Generation(9), epoch: RingVersion(1), deadline: Tick(0) };
         assert_eq!(addressed(asking.seq()), (7, Generation(9)));
     }
 }

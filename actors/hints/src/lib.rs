@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 use anser_machine::{Count, Event, Fact, HintedTrees, Machine, Now, Outbox, Peers};
 use anser_model::merkle::TreeId;
 use anser_model::ring::Record;
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{DROPS_MAX, SyncReply, SyncRequest, TreeName};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
@@ -49,14 +49,14 @@ enum Asked {
 #[derive(Debug)]
 pub struct HintStore {
     me: NodeId,
-    life: u32,
+    generation: u32,
     cluster_speaks: Version,
     record: Option<Arc<Record>>,
     alive: BTreeSet<NodeId>,
     shards: BTreeMap<u32, Arc<HintedTrees>>,
     handovers: BTreeMap<TreeId, Handover>,
     /// What is still to be read in this round, and when the next one begins.
-    round: Vec<(TreeId, NodeId)>,
+    gc_generation: Vec<(TreeId, NodeId)>,
     next_round: Tick,
     asked: BTreeMap<u64, (Asked, Tick)>,
     last: u64,
@@ -66,16 +66,16 @@ pub struct HintStore {
 
 impl HintStore {
     /// One of a node, that knows nothing yet. `life` counts how often it was rebuilt.
-    pub fn new(me: NodeId, life: u32) -> HintStore {
+    pub fn new(me: NodeId, generation: u32) -> HintStore {
         HintStore {
             me,
-            life,
+            generation,
             cluster_speaks: Version::ONE,
             record: None,
             alive: BTreeSet::new(),
             shards: BTreeMap::new(),
             handovers: BTreeMap::new(),
-            round: Vec::new(),
+            gc_generation: Vec::new(),
             next_round: Tick(0),
             asked: BTreeMap::new(),
             last: 0,
@@ -124,7 +124,8 @@ impl HintStore {
             out.send(Envelope { from: to, to: from, op, step: self.step(), deadline, body });
             return;
         }
-        let is_answer = matches!(body, Body::Synced(_) | Body::Refused(_)) && op.life == self.life;
+        let is_answer =
+            matches!(body, Body::Synced(_) | Body::Refused(_)) && op.generation == self.generation;
         let Some((asked, _)) = self.asked.get(&op.seq).copied().filter(|_| is_answer) else { return };
         match asked {
             Asked::CatchUp { tree, replica, mark } if replica == from.node => {
@@ -144,8 +145,8 @@ impl HintStore {
         self.go_on(now, out);
     }
 
-    fn step(&self) -> Step {
-        self.record.as_ref().map_or(Step(0), |record| record.step)
+    fn step(&self) -> RingVersion {
+        self.record.as_ref().map_or(RingVersion(0), |record| record.step)
     }
 
     fn is_idle(&self) -> bool {
@@ -157,14 +158,14 @@ impl HintStore {
         if self.is_idle() {
             return;
         }
-        if self.round.is_empty() && self.next_round <= now.tick {
+        if self.gc_generation.is_empty() && self.next_round <= now.tick {
             self.next_round = now.tick.plus_ms(PAUSE_MS);
             self.drop_read(now, out);
-            self.round = self.unread();
+            self.gc_generation = self.unread();
             self.tell_pending(out);
         }
         while self.asked.len() < ACTIVE_MAX
-            && let Some((tree, replica)) = self.round.pop()
+            && let Some((tree, replica)) = self.gc_generation.pop()
         {
             self.catch_up(now, tree, replica, out);
         }
@@ -225,7 +226,7 @@ impl HintStore {
         out.send(Envelope {
             from: Address { node: self.me, role: Role::Hints, slot: 0 },
             to,
-            op: OpId { life: self.life, seq: self.last },
+            op: OpId { generation: self.generation, seq: self.last },
             step: self.step(),
             deadline: until,
             body: Body::Sync(request),
@@ -274,8 +275,9 @@ impl Machine for HintStore {
 
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
         let late = self.asked.values().map(|(_, until)| (*until, "late"));
-        let round = (!self.is_idle() && self.round.is_empty()).then_some((self.next_round, "round"));
-        late.chain(round).min()
+        let gc_generation =
+            (!self.is_idle() && self.gc_generation.is_empty()).then_some((self.next_round, "round"));
+        late.chain(gc_generation).min()
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {

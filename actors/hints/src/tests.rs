@@ -3,7 +3,7 @@
 use super::*;
 use anser_machine::{Effect, Lsn, PeerView};
 use anser_model::ring::{DcName, Founding, MemberState, NodeName, RosterEntry, Weight, ZoneName};
-use anser_model::{ClusterId, FolderId, KeyspaceId, Member, PartitionId};
+use anser_model::{ClusterId, DirectoryId, KeyspaceId, Member, PartitionId};
 
 fn node(n: u8) -> NodeId {
     NodeId([n; 16])
@@ -15,7 +15,7 @@ fn at(ms: u64) -> Now {
 
 fn ring() -> Arc<Record> {
     let entry = |n: u8| RosterEntry {
-        member: Member { node: node(n), folder: FolderId([n; 16]) },
+        member: Member { node: node(n), directory: DirectoryId([n; 16]) },
         name: NodeName::new(format!("n{n}")).unwrap(),
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z").unwrap(),
@@ -83,7 +83,11 @@ impl Bench {
 
     fn holds(&mut self, mark: Option<u64>) -> Vec<Envelope> {
         let trees = mark.map(|mark| (self.tree, Lsn(mark))).into_iter().collect();
-        self.step(Some(Event::Fact(Fact::HintsChanged { shard: 0, trees: Arc::new(trees), step: Step(1) })))
+        self.step(Some(Event::Fact(Fact::HintsChanged {
+            shard: 0,
+            trees: Arc::new(trees),
+            step: RingVersion(1),
+        })))
     }
 
     fn alive(&mut self, alive: &[u8]) -> Vec<Envelope> {

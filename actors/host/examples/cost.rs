@@ -7,7 +7,7 @@
 use actix_rt::{Arbiter, System};
 use anser_host::{EffectSink, Factory, Handle, HostConfig, spawn};
 use anser_machine::{Count, DiskRequest, Event, Fact, Machine, Now, Outbox};
-use anser_model::{Key, KeyspaceId, NodeId, PartitionId, Round, Step};
+use anser_model::{GcGeneration, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::replicate::{Place, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
@@ -26,7 +26,7 @@ fn at(role: Role, slot: u32) -> Address {
 }
 
 fn envelope(from: Address, to: Address, seq: u64, deadline: Tick, body: Body) -> Envelope {
-    Envelope { from, to, op: OpId { life: 0, seq }, step: Step(1), deadline, body }
+    Envelope { from, to, op: OpId { generation: 0, seq }, step: RingVersion(1), deadline, body }
 }
 
 /// Asks three replicas, answers at the third acknowledgement.
@@ -45,7 +45,11 @@ impl Machine for Coordinator {
             let deadline = now.tick.plus_ms(1000);
             self.deadline = self.deadline.or(Some(deadline));
             for slot in 0..3 {
-                let place = Place { keyspace: KeyspaceId(1), partition: PartitionId(1), round: Round(0) };
+                let place = Place {
+                    keyspace: KeyspaceId(1),
+                    partition: PartitionId(1),
+                    gc_generation: GcGeneration(0),
+                };
                 let key = Key::new(&b"some key"[..]).expect("a key");
                 let store = ReplicaRequest::StoreState { place, key, state: self.value.clone() };
                 out.send(envelope(asked.to, at(Role::Replica, slot), seq, deadline, Body::Replicate(store)));

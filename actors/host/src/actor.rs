@@ -38,7 +38,7 @@ pub(crate) struct Host {
     pub(crate) shared: Arc<Shared>,
     pub(crate) factory: Factory,
     pub(crate) machine: Option<Box<dyn Machine>>,
-    pub(crate) life: u32,
+    pub(crate) generation: u32,
     pub(crate) batch: Batch,
     /// Events of the batch that were taken and are not yet off the mailbox's depth.
     pub(crate) taken: u64,
@@ -73,7 +73,7 @@ pub fn spawn(
     let host = Host {
         factory,
         machine: None,
-        life: shared.config.life_first,
+        generation: shared.config.life_first,
         batch: Batch::empty(),
         taken: 0,
         budget: shared.config.yield_every.max(1),
@@ -136,7 +136,7 @@ impl Handler<Delivery> for Host {
                 self.batch = Batch::Envelopes(batch.into_iter());
                 return Host::give_way(ctx);
             }
-            Delivery::Feedback { life, batch } if life == self.life => {
+            Delivery::Feedback { generation, batch } if generation == self.generation => {
                 self.batch = Batch::Feedback(batch.into_iter());
             }
             Delivery::Feedback { batch, .. } => self.taken += batch.len() as u64,
@@ -171,7 +171,7 @@ impl Host {
             return self.run(ctx);
         }
         self.doing = Cause::Build;
-        match guard(|| (self.factory)(self.life)) {
+        match guard(|| (self.factory)(self.generation)) {
             Ok(machine) => {
                 self.machine = Some(machine);
                 self.shared.running.store(true, Relaxed);

@@ -13,7 +13,7 @@ pub(crate) enum Delivery {
     /// Answers of the disk.
     Feedback {
         /// The life that asked.
-        life: u32,
+        generation: u32,
         /// The answers.
         batch: Vec<Feedback>,
     },

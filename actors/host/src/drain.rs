@@ -120,7 +120,7 @@ impl Host {
             }
         }
         if !disk.is_empty() {
-            node.disk(config.role, config.slot, self.life, disk);
+            node.disk(config.role, config.slot, self.generation, disk);
         }
         if !sends.is_empty() {
             node.send(sends);

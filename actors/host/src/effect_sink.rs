@@ -12,7 +12,7 @@ pub trait EffectSink: Send + Sync + 'static {
 
     /// Hands requests to the disk, in order: one call a drain. The answers come by [`crate::Handle::feed`] with the same
     /// `life`.
-    fn disk(&self, role: Role, slot: u32, life: u32, batch: Vec<DiskRequest>);
+    fn disk(&self, role: Role, slot: u32, generation: u32, batch: Vec<DiskRequest>);
 
     /// Tells every actor of this node, by [`crate::Handle::tell`].
     fn publish(&self, fact: Fact);

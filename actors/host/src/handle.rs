@@ -98,9 +98,9 @@ impl Handle {
     }
 
     /// Feeds back what the disk answered to the machine of this life. Dropped if that is gone.
-    pub fn feed(&self, life: u32, batch: Vec<Feedback>) {
-        if !batch.is_empty() && life == self.inner.shared.life.load(Relaxed) && self.is_open() {
-            self.push(batch.len(), Delivery::Feedback { life, batch });
+    pub fn feed(&self, generation: u32, batch: Vec<Feedback>) {
+        if !batch.is_empty() && generation == self.inner.shared.generation.load(Relaxed) && self.is_open() {
+            self.push(batch.len(), Delivery::Feedback { generation, batch });
         }
     }
 
@@ -130,8 +130,8 @@ impl Handle {
     }
 
     /// The life of its machine now.
-    pub fn life(&self) -> u32 {
-        self.inner.shared.life.load(Relaxed)
+    pub fn generation(&self) -> u32 {
+        self.inner.shared.generation.load(Relaxed)
     }
 
     /// From now on requests are answered `NotServing`; those inside are finished.

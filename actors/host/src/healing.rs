@@ -21,7 +21,7 @@ impl Host {
         tracing::error!(
             actor = config.name,
             slot = config.slot,
-            life = self.life,
+            generation = self.generation,
             cause = cause.name(),
             panic = said,
             "an actor panicked; it is rebuilt"
@@ -32,8 +32,8 @@ impl Host {
         self.out.truncate(0);
         let now = guard(|| self.shared.node.now());
         self.drop_machine();
-        self.life = self.life.wrapping_add(1);
-        self.shared.life.store(self.life, Relaxed);
+        self.generation = self.generation.wrapping_add(1);
+        self.shared.generation.store(self.generation, Relaxed);
         *self.shared.last_panic() = Some(said.to_owned());
         self.shared.restarts.fetch_add(1, Relaxed);
         self.meter.restarted(cause);

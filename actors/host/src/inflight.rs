@@ -4,7 +4,7 @@
 //! happened. Only a request past its deadline, which nobody waits for any more, is forgotten.
 
 use crate::admission::Freed;
-use anser_model::Step;
+use anser_model::RingVersion;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Tick};
 use foldhash::HashMap;
@@ -17,7 +17,7 @@ type Asked = (Address, OpId);
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
     to: Address,
-    step: Step,
+    step: RingVersion,
     deadline: Tick,
     bytes: usize,
     copies: usize,
@@ -129,8 +129,8 @@ mod tests {
 
     fn envelope(from: Role, to: Role, seq: u64, body: Body) -> Envelope {
         let address = |role| Address { node: NodeId([1; 16]), role, slot: 0 };
-        let op = OpId { life: 3, seq };
-        Envelope { from: address(from), to: address(to), op, step: Step(1), deadline: Tick(seq), body }
+        let op = OpId { generation: 3, seq };
+        Envelope { from: address(from), to: address(to), op, step: RingVersion(1), deadline: Tick(seq), body }
     }
 
     fn request(seq: u64) -> Envelope {

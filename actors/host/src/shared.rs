@@ -17,7 +17,7 @@ pub(crate) struct Shared {
     /// Events that wait in the mailbox.
     pub(crate) depth: AtomicU64,
     /// The machine's life; it grows with each rebuild.
-    pub(crate) life: AtomicU32,
+    pub(crate) generation: AtomicU32,
     /// Rebuilds so far.
     pub(crate) restarts: AtomicU64,
     /// Whether a machine is there and was not stopped.
@@ -42,7 +42,7 @@ impl Shared {
         Shared {
             door: Door::new(config.requests_max, config.request_bytes_max),
             depth: AtomicU64::new(0),
-            life: AtomicU32::new(config.life_first),
+            generation: AtomicU32::new(config.life_first),
             restarts: AtomicU64::new(0),
             running: AtomicBool::new(false),
             stopped: AtomicBool::new(false),

@@ -8,7 +8,7 @@ mod timing;
 use crate::{EffectSink, Factory, Handle, HostConfig, spawn};
 use actix_rt::{Arbiter, System};
 use anser_machine::{Count, DiskRequest, Event, Fact, Feedback, Machine, Now, Outbox, SlotName};
-use anser_model::{Key, KeyspaceName, NodeId, Round, Step};
+use anser_model::{GcGeneration, Key, KeyspaceName, NodeId, RingVersion};
 use anser_proto::admin::AdminReply;
 use anser_proto::client::{ClientRequest, GetRequest};
 use anser_proto::replicate::ReplicaReply;
@@ -28,8 +28,8 @@ pub(crate) fn message(seq: u64, body: Body) -> Envelope {
     Envelope {
         from: at(Role::Coordinator, 0),
         to: at(Role::Replica, 3),
-        op: OpId { life: 9, seq },
-        step: Step(1),
+        op: OpId { generation: 9, seq },
+        step: RingVersion(1),
         deadline: Tick(u64::MAX),
         body,
     }
@@ -50,13 +50,13 @@ struct Diary {
 }
 
 impl Diary {
-    fn note(&self, life: u32, what: impl Into<String>, now: Now) {
-        self.lines.lock().expect("a diary").push((life, what.into(), now.tick));
+    fn note(&self, generation: u32, what: impl Into<String>, now: Now) {
+        self.lines.lock().expect("a diary").push((generation, what.into(), now.tick));
     }
 
-    fn of_life(&self, life: u32) -> Vec<String> {
+    fn of_life(&self, generation: u32) -> Vec<String> {
         let lines = self.lines.lock().expect("a diary");
-        lines.iter().filter(|line| line.0 == life).map(|line| line.1.clone()).collect()
+        lines.iter().filter(|line| line.0 == generation).map(|line| line.1.clone()).collect()
     }
 
     fn ticks_of(&self, what: &str) -> Vec<Tick> {
@@ -65,16 +65,16 @@ impl Diary {
     }
 
     /// How often something happened before, between and after the timeouts of a life.
-    fn gaps(&self, what: &str, life: u32) -> Vec<usize> {
+    fn gaps(&self, what: &str, generation: u32) -> Vec<usize> {
         let lines = self.lines.lock().expect("a diary");
-        let parts = lines.split(|line| line.0 == life && line.1 == "timeout");
+        let parts = lines.split(|line| line.0 == generation && line.1 == "timeout");
         parts.map(|part| part.iter().filter(|line| line.1 == what).count()).collect()
     }
 }
 
 /// Does as keys tell it.
 struct Toy {
-    life: u32,
+    generation: u32,
     diary: Arc<Diary>,
     timeout: Option<Tick>,
     every_ms: Option<u64>,
@@ -84,14 +84,14 @@ struct Toy {
 impl Machine for Toy {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         match event {
-            Event::Own(_) => self.diary.note(self.life, "feedback", now),
-            Event::Fact(fact) => self.diary.note(self.life, format!("{fact:?}"), now),
+            Event::Own(_) => self.diary.note(self.generation, "feedback", now),
+            Event::Fact(fact) => self.diary.note(self.generation, format!("{fact:?}"), now),
             Event::Message(envelope) => {
                 let Body::Client(ClientRequest::Get(get)) = &envelope.body else {
-                    return self.diary.note(self.life, envelope.body.name(), now);
+                    return self.diary.note(self.generation, envelope.body.name(), now);
                 };
                 let key = String::from_utf8(get.key.as_bytes().to_vec()).expect("text");
-                self.diary.note(self.life, key.clone(), now);
+                self.diary.note(self.generation, key.clone(), now);
                 self.obey(&key, now, &envelope, out);
             }
         }
@@ -110,7 +110,7 @@ impl Machine for Toy {
     }
 
     fn handle_timeout(&mut self, now: Now, _: &mut Outbox) {
-        self.diary.note(self.life, "timeout", now);
+        self.diary.note(self.generation, "timeout", now);
         assert!(!self.sick, "sick from the start");
         self.timeout = self.every_ms.map(|every_ms| now.tick.plus_ms(every_ms));
     }
@@ -125,7 +125,7 @@ impl Toy {
             ("hold", _) => {}
             ("mint", _) => {
                 let state = bytes::Bytes::new();
-                answer(Body::Replicated(ReplicaReply::Minted { state, round: Round(0) }));
+                answer(Body::Replicated(ReplicaReply::Minted { state, gc_generation: GcGeneration(0) }));
             }
             ("poison", _) => {
                 answer(Body::AdminReply(AdminReply::Founded));
@@ -212,7 +212,10 @@ impl Desk {
     fn answers(&self) -> BTreeMap<u64, Vec<String>> {
         let mut answers: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         for envelope in self.sent.lock().expect("a desk").iter() {
-            assert_eq!((envelope.to.role, envelope.from.slot, envelope.op.life), (Role::Coordinator, 3, 9));
+            assert_eq!(
+                (envelope.to.role, envelope.from.slot, envelope.op.generation),
+                (Role::Coordinator, 3, 9)
+            );
             let word = match &envelope.body {
                 Body::Refused(why) => format!("{why:?}"),
                 Body::Replicated(_) => "minted".to_owned(),
@@ -260,9 +263,9 @@ impl Scene {
         sick: fn(u32) -> bool,
     ) -> Handle {
         let diary = Arc::clone(diary);
-        let factory: Factory = Arc::new(move |life| {
+        let factory: Factory = Arc::new(move |generation| {
             let diary = Arc::clone(&diary);
-            Box::new(Toy { life, diary, timeout: Some(Tick(0)), every_ms, sick: sick(life) })
+            Box::new(Toy { generation, diary, timeout: Some(Tick(0)), every_ms, sick: sick(generation) })
         });
         spawn(&Arbiter::current(), config, factory, Arc::clone(desk) as Arc<dyn EffectSink>)
     }

@@ -6,7 +6,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use anser_model::merkle::TreeId;
 use anser_model::ring::{Progress, Record, Replicas};
-use anser_model::{NodeId, PartitionId, Step};
+use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::gossip::PeerState;
 use anser_proto::{Envelope, Version};
 use core::net::SocketAddr;
@@ -73,7 +73,7 @@ pub enum Fact {
         /// All of it.
         trees: Arc<HintedTrees>,
         /// By the ring record of this step.
-        step: Step,
+        step: RingVersion,
     },
     /// Deletes are not forgotten before these members have had their say.
     ForgettingWaits(Arc<BTreeSet<NodeId>>),
@@ -87,7 +87,7 @@ pub enum Fact {
         records: Option<u64>,
     },
     /// How far the node may trust its data folder, by what other members remember of it.
-    FolderJudged(FolderTrust),
+    DirectoryJudged(DirectoryTrust),
     /// Every member, dead ones included, speaks this version: from now on what only such builds understand may be said and stored.
     /// It is durable, never taken back, and told before the ring record at a start. Until it is told, that is the first version.
     ClusterSpeaks(Version),
@@ -122,7 +122,7 @@ pub struct AcceptedLoss {
 
 /// How far a node may trust its data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FolderTrust {
+pub enum DirectoryTrust {
     /// Nobody remembers it to have been further than it is: what was acknowledged is in it.
     Sound,
     /// It is an old copy: others remember more of it than it holds, or another one in its place. Nothing of it may be shown.
@@ -200,7 +200,7 @@ pub struct CopiesSummary {
 }
 
 /// How far copies are that move, by partition and `replicas` setting; and at which epoch.
-pub type ArrivalsSummary = BTreeMap<(PartitionId, Replicas), (Step, Progress)>;
+pub type ArrivalsSummary = BTreeMap<(PartitionId, Replicas), (RingVersion, Progress)>;
 
 /// Hash trees that a shard holds for other nodes, each with the position in its log that last changed it.
 pub type HintedTrees = BTreeMap<TreeId, Lsn>;

@@ -2,13 +2,14 @@
 //! facts replace older ones, facts that wait for an actor take bounded room.
 
 use crate::{
-    AcceptedLoss, Clocks, CopiesSummary, Fact, FolderTrust, HintedTrees, Peers, Room, TableSummary, TreeRoots,
+    AcceptedLoss, Clocks, CopiesSummary, DirectoryTrust, Fact, HintedTrees, Peers, Room, TableSummary,
+    TreeRoots,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_model::ring::Record;
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::Version;
 use core::net::SocketAddr;
 
@@ -25,11 +26,11 @@ pub struct Facts {
     copies: BTreeMap<u32, Arc<CopiesSummary>>,
     tables: BTreeMap<u32, Arc<[TableSummary]>>,
     roots: BTreeMap<u32, (Arc<TreeRoots>, u64)>,
-    hinted: BTreeMap<u32, (Arc<HintedTrees>, Step)>,
+    hinted: BTreeMap<u32, (Arc<HintedTrees>, RingVersion)>,
     forgetting_waits: Option<Arc<BTreeSet<NodeId>>>,
     room: Option<Room>,
     grown: BTreeMap<u32, Option<u64>>,
-    folder: Option<FolderTrust>,
+    directory: Option<DirectoryTrust>,
     cluster_speaks: Option<Version>,
     clocks: Option<Arc<Clocks>>,
     peers_speak: BTreeMap<NodeId, Version>,
@@ -64,7 +65,7 @@ impl Facts {
             Fact::LogGrown { shard, records } => {
                 self.grown.insert(shard, records);
             }
-            Fact::FolderJudged(trust) => self.folder = Some(trust),
+            Fact::DirectoryJudged(trust) => self.directory = Some(trust),
             Fact::ClusterSpeaks(version) => self.cluster_speaks = Some(version),
             Fact::ClocksCompared(clocks) => self.clocks = Some(clocks),
             Fact::PeerSpeaks { node, version } => {
@@ -98,7 +99,7 @@ impl Facts {
             self.cluster_speaks.is_none() && self.peers_speak.is_empty() && self.forgetting_waits.is_none();
         let rest = self.clocks.is_none()
             && self.room.is_none()
-            && self.folder.is_none()
+            && self.directory.is_none()
             && self.seen.is_empty()
             && self.loss_accepted.is_none();
         wholes && shards && versions && rest
@@ -132,10 +133,10 @@ impl Facts {
         let waits = self.forgetting_waits.iter().cloned().map(Fact::ForgettingWaits);
         let room = self.room.iter().copied().map(Fact::RoomChanged);
         let grown = self.grown.iter().map(|(&shard, &records)| Fact::LogGrown { shard, records });
-        let folder = self.folder.iter().copied().map(Fact::FolderJudged);
+        let directory = self.directory.iter().copied().map(Fact::DirectoryJudged);
         let seen = self.seen.iter().map(|(&address, &node)| Fact::PeerSeen { node, address });
         let wholes =
-            cluster.chain(clocks).chain(peers_speak).chain(ring).chain(peers).chain(room).chain(folder);
+            cluster.chain(clocks).chain(peers_speak).chain(ring).chain(peers).chain(room).chain(directory);
         // After the copies: it is about those that are lost by now.
         let accepted = self.loss_accepted.iter().cloned().map(Fact::LossAccepted);
         let of_shards = shards.chain(copies).chain(tables).chain(roots).chain(hinted).chain(grown);

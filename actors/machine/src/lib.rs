@@ -23,7 +23,7 @@ pub use count::{Count, Op, OutcomeKind};
 pub use disk::{Asker, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, Lsn, SlotName, Ticket};
 pub use entries::{Entries, EntriesFrom};
 pub use event::{
-    AcceptedLoss, ArrivalsSummary, Clocks, CopiesSummary, Event, Fact, FolderTrust, HintedTrees, PeerView,
+    AcceptedLoss, ArrivalsSummary, Clocks, CopiesSummary, DirectoryTrust, Event, Fact, HintedTrees, PeerView,
     Peers, Room, RoomLevel, TreeRoots,
 };
 pub use facts::Facts;

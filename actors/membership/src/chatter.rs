@@ -12,7 +12,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Now, Outbox, SlotName};
 use anser_model::ring::Record;
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::gossip::{Gossip, Heard, Mark, PeerState, RUMOURS_PER_DATAGRAM_MAX, Rumour};
 use anser_proto::{Address, Body, OpId, Role, Tick};
 use bytes::Bytes;
@@ -35,7 +35,7 @@ impl Membership {
         now: Now,
         from: Address,
         op: OpId,
-        step: Step,
+        step: RingVersion,
         gossip: Gossip,
         out: &mut Outbox,
     ) {
@@ -58,7 +58,7 @@ impl Membership {
         &mut self,
         now: Now,
         (from, op): (Address, OpId),
-        step: Step,
+        step: RingVersion,
         gossip: Gossip,
         out: &mut Outbox,
     ) {
@@ -76,7 +76,7 @@ impl Membership {
             Gossip::ProbeAck { rumours, mark, heard } => {
                 self.hear_all(now, speaker, &rumours, out);
                 // An answer to a former process may be about another folder.
-                let heard = (op.life == self.config.life).then_some(heard);
+                let heard = (op.generation == self.config.generation).then_some(heard);
                 self.hear_mark(speaker, step, &mark, heard);
                 self.on_answered(now, op, &speaker, out);
             }
@@ -98,7 +98,7 @@ impl Membership {
                 self.hear_all(now, speaker, &rumours, out);
                 self.peers.meet(&speaker);
             }
-            Gossip::PullRing { have: Step(0) } if self.has_open_vote() => self.finish_vote(now, out),
+            Gossip::PullRing { have: RingVersion(0) } if self.has_open_vote() => self.finish_vote(now, out),
             Gossip::PullRing { have } => self.push_ring(now, from, op, have, out),
             Gossip::PushRing { records } => self.take_records(now, speaker, records, out),
             Gossip::Prepare { step, ballot } => self.on_prepare(now, (from, op), step, ballot, out),
@@ -118,14 +118,14 @@ impl Membership {
     }
 
     /// Takes in how far a member's folder is, and what it remembers of this node's. What is remembered here of its.
-    fn hear_mark(&mut self, speaker: NodeId, step: Step, mark: &Mark, heard: Option<Heard>) -> Heard {
+    fn hear_mark(&mut self, speaker: NodeId, step: RingVersion, mark: &Mark, heard: Option<Heard>) -> Heard {
         if self.ring.counts(&speaker) != Some(true) {
             return Heard::Nothing;
         }
         self.own.hear(speaker, mark.trust, heard);
         match step {
-            Step(0) => self.folders.hear_without_record(speaker, mark),
-            Step(_) => self.folders.hear(speaker, mark),
+            RingVersion(0) => self.directories.hear_without_record(speaker, mark),
+            RingVersion(_) => self.directories.hear(speaker, mark),
         }
     }
 
@@ -240,7 +240,7 @@ impl Membership {
     }
 
     fn on_answered(&mut self, now: Tick, op: OpId, target: &NodeId, out: &mut Outbox) {
-        if op.life != self.config.life {
+        if op.generation != self.config.generation {
             return;
         }
         let Some(probe) = self.detector.answered(op.seq, target) else { return };
@@ -274,7 +274,7 @@ impl Membership {
     }
 
     /// Sends the newest record to a member that does not have it. Not to strangers: a record has keys in it.
-    pub(crate) fn push_ring(&self, now: Tick, to: Address, op: OpId, have: Step, out: &mut Outbox) {
+    pub(crate) fn push_ring(&self, now: Tick, to: Address, op: OpId, have: RingVersion, out: &mut Outbox) {
         let records = match self.ring.after(have) {
             Some(newest) if self.ring.counts(&to.node) == Some(true) => vec![newest],
             // Whoever knows none either wants to hear that.

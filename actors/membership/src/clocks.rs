@@ -189,7 +189,7 @@ impl Membership {
         out: &mut Outbox,
     ) {
         self.hear_conclusion(node, cluster);
-        if op.life == self.config.life {
+        if op.generation == self.config.generation {
             self.clocks.read(now.tick, node, op.seq, wall_ms);
             self.judge_clocks(now, out);
         }

@@ -30,7 +30,7 @@ pub struct Config {
     /// A member that is dead for so long is replaced until it is back; none if it never is.
     pub replace_after_ms: Option<u64>,
     /// How often this actor was rebuilt.
-    pub life: u32,
+    pub generation: u32,
     /// For the order of probes.
     pub random_seed: u64,
     /// The newest version that it speaks.

@@ -17,7 +17,7 @@ impl Membership {
         if member.node == self.me() {
             return if *member == self.config.member { Franchise::Has } else { Franchise::Lost };
         }
-        match self.folders.runs_with(member) {
+        match self.directories.runs_with(member) {
             Franchise::Lost => Franchise::Lost,
             Franchise::Has | Franchise::Unheard if promised.contains(&member.node) => Franchise::Has,
             Franchise::Has if self.is_alive(&member.node) => Franchise::Has,

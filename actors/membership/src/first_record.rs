@@ -9,7 +9,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Outbox, SlotName};
 use anser_model::ring::Record;
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::Tick;
 use anser_proto::gossip::Gossip;
 use bytes::Bytes;
@@ -23,7 +23,7 @@ pub(crate) struct FirstRecord {
     /// The newest that was told, and by whom.
     newest: Option<(Record, Bytes, NodeId)>,
     /// The newest step that each node said; 0 for one that knows nothing either.
-    told: BTreeMap<NodeId, Step>,
+    told: BTreeMap<NodeId, RingVersion>,
     asks_at: Option<Tick>,
 }
 
@@ -37,8 +37,9 @@ impl FirstRecord {
     fn unheard(&self, me: NodeId) -> Vec<NodeId> {
         let Some((record, ..)) = &self.newest else { return Vec::new() };
         let others = record.voters.iter().map(|voter| voter.node).filter(|node| *node != me);
-        let knows_no_newer =
-            |node: &NodeId| self.told.get(node).is_some_and(|step| *step == record.step || *step == Step(0));
+        let knows_no_newer = |node: &NodeId| {
+            self.told.get(node).is_some_and(|step| *step == record.step || *step == RingVersion(0))
+        };
         let (heard, unheard): (Vec<NodeId>, Vec<NodeId>) = others.partition(knows_no_newer);
         // As many as every majority has one of; all others, where this node was itself one of the few.
         let needed = record.voters.len().div_ceil(2).min(heard.len() + unheard.len());
@@ -55,7 +56,7 @@ impl Membership {
         told: Option<(Record, Bytes)>,
         out: &mut Outbox,
     ) {
-        let step = told.as_ref().map_or(Step(0), |(record, _)| record.step);
+        let step = told.as_ref().map_or(RingVersion(0), |(record, _)| record.step);
         self.first_record.told.insert(teller, step);
         let known = self.first_record.newest.as_ref().map(|(record, ..)| record.step);
         if let Some((record, bytes)) = told.filter(|_| Some(step) > known) {
@@ -75,7 +76,7 @@ impl Membership {
             if self.first_record.asks_at.is_none_or(|at| at <= now) {
                 self.first_record.asks_at = Some(now.plus_ms(ASK_MS));
                 for voter in unheard {
-                    self.gossip(now, voter, Gossip::PullRing { have: Step(0) }, out);
+                    self.gossip(now, voter, Gossip::PullRing { have: RingVersion(0) }, out);
                 }
             }
             return;

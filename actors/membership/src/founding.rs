@@ -9,7 +9,7 @@ use crate::ring_keeper::{Then, Verdict, judge};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{AcceptedLoss, DiskRequest, Fact, FolderTrust, Outbox, SlotName};
+use anser_machine::{AcceptedLoss, DirectoryTrust, DiskRequest, Fact, Outbox, SlotName};
 use anser_model::NodeId;
 use anser_model::merkle::TreeId;
 use anser_model::ring::Record;
@@ -121,13 +121,14 @@ impl Membership {
         if verdict != Verdict::Adopt {
             return Some(Body::AdminReply(AdminReply::BadGenesis));
         }
-        let names_folder = record.entry(&self.me()).is_some_and(|entry| entry.member == self.config.member);
+        let names_directory =
+            record.entry(&self.me()).is_some_and(|entry| entry.member == self.config.member);
         match self.ring.latest() {
             Some(known) if known.cluster != record.cluster => {
                 return Some(Body::AdminReply(AdminReply::AlreadyFounded));
             }
             // This folder took another's place: what the members know by now, they tell.
-            None if !names_folder => return Some(Body::AdminReply(AdminReply::BadGenesis)),
+            None if !names_directory => return Some(Body::AdminReply(AdminReply::BadGenesis)),
             Some(_) | None => {}
         }
         if self.disk_failed {
@@ -160,7 +161,7 @@ impl Membership {
         match self.ring.saved() {
             Some(Then::Adopt { record, teller }) => self.on_adopted(now, record, is_first, teller, out),
             Some(Then::Say { to, op, vote }) => self.reply(now, to, op, vote, out),
-            Some(Then::Leave) => out.publish(Fact::FolderJudged(FolderTrust::Removed)),
+            Some(Then::Leave) => out.publish(Fact::DirectoryJudged(DirectoryTrust::Removed)),
             None => {}
         }
         self.answer_waiters(out);
@@ -178,7 +179,7 @@ impl Membership {
         let ring = &self.ring;
         let counts = |node: &NodeId| ring.counts(node) == Some(true);
         self.peers.retain(counts);
-        self.folders.retain(counts);
+        self.directories.retain(counts);
         self.spread.retain(|node| *node == me || counts(node));
         self.proposing.retain(counts);
         out.publish(Fact::RingAdopted(Arc::clone(&record)));
@@ -197,7 +198,7 @@ impl Membership {
     pub(crate) fn on_peers_saved(&mut self, out: &mut Outbox) {
         self.founding.peers_saves = self.founding.peers_saves.saturating_sub(1);
         if self.founding.peers_saves == 0 {
-            self.folders.saved();
+            self.directories.saved();
         }
         self.answer_waiters(out);
     }

@@ -28,7 +28,7 @@ impl Membership {
     }
 
     /// Asks those who did not say yet what they remember of this node's folder.
-    pub(crate) fn ask_for_folder(&mut self, now: Tick, out: &mut Outbox) {
+    pub(crate) fn ask_for_directory(&mut self, now: Tick, out: &mut Outbox) {
         let unheard: Vec<NodeId> =
             self.peers.iter().map(|(node, _)| *node).filter(|node| self.own.is_unheard(node)).collect();
         for node in unheard.into_iter().take(GREETING_BURST) {
@@ -37,11 +37,11 @@ impl Membership {
     }
 
     /// Judges this node's own folder by what is known now.
-    pub(crate) fn judge_folder(&mut self, now: Tick, out: &mut Outbox) {
+    pub(crate) fn judge_directory(&mut self, now: Tick, out: &mut Outbox) {
         if self.own.is_undecided() && !self.ring.cell.removed {
             let others = self.others();
             if let Some(trust) = self.own.judge(now, others.as_deref()) {
-                out.publish(Fact::FolderJudged(trust));
+                out.publish(Fact::DirectoryJudged(trust));
             }
         }
     }

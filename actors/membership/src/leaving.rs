@@ -5,15 +5,15 @@
 
 use crate::membership::Membership;
 use crate::ring_keeper::Then;
-use anser_machine::{DiskRequest, FolderTrust, HintedTrees, Outbox, SlotName};
+use anser_machine::{DirectoryTrust, DiskRequest, HintedTrees, Outbox, SlotName};
 use anser_model::ring::{MemberState, Record};
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::gossip::Gossip;
 use anser_proto::{Capability, Tick, Version};
 
 impl Membership {
     /// A shard holds this for others, by the record of a step.
-    pub(crate) fn on_hints(&mut self, shard: u32, trees: &HintedTrees, step: Step) {
+    pub(crate) fn on_hints(&mut self, shard: u32, trees: &HintedTrees, step: RingVersion) {
         self.hinted.insert(shard, (trees.is_empty(), step));
     }
 
@@ -21,7 +21,7 @@ impl Membership {
     pub(crate) fn holds_nothing(&self, record: &Record) -> bool {
         let is_leaving = record.entry(&self.me()).is_some_and(|entry| entry.state == MemberState::Leaving);
         let shards = usize::try_from(self.config.shards).unwrap_or(usize::MAX);
-        let is_empty = |(is_empty, step): &(bool, Step)| *is_empty && *step == record.step;
+        let is_empty = |(is_empty, step): &(bool, RingVersion)| *is_empty && *step == record.step;
         is_leaving
             && record.goal.is_none()
             && self.hinted.len() >= shards
@@ -50,7 +50,7 @@ impl Membership {
     }
 
     /// Whether it was, by what this node knows; none of its words count any more.
-    pub(crate) fn told_removed(&self) -> Option<FolderTrust> {
-        self.ring.cell.removed.then_some(FolderTrust::Removed)
+    pub(crate) fn told_removed(&self) -> Option<DirectoryTrust> {
+        self.ring.cell.removed.then_some(DirectoryTrust::Removed)
     }
 }

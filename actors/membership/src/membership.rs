@@ -8,8 +8,8 @@ use crate::claim::Claim;
 use crate::clocks::ClockTable;
 use crate::config::Config;
 use crate::detector::{Detector, LATE_MS};
+use crate::directories::{Directories, Other, OwnDirectory};
 use crate::first_record::FirstRecord;
-use crate::folders::{Folders, Other, OwnFolder};
 use crate::founding::Founding;
 use crate::moving::Moving;
 use crate::peers::PeerTable;
@@ -25,7 +25,7 @@ use alloc::vec::Vec;
 use anser_machine::{
     CopiesSummary, DiskRequest, Event, Fact, Feedback, Machine, Now, Outbox, Random, SlotName,
 };
-use anser_model::{FolderId, NodeId, Step};
+use anser_model::{DirectoryId, NodeId, RingVersion};
 use anser_proto::admin::AdminRequest;
 use anser_proto::client::ClientRequest;
 use anser_proto::gossip::PeerState;
@@ -74,14 +74,14 @@ pub struct Membership {
     pub(crate) proposing: Proposing,
     pub(crate) moving: Moving,
     /// This node's data folder, as the others remember it, and theirs.
-    pub(crate) own: OwnFolder,
-    pub(crate) folders: Folders,
+    pub(crate) own: OwnDirectory,
+    pub(crate) directories: Directories,
     /// How this node's copies are, by shard.
     pub(crate) copies: BTreeMap<u32, Arc<CopiesSummary>>,
     /// How many bytes of keys and values each shard's tables hold.
     pub(crate) stored: BTreeMap<u32, u64>,
     /// By shard, whether it holds nothing for others, and by the record of which step.
-    pub(crate) hinted: BTreeMap<u32, (bool, Step)>,
+    pub(crate) hinted: BTreeMap<u32, (bool, RingVersion)>,
     pub(crate) versions: Versions,
     pub(crate) absences: Absences,
     pub(crate) clocks: ClockTable,
@@ -97,8 +97,8 @@ impl Membership {
     pub fn new(config: Config) -> Membership {
         Membership {
             random: Random::new(config.random_seed),
-            own: OwnFolder::new(config.member.folder, config.shards),
-            folders: Folders::default(),
+            own: OwnDirectory::new(config.member.directory, config.shards),
+            directories: Directories::default(),
             copies: BTreeMap::new(),
             absences: Absences::new(),
             hinted: BTreeMap::new(),
@@ -150,7 +150,7 @@ impl Membership {
     /// The next operation of this machine.
     pub(crate) fn next_op(&mut self) -> OpId {
         self.seq += 1;
-        OpId { life: self.config.life, seq: self.seq }
+        OpId { generation: self.config.generation, seq: self.seq }
     }
 
     /// Sends something, at this node's step.
@@ -262,7 +262,7 @@ impl Membership {
         let incarnation = incarnation.as_deref().and_then(|bytes| decode_incarnation(bytes).ok());
         // So does what is remembered of folders: an old copy is then recognised by others only.
         let peers = peers.as_deref().and_then(|bytes| decode_peers(bytes).ok()).unwrap_or_default();
-        self.folders = Folders::restored(peers.folders);
+        self.directories = Directories::restored(peers.directories);
         self.phase = Phase::Loaded;
         self.claim = Claim::restored(incarnation);
         self.ring = ring;
@@ -273,7 +273,7 @@ impl Membership {
             out.publish(Fact::RingAdopted(record.clone()));
         }
         if let Some(removed) = self.told_removed() {
-            out.publish(Fact::FolderJudged(removed));
+            out.publish(Fact::DirectoryJudged(removed));
         }
         for (node, address) in peers.addresses {
             self.learn_address(now, node, address);
@@ -323,8 +323,8 @@ impl Membership {
     }
 
     /// What this node will remember of a peer's folder after a crash: which one, and how many records it held.
-    pub fn remembers(&self, node: &NodeId) -> Option<(FolderId, u64)> {
-        self.folders.durable(node).map(|known| (known.folder, known.records))
+    pub fn remembers(&self, node: &NodeId) -> Option<(DirectoryId, u64)> {
+        self.directories.durable(node).map(|known| (known.directory, known.records))
     }
 
     /// Writes the address book, with some addresses more, and what is remembered of folders.
@@ -334,7 +334,7 @@ impl Membership {
         let unknown = more.iter().filter(|(node, _)| !known.contains(node));
         addresses.extend(unknown.copied().collect::<Vec<_>>());
         self.founding.peers_saves += 1;
-        let kept = KeptPeers { addresses, folders: self.folders.begin_save() };
+        let kept = KeptPeers { addresses, directories: self.directories.begin_save() };
         out.disk(DiskRequest::Save { slot: SlotName::Peers, bytes: encode_peers(&kept) });
     }
 
@@ -365,7 +365,7 @@ impl Membership {
             let bytes = encode_incarnation(incarnation);
             out.disk(DiskRequest::Save { slot: SlotName::Incarnation, bytes });
         }
-        self.judge_folder(now, out);
+        self.judge_directory(now, out);
         self.conclude(out);
         self.claim_seat(now, out);
         self.answer_spread(now, out);
@@ -409,12 +409,12 @@ impl Machine for Membership {
             }
             Event::Fact(Fact::HintsChanged { shard, trees, step }) => self.on_hints(shard, &trees, step),
             Event::Fact(Fact::CopiesChanged { shard, copies }) => {
-                self.own.refills(shard, copies.joining.len());
+                self.own.rebuilds(shard, copies.joining.len());
                 self.copies.insert(shard, copies);
             }
             Event::Fact(
                 Fact::RingAdopted(_)
-                | Fact::FolderJudged(_)
+                | Fact::DirectoryJudged(_)
                 | Fact::PeersChanged(_)
                 | Fact::ShardChanged { .. }
                 | Fact::RootsChanged { .. }

@@ -10,7 +10,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::Outbox;
 use anser_model::ring::{MemberState, Move, Progress, Record};
-use anser_model::{Member, NodeId, Step};
+use anser_model::{Member, NodeId, RingVersion};
 use anser_proto::gossip::Gossip;
 use anser_proto::{Tick, Version};
 
@@ -24,7 +24,7 @@ const REST_MS: u64 = 5_000;
 /// How far the moves of a record are, by their places in its list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Told {
-    step: Step,
+    step: RingVersion,
     filled: Vec<u16>,
     hopeless: Vec<u16>,
 }
@@ -41,17 +41,17 @@ pub(crate) struct Moving {
     proposes_at: Option<Tick>,
     rests: BTreeMap<NodeId, Tick>,
     /// Members that are to leave and hold nothing any more, by the record of a step.
-    farewells: BTreeMap<NodeId, Step>,
+    farewells: BTreeMap<NodeId, RingVersion>,
 }
 
 impl Moving {
     /// A member that is to leave holds nothing any more, by the record of this step.
-    pub fn hear_farewell(&mut self, member: NodeId, step: Step) {
+    pub fn hear_farewell(&mut self, member: NodeId, step: RingVersion) {
         self.farewells.insert(member, step);
     }
 
     /// A member says how far its part is.
-    pub fn hear(&mut self, member: NodeId, step: Step, filled: Vec<u16>, hopeless: Vec<u16>) {
+    pub fn hear(&mut self, member: NodeId, step: RingVersion, filled: Vec<u16>, hopeless: Vec<u16>) {
         self.told.insert(member, Told { step, filled, hopeless });
     }
 
@@ -61,7 +61,7 @@ impl Moving {
     }
 
     /// What a member said of a move of this record.
-    fn progress(&self, member: &NodeId, step: Step, place: usize) -> Progress {
+    fn progress(&self, member: &NodeId, step: RingVersion, place: usize) -> Progress {
         let Some(told) = self.told.get(member).filter(|told| told.step == step) else {
             return Progress::UnderWay;
         };

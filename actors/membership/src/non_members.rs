@@ -10,7 +10,7 @@ use crate::membership::Membership;
 use alloc::vec;
 use anser_machine::Outbox;
 use anser_model::ring::Record;
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::gossip::Gossip;
 use anser_proto::{Address, OpId, Tick};
 
@@ -29,7 +29,7 @@ impl Membership {
         &mut self,
         now: Tick,
         (from, op): (Address, OpId),
-        step: Step,
+        step: RingVersion,
         gossip: Gossip,
         out: &mut Outbox,
     ) {

@@ -37,7 +37,7 @@ impl Membership {
         if !self.detector.begin(seq, probe) {
             return;
         }
-        let op = OpId { life: self.config.life, seq };
+        let op = OpId { generation: self.config.generation, seq };
         for node in self.draw(INDIRECT_PROBES, |state| state == PeerState::Alive, Some(target)) {
             let rumours = self.rumours_for(&node);
             let to = Address { node, role: Role::Membership, slot: 0 };

@@ -10,7 +10,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Outbox, SlotName};
 use anser_model::ring::{Change, ChangeId, Electorate, Record};
-use anser_model::{Member, NodeId, Step};
+use anser_model::{Member, NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, NotChanged, required_version};
 use anser_proto::gossip::{Ballot, Gossip, PeerState};
 use anser_proto::{Address, Body, Refusal, Role, Tick, Version};
@@ -77,14 +77,14 @@ pub(crate) struct Proposing {
     /// No ballot begins before.
     not_before: Tick,
     /// Who waits until all know a step, and until when.
-    spreading: Vec<(Asker, Step, Tick)>,
+    spreading: Vec<(Asker, RingVersion, Tick)>,
     /// The step that each member said last.
-    steps: BTreeMap<NodeId, Step>,
+    steps: BTreeMap<NodeId, RingVersion>,
 }
 
 impl Proposing {
     /// A member is at this step.
-    pub fn hear_step(&mut self, node: NodeId, step: Step) {
+    pub fn hear_step(&mut self, node: NodeId, step: RingVersion) {
         self.steps.insert(node, step);
     }
 
@@ -205,7 +205,7 @@ impl Membership {
         let Some(record) = self.ring.newest().filter(|_| self.ring.cell.accepted.is_some()) else {
             return false;
         };
-        let is_there = |voter: &&Member| **voter == self.config.member || self.folders.is_present(voter);
+        let is_there = |voter: &&Member| **voter == self.config.member || self.directories.is_present(voter);
         record.voters.iter().filter(is_there).count() > record.voters.len() / 2
     }
 
@@ -234,7 +234,7 @@ impl Membership {
     pub(crate) fn on_vote(
         &mut self,
         now: Tick,
-        (voter, step): (NodeId, Step),
+        (voter, step): (NodeId, RingVersion),
         vote: Gossip,
         out: &mut Outbox,
     ) {
@@ -379,7 +379,7 @@ impl Membership {
     }
 
     /// Somebody's change is there: it hears so once all who seem alive know.
-    fn spread(&mut self, now: Tick, wish: Wish, step: Step) {
+    fn spread(&mut self, now: Tick, wish: Wish, step: RingVersion) {
         if let Some(asker) = wish.asker {
             self.proposing.spreading.push((asker, step, now.plus_ms(SPREAD_MS).min(patient_until(asker.2))));
         }
@@ -450,7 +450,7 @@ impl Membership {
 
     /// Sends a record that is in force to all members.
     pub(crate) fn tell_record(&mut self, now: Tick, out: &mut Outbox) {
-        let Some(newest) = self.ring.after(Step(0)) else { return };
+        let Some(newest) = self.ring.after(RingVersion(0)) else { return };
         let others: Vec<NodeId> = self.peers.iter().map(|(node, _)| *node).collect();
         for node in others {
             let to = Address { node, role: Role::Membership, slot: 0 };

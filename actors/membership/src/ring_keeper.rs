@@ -8,7 +8,7 @@ use crate::slots::{BadSlot, KeptRing, decode_ring, encode_ring};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use anser_model::ring::{Record, Replicas};
-use anser_model::{NodeId, PartitionId, Step};
+use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::gossip::Gossip;
 use anser_proto::{Address, OpId, Tick};
 use bytes::Bytes;
@@ -126,7 +126,7 @@ impl RingKeeper {
     }
 
     /// The step that this node is at; 0 without a record.
-    pub fn step(&self) -> Step {
+    pub fn step(&self) -> RingVersion {
         self.newest().map(|record| record.step).unwrap_or_default()
     }
 
@@ -145,7 +145,8 @@ impl RingKeeper {
         if self.saves.len() >= SAVES_MAX {
             return None;
         }
-        let genesis = self.cell.genesis.clone().or_else(|| (record.step == Step(1)).then(|| bytes.clone()));
+        let genesis =
+            self.cell.genesis.clone().or_else(|| (record.step == RingVersion(1)).then(|| bytes.clone()));
         let removed = self.cell.removed;
         self.cell = KeptRing { genesis, newest: Some(bytes), removed, ..KeptRing::default() };
         let record = Arc::new(record);
@@ -172,7 +173,7 @@ impl RingKeeper {
     }
 
     /// Whether to pull records from somebody at this step now; counts it as done.
-    pub fn should_pull(&mut self, step: Step, now: Tick) -> bool {
+    pub fn should_pull(&mut self, step: RingVersion, now: Tick) -> bool {
         let due = step > self.step() && !self.is_saving() && now >= self.pull_after;
         if due {
             self.pull_after = now.plus_ms(PULL_GAP_MS);
@@ -181,7 +182,7 @@ impl RingKeeper {
     }
 
     /// The newest record, encoded, if it is after a step.
-    pub fn after(&self, have: Step) -> Option<Bytes> {
+    pub fn after(&self, have: RingVersion) -> Option<Bytes> {
         self.newest.as_ref().filter(|(record, _)| record.step > have).map(|(_, bytes)| bytes.clone())
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Keeps: reading is total, in memory bounded by the input's length.
 
-use crate::folders::Remembered;
+use crate::directories::Remembered;
 use alloc::vec::Vec;
 use anser_model::NodeId;
 use anser_proto::gossip::Ballot;
@@ -76,7 +76,7 @@ pub(crate) struct KeptPeers {
     /// Where they listen.
     pub addresses: Vec<(NodeId, SocketAddr)>,
     /// How far their folders were.
-    pub folders: Vec<(NodeId, Remembered)>,
+    pub directories: Vec<(NodeId, Remembered)>,
 }
 
 /// What is kept of peers.
@@ -121,8 +121,8 @@ impl KeptRing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::folders::Folders;
-    use anser_model::FolderId;
+    use crate::directories::Directories;
+    use anser_model::DirectoryId;
     use anser_proto::gossip::{Mark, Trust};
 
     #[test]
@@ -141,16 +141,16 @@ mod tests {
         assert_eq!(encode_incarnation(300)[..], [2, 0xac, 2]);
         assert_eq!(decode_incarnation(&encode_incarnation(300)), Ok(300));
 
-        let mut folders = Folders::default();
-        for (folder, records) in [(3, 9), (4, 300)] {
-            let mark = Mark { folder: FolderId([folder; 16]), records, trust: Trust::Sound };
-            folders.hear(NodeId([7; 16]), &mark);
+        let mut directories = Directories::default();
+        for (directory, records) in [(3, 9), (4, 300)] {
+            let mark = Mark { directory: DirectoryId([directory; 16]), records, trust: Trust::Sound };
+            directories.hear(NodeId([7; 16]), &mark);
         }
         let addresses = [(NodeId([7; 16]), "127.0.0.1:4100".parse().unwrap())].to_vec();
-        let peers = KeptPeers { addresses, folders: folders.begin_save() };
+        let peers = KeptPeers { addresses, directories: directories.begin_save() };
         let address = [&[1][..], &[7; 16], &[0, 127, 0, 0, 1, 0x84, 0x20]].concat();
-        let folder = [&[1][..], &[7; 16], &[4; 16], &[0xac, 2, 1], &[3; 16]].concat();
-        assert_eq!(encode_peers(&peers)[..], [&[2][..], &address, &folder].concat());
+        let directory = [&[1][..], &[7; 16], &[4; 16], &[0xac, 2, 1], &[3; 16]].concat();
+        assert_eq!(encode_peers(&peers)[..], [&[2][..], &address, &directory].concat());
         assert_eq!(decode_peers(&encode_peers(&peers)), Ok(peers));
     }
 

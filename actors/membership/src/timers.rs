@@ -4,7 +4,7 @@
 
 use crate::config::Probing;
 use crate::detector::Stage;
-use crate::folders::ASK_GAP_MS;
+use crate::directories::ASK_GAP_MS;
 use crate::membership::Membership;
 use alloc::vec::Vec;
 use anser_machine::Outbox;
@@ -67,7 +67,7 @@ impl Membership {
         } else if timers.gossip.is_none() {
             timers.gossip = Some(now.max(timers.gossip_after));
         }
-        let unsaved = self.peers.addresses_changed() || self.folders.changed();
+        let unsaved = self.peers.addresses_changed() || self.directories.changed();
         if unsaved && timers.save_peers.is_none() && !self.disk_failed {
             timers.save_peers = Some(now.plus_ms(SAVE_DELAY_MS).max(timers.save_after));
         }
@@ -142,7 +142,7 @@ impl Membership {
         }
         if self.timers.ask.is_some_and(|at| now >= at) {
             self.timers.ask = Some(now.plus_ms(ASK_GAP_MS));
-            self.ask_for_folder(now, out);
+            self.ask_for_directory(now, out);
         }
         self.run_versions(now, out);
         self.run_proposals(now, out);

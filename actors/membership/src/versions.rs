@@ -9,7 +9,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Fact, Outbox};
 use anser_model::ring::Record;
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::gossip::PeerState;
 use anser_proto::{Tick, Version};
 
@@ -79,7 +79,7 @@ impl Versions {
         let heard = members().map(spoken).min();
         let told = members().filter_map(|node| self.told.get(&node).copied()).max();
         // There is none after the first before all members speak that.
-        let implied = if record.step > Step(1) { COMPARES } else { Version::ONE };
+        let implied = if record.step > RingVersion(1) { COMPARES } else { Version::ONE };
         let concluded = heard.max(told).unwrap_or(Version::ONE).max(implied).min(self.own);
         (concluded > self.cluster).then_some(concluded)
     }

@@ -7,7 +7,7 @@
 use crate::membership::Membership;
 use crate::ring_keeper::Then;
 use anser_machine::{DiskRequest, Outbox, SlotName};
-use anser_model::Step;
+use anser_model::RingVersion;
 use anser_model::ring::Record;
 use anser_proto::gossip::{Ballot, Gossip};
 use anser_proto::{Address, OpId, Tick};
@@ -19,7 +19,7 @@ impl Membership {
         &mut self,
         now: Tick,
         (from, op): (Address, OpId),
-        step: Step,
+        step: RingVersion,
         ballot: Ballot,
         out: &mut Outbox,
     ) {
@@ -51,10 +51,10 @@ impl Membership {
     }
 
     /// Whether this node has a vote on a step. Who asks about an old one is told the newest record.
-    fn votes_on(&self, now: Tick, (from, op): (Address, OpId), step: Step, out: &mut Outbox) -> bool {
+    fn votes_on(&self, now: Tick, (from, op): (Address, OpId), step: RingVersion, out: &mut Outbox) -> bool {
         let Some(latest) = self.ring.latest() else { return false };
         if step <= latest.step {
-            self.push_ring(now, from, op, Step(step.0.saturating_sub(1)), out);
+            self.push_ring(now, from, op, RingVersion(step.0.saturating_sub(1)), out);
             return false;
         }
         // On another reign every member has a vote, whichever folder it runs with: it takes all of them.

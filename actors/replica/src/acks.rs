@@ -6,7 +6,7 @@ use crate::operation::Asker;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::Outbox;
-use anser_model::Step;
+use anser_model::RingVersion;
 use anser_proto::Address;
 use anser_proto::replicate::{DURABLE_ALL_MAX, ReplicaReply};
 
@@ -14,7 +14,7 @@ use anser_proto::replicate::{DURABLE_ALL_MAX, ReplicaReply};
 #[derive(Debug, Default)]
 pub(crate) struct Acks {
     /// By asker, its life, and the step at which the writes were handled.
-    gathered: BTreeMap<(Address, u32, Step), Gathered>,
+    gathered: BTreeMap<(Address, u32, RingVersion), Gathered>,
 }
 
 #[derive(Debug)]
@@ -27,7 +27,7 @@ struct Gathered {
 impl Acks {
     /// One more write is durable.
     pub fn add(&mut self, asker: Asker, out: &mut Outbox) {
-        let group = (asker.from, asker.op.life, asker.step);
+        let group = (asker.from, asker.op.generation, asker.step);
         let gathered = self.gathered.entry(group).or_insert(Gathered { asker, seqs: Vec::new() });
         gathered.seqs.push(asker.op.seq);
         gathered.asker.deadline = gathered.asker.deadline.max(asker.deadline);

@@ -6,7 +6,7 @@
 use crate::fences::Fence;
 use crate::holdings::Holdings;
 use crate::operation::{Asker, Operation, Task};
-use anser_model::{KeyspaceId, NodeId, PartitionId, Round, Step};
+use anser_model::{GcGeneration, KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_proto::{Refusal, Role};
 use core::cmp::Ordering;
 
@@ -33,7 +33,7 @@ pub(crate) fn admit(
     if !held || holdings.partition_of(place.keyspace, &operation.key) != place.partition {
         return Err(Refusal::NotServing);
     }
-    check_round(place.round, fence)
+    check_round(place.gc_generation, fence)
 }
 
 /// Decides on what another copy of a partition wants to see, at one that serves: of one keyspace or, to be refilled, of all. What is held
@@ -41,7 +41,7 @@ pub(crate) fn admit(
 pub(crate) fn admit_reader(
     asker: &Asker,
     (partition, keyspace, for_others): (PartitionId, Option<KeyspaceId>, bool),
-    round: Round,
+    gc_generation: GcGeneration,
     holdings: &Holdings,
     fence: Option<Fence>,
 ) -> Result<(), Refusal> {
@@ -65,11 +65,11 @@ pub(crate) fn admit_reader(
     if !holds {
         return Err(Refusal::NotServing);
     }
-    check_round(round, fence)
+    check_round(gc_generation, fence)
 }
 
 /// Whether somebody asks at the data's own epoch; none for a keyspace that this copy knows nothing of.
-fn check_asker(asker: &Asker, epoch: Option<Step>, holdings: &Holdings) -> Result<(), Refusal> {
+fn check_asker(asker: &Asker, epoch: Option<RingVersion>, holdings: &Holdings) -> Result<(), Refusal> {
     let own = holdings.step();
     match epoch.map(|epoch| asker.step.cmp(&epoch)) {
         Some(Ordering::Less) => Err(Refusal::StaleStep(own)),
@@ -82,10 +82,10 @@ fn check_asker(asker: &Asker, epoch: Option<Step>, holdings: &Holdings) -> Resul
 }
 
 /// Whether somebody asks in this shard's round at least. (It has followed a later one by now.)
-fn check_round(asked: Round, fence: Option<Fence>) -> Result<(), Refusal> {
+fn check_round(asked: GcGeneration, fence: Option<Fence>) -> Result<(), Refusal> {
     match fence {
         None => Err(Refusal::NotServing),
-        Some(fence) if asked < fence.round => Err(Refusal::StaleRound(fence.round)),
+        Some(fence) if asked < fence.gc_generation => Err(Refusal::StaleGcGeneration(fence.gc_generation)),
         Some(_) => Ok(()),
     }
 }

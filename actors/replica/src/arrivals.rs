@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use anser_model::level::Site;
 use anser_model::merkle::TreeId;
 use anser_model::ring::{Replicas, intersects_majorities};
-use anser_model::{NodeId, PartitionId, Step};
+use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::Tick;
 
 /// Most trees of a shard that are read for this at once: requests come first. After each page, and each tree, it rests so many times as long
@@ -33,7 +33,7 @@ const MARK: u64 = 1 << 61;
 /// One of them.
 #[derive(Debug)]
 struct Arrival {
-    epoch: Step,
+    epoch: RingVersion,
     since: Tick,
     /// What was read whole, and of whom.
     read: BTreeSet<(NodeId, TreeId)>,
@@ -226,7 +226,7 @@ mod tests {
         Arriving {
             partition,
             profile: Replicas::PerDc(3),
-            epoch: Step(epoch),
+            epoch: RingVersion(epoch),
             row: row.iter().map(|(n, name)| Site { node: node(*n), dc: dc(name) }).collect(),
             leaves: leaves.map(node),
             removed: Vec::new(),

@@ -7,7 +7,7 @@
 use crate::operation::Asker;
 use alloc::vec::Vec;
 use anser_model::merkle::{Tree, TreeId, WAY, short};
-use anser_model::{Key, NodeId, Round};
+use anser_model::{GcGeneration, Key, NodeId};
 use anser_proto::replicate::{NODES_MAX, PageEntry, ReplicaReply};
 use anser_proto::sync::KeyRange;
 use anser_proto::{Body, Refusal, Tick};
@@ -94,7 +94,7 @@ pub(crate) struct CatchUp {
     pub keys: u64,
     pub bytes: u64,
     /// The round that the other's last answer was asked for in: what it shows was not read before.
-    pub round: Round,
+    pub gc_generation: GcGeneration,
     level: u8,
     /// Nodes of the level that differ, and of the one below it.
     frontier: Vec<u32>,
@@ -120,7 +120,7 @@ impl CatchUp {
             tree,
             keys: 0,
             bytes: 0,
-            round: Round(0),
+            gc_generation: GcGeneration(0),
             level: 0,
             frontier: alloc::vec![0],
             below: Vec::new(),
@@ -305,11 +305,11 @@ impl CatchingUp {
     }
 
     /// Marks a page as in transit, if it is awaited. Returns the GC generation of its request, and its timeout.
-    pub fn page_in_transit(&mut self, source: NodeId, seq: u64) -> Option<(Round, &mut Tick)> {
+    pub fn page_in_transit(&mut self, source: NodeId, seq: u64) -> Option<(GcGeneration, &mut Tick)> {
         let catch_up =
             self.active.iter_mut().find(|catch_up| (catch_up.with, catch_up.seq) == (source, seq))?;
         catch_up.in_transit = true;
-        Some((catch_up.round, &mut catch_up.until))
+        Some((catch_up.gc_generation, &mut catch_up.until))
     }
 
     /// Whether a slow page of this tree is in transit. A second repair of the tree would fetch the same keys again.

@@ -1,6 +1,6 @@
 //! What a shard's machine is built with: who it is, and the bounds of all that it holds.
 
-use anser_model::{Life, Member};
+use anser_model::{InstanceId, Member};
 
 /// Most requests waiting for a sync or a block, unless configured.
 const PENDING_MAX: usize = 16 * 1024;
@@ -23,10 +23,10 @@ pub struct ReplicaConfig {
     /// How many shards the node has; at least 1.
     pub shards: u32,
     /// How often the machine was rebuilt: answers to a predecessor's fetches are told apart by it.
-    pub life: u32,
+    pub generation: u32,
     /// The copies' Life, drawn at random for each shard, at every process start *and* every rebuild: dots are unique because
     /// no two machines ever share one.
-    pub copy_life: Life,
+    pub instance_id: InstanceId,
     /// The bounds.
     pub limits: Limits,
 }

@@ -12,7 +12,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{CopiesSummary, DiskRequest, Group, Outbox, SlotName};
 use anser_model::merkle::TreeId;
-use anser_model::{FolderId, PartitionId};
+use anser_model::{DirectoryId, PartitionId};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ const FORMAT_UNFENCED: u8 = 1;
 /// The cell's content.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Content {
-    seat: Option<FolderId>,
+    seat: Option<DirectoryId>,
     joining: BTreeSet<PartitionId>,
     wiping: BTreeSet<Group>,
 }
@@ -66,7 +66,7 @@ pub(crate) struct Copies {
     /// The save that makes it durable, 0 for one before the start; none if that is to be begun.
     fence_save: Option<u64>,
     /// The folder of the ring's record that these copies stand in for; none before there was a record.
-    seat: Option<FolderId>,
+    seat: Option<DirectoryId>,
     /// Whether this data directory replaces a lost one. A node that just joined has no fence either, but has lost nothing.
     replaces_lost_directory: bool,
     /// Those that answer nothing.
@@ -140,7 +140,7 @@ impl Copies {
     /// The ring's record gives these partitions to the node's folder `ring`; this one is `own`. If it is another, nothing that was
     /// promised for it is here; unless this one stands in for another already: a node has one folder after the other, so its copies were
     /// refilled when all that the ring may name were gone.
-    pub fn fill(&mut self, own: FolderId, ring: FolderId, held: impl Iterator<Item = PartitionId>) {
+    pub fn fill(&mut self, own: DirectoryId, ring: DirectoryId, held: impl Iterator<Item = PartitionId>) {
         let stands_in = self.seat.is_some_and(|seat| seat != own);
         self.replaces_lost_directory |= stands_in || own != ring;
         if self.seat.replace(ring) != Some(ring) && own != ring && !stands_in {
@@ -199,7 +199,7 @@ impl Copies {
     }
 
     /// Whether a partition is to be refilled.
-    pub fn is_to_be_refilled(&self, partition: PartitionId) -> bool {
+    pub fn is_to_be_rebuilt(&self, partition: PartitionId) -> bool {
         self.joining.contains(&partition) && !self.finished.contains_key(&partition)
     }
 

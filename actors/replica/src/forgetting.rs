@@ -7,7 +7,7 @@
 use crate::operation::Asker;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
-use anser_model::{Hlc, Key, KeyState, KeyspaceId, NodeId, PartitionId, Round};
+use anser_model::{GcGeneration, Hlc, Key, KeyState, KeyspaceId, NodeId, PartitionId};
 use anser_proto::{OpId, Tick};
 use bytes::Bytes;
 
@@ -57,7 +57,7 @@ pub(crate) enum Heard {
     /// Others are waited for.
     Nothing,
     /// This copy's state of a key was read, in a round.
-    Read { seq: u64, grave: Grave, state: Bytes, round: Round },
+    Read { seq: u64, grave: Grave, state: Bytes, gc_generation: GcGeneration },
 }
 
 /// What is done in a run.
@@ -66,7 +66,7 @@ pub(crate) enum Work {
     /// All replicas are to hold what was deleted by then.
     Hold(Hlc),
     /// They are to forget it.
-    Forget(Round),
+    Forget(GcGeneration),
 }
 
 /// See the module.
@@ -107,10 +107,10 @@ impl Forgetting {
 
     /// Goes on to forget what is held. Who waited for something else is given.
     #[must_use]
-    pub fn forget(&mut self, asker: Asker, round: Round) -> Option<Asker> {
+    pub fn forget(&mut self, asker: Asker, gc_generation: GcGeneration) -> Option<Asker> {
         let before = self.asker.take().map(|(asker, _)| asker);
         self.waiting = core::mem::take(&mut self.held).into();
-        (self.asker, self.done) = (Some((asker, Work::Forget(round))), 0);
+        (self.asker, self.done) = (Some((asker, Work::Forget(gc_generation))), 0);
         self.active.clear();
         before
     }
@@ -154,10 +154,10 @@ impl Forgetting {
     }
 
     /// This copy's state of a key came.
-    pub fn read(&mut self, op: OpId, state: Bytes, round: Round) -> Heard {
+    pub fn read(&mut self, op: OpId, state: Bytes, gc_generation: GcGeneration) -> Heard {
         match self.active.get(&op.seq) {
             Some(Active { grave, stage: Stage::Reading, .. }) => {
-                Heard::Read { seq: op.seq, grave: grave.clone(), state, round }
+                Heard::Read { seq: op.seq, grave: grave.clone(), state, gc_generation }
             }
             Some(_) | None => Heard::Nothing,
         }
@@ -222,13 +222,13 @@ mod tests {
     use crate::tests::{KEYSPACE, key, member};
     use alloc::vec;
     use anser_model::state::{Body, Seen, Write};
-    use anser_model::{Actor, Life, Rid, Step};
+    use anser_model::{DotAuthor, InstanceId, RequestId, RingVersion};
     use anser_proto::{Address, Role};
 
     fn asker() -> Asker {
         let own = Address { node: member(1).node, role: Role::Replica, slot: 0 };
-        let op = OpId { life: 1, seq: 1 };
-        Asker { from: own, to: own, op, step: Step(1), deadline: Tick(0), partition: PartitionId(0) }
+        let op = OpId { generation: 1, seq: 1 };
+        Asker { from: own, to: own, op, step: RingVersion(1), deadline: Tick(0), partition: PartitionId(0) }
     }
 
     fn grave(name: &str, replicas: &[u8]) -> Grave {
@@ -247,7 +247,7 @@ mod tests {
         assert!([third, second, me].into_iter().all(|node| run.answered(seq, node, me).is_none()));
         assert_eq!(run.take_end().map(|(_, _, keys)| keys), Some(1));
 
-        assert!(run.forget(asker(), Round(1)).is_none());
+        assert!(run.forget(asker(), GcGeneration(1)).is_none());
         let (seq, _, held) = run.next(Tick(0)).unwrap();
         run.sent(seq, held);
         assert_eq!(run.answered(seq, second, me), None);
@@ -264,12 +264,12 @@ mod tests {
         assert!(
             run.hold(asker(), Hlc(1), vec![grave("a", &[1]), grave("b", &[1]), grave("c", &[1])]).is_none()
         );
-        let rid = Rid { writer: 1, seq: 1 };
+        let rid = RequestId { writer: 1, seq: 1 };
         let value = Body::Value(vec![0; RUN_BYTES_MAX / 2].into());
         let write =
             Write { rid, issued: Hlc(1), expires: Some(1), body: value, seen: Seen::Nothing, retry: false };
         let mut state = KeyState::default();
-        state.mint(Actor { node: member(1).node, life: Life(1) }, 1, &write).unwrap();
+        state.mint(DotAuthor { node: member(1).node, instance: InstanceId(1) }, 1, &write).unwrap();
         for _ in 0..2 {
             let (seq, ..) = run.next(Tick(0)).unwrap();
             run.sent(seq, state.encode());
@@ -277,7 +277,7 @@ mod tests {
         }
         assert!(run.next(Tick(0)).is_none(), "the third one waits for a later run");
         assert_eq!(run.take_end().map(|(_, _, keys)| keys), Some(2));
-        assert!(run.forget(asker(), Round(1)).is_none());
+        assert!(run.forget(asker(), GcGeneration(1)).is_none());
         let (_, _, left) = run.next(Tick(0)).unwrap();
         let left = KeyState::decode(&left).unwrap();
         assert_eq!(left, state.without_values(), "which versions they are is enough");

@@ -8,7 +8,7 @@
 use crate::operation::Asker;
 use alloc::collections::BTreeSet;
 use anser_machine::{HintedTrees, Lsn};
-use anser_model::Round;
+use anser_model::GcGeneration;
 use anser_model::merkle::TreeId;
 use anser_proto::Tick;
 
@@ -25,7 +25,7 @@ pub(crate) struct Hinted {
     /// Whether something was minted in one of them, under the shard's present Life.
     minted: bool,
     /// The round in which something was held last that is gone by now.
-    held_in: Option<Round>,
+    held_in: Option<GcGeneration>,
     /// When it was told last what is held, and whether it has changed since. Nothing was told at first.
     told_at: Option<Tick>,
     is_told: bool,
@@ -79,18 +79,18 @@ impl Hinted {
     }
 
     /// Trees are gone for good, in this round: who is to hear of it.
-    pub fn dropped(&mut self, trees: &BTreeSet<TreeId>, round: Round) -> Option<Asker> {
+    pub fn dropped(&mut self, trees: &BTreeSet<TreeId>, gc_generation: GcGeneration) -> Option<Asker> {
         if self.dropping.is_empty() || self.dropping != *trees {
             return None;
         }
         self.dropping.clear();
-        self.held_in = Some(round);
+        self.held_in = Some(gc_generation);
         self.asker.take()
     }
 
     /// Whether anything was held in a round or a later one.
-    pub fn held_since(&self, round: Round) -> bool {
-        !self.trees.is_empty() || !self.dropping.is_empty() || self.held_in >= Some(round)
+    pub fn held_since(&self, gc_generation: GcGeneration) -> bool {
+        !self.trees.is_empty() || !self.dropping.is_empty() || self.held_in >= Some(gc_generation)
     }
 
     /// When it is to be told what is held.

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use anser_model::level::Site;
 use anser_model::merkle::TreeId;
 use anser_model::ring::{DcName, Durability, Keyspace, MemberState, Move, QuorumKind, Record, Replicas};
-use anser_model::{FolderId, Key, KeyspaceId, NodeId, PartitionId, Step};
+use anser_model::{DirectoryId, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_storage::StoreKey;
 
 /// A ring record, as one shard sees it. Computed once per record, so that a request costs a look-up.
@@ -37,7 +37,7 @@ pub(crate) struct Arriving {
     pub partition: PartitionId,
     pub profile: Replicas,
     /// That of all of its keys.
-    pub epoch: Step,
+    pub epoch: RingVersion,
     /// Its replicas, as long as the copy moves.
     pub row: Vec<Site>,
     /// Who gives a copy up.
@@ -92,7 +92,7 @@ impl Arriving {
 #[derive(Debug)]
 struct Held {
     replicas: Replicas,
-    since: Step,
+    since: RingVersion,
     durability: Durability,
     /// Whether this node may stand in where it is no replica.
     is_sloppy: bool,
@@ -186,8 +186,8 @@ impl Holdings {
     }
 
     /// The data folder that the record names for this node.
-    pub fn folder(&self) -> Option<FolderId> {
-        self.record.entry(&self.me).map(|entry| entry.member.folder)
+    pub fn directory(&self) -> Option<DirectoryId> {
+        self.record.entry(&self.me).map(|entry| entry.member.directory)
     }
 
     /// Whether there is data, and this node holds none of it, in any shard. (Where none has any, nothing was fenced off either.)
@@ -237,13 +237,13 @@ impl Holdings {
     }
 
     /// The epoch of a keyspace's keys in a partition; none for an unknown keyspace.
-    pub fn epoch(&self, keyspace: KeyspaceId, partition: PartitionId) -> Option<Step> {
+    pub fn epoch(&self, keyspace: KeyspaceId, partition: PartitionId) -> Option<RingVersion> {
         let held = self.keyspaces.get(&keyspace)?;
         Some(self.record.placement.epoch(&held.replicas, partition)?.max(held.since))
     }
 
     /// The epoch of a partition's rows, whatever the keyspace.
-    pub fn epoch_of_rows(&self, partition: PartitionId) -> Step {
+    pub fn epoch_of_rows(&self, partition: PartitionId) -> RingVersion {
         self.record.epoch_of_rows(partition)
     }
 
@@ -265,7 +265,7 @@ impl Holdings {
     }
 
     /// The record's step.
-    pub fn step(&self) -> Step {
+    pub fn step(&self) -> RingVersion {
         self.record.step
     }
 
@@ -297,7 +297,7 @@ impl Holdings {
     }
 
     /// The nodes that may hold something for the replicas of a partition.
-    pub fn stand_ins(&self, partition: PartitionId) -> BTreeSet<NodeId> {
+    pub fn fallbacks(&self, partition: PartitionId) -> BTreeSet<NodeId> {
         let sloppy = self.keyspaces.values().filter(|held| held.is_sloppy);
         let profiles: BTreeSet<&Replicas> = sloppy.map(|held| &held.replicas).collect();
         let fallbacks = |profile| self.record.placement.fallbacks(profile, partition);

@@ -42,7 +42,7 @@ mod mint;
 mod operation;
 mod pages;
 mod pending;
-mod refill;
+mod rebuild;
 mod replica;
 mod reports;
 mod room;

@@ -1,7 +1,7 @@
 //! Merging: what another copy's state makes of this copy's. A plain decision: the caller appends what comes of it.
 
 use anser_model::state::BadState;
-use anser_model::{Actor, Body, KeyState};
+use anser_model::{Body, DotAuthor, KeyState};
 use bytes::Bytes;
 
 /// What became of a state that another copy sent.
@@ -29,7 +29,7 @@ pub(crate) enum Unreadable {
 pub(crate) fn merge(
     present: Option<&Bytes>,
     sent: Bytes,
-    actor: Actor,
+    actor: DotAuthor,
     counter: u64,
 ) -> Result<(Stored, usize), Unreadable> {
     // A state has one encoding.

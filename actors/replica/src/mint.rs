@@ -4,14 +4,14 @@
 //! The caller appends the new state before anybody is told of it.
 
 use anser_model::state::{MintError, Minted, Seen, Write};
-use anser_model::{Actor, Hlc, KeyState};
+use anser_model::{DotAuthor, Hlc, KeyState};
 use anser_proto::Refusal;
 
 /// What a copy goes by when it mints.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     /// Who mints.
-    pub actor: Actor,
+    pub actor: DotAuthor,
     /// The last counter that it used.
     pub counter: u64,
     /// Writes first tried at or before it can no longer be told from their retries.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::TreeId;
 use anser_model::state::Write;
-use anser_model::{Key, PartitionId, Round, Step};
+use anser_model::{GcGeneration, Key, PartitionId, RingVersion};
 use anser_proto::replicate::{PagePlace, Place, ReplicaReply, ReplicaRequest, Want};
 use anser_proto::sync::KeyRange;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Tick};
@@ -22,7 +22,7 @@ pub(crate) struct Asker {
     /// The asker's own operation.
     pub op: OpId,
     /// The step that the request was handled at, the copy's own then: what is done at a step is acknowledged at that step.
-    pub step: Step,
+    pub step: RingVersion,
     /// When the asker stops waiting.
     pub deadline: Tick,
     /// The partition that it asks about.
@@ -67,7 +67,7 @@ impl Asker {
     }
 
     /// Refuses, at the copy's own step.
-    pub fn refuse(&self, refusal: Refusal, own: Step, out: &mut Outbox) {
+    pub fn refuse(&self, refusal: Refusal, own: RingVersion, out: &mut Outbox) {
         out.send(self.envelope(own, Body::Refused(refusal)));
     }
 
@@ -76,7 +76,7 @@ impl Asker {
         self.deadline < now.tick
     }
 
-    fn envelope(&self, step: Step, body: Body) -> Envelope {
+    fn envelope(&self, step: RingVersion, body: Body) -> Envelope {
         Envelope { from: self.to, to: self.from, op: self.op, step, deadline: self.deadline, body }
     }
 }
@@ -89,7 +89,7 @@ pub(crate) struct PageRequest {
     /// Of which partition.
     pub partition: PartitionId,
     /// In which round the operation began.
-    pub round: Round,
+    pub gc_generation: GcGeneration,
     /// Which part of it.
     pub part: PagePart,
 }
@@ -111,7 +111,7 @@ pub(crate) enum Request {
     /// A page of the partition.
     Page(PageRequest),
     /// The hashes below nodes of a tree.
-    Nodes { asker: Asker, tree: TreeId, round: Round, level: u8, nodes: Vec<u32> },
+    Nodes { asker: Asker, tree: TreeId, gc_generation: GcGeneration, level: u8, nodes: Vec<u32> },
 }
 
 impl Request {
@@ -130,15 +130,15 @@ impl Request {
             ReplicaRequest::ForgetState { place, key, state } => {
                 Request::Key(Operation { asker, place, key, task: Task::Forget(state) })
             }
-            ReplicaRequest::ReadPage { partition, round, after } => {
-                Request::Page(PageRequest { asker, partition, round, part: PagePart::After(after) })
+            ReplicaRequest::ReadPage { partition, gc_generation, after } => {
+                Request::Page(PageRequest { asker, partition, gc_generation, part: PagePart::After(after) })
             }
-            ReplicaRequest::ReadRange { partition, round, range, except } => {
+            ReplicaRequest::ReadRange { partition, gc_generation, range, except } => {
                 let part = PagePart::Range { range, except: except.into_iter().collect() };
-                Request::Page(PageRequest { asker, partition, round, part })
+                Request::Page(PageRequest { asker, partition, gc_generation, part })
             }
-            ReplicaRequest::ReadNodes { partition, round, keyspace, level, nodes } => {
-                Request::Nodes { asker, tree: TreeId { partition, keyspace }, round, level, nodes }
+            ReplicaRequest::ReadNodes { partition, gc_generation, keyspace, level, nodes } => {
+                Request::Nodes { asker, tree: TreeId { partition, keyspace }, gc_generation, level, nodes }
             }
         }
     }
@@ -146,11 +146,11 @@ impl Request {
 
 impl Request {
     /// The round that the asker began in.
-    pub fn round(&self) -> Round {
+    pub fn gc_generation(&self) -> GcGeneration {
         match self {
-            Request::Key(operation) => operation.place.round,
-            Request::Page(request) => request.round,
-            Request::Nodes { round, .. } => *round,
+            Request::Key(operation) => operation.place.gc_generation,
+            Request::Page(request) => request.gc_generation,
+            Request::Nodes { gc_generation, .. } => *gc_generation,
         }
     }
 }

@@ -129,14 +129,15 @@ impl Pending {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::{NodeId, PartitionId, Step};
+    use anser_model::{NodeId, PartitionId, RingVersion};
     use anser_proto::{Address, OpId, Role, Tick};
 
     fn waiter(seq: u64) -> Waiter {
         let address = Address { node: NodeId([1; 16]), role: Role::Coordinator, slot: 0 };
-        let op = OpId { life: 0, seq };
+        let op = OpId { generation: 0, seq };
         let partition = PartitionId(u16::try_from(seq).unwrap());
-        let asker = Asker { from: address, to: address, op, step: Step(1), deadline: Tick(9), partition };
+        let asker =
+            Asker { from: address, to: address, op, step: RingVersion(1), deadline: Tick(9), partition };
         Waiter { asker, reply: ReplicaReply::Durable }
     }
 

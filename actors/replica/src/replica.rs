@@ -26,7 +26,7 @@ use crate::hinted::Hinted;
 use crate::holdings::Holdings;
 use crate::operation::{Asker, Request};
 use crate::pages::Pages;
-use crate::refill::Refill;
+use crate::rebuild::Rebuild;
 use crate::reports::Reports;
 use crate::shard::{Phase, Shard};
 use crate::tickets::Tickets;
@@ -34,7 +34,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Event, Fact, Feedback, Group, Lsn, Machine, Now, Outbox, SlotName};
 use anser_model::merkle::{Tree, TreeId};
-use anser_model::{KeyspaceId, Life, PartitionId, Round, Step};
+use anser_model::{GcGeneration, InstanceId, KeyspaceId, PartitionId, RingVersion};
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Envelope, Refusal, Tick, Version};
 use anser_storage::StoreKey;
@@ -48,12 +48,12 @@ pub struct Replica {
     pub(crate) shard: Shard,
     fetches: Fetches,
     pub(crate) pages: Pages,
-    refill: Refill,
+    rebuild: Rebuild,
     catching_up: CatchingUp,
     arrivals: Arrivals,
     forgetting: Forgetting,
     /// Who waits until what is fenced off is durable, and the round that they asked for.
-    fencing: Vec<(Asker, Round)>,
+    fencing: Vec<(Asker, GcGeneration)>,
     /// Until when a slow page keeps tombstone GC from starting a run.
     gc_paused_until: Tick,
     hinted: Hinted,
@@ -76,7 +76,7 @@ impl Replica {
             shard: Shard::new(&config),
             fetches: Fetches::default(),
             pages: Pages::default(),
-            refill: Refill::default(),
+            rebuild: Rebuild::default(),
             catching_up: CatchingUp::default(),
             arrivals: Arrivals::default(),
             forgetting: Forgetting::default(),
@@ -85,7 +85,7 @@ impl Replica {
             hinted: Hinted::default(),
             doubts: Doubts::default(),
             given_up: BTreeMap::new(),
-            tickets: Tickets::new(config.life),
+            tickets: Tickets::new(config.generation),
             reports: Reports::new(config.shard),
             is_sound: false,
             cluster_speaks: Version::ONE,
@@ -114,8 +114,8 @@ impl Replica {
     }
 
     /// Under which Life it mints now.
-    pub fn copy_life(&self) -> Life {
-        self.shard.actor().life
+    pub fn instance_id(&self) -> InstanceId {
+        self.shard.actor().instance
     }
 
     /// A key's state and its log position, if it is in memory: what is left of it when tables are lost.
@@ -124,15 +124,15 @@ impl Replica {
     }
 
     /// The step of this copy; 0 before there is a ring.
-    fn step(&self) -> Step {
-        self.holdings.as_ref().map_or(Step(0), Holdings::step)
+    fn step(&self) -> RingVersion {
+        self.holdings.as_ref().map_or(RingVersion(0), Holdings::step)
     }
 
     fn on_request(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
         let Envelope { from, to, op, step, deadline, body } = envelope;
         let asker = |partition| Asker { from, to, op, step, deadline, partition };
-        if let Body::Refused(Refusal::StaleRound(round)) = body {
-            self.follow_round(&from.node, round, out);
+        if let Body::Refused(Refusal::StaleGcGeneration(gc_generation)) = body {
+            self.follow_round(&from.node, gc_generation, out);
         }
         let request = match body {
             Body::Replicate(request) => request,
@@ -167,15 +167,15 @@ impl Replica {
             }
             body => {
                 let answer = Envelope { from, to, op, step, deadline, body };
-                return self.on_refill_answer(now, answer, out);
+                return self.on_rebuild_answer(now, answer, out);
             }
         };
         let request = Request::new(asker(request.partition()), request);
-        self.follow_round(&from.node, request.round(), out);
+        self.follow_round(&from.node, request.gc_generation(), out);
         match request {
             Request::Page(request) => self.on_read_page(now, request, out),
-            Request::Nodes { asker, tree, round, level, nodes } => {
-                self.read_nodes(&asker, tree, round, (level, &nodes), out);
+            Request::Nodes { asker, tree, gc_generation, level, nodes } => {
+                self.read_nodes(&asker, tree, gc_generation, (level, &nodes), out);
             }
             Request::Key(operation) => {
                 if let Some(operation) = self.admitted(now, operation, out) {
@@ -230,7 +230,7 @@ impl Machine for Replica {
                     self.shard.room.change(now, room.level);
                 }
             }
-            Event::Fact(Fact::FolderJudged(trust)) => self.on_folder_judged(now, trust, out),
+            Event::Fact(Fact::DirectoryJudged(trust)) => self.on_directory_judged(now, trust, out),
             Event::Fact(Fact::ClusterSpeaks(version)) => {
                 self.cluster_speaks = version;
                 if version >= Version::TWO {
@@ -239,9 +239,9 @@ impl Machine for Replica {
                 self.drop_unlisted(out);
             }
             Event::Fact(Fact::LossAccepted(accepted)) => {
-                self.refill.accept(now.tick, &accepted.whole);
+                self.rebuild.accept(now.tick, &accepted.whole);
                 self.accept_gone(&accepted.gone);
-                self.go_on_refilling(now, out);
+                self.go_on_rebuilding(now, out);
             }
             // A copy that is refilled asks the others whether they seem up or not.
             Event::Fact(Fact::PeersChanged(peers)) => self.bury(now, &peers, out),
@@ -268,7 +268,7 @@ impl Machine for Replica {
         match self.shard.phase {
             Phase::New => Some((Tick(0), "recover")),
             Phase::Serving => {
-                let refill = self.refill.wakes_at().filter(|_| self.can_refill()).map(|at| (at, "refill"));
+                let rebuild = self.rebuild.wakes_at().filter(|_| self.can_rebuild()).map(|at| (at, "refill"));
                 let catch_up = self.catching_up.wakes_at().map(|at| (at, "late"));
                 let roots = self.roots_due().map(|at| (at, "roots"));
                 let room = self.shard.room.flushes_at().map(|at| (at, "room"));
@@ -276,7 +276,7 @@ impl Machine for Replica {
                 let late = self.forgetting.wakes_at().map(|at| (at, "forget"));
                 let hints = self.hints_due().map(|at| (at, "hints"));
                 let arrivals = self.arrivals.wakes_at().map(|at| (at, "arrive"));
-                let of_copies = refill.into_iter().chain(catch_up).chain(roots).chain(hints).chain(arrivals);
+                let of_copies = rebuild.into_iter().chain(catch_up).chain(roots).chain(hints).chain(arrivals);
                 of_copies.chain(room).chain(graves).chain(late).min()
             }
             Phase::ReadingCopies
@@ -293,7 +293,7 @@ impl Machine for Replica {
             self.publish_serving(out);
             out.disk(DiskRequest::Load { slot: SlotName::Copies });
         }
-        self.go_on_refilling(now, out);
+        self.go_on_rebuilding(now, out);
         self.end_late_catch_ups(now, out);
         self.go_on_arriving(now, out);
         self.tell_roots_if_due(now, out);

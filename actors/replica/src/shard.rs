@@ -18,7 +18,7 @@ use alloc::sync::Arc;
 use anser_machine::{Count, DiskRequest, Frozen, Group, Lsn, Now, Outbox, Voided};
 use anser_model::merkle::Fingerprint;
 use anser_model::state::Write;
-use anser_model::{Actor, Body, KeyState, PartitionId, Step};
+use anser_model::{Body, DotAuthor, KeyState, PartitionId, RingVersion};
 use anser_proto::Refusal;
 use anser_proto::replicate::{ReplicaReply, Want};
 use anser_storage::{Engine, StoreKey, fingerprint_of, group_of, record};
@@ -82,7 +82,7 @@ pub(crate) enum Broken {
     /// The key's stored state can't be read.
     State,
     /// The copy's Life runs elsewhere too.
-    Life,
+    InstanceId,
 }
 
 /// An admitted operation: whom it is for, and how it is answered.
@@ -110,7 +110,7 @@ pub(crate) struct Shard {
     /// Keys that may be forgotten one day.
     pub graves: Graves,
     /// Who mints here.
-    actor: Actor,
+    actor: DotAuthor,
     /// The last counter of its Life. One for all keys of the shard: a context claims dots of its own key only.
     counter: u64,
     limits: Limits,
@@ -129,7 +129,7 @@ impl Shard {
             room: Room::ENOUGH,
             copies: Copies::default(),
             graves: Graves::default(),
-            actor: Actor { node: config.member.node, life: config.copy_life },
+            actor: DotAuthor { node: config.member.node, instance: config.instance_id },
             counter: 0,
             limits,
             empty: KeyState::default().encode(),
@@ -137,7 +137,7 @@ impl Shard {
     }
 
     /// Who mints here now.
-    pub fn actor(&self) -> Actor {
+    pub fn actor(&self) -> DotAuthor {
         self.actor
     }
 
@@ -184,10 +184,10 @@ impl Shard {
                 asker.refuse(refusal, asker.step, out);
                 return Ok(());
             }
-            Minting::Clone => return Err(Broken::Life),
+            Minting::Clone => return Err(Broken::InstanceId),
         }
         let state = loaded.state.clone().unwrap_or_else(|| self.empty.clone());
-        asker.reply(ReplicaReply::Minted { state, round: fence.round }, out);
+        asker.reply(ReplicaReply::Minted { state, gc_generation: fence.gc_generation }, out);
         self.acknowledge(terms, loaded.lsn, out);
         Ok(())
     }
@@ -220,7 +220,7 @@ impl Shard {
         match stored {
             Stored::Changed(state, encoded) => self.append(key, &state, &encoded, loaded, out),
             Stored::Unchanged => {}
-            Stored::Clone => return Err(Broken::Life),
+            Stored::Clone => return Err(Broken::InstanceId),
         }
         self.acknowledge(terms, loaded.lsn, out);
         Ok(())
@@ -234,13 +234,13 @@ impl Shard {
         loaded: &Loaded,
         out: &mut Outbox,
     ) -> Result<(), Broken> {
-        let round = terms.fence.round;
+        let gc_generation = terms.fence.gc_generation;
         let reply = match want {
             Want::Full => {
                 let state = loaded.state.clone().unwrap_or_else(|| self.empty.clone());
-                ReplicaReply::State { state, round }
+                ReplicaReply::State { state, gc_generation }
             }
-            Want::Digest => ReplicaReply::Digest { digest: loaded.decoded()?.digest(), round },
+            Want::Digest => ReplicaReply::Digest { digest: loaded.decoded()?.digest(), gc_generation },
         };
         if terms.from_memory {
             terms.asker.reply(reply, out);
@@ -346,13 +346,13 @@ impl Shard {
 
     /// It does not hold all any more that it minted: from now on it mints under a new Life.
     pub fn begin_life(&mut self) {
-        self.actor.life = self.actor.life.next();
+        self.actor.instance = self.actor.instance.next();
         self.counter = 0;
     }
 
     /// A group's tables are lost, and with them what was promised of these partitions. It no longer holds all that it minted, so
     /// it mints under a new Life.
-    pub fn lose(&mut self, group: Group, lost: &[PartitionId], own: Step, out: &mut Outbox) {
+    pub fn lose(&mut self, group: Group, lost: &[PartitionId], own: RingVersion, out: &mut Outbox) {
         self.copies.lose(group, lost.iter().copied());
         self.engine.drop_group(group);
         self.begin_life();

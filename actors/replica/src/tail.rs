@@ -7,7 +7,7 @@ use crate::acks::Acks;
 use crate::operation::Asker;
 use crate::pending::{Budget, Pending, Waiter};
 use anser_machine::{DiskRequest, LogRecord, Lsn, Now, Outbox};
-use anser_model::Step;
+use anser_model::RingVersion;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Refusal, Role, Version};
 use bytes::Bytes;
@@ -110,14 +110,20 @@ impl Tail {
     }
 
     /// Refuses some of those who wait for a sync, at the copy's own step.
-    pub fn refuse(&mut self, whose: impl Fn(&Asker) -> bool, refusal: Refusal, own: Step, out: &mut Outbox) {
+    pub fn refuse(
+        &mut self,
+        whose: impl Fn(&Asker) -> bool,
+        refusal: Refusal,
+        own: RingVersion,
+        out: &mut Outbox,
+    ) {
         for waiter in self.pending.withdraw(whose, &mut self.budget) {
             waiter.asker.refuse(refusal, own, out);
         }
     }
 
     /// The disk takes nothing any more: whoever waits for a sync hears that there is none.
-    pub fn end(&mut self, own: Step, out: &mut Outbox) {
+    pub fn end(&mut self, own: RingVersion, out: &mut Outbox) {
         self.is_over = true;
         self.refuse(|_| true, Refusal::DiskFailed, own, out);
     }

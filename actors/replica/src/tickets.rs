@@ -9,19 +9,19 @@ pub(crate) type BlockPlace = (TableId, u32);
 #[derive(Debug)]
 pub(crate) struct Tickets {
     /// The host rebuilds the machine with another `life`: a predecessor's tickets are none of this one's.
-    life: u32,
+    generation: u32,
     next: u32,
 }
 
 impl Tickets {
     /// Of the machine's so many-th life.
-    pub fn new(life: u32) -> Tickets {
-        Tickets { life, next: 0 }
+    pub fn new(generation: u32) -> Tickets {
+        Tickets { generation, next: 0 }
     }
 
     /// The next one.
     pub fn draw(&mut self) -> Ticket {
-        let ticket = Ticket(u64::from(self.life) << 32 | u64::from(self.next));
+        let ticket = Ticket(u64::from(self.generation) << 32 | u64::from(self.next));
         self.next = self.next.wrapping_add(1);
         ticket
     }

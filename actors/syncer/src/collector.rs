@@ -12,7 +12,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_model::{Hlc, NodeId, Round, Step};
+use anser_model::{GcGeneration, Hlc, NodeId, RingVersion};
 use anser_proto::Tick;
 use anser_proto::sync::{SyncReply, SyncRequest};
 
@@ -59,10 +59,10 @@ pub(crate) enum Whom {
 #[derive(Debug)]
 struct Run {
     stage: Stage,
-    step: Step,
+    step: RingVersion,
     floor: Hlc,
     /// The highest round that was told, and the lowest.
-    rounds: (Round, Round),
+    rounds: (GcGeneration, GcGeneration),
     /// What each member was when it was asked first.
     lives: BTreeMap<NodeId, u64>,
     left: BTreeSet<Whom>,
@@ -114,7 +114,7 @@ impl Collector {
     pub fn begin(
         &mut self,
         (now, wall_ms): (Tick, u64),
-        step: Step,
+        step: RingVersion,
         members: impl Iterator<Item = NodeId>,
     ) -> Vec<(Whom, SyncRequest)> {
         let me = Whom::Member(self.me);
@@ -125,12 +125,15 @@ impl Collector {
             true => (Stage::AskOwn, BTreeSet::from([me])),
             false => (Stage::Ask, others),
         };
-        let all = left.iter().map(|whom| (*whom, SyncRequest::Fence { round: Round(0), floor })).collect();
+        let all = left
+            .iter()
+            .map(|whom| (*whom, SyncRequest::Fence { gc_generation: GcGeneration(0), floor }))
+            .collect();
         self.run = Some(Run {
             stage,
             step,
             floor,
-            rounds: (Round(0), Round(u64::MAX)),
+            rounds: (GcGeneration(0), GcGeneration(u64::MAX)),
             lives: BTreeMap::new(),
             left,
             held: 0,
@@ -155,19 +158,19 @@ impl Collector {
             (
                 Stage::Ask | Stage::AskOwn,
                 Whom::Member(node),
-                SyncReply::Fenced { round, floor, life, since },
+                SyncReply::Fenced { gc_generation, floor, generation, since },
             ) => {
-                run.lives.insert(node, *life);
+                run.lives.insert(node, *generation);
                 run.floor = run.floor.min(*floor);
-                run.rounds = (run.rounds.0.max(*round), run.rounds.1.min(*round));
+                run.rounds = (run.rounds.0.max(*gc_generation), run.rounds.1.min(*gc_generation));
                 *since == run.step
             }
-            (Stage::Raise, Whom::Member(node), SyncReply::Fenced { life, since, .. }) => {
-                run.lives.get(&node) == Some(life) && *since == run.step
+            (Stage::Raise, Whom::Member(node), SyncReply::Fenced { generation, since, .. }) => {
+                run.lives.get(&node) == Some(generation) && *since == run.step
             }
-            (Stage::Hold, Whom::Shard(_), SyncReply::Held { keys, round }) => {
+            (Stage::Hold, Whom::Shard(_), SyncReply::Held { keys, gc_generation }) => {
                 run.held += keys;
-                run.rounds.0 = run.rounds.0.max(*round);
+                run.rounds.0 = run.rounds.0.max(*gc_generation);
                 true
             }
             (Stage::Forget, Whom::Shard(_), SyncReply::Forgotten { .. }) => true,
@@ -183,12 +186,14 @@ impl Collector {
     fn next_stage(&mut self, now: Tick, shards: impl Iterator<Item = u32>) -> Vec<(Whom, SyncRequest)> {
         let Some(run) = &mut self.run else { return Vec::new() };
         self.waits_for.clear();
-        let raised = Round(run.rounds.0.0.saturating_add(1));
+        let raised = GcGeneration(run.rounds.0.0.saturating_add(1));
         let (stage, request) = match run.stage {
-            Stage::Ask => (Stage::AskOwn, SyncRequest::Fence { round: Round(0), floor: run.floor }),
+            Stage::Ask => {
+                (Stage::AskOwn, SyncRequest::Fence { gc_generation: GcGeneration(0), floor: run.floor })
+            }
             Stage::AskOwn if run.rounds.0.0.saturating_sub(run.rounds.1.0) >= APART_MAX => {
                 // All go to the highest first, so that the next run finds them together.
-                let request = SyncRequest::Fence { round: run.rounds.0, floor: run.floor };
+                let request = SyncRequest::Fence { gc_generation: run.rounds.0, floor: run.floor };
                 let all = run.lives.keys().map(|node| (Whom::Member(*node), request.clone())).collect();
                 self.end(now, true);
                 return all;
@@ -198,8 +203,8 @@ impl Collector {
                 self.end(now, false);
                 return Vec::new();
             }
-            Stage::Hold => (Stage::Raise, SyncRequest::Fence { round: raised, floor: run.floor }),
-            Stage::Raise => (Stage::Forget, SyncRequest::Forget { round: raised }),
+            Stage::Hold => (Stage::Raise, SyncRequest::Fence { gc_generation: raised, floor: run.floor }),
+            Stage::Raise => (Stage::Forget, SyncRequest::Forget { gc_generation: raised }),
             Stage::Forget => {
                 // There may be more.
                 self.end(now, true);

@@ -2,7 +2,7 @@
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_model::{Hlc, Round, Step};
+use anser_model::{GcGeneration, Hlc, RingVersion};
 use anser_proto::sync::SyncReply;
 use anser_proto::{Address, OpId, Tick};
 
@@ -14,10 +14,10 @@ const FENCINGS_MAX: usize = 256;
 struct Fencing {
     asker: (Address, OpId, Tick),
     left: BTreeSet<u32>,
-    round: Round,
+    gc_generation: GcGeneration,
     floor: Hlc,
-    life: u64,
-    since: Step,
+    generation: u64,
+    since: RingVersion,
 }
 
 /// See the module.
@@ -35,8 +35,15 @@ impl Fencings {
             return None;
         }
         self.last += 1;
-        let (round, floor) = (Round(0), Hlc(u64::MAX));
-        let fencing = Fencing { asker, left: shards, round, floor, life: 0, since: Step(u64::MAX) };
+        let (gc_generation, floor) = (GcGeneration(0), Hlc(u64::MAX));
+        let fencing = Fencing {
+            asker,
+            left: shards,
+            gc_generation,
+            floor,
+            generation: 0,
+            since: RingVersion(u64::MAX),
+        };
         self.under_way.push((self.last, fencing));
         Some(self.last)
     }
@@ -48,23 +55,26 @@ impl Fencings {
         shard: u32,
         reply: &SyncReply,
     ) -> Option<((Address, OpId, Tick), SyncReply)> {
-        let SyncReply::Fenced { round, floor, life, since } = reply else { return None };
+        let SyncReply::Fenced { gc_generation, floor, generation, since } = reply else { return None };
         let at = self.under_way.iter().position(|(known, _)| *known == number)?;
         let (_, fencing) = self.under_way.get_mut(at)?;
         if !fencing.left.remove(&shard) {
             return None;
         }
         // The least that holds of all, but for the round: none is above the highest.
-        fencing.round = fencing.round.max(*round);
+        fencing.gc_generation = fencing.gc_generation.max(*gc_generation);
         fencing.floor = fencing.floor.min(*floor);
         fencing.since = fencing.since.min(*since);
-        fencing.life =
-            fencing.life.wrapping_mul(31).wrapping_add(life.wrapping_mul(u64::from(shard) * 2 + 1));
+        fencing.generation = fencing
+            .generation
+            .wrapping_mul(31)
+            .wrapping_add(generation.wrapping_mul(u64::from(shard) * 2 + 1));
         if !fencing.left.is_empty() {
             return None;
         }
-        let (_, Fencing { asker, round, floor, life, since, .. }) = self.under_way.swap_remove(at);
-        Some((asker, SyncReply::Fenced { round, floor, life, since }))
+        let (_, Fencing { asker, gc_generation, floor, generation, since, .. }) =
+            self.under_way.swap_remove(at);
+        Some((asker, SyncReply::Fenced { gc_generation, floor, generation, since }))
     }
 
     /// A shard can't: whom to tell.

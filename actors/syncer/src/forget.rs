@@ -7,7 +7,7 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Fact, Now, Outbox};
-use anser_model::{Hlc, NodeId, Round};
+use anser_model::{GcGeneration, Hlc, NodeId};
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 
@@ -41,7 +41,8 @@ pub(crate) struct Asked {
 impl Syncer {
     /// What an answer is for, if it is one to a question for forgetting.
     pub(crate) fn asked_for(&mut self, from: &NodeId, op: OpId, body: &Body) -> Option<Purpose> {
-        let is_answer = matches!(body, Body::Synced(_) | Body::Refused(_)) && op.life == self.life;
+        let is_answer =
+            matches!(body, Body::Synced(_) | Body::Refused(_)) && op.generation == self.generation;
         let asked = self.asked.get(&op.seq).filter(|asked| is_answer && asked.node == *from)?;
         let purpose = asked.purpose;
         self.asked.remove(&op.seq);
@@ -122,8 +123,8 @@ impl Syncer {
                     self.reply(asker, Body::Refused(Refusal::NotServing), out);
                 }
             }
-            (Purpose::Learn, Some(SyncReply::Fenced { round, floor, .. })) => {
-                self.tell_fence(now, Round(round.0.saturating_add(ABOVE)), *floor, out);
+            (Purpose::Learn, Some(SyncReply::Fenced { gc_generation, floor, .. })) => {
+                self.tell_fence(now, GcGeneration(gc_generation.0.saturating_add(ABOVE)), *floor, out);
             }
             (Purpose::Learn | Purpose::Told, _) => {}
         }
@@ -140,7 +141,7 @@ impl Syncer {
         &mut self,
         now: Now,
         asker: (Address, OpId, Tick),
-        (round, floor): (Round, Hlc),
+        (gc_generation, floor): (GcGeneration, Hlc),
         out: &mut Outbox,
     ) {
         let is_member = self.record.as_ref().is_some_and(|record| record.entry(&asker.0.node).is_some());
@@ -150,7 +151,7 @@ impl Syncer {
             return self.reply(asker, Body::Refused(Refusal::NotServing), out);
         };
         for shard in shards {
-            let request = SyncRequest::Fence { round, floor };
+            let request = SyncRequest::Fence { gc_generation, floor };
             self.ask_for(now, Whom::Shard(shard), (request, Purpose::Fence { number, shard }), out);
         }
     }
@@ -167,24 +168,24 @@ impl Syncer {
         let speaks = |node: &NodeId| self.speaks.get(node).copied();
         if others.iter().any(|node| speaks(node) == Some(Version::ONE)) {
             // Where a member speaks the first version alone, nothing was ever forgotten.
-            return self.tell_fence(now, Round(0), Hlc(0), out);
+            return self.tell_fence(now, GcGeneration(0), Hlc(0), out);
         }
         if others.is_empty() {
-            return self.tell_fence(now, Round(ABOVE), Hlc(0), out);
+            return self.tell_fence(now, GcGeneration(ABOVE), Hlc(0), out);
         }
         let is_alive = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.is_alive());
         let understands = |node: &NodeId| speaks(node) >= Some(Version::TWO);
         let alive: Vec<NodeId> =
             others.into_iter().filter(|node| is_alive(node) && understands(node)).collect();
         for node in alive {
-            let request = SyncRequest::Fence { round: Round(0), floor: Hlc(0) };
+            let request = SyncRequest::Fence { gc_generation: GcGeneration(0), floor: Hlc(0) };
             self.ask_for(now, Whom::Member(node), (request, Purpose::Learn), out);
         }
     }
 
-    fn tell_fence(&mut self, now: Now, round: Round, floor: Hlc, out: &mut Outbox) {
+    fn tell_fence(&mut self, now: Now, gc_generation: GcGeneration, floor: Hlc, out: &mut Outbox) {
         for shard in self.unfenced.clone() {
-            let request = SyncRequest::BeginAnew { round, floor };
+            let request = SyncRequest::BeginAnew { gc_generation, floor };
             self.ask_for(now, Whom::Shard(shard), (request, Purpose::Told), out);
         }
     }

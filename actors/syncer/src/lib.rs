@@ -24,7 +24,7 @@ use alloc::vec::Vec;
 use anser_machine::{Count, Event, Fact, Machine, Now, Outbox, Peers, RoomLevel, TreeRoots};
 use anser_model::merkle::TreeId;
 use anser_model::ring::Record;
-use anser_model::{Hlc, KeyspaceId, KeyspaceName, NodeId, Step};
+use anser_model::{Hlc, KeyspaceId, KeyspaceName, NodeId, RingVersion};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome, RepairReply};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{SyncReply, SyncRequest, TreeName};
@@ -71,7 +71,7 @@ pub struct SyncerConfig {
 pub struct Syncer {
     me: NodeId,
     own_shards: u32,
-    life: u32,
+    generation: u32,
     cluster_speaks: Version,
     record: Option<Arc<Record>>,
     /// The copies of each shard that answer.
@@ -110,7 +110,7 @@ struct Repaired {
 
 impl Syncer {
     /// One of a node, that knows nobody yet. `life` counts how often it was rebuilt.
-    pub fn new(config: SyncerConfig, life: u32) -> Syncer {
+    pub fn new(config: SyncerConfig, generation: u32) -> Syncer {
         Syncer {
             me: config.me,
             own_shards: config.shards.max(1),
@@ -122,7 +122,7 @@ impl Syncer {
             speaks: BTreeMap::new(),
             graves: BTreeMap::new(),
             told_waits: BTreeSet::new(),
-            life,
+            generation,
             cluster_speaks: Version::ONE,
             record: None,
             shards: BTreeMap::new(),
@@ -136,8 +136,8 @@ impl Syncer {
         }
     }
 
-    fn step(&self) -> Step {
-        self.record.as_ref().map_or(Step(0), |record| record.step)
+    fn step(&self) -> RingVersion {
+        self.record.as_ref().map_or(RingVersion(0), |record| record.step)
     }
 
     /// 64 bits of a tree's root, if this node's copy answers.
@@ -191,8 +191,8 @@ impl Syncer {
             return self.begin(now, out);
         }
         match body {
-            Body::Sync(SyncRequest::Fence { round, floor }) => {
-                self.fence_all(now, (from, op, deadline), (round, floor), out);
+            Body::Sync(SyncRequest::Fence { gc_generation, floor }) => {
+                self.fence_all(now, (from, op, deadline), (gc_generation, floor), out);
             }
             Body::Sync(SyncRequest::CompareRoots { roots }) => {
                 let is_member = self.record.as_ref().is_some_and(|record| record.entry(&from.node).is_some());
@@ -207,7 +207,7 @@ impl Syncer {
                 };
                 out.send(Envelope { from: to, to: from, op, step: self.step(), deadline, body });
             }
-            Body::Synced(SyncReply::Differ { trees }) if op.life == self.life => {
+            Body::Synced(SyncReply::Differ { trees }) if op.generation == self.generation => {
                 if let Some(peer) = self.peers.get_mut(&from.node).filter(|peer| peer.is_asked(op.seq)) {
                     for tree in peer.part() {
                         self.repaired.entry(tree.keyspace).or_default().trees += 1;
@@ -219,11 +219,11 @@ impl Syncer {
             }
             // Only this node's own copies say how they caught up.
             Body::Synced(SyncReply::CaughtUp { keys, bytes })
-                if op.life == self.life && from.node == self.me =>
+                if op.generation == self.generation && from.node == self.me =>
             {
                 self.on_caught_up(now, op.seq, keys, bytes, out);
             }
-            Body::Refused(refusal) if op.life == self.life => {
+            Body::Refused(refusal) if op.generation == self.generation => {
                 if let Some(peer) = self.peers.get_mut(&from.node) {
                     peer.refused(now.tick, op.seq);
                 } else if from.node == self.me
@@ -388,7 +388,7 @@ impl Syncer {
         out.send(Envelope {
             from: Address { node: self.me, role: Role::Syncer, slot: 0 },
             to,
-            op: OpId { life: self.life, seq: self.last },
+            op: OpId { generation: self.generation, seq: self.last },
             step: self.step(),
             deadline: until,
             body: Body::Sync(request),

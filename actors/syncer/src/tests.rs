@@ -5,7 +5,7 @@ mod slow_links;
 use super::*;
 use anser_machine::{Effect, PeerView};
 use anser_model::ring::{DcName, Founding, MemberState, NodeName, RosterEntry, Weight, ZoneName};
-use anser_model::{ClusterId, FolderId, KeyspaceId, Member, PartitionId};
+use anser_model::{ClusterId, DirectoryId, KeyspaceId, Member, PartitionId};
 
 const ME: NodeId = NodeId([1; 16]);
 const OTHER: NodeId = NodeId([2; 16]);
@@ -24,7 +24,7 @@ fn ring() -> Arc<Record> {
 
 fn ring_of(partitions: u16) -> Arc<Record> {
     let entry = |node: NodeId| RosterEntry {
-        member: Member { node, folder: FolderId(node.0) },
+        member: Member { node, directory: DirectoryId(node.0) },
         name: NodeName::new(format!("n{}", node.0[0])).unwrap(),
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z").unwrap(),
@@ -166,8 +166,8 @@ fn others_are_told_what_differs_of_copies_that_answer() {
         Some(Event::Message(Envelope {
             from: address(from),
             to: address(ME),
-            op: OpId { life: 9, seq: 9 },
-            step: Step(1),
+            op: OpId { generation: 9, seq: 9 },
+            step: RingVersion(1),
             deadline: Tick(u64::MAX),
             body: Body::Sync(SyncRequest::CompareRoots { roots }),
         }))
@@ -185,8 +185,8 @@ fn repair(syncer: &mut Syncer, ms: u64, begin: bool, event: Option<Event>) -> (V
     let request = Envelope {
         from: address(Role::Session),
         to: address(Role::Syncer),
-        op: OpId { life: 9, seq: 9 },
-        step: Step(0),
+        op: OpId { generation: 9, seq: 9 },
+        step: RingVersion(0),
         deadline: Tick(u64::MAX),
         body: Body::Client(ClientRequest::Repair { begin, keyspace: None }),
     };

@@ -204,17 +204,17 @@ impl From<&MemberView> for MemberJson {
 mod tests {
     use super::*;
     use anser_client::Level;
-    use anser_model::{Actor, Dot, Life, Step};
+    use anser_model::{Dot, DotAuthor, InstanceId, RingVersion};
     use bytes::Bytes;
 
     fn version(value: &'static [u8]) -> ShownVersion {
-        let dot = Dot { actor: Actor { node: NodeId([0xab; 16]), life: Life(7) }, counter: 3 };
+        let dot = Dot { actor: DotAuthor { node: NodeId([0xab; 16]), instance: InstanceId(7) }, counter: 3 };
         ShownVersion { value: Bytes::from_static(value), dot, written_at_ms: 5, expires_at_ms: None }
     }
 
     fn found(versions: Vec<ShownVersion>) -> Found {
         let receipt =
-            GetReceipt { replicas: 3, answered: 2, fallbacks: 0, step: Step(1), level: Level::Quorum };
+            GetReceipt { replicas: 3, answered: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
         Found { versions, context: "tok".to_owned(), receipt }
     }
 
@@ -244,8 +244,13 @@ mod tests {
 
     #[test]
     fn a_receipt_counts_fallbacks_apart() {
-        let receipt =
-            PutReceipt { replicas: 3, durable: 2, fallbacks: 1, step: Step(4), level: Level::Count(2) };
+        let receipt = PutReceipt {
+            replicas: 3,
+            durable: 2,
+            fallbacks: 1,
+            step: RingVersion(4),
+            level: Level::Count(2),
+        };
         let json =
             serde_json::to_string(&WrittenJson::new(Written { context: "tok".to_owned(), receipt }, None));
         assert_eq!(

@@ -347,7 +347,7 @@ fn read(source: impl Read) -> Result<Bytes, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::Step;
+    use anser_model::RingVersion;
 
     #[test]
     fn a_value_past_the_limit_is_refused_before_anything_is_sent() {
@@ -359,7 +359,7 @@ mod tests {
     #[test]
     fn what_met_its_level_from_memory_is_not_called_durable_on_none() {
         let from_memory = |level, durable| {
-            is_from_memory(&PutReceipt { replicas: 3, durable, fallbacks: 0, step: Step(1), level })
+            is_from_memory(&PutReceipt { replicas: 3, durable, fallbacks: 0, step: RingVersion(1), level })
         };
         assert!(from_memory(Level::Quorum, 0) && from_memory(Level::Quorum, 1));
         assert!(from_memory(Level::All, 2) && from_memory(Level::LocalQuorum, 0));

@@ -70,18 +70,18 @@ pub fn read(path: &Path) -> Result<HostProfile, Failure> {
     let at = format!("profile {}", path.display());
     let text = std::fs::read_to_string(path)
         .map_err(|error| Failure::usage(format!("{error}; name another by --profile")).at(&at))?;
-    let folder = path.parent().unwrap_or_else(|| Path::new("."));
-    parse(&text, folder).map_err(|failure| failure.at(&at))
+    let directory = path.parent().unwrap_or_else(|| Path::new("."));
+    parse(&text, directory).map_err(|failure| failure.at(&at))
 }
 
-fn parse(text: &str, folder: &Path) -> Result<HostProfile, Failure> {
+fn parse(text: &str, directory: &Path) -> Result<HostProfile, Failure> {
     let file: ProfileFile = toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start));
         let line = before.map_or(0, |before| before.matches('\n').count()) + 1;
         Failure::usage(format!("line {line}: {}", error.message()))
     })?;
     let located = |key: &str, path: PathBuf| {
-        locate(folder, &path).map_err(|error| Failure::usage(format!("[tls] {key}: {error}")))
+        locate(directory, &path).map_err(|error| Failure::usage(format!("[tls] {key}: {error}")))
     };
     Ok(HostProfile {
         hosts: file.cluster.addresses,

@@ -179,7 +179,7 @@ fn table(cluster: &ClusterReply) -> String {
 mod tests {
     use super::*;
     use anser_client::MemberView;
-    use anser_model::Step;
+    use anser_model::RingVersion;
     use anser_model::ring::{DcName, NodeName, ZoneName};
     use anser_proto::gossip::PeerState;
 
@@ -199,7 +199,7 @@ mod tests {
             name: "dev".to_owned(),
             id: "0123456789abcdef".to_owned(),
             seen_by: NodeId([2; 16]),
-            step: Step(1),
+            step: RingVersion(1),
             partitions: 256,
             members: vec![member("node-1", 1, PeerState::Dead), member("node-2", 2, PeerState::Alive)],
         }

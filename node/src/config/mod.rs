@@ -131,16 +131,16 @@ impl Config {
                 }
             }
         }
-        let folder = path.parent().unwrap_or(Path::new("."));
-        let config = Config::from_raw(raw, folder);
+        let directory = path.parent().unwrap_or(Path::new("."));
+        let config = Config::from_raw(raw, directory);
         let config = config.map_err(|error| ConfigError(format!("{}: {error}", path.display())))?;
         Ok(Config { strays, ..config })
     }
 
-    fn from_raw(raw: Raw, folder: &Path) -> Result<Config, String> {
+    fn from_raw(raw: Raw, directory: &Path) -> Result<Config, String> {
         let need = |key: &str| format!("{key} is missing");
         let located = |key: &str, path: Option<PathBuf>| {
-            locate(folder, &path.ok_or_else(|| need(key))?).map_err(|error| format!("{key}: {error}"))
+            locate(directory, &path.ok_or_else(|| need(key))?).map_err(|error| format!("{key}: {error}"))
         };
         let quic = raw.listen.quic.ok_or_else(|| need("[listen] quic"))?;
         let next_port = quic

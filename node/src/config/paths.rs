@@ -8,13 +8,13 @@ use std::path::{Component, Path, PathBuf};
 const HOME: [&str; 3] = ["~", "$HOME", "${HOME}"];
 
 /// Where a path leads that stands in a file of `folder`.
-pub fn locate(folder: &Path, path: &Path) -> Result<PathBuf, String> {
+pub fn locate(directory: &Path, path: &Path) -> Result<PathBuf, String> {
     let rest = within_home(path).unwrap_or(path).to_string_lossy().into_owned();
-    if !folder.join(path).exists() && (rest.starts_with('~') || has_variable(&rest)) {
+    if !directory.join(path).exists() && (rest.starts_with('~') || has_variable(&rest)) {
         let path = path.display();
         return Err(format!("{path}: only ~ and $HOME at its beginning are replaced; write the path out"));
     }
-    lead(folder, path, std::env::home_dir())
+    lead(directory, path, std::env::home_dir())
 }
 
 /// Where a path leads that was typed: a shell has replaced all else.
@@ -22,11 +22,11 @@ pub fn locate_typed(path: PathBuf) -> Result<PathBuf, String> {
     lead(Path::new(""), &path, std::env::home_dir())
 }
 
-fn lead(folder: &Path, path: &Path, home: Option<PathBuf>) -> Result<PathBuf, String> {
+fn lead(directory: &Path, path: &Path, home: Option<PathBuf>) -> Result<PathBuf, String> {
     if path.as_os_str().is_empty() {
         return Err("the path is empty".to_owned());
     }
-    let literal = folder.join(path);
+    let literal = directory.join(path);
     match within_home(path) {
         // What is there under that very name is meant: a node's data may lie in it.
         Some(rest) if !literal.exists() => {
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_home_folder_is_meant() {
+    fn the_home_directory_is_meant() {
         let lead =
             |path: &str| lead(Path::new("/etc/anser"), Path::new(path), Some(PathBuf::from("/home/ada")));
         for (path, expected) in [
@@ -79,22 +79,22 @@ mod tests {
 
     #[test]
     fn nothing_else_is_guessed() {
-        let folder = Path::new("/nowhere");
+        let directory = Path::new("/nowhere");
         for path in ["~bob/anser", "$DATA/anser", "/data/${POD}", "~/$POD", "n-$HOSTNAME", "$HOMES/x"] {
-            let error = locate(folder, Path::new(path)).unwrap_err();
+            let error = locate(directory, Path::new(path)).unwrap_err();
             assert!(error.contains(path) && error.contains("write the path out"), "{error}");
         }
-        assert_eq!(locate(folder, Path::new("a~b/c$/5$")), Ok(folder.join("a~b/c$/5$")));
+        assert_eq!(locate(directory, Path::new("a~b/c$/5$")), Ok(directory.join("a~b/c$/5$")));
         assert_eq!(locate_typed("a$b".into()), Ok("a$b".into()), "a shell has seen it");
     }
 
     #[test]
-    fn a_folder_that_has_such_a_name_stays_in_use() {
-        let folder = tempfile::tempdir().unwrap();
+    fn a_directory_that_has_such_a_name_stays_in_use() {
+        let directory = tempfile::tempdir().unwrap();
         for name in ["~", "$DATA"] {
-            let there = folder.path().join(name).join("n1");
+            let there = directory.path().join(name).join("n1");
             std::fs::create_dir_all(&there).unwrap();
-            assert_eq!(locate(folder.path(), Path::new(&format!("{name}/n1"))), Ok(there));
+            assert_eq!(locate(directory.path(), Path::new(&format!("{name}/n1"))), Ok(there));
         }
     }
 }

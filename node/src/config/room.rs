@@ -33,9 +33,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_folder_holds_counts_as_room() {
-        let folder = tempfile::tempdir().unwrap();
-        let data = folder.path().join("data");
+    fn what_a_directory_holds_counts_as_room() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("data");
         assert!(bytes(&data) > 0, "it is not there yet");
         std::fs::create_dir_all(data.join("store/tables")).unwrap();
         std::fs::write(data.join("store/tables/db"), vec![7; 1 << 20]).unwrap();

@@ -19,11 +19,11 @@ pub(super) type Files = BTreeMap<String, Bytes>;
 
 /// Reads the files below a folder, up to the bounds; hidden ones and links are left out. A folder without any gives a few
 /// made-up ones, so that there is always something to store.
-pub(super) fn collect(folder: &Path) -> Files {
+pub(super) fn collect(directory: &Path) -> Files {
     let mut files = Files::new();
     let mut bytes = 0;
-    let mut folders = vec![folder.to_owned()];
-    while let Some(next) = folders.pop() {
+    let mut directories = vec![directory.to_owned()];
+    while let Some(next) = directories.pop() {
         let mut entries: Vec<_> = fs::read_dir(&next).into_iter().flatten().flatten().collect();
         entries.sort_by_key(fs::DirEntry::file_name);
         for entry in entries {
@@ -33,13 +33,13 @@ pub(super) fn collect(folder: &Path) -> Files {
                 continue;
             }
             if metadata.is_dir() {
-                folders.push(entry.path());
+                directories.push(entry.path());
             } else if metadata.is_file()
                 && metadata.len() <= FILE_BYTES_MAX
                 && bytes + metadata.len() <= BYTES_MAX
             {
                 let path = entry.path();
-                let relative = path.strip_prefix(folder).unwrap_or(&path).to_string_lossy().into_owned();
+                let relative = path.strip_prefix(directory).unwrap_or(&path).to_string_lossy().into_owned();
                 if let (Ok(content), true) = (fs::read(&path), files.len() < FILES_MAX) {
                     bytes += metadata.len();
                     files.insert(relative, content.into());

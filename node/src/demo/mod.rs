@@ -38,8 +38,8 @@ pub struct DemoArgs {
 
 /// Tells the story.
 pub async fn run(args: DemoArgs) -> Result<()> {
-    let folder = args.files.clone().map_or_else(std::env::current_dir, Ok)?;
-    ensure!(folder.is_dir(), "there is no folder {}", folder.display());
+    let directory = args.files.clone().map_or_else(std::env::current_dir, Ok)?;
+    ensure!(directory.is_dir(), "there is no folder {}", directory.display());
     let dir = std::env::temp_dir().join(format!("anser-demo-{}", std::process::id()));
     let dev = DevArgs {
         dcs: Some(1),
@@ -56,7 +56,7 @@ pub async fn run(args: DemoArgs) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut cluster = Cluster::start(&dev).await?;
     let told = tokio::select! {
-        told = tell(&mut cluster, files::collect(&folder)) => told,
+        told = tell(&mut cluster, files::collect(&directory)) => told,
         _ = interrupt.recv() => Err(anyhow::anyhow!("interrupted")),
         _ = terminate.recv() => Err(anyhow::anyhow!("terminated")),
     };

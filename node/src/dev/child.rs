@@ -70,7 +70,7 @@ impl NodeProcess {
         let child = command
             .arg("node")
             .arg("--config")
-            .arg(self.plan.folder.join("node.toml"))
+            .arg(self.plan.directory.join("node.toml"))
             .arg("--supervised")
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -79,7 +79,7 @@ impl NodeProcess {
             .spawn()
             .with_context(|| format!("cannot start {}", binary.display()))?;
         if let Some(pid) = child.id() {
-            replace(&self.plan.folder.join("pid"), format!("{pid}\n").as_bytes())?;
+            replace(&self.plan.directory.join("pid"), format!("{pid}\n").as_bytes())?;
         }
         self.running = Some((child, Instant::now()));
         self.restart_at = None;
@@ -136,7 +136,7 @@ impl NodeProcess {
 
     /// Where it logs.
     pub fn log_path(&self) -> PathBuf {
-        self.plan.folder.join("log")
+        self.plan.directory.join("log")
     }
 
     /// What it has to say about its end: the line that tells, else the last ones that it logged.
@@ -175,7 +175,7 @@ impl NodeProcess {
         let path = self.log_path();
         if fs::metadata(&path).is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
             // On a full disk there is no room to keep it, and the more need to empty it.
-            let _ = fs::copy(&path, self.plan.folder.join("log.1"));
+            let _ = fs::copy(&path, self.plan.directory.join("log.1"));
             let _ = fs::OpenOptions::new().write(true).open(&path).and_then(|log| log.set_len(0));
         }
     }

@@ -27,7 +27,7 @@ pub struct NodePlan {
     /// Its zone.
     pub zone: String,
     /// Its folder.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// UDP address of QUIC.
     pub quic: SocketAddr,
     /// UDP address of bulk QUIC.
@@ -105,8 +105,8 @@ impl Layout {
 
     /// Removes what a node leaves that is no member any more.
     pub(super) fn remove_files(&self, name: &str) -> Result<()> {
-        let folder = self.dir.join(name);
-        remove_gently(&folder).with_context(|| format!("cannot remove {}", folder.display()))?;
+        let directory = self.dir.join(name);
+        remove_gently(&directory).with_context(|| format!("cannot remove {}", directory.display()))?;
         for ending in ["pem", "key"] {
             // Without its folder they are in nobody's way.
             let _ = fs::remove_file(self.dir.join("certs").join(format!("{name}.{ending}")));
@@ -147,7 +147,7 @@ impl Layout {
     fn write_configs(&self) -> Result<()> {
         let addresses: Vec<String> = self.nodes.iter().map(|node| node.quic.to_string()).collect();
         for node in &self.nodes {
-            fs::create_dir_all(&node.folder)?;
+            fs::create_dir_all(&node.directory)?;
             let mut text = String::new();
             writeln!(
                 text,
@@ -166,7 +166,7 @@ impl Layout {
                 text,
                 "[tls]\nca = \"../certs/ca.pem\"\ncert = \"../certs/{name}.pem\"\nkey = \"../certs/{name}.key\""
             )?;
-            replace(&node.folder.join("node.toml"), text.as_bytes())?;
+            replace(&node.directory.join("node.toml"), text.as_bytes())?;
         }
         for (path, name) in [(self.client_profile(), "client"), (self.operator_profile(), "operator")] {
             let text = format!(
@@ -183,7 +183,7 @@ impl NodePlan {
     fn of(dir: &Path, place: &Place, alone: bool) -> NodePlan {
         let at = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         NodePlan {
-            folder: dir.join(&place.name),
+            directory: dir.join(&place.name),
             name: place.name.clone(),
             dc: format!("dc{}", place.dc),
             zone: format!("z{}", place.zone),
@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_of_something_else_is_left_alone() {
+    fn a_directory_of_something_else_is_left_alone() {
         let dir = std::env::temp_dir().join(format!("anser-layout-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         fs::write(dir.join("thesis.txt"), "years of work").unwrap();

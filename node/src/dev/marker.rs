@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_the_release_before_is_read() {
+    fn a_directory_of_the_release_before_is_read() {
         let marker: Marker = serde_json::from_str(r#"{"dcs":1,"nodes":3}"#).unwrap();
         assert_eq!(marker.clone().started(7400).unwrap().places, marker.shape.places(7400).unwrap());
     }

@@ -37,7 +37,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(9);
 /// After so long it is looked whether nodes were to join or to leave when the last run ended.
 const COMPLETE_AFTER: Duration = Duration::from_secs(2);
 /// How long copies that are being refilled are waited for: the nodes answer meanwhile, and some may have nobody to be refilled from.
-const REFILLED_WITHIN: Duration = Duration::from_secs(10);
+const REBUILT_WITHIN: Duration = Duration::from_secs(10);
 
 /// What `anser dev` is told.
 #[derive(Debug, clap::Args)]
@@ -110,7 +110,7 @@ impl Cluster {
     /// Waits until every node serves; founds the cluster on the way. A node that ends meanwhile is an error.
     pub async fn ready(&mut self) -> Result<()> {
         let mut waiting = Waiting::begin();
-        let refilled_by = Instant::now() + REFILLED_WITHIN;
+        let rebuilt_by = Instant::now() + REBUILT_WITHIN;
         let (mut founded, mut refused) = (self.layout.marker.is_reshaped, 0);
         let (begun, mut completed) = (Instant::now(), false);
         loop {
@@ -135,10 +135,10 @@ impl Cluster {
                 }
             }
             if founded
-                && let Some(refilled) = self.all_serve().await
-                && (refilled.is_empty() || Instant::now() > refilled_by)
+                && let Some(rebuilt) = self.all_serve().await
+                && (rebuilt.is_empty() || Instant::now() > rebuilt_by)
             {
-                refilled.iter().for_each(|line| eprintln!("{line}"));
+                rebuilt.iter().for_each(|line| eprintln!("{line}"));
                 return Ok(());
             }
             if founded && !completed && begun.elapsed() > COMPLETE_AFTER && self.all_answer().await {
@@ -270,14 +270,14 @@ async fn orphans_end(dir: &Path) -> Result<()> {
     let deadline = Instant::now() + STOP_WITHIN;
     let mut told = false;
     for entry in std::fs::read_dir(dir)? {
-        let folder = entry?.path();
-        let Ok(lock) = File::open(folder.join("data/LOCK")) else { continue };
+        let directory = entry?.path();
+        let Ok(lock) = File::open(directory.join("data/LOCK")) else { continue };
         let free = || rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockShared).is_ok();
         while !free() && Instant::now() < deadline {
             if !std::mem::replace(&mut told, true) {
                 output::note(&format!(
                     "{} is in use by a node still; waiting until it ends",
-                    folder.display()
+                    directory.display()
                 ));
             }
             tokio::time::sleep(LOOK_EVERY).await;

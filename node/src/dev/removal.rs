@@ -13,8 +13,8 @@ const STEP_BYTES: u64 = 16 << 20;
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Removes a folder and all that is in it.
-pub(super) fn remove_gently(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+pub(super) fn remove_gently(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let kind = entry.file_type()?;
         if kind.is_dir() {
@@ -26,7 +26,7 @@ pub(super) fn remove_gently(folder: &Path) -> io::Result<()> {
         }
         fs::remove_file(entry.path())?;
     }
-    fs::remove_dir(folder)
+    fs::remove_dir(directory)
 }
 
 fn shrink(path: &Path) -> io::Result<()> {
@@ -47,14 +47,14 @@ mod tests {
     #[test]
     fn all_goes_and_what_links_lead_to_stays() {
         let root = tempfile::tempdir().unwrap();
-        let (folder, kept) = (root.path().join("n5"), root.path().join("kept"));
-        fs::create_dir_all(folder.join("data/log")).unwrap();
+        let (directory, kept) = (root.path().join("n5"), root.path().join("kept"));
+        fs::create_dir_all(directory.join("data/log")).unwrap();
         fs::write(&kept, "x").unwrap();
-        std::os::unix::fs::symlink(&kept, folder.join("link")).unwrap();
-        let large = fs::File::create(folder.join("data/log/db")).unwrap();
+        std::os::unix::fs::symlink(&kept, directory.join("link")).unwrap();
+        let large = fs::File::create(directory.join("data/log/db")).unwrap();
         large.set_len(3 * STEP_BYTES + 1).unwrap();
-        remove_gently(&folder).unwrap();
-        assert!(!folder.exists());
+        remove_gently(&directory).unwrap();
+        assert!(!directory.exists());
         assert_eq!(fs::read(&kept).unwrap(), b"x");
     }
 }

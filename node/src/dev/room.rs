@@ -12,7 +12,7 @@ pub(super) async fn tell_shortage(process: &NodeProcess) {
         output::note(&format!(
             "writes are refused: {free} are free on the disk of {}, and each node keeps {reserve}; make room, or lower \
              what asks for it: ANSER_LIMITS_DISK_RESERVE and ANSER_LIMITS_MEMORY",
-            process.plan().folder.display()
+            process.plan().directory.display()
         ));
     }
 }

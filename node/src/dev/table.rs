@@ -36,7 +36,7 @@ pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
         writeln!(
             text,
             "  kill -9 $(cat {}/pid)   # and get again",
-            quoted(process.plan().folder.as_os_str())
+            quoted(process.plan().directory.as_os_str())
         )?;
     }
     Ok(output::line(&text)?)
@@ -52,9 +52,10 @@ fn row(process: &NodeProcess) -> serde_json::Value {
 /// How a shell in this folder calls this program: by its name if it finds it so, else by its path.
 fn program() -> Result<String> {
     let own = std::env::current_exe().context("cannot find this program's own file")?;
-    let folders = std::env::var_os("PATH").unwrap_or_default();
-    let found =
-        std::env::split_paths(&folders).map(|folder| folder.join("anser")).find(|file| file.is_file());
+    let directories = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&directories)
+        .map(|directory| directory.join("anser"))
+        .find(|file| file.is_file());
     if found.and_then(|file| file.canonicalize().ok()) == own.canonicalize().ok() {
         return Ok("anser".to_owned());
     }

@@ -73,8 +73,8 @@ mod tests {
 
     #[test]
     fn each_turn_takes_apart_what_was_let_go_of() {
-        let folder = tempfile::tempdir().unwrap();
-        let trees = StoreTrees::open(folder.path(), 1 << 20).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let trees = StoreTrees::open(directory.path(), 1 << 20).unwrap();
         let background = BackgroundTrees::of(&trees);
         let gone = Arc::new(AtomicBool::new(false));
         let flag = gone.clone();

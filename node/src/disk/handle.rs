@@ -63,9 +63,9 @@ impl DiskHandle {
     }
 
     /// Asks the disk, and never waits. One asker's appends and saves are carried out in order, and recovery after them.
-    pub fn submit(&self, asker: Asker, life: u32, requests: Vec<DiskRequest>) {
-        let origin = (asker, life);
-        self.port.lives.lock().unwrap_or_else(PoisonError::into_inner).insert(asker, life);
+    pub fn submit(&self, asker: Asker, generation: u32, requests: Vec<DiskRequest>) {
+        let origin = (asker, generation);
+        self.port.lives.lock().unwrap_or_else(PoisonError::into_inner).insert(asker, generation);
         let appends = requests.iter().filter(|request| matches!(request, DiskRequest::Append(_))).count();
         let (mut commits, mut flushes, mut fetches) = (Vec::with_capacity(appends), Vec::new(), Vec::new());
         let mut fetched = Vec::new();

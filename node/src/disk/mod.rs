@@ -22,8 +22,8 @@
 mod affinity_queue;
 mod background;
 mod config;
+mod directory;
 mod durable;
-mod folder;
 mod handle;
 mod injected_delay;
 pub mod inspect;
@@ -45,12 +45,12 @@ mod witness;
 mod tests;
 
 pub use config::{CommitLog, DiskConfig};
-pub use folder::{FORMAT, OpenError, set_aside, set_aside_before};
+pub use directory::{FORMAT, OpenError, set_aside, set_aside_before};
 pub use handle::DiskHandle;
 pub use port::FeedbackSink;
 pub use space::{Space, try_to_write};
 
-use anser_model::FolderId;
+use anser_model::DirectoryId;
 use anser_proto::Version;
 use port::Port;
 use sled_trees::errors::guarded;
@@ -61,11 +61,11 @@ use threads::Threads;
 
 /// An open data folder.
 #[derive(Debug)]
-pub struct OpenedFolder {
+pub struct OpenedDirectory {
     /// Ends with [`Disk::close`].
     pub disk: Disk,
     /// The folder's identity: node and folder make a member.
-    pub folder: FolderId,
+    pub directory: DirectoryId,
     /// How many shards it has, fixed when it was made.
     pub shards: u32,
     /// Whether it was made now.
@@ -81,7 +81,7 @@ pub struct Disk {
     store: Option<Arc<Store>>,
     threads: Threads,
     // The last field: the folder is given free when all else is gone.
-    _lock: folder::Lock,
+    _lock: directory::Lock,
 }
 
 impl Disk {
@@ -90,23 +90,23 @@ impl Disk {
         dir: &Path,
         config: &DiskConfig,
         sink: Arc<dyn FeedbackSink>,
-    ) -> Result<OpenedFolder, OpenError> {
-        let folder = folder::open(dir, config)?;
+    ) -> Result<OpenedDirectory, OpenError> {
+        let directory = directory::open(dir, config)?;
         let port = Arc::new(Port::new(sink));
-        let store = guarded(|| Store::open(&folder, config, port.clone()))
+        let store = guarded(|| Store::open(&directory, config, port.clone()))
             .map_err(|error| OpenError::of(dir, &error))?;
         let store = Arc::new(store);
-        let mut disk = Disk { port, store: None, threads: Threads::default(), _lock: folder.lock };
+        let mut disk = Disk { port, store: None, threads: Threads::default(), _lock: directory.lock };
         disk.threads
             .start(&store)
             .map_err(|error| OpenError::Failed { dir: dir.to_path_buf(), what: error.to_string() })?;
         disk.store = Some(store);
-        Ok(OpenedFolder {
+        Ok(OpenedDirectory {
             disk,
-            folder: folder.identity.folder,
-            shards: folder.identity.shards,
-            created: folder.created,
-            left_to: folder.identity.left_to,
+            directory: directory.identity.directory,
+            shards: directory.identity.shards,
+            created: directory.created,
+            left_to: directory.identity.left_to,
         })
     }
 
@@ -115,10 +115,10 @@ impl Disk {
         dir: &Path,
         config: &DiskConfig,
         sink: &Arc<dyn FeedbackSink>,
-    ) -> Result<OpenedFolder, OpenError> {
+    ) -> Result<OpenedDirectory, OpenError> {
         match Disk::open(dir, config, sink.clone()) {
             Err(error @ OpenError::Damaged { .. }) => {
-                let aside = folder::set_aside(dir)?;
+                let aside = directory::set_aside(dir)?;
                 tracing::error!("{error}; it is {} now, and an empty one takes its place", aside.display());
                 Disk::open(dir, config, sink.clone())
             }

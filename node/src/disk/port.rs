@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 /// from within `submit`: it must not block, and not submit.
 pub trait FeedbackSink: Send + Sync {
     /// Hands answers over; `life` is that of the requests.
-    fn feed(&self, asker: Asker, life: u32, feedback: Vec<Feedback>);
+    fn feed(&self, asker: Asker, generation: u32, feedback: Vec<Feedback>);
 }
 
 /// The queues of the threads, and what is known of the askers.
@@ -69,9 +69,9 @@ impl Port {
     /// Tells a shard something that it did not ask for; nobody, while it has asked for nothing yet.
     pub fn tell_shard(&self, shard: u32, feedback: Feedback) {
         let asker = Asker::Shard(shard);
-        let life = self.lives.lock().unwrap_or_else(PoisonError::into_inner).get(&asker).copied();
-        if let Some(life) = life {
-            self.feed((asker, life), vec![feedback]);
+        let generation = self.lives.lock().unwrap_or_else(PoisonError::into_inner).get(&asker).copied();
+        if let Some(generation) = generation {
+            self.feed((asker, generation), vec![feedback]);
         }
     }
 
@@ -90,8 +90,8 @@ impl Port {
         Some(Feedback::Fetched { ticket: job.ticket, blocks })
     }
 
-    pub fn feed(&self, (asker, life): Origin, feedback: Vec<Feedback>) {
-        self.sink.feed(asker, life, feedback);
+    pub fn feed(&self, (asker, generation): Origin, feedback: Vec<Feedback>) {
+        self.sink.feed(asker, generation, feedback);
     }
 
     pub fn has_failed(&self) -> bool {

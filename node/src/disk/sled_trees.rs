@@ -279,8 +279,8 @@ mod tests {
     fn what_is_idle_writes_nothing_however_much_was_dropped() {
         /// Values of a table: two of sled's segments.
         const VALUES: u32 = 1024;
-        let folder = tempfile::tempdir().unwrap();
-        let trees = SledTrees::open(folder.path(), 1 << 20).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let trees = SledTrees::open(directory.path(), 1 << 20).unwrap();
         let table = |id| TreeName::Table(TableId(id));
         let fill = |id| {
             let put = |key: u32, value: &[u8]| trees.put(table(id), &key.to_be_bytes(), value).unwrap();
@@ -292,7 +292,7 @@ mod tests {
         trees.sync_part(Part::Tables).unwrap();
         (16..19).for_each(fill);
         trees.sync_part(Part::Tables).unwrap();
-        let changed = || std::fs::metadata(folder.path().join("tables/db")).unwrap().modified().unwrap();
+        let changed = || std::fs::metadata(directory.path().join("tables/db")).unwrap().modified().unwrap();
         let before = changed();
         std::thread::sleep(Duration::from_millis(500));
         assert_eq!(changed(), before);
@@ -300,10 +300,10 @@ mod tests {
 
     #[test]
     fn a_table_lies_in_pieces_and_goes_with_all_that_are_left() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let tables = [7, 8].map(|id| TreeName::Table(TableId(id)));
         let chunks: Vec<u32> = (0..48).map(|piece| piece * 4096).collect();
-        let trees = SledTrees::open(folder.path(), 1 << 20).unwrap();
+        let trees = SledTrees::open(directory.path(), 1 << 20).unwrap();
         for (table, chunk) in tables.iter().flat_map(|table| chunks.iter().map(move |chunk| (*table, chunk)))
         {
             trees.put(table, &chunk.to_be_bytes(), &chunk.to_le_bytes()).unwrap();
@@ -315,7 +315,7 @@ mod tests {
         pieces.iter().take(3).for_each(|piece| trees.tables.drop_piece(*piece).unwrap());
         trees.sync().unwrap();
         drop(trees);
-        let trees = SledTrees::open(folder.path(), 1 << 20).unwrap();
+        let trees = SledTrees::open(directory.path(), 1 << 20).unwrap();
         assert_eq!(trees.names().unwrap(), tables);
         trees.drop_tree(tables[0]).unwrap();
         assert_eq!(trees.names().unwrap(), [tables[1]]);
@@ -332,8 +332,8 @@ mod tests {
 
     #[test]
     fn what_is_dropped_is_vacant_until_it_is_written_to() {
-        let folder = tempfile::tempdir().unwrap();
-        let trees = SledTrees::open(folder.path(), 1 << 20).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let trees = SledTrees::open(directory.path(), 1 << 20).unwrap();
         let segment = trees.tables.segment_bytes as u64;
         let fill = |id| {
             let tree = TreeName::Table(TableId(id));
@@ -351,7 +351,7 @@ mod tests {
         let (vacant, file) = (trees.tables.vacant_bytes(), trees.bytes_on_disk(Part::Tables));
         assert!(vacant >= 2 * segment, "{vacant} of {file}");
         drop(trees);
-        let trees = SledTrees::open(folder.path(), 1 << 20).unwrap();
+        let trees = SledTrees::open(directory.path(), 1 << 20).unwrap();
         assert!(trees.tables.vacant_bytes() >= 2 * segment, "also after a start");
         for id in 3.. {
             let before = trees.tables.vacant_bytes();
@@ -365,13 +365,13 @@ mod tests {
 
     #[test]
     fn a_lock_that_is_still_held_for_a_moment_is_waited_for() {
-        let folder = tempfile::tempdir().unwrap();
-        drop(SledTrees::open(folder.path(), 1 << 20).unwrap());
-        let db = folder.path().join("tables/db");
+        let directory = tempfile::tempdir().unwrap();
+        drop(SledTrees::open(directory.path(), 1 << 20).unwrap());
+        let db = directory.path().join("tables/db");
         let held = File::open(&db).unwrap();
         flock(&held, FlockOperation::LockExclusive).unwrap();
         let opened = std::thread::scope(|scope| {
-            let opening = scope.spawn(|| SledTrees::open(folder.path(), 1 << 20).map(drop));
+            let opening = scope.spawn(|| SledTrees::open(directory.path(), 1 << 20).map(drop));
             std::thread::sleep(Duration::from_millis(100));
             assert!(!opening.is_finished(), "it waits");
             drop(held);

@@ -9,7 +9,7 @@ pub(super) use tables::listed;
 
 use super::background::BackgroundTrees;
 use super::config::CommitLog;
-use super::folder::Identity;
+use super::directory::Identity;
 use super::port::Port;
 use super::space::try_to_write;
 use super::store_trees::StoreTrees;

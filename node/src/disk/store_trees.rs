@@ -158,8 +158,8 @@ mod tests {
 
     #[test]
     fn what_is_written_first_is_durable_first_whichever_of_the_two_it_is_in() {
-        let folder = tempfile::tempdir().unwrap();
-        let trees = StoreTrees::open(folder.path(), 1 << 20).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let trees = StoreTrees::open(directory.path(), 1 << 20).unwrap();
         trees.sync().unwrap();
         trees.segments.begin(1).unwrap();
         let syncs = Arc::new(AtomicU32::new(0));
@@ -183,8 +183,8 @@ mod tests {
 
     #[test]
     fn a_segment_stays_where_it_was_begun() {
-        let folder = tempfile::tempdir().unwrap();
-        let trees = StoreTrees::open(folder.path(), 1 << 20).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let trees = StoreTrees::open(directory.path(), 1 << 20).unwrap();
         let (in_sled, in_file) = (TreeName::Log(1), TreeName::Log(2));
         trees.put(in_sled, &[0; 8], b"old").unwrap();
         trees.segments.begin(2).unwrap();
@@ -192,7 +192,7 @@ mod tests {
         trees.put(in_file, &[0; 8], b"new").unwrap();
         trees.sync().unwrap();
         drop(trees);
-        let trees = StoreTrees::open(folder.path(), 1 << 20).unwrap();
+        let trees = StoreTrees::open(directory.path(), 1 << 20).unwrap();
         assert_eq!(trees.names().unwrap(), [in_sled, in_file]);
         for (tree, value) in [(in_sled, b"old"), (in_file, b"new")] {
             assert_eq!(trees.get(tree, &[0; 8]).unwrap().unwrap(), value.as_slice());

@@ -4,7 +4,7 @@ mod block_reader;
 mod commit_logs;
 mod conformance;
 mod damage;
-mod folders;
+mod directories;
 mod formats;
 mod killed;
 mod power;
@@ -40,9 +40,9 @@ struct Answers {
 }
 
 impl FeedbackSink for Answers {
-    fn feed(&self, asker: Asker, life: u32, feedback: Vec<Feedback>) {
+    fn feed(&self, asker: Asker, generation: u32, feedback: Vec<Feedback>) {
         let mut all = self.all.lock().unwrap();
-        all.extend(feedback.into_iter().map(|feedback| (asker, life, feedback)));
+        all.extend(feedback.into_iter().map(|feedback| (asker, generation, feedback)));
         self.more.notify_all();
     }
 }
@@ -78,7 +78,7 @@ impl Answers {
 }
 
 struct Node {
-    opened: OpenedFolder,
+    opened: OpenedDirectory,
     handle: DiskHandle,
     answers: Arc<Answers>,
 }
@@ -236,7 +236,7 @@ fn copy_witness(from: &Path, to: &Path) {
     }
 }
 
-fn folder() -> (tempfile::TempDir, PathBuf) {
+fn directory() -> (tempfile::TempDir, PathBuf) {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path().join("data");
     (temporary, dir)

@@ -247,7 +247,7 @@ impl Meter {
             | Fact::CopiesChanged { .. }
             | Fact::RoomChanged(_)
             | Fact::LogGrown { .. }
-            | Fact::FolderJudged(_)
+            | Fact::DirectoryJudged(_)
             | Fact::ClusterSpeaks(_)
             | Fact::ClocksCompared(_)
             | Fact::PeerSpeaks { .. }

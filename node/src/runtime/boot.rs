@@ -35,7 +35,7 @@ pub fn run(args: &NodeArgs) -> Result<()> {
     let data_dir = config.data_dir.clone();
     match System::new().block_on(serve(config, args.supervised))? {
         Ended::Told => Ok(()),
-        Ended::FolderIsOld => {
+        Ended::DirectoryIsOld => {
             let aside = disk::set_aside(&data_dir)?;
             tracing::error!(
                 "the data folder was an older copy of itself, as other members remember; it is {} now, and an empty one takes \
@@ -60,7 +60,7 @@ enum Ended {
     /// Somebody said so.
     Told,
     /// Its data folder is an old copy.
-    FolderIsOld,
+    DirectoryIsOld,
     /// It hears nobody any more: the system refuses to read from a socket. Whoever supervises the node starts it.
     Deaf,
     /// Its disk refused something. What is on it is known only once it is read anew: whoever supervises the node starts it.
@@ -91,7 +91,7 @@ async fn serve(config: Config, supervised: bool) -> Result<Ended> {
         () = told_to_stop => Ended::Told,
         () = disk.failed() => Ended::DiskFailed,
         () = network.deaf() => Ended::Deaf,
-        () = node.switchboard.peers().folder_is_replaceable() => Ended::FolderIsOld,
+        () = node.switchboard.peers().directory_is_replaceable() => Ended::DirectoryIsOld,
     };
     tracing::info!("stopping");
     node.stop().await?;

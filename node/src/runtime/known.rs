@@ -1,6 +1,6 @@
 //! The newest facts of the ring and of the peers, as people are told them.
 
-use anser_machine::{Clocks, CopiesSummary, FolderTrust, Peers};
+use anser_machine::{Clocks, CopiesSummary, DirectoryTrust, Peers};
 use anser_model::ring::Record;
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use anser_proto::Version;
@@ -22,7 +22,7 @@ pub(super) struct Known {
     /// Since when copies wait for others that don't give theirs.
     pub(super) waiting_since: Option<Instant>,
     /// What its data folder is worth, once others said so.
-    pub(super) folder: Option<FolderTrust>,
+    pub(super) directory: Option<DirectoryTrust>,
     /// Whether its disk has too little room for writes, and so for what others hold for it.
     pub(super) lacks_room: bool,
     /// How the members' clocks stand to each other.

@@ -12,7 +12,7 @@ mod budget;
 mod certificates;
 mod clock;
 mod config_drift;
-mod data_folder;
+mod data_directory;
 mod directory;
 mod gauges;
 mod known;

@@ -3,7 +3,7 @@
 //! Keeps: each is said when it comes and when it goes, not again and again. Deliberately absent: any judgement, which is the actors'.
 
 use super::known::Known;
-use anser_machine::{Clocks, CopiesSummary, FolderTrust, Peers};
+use anser_machine::{Clocks, CopiesSummary, DirectoryTrust, Peers};
 use anser_model::NodeId;
 use anser_proto::gossip::PeerState;
 
@@ -62,17 +62,17 @@ pub(crate) const REMOVED: &str = "this node was removed from its cluster for goo
                                   key (`anser certs node`) and an empty data folder";
 
 /// Says what the data folder is worth, if it is not sound.
-pub(super) fn tell_folder(trust: FolderTrust) {
+pub(super) fn tell_directory(trust: DirectoryTrust) {
     match trust {
-        FolderTrust::Sound => {}
-        FolderTrust::Old { replaceable: true } => {
+        DirectoryTrust::Sound => {}
+        DirectoryTrust::Old { replaceable: true } => {
             tracing::error!(
                 "the data folder is an older copy of itself, or another one took its place: other members remember \
                  more than it holds. It is set aside now"
             );
         }
-        FolderTrust::Removed => tracing::error!("{REMOVED}"),
-        FolderTrust::Old { replaceable: false } => tracing::error!(
+        DirectoryTrust::Removed => tracing::error!("{REMOVED}"),
+        DirectoryTrust::Old { replaceable: false } => tracing::error!(
             "the data folder is an older copy of itself, or another one took its place: other members remember more \
              than it holds. Nothing of it is served. It is set aside and refilled once every other member is up and \
              whole. If several folders were put back, put back those of one moment; if another process runs with \

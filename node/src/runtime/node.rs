@@ -9,7 +9,7 @@ use super::switchboard::Switchboard;
 use super::threads::Arbiters;
 use super::view::NodeView;
 use super::{
-    awaited, certificates, config_drift, data_folder, room, roster, seeds, silence, stuck, udp_buffers,
+    awaited, certificates, config_drift, data_directory, room, roster, seeds, silence, stuck, udp_buffers,
     upgrade,
 };
 use crate::config::Config;
@@ -58,8 +58,8 @@ impl Node {
         let page = metrics::install()?;
         let clock = Clock::new();
         let switchboard = Arc::new(Switchboard::new(identity.node, clock.clone()));
-        let opened = data_folder::open(&config, identity.node, &switchboard)?;
-        let (disk, member) = (opened.disk, Member { node: identity.node, folder: opened.folder });
+        let opened = data_directory::open(&config, identity.node, &switchboard)?;
+        let (disk, member) = (opened.disk, Member { node: identity.node, directory: opened.directory });
         switchboard.set_shards(opened.shards);
         switchboard.set_disk(disk.handle());
         silence::watch(disk.handle()).context("no thread to watch the disk")?;
@@ -87,11 +87,11 @@ impl Node {
         let samples = tokio::spawn(metrics::sum_up(page.clone(), metrics::SUM_UP_INTERVAL));
         let pages = tokio::spawn(http::serve(listener, view.clone(), page));
         tracing::info!(
-            node = identity.name, id = %identity.node, folder = %member.folder, quic = %config.quic,
+            node = identity.name, id = %identity.node, directory = %member.directory, quic = %config.quic,
             http = %config.http, "the node runs"
         );
         udp_buffers::warn_if_capped();
-        let reserve = data_folder::reserve(&config, opened.shards);
+        let reserve = data_directory::reserve(&config, opened.shards);
         ::metrics::gauge!("anser_disk_reserve_bytes").set(reserve as f64);
         ::metrics::gauge!("anser_memory_target_bytes").set(config.memory_bytes as f64);
         let mut watches = JoinSet::new();

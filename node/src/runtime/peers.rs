@@ -3,7 +3,7 @@
 use super::known::Known;
 use super::news;
 use super::saying::Saying;
-use anser_machine::{Fact, FolderTrust, RoomLevel};
+use anser_machine::{DirectoryTrust, Fact, RoomLevel};
 use anser_model::NodeId;
 use anser_proto::Envelope;
 use anser_quic::{ClusterCell, Identity, NetworkHandle};
@@ -79,10 +79,10 @@ impl PeerBook {
                 let waits = known.copies.values().any(|copies| copies.waiting > 0);
                 known.waiting_since = known.waiting_since.or_else(|| Some(Instant::now())).filter(|_| waits);
             }
-            Fact::FolderJudged(trust) => {
-                known.folder = Some(*trust);
-                news::tell_folder(*trust);
-                if *trust == (FolderTrust::Old { replaceable: true }) {
+            Fact::DirectoryJudged(trust) => {
+                known.directory = Some(*trust);
+                news::tell_directory(*trust);
+                if *trust == (DirectoryTrust::Old { replaceable: true }) {
                     self.replaceable.notify_one();
                 }
             }
@@ -142,7 +142,7 @@ impl PeerBook {
     }
 
     /// Ends when the data folder turns out to be an old copy that may be set aside.
-    pub(super) async fn folder_is_replaceable(&self) {
+    pub(super) async fn directory_is_replaceable(&self) {
         self.replaceable.notified().await;
     }
 

@@ -34,11 +34,11 @@ pub(super) fn copies_are_whole(known: &Known, set_aside: &[PathBuf]) -> Result<(
 
 /// Why copies are not refilled though others have theirs.
 fn no_room(set_aside: &[PathBuf]) -> String {
-    let folders: Vec<String> = set_aside.iter().map(|aside| aside.display().to_string()).collect();
-    let delete = if folders.is_empty() {
+    let directories: Vec<String> = set_aside.iter().map(|aside| aside.display().to_string()).collect();
+    let delete = if directories.is_empty() {
         String::new()
     } else {
-        format!("; delete what was set aside, unless you need it: {}", folders.join(", "))
+        format!("; delete what was set aside, unless you need it: {}", directories.join(", "))
     };
     format!("; its disk has no room for them{delete}")
 }
@@ -46,21 +46,21 @@ fn no_room(set_aside: &[PathBuf]) -> String {
 /// Why a node whose data folder knows of no cluster does not serve.
 pub(super) fn unknown_cluster(set_aside: &[PathBuf], founded: Option<&str>) -> String {
     let waits = "it waits to hear of its cluster from its seeds ([cluster] seeds)";
-    let folders: Vec<String> = set_aside.iter().map(|aside| aside.display().to_string()).collect();
+    let directories: Vec<String> = set_aside.iter().map(|aside| aside.display().to_string()).collect();
     if let Some(peer) = founded {
         // Members hear of their cluster at once.
         format!(
             "it is no member of the cluster that {peer} is in: members are known by their keys; if it was one, start it with \
              the key that it had"
         )
-    } else if folders.is_empty() {
+    } else if directories.is_empty() {
         format!(
             "it is in no cluster yet: found one by `anser init`, or bring this node into one by `anser join`; if it was in one, its data folder is empty, and {waits}"
         )
     } else {
         format!(
             "its data folder is a new one, since what was there could not be trusted and is {} now; {waits}",
-            folders.join(", ")
+            directories.join(", ")
         )
     }
 }
@@ -74,7 +74,7 @@ mod tests {
     use std::time::Instant;
 
     #[test]
-    fn a_node_with_a_folder_set_aside_is_not_told_to_be_founded() {
+    fn a_node_with_a_directory_set_aside_is_not_told_to_be_founded() {
         assert!(
             unknown_cluster(&[], None)
                 .starts_with("it is in no cluster yet: found one by `anser init`, or bring this node")
@@ -97,8 +97,8 @@ mod tests {
             Known { copies: [(0, copies.into())].into(), waiting_since, ..Known::default() }
         };
         assert_eq!(ready(&of(&[], 0, 0)), Ok(()));
-        let refilled = "1 of its 10 copies are being refilled from other replicas";
-        assert_eq!(ready(&of(&[3], 0, 0)), Err(refilled.to_owned()));
+        let rebuilt = "1 of its 10 copies are being refilled from other replicas";
+        assert_eq!(ready(&of(&[3], 0, 0)), Err(rebuilt.to_owned()));
         let waits = ready(&of(&[3], 0, 1)).unwrap_err();
         assert!(waits.contains("can't be") && waits.contains("07070707 (it seems down)"), "{waits}");
         assert!(

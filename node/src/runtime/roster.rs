@@ -11,7 +11,7 @@ use anser_coordinator::Coordinator;
 use anser_hints::HintStore;
 use anser_host::{EffectSink, Factory, HostConfig, spawn};
 use anser_membership::{Membership, Probing};
-use anser_model::{Life, Member};
+use anser_model::{InstanceId, Member};
 use anser_proto::{Role, Version};
 use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
 use anser_syncer::{Forgetting, Syncer, SyncerConfig};
@@ -67,16 +67,16 @@ pub(super) fn start(
     let syncer = spawn(
         &arbiters.control.handle(),
         host(Role::Syncer, 0, SYNCER_REQUESTS_MAX),
-        Arc::new(move |life| {
+        Arc::new(move |generation| {
             let forgetting = Some(Forgetting::default());
-            Box::new(Syncer::new(SyncerConfig { me: member.node, shards, forgetting }, life))
+            Box::new(Syncer::new(SyncerConfig { me: member.node, shards, forgetting }, generation))
         }),
         sink.clone(),
     );
     let hints = spawn(
         &arbiters.control.handle(),
         host(Role::Hints, 0, HINTS_REQUESTS_MAX),
-        Arc::new(move |life| Box::new(HintStore::new(member.node, life))),
+        Arc::new(move |generation| Box::new(HintStore::new(member.node, generation))),
         sink.clone(),
     );
     let replicas = arbiters
@@ -105,7 +105,7 @@ fn membership(
     cluster_speaks: Version,
 ) -> Factory {
     let (config, cluster_name, own) = (config.clone(), cluster_name.to_owned(), own.clone());
-    Arc::new(move |life| {
+    Arc::new(move |generation| {
         Box::new(Membership::new(anser_membership::Config {
             member,
             shards,
@@ -119,7 +119,7 @@ fn membership(
             replace_after_ms: config
                 .replace_after
                 .map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX)),
-            life,
+            generation,
             random_seed: random_u64(),
             speaks: Version::NEWEST,
             cluster_speaks,
@@ -130,8 +130,8 @@ fn membership(
 fn coordinator(config: &Config, member: Member) -> Factory {
     let (dc, value_bytes_max, inflight_max) =
         (config.dc.clone(), config.max_value_bytes, config.max_inflight);
-    Arc::new(move |life| {
-        let usual = anser_coordinator::Config::new(member.node, dc.clone(), life, random_u64());
+    Arc::new(move |generation| {
+        let usual = anser_coordinator::Config::new(member.node, dc.clone(), generation, random_u64());
         Box::new(Coordinator::new(anser_coordinator::Config { value_bytes_max, inflight_max, ..usual }))
     })
 }
@@ -143,10 +143,10 @@ fn replica(member: Member, shard: u32, shards: u32, budget: Budget) -> Factory {
         ..EngineLimits::default()
     };
     let limits = Limits { pending_bytes_max: budget.shard_requests, engine, ..Limits::default() };
-    Arc::new(move |life| {
+    Arc::new(move |generation| {
         // A new Life at every start and every rebuild: no dot is ever minted twice.
-        let copy_life = Life(random_u64());
-        Box::new(Replica::new(ReplicaConfig { member, shard, shards, life, copy_life, limits }))
+        let instance_id = InstanceId(random_u64());
+        Box::new(Replica::new(ReplicaConfig { member, shard, shards, generation, instance_id, limits }))
     })
 }
 

@@ -153,7 +153,7 @@ impl EffectSink for Switchboard {
         }
     }
 
-    fn disk(&self, role: Role, slot: u32, life: u32, batch: Vec<DiskRequest>) {
+    fn disk(&self, role: Role, slot: u32, generation: u32, batch: Vec<DiskRequest>) {
         let asker = match role {
             Role::Replica => Asker::Shard(slot),
             Role::Compactor => Asker::Compactor,
@@ -161,7 +161,7 @@ impl EffectSink for Switchboard {
                 Asker::Control
             }
         };
-        self.disk.wait().submit(asker, life, batch);
+        self.disk.wait().submit(asker, generation, batch);
     }
 
     fn publish(&self, fact: Fact) {
@@ -187,7 +187,7 @@ impl EffectSink for Switchboard {
 }
 
 impl FeedbackSink for Switchboard {
-    fn feed(&self, asker: Asker, life: u32, batch: Vec<Feedback>) {
+    fn feed(&self, asker: Asker, generation: u32, batch: Vec<Feedback>) {
         let directory = self.directory.wait();
         let handle = match asker {
             Asker::Shard(shard) => {
@@ -197,7 +197,7 @@ impl FeedbackSink for Switchboard {
             Asker::Compactor => Some(&directory.compactor),
         };
         if let Some(handle) = handle {
-            handle.feed(life, batch);
+            handle.feed(generation, batch);
         }
     }
 }

@@ -6,7 +6,7 @@ use super::readiness::{copies_are_whole, unknown_cluster};
 use super::switchboard::Switchboard;
 use super::{certificates, gauges, news, silence};
 use crate::http::View;
-use anser_machine::FolderTrust;
+use anser_machine::DirectoryTrust;
 use anser_model::NodeId;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -58,14 +58,14 @@ impl View for NodeView {
         if known.record.is_none() {
             return Err(unknown_cluster(&self.set_aside, known.founded.as_deref()));
         }
-        match known.folder {
-            Some(FolderTrust::Sound) => {}
-            Some(FolderTrust::Old { .. }) => {
+        match known.directory {
+            Some(DirectoryTrust::Sound) => {}
+            Some(DirectoryTrust::Old { .. }) => {
                 return Err("its data folder is an older copy of itself, as other members remember; it is set aside and \
                             refilled once every other member is up and whole"
                     .to_owned());
             }
-            Some(FolderTrust::Removed) => return Err(news::REMOVED.to_owned()),
+            Some(DirectoryTrust::Removed) => return Err(news::REMOVED.to_owned()),
             None => return Err("it asks the other members how far its data folder was".to_owned()),
         }
         let shards = directory.replicas.len();
@@ -88,7 +88,7 @@ impl View for NodeView {
     fn notes(&self) -> Value {
         let known = self.switchboard.peers().known();
         let (serving, joining, alone) = known.copies();
-        let serves = known.folder == Some(FolderTrust::Sound);
+        let serves = known.directory == Some(DirectoryTrust::Sound);
         let serving = if serves { serving } else { 0 };
         json!({
             "partitions": { "serving": serving, "joining": joining, "alone": alone, "gone": known.gone().0 },
@@ -100,7 +100,7 @@ impl View for NodeView {
 
     fn cluster(&self) -> Value {
         let known = self.switchboard.peers().known();
-        if known.folder == Some(FolderTrust::Removed) {
+        if known.directory == Some(DirectoryTrust::Removed) {
             return json!({ "node": self.name, "id": self.me.to_string(), "founded": false, "removed": true });
         }
         let Some(record) = known.record else {

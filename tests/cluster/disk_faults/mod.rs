@@ -38,28 +38,28 @@ const HANG_SEEN_WITHIN: Duration = Duration::from_secs(90);
 /// A disk that fails when it is told to.
 struct Faulty {
     rules: PathBuf,
-    folder: TempDir,
+    directory: TempDir,
     commit_log: CommitLog,
 }
 
 impl Faulty {
     fn new(commit_log: CommitLog) -> Faulty {
-        let folder = TempDir::new().unwrap();
+        let directory = TempDir::new().unwrap();
         let mut compiler = Command::new("cc");
         compiler
             .args(["-shared", "-fPIC", "-O1", "-o"])
-            .arg(folder.path().join(LIBRARY))
+            .arg(directory.path().join(LIBRARY))
             .arg(SOURCE)
             .arg("-ldl");
         run(compiler, b"").exits(0);
-        Faulty { rules: folder.path().join("rules"), folder, commit_log }
+        Faulty { rules: directory.path().join("rules"), directory, commit_log }
     }
 
     /// What a process is to have in its environment.
     fn settings(&self) -> [(&'static str, String); 4] {
         let (log_variable, log) = self.commit_log.setting();
         let text = |path: &Path| path.to_str().unwrap().to_owned();
-        let library = text(&self.folder.path().join(LIBRARY));
+        let library = text(&self.directory.path().join(LIBRARY));
         [
             ("LD_PRELOAD", library),
             ("FAULTY_RULES", text(&self.rules)),
@@ -122,7 +122,7 @@ async fn has_all(client: &Client) {
 }
 
 fn log_of(node: &TestNode) -> String {
-    fs::read_to_string(node.folder.join("log")).unwrap()
+    fs::read_to_string(node.directory.join("log")).unwrap()
 }
 
 #[test]
@@ -169,20 +169,20 @@ fn start_on_unreadable_store(commit_log: CommitLog) {
     let mut cluster = TestCluster::start_as(disk.setup(&["--nodes", "1"]));
     block_on(async { write_all(&cluster.client().await).await });
     cluster.stop();
-    let folder = cluster.nodes[0].folder.clone();
-    let store = folder.join("data/store");
+    let directory = cluster.nodes[0].directory.clone();
+    let store = directory.join("data/store");
     let before = contents(&store);
     let in_log = before.iter().filter(|(path, _)| {
-        path.starts_with(folder.join("data").join(commit_log.path)) && !path.ends_with("spare")
+        path.starts_with(directory.join("data").join(commit_log.path)) && !path.ends_with("spare")
     });
     let (segment, _) = in_log.max_by_key(|(_, content)| content.len()).unwrap();
     // Their heads, and something within them.
     for file in BTreeSet::from([&store.join("log/db"), &store.join("tables/db"), segment]) {
         for at in [0, before[file].len() as u64 / 4] {
-            let file = file.strip_prefix(&folder).unwrap().display();
+            let file = file.strip_prefix(&directory).unwrap().display();
             disk.begin("pread", &format!("{file}"), (at, at + 1), EIO);
             let mut node = Command::new(ANSER);
-            node.args(["node", "--config"]).arg(folder.join("node.toml")).envs(disk.settings());
+            node.args(["node", "--config"]).arg(directory.join("node.toml")).envs(disk.settings());
             let said = run(node, b"").exits(2);
             let last = said.err.trim_end().lines().last().unwrap();
             assert!(last.contains("can't be read"), "{file} at {at}: {last}");
@@ -193,7 +193,7 @@ fn start_on_unreadable_store(commit_log: CommitLog) {
     disk.begin("flock", "/data/", ALL, EBADF);
     cluster.run_dev();
     block_on(async { has_all(&cluster.client().await).await });
-    assert!(!folder.join("data.aside-1").exists());
+    assert!(!directory.join("data.aside-1").exists());
 }
 
 /// One node's log can't be synced for a while, amid writes: that process ends, and nothing is lost.
@@ -213,7 +213,7 @@ fn syncs_fail(commit_log: CommitLog, what: u32, meanwhile: impl FnOnce(&TestNode
     let ledger = load.end();
     ledger.sound();
     block_on(async { ledger.check(&cluster.client().await, None).await });
-    assert!(!node.folder.join("data.aside-1").exists(), "what was synced is sound");
+    assert!(!node.directory.join("data.aside-1").exists(), "what was synced is sound");
 }
 
 #[test]

@@ -22,7 +22,7 @@ impl CommitLog {
 
     /// Selects it in a node's `node.toml`, for the next start.
     pub fn configure(self, node: &TestNode) {
-        let path = node.folder.join("node.toml");
+        let path = node.directory.join("node.toml");
         let text = fs::read_to_string(&path).unwrap();
         fs::write(path, format!("{text}\n[storage]\ncommit_log = \"{}\"\n", self.name)).unwrap();
     }

@@ -80,8 +80,8 @@ fn rebuild_that_waits_for_a_removed_node_can_be_released_by_accept_loss() {
         TestCluster::start_as(Setup { words: &["--nodes", "5", "--no-restart"], ..Setup::default() });
     cluster.anser(&["put", "k", "kept", "--consistency", "all"]).exits(0);
     kill(&cluster, &[3, 4]);
-    std::fs::remove_dir_all(cluster.nodes[3].folder.join("data")).unwrap();
-    let _node = start_node(&cluster.nodes[3].folder);
+    std::fs::remove_dir_all(cluster.nodes[3].directory.join("data")).unwrap();
+    let _node = start_node(&cluster.nodes[3].directory);
     cluster.anser(&["cluster", "remove", "n5", "--dead", "--no-wait"]).exits(0);
     wait_for("the stuck rebuild is listed", SOON, || {
         cluster.anser(&["cluster", "accept-loss", "--json"]).exits(0).json()["waiting"] != json!([])

@@ -12,8 +12,11 @@ const PAGES: [&str; 4] = ["/live", "/ready", "/api/v1/cluster", "/api/v1/actors"
 /// A line for each field: the document, where in it the field is, its type.
 pub fn lines(cluster: &TestCluster) -> Lines {
     let mut lines = Lines::new();
-    let documents =
-        keys(cluster).into_iter().chain(clusters(cluster)).chain(operations(cluster)).chain(folders(cluster));
+    let documents = keys(cluster)
+        .into_iter()
+        .chain(clusters(cluster))
+        .chain(operations(cluster))
+        .chain(directories(cluster));
     for (command, document) in documents {
         fields(&format!("anser {command} --json "), &document, &mut lines);
     }
@@ -102,7 +105,7 @@ fn operations(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
 }
 
 /// Of a folder with tables, which a release wrote: sound, and with a damaged witness.
-fn folders(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
+fn directories(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     let saved = cluster.scratch().join("saved");
     crate::data::unpack(&crate::of_releases("data.tar.gz")[0], &saved);
     let data = saved.join("n1/data");

@@ -15,9 +15,9 @@ pub fn lines(cluster: &TestCluster) -> Lines {
         cluster.anser(&[&put, context].concat()).exits(0);
     }
     let (port, certs, other) = (free_port(1), cluster.certs(), cluster.scratch().join("other"));
-    let folder = other.to_str().expect("text");
-    cluster.anser(&["certs", "ca", "--cluster", "dev", "--dir", folder]).exits(0);
-    cluster.anser(&["certs", "client", "client", "--ca", folder, "--dir", folder]).exits(0);
+    let directory = other.to_str().expect("text");
+    cluster.anser(&["certs", "ca", "--cluster", "dev", "--dir", directory]).exits(0);
+    cluster.anser(&["certs", "client", "client", "--ca", directory, "--dir", directory]).exits(0);
     let statuses = [
         (code(&["put", "key", "value"]), "a put"),
         (code(&["get", "key"]), "a get"),

@@ -9,7 +9,7 @@ use crate::coverage::{Injected, Situation};
 use crate::dice::Dice;
 use crate::disk::{FIRST_SHARD, Room};
 use crate::schedule::{MS, SECOND};
-use crate::truth::Folder;
+use crate::truth::Directory;
 use crate::world::aim::Aim;
 use crate::world::cell::Mail;
 use crate::world::node::SHARDS;
@@ -171,7 +171,7 @@ impl World {
                 (self.network.loss, self.network.late) = (dice.between(50_000, 400_000), 200_000);
                 self.undo_after(dice.wait(SECOND), Undo::Storm);
             }
-            Kind::LostFolder | Kind::OldCopy | Kind::FlippedBits => self.spoil(kind, n, dice),
+            Kind::LostDirectory | Kind::OldCopy | Kind::FlippedBits => self.spoil(kind, n, dice),
             Kind::SlowLink => self.slow_down_link(),
             Kind::Swizzle => self.swizzle(dice),
             Kind::Upgrade => self.upgrade(dice),
@@ -192,10 +192,10 @@ impl World {
                 self.undo_after(dice.wait(2 * SECOND), Undo::Restart(n));
             }
             Kind::BadBlocks => {
-                self.settle_folders();
+                self.settle_directories();
                 if self.truth.may_lose_any() {
                     self.coverage.inject(Injected::BadBlocks);
-                    self.truth.folders[n] = Folder::Damaged;
+                    self.truth.directories[n] = Directory::Damaged;
                     self.nodes[n].disk.health.bad_blocks = 300_000;
                     self.undo_after(dice.wait(SECOND), Undo::Restart(n));
                     // A disk that reads badly is slow too, and more comes between two steps.
@@ -266,13 +266,13 @@ impl World {
         if let Some(lost) = lost {
             self.faults.spared_until = self.now() + us;
             let mut dice = Dice::new(self.seed ^ self.now(), "away");
-            self.spoil(Kind::LostFolder, lost, &mut dice);
+            self.spoil(Kind::LostDirectory, lost, &mut dice);
         }
     }
 
     /// A shard is told that a table of some group can't be trusted.
     fn find_bad_table(&mut self, n: usize, dice: &mut Dice) {
-        self.settle_folders();
+        self.settle_directories();
         let shard = u32::try_from(dice.below(u64::from(SHARDS))).expect("few shards");
         let actor = FIRST_SHARD + shard as usize;
         let groups = self.nodes[n].disk.groups(shard);
@@ -283,8 +283,8 @@ impl World {
         }
         self.coverage.inject(Injected::BadTable);
         let group = groups[dice.index(groups.len())];
-        let life = self.nodes[n].cells[actor].life;
-        self.post(n, actor, Mail::Feedback(life, Box::new(Feedback::GroupDamaged { group })));
+        let generation = self.nodes[n].cells[actor].generation;
+        self.post(n, actor, Mail::Feedback(generation, Box::new(Feedback::GroupDamaged { group })));
         // The only copy stops by it, and is started again.
         self.undo_after(dice.wait(SECOND), Undo::Restart(n));
     }
@@ -307,22 +307,22 @@ impl World {
 
     /// A node loses some of what it holds, or all. One of each key's replicas at a time, until it is refilled.
     fn spoil(&mut self, kind: Kind, n: usize, dice: &mut Dice) {
-        self.settle_folders();
+        self.settle_directories();
         if !self.truth.may_lose_any() || !self.truth.is_member(n) {
             return;
         }
         match kind {
-            Kind::LostFolder if !self.has_all_votes() => {}
-            Kind::LostFolder => {
-                self.coverage.inject(Injected::LostFolder);
+            Kind::LostDirectory if !self.has_all_votes() => {}
+            Kind::LostDirectory => {
+                self.coverage.inject(Injected::LostDirectory);
                 self.kill(n, true);
-                self.lose_folder(n);
+                self.lose_directory(n);
                 self.start_after(n, 10 * MS + dice.wait(500 * MS));
             }
             Kind::FlippedBits => {
                 let Some(what) = self.nodes[n].disk.damage() else { return };
                 self.coverage.inject(Injected::FlippedBits);
-                self.truth.folders[n] = Folder::Damaged;
+                self.truth.directories[n] = Directory::Damaged;
                 let at = self.now();
                 self.journal.line(at, || format!("node {n}: damage in {what}"));
                 // Some of it is met as it is read, the rest at the next start. What stops by it is started again.
@@ -334,10 +334,10 @@ impl World {
             }
             _ => {
                 self.coverage.inject(Injected::OldCopy);
-                self.truth.folders[n] = Folder::Copied;
+                self.truth.directories[n] = Directory::Copied;
                 let copies = &self.truth.copies[n];
                 let (records, backup) = (copies.records(), copies.back_up());
-                let backup = Box::new(OldCopy { folder: self.nodes[n].disk.back_up(), backup, records });
+                let backup = Box::new(OldCopy { directory: self.nodes[n].disk.back_up(), backup, records });
                 self.schedule.after(dice.wait(4 * SECOND), Job::PutBack { node: n, backup, tries: 0 });
             }
         }

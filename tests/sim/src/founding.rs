@@ -6,7 +6,7 @@ use anser_model::ring::{
     Blind, DcName, Durability, Founding, Keyspace, MemberState, NodeName, QuorumKind, Record, RosterEntry,
     Weight, ZoneName,
 };
-use anser_model::{ClusterId, FolderId, KeyspaceId, KeyspaceName, Member, NodeId};
+use anser_model::{ClusterId, DirectoryId, KeyspaceId, KeyspaceName, Member, NodeId};
 use anser_replica::{EngineLimits, Limits};
 use anser_syncer::Forgetting;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ fn entry(dice: &mut Dice, number: usize, dcs: usize) -> RosterEntry {
     node[..8].copy_from_slice(&dice.u64().to_be_bytes());
     node[15] = u8::try_from(number).expect("few nodes");
     RosterEntry {
-        member: Member { node: NodeId(node), folder: FolderId(dice.u128().to_le_bytes()) },
+        member: Member { node: NodeId(node), directory: DirectoryId(dice.u128().to_le_bytes()) },
         name: NodeName::new(format!("n{number}")).expect("a name"),
         dc: DcName::new(format!("dc{}", 1 + number % dcs)).expect("a name"),
         zone: ZoneName::new(format!("z{}", number / dcs % 3)).expect("a name"),

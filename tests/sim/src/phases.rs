@@ -6,18 +6,18 @@ use crate::coverage::Situation;
 use crate::dice::Dice;
 use crate::invariants::{
     acked_write_survives, deletes_are_forgotten, hints_are_delivered, nothing_is_left_over,
-    old_folders_are_known, removed_nodes_stay_out, replicas_agree, views_agree,
+    old_directories_are_known, removed_nodes_stay_out, replicas_agree, views_agree,
 };
 use crate::profile::Profile;
 use crate::schedule::{MS, SECOND};
-use crate::truth::Folder;
+use crate::truth::Directory;
 use crate::verdicts::{Invariant, Violation};
 use crate::world::World;
 use crate::world::cell::{Actor, Cell};
 use crate::world::node::true_wall_ms;
 use crate::{Options, Report};
 use anser_model::ring::MemberState;
-use anser_model::{Hlc, Level, Step};
+use anser_model::{Hlc, Level, RingVersion};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// A founding takes no longer.
@@ -27,7 +27,7 @@ const AGREEMENT_US: u64 = 40 * SECOND;
 /// And every node knows what all speak within this: a disk that was full is asked again after a minute.
 const UPGRADE_US: u64 = 70 * SECOND;
 /// And all copies are refilled within this: two of a partition's that are lost leave each other out after 90 s only.
-const REFILL_US: u64 = 130 * SECOND;
+const REBUILD_US: u64 = 130 * SECOND;
 /// And all copies are where they shall be within this: one whose giver is silent for long is had from others then.
 const MOVES_US: u64 = 130 * SECOND;
 /// Between two looks of the operator at what nobody can make good.
@@ -119,8 +119,8 @@ impl World {
         let agreed = agreed.map_err(|late| format!("{late}: {}", self.not_agreed()));
         let agreed = agreed.and_then(|()| self.views());
         self.judge(Invariant::ViewsAgree, agreed);
-        self.await_old_folders();
-        self.await_refilled();
+        self.await_old_directories();
+        self.await_rebuilt();
         self.replace_damaged();
         self.await_moved();
         let left = self.wait_for(AGREEMENT_US, |world| world.removed_that_serve().is_empty());
@@ -194,27 +194,27 @@ impl World {
         self.judge(Invariant::ClocksAreCorrected, corrected);
     }
 
-    fn await_old_folders(&mut self) {
+    fn await_old_directories(&mut self) {
         let put_back = |world: &World| -> Vec<usize> {
             world.members().into_iter().filter(|n| world.nodes[*n].put_back).collect()
         };
         // In time or not: what is left is judged.
         let _late = self.wait_for(AGREEMENT_US, |world| put_back(world).is_empty());
-        let result = old_folders_are_known::check_end(&put_back(self));
-        self.judge(Invariant::OldFoldersAreKnown, result);
+        let result = old_directories_are_known::check_end(&put_back(self));
+        self.judge(Invariant::OldDirectoriesAreKnown, result);
     }
 
-    fn await_refilled(&mut self) {
-        let end = self.now() + REFILL_US;
-        let mut refilled = self.wait_for(ACCEPTANCE_US, World::all_are_refilled);
-        while refilled.is_err() && self.now() < end && self.verdicts.broken().is_none() {
+    fn await_rebuilt(&mut self) {
+        let end = self.now() + REBUILD_US;
+        let mut rebuilt = self.wait_for(ACCEPTANCE_US, World::all_are_rebuilt);
+        while rebuilt.is_err() && self.now() < end && self.verdicts.broken().is_none() {
             self.accept_losses();
             self.restore_votes();
-            refilled = self.wait_for(ACCEPTANCE_US, World::all_are_refilled);
+            rebuilt = self.wait_for(ACCEPTANCE_US, World::all_are_rebuilt);
         }
-        let refilled =
-            refilled.map_err(|_| format!("not within {} s: {}", REFILL_US / SECOND, self.not_refilled()));
-        self.judge(Invariant::LostCopiesAreRefilled, refilled);
+        let rebuilt =
+            rebuilt.map_err(|_| format!("not within {} s: {}", REBUILD_US / SECOND, self.not_rebuilt()));
+        self.judge(Invariant::LostCopiesAreRebuilt, rebuilt);
     }
 
     fn await_moved(&mut self) {
@@ -231,10 +231,10 @@ impl World {
 
     /// Damage to what has no other replica keeps a shard from starting: the operator replaces the disk.
     fn replace_stopped(&mut self) {
-        self.settle_folders();
+        self.settle_directories();
         for n in self.members() {
             let has_stopped = self.nodes[n].serving.values().any(|serving| !serving);
-            if has_stopped && self.truth.folders[n] == Folder::Damaged {
+            if has_stopped && self.truth.directories[n] == Directory::Damaged {
                 self.replace_disk(n);
             }
         }
@@ -242,18 +242,18 @@ impl World {
 
     /// Damage that nobody has met yet: the operator replaces the disk, and the node is refilled.
     fn replace_damaged(&mut self) {
-        self.settle_folders();
+        self.settle_directories();
         for n in 0..self.nodes.len() {
-            if self.truth.folders[n] == Folder::Damaged && self.verdicts.broken().is_none() {
+            if self.truth.directories[n] == Directory::Damaged && self.verdicts.broken().is_none() {
                 self.replace_disk(n);
-                self.await_refilled();
+                self.await_rebuilt();
             }
         }
     }
 
     fn replace_disk(&mut self, n: usize) {
         self.kill(n, false);
-        self.lose_folder(n);
+        self.lose_directory(n);
         self.start_after(n, MS);
         self.run_until(self.now() + SECOND);
     }
@@ -344,7 +344,7 @@ impl World {
     /// Those that were removed, know the ring, and serve.
     fn removed_that_serve(&self) -> Vec<usize> {
         let serves = |n: &usize| {
-            self.nodes[*n].step > Step(0) && self.nodes[*n].serving.values().any(|serving| *serving)
+            self.nodes[*n].step > RingVersion(0) && self.nodes[*n].serving.values().any(|serving| *serving)
         };
         let removed = |n: &usize| self.truth.rows.forgotten.contains(&self.nodes[*n].id());
         (0..self.nodes.len()).filter(removed).filter(serves).collect()

@@ -52,7 +52,7 @@ const ALL: &[(Kind, u64)] = &[
     (Kind::BadTable, 4_000),
     (Kind::ClockJump, 6_000),
     (Kind::Storm, 6_000),
-    (Kind::LostFolder, 60_000),
+    (Kind::LostDirectory, 60_000),
     (Kind::FlippedBits, 60_000),
     (Kind::FullDisk, 12_000),
     (Kind::Swizzle, 15_000),
@@ -66,7 +66,7 @@ const DISKS: &[(Kind, u64)] = &[
     (Kind::BadTable, 1_000),
     (Kind::Panic, 3_000),
     (Kind::FullDisk, 4_000),
-    (Kind::LostFolder, 20_000),
+    (Kind::LostDirectory, 20_000),
     (Kind::FlippedBits, 10_000),
     (Kind::Stray, 200),
     (Kind::ShortDisk, 2_500),
@@ -111,7 +111,7 @@ const LONG: &[(Kind, u64)] = &[
     (Kind::BadTable, 5_000),
     (Kind::ClockJump, 6_000),
     (Kind::Storm, 6_000),
-    (Kind::LostFolder, 200_000),
+    (Kind::LostDirectory, 200_000),
     (Kind::FlippedBits, 200_000),
     (Kind::FullDisk, 30_000),
     (Kind::Swizzle, 20_000),
@@ -166,7 +166,7 @@ const DELETES: &[(Kind, u64)] = &[
     (Kind::Grey, 5_000),
     (Kind::SlowDisk, 5_000),
     (Kind::BadTable, 5_000),
-    (Kind::LostFolder, 12_000),
+    (Kind::LostDirectory, 12_000),
 ];
 /// Others stand in for most of a key's replicas, or all.
 const FALLBACKS: &[(Kind, u64)] = &[
@@ -181,7 +181,7 @@ const FALLBACKS: &[(Kind, u64)] = &[
     (Kind::Storm, 6_000),
     (Kind::SlowDisk, 6_000),
     (Kind::BadTable, 8_000),
-    (Kind::LostFolder, 20_000),
+    (Kind::LostDirectory, 20_000),
 ];
 /// Operators change the ring all the time.
 const STEPS: &[(Kind, u64)] = &[
@@ -196,7 +196,7 @@ const STEPS: &[(Kind, u64)] = &[
     (Kind::SlowDisk, 4_000),
     (Kind::BadBlocks, 4_000),
     (Kind::BadTable, 1_000),
-    (Kind::LostFolder, 12_000),
+    (Kind::LostDirectory, 12_000),
     (Kind::Upgrade, 2_000),
     (Kind::ChangeAccess, 600),
 ];
@@ -215,7 +215,7 @@ const RING: &[(Kind, u64)] = &[
     (Kind::Storm, 5_000),
     (Kind::SlowDisk, 5_000),
     (Kind::BadTable, 4_000),
-    (Kind::LostFolder, 15_000),
+    (Kind::LostDirectory, 15_000),
     (Kind::BadBlocks, 6_000),
     (Kind::FlippedBits, 30_000),
     (Kind::FullDisk, 12_000),
@@ -231,7 +231,7 @@ const SLOW_LINK: &[(Kind, u64)] = &[
     (Kind::Partition, 6_000),
     (Kind::Panic, 3_000),
     (Kind::BadTable, 5_000),
-    (Kind::LostFolder, 12_000),
+    (Kind::LostDirectory, 12_000),
 ];
 const OLD_COPIES: &[(Kind, u64)] = &[(Kind::Crash, 2_000), (Kind::PowerLoss, 10_000), (Kind::OldCopy, 4_000)];
 

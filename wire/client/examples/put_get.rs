@@ -10,13 +10,13 @@ use std::path::PathBuf;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
-    let folder = PathBuf::from(arguments.next().ok_or("usage: put_get FOLDER ADDRESS...")?);
+    let directory = PathBuf::from(arguments.next().ok_or("usage: put_get FOLDER ADDRESS...")?);
     let addresses = arguments.map(|address| address.parse()).collect::<Result<Vec<_>, _>>()?;
     let client = Client::connect(Profile {
         addresses,
-        ca: folder.join("ca.pem"),
-        cert: folder.join("client.pem"),
-        key: folder.join("client.key"),
+        ca: directory.join("ca.pem"),
+        cert: directory.join("client.pem"),
+        key: directory.join("client.key"),
     })
     .await?;
 

@@ -18,7 +18,7 @@ use crate::client::{Client, Shared};
 use crate::peer::Peer;
 use anser_model::ring::{AccessAction, AccessChange, Change, NodeName};
 pub use anser_model::ring::{AccessError, AccessList, CertificateName, Permission, Rights};
-use anser_model::{KeyspaceName, NodeId, Step};
+use anser_model::{KeyspaceName, NodeId, RingVersion};
 use anser_proto::admin::{AccessDescription, AdminReply, AdminRequest};
 use anser_proto::{Body, Capability, Refusal, Role};
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ pub struct AccessChanged {
 impl Client {
     /// Returns the revocations and grants, and the members that are not known to enforce them.
     pub async fn access(&self) -> Result<Access, RingError> {
-        let reports = collect(&self.shared, Step(0)).await?;
+        let reports = collect(&self.shared, RingVersion(0)).await?;
         let newest = newest(&reports).ok_or(RingError::Unreachable)?;
         let is_current = |node: &NodeId| reports.get(node).is_some_and(|report| report.list == newest.list);
         Ok(Access { list: newest.list.clone(), unconfirmed: unconfirmed(&newest.members, is_current) })
@@ -100,7 +100,10 @@ async fn change(
 }
 
 /// The reports of all members that reach ring version `step` in time.
-async fn collect(shared: &Arc<Shared>, step: Step) -> Result<BTreeMap<NodeId, AccessDescription>, RingError> {
+async fn collect(
+    shared: &Arc<Shared>,
+    step: RingVersion,
+) -> Result<BTreeMap<NodeId, AccessDescription>, RingError> {
     let mut requests = JoinSet::new();
     for peer in &shared.view().peers {
         requests
@@ -116,7 +119,7 @@ async fn collect(shared: &Arc<Shared>, step: Step) -> Result<BTreeMap<NodeId, Ac
 async fn poll(
     shared: Arc<Shared>,
     peer: Arc<Peer>,
-    step: Step,
+    step: RingVersion,
 ) -> Result<(NodeId, AccessDescription), RingError> {
     loop {
         if let Some(report) = describe(&shared, &peer).await?.filter(|report| report.step >= step) {
@@ -131,7 +134,7 @@ async fn describe(shared: &Shared, peer: &Arc<Peer>) -> Result<Option<AccessDesc
         None if peer.has_refused_certificate() => Err(RingError::NotAllowed),
         None => Ok(None),
         Some(version) if !version.supports(Capability::AccessControl) => Ok(Some(AccessDescription {
-            step: Step(0),
+            step: RingVersion(0),
             list: AccessList::default(),
             members: known_members(shared),
         })),

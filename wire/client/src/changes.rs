@@ -8,7 +8,7 @@ use crate::peer::Peer;
 use crate::route;
 use crate::{attempt, pursuit::Answer};
 use anser_model::ring::{Change, ChangeError, ChangeId};
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged, required_version};
 use anser_proto::{Body, Refusal, Role, Version};
 use std::sync::Arc;
@@ -68,7 +68,7 @@ pub(crate) async fn change(shared: &Shared, change: Change) -> Result<(), RingEr
 }
 
 /// Commits a change, and returns a ring version that includes it.
-pub(crate) async fn commit(shared: &Shared, change: Change) -> Result<Step, RingError> {
+pub(crate) async fn commit(shared: &Shared, change: Change) -> Result<RingVersion, RingError> {
     let required = required_version(&change);
     let id = ChangeId(shared.random().u64(..));
     let begun = Instant::now();
@@ -119,7 +119,7 @@ async fn older_than(shared: &Shared, required: Version) -> Vec<NodeId> {
 
 /// What an attempt came to.
 enum Heard {
-    Done(Step),
+    Done(RingVersion),
     /// It is of no use to ask others.
     Refused(RingError),
     /// It may yet be made.

@@ -17,7 +17,7 @@ use crate::view::View;
 use crate::{attempt, bootstrap, changes, keeper, keyspaces, losses, plan, renewal, route};
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::ring::{Change, MemberChange, MemberChanges, NodeName};
-use anser_model::{Body as Value, Hlc, Key, KeyspaceName, NodeId, Rid};
+use anser_model::{Body as Value, Hlc, Key, KeyspaceName, NodeId, RequestId};
 use anser_proto::client::{ClientRequest, ClusterReply, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::{Body, Role, Version};
 use anser_quic::{ClientEndpoint, HostPort};
@@ -334,8 +334,10 @@ impl Client {
     ) -> Result<Outcome, Ending> {
         let shared = &self.shared;
         // All at once, right after the stamp: nodes take ids and stamps in different orders for a wrong clock.
-        let first =
-            Rid { writer: shared.writer, seq: shared.seq.fetch_add(route::DRAWS_MAX, Ordering::Relaxed) };
+        let first = RequestId {
+            writer: shared.writer,
+            seq: shared.seq.fetch_add(route::DRAWS_MAX, Ordering::Relaxed),
+        };
         let (rid, order) = route::put_order(&shared.view(), keyspace, key, shared.runs.join(), first);
         let lasts = options.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let expires = lasts.map(|ms| shared.clock.now_ms().saturating_add(ms));
@@ -374,7 +376,7 @@ impl Shared {
     pub fn random(&self) -> fastrand::Rng {
         const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
         let draw = self.draws.fetch_add(1, Ordering::Relaxed).wrapping_mul(ODD);
-        fastrand::Rng::with_seed(Rid { writer: self.writer, seq: draw }.hash64())
+        fastrand::Rng::with_seed(RequestId { writer: self.writer, seq: draw }.hash64())
     }
 
     /// A receipt names the step that it was made at: with a new one, copies may have moved.

@@ -7,7 +7,7 @@ use crate::keeper;
 use crate::pursuit::Answer;
 pub use anser_model::ring::{Blocker, MemberChange, NodeName, Warning, Weight};
 use anser_model::ring::{MemberState, Record, Replicas};
-use anser_model::{KeyspaceName, NodeId, PartitionId, Step};
+use anser_model::{KeyspaceName, NodeId, PartitionId, RingVersion};
 use anser_proto::client::{ClientRequest, ClusterReply, Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::{Body, Role};
@@ -51,7 +51,7 @@ impl Ring {
 
     /// The step that changed members or keyspaces last. A change that was planned on this ring names it, and is refused if there is another by
     /// then.
-    pub fn since(&self) -> Step {
+    pub fn since(&self) -> RingVersion {
         self.record.since
     }
 

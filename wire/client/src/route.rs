@@ -10,7 +10,7 @@
 use crate::peer::{Peer, Work};
 use crate::runs::Run;
 use crate::view::View;
-use anser_model::{Key, KeyspaceName, NodeId, Rid, minter_rank};
+use anser_model::{Key, KeyspaceName, NodeId, RequestId, minter_rank};
 use fastrand::Rng;
 use std::sync::Arc;
 
@@ -41,8 +41,8 @@ pub(crate) fn put_order(
     keyspace: &KeyspaceName,
     key: &Key,
     run: Run,
-    first: Rid,
-) -> (Rid, Vec<Arc<Peer>>) {
+    first: RequestId,
+) -> (RequestId, Vec<Arc<Peer>>) {
     let mut candidates = candidates(view, replicas(view, keyspace, key), run);
     let rid = order_puts(&mut candidates, run, first);
     (rid, peers(view, &candidates))
@@ -118,14 +118,15 @@ fn take_turns<R: Ord>(candidates: &mut [Candidate], run: Run, rank: impl Fn(&Can
 }
 
 /// By rank, and else in the minters' order for the id that it gives: one that the replica mints whose turn it is, if that is drawn.
-fn order_puts(candidates: &mut [Candidate], run: Run, first: Rid) -> Rid {
+fn order_puts(candidates: &mut [Candidate], run: Run, first: RequestId) -> RequestId {
     take_turns(candidates, run, Candidate::rank);
     let Some(wanted) = candidates.first().copied().filter(|best| best.replica) else { return first };
     // A coordinator asks its own data centre first; also those there that only this client takes for failing.
     let near =
         candidates.iter().filter(|other| other.replica && other.home == wanted.home).map(|other| other.node);
-    let suits = |rid: &Rid| near.clone().min_by_key(minter_rank(*rid)) == Some(wanted.node);
-    let rid = (0..DRAWS_MAX).map(|nth| Rid { seq: first.seq + nth, ..first }).find(suits).unwrap_or(first);
+    let suits = |rid: &RequestId| near.clone().min_by_key(minter_rank(*rid)) == Some(wanted.node);
+    let rid =
+        (0..DRAWS_MAX).map(|nth| RequestId { seq: first.seq + nth, ..first }).find(suits).unwrap_or(first);
     let minter_rank = minter_rank(rid);
     candidates.sort_unstable_by_key(|candidate| (candidate.rank(), minter_rank(&candidate.node)));
     rid
@@ -180,9 +181,9 @@ mod tests {
         (put(all, run, 0).1[0], get(all, run)[0])
     }
 
-    fn put(all: &[Candidate], run: usize, writer: u128) -> (Rid, Vec<u8>) {
+    fn put(all: &[Candidate], run: usize, writer: u128) -> (RequestId, Vec<u8>) {
         let mut all = all.to_vec();
-        let rid = order_puts(&mut all, Run(run), Rid { writer, seq: 0 });
+        let rid = order_puts(&mut all, Run(run), RequestId { writer, seq: 0 });
         (rid, ids(&all))
     }
 
@@ -222,7 +223,7 @@ mod tests {
             assert_eq!(order[0], anser_model::minter_order(rid, &nodes)[0].0[0]);
             assert!(rid.seq == 0 || (usize::from(order[0]) == run && rid.seq < DRAWS_MAX));
         }
-        assert_eq!(put(&[], 0, 1), (Rid { writer: 1, seq: 0 }, Vec::new()));
+        assert_eq!(put(&[], 0, 1), (RequestId { writer: 1, seq: 0 }, Vec::new()));
     }
 
     #[test]

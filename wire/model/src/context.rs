@@ -3,24 +3,24 @@
 //! Keeps: entries are sorted by actor, none is zero, none is ever truncated. So a key that is written over many restarts has a long
 //! one: an entry for each life that wrote it.
 
-use crate::id::{Actor, Dot};
+use crate::id::{Dot, DotAuthor};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// `context[a] = n` says that all dots (a, 1..=n) of this key are known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Vec<(Actor, u64)>")]
-pub struct Context(Vec<(Actor, u64)>);
+#[serde(try_from = "Vec<(DotAuthor, u64)>")]
+pub struct Context(Vec<(DotAuthor, u64)>);
 
 /// Entries that are not sorted by actor, or have a zero counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a context's entries are sorted by actor and start at 1")]
 pub struct BadContext;
 
-impl TryFrom<Vec<(Actor, u64)>> for Context {
+impl TryFrom<Vec<(DotAuthor, u64)>> for Context {
     type Error = BadContext;
 
-    fn try_from(entries: Vec<(Actor, u64)>) -> Result<Context, BadContext> {
+    fn try_from(entries: Vec<(DotAuthor, u64)>) -> Result<Context, BadContext> {
         let sorted = entries.iter().zip(entries.iter().skip(1)).all(|(a, b)| a.0 < b.0);
         if sorted && entries.iter().all(|(_, counter)| *counter > 0) {
             Ok(Context(entries))
@@ -32,7 +32,7 @@ impl TryFrom<Vec<(Actor, u64)>> for Context {
 
 impl Context {
     /// The highest known counter of an actor; 0 if none.
-    pub fn get(&self, actor: &Actor) -> u64 {
+    pub fn get(&self, actor: &DotAuthor) -> u64 {
         match self.0.binary_search_by(|(a, _)| a.cmp(actor)) {
             Ok(at) => self.0.get(at).map_or(0, |(_, counter)| *counter),
             Err(_) => 0,
@@ -80,7 +80,7 @@ impl Context {
     }
 
     /// The entries, sorted by actor.
-    pub fn entries(&self) -> &[(Actor, u64)] {
+    pub fn entries(&self) -> &[(DotAuthor, u64)] {
         &self.0
     }
 

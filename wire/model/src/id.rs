@@ -52,7 +52,7 @@ id128! {
 }
 id128! {
     /// A data folder: drawn when the folder is made.
-    FolderId
+    DirectoryId
 }
 id128! {
     /// A cluster: drawn at `init`, part of every handshake, so that two clusters can't merge by accident.
@@ -80,61 +80,61 @@ pub struct Member {
     /// Who serves.
     pub node: NodeId,
     /// From which folder.
-    pub folder: FolderId,
+    pub directory: DirectoryId,
 }
 
 /// The life of one copy, random, drawn when the copy begins and never stored as the holder's own: no counter is ever
 /// reused or claimed by a copy that forgot. (Not counters reserved on disk ahead of their use: those cost syncs, and a folder that
 /// is put back from a copy would use them twice.)
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Life(pub u64);
+pub struct InstanceId(pub u64);
 
-impl Life {
+impl InstanceId {
     /// The life that follows when the copy forgets while its process goes on. As random as the one before, from which it is
     /// made: one to one, so that two copies never come to share one that way. Source: Steele et al., SplitMix64 (2014).
     #[must_use]
-    pub fn next(self) -> Life {
+    pub fn next(self) -> InstanceId {
         let mut mixed = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        Life(mixed ^ (mixed >> 31))
+        InstanceId(mixed ^ (mixed >> 31))
     }
 }
 
 /// Who mints dots: one life of one node's copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Actor {
+pub struct DotAuthor {
     /// The node.
     pub node: NodeId,
     /// Its copy's life.
-    pub life: Life,
+    pub instance: InstanceId,
 }
 
 /// The identity of one write: the `counter`-th one (from 1) of its actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
     /// Who minted it.
-    pub actor: Actor,
+    pub actor: DotAuthor,
     /// Which of its writes, from 1.
     pub counter: u64,
 }
 
 impl fmt::Display for Dot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{:016x}.{}", self.actor.node.short(), self.actor.life.0, self.counter)
+        write!(f, "{}.{:016x}.{}", self.actor.node.short(), self.actor.instance.0, self.counter)
     }
 }
 
 /// A request's identity, fixed by the client over all retries of one mutation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Rid {
+pub struct RequestId {
     /// Drawn at random for each run of a client.
     pub writer: u128,
     /// The client's own count.
     pub seq: u64,
 }
 
-impl Rid {
+impl RequestId {
     /// A 64-bit hash, as context tokens carry it. Its value is persisted by clients: it never changes.
     pub fn hash64(&self) -> u64 {
         let mut bytes = [0; 24];
@@ -147,29 +147,29 @@ impl Rid {
 
 /// An index in the ring chain; grows by one with each decided record. Step 0 is "no record yet".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Step(pub u64);
+pub struct RingVersion(pub u64);
 
-impl Step {
+impl RingVersion {
     /// So many steps are of one reign: a ring that goes on after the majority of its votes was lost begins another, so that whoever still
     /// knows the former one learns that it is over, however far it got.
     const REIGN: u64 = 1_000_000_000;
 
     /// The one after it.
     #[must_use]
-    pub fn next(self) -> Step {
-        Step(self.0.saturating_add(1))
+    pub fn next(self) -> RingVersion {
+        RingVersion(self.0.saturating_add(1))
     }
 
     /// The first one of the next reign.
     #[must_use]
-    pub fn next_reign(self) -> Step {
-        Step((self.0 / Step::REIGN).saturating_add(1).saturating_mul(Step::REIGN))
+    pub fn next_reign(self) -> RingVersion {
+        RingVersion((self.0 / RingVersion::REIGN).saturating_add(1).saturating_mul(RingVersion::REIGN))
     }
 }
 
 /// A partition's collection round; only grows, apart from the data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Round(pub u64);
+pub struct GcGeneration(pub u64);
 
 /// A keyspace; never reused, even for a name created again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 //! endian; counts are LEB128 in their shortest form only, so that equal values have equal bytes.
 
 use crate::context::Context;
-use crate::id::{Actor, Life, NodeId};
+use crate::id::{DotAuthor, InstanceId, NodeId};
 use alloc::vec::Vec;
 
 /// Fewest bytes of a context's entry: node, life and counter.
@@ -69,7 +69,7 @@ impl<'a> Reader<'a> {
         let count = self.count(ENTRY_BYTES_MIN)?;
         let mut entries = Vec::with_capacity(count);
         for _ in 0..count {
-            let actor = Actor { node: NodeId(self.array()?), life: Life(self.u64()?) };
+            let actor = DotAuthor { node: NodeId(self.array()?), instance: InstanceId(self.u64()?) };
             entries.push((actor, self.varint()?));
         }
         Context::try_from(entries).ok()
@@ -99,7 +99,7 @@ pub(crate) fn put_context(out: &mut Vec<u8>, context: &Context) {
     put_count(out, context.len());
     for (actor, counter) in context.entries() {
         out.extend_from_slice(&actor.node.0);
-        out.extend_from_slice(&actor.life.0.to_le_bytes());
+        out.extend_from_slice(&actor.instance.0.to_le_bytes());
         put_varint(out, *counter);
     }
 }

@@ -21,7 +21,8 @@ pub mod token;
 pub use context::Context;
 pub use hlc::Hlc;
 pub use id::{
-    Actor, ClusterId, Dot, FolderId, KeyspaceId, Life, Member, NodeId, PartitionId, Rid, Round, Step,
+    ClusterId, DirectoryId, Dot, DotAuthor, GcGeneration, InstanceId, KeyspaceId, Member, NodeId,
+    PartitionId, RequestId, RingVersion,
 };
 pub use key::{Key, KeyspaceName};
 pub use level::{Level, Need};

@@ -4,19 +4,19 @@
 //! Nothing breaks if they differ (two mints of one request join), it only costs. Source: Thaler, Ravishankar, "Using
 //! name-based mappings to increase hit rates" (1998), rendezvous hashing.
 
-use crate::id::{NodeId, Rid};
+use crate::id::{NodeId, RequestId};
 use alloc::vec::Vec;
 
 /// The replicas in the order in which they are asked to mint `rid`: spread evenly over requests, the same for every
 /// attempt, whatever order they come in.
-pub fn minter_order(rid: Rid, replicas: &[NodeId]) -> Vec<NodeId> {
+pub fn minter_order(rid: RequestId, replicas: &[NodeId]) -> Vec<NodeId> {
     let mut order = replicas.to_vec();
     order.sort_unstable_by_key(minter_rank(rid));
     order
 }
 
 /// What [`minter_order`] sorts by: the least is asked first.
-pub fn minter_rank(rid: Rid) -> impl Fn(&NodeId) -> (u64, NodeId) {
+pub fn minter_rank(rid: RequestId) -> impl Fn(&NodeId) -> (u64, NodeId) {
     let seed = rid.hash64();
     move |node| (xxhash_rust::xxh3::xxh3_64_with_seed(&node.0, seed), *node)
 }
@@ -31,7 +31,7 @@ mod tests {
 
     #[test]
     fn the_order_is_the_same_whatever_order_the_replicas_come_in() {
-        let rid = Rid { writer: 7, seq: 42 };
+        let rid = RequestId { writer: 7, seq: 42 };
         let mut reversed = nodes();
         reversed.reverse();
         assert_eq!(minter_order(rid, &nodes()), minter_order(rid, &reversed));
@@ -41,7 +41,7 @@ mod tests {
     fn requests_spread_over_the_replicas() {
         let mut firsts = [0; 3];
         for seq in 0..3_000 {
-            let first = minter_order(Rid { writer: 1, seq }, &nodes())[0];
+            let first = minter_order(RequestId { writer: 1, seq }, &nodes())[0];
             firsts[usize::from(first.0[0]) - 1] += 1;
         }
         assert!(firsts.iter().all(|count| (900..1_100).contains(count)), "{firsts:?}");

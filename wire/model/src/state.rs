@@ -14,7 +14,7 @@ mod sweep;
 
 use crate::context::Context;
 use crate::hlc::Hlc;
-use crate::id::{Dot, Rid};
+use crate::id::{Dot, RequestId};
 use crate::token::Ages;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -61,7 +61,7 @@ pub struct Version {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyState {
     context: Context,
-    live: Vec<(Rid, Version)>,
+    live: Vec<(RequestId, Version)>,
     settled: Settled,
     swept: Option<Stamp>,
 }
@@ -92,7 +92,7 @@ pub enum Seen {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write {
     /// The request, the same in all retries.
-    pub rid: Rid,
+    pub rid: RequestId,
     /// The client's clock at the first attempt.
     pub issued: Hlc,
     /// When it stops being shown, in milliseconds since 1970.
@@ -150,7 +150,7 @@ impl KeyState {
     }
 
     /// The live versions (tombstones among them), sorted by request id.
-    pub fn live(&self) -> &[(Rid, Version)] {
+    pub fn live(&self) -> &[(RequestId, Version)] {
         &self.live
     }
 
@@ -166,7 +166,7 @@ impl KeyState {
     }
 
     /// Whether a write has nothing left to do here: it is live, settled, or older than one that superseded all that is older.
-    pub fn has_seen(&self, rid: &Rid, issued: Hlc) -> bool {
+    pub fn has_seen(&self, rid: &RequestId, issued: Hlc) -> bool {
         self.knows(rid) || self.swept.is_some_and(|swept| Stamp { issued, rid: *rid } <= swept)
     }
 
@@ -178,12 +178,12 @@ impl KeyState {
     }
 
     /// Whether a request is live or settled here: a retry.
-    pub fn knows(&self, rid: &Rid) -> bool {
+    pub fn knows(&self, rid: &RequestId) -> bool {
         self.find(rid).is_ok() || (!self.settled.is_empty() && self.settled.contains(rid.hash64()))
     }
 
     /// The versions a reader is shown: the values not expired at `now_ms`. None of them: not found.
-    pub fn shown(&self, now_ms: u64) -> impl Iterator<Item = &(Rid, Version)> {
+    pub fn shown(&self, now_ms: u64) -> impl Iterator<Item = &(RequestId, Version)> {
         self.live.iter().filter(move |(_, version)| {
             let value = match version.body {
                 Body::Value(_) => true,
@@ -211,7 +211,7 @@ impl KeyState {
         bytes.push(hash_version);
         for (dot, tombstone) in dots {
             bytes.extend_from_slice(&dot.actor.node.0);
-            bytes.extend_from_slice(&dot.actor.life.0.to_le_bytes());
+            bytes.extend_from_slice(&dot.actor.instance.0.to_le_bytes());
             bytes.extend_from_slice(&dot.counter.to_le_bytes());
             bytes.push(u8::from(tombstone));
         }
@@ -219,7 +219,7 @@ impl KeyState {
     }
 
     /// Where a request's live version is, or where it would be.
-    fn find(&self, rid: &Rid) -> Result<usize, usize> {
+    fn find(&self, rid: &RequestId) -> Result<usize, usize> {
         self.live.binary_search_by(|(other, _)| other.cmp(rid))
     }
 }

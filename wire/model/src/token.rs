@@ -15,7 +15,7 @@
 
 use crate::context::Context;
 use crate::hlc::Hlc;
-use crate::id::{KeyspaceId, Rid};
+use crate::id::{KeyspaceId, RequestId};
 use crate::key::Key;
 use crate::layout::{Reader, put_context, put_count, put_varint};
 use crate::state::{KeyState, SETTLED_MAX, Seen};
@@ -85,7 +85,7 @@ impl Token {
     /// What the writer of `rid` was shown of the state that its write left: its own version, and all that is settled. Other
     /// versions that are live beside it were not shown, so a write with this token leaves them: it must not settle what
     /// nobody looked at.
-    pub fn of_write(state: &KeyState, rid: &Rid) -> Token {
+    pub fn of_write(state: &KeyState, rid: &RequestId) -> Token {
         let mut token = Token::of(state);
         for (unseen, version) in state.live().iter().filter(|(live, _)| live != rid) {
             let hash = unseen.hash64();
@@ -104,7 +104,7 @@ impl Token {
 
     /// Keeps no more request ids than a copy remembers, the writer's own among them: one that stands for a dot must not be
     /// lost where they are taken in.
-    fn fit(&mut self, state: &KeyState, own: &Rid) {
+    fn fit(&mut self, state: &KeyState, own: &RequestId) {
         if self.rids.len() <= SETTLED_MAX {
             return;
         }
@@ -210,7 +210,7 @@ fn same_mac(a: &[u8; MAC_BYTES], b: &[u8; MAC_BYTES]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{Actor, Life, NodeId};
+    use crate::id::{DotAuthor, InstanceId, NodeId};
     use crate::state::{Body, Write};
     use bytes::Bytes;
 
@@ -226,14 +226,16 @@ mod tests {
         let mut state = KeyState::default();
         for counter in 1..=writes {
             let write = Write {
-                rid: Rid { writer: 9, seq: counter },
+                rid: RequestId { writer: 9, seq: counter },
                 issued: Hlc(counter),
                 expires: None,
                 body: Body::Value(Bytes::from_static(b"v")),
                 seen: Seen::Present,
                 retry: false,
             };
-            state.mint(Actor { node: NodeId([3; 16]), life: Life(5) }, counter, &write).unwrap();
+            state
+                .mint(DotAuthor { node: NodeId([3; 16]), instance: InstanceId(5) }, counter, &write)
+                .unwrap();
         }
         state
     }
@@ -244,16 +246,16 @@ mod tests {
 
     #[test]
     fn a_token_shows_live_and_settled_requests() {
-        let mut both = [1, 2].map(|seq| Rid { writer: 9, seq }.hash64());
+        let mut both = [1, 2].map(|seq| RequestId { writer: 9, seq }.hash64());
         both.sort_unstable();
         assert_eq!(token().rids, both);
     }
 
     #[test]
     fn a_writers_token_settles_its_write_and_no_version_it_was_not_shown() {
-        let actor = |node| Actor { node: NodeId([node; 16]), life: Life(5) };
+        let actor = |node| DotAuthor { node: NodeId([node; 16]), instance: InstanceId(5) };
         let write = |seq, seen| Write {
-            rid: Rid { writer: 9, seq },
+            rid: RequestId { writer: 9, seq },
             issued: Hlc(seq),
             expires: None,
             body: Body::Value(Bytes::from_static(b"v")),
@@ -268,7 +270,7 @@ mod tests {
             for ((node, counter), seq) in minted {
                 state.mint(actor(node), counter, &write(seq, Seen::Nothing)).unwrap();
             }
-            let token = Token::of_write(&state, &Rid { writer: 9, seq: 2 });
+            let token = Token::of_write(&state, &RequestId { writer: 9, seq: 2 });
             state.mint(actor(6), 1, &write(3, token.into_seen())).unwrap();
             let live: Vec<u64> = state.live().iter().map(|(rid, _)| rid.seq).collect();
             assert_eq!(live, [1, 3], "{sibling:?} {own:?}");
@@ -279,7 +281,7 @@ mod tests {
     #[test]
     fn a_writers_token_names_no_more_requests_than_a_copy_remembers() {
         let writes = SETTLED_MAX as u64 + 1;
-        let own = Rid { writer: 9, seq: writes };
+        let own = RequestId { writer: 9, seq: writes };
         let token = Token::of_write(&state(writes), &own);
         assert_eq!(token.rids.len(), SETTLED_MAX);
         assert!(token.rids.contains(&own.hash64()));

@@ -8,7 +8,7 @@ use crate::client::ClientRequest;
 use crate::sync::SyncRequest;
 use crate::{Body, Envelope, Refusal, Role};
 use anser_model::ring::{AccessList, Change, Permission, Record};
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 
 /// The sender of a message, according to its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub enum Denial {
     /// The node was removed, or never joined.
     NotMember,
     /// The node is no member at the receiver's ring version, given here, but claims a later one: it may just have joined.
-    RingBehind(Step),
+    RingBehind(RingVersion),
     /// The receiver has no ring record yet, so it cannot decide.
     NoRing,
 }

@@ -5,7 +5,7 @@ use crate::{Capability, Version};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::ring::{AccessList, Change, ChangeError, ChangeId, DcName, NodeName, Weight, ZoneName};
-use anser_model::{Member, NodeId, PartitionId, Step};
+use anser_model::{Member, NodeId, PartitionId, RingVersion};
 use bytes::Bytes;
 use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
@@ -77,7 +77,7 @@ pub enum AdminReply {
     /// The change is decided. All members that seem alive know of it, or were given a quarter of a second.
     Changed {
         /// The step that this node is at.
-        step: Step,
+        step: RingVersion,
     },
     /// It is not.
     NotChanged(NotChanged),
@@ -100,7 +100,7 @@ pub enum AdminReply {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessDescription {
     /// The node's ring version.
-    pub step: Step,
+    pub step: RingVersion,
     /// The list at that version.
     pub list: AccessList,
     /// The members at that version.

@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use anser_model::ring::{DcName, Keyspace, NodeName, ZoneName};
-use anser_model::{Body, Dot, Hlc, Key, KeyspaceName, Level, NodeId, Rid, Step};
+use anser_model::{Body, Dot, Hlc, Key, KeyspaceName, Level, NodeId, RequestId, RingVersion};
 use bytes::Bytes;
 use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,7 @@ pub struct PutRequest {
     /// Which key.
     pub key: Key,
     /// The request's identity, the same in all attempts.
-    pub rid: Rid,
+    pub rid: RequestId,
     /// The client's clock at the first attempt.
     pub issued: Hlc,
     /// Milliseconds since 1970 from which it is not shown; computed once.
@@ -134,7 +134,7 @@ pub struct PutReceipt {
     /// Fallbacks that hold it for a replica, apart from `durable`.
     pub fallbacks: u8,
     /// The ring step it was done at.
-    pub step: Step,
+    pub step: RingVersion,
     /// The level it met.
     pub level: Level,
 }
@@ -173,7 +173,7 @@ pub struct GetReceipt {
     /// Fallbacks that answered, apart from `answered`.
     pub fallbacks: u8,
     /// The ring step it was done at.
-    pub step: Step,
+    pub step: RingVersion,
     /// The level it met.
     pub level: Level,
 }
@@ -197,7 +197,7 @@ pub struct ClusterReply {
     /// The answering node.
     pub seen_by: NodeId,
     /// The newest ring step.
-    pub step: Step,
+    pub step: RingVersion,
     /// How many partitions.
     pub partitions: u16,
     /// The members, sorted by name.

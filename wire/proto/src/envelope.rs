@@ -6,7 +6,7 @@ use crate::address::Address;
 use crate::frame::LANE_FRAME_BYTES_MAX;
 use crate::{admin, client, gossip, replicate, sync};
 use alloc::boxed::Box;
-use anser_model::{Hlc, Round, Step};
+use anser_model::{GcGeneration, Hlc, RingVersion};
 use serde::{Deserialize, Serialize};
 
 /// Longest ring records that travel on a control lane.
@@ -39,7 +39,7 @@ impl Tick {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OpId {
     /// How often the asking machine was rebuilt: late answers to a predecessor are dropped.
-    pub life: u32,
+    pub generation: u32,
     /// Its own count.
     pub seq: u64,
 }
@@ -55,7 +55,7 @@ pub struct Envelope {
     pub op: OpId,
     /// The sender's step in the ring chain; in what copies are asked, the epoch of the key's data, which changes only with its replicas or
     /// quorums.
-    pub step: Step,
+    pub step: RingVersion,
     /// When the asker stops waiting.
     pub deadline: Tick,
     /// What it says.
@@ -104,11 +104,11 @@ pub enum Refusal {
     /// Not allowed to this sender. Nothing happened.
     NotAllowed,
     /// The receiver is at this later step: fetch the records and ask again. Nothing happened.
-    StaleStep(Step),
+    StaleStep(RingVersion),
     /// The receiver has not adopted the sender's step yet; it does so, ask again. Nothing happened.
-    FutureStep(Step),
+    FutureStep(RingVersion),
     /// The partition is at this later round: reload and ask again. Nothing happened.
-    StaleRound(Round),
+    StaleGcGeneration(GcGeneration),
     /// The copy does not answer yet (it is being read back or refilled), or never was one. Nothing happened.
     NotServing,
     /// The write's clock is at or below the partition's floor. Nothing happened.

@@ -8,7 +8,7 @@ use crate::address::{Address, Role};
 use crate::envelope::{Body, Envelope, OpId, Tick};
 use crate::version::{Capability, Version};
 use anser_model::state::SIBLING_BYTES_MAX;
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +53,7 @@ struct WireEnvelope<B> {
     from: (Role, u32),
     to: (Role, u32),
     op: OpId,
-    step: Step,
+    step: RingVersion,
     left_us: u64,
     body: B,
 }

@@ -4,7 +4,7 @@
 
 use crate::Version;
 use alloc::vec::Vec;
-use anser_model::{FolderId, NodeId, Step};
+use anser_model::{DirectoryId, NodeId, RingVersion};
 use bytes::Bytes;
 use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
@@ -58,7 +58,7 @@ pub enum Gossip {
     /// Please send the ring records after this step.
     PullRing {
         /// The newest step I have; 0 for none.
-        have: Step,
+        have: RingVersion,
     },
     /// Encoded ring records, in order; since version 2 the newest alone.
     PushRing {
@@ -77,7 +77,7 @@ pub enum Gossip {
     /// Will you vote for no record of this step by an earlier ballot? To voters, as `Accept`; since version 2, as all that follows.
     Prepare {
         /// The step to be decided.
-        step: Step,
+        step: RingVersion,
         /// The ballot.
         ballot: Ballot,
     },
@@ -109,7 +109,7 @@ pub enum Gossip {
     /// next one.
     Moving {
         /// The step.
-        step: Step,
+        step: RingVersion,
         /// Those that hold all that they must.
         filled: Vec<u16>,
         /// Those that can't be filled any more.
@@ -118,7 +118,7 @@ pub enum Gossip {
     /// I am to leave, and hold nothing any more, of my own or for others, since I adopted the record of this step. To whom proposes the next one.
     HoldsNothing {
         /// The step.
-        step: Step,
+        step: RingVersion,
     },
     /// You were removed from the cluster for good.
     Removed,
@@ -145,7 +145,7 @@ pub struct Ballot {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     /// The folder.
-    pub folder: FolderId,
+    pub directory: DirectoryId,
     /// How many records its logs held durably, in all shards, since it was made; 0 until they are read back.
     pub records: u64,
     /// How far the node may trust it.

@@ -8,7 +8,7 @@ use crate::sync::KeyRange;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::state::Write;
-use anser_model::{Key, KeyspaceId, PartitionId, Round};
+use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ pub struct Place {
     /// The key's partition.
     pub partition: PartitionId,
     /// The partition's round, as the sender's node had it when the operation began.
-    pub round: Round,
+    pub gc_generation: GcGeneration,
 }
 
 /// What a coordinator, or another copy, asks of a copy.
@@ -61,7 +61,7 @@ pub enum ReplicaRequest {
         /// Which partition, of all keyspaces.
         partition: PartitionId,
         /// Its round, as the asking copy has it.
-        round: Round,
+        gc_generation: GcGeneration,
         /// Where the part before it ended; none for the first one.
         after: Option<PagePlace>,
     },
@@ -70,7 +70,7 @@ pub enum ReplicaRequest {
         /// The tree's partition.
         partition: PartitionId,
         /// Its round, as the asking copy has it.
-        round: Round,
+        gc_generation: GcGeneration,
         /// The tree's keyspace.
         keyspace: KeyspaceId,
         /// Their level; the root's is 0.
@@ -83,7 +83,7 @@ pub enum ReplicaRequest {
         /// The partition.
         partition: PartitionId,
         /// Its round, as the asking copy has it.
-        round: Round,
+        gc_generation: GcGeneration,
         /// Which keys.
         range: KeyRange,
         /// 64 bits of what each key counts as that the asking copy has there ([`anser_model::merkle::Fingerprint`]), in order: such
@@ -143,7 +143,7 @@ pub enum ReplicaReply {
         /// The key's whole state, to be replicated.
         state: Bytes,
         /// The partition's round at the copy.
-        round: Round,
+        gc_generation: GcGeneration,
     },
     /// What was minted or stored is durable.
     Durable,
@@ -152,14 +152,14 @@ pub enum ReplicaReply {
         /// The encoded state.
         state: Bytes,
         /// The partition's round at the copy.
-        round: Round,
+        gc_generation: GcGeneration,
     },
     /// The state's digest.
     Digest {
         /// As [`anser_model::KeyState::digest`].
         digest: u64,
         /// The partition's round at the copy.
-        round: Round,
+        gc_generation: GcGeneration,
     },
     /// A part of a partition.
     Page {

@@ -4,7 +4,7 @@
 //! Keeps: syncers see hashes only. States go from replica to replica ([`crate::replicate`]).
 
 use alloc::vec::Vec;
-use anser_model::{Hlc, Key, KeyspaceId, NodeId, PartitionId, Round, Step};
+use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
 use serde::{Deserialize, Serialize};
 
 /// Most trees that are compared by one message: with more, other partitions wait for the next one.
@@ -42,7 +42,7 @@ pub enum SyncRequest {
     /// Refuse what is older than this from now on. To a syncer, for all of its node, or to one of its own node's shards. Answer: `Fenced`.
     Fence {
         /// What was read or minted in an earlier round.
-        round: Round,
+        gc_generation: GcGeneration,
         /// Writes first tried at or before it; as far as the node's clock allows.
         floor: Hlc,
     },
@@ -50,7 +50,7 @@ pub enum SyncRequest {
     /// Answer: `Fenced`.
     BeginAnew {
         /// Well above what was told: the lost folder may have heard of more.
-        round: Round,
+        gc_generation: GcGeneration,
         /// Writes first tried at or before it are refused.
         floor: Hlc,
     },
@@ -63,7 +63,7 @@ pub enum SyncRequest {
     /// Have all replicas forget that. Answer: `Forgotten`.
     Forget {
         /// The round that every member is in by now.
-        round: Round,
+        gc_generation: GcGeneration,
     },
     /// Drop what is held for other nodes, which have all of it. Only to a shard of the hint store's own node. Answer: `Dropped`.
     DropHinted {
@@ -91,20 +91,20 @@ pub enum SyncReply {
     /// So it is, durably.
     Fenced {
         /// The round.
-        round: Round,
+        gc_generation: GcGeneration,
         /// The floor.
         floor: Hlc,
         /// Another number for each start, rebuild and loss of what is fenced.
-        life: u64,
+        generation: u64,
         /// The step of the ring that it is at.
-        since: Step,
+        since: RingVersion,
     },
     /// All replicas hold them.
     Held {
         /// How many keys.
         keys: u64,
         /// The round that this shard was in then.
-        round: Round,
+        gc_generation: GcGeneration,
     },
     /// They are forgotten.
     Forgotten {

@@ -4,7 +4,7 @@
 
 use crate::lane::Port;
 use crate::queue::Queue;
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::frame::{self, FrameError};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use foldhash::HashMap;
@@ -97,8 +97,8 @@ impl Calls {
         Envelope {
             from: Address { node: self.me, role: Role::Session, slot: 0 },
             to: Address { node: self.node, role: to, slot: 0 },
-            op: OpId { life: 0, seq },
-            step: Step(0),
+            op: OpId { generation: 0, seq },
+            step: RingVersion(0),
             deadline,
             body,
         }

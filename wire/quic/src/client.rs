@@ -6,7 +6,7 @@ use crate::call::{CallError, Calls, OUTSTANDING_MAX, Outcome};
 use crate::credentials::Credentials;
 use crate::dial::{Dialled, Target, dial};
 use crate::handshake::Judge;
-use crate::lane::{Life, Port, Writer};
+use crate::lane::{Liveness, Port, Writer};
 use crate::queue::Queue;
 use crate::reader::{self, PERMIT_BYTES};
 use crate::rejection::{CLOSE_ENDING, ConnectError};
@@ -58,7 +58,7 @@ struct ConnectionInner {
     calls: Arc<Calls>,
     lane: Arc<Queue>,
     large: Arc<Queue>,
-    life: Arc<Life>,
+    liveness: Arc<Liveness>,
 }
 
 impl ClientEndpoint {
@@ -154,10 +154,13 @@ impl ClientConnection {
         let lane = Arc::new(Queue::new(OUTSTANDING_MAX, WAITING_BYTES_MAX));
         let large = Arc::new(Queue::new(WAITING_LARGE_MAX, WAITING_BYTES_MAX));
         let calls = Arc::new(Calls::new(me, identity.node, born, Arc::clone(&large)));
-        let life = Arc::new(Life::default());
+        let liveness = Arc::new(Liveness::default());
         let port = || Arc::clone(&calls) as Arc<dyn Port>;
-        let writer =
-            |queue: &Arc<Queue>| Writer { port: port(), queue: Arc::clone(queue), life: Arc::clone(&life) };
+        let writer = |queue: &Arc<Queue>| Writer {
+            port: port(),
+            queue: Arc::clone(queue),
+            liveness: Arc::clone(&liveness),
+        };
         tokio::spawn(writer(&lane).run_lane(streams.send));
         tokio::spawn(writer(&large).run_streams(connection.clone()));
         tokio::spawn(reader::read_lane(streams.recv, connection.clone(), port()));
@@ -167,9 +170,9 @@ impl ClientConnection {
             calls: Arc::clone(&calls),
             lane: Arc::clone(&lane),
             large: Arc::clone(&large),
-            life: Arc::clone(&life),
+            liveness: Arc::clone(&liveness),
         });
-        tokio::spawn(watch(connection, calls, [lane, large], life));
+        tokio::spawn(watch(connection, calls, [lane, large], liveness));
         ClientConnection(inner)
     }
 
@@ -271,19 +274,19 @@ impl ClientConnection {
 
 impl Drop for ConnectionInner {
     fn drop(&mut self) {
-        self.life.stop();
+        self.liveness.stop();
         self.connection.close(CLOSE_ENDING, b"the client is done");
     }
 }
 
 /// Accepts large answers until the connection ends, then ends the calls.
-async fn watch(connection: Connection, calls: Arc<Calls>, queues: [Arc<Queue>; 2], life: Arc<Life>) {
+async fn watch(connection: Connection, calls: Arc<Calls>, queues: [Arc<Queue>; 2], liveness: Arc<Liveness>) {
     let budget = Arc::new(Semaphore::new(LARGE_ANSWERS_BYTES_MAX / PERMIT_BYTES));
     while let Ok(stream) = connection.accept_uni().await {
         let port = Arc::clone(&calls) as Arc<dyn Port>;
         tokio::spawn(reader::read_large(stream, connection.clone(), port, Arc::clone(&budget)));
     }
-    life.stop();
+    liveness.stop();
     // The lanes take nothing more; what they had not taken was not sent.
     let unsent: Vec<_> = queues.iter().flat_map(|queue| queue.drain()).collect();
     calls.end(unsent);

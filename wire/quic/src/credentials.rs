@@ -189,12 +189,12 @@ mod tests {
 
     #[test]
     fn errors_name_the_file_and_what_is_wrong() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let ca = create_ca("prod").unwrap();
         let leaf = issue(&ca.certificate, &ca.key, "prod", Kind::Node, "n1", 10).unwrap();
         let other = issue(&ca.certificate, &ca.key, "prod", Kind::Node, "n1", 10).unwrap();
         let write = |name: &str, text: &str| {
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             fs::write(&path, text).unwrap();
             path
         };
@@ -210,7 +210,7 @@ mod tests {
             assert!(words.iter().all(|word| said.contains(word)), "{said}");
         };
         let empty = write("empty.pem", "");
-        fails(&folder.path().join("none.pem"), &good.1, &good.2, &["none.pem", "No such file"]);
+        fails(&directory.path().join("none.pem"), &good.1, &good.2, &["none.pem", "No such file"]);
         fails(&empty, &good.1, &good.2, &["empty.pem", "no certificate"]);
         fails(&good.0, &good.2, &good.2, &["n1.key", "no certificate"]);
         fails(&good.0, &good.0, &good.2, &["ca.pem", "anser://"]);

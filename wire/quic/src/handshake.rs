@@ -143,7 +143,7 @@ pub(crate) fn dial_failure(connection: &Connection, error: HelloError) -> Connec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::FolderId;
+    use anser_model::DirectoryId;
 
     fn node(id: u8) -> NodeId {
         NodeId([id; 16])
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn certificate_and_hello_must_fit_each_other_and_us() {
         let identity = |kind| Identity { cluster: "prod".into(), kind, name: "n2".into(), node: node(2) };
-        let member = |id| Some(Member { node: node(id), folder: FolderId([7; 16]) });
+        let member = |id| Some(Member { node: node(id), directory: DirectoryId([7; 16]) });
         let hello = |purpose, member| Hello {
             cluster_name: "prod".into(),
             cluster: None,

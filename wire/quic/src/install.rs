@@ -9,7 +9,7 @@
 use crate::dial::{Dialled, Streams};
 use crate::gate::Remote;
 use crate::identity::Identity;
-use crate::lane::{Life, Port, Writer};
+use crate::lane::{Liveness, Port, Writer};
 use crate::link::{Installed, Kept, Link};
 use crate::node_port::{NodePort, read_datagrams};
 use crate::peer::Peer;
@@ -59,10 +59,10 @@ pub(crate) fn node(
         Purpose::Bulk => Arc::clone(&peer.bulk),
         Purpose::Session => return,
     };
-    let life = Arc::new(Life::default());
+    let liveness = Arc::new(Liveness::default());
     let kept = Kept {
         connection: connection.clone(),
-        life: Arc::clone(&life),
+        liveness: Arc::clone(&liveness),
         dialled_by,
         boot: hello.boot,
         since: Instant::now(),
@@ -76,7 +76,7 @@ pub(crate) fn node(
         Arc::new(NodePort { shared: Arc::clone(shared), node, remote, traffic: traffic(link.purpose) });
     match link.install(kept, shared.me, node) {
         Installed::Lingers => {
-            life.stop();
+            liveness.stop();
             tokio::spawn(close_later(connection.clone()));
         }
         Installed::Kept { before, restarted } => {
@@ -84,7 +84,7 @@ pub(crate) fn node(
             if let Some(before) = before {
                 give_way(&link, before, restarted);
             }
-            write(shared, &link, &connection, streams.send, Arc::clone(&port) as Arc<dyn Port>, life);
+            write(shared, &link, &connection, streams.send, Arc::clone(&port) as Arc<dyn Port>, liveness);
             if link.purpose == Purpose::Control && !was_up {
                 shared.inbound.peer_up(node, connection.rtt());
                 warm_up(shared, &peer);
@@ -118,7 +118,7 @@ fn warm_up(shared: &Arc<Shared>, peer: &Arc<Peer>) {
 }
 
 fn give_way(link: &Link, before: Kept, restarted: bool) {
-    before.life.stop();
+    before.liveness.stop();
     link.queue.wake_all();
     if restarted {
         before.connection.close(CLOSE_REPLACED, b"another process of the same node");
@@ -139,9 +139,9 @@ fn write(
     connection: &Connection,
     hello_stream: SendStream,
     port: Arc<dyn Port>,
-    life: Arc<Life>,
+    liveness: Arc<Liveness>,
 ) {
-    let writer = Writer { port, queue: Arc::clone(&link.queue), life };
+    let writer = Writer { port, queue: Arc::clone(&link.queue), liveness };
     match link.purpose {
         Purpose::Bulk => {
             shared.lanes.spawn(writer.run_streams(connection.clone()));
@@ -201,7 +201,7 @@ fn ended(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>, connection: &
     let Some(kept) = link.kept().filter(|kept| kept.connection.stable_id() == connection.stable_id()) else {
         return;
     };
-    kept.life.stop();
+    kept.liveness.stop();
     if !link.uninstall(connection) {
         return;
     }

@@ -57,13 +57,13 @@ pub(crate) trait Port: Send + Sync + 'static {
 
 /// How far a connection's life has come, as its writers see it.
 #[derive(Debug, Default)]
-pub(crate) struct Life(AtomicU8);
+pub(crate) struct Liveness(AtomicU8);
 
 const RUNNING: u8 = 0;
 const DRAINING: u8 = 1;
 const STOPPED: u8 = 2;
 
-impl Life {
+impl Liveness {
     /// Send what is queued, then end.
     pub fn drain(&self) {
         self.0.fetch_max(DRAINING, Ordering::AcqRel);
@@ -88,7 +88,7 @@ impl Life {
 pub(crate) struct Writer {
     pub port: Arc<dyn Port>,
     pub queue: Arc<Queue>,
-    pub life: Arc<Life>,
+    pub liveness: Arc<Liveness>,
 }
 
 impl Writer {
@@ -115,12 +115,12 @@ impl Writer {
         let mut batch = Vec::new();
         loop {
             let ready = self.queue.ready();
-            if self.life.is_stopped() {
+            if self.liveness.is_stopped() {
                 break;
             }
             let weight = self.queue.take(WRITE_BYTES_MAX, &mut batch);
             if batch.is_empty() {
-                if !self.life.is_running() {
+                if !self.liveness.is_running() {
                     break;
                 }
                 ready.await;
@@ -136,7 +136,7 @@ impl Writer {
             }
         }
         let _ = stream.finish();
-        if !self.life.is_stopped() {
+        if !self.liveness.is_stopped() {
             let _ = tokio::time::timeout(Duration::from_millis(DRAIN_MS), stream.stopped()).await;
         }
     }

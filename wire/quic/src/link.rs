@@ -2,7 +2,7 @@
 //!
 //! Keeps: of the connections that two nodes dial for one purpose, both keep the same one: that of the smaller node id.
 
-use crate::lane::Life;
+use crate::lane::Liveness;
 use crate::queue::Queue;
 use anser_model::NodeId;
 use anser_proto::hello::Purpose;
@@ -45,7 +45,7 @@ struct LinkState {
 #[derive(Clone)]
 pub(crate) struct Kept {
     pub connection: Connection,
-    pub life: Arc<Life>,
+    pub liveness: Arc<Liveness>,
     pub dialled_by: NodeId,
     pub boot: u64,
     pub since: Instant,

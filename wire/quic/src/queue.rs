@@ -4,7 +4,7 @@
 //! requests have paid for, have several times that room before they are dropped. Deliberately absent: order between lanes
 //! that share a queue.
 
-use anser_model::Step;
+use anser_model::RingVersion;
 use anser_proto::{Address, Body, Envelope, OpId, Tick};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,7 +30,7 @@ pub(crate) struct Header {
     from: Address,
     to: Address,
     pub op: OpId,
-    step: Step,
+    step: RingVersion,
     deadline: Tick,
     pub is_page: bool,
 }

@@ -1,6 +1,6 @@
 //! Messages for this crate's tests.
 
-use anser_model::{Key, KeyspaceId, NodeId, PartitionId, Round, Step};
+use anser_model::{GcGeneration, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_proto::gossip::{Gossip, Mark};
 use anser_proto::replicate::{Place, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 /// A replica's request of about so many bytes, from node 0 to node 0.
 pub(crate) fn request(seq: u64, bytes: usize) -> Envelope {
-    let place = Place { keyspace: KeyspaceId(1), partition: PartitionId(2), round: Round(3) };
+    let place = Place { keyspace: KeyspaceId(1), partition: PartitionId(2), gc_generation: GcGeneration(3) };
     let state = Bytes::from(vec![7; bytes.saturating_sub(1)]);
     let key = Key::new(&b"k"[..]).unwrap();
     envelope(seq, Body::Replicate(ReplicaRequest::StoreState { place, key, state }))
@@ -25,8 +25,8 @@ pub(crate) fn envelope(seq: u64, body: Body) -> Envelope {
     Envelope {
         from: address,
         to: Address { role: Role::Replica, ..address },
-        op: OpId { life: 1, seq },
-        step: Step(1),
+        op: OpId { generation: 1, seq },
+        step: RingVersion(1),
         deadline: Tick(u64::MAX),
         body,
     }

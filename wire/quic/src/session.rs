@@ -55,7 +55,7 @@ fn write(
     let writer = |queue: &Arc<Queue>| Writer {
         port: Arc::clone(&port),
         queue: Arc::clone(queue),
-        life: Arc::clone(&session.life),
+        liveness: Arc::clone(&session.liveness),
     };
     shared.lanes.spawn(writer(&session.lane).run_lane(stream));
     shared.lanes.spawn(writer(&session.large).run_streams(connection.clone()));
@@ -82,7 +82,7 @@ async fn read(
         () = session.retired() => connection.close(CLOSE_REPLACED, b"the node has another certificate: connect again"),
     }
     lane.abort();
-    session.life.stop();
+    session.liveness.stop();
     session.wake_all();
     shared.sessions.remove(session.number);
     shared.inbound.session_closed(session.number);

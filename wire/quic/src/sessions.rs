@@ -3,7 +3,7 @@
 //! Keeps: they are bounded in number, and each in what it has under way.
 
 use crate::config::Limits;
-use crate::lane::Life;
+use crate::lane::Liveness;
 use crate::queue::Queue;
 use crate::stats::Stats;
 use crate::under_way::UnderWay;
@@ -34,7 +34,7 @@ pub(crate) struct Session {
     pub connection: Connection,
     pub lane: Arc<Queue>,
     pub large: Arc<Queue>,
-    pub life: Arc<Life>,
+    pub liveness: Arc<Liveness>,
     under_way: Mutex<UnderWay>,
     /// It is to end when nothing is under way.
     retires: Notify,
@@ -66,7 +66,7 @@ impl Sessions {
             connection,
             lane: Arc::new(Queue::new(limits.lane_messages_max, limits.session_bytes_max)),
             large: Arc::new(Queue::new(limits.lane_messages_max, limits.session_bytes_max)),
-            life: Arc::default(),
+            liveness: Arc::default(),
             under_way: Mutex::default(),
             retires: Notify::new(),
         });
@@ -126,7 +126,7 @@ impl Session {
 
     /// Sends what is queued, then nothing more.
     pub fn drain(&self) {
-        self.life.drain();
+        self.liveness.drain();
         self.wake_all();
     }
 

@@ -168,7 +168,7 @@ pub(crate) async fn close(shared: &Arc<Shared>) {
     for peer in shared.all_peers() {
         for link in peer.links() {
             if let Some(kept) = link.kept() {
-                kept.life.drain();
+                kept.liveness.drain();
                 link.queue.wake_all();
             }
         }

@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn requests_under_way_are_bounded_and_the_lost_ones_make_room() {
         let limits = Limits { session_requests_max: 2, session_bytes_max: 100, ..Limits::default() };
-        let op = |seq| OpId { life: 0, seq };
+        let op = |seq| OpId { generation: 0, seq };
         let mut under_way = UnderWay::default();
         assert!(under_way.admit(op(1), 60, Tick(10), Tick(0), &limits));
         assert!(!under_way.admit(op(2), 60, Tick(10), Tick(0), &limits), "bytes");

@@ -3,10 +3,10 @@
 //! Keeps I-8: what is shown is merged from answers that meet the level on their own, each a whole state or a digest equal to
 //! that of one.
 
-use crate::stand_ins::StandIns;
+use crate::fallbacks::Fallbacks;
 use alloc::vec::Vec;
 use anser_model::state::BadState;
-use anser_model::{KeyState, Need, NodeId, Round};
+use anser_model::{GcGeneration, KeyState, Need, NodeId};
 use bytes::Bytes;
 
 /// One replica's answer.
@@ -15,7 +15,7 @@ struct Answer {
     node: NodeId,
     digest: u64,
     full: Option<KeyState>,
-    round: Round,
+    gc_generation: GcGeneration,
 }
 
 /// What to do about the answers so far.
@@ -39,23 +39,30 @@ pub(crate) struct Merged {
     pub state: KeyState,
     pub digest: u64,
     /// The lowest round that any of it was read in: what is written back must not claim a later one.
-    pub round: Round,
+    pub gc_generation: GcGeneration,
 }
 
 impl Answers {
     /// Takes a digest; it does not replace a whole state.
-    pub fn add_digest(&mut self, node: NodeId, digest: u64, round: Round) {
+    pub fn add_digest(&mut self, node: NodeId, digest: u64, gc_generation: GcGeneration) {
         match self.find(&node) {
-            Some(answer) if answer.full.is_none() => (answer.digest, answer.round) = (digest, round),
+            Some(answer) if answer.full.is_none() => {
+                (answer.digest, answer.gc_generation) = (digest, gc_generation)
+            }
             Some(_) => {}
-            None => self.0.push(Answer { node, digest, full: None, round }),
+            None => self.0.push(Answer { node, digest, full: None, gc_generation }),
         }
     }
 
     /// Takes a whole state, encoded.
-    pub fn add_full(&mut self, node: NodeId, state: &Bytes, round: Round) -> Result<(), BadState> {
+    pub fn add_full(
+        &mut self,
+        node: NodeId,
+        state: &Bytes,
+        gc_generation: GcGeneration,
+    ) -> Result<(), BadState> {
         let state = KeyState::decode_shared(state)?;
-        let answer = Answer { node, digest: state.digest(), full: Some(state), round };
+        let answer = Answer { node, digest: state.digest(), full: Some(state), gc_generation };
         match self.find(&node) {
             Some(known) => *known = answer,
             None => self.0.push(answer),
@@ -84,15 +91,15 @@ impl Answers {
     }
 
     /// Whether they are enough, with those who stand in.
-    pub fn choose(&self, need: &Need, stand_ins: &StandIns) -> ReadChoice {
+    pub fn choose(&self, need: &Need, fallbacks: &Fallbacks) -> ReadChoice {
         let known =
             |digest: u64| self.0.iter().any(|answer| answer.full.is_some() && answer.digest == digest);
         let is_covered = |answer: &Answer| answer.full.is_some() || known(answer.digest);
         let of = |node: &NodeId| self.0.iter().find(|answer| answer.node == *node);
-        if stand_ins.meet(need, |node| of(node).is_some_and(is_covered)) {
+        if fallbacks.meet(need, |node| of(node).is_some_and(is_covered)) {
             return ReadChoice::Finish;
         }
-        if !stand_ins.meet(need, |node| of(node).is_some()) {
+        if !fallbacks.meet(need, |node| of(node).is_some()) {
             return ReadChoice::Wait;
         }
         ReadChoice::FetchFull(
@@ -102,7 +109,8 @@ impl Answers {
 
     /// Merges what they know. None if no state is known.
     pub fn merge(&mut self) -> Option<Merged> {
-        let round = self.0.iter().filter(|answer| answer.full.is_some()).map(|answer| answer.round).min()?;
+        let gc_generation =
+            self.0.iter().filter(|answer| answer.full.is_some()).map(|answer| answer.gc_generation).min()?;
         let mut fulls = self.0.iter_mut().filter_map(|answer| Some((answer.digest, answer.full.take()?)));
         let (mut digest, mut state) = fulls.next()?;
         for (_, other) in fulls {
@@ -110,7 +118,7 @@ impl Answers {
                 digest = state.digest();
             }
         }
-        Some(Merged { state, digest, round })
+        Some(Merged { state, digest, gc_generation })
     }
 
     /// Those whose state has this digest, or (`false`) another.
@@ -129,7 +137,7 @@ pub(super) mod tests {
     use anser_model::level::Site;
     use anser_model::ring::DcName;
     use anser_model::state::{Seen, Write};
-    use anser_model::{Actor, Body, Hlc, Level, Life, Rid};
+    use anser_model::{Body, DotAuthor, Hlc, InstanceId, Level, RequestId};
     use bytes::Bytes;
 
     pub fn node(n: u8) -> NodeId {
@@ -148,20 +156,20 @@ pub(super) mod tests {
     }
 
     fn choose(answers: &Answers) -> ReadChoice {
-        answers.choose(&need(Level::Quorum), &StandIns::default())
+        answers.choose(&need(Level::Quorum), &Fallbacks::default())
     }
 
     fn state(writer: u8, value: &'static str) -> KeyState {
         let mut state = KeyState::default();
         let write = Write {
-            rid: Rid { writer: u128::from(writer), seq: 1 },
+            rid: RequestId { writer: u128::from(writer), seq: 1 },
             issued: Hlc::from_ms(1),
             expires: None,
             body: Body::Value(Bytes::from_static(value.as_bytes())),
             seen: Seen::Present,
             retry: false,
         };
-        state.mint(Actor { node: node(writer), life: Life(1) }, 1, &write).unwrap();
+        state.mint(DotAuthor { node: node(writer), instance: InstanceId(1) }, 1, &write).unwrap();
         state
     }
 
@@ -169,20 +177,20 @@ pub(super) mod tests {
     fn equal_digests_finish_and_others_are_fetched() {
         let (old, new) = (state(1, "old"), state(2, "new"));
         let mut answers = Answers::default();
-        answers.add_digest(node(2), old.digest(), Round(0));
+        answers.add_digest(node(2), old.digest(), GcGeneration(0));
         assert_eq!(choose(&answers), ReadChoice::Wait);
-        answers.add_full(node(1), &old.encode(), Round(0)).unwrap();
+        answers.add_full(node(1), &old.encode(), GcGeneration(0)).unwrap();
         assert_eq!(choose(&answers), ReadChoice::Finish);
 
         let mut answers = Answers::default();
-        answers.add_full(node(1), &old.encode(), Round(2)).unwrap();
-        answers.add_digest(node(2), new.digest(), Round(1));
+        answers.add_full(node(1), &old.encode(), GcGeneration(2)).unwrap();
+        answers.add_digest(node(2), new.digest(), GcGeneration(1));
         assert_eq!(choose(&answers), ReadChoice::FetchFull(vec![node(2)]));
-        answers.add_full(node(2), &new.encode(), Round(1)).unwrap();
-        answers.add_digest(node(2), old.digest(), Round(1));
+        answers.add_full(node(2), &new.encode(), GcGeneration(1)).unwrap();
+        answers.add_digest(node(2), old.digest(), GcGeneration(1));
         assert_eq!(choose(&answers), ReadChoice::Finish);
         let merged = answers.merge().unwrap();
-        assert_eq!((merged.state.shown(0).count(), merged.round), (2, Round(1)));
+        assert_eq!((merged.state.shown(0).count(), merged.gc_generation), (2, GcGeneration(1)));
         assert_eq!(answers.with_digest(merged.digest, false).collect::<Vec<_>>(), [node(1), node(2)]);
         assert!(answers.merge().is_none());
     }
@@ -190,10 +198,10 @@ pub(super) mod tests {
     #[test]
     fn digests_alone_are_never_enough() {
         let mut answers = Answers::default();
-        answers.add_digest(node(1), 7, Round(0));
-        answers.add_digest(node(2), 7, Round(0));
+        answers.add_digest(node(1), 7, GcGeneration(0));
+        answers.add_digest(node(2), 7, GcGeneration(0));
         assert_eq!(choose(&answers), ReadChoice::FetchFull(vec![node(1), node(2)]));
-        assert!(answers.add_full(node(1), &Bytes::from_static(b"rubbish"), Round(0)).is_err());
+        assert!(answers.add_full(node(1), &Bytes::from_static(b"rubbish"), GcGeneration(0)).is_err());
         assert_eq!((answers.len(), answers.has_full()), (2, false));
         answers.remove(&node(2));
         assert_eq!(choose(&answers), ReadChoice::Wait);

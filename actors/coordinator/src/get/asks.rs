@@ -66,7 +66,7 @@ impl Asks {
         let Some(ask) = self.waiting_mut(node) else { return false };
         ask.standing = match of_copy(refusal) {
             CopyAnswer::Later => Standing::Refused,
-            CopyAnswer::Never | CopyAnswer::Step | CopyAnswer::Round(_) => Standing::Lost,
+            CopyAnswer::Never | CopyAnswer::RingVersion | CopyAnswer::GcGeneration(_) => Standing::Lost,
         };
         ask.unreached = refusal == Refusal::NotSent;
         true

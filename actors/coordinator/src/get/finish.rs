@@ -48,7 +48,10 @@ impl Get {
     }
 
     fn store(&self, repair: &Repair, node: NodeId, turn: &mut Turn<'_>) {
-        let place = Place { round: repair.copying.round(), ..turn.view.place(self.served.id, &self.plan) };
+        let place = Place {
+            gc_generation: repair.copying.gc_generation(),
+            ..turn.view.place(self.served.id, &self.plan)
+        };
         let state = repair.copying.state().clone();
         let request = ReplicaRequest::StoreState { place, key: self.request.key.clone(), state };
         turn.view.ask(node, self.asking(), request, turn.out);

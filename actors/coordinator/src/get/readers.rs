@@ -1,7 +1,7 @@
 //! Which replicas a read asks, and in which order. Plain decisions.
 
+use crate::fallbacks::Fallbacks;
 use crate::route::Plan;
-use crate::stand_ins::StandIns;
 use crate::view::View;
 use alloc::vec::Vec;
 use anser_model::{Need, NodeId};
@@ -36,8 +36,8 @@ pub(crate) fn beside(count: usize, candidates: &[NodeId], now: Tick, view: &mut 
 }
 
 /// Puts those that are asked first to the front, as few as meet the need, and says how many.
-pub(crate) fn arrange(need: &Need, stand_ins: &StandIns, candidates: &mut Vec<NodeId>) -> usize {
-    let meets = |nodes: &[NodeId]| stand_ins.meet(need, |node| nodes.contains(node));
+pub(crate) fn arrange(need: &Need, fallbacks: &Fallbacks, candidates: &mut Vec<NodeId>) -> usize {
+    let meets = |nodes: &[NodeId]| fallbacks.meet(need, |node| nodes.contains(node));
     let Some(mut count) =
         (need.total()..=candidates.len()).find(|count| candidates.get(..*count).is_some_and(meets))
     else {
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn as_few_as_meet_the_need_are_asked() {
-        let nobody = StandIns::default();
+        let nobody = Fallbacks::default();
         let mut candidates: Vec<NodeId> = (1..=3).map(node).collect();
         assert_eq!(arrange(&need(Level::Count(1)), &nobody, &mut candidates), 1);
         assert_eq!(arrange(&need(Level::Quorum), &nobody, &mut candidates), 2);

@@ -21,7 +21,7 @@ pub(crate) struct Repair {
 impl Repair {
     /// Of what the `holders` hold already, to be on as many as there is need.
     pub fn new(merged: Merged, holders: Vec<NodeId>, need: Need) -> Repair {
-        let copying = Copying::new(merged.state.encode(), merged.round);
+        let copying = Copying::new(merged.state.encode(), merged.gc_generation);
         Repair { state: merged.state, copying, holders, need }
     }
 
@@ -60,12 +60,12 @@ impl Repair {
 mod tests {
     use super::*;
     use crate::get::answers::tests::{node, sites};
-    use anser_model::Round;
+    use anser_model::GcGeneration;
     use anser_proto::{Refusal, Tick};
 
     #[test]
     fn it_is_durable_on_as_many_seats_as_asked() {
-        let merged = Merged { state: KeyState::default(), digest: 0, round: Round(0) };
+        let merged = Merged { state: KeyState::default(), digest: 0, gc_generation: GcGeneration(0) };
         let need = Need::of_row(&sites(&[("dc1", &[1, 2, 3])]), 2);
         let mut repair = Repair::new(merged, vec![node(1)], need);
         assert!(!repair.is_durable() && repair.is_possible(&[node(2)]));

@@ -7,7 +7,7 @@ use super::mint::minters;
 use super::{Minters, Put};
 use crate::copies::Copying;
 use crate::failure::{answers_retries, small, tiny};
-use crate::stand_ins::StandIns;
+use crate::fallbacks::Fallbacks;
 use crate::view::{Turn, Verdict, View};
 use alloc::vec::Vec;
 use anser_model::{KeyState, Need, NodeId, Token};
@@ -25,18 +25,18 @@ impl Put {
             let is_lost = self.copying.iter().flat_map(Copying::given_up).any(|node| node == own);
             return if is_lost { Verdict::failed(self.failure(turn.view)) } else { Verdict::Wait };
         }
-        if self.need().is_some_and(|need| self.acks.meet(need, &self.stand_ins)) {
+        if self.need().is_some_and(|need| self.acks.meet(need, &self.fallbacks)) {
             return match self.receipt(turn.view) {
                 Some(reply) => Verdict::Done(Outcome::Put(reply)),
                 None => Verdict::failed(self.failure(turn.view)),
             };
         }
-        let is_possible = self.call_stand_ins(turn);
+        let is_possible = self.call_fallbacks(turn);
         if is_possible { Verdict::Wait } else { Verdict::failed(self.failure(turn.view)) }
     }
 
     /// Has as many stand in as the level lacks. Whether it can still be met, if those who seem dead never answer.
-    fn call_stand_ins(&mut self, turn: &mut Turn<'_>) -> bool {
+    fn call_fallbacks(&mut self, turn: &mut Turn<'_>) -> bool {
         let given_up: Vec<NodeId> = self.copying.iter().flat_map(Copying::given_up).collect();
         let view = &*turn.view;
         let is_there = |node: &NodeId| !given_up.contains(node) && !view.is_dead(node);
@@ -46,14 +46,14 @@ impl Put {
         if !self.is_sloppy {
             return need.met_if(hoped);
         }
-        let mut stand_ins = core::mem::take(&mut self.stand_ins);
+        let mut fallbacks = core::mem::take(&mut self.fallbacks);
         let (called, mut is_possible) = match self.is_patient {
-            true => stand_ins.call(need, &self.plan, hoped, is_there),
-            false => stand_ins.call(need, &self.plan, heard, is_there),
+            true => fallbacks.call(need, &self.plan, hoped, is_there),
+            false => fallbacks.call(need, &self.plan, heard, is_there),
         };
         // Who is silent may yet answer.
-        is_possible = is_possible || stand_ins.meet(need, hoped);
-        self.stand_ins = stand_ins;
+        is_possible = is_possible || fallbacks.meet(need, hoped);
+        self.fallbacks = fallbacks;
         called.into_iter().for_each(|node| self.store(node, turn));
         is_possible
     }
@@ -62,7 +62,7 @@ impl Put {
     pub(super) fn can_begin(&self, view: &View) -> bool {
         let is_there = |node: &NodeId| !view.is_dead(node);
         self.need().is_some_and(|need| match self.is_sloppy {
-            true => StandIns::default().call(need, &self.plan, is_there, is_there).1,
+            true => Fallbacks::default().call(need, &self.plan, is_there, is_there).1,
             false => need.met_if(is_there),
         })
     }
@@ -85,7 +85,7 @@ impl Put {
             receipt: PutReceipt {
                 replicas: tiny(self.plan.row().count()),
                 durable: tiny(durable),
-                fallbacks: tiny(self.stand_ins.count(|node| self.acks.has(node))),
+                fallbacks: tiny(self.fallbacks.count(|node| self.acks.has(node))),
                 step: self.plan.step,
                 level: self.plan.level,
             },

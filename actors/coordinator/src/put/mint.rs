@@ -10,7 +10,7 @@ use crate::timers::take_due;
 use crate::view::{Generation, View};
 use alloc::vec::Vec;
 use anser_model::state::Seen;
-use anser_model::{Level, NodeId, Rid, minter_order};
+use anser_model::{Level, NodeId, RequestId, minter_order};
 use anser_proto::Tick;
 use anser_proto::client::Failure;
 
@@ -51,7 +51,7 @@ pub(crate) enum Next {
 pub(crate) struct Minting {
     /// Replicas, and behind them so many who stand in.
     order: Vec<NodeId>,
-    stand_ins: usize,
+    fallbacks: usize,
     /// The place in `order` of the next to ask.
     next: usize,
     attempts: Vec<Attempt>,
@@ -68,7 +68,12 @@ pub(crate) struct Minting {
 
 /// The replicas that may mint, in the order they are asked: those that seem alive, the nearer data centre first. And who stands in for them:
 /// this node itself first.
-pub(crate) fn minters(view: &View, plan: &Plan, rid: Rid, is_sloppy: bool) -> (Vec<NodeId>, Vec<NodeId>) {
+pub(crate) fn minters(
+    view: &View,
+    plan: &Plan,
+    rid: RequestId,
+    is_sloppy: bool,
+) -> (Vec<NodeId>, Vec<NodeId>) {
     // Another data centre's coordinator would take a local level for its own.
     let near_only = match plan.level {
         Level::LocalOne | Level::LocalQuorum => true,
@@ -80,9 +85,9 @@ pub(crate) fn minters(view: &View, plan: &Plan, rid: Rid, is_sloppy: bool) -> (V
     order.sort_by_key(|node| (view.standing(node), !plan.is_local(node)));
     let is_near = |reserve: &&Reserve| !near_only || reserve.near.iter().any(|near| plan.is_local(near));
     let reserves = plan.reserves.iter().filter(|reserve| is_sloppy && !view.is_dead(&reserve.node));
-    let mut stand_ins: Vec<NodeId> = reserves.filter(is_near).map(|reserve| reserve.node).collect();
-    stand_ins.sort_by_key(|node| (*node != view.config.me, view.standing(node)));
-    (order, stand_ins)
+    let mut fallbacks: Vec<NodeId> = reserves.filter(is_near).map(|reserve| reserve.node).collect();
+    fallbacks.sort_by_key(|node| (*node != view.config.me, view.standing(node)));
+    (order, fallbacks)
 }
 
 impl Minting {
@@ -90,7 +95,7 @@ impl Minting {
     pub fn new(order: Vec<NodeId>, left_us: u64) -> Minting {
         Minting {
             order,
-            stand_ins: 0,
+            fallbacks: 0,
             next: 0,
             attempts: Vec::new(),
             patience_us: (left_us / MINT_PATIENCE_PARTS).max(MINT_PATIENCE_MS_MIN * 1000),
@@ -110,7 +115,7 @@ impl Minting {
         if room && rests {
             return Next::Pause;
         }
-        let replicas = self.order.len() - self.stand_ins;
+        let replicas = self.order.len() - self.fallbacks;
         let last = if self.lacks_room() { replicas } else { self.order.len() };
         while let Some(node) = self.order.get(self.next).filter(|_| room && self.next < last) {
             self.next += 1;
@@ -195,9 +200,9 @@ impl Minting {
     }
 
     /// The ring changed: other replicas are to be asked, and what waited for it need not.
-    pub fn reroute(&mut self, (replicas, stand_ins): (Vec<NodeId>, Vec<NodeId>), now: Tick) {
-        (self.order, self.stand_ins) = (replicas, stand_ins.len());
-        self.order.extend(stand_ins);
+    pub fn reroute(&mut self, (replicas, fallbacks): (Vec<NodeId>, Vec<NodeId>), now: Tick) {
+        (self.order, self.fallbacks) = (replicas, fallbacks.len());
+        self.order.extend(fallbacks);
         self.next = self.next.min(self.order.len());
         if self.again_at.is_some() {
             self.again_at = Some(now);
@@ -254,7 +259,7 @@ mod tests {
         let seats: Vec<Seat> = (1..=6).map(seat).collect();
         for seq in 0..50 {
             let plan = |level| Plan::of_seats(level, seats.clone(), Vec::new());
-            let order = |level| minters(&view, &plan(level), Rid { writer: 1, seq }, true).0;
+            let order = |level| minters(&view, &plan(level), RequestId { writer: 1, seq }, true).0;
             let local = order(Level::LocalQuorum);
             assert!(local.len() == 3 && local.iter().all(|near| near.0[0] % 2 == 0), "{local:?}");
             let all = order(Level::Quorum);

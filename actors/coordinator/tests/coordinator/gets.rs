@@ -2,7 +2,7 @@
 
 use crate::rig::*;
 use anser_machine::{Count, Machine, Op};
-use anser_model::{KeyState, KeyspaceId, Level, Round, Step, Token};
+use anser_model::{GcGeneration, KeyState, KeyspaceId, Level, RingVersion, Token};
 use anser_proto::client::{Failure, GetReceipt, GetReply, GetRequest, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
@@ -38,7 +38,8 @@ fn equal_answers_are_shown_at_once() {
     let reply = got(outcome(&rig.full(&full, &state)));
     assert_eq!(values(&reply), [b"v"]);
     assert_eq!((reply.versions[0].written_at_ms, reply.versions[0].expires_at_ms), (WALL_MS, None));
-    let receipt = GetReceipt { replicas: 3, answered: 2, fallbacks: 0, step: Step(1), level: Level::Quorum };
+    let receipt =
+        GetReceipt { replicas: 3, answered: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
     assert_eq!(reply.receipt, receipt);
     let token = Token::open(&reply.context, &[MAC_KEY], KeyspaceId(1), &key("k")).unwrap();
     assert_eq!(token, Token::of(&state));
@@ -218,7 +219,7 @@ fn who_was_silent_is_not_asked_first_the_next_time() {
 fn an_answer_that_cannot_be_read_is_replaced_by_another_copys() {
     let mut rig = Rig::new();
     let (full, digest) = asked(&mut rig, get());
-    let garbage = ReplicaReply::State { state: b"?".as_slice().into(), round: Round(0) };
+    let garbage = ReplicaReply::State { state: b"?".as_slice().into(), gc_generation: GcGeneration(0) };
     let other = rig.answer(&full, Body::Replicated(garbage));
     assert_eq!(brief(&other), [(5 - digest.to.node.0[0], "full")]);
     let state = state(&[(1, "v")]);
@@ -269,9 +270,9 @@ fn refusals_of_all_are_asked_again_before_they_are_a_failure() {
 fn a_newer_round_is_asked_for_again_in_that_round() {
     let mut rig = Rig::new();
     let (full, _) = asked(&mut rig, get());
-    let again = rig.refuse(&full, Refusal::StaleRound(Round(2)));
+    let again = rig.refuse(&full, Refusal::StaleGcGeneration(GcGeneration(2)));
     let Body::Replicate(ReplicaRequest::ReadState { place, .. }) = &again[0].body else { panic!() };
-    assert_eq!((brief(&again), place.round), (vec![(1, "full")], Round(2)));
+    assert_eq!((brief(&again), place.gc_generation), (vec![(1, "full")], GcGeneration(2)));
 }
 
 #[test]
@@ -279,12 +280,13 @@ fn what_is_written_back_claims_no_later_round_than_was_read() {
     let mut rig = Rig::new();
     let (full, digest) = asked(&mut rig, get());
     let (old, new) = (state(&[(1, "a")]), state(&[(1, "a"), (2, "b")]));
-    let reply = |state: &KeyState, round| ReplicaReply::State { state: state.encode(), round };
-    rig.answer(&full, Body::Replicated(reply(&old, Round(4))));
+    let reply =
+        |state: &KeyState, gc_generation| ReplicaReply::State { state: state.encode(), gc_generation };
+    rig.answer(&full, Body::Replicated(reply(&old, GcGeneration(4))));
     let fetch = rig.digest(&digest, &new);
-    let sent = rig.answer(&fetch[0], Body::Replicated(reply(&new, Round(3))));
+    let sent = rig.answer(&fetch[0], Body::Replicated(reply(&new, GcGeneration(3))));
     let Body::Replicate(ReplicaRequest::StoreState { place, .. }) = &sent[0].body else { panic!() };
-    assert_eq!(place.round, Round(3));
+    assert_eq!(place.gc_generation, GcGeneration(3));
 }
 
 #[test]
@@ -293,20 +295,20 @@ fn a_newer_epoch_starts_it_over_and_a_newer_step_alone_does_not() {
     let (full, digest) = asked(&mut rig, get());
     let old = state(&[(1, "old")]);
     rig.full(&full, &old);
-    assert!(rig.refuse(&digest, Refusal::StaleStep(Step(2))).is_empty());
+    assert!(rig.refuse(&digest, Refusal::StaleStep(RingVersion(2))).is_empty());
     let mut next = (*rig.record).clone();
-    next.step = Step(2);
+    next.step = RingVersion(2);
     let adopted = |record: &anser_model::ring::Record| {
         anser_machine::Event::Fact(anser_machine::Fact::RingAdopted(record.clone().into()))
     };
     assert!(rig.handle(adopted(&next)).is_empty());
-    next.step = Step(3);
-    next.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = Step(3));
+    next.step = RingVersion(3);
+    next.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = RingVersion(3));
     let sent = rig.handle(adopted(&next));
     assert_eq!(sent.len(), 2);
     assert!(rig.digest(&digest, &old).is_empty(), "of the epoch before");
     rig.full(&sent[0], &old);
-    assert_eq!(got(outcome(&rig.digest(&sent[1], &old))).receipt.step, Step(3));
+    assert_eq!(got(outcome(&rig.digest(&sent[1], &old))).receipt.step, RingVersion(3));
 }
 
 #[test]
@@ -319,7 +321,7 @@ fn a_step_that_never_comes_ends_as_unknown() {
     };
     while sent[0].to != session() {
         rounds += 1;
-        sent = rig.refuse(&sent[0], Refusal::StaleStep(Step(2)));
+        sent = rig.refuse(&sent[0], Refusal::StaleStep(RingVersion(2)));
         while !sent.iter().any(matters) {
             sent = rig.pass(1_000);
         }

@@ -2,7 +2,7 @@
 
 use crate::rig::*;
 use anser_machine::{Event, Fact};
-use anser_model::Step;
+use anser_model::RingVersion;
 use anser_model::ring::Durability;
 use anser_proto::Envelope;
 use anser_proto::client::{Outcome, PutReceipt, PutRequest};
@@ -54,9 +54,9 @@ fn a_keyspace_that_asks_for_the_disk_from_now_on_counts_memory_no_more() {
     let (mint, stores) = minted_in(&mut rig, "quick");
     rig.held(&mint);
     let mut next = (*rig.record).clone();
-    next.step = Step(2);
+    next.step = RingVersion(2);
     for keyspace in &mut next.keyspaces {
-        (keyspace.durability, keyspace.since) = (Durability::Fsync, Step(2));
+        (keyspace.durability, keyspace.since) = (Durability::Fsync, RingVersion(2));
     }
     let again = rig.handle(Event::Fact(Fact::RingAdopted(next.into())));
     assert_eq!(again.len(), 1, "the own copy first");

@@ -3,7 +3,9 @@
 use crate::rig::*;
 use anser_machine::{CopiesSummary, Count, Event, Fact, Machine, Op, OutcomeKind};
 use anser_model::state::Seen;
-use anser_model::{Body as Value, Hlc, KeyspaceId, Level, NodeId, Round, Step, Token, minter_order};
+use anser_model::{
+    Body as Value, GcGeneration, Hlc, KeyspaceId, Level, NodeId, RingVersion, Token, minter_order,
+};
 use anser_proto::client::{
     ClientReply, ClientRequest, ContextArg, Failure, Outcome, PutReceipt, PutReply, PutRequest,
 };
@@ -41,7 +43,7 @@ fn it_is_acknowledged_once_enough_copies_are_durable() {
     assert_eq!(brief(&sent), [(1, "mint")]);
     let Body::Replicate(ReplicaRequest::MintVersion { place, write, .. }) = &sent[0].body else { panic!() };
     assert_eq!((sent[0].to.role, sent[0].to.slot), (Role::Replica, u32::from(place.partition.0)));
-    assert_eq!((place.keyspace, write.rid, sent[0].op.life), (KeyspaceId(1), request.rid, 4));
+    assert_eq!((place.keyspace, write.rid, sent[0].op.generation), (KeyspaceId(1), request.rid, 4));
 
     let state = minted(&request);
     let stores = rig.minted(&sent[0], &state);
@@ -52,7 +54,8 @@ fn it_is_acknowledged_once_enough_copies_are_durable() {
     assert!(rig.durable(&stores[0]).is_empty(), "nor is the same one twice");
     rig.tick = rig.tick.plus_us(200);
     let reply = done(outcome(&rig.durable(&sent[0])));
-    let receipt = PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: Step(1), level: Level::Quorum };
+    let receipt =
+        PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
     assert_eq!(reply.receipt, receipt);
     let token = Token::open(&reply.context, &[MAC_KEY], KeyspaceId(1), &request.key).unwrap();
     assert_eq!(token, Token::of(&state));
@@ -196,15 +199,16 @@ fn a_newer_round_reloads_the_state_and_sends_it_in_that_round() {
     let mint = rig.put(request.clone()).remove(0);
     let stores = rig.minted(&mint, &minted(&request));
     rig.durable(&mint);
-    let reload = rig.refuse(&stores[0], Refusal::StaleRound(Round(3)));
+    let reload = rig.refuse(&stores[0], Refusal::StaleGcGeneration(GcGeneration(3)));
     assert_eq!(brief(&reload), [(1, "full")]);
-    assert!(rig.refuse(&stores[1], Refusal::StaleRound(Round(3))).is_empty(), "once");
+    assert!(rig.refuse(&stores[1], Refusal::StaleGcGeneration(GcGeneration(3))).is_empty(), "once");
     let state = minted(&request).encode();
-    let again = rig.answer(&reload[0], Body::Replicated(ReplicaReply::State { state, round: Round(3) }));
+    let again = rig
+        .answer(&reload[0], Body::Replicated(ReplicaReply::State { state, gc_generation: GcGeneration(3) }));
     assert_eq!(again.len(), 2);
     for store in &again {
         let Body::Replicate(ReplicaRequest::StoreState { place, .. }) = &store.body else { panic!() };
-        assert_eq!(place.round, Round(3));
+        assert_eq!(place.gc_generation, GcGeneration(3));
     }
     assert_eq!(done(outcome(&rig.durable(&again[1]))).receipt.durable, 2);
 }
@@ -215,14 +219,14 @@ fn what_is_sent_on_claims_no_later_round_than_it_was_minted_in() {
     let request = put_minted_by(true);
     let mint = rig.put(request.clone()).remove(0);
     let read = rig.get(get()).remove(0);
-    let ahead = ReplicaReply::State { state: state(&[]).encode(), round: Round(4) };
+    let ahead = ReplicaReply::State { state: state(&[]).encode(), gc_generation: GcGeneration(4) };
     rig.answer(&read, Body::Replicated(ahead));
-    let reply = ReplicaReply::Minted { state: minted(&request).encode(), round: Round(3) };
+    let reply = ReplicaReply::Minted { state: minted(&request).encode(), gc_generation: GcGeneration(3) };
     let stores = rig.answer(&mint, Body::Replicated(reply));
     assert_eq!(stores.len(), 2);
     for store in stores {
         let Body::Replicate(ReplicaRequest::StoreState { place, .. }) = store.body else { panic!() };
-        assert_eq!(place.round, Round(3));
+        assert_eq!(place.gc_generation, GcGeneration(3));
     }
 }
 
@@ -230,7 +234,7 @@ fn what_is_sent_on_claims_no_later_round_than_it_was_minted_in() {
 fn a_copy_that_lost_what_it_minted_does_not_stand_for_it() {
     let mut rig = Rig::new();
     let (_, stores) = minted_put(&mut rig);
-    let reload = rig.refuse(&stores[0], Refusal::StaleRound(Round(1)));
+    let reload = rig.refuse(&stores[0], Refusal::StaleGcGeneration(GcGeneration(1)));
     assert_eq!(outcome(&rig.full(&reload[0], &state(&[(2, "other")]))), UNKNOWN(0));
 }
 
@@ -271,7 +275,8 @@ fn another_minter_takes_over_with_the_same_request_id() {
         other => panic!("{other:?}"),
     }
     // A late success of the first is a success all the same.
-    let receipt = PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: Step(1), level: Level::Quorum };
+    let receipt =
+        PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
     let reply = PutReply { context: "c".into(), receipt };
     let sent = rig.answer(&forward[0], forward_reply(Outcome::Put(reply.clone())));
     assert_eq!(outcome(&sent), Outcome::Put(reply));
@@ -282,7 +287,8 @@ fn who_was_not_asked_to_mint_is_not_heard() {
     let mut rig = Rig::new();
     let request = put_minted_by(false);
     let forward = rig.put(request.clone()).remove(0);
-    let receipt = PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: Step(1), level: Level::Quorum };
+    let receipt =
+        PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
     let reply = forward_reply(Outcome::Put(PutReply { context: "c".into(), receipt }));
     let other = Envelope { to: coordinator_of(5 - forward.to.node.0[0]), ..forward.clone() };
     assert!(rig.answer(&other, reply.clone()).is_empty());
@@ -400,7 +406,7 @@ fn a_record_that_changes_nothing_for_the_key_disturbs_no_put() {
     let (mint, stores) = minted_put(&mut rig);
     rig.durable(&mint);
     let mut next = (*rig.record).clone();
-    next.step = Step(2);
+    next.step = RingVersion(2);
     assert!(rig.handle(anser_machine::Event::Fact(anser_machine::Fact::RingAdopted(next.into()))).is_empty());
     assert_eq!(done(outcome(&rig.durable(&stores[0]))).receipt.durable, 2);
 }
@@ -411,14 +417,14 @@ fn another_epoch_drops_acks() {
     let (mint, stores) = minted_put(&mut rig);
     rig.durable(&mint);
     let mut later = (*rig.record).clone();
-    later.step = Step(3);
-    later.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = Step(3));
+    later.step = RingVersion(3);
+    later.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = RingVersion(3));
     let sent = rig.handle(anser_machine::Event::Fact(anser_machine::Fact::RingAdopted(later.into())));
     assert_eq!((sent.len(), sent[0].to.node), (1, sent[0].from.node), "the own copy first");
     assert!(rig.durable(&stores[0]).is_empty(), "said at an epoch that was left");
     let sent = rig.durable(&sent[0]);
     assert_eq!(sent.len(), 2);
-    assert!(sent.iter().all(|envelope| envelope.step == Step(3)));
+    assert!(sent.iter().all(|envelope| envelope.step == RingVersion(3)));
     assert_eq!(done(outcome(&rig.durable(&sent[1]))).receipt.durable, 2);
 }
 

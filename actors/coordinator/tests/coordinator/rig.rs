@@ -8,8 +8,8 @@ use anser_model::ring::{
 };
 use anser_model::state::{Seen, Write};
 use anser_model::{
-    Actor, Body as Value, ClusterId, FolderId, Hlc, Key, KeyState, KeyspaceId, KeyspaceName, Level, Life,
-    Member, NodeId, Rid, Round, Step,
+    Body as Value, ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState,
+    KeyspaceId, KeyspaceName, Level, Member, NodeId, RequestId, RingVersion,
 };
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, Outcome, PutRequest};
 use anser_proto::gossip::PeerState;
@@ -34,7 +34,7 @@ pub fn dc() -> DcName {
 /// acknowledged from memory.
 pub fn record(members: u8) -> Record {
     let entry = |n: u8| RosterEntry {
-        member: Member { node: node(n), folder: FolderId([n; 16]) },
+        member: Member { node: node(n), directory: DirectoryId([n; 16]) },
         name: NodeName::new(format!("n{n}")).unwrap(),
         dc: dc(),
         zone: ZoneName::new("z1").unwrap(),
@@ -71,7 +71,7 @@ pub fn put(seq: u64, value: &'static str) -> PutRequest {
     PutRequest {
         keyspace: name_of("default"),
         key: key("k"),
-        rid: Rid { writer: 7, seq },
+        rid: RequestId { writer: 7, seq },
         issued: Hlc::from_ms(WALL_MS),
         expires: None,
         body: Value::Value(Bytes::from_static(value.as_bytes())),
@@ -97,14 +97,14 @@ pub fn state(writes: &[(u8, &'static str)]) -> KeyState {
     let mut state = KeyState::default();
     for (n, value) in writes {
         let write = Write {
-            rid: Rid { writer: u128::from(*n), seq: 1 },
+            rid: RequestId { writer: u128::from(*n), seq: 1 },
             issued: Hlc::from_ms(WALL_MS),
             expires: None,
             body: Value::Value(Bytes::from_static(value.as_bytes())),
             seen: Seen::Nothing,
             retry: false,
         };
-        state.mint(Actor { node: node(*n), life: Life(1) }, 1, &write).unwrap();
+        state.mint(DotAuthor { node: node(*n), instance: InstanceId(1) }, 1, &write).unwrap();
     }
     state
 }
@@ -120,7 +120,7 @@ pub fn minted(request: &PutRequest) -> KeyState {
         seen: Seen::Present,
         retry: false,
     };
-    state.mint(Actor { node: node(1), life: Life(1) }, 1, &write).unwrap();
+    state.mint(DotAuthor { node: node(1), instance: InstanceId(1) }, 1, &write).unwrap();
     state
 }
 
@@ -237,8 +237,8 @@ impl Rig {
         let envelope = Envelope {
             from,
             to: coordinator_of(1),
-            op: OpId { life: 0, seq: 77 },
-            step: Step(1),
+            op: OpId { generation: 0, seq: 77 },
+            step: RingVersion(1),
             deadline: self.tick.plus_us(PATIENCE_US),
             body,
         };
@@ -281,17 +281,20 @@ impl Rig {
 
     pub fn minted(&mut self, request: &Envelope, state: &KeyState) -> Vec<Envelope> {
         let state = state.encode();
-        self.answer(request, Body::Replicated(ReplicaReply::Minted { state, round: Round(0) }))
+        self.answer(request, Body::Replicated(ReplicaReply::Minted { state, gc_generation: GcGeneration(0) }))
     }
 
     pub fn full(&mut self, request: &Envelope, state: &KeyState) -> Vec<Envelope> {
         let state = state.encode();
-        self.answer(request, Body::Replicated(ReplicaReply::State { state, round: Round(0) }))
+        self.answer(request, Body::Replicated(ReplicaReply::State { state, gc_generation: GcGeneration(0) }))
     }
 
     pub fn digest(&mut self, request: &Envelope, state: &KeyState) -> Vec<Envelope> {
         let digest = state.digest();
-        self.answer(request, Body::Replicated(ReplicaReply::Digest { digest, round: Round(0) }))
+        self.answer(
+            request,
+            Body::Replicated(ReplicaReply::Digest { digest, gc_generation: GcGeneration(0) }),
+        )
     }
 }
 
@@ -318,7 +321,7 @@ pub fn brief(sent: &[Envelope]) -> Vec<(u8, &'static str)> {
 /// The answer to the client: the last of what was sent.
 pub fn outcome(sent: &[Envelope]) -> Outcome {
     let last = sent.last().expect("nothing was sent");
-    assert_eq!((last.op, last.from), (OpId { life: 0, seq: 77 }, coordinator_of(1)));
+    assert_eq!((last.op, last.from), (OpId { generation: 0, seq: 77 }, coordinator_of(1)));
     match (&last.to.role, &last.body) {
         (Role::Session, Body::ClientReply(reply)) | (Role::Coordinator, Body::ForwardPutReply(reply)) => {
             assert!(reply.clock >= Hlc::from_ms(WALL_MS));

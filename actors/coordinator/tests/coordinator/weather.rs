@@ -6,7 +6,9 @@ use anser_coordinator::{Config, Coordinator};
 use anser_machine::{Effect, Event, Fact, Machine, Now, Outbox, Random};
 use anser_model::ring::Record;
 use anser_model::state::{MintError, Minted};
-use anser_model::{Actor, Key, KeyState, Level, Life, NodeId, Rid, Round, Step};
+use anser_model::{
+    DotAuthor, GcGeneration, InstanceId, Key, KeyState, Level, NodeId, RequestId, RingVersion,
+};
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest, Want};
@@ -35,7 +37,7 @@ pub struct Weather {
 struct Copies {
     memory: BTreeMap<Key, KeyState>,
     durable: BTreeMap<Key, KeyState>,
-    life: u64,
+    generation: u64,
     counter: u64,
 }
 
@@ -44,7 +46,7 @@ enum Job {
     /// A key's state at the time of the append is synced, and its request answered; unless the copy crashed since.
     Synced {
         node: u8,
-        life: u64,
+        generation: u64,
         key: Key,
         state: Box<KeyState>,
         answer: Envelope,
@@ -56,7 +58,7 @@ struct Asked {
     request: ClientRequest,
     began: Tick,
     /// Puts on the key acknowledged before it began.
-    before: BTreeSet<Rid>,
+    before: BTreeSet<RequestId>,
     attempts: u8,
     unknown: bool,
     done: bool,
@@ -75,15 +77,15 @@ pub struct World {
     copies: Vec<Copies>,
     peers: Vec<BTreeMap<u8, PeerState>>,
     asked: BTreeMap<u64, Asked>,
-    acked: BTreeMap<Key, BTreeSet<Rid>>,
-    failed: BTreeSet<Rid>,
+    acked: BTreeMap<Key, BTreeSet<RequestId>>,
+    failed: BTreeSet<RequestId>,
     /// Which requests the mints of a request settled.
-    settles: BTreeMap<Rid, BTreeSet<Rid>>,
+    settles: BTreeMap<RequestId, BTreeSet<RequestId>>,
     pub tally: BTreeMap<&'static str, u32>,
 }
 
 /// A value is its request's number.
-fn rid_of_value(value: &Bytes) -> Rid {
+fn rid_of_value(value: &Bytes) -> RequestId {
     put(u64::from_be_bytes(value.as_ref().try_into().unwrap()), "").rid
 }
 
@@ -100,7 +102,9 @@ impl World {
             jobs: BTreeMap::new(),
             scheduled: 0,
             coordinators: Vec::new(),
-            copies: (0..NODES).map(|n| Copies { life: u64::from(n) + 1, ..Copies::default() }).collect(),
+            copies: (0..NODES)
+                .map(|n| Copies { generation: u64::from(n) + 1, ..Copies::default() })
+                .collect(),
             peers: Vec::new(),
             asked: BTreeMap::new(),
             acked: BTreeMap::new(),
@@ -212,8 +216,8 @@ impl World {
         match request {
             ReplicaRequest::MintVersion { key, write, .. } => {
                 let state = copies.memory.entry(key.clone()).or_default();
-                let before: Vec<Rid> = state.live().iter().map(|(rid, _)| *rid).collect();
-                let actor = Actor { node: node(n), life: Life(copies.life) };
+                let before: Vec<RequestId> = state.live().iter().map(|(rid, _)| *rid).collect();
+                let actor = DotAuthor { node: node(n), instance: InstanceId(copies.generation) };
                 match state.mint(actor, copies.counter + 1, write) {
                     Ok(Minted::New(_)) => {
                         copies.counter += 1;
@@ -226,7 +230,7 @@ impl World {
                         return self.send(answer(Body::Refused(Refusal::TooManySiblings)));
                     }
                 }
-                let minted = ReplicaReply::Minted { state: state.encode(), round: Round(0) };
+                let minted = ReplicaReply::Minted { state: state.encode(), gc_generation: GcGeneration(0) };
                 self.sync(n, key.clone(), answer(Body::Replicated(ReplicaReply::Durable)));
                 self.send(answer(Body::Replicated(minted)));
             }
@@ -241,10 +245,10 @@ impl World {
             | ReplicaRequest::ReadRange { .. } => panic!("no coordinator asks for that"),
             ReplicaRequest::ReadState { key, want, .. } => {
                 let state = copies.memory.get(key).cloned().unwrap_or_default();
-                let round = Round(0);
+                let gc_generation = GcGeneration(0);
                 let reply = match want {
-                    Want::Full => ReplicaReply::State { state: state.encode(), round },
-                    Want::Digest => ReplicaReply::Digest { digest: state.digest(), round },
+                    Want::Full => ReplicaReply::State { state: state.encode(), gc_generation },
+                    Want::Digest => ReplicaReply::Digest { digest: state.digest(), gc_generation },
                 };
                 let synced = copies.durable.get(key).cloned().unwrap_or_default() == state;
                 let answer = answer(Body::Replicated(reply));
@@ -257,13 +261,13 @@ impl World {
         let us = 500 + self.random.below(5_000);
         let copies = &self.copies[usize::from(n) - 1];
         let state = Box::new(copies.memory.get(&key).cloned().unwrap_or_default());
-        self.later(us, Job::Synced { node: n, life: copies.life, key, state, answer });
+        self.later(us, Job::Synced { node: n, generation: copies.generation, key, state, answer });
     }
 
-    fn synced(&mut self, n: u8, life: u64, key: Key, state: KeyState, answer: Envelope) {
+    fn synced(&mut self, n: u8, generation: u64, key: Key, state: KeyState, answer: Envelope) {
         let crash = self.chance(self.weather.crash);
         let copies = &mut self.copies[usize::from(n) - 1];
-        if copies.life != life {
+        if copies.generation != generation {
             let refused = Envelope { body: Body::Refused(Refusal::Crashed), ..answer };
             return self.send(refused);
         }
@@ -272,7 +276,7 @@ impl World {
         if crash {
             let copies = &mut self.copies[usize::from(n) - 1];
             copies.memory = copies.durable.clone();
-            copies.life += 1_000;
+            copies.generation += 1_000;
             copies.counter = 0;
             *self.tally.entry("crashes").or_default() += 1;
         }
@@ -311,8 +315,8 @@ impl World {
         let envelope = Envelope {
             from: Address { node: node(n), role: Role::Session, slot: 1 },
             to: coordinator_of(n),
-            op: OpId { life: u32::from(asked.attempts), seq: number },
-            step: Step(1),
+            op: OpId { generation: u32::from(asked.attempts), seq: number },
+            step: RingVersion(1),
             deadline: now.plus_us(DEADLINE_US),
             body: Body::Client(asked.request.clone()),
         };
@@ -324,7 +328,11 @@ impl World {
         let number = envelope.op.seq;
         let asked = self.asked.get(&number).unwrap();
         assert!(!asked.done, "answered twice");
-        assert_eq!(envelope.op.life, u32::from(asked.attempts), "an answer to an attempt that was answered");
+        assert_eq!(
+            envelope.op.generation,
+            u32::from(asked.attempts),
+            "an answer to an attempt that was answered"
+        );
         assert!(self.now.since_us(asked.began) <= DEADLINE_US, "answered late");
         match (asked.request.clone(), reply.outcome) {
             (ClientRequest::Put(put), Outcome::Put(reply)) => {
@@ -350,13 +358,14 @@ impl World {
             (ClientRequest::Get(get), Outcome::Get(reply)) => {
                 *self.tally.entry("got").or_default() += 1;
                 assert!(reply.receipt.answered >= 2 && reply.receipt.replicas == 3);
-                let shown: Vec<Rid> = reply.versions.iter().map(|shown| rid_of_value(&shown.value)).collect();
+                let shown: Vec<RequestId> =
+                    reply.versions.iter().map(|shown| rid_of_value(&shown.value)).collect();
                 if self.keyspace == 1 {
                     // Read once, read always.
                     self.acked.entry(get.key).or_default().extend(&shown);
                 }
                 let mut told = shown;
-                let mut known: BTreeSet<Rid> = BTreeSet::new();
+                let mut known: BTreeSet<RequestId> = BTreeSet::new();
                 while let Some(rid) = told.pop() {
                     if known.insert(rid) {
                         told.extend(self.settles.get(&rid).into_iter().flatten());
@@ -424,8 +433,8 @@ impl World {
                     self.now = self.now.max(at);
                     match job {
                         Job::Deliver(envelope) => self.deliver(envelope),
-                        Job::Synced { node, life, key, state, answer } => {
-                            self.synced(node, life, key, *state, answer);
+                        Job::Synced { node, generation, key, state, answer } => {
+                            self.synced(node, generation, key, *state, answer);
                         }
                         Job::Ask(number) => self.ask(number),
                     }

@@ -116,7 +116,7 @@ fn replies_enter_a_full_mailbox_and_gossip_is_bounded() {
     virtually(async {
         let scene = Scene::new(HostConfig { requests_max: 0, ..config() });
         let reply = message(1, Body::Refused(Refusal::Busy));
-        let gossip = message(1, Body::Gossip(Gossip::PullRing { have: Step(0) }));
+        let gossip = message(1, Body::Gossip(Gossip::PullRing { have: RingVersion(0) }));
         for _ in 0..2 * GOSSIP_QUEUED_MAX {
             scene.actor.deliver(vec![reply.clone(), gossip.clone(), ask(1, "a")]);
         }

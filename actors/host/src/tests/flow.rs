@@ -72,10 +72,10 @@ fn a_flood_starves_neither_the_actors_timers_nor_its_neighbours() {
             (0..19).for_each(|_| flooded.actor.deliver(vec![ask(turn, "spin:50")]));
         }
         flooded.sent(STEPS).await;
-        for life in [0, 100] {
-            let gaps = flooded.diary.gaps("spin:50", life);
+        for generation in [0, 100] {
+            let gaps = flooded.diary.gaps("spin:50", generation);
             let longest = gaps.iter().max().copied().unwrap_or(0);
-            assert!(longest <= 500 && gaps.iter().sum::<usize>() == STEPS, "life {life}: {gaps:?}");
+            assert!(longest <= 500 && gaps.iter().sum::<usize>() == STEPS, "life {generation}: {gaps:?}");
         }
     });
 }
@@ -90,8 +90,14 @@ fn a_stuck_step_is_noticed_once_and_passes() {
         let arbiter = Arbiter::new();
         let (desk, diary) = (Desk::new(), Arc::new(Diary::default()));
         let theirs = Arc::clone(&diary);
-        let factory: Factory = Arc::new(move |life| {
-            Box::new(Toy { life, diary: Arc::clone(&theirs), timeout: None, every_ms: None, sick: false })
+        let factory: Factory = Arc::new(move |generation| {
+            Box::new(Toy {
+                generation,
+                diary: Arc::clone(&theirs),
+                timeout: None,
+                every_ms: None,
+                sick: false,
+            })
         });
         let config = HostConfig { watchdog_after_ms: 200, ..config() };
         let actor = spawn(&arbiter.handle(), config, factory, Arc::clone(&desk) as Arc<dyn EffectSink>);
@@ -129,8 +135,8 @@ fn an_actor_ends_with_its_last_handle_and_is_not_up_without_its_arbiter() {
     System::new().block_on(async {
         let arbiter = Arbiter::new();
         let desk = Desk::new();
-        let factory: Factory = Arc::new(|life| {
-            Box::new(Toy { life, diary: Arc::default(), timeout: None, every_ms: None, sick: false })
+        let factory: Factory = Arc::new(|generation| {
+            Box::new(Toy { generation, diary: Arc::default(), timeout: None, every_ms: None, sick: false })
         });
         let actor = spawn(&arbiter.handle(), config(), factory, Arc::clone(&desk) as Arc<dyn EffectSink>);
         until(|| actor.status().up).await;

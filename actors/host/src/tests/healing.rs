@@ -67,7 +67,7 @@ fn late_feedback_to_a_former_life_is_dropped() {
         // Life 0 is not over when this is queued, but is when it would be taken.
         scene.actor.feed(0, vec![Feedback::DiskFailed]);
         scene.sent(1).await;
-        assert_eq!(scene.actor.life(), 1);
+        assert_eq!(scene.actor.generation(), 1);
         scene.actor.feed(0, vec![Feedback::DiskFailed]);
         scene.actor.feed(1, vec![Feedback::DiskFailed; 2]);
         scene.actor.deliver(vec![ask(2, "a")]);
@@ -107,7 +107,7 @@ fn rebuilds_pause_longer_each_time_and_too_many_count_as_down_for_a_while() {
     virtually(async {
         let restart =
             RestartPolicy { backoff_min_ms: 100, backoff_max_ms: 400, restarts_max: 3, window_ms: 5000 };
-        let scene = Scene::with(HostConfig { restart, ..config() }, None, |life| life < 5);
+        let scene = Scene::with(HostConfig { restart, ..config() }, None, |generation| generation < 5);
         scene.actor.deliver(vec![ask(1, "a")]);
         scene.sent(1).await;
         let built = scene.diary.ticks_of("timeout");
@@ -146,9 +146,9 @@ fn a_factory_that_panics_is_tried_again() {
     virtually(async {
         let (desk, diary) = (Desk::new(), Arc::new(Diary::default()));
         let toys = Arc::clone(&diary);
-        let factory: Factory = Arc::new(move |life| {
-            assert!(life > 2, "not yet");
-            Box::new(Toy { life, diary: Arc::clone(&toys), timeout: None, every_ms: None, sick: false })
+        let factory: Factory = Arc::new(move |generation| {
+            assert!(generation > 2, "not yet");
+            Box::new(Toy { generation, diary: Arc::clone(&toys), timeout: None, every_ms: None, sick: false })
         });
         let sink = Arc::clone(&desk) as Arc<dyn EffectSink>;
         let actor = spawn(&Arbiter::current(), config(), factory, sink);

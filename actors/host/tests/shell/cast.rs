@@ -27,7 +27,7 @@ struct Panicked;
 pub struct Cast {
     config: HostConfig,
     factory: Factory,
-    life: u32,
+    generation: u32,
     machine: Option<Box<dyn Machine>>,
     mailbox: VecDeque<Mail>,
     /// What is left of the message that is being handled.
@@ -49,7 +49,7 @@ pub struct Cast {
 impl Cast {
     pub fn new(config: HostConfig, factory: Factory, now: u64) -> Cast {
         Cast {
-            life: config.life_first,
+            generation: config.life_first,
             budget: config.yield_every,
             config,
             factory,
@@ -75,8 +75,8 @@ impl Cast {
     pub fn hand(&mut self, entry: Entry) {
         match entry {
             Entry::Deliver(batch) => self.mailbox.push_back(Mail::Envelopes(batch)),
-            Entry::Feed(life, batch) if life == self.life => {
-                self.mailbox.push_back(Mail::Feedback(life, batch));
+            Entry::Feed(generation, batch) if generation == self.generation => {
+                self.mailbox.push_back(Mail::Feedback(generation, batch));
             }
             Entry::Feed(..) => {}
             Entry::Tell(fact) => {
@@ -111,7 +111,9 @@ impl Cast {
     fn open(&mut self, mail: Mail) {
         self.rest = match mail {
             Mail::Envelopes(batch) => batch.into_iter().map(Event::Message).collect(),
-            Mail::Feedback(life, batch) if life == self.life => batch.into_iter().map(Event::Own).collect(),
+            Mail::Feedback(generation, batch) if generation == self.generation => {
+                batch.into_iter().map(Event::Own).collect()
+            }
             Mail::Feedback(..) => VecDeque::new(),
             Mail::Facts => {
                 let news = std::mem::take(&mut self.bulletin).all();
@@ -124,7 +126,7 @@ impl Cast {
 
     fn build_at(&mut self, ms: u64) {
         self.build = None;
-        match catch_unwind(AssertUnwindSafe(|| (self.factory)(self.life))) {
+        match catch_unwind(AssertUnwindSafe(|| (self.factory)(self.generation))) {
             Ok(machine) => {
                 self.machine = Some(machine);
                 self.budget = self.config.yield_every;
@@ -202,7 +204,7 @@ impl Cast {
             self.said.push(match effect {
                 Effect::Publish(fact) => Call::Publish(fact),
                 Effect::Count(count) => Call::Count(count),
-                Effect::Disk(request) => Call::Disk(self.life, request),
+                Effect::Disk(request) => Call::Disk(self.generation, request),
                 Effect::Send(envelope) => {
                     answered(&mut self.waiting, &envelope);
                     Call::Send(envelope)
@@ -215,7 +217,7 @@ impl Cast {
     fn crash(&mut self, ms: u64) {
         self.machine = None;
         self.wake = None;
-        self.life = self.life.wrapping_add(1);
+        self.generation = self.generation.wrapping_add(1);
         self.restarts += 1;
         if matches!(self.rest.front(), Some(Event::Own(_))) {
             self.rest.clear();

@@ -1,7 +1,7 @@
 //! Clients: each reads and writes a key of its own, one operation after the other, and knows what it must be shown.
 
 use crate::stage::now_at;
-use anser_model::{Body as Value, Hlc, Key, KeyspaceName, Level, Rid};
+use anser_model::{Body as Value, Hlc, Key, KeyspaceName, Level, RequestId};
 use anser_proto::client::{
     ClientReply, ClientRequest, ContextArg, Failure, GetReply, GetRequest, Outcome, PutRequest,
 };
@@ -79,7 +79,7 @@ impl Client {
         self.at = now + PATIENCE_MS + 10;
         self.seq += 1;
         let request = if last || self.dice.chance(500_000) { self.get() } else { self.put(now) };
-        Some((OpId { life: 0, seq: self.seq }, request))
+        Some((OpId { generation: 0, seq: self.seq }, request))
     }
 
     fn get(&mut self) -> ClientRequest {
@@ -96,7 +96,7 @@ impl Client {
         ClientRequest::Put(Box::new(PutRequest {
             keyspace: keyspace(),
             key: self.key(),
-            rid: Rid { writer: self.number as u128, seq: self.written },
+            rid: RequestId { writer: self.number as u128, seq: self.written },
             issued: Hlc::from_ms(now_at(now).wall_ms),
             expires: None,
             body: Value::Value(value.into()),

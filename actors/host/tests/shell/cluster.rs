@@ -9,7 +9,7 @@ use crate::machines::{ACTORS, Boot, COORDINATOR, MEMBERSHIP, SHARDS, Trouble};
 use crate::stage::{Call, Entry, Place, Said, Stage, now_at};
 use anser_machine::Fact;
 use anser_model::ring::{Record, RosterEntry};
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::AdminRequest;
 use anser_proto::frame::{self, LENGTH_BYTES};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role};
@@ -167,8 +167,8 @@ impl<S: Stage> Cluster<S> {
                 (Some((held, Entry::Deliver(batch))), Entry::Deliver(more)) if *held == place => {
                     batch.extend(more)
                 }
-                (Some((held, Entry::Feed(life, batch))), Entry::Feed(of, more))
-                    if *held == place && *life == of =>
+                (Some((held, Entry::Feed(generation, batch))), Entry::Feed(of, more))
+                    if *held == place && *generation == of =>
                 {
                     batch.extend(more);
                 }
@@ -279,7 +279,7 @@ impl<S: Stage> Cluster<S> {
         let addresses = self.nodes.iter().map(|node| (node.entry.member.node, node.address)).collect();
         let request = AdminRequest::FoundCluster { record: self.record.encode(), addresses };
         let envelope =
-            self.ask(n, OPERATOR, Role::Membership, OpId { life: 0, seq: 1 }, Body::Admin(request));
+            self.ask(n, OPERATOR, Role::Membership, OpId { generation: 0, seq: 1 }, Body::Admin(request));
         Some(((n, MEMBERSHIP), Entry::Deliver(vec![envelope])))
     }
 
@@ -290,7 +290,7 @@ impl<S: Stage> Cluster<S> {
             from: Address { node, role: Role::Session, slot: session },
             to: Address { node, role, slot: 0 },
             op,
-            step: Step(0),
+            step: RingVersion(0),
             deadline: now_at(self.now + crate::clients::PATIENCE_MS).tick,
             body,
         }
@@ -337,8 +337,8 @@ impl<S: Stage> Cluster<S> {
                     self.plan(ms + 1, Job::Hand { place: (node, actor), boot, entry });
                 }
             }
-            Call::Disk(life, request) => {
-                let outcome = self.nodes[node].disk.submit((place.1, life), request);
+            Call::Disk(generation, request) => {
+                let outcome = self.nodes[node].disk.submit((place.1, generation), request);
                 self.follow_disk(node, ms, outcome);
             }
             Call::Send(envelope) => self.send(node, ms, envelope),
@@ -347,8 +347,8 @@ impl<S: Stage> Cluster<S> {
 
     fn follow_disk(&mut self, node: usize, ms: u64, outcome: Outcome) {
         let boot = self.nodes[node].boot;
-        for ((actor, life), feedback) in outcome.answers {
-            let entry = Entry::Feed(life, vec![feedback]);
+        for ((actor, generation), feedback) in outcome.answers {
+            let entry = Entry::Feed(generation, vec![feedback]);
             self.plan(ms + 1, Job::Hand { place: (node, actor), boot, entry });
         }
         for (us, turn) in outcome.turns {

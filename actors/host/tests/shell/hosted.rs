@@ -57,8 +57,8 @@ impl EffectSink for Desk {
         self.note(batch.into_iter().map(Call::Send));
     }
 
-    fn disk(&self, _: Role, _: u32, life: u32, batch: Vec<DiskRequest>) {
-        self.note(batch.into_iter().map(|request| Call::Disk(life, request)));
+    fn disk(&self, _: Role, _: u32, generation: u32, batch: Vec<DiskRequest>) {
+        self.note(batch.into_iter().map(|request| Call::Disk(generation, request)));
     }
 
     fn publish(&self, fact: Fact) {
@@ -116,7 +116,7 @@ impl Stage for Hosted {
         let (handle, _) = &self.actors[&place];
         match entry {
             Entry::Deliver(batch) => handle.deliver(batch),
-            Entry::Feed(life, batch) => handle.feed(life, batch),
+            Entry::Feed(generation, batch) => handle.feed(generation, batch),
             Entry::Tell(fact) => handle.tell(fact),
         }
     }

@@ -6,7 +6,7 @@ use anser_coordinator::Coordinator;
 use anser_host::{Factory, HostConfig};
 use anser_machine::{Event, Machine, Now, Outbox};
 use anser_membership::{Membership, Probing};
-use anser_model::Life;
+use anser_model::InstanceId;
 use anser_model::ring::RosterEntry;
 use anser_proto::{Role, Tick, Version};
 use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
@@ -107,19 +107,24 @@ impl Boot {
     /// What builds an actor's machines.
     pub fn factory(&self, actor: usize) -> Factory {
         let (boot, first) = (self.clone(), self.config(actor).life_first);
-        Arc::new(move |life| {
-            let mut dice = boot.dice(&format!("actor {actor} life {life}"));
+        Arc::new(move |generation| {
+            let mut dice = boot.dice(&format!("actor {actor} life {generation}"));
             let Trouble { doomed, stillborn, until_ms } = boot.trouble;
-            if life == first.wrapping_add(1) && dice.chance(stillborn) {
+            if generation == first.wrapping_add(1) && dice.chance(stillborn) {
                 resume_unwind(Box::new("stillborn"));
             }
             let steps_left = if dice.chance(doomed) { dice.between(1, STEPS_MAX) } else { u64::MAX };
             let (before, until) = (dice.chance(500_000), now_at(until_ms).tick);
-            Box::new(Doomed { machine: boot.machine(actor, life, &mut dice), steps_left, before, until })
+            Box::new(Doomed {
+                machine: boot.machine(actor, generation, &mut dice),
+                steps_left,
+                before,
+                until,
+            })
         })
     }
 
-    fn machine(&self, actor: usize, life: u32, dice: &mut Dice) -> Box<dyn Machine> {
+    fn machine(&self, actor: usize, generation: u32, dice: &mut Dice) -> Box<dyn Machine> {
         let member = self.entry.member;
         match actor {
             MEMBERSHIP => Box::new(Membership::new(anser_membership::Config {
@@ -132,7 +137,7 @@ impl Boot {
                 address: self.address,
                 cluster_name: "sim".to_owned(),
                 probing: Probing::default(),
-                life,
+                generation,
                 random_seed: dice.u64(),
                 replace_after_ms: None,
                 speaks: Version::NEWEST,
@@ -140,7 +145,12 @@ impl Boot {
             })),
             COORDINATOR => {
                 let dc = self.entry.dc.clone();
-                Box::new(Coordinator::new(anser_coordinator::Config::new(member.node, dc, life, dice.u64())))
+                Box::new(Coordinator::new(anser_coordinator::Config::new(
+                    member.node,
+                    dc,
+                    generation,
+                    dice.u64(),
+                )))
             }
             COMPACTOR => Box::new(Compactor::new(None)),
             shard => {
@@ -153,8 +163,8 @@ impl Boot {
                     member,
                     shard: shard as u32 - FIRST_SHARD as u32,
                     shards: SHARDS,
-                    life,
-                    copy_life: Life(dice.u64()),
+                    generation,
+                    instance_id: InstanceId(dice.u64()),
                     limits: Limits { engine, ..Limits::default() },
                 }))
             }

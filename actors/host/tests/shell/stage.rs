@@ -71,7 +71,7 @@ impl fmt::Debug for Call {
         match self {
             Call::Publish(fact) => write!(f, "{fact:?}"),
             Call::Count(count) => write!(f, "{count:?}"),
-            Call::Disk(life, request) => write!(f, "life {life}: {request:?}"),
+            Call::Disk(generation, request) => write!(f, "life {generation}: {request:?}"),
             Call::Send(envelope) => write!(f, "{envelope:?}"),
         }
     }

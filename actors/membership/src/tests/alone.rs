@@ -5,7 +5,7 @@ use crate::slots::KeptRing;
 use crate::{Config, Membership};
 use anser_machine::{Effect, Event, Feedback, Machine, Now, Outbox, SlotName};
 use anser_model::ring::{MemberState, Record};
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::gossip::{Gossip, PeerState, Rumour};
 use anser_proto::{Body, Envelope, OpId, Tick};
 
@@ -78,13 +78,13 @@ impl Alone {
 
     /// Node n's membership says something.
     pub fn hear(&mut self, n: usize, gossip: Gossip) -> Vec<Effect> {
-        self.hear_at(n, Step(0), gossip)
+        self.hear_at(n, RingVersion(0), gossip)
     }
 
-    pub fn hear_at(&mut self, n: usize, step: Step, gossip: Gossip) -> Vec<Effect> {
+    pub fn hear_at(&mut self, n: usize, step: RingVersion, gossip: Gossip) -> Vec<Effect> {
         let from = membership(member(n).node);
         let to = membership(member(0).node);
-        let op = OpId { life: 5, seq: 77 };
+        let op = OpId { generation: 5, seq: 77 };
         let body = Body::Gossip(gossip);
         self.event(Event::Message(Envelope { from, to, op, step, deadline: Tick(u64::MAX), body }))
     }
@@ -92,7 +92,7 @@ impl Alone {
     /// A session asks.
     pub fn ask(&mut self, body: Body) -> Vec<Effect> {
         let (from, to) = (session(member(0).node), membership(member(0).node));
-        let (op, step) = (OpId { life: 5, seq: 78 }, Step(0));
+        let (op, step) = (OpId { generation: 5, seq: 78 }, RingVersion(0));
         self.event(Event::Message(Envelope { from, to, op, step, deadline: Tick(9), body }))
     }
 

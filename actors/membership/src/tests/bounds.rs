@@ -7,7 +7,7 @@ use crate::detector::PROBES_MAX;
 use crate::peers::STRANGERS_MAX;
 use crate::slots::KeptRing;
 use anser_machine::Effect;
-use anser_model::{NodeId, Step};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX, LANE_FRAME_BYTES_MAX};
 use anser_proto::gossip::{Gossip, PeerState, RUMOURS_PER_DATAGRAM_MAX, Rumour};
 use anser_proto::{Body, Class, Envelope, Tick};
@@ -95,7 +95,7 @@ fn an_exchange_in_a_large_cluster_fits_a_lane() {
     let bytes = Some(addresses_slot(&peers));
     alone.own(Feedback::Loaded { slot: SlotName::Peers, bytes });
     alone.own(Feedback::Saved { slot: SlotName::Incarnation });
-    let effects = alone.hear_at(1, Step(1), Gossip::PushPull { rumours: vec![] });
+    let effects = alone.hear_at(1, RingVersion(1), Gossip::PushPull { rumours: vec![] });
     assert_fits(&effects);
     let Gossip::PushPullReply { rumours } = &said(&effects)[0].2 else { panic!("no reply") };
     assert_eq!(rumours.len(), RUMOURS_PER_EXCHANGE_MAX);
@@ -119,7 +119,7 @@ fn a_liar_in_the_cluster_kills_nobody_who_speaks_up() {
             from: membership(liar),
             to: membership(to),
             op: Default::default(),
-            step: Step(1),
+            step: RingVersion(1),
             deadline: Tick(u64::MAX),
             body: Body::Gossip(probe(rumours)),
         };

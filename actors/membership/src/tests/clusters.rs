@@ -1,9 +1,9 @@
 //! Whole clusters in virtual time: what is found, how fast, and what is not found though it would be wrong.
 
 use super::harness::{Cluster, address, genesis, member, membership, probe};
-use anser_machine::{CopiesSummary, Event, Fact, FolderTrust, SlotName};
+use anser_machine::{CopiesSummary, DirectoryTrust, Event, Fact, SlotName};
 use anser_model::PartitionId;
-use anser_model::Step;
+use anser_model::RingVersion;
 use anser_proto::gossip::PeerState;
 use anser_proto::{Body, Envelope, OpId, Tick};
 use bytes::Bytes;
@@ -63,7 +63,7 @@ fn a_restarted_node_is_alive_again_though_rumours_say_dead_at_a_higher_incarnati
         from: membership(cluster.ids[2]),
         to: membership(other),
         op: OpId::default(),
-        step: Step(1),
+        step: RingVersion(1),
         deadline: Tick(u64::MAX),
         body: Body::Gossip(probe(vec![rumour])),
     };
@@ -223,12 +223,12 @@ fn a_ring_slot_that_cannot_be_read_keeps_the_node_silent() {
 }
 
 /// The trust of each node, after so long.
-fn trusts(cluster: &mut Cluster, ms: u64) -> Vec<Option<FolderTrust>> {
+fn trusts(cluster: &mut Cluster, ms: u64) -> Vec<Option<DirectoryTrust>> {
     cluster.run_ms(ms);
     cluster.ids.iter().map(|node| cluster.hosts[node].trust).collect()
 }
 
-const SOUND: Option<FolderTrust> = Some(FolderTrust::Sound);
+const SOUND: Option<DirectoryTrust> = Some(DirectoryTrust::Sound);
 
 /// A cluster in which every folder has grown, which the others remember durably.
 fn grown() -> Cluster {
@@ -241,12 +241,12 @@ fn grown() -> Cluster {
 }
 
 #[test]
-fn an_old_copy_of_a_folder_is_recognised_by_what_others_remember() {
+fn an_old_copy_of_a_directory_is_recognised_by_what_others_remember() {
     let mut cluster = grown();
     let node = cluster.ids[1];
     cluster.hosts.get_mut(&node).unwrap().records = 99;
     cluster.restart(1);
-    let old = Some(FolderTrust::Old { replaceable: true });
+    let old = Some(DirectoryTrust::Old { replaceable: true });
     assert_eq!(trusts(&mut cluster, 1000), [SOUND, old, SOUND]);
     // As it was, it is sound.
     cluster.hosts.get_mut(&node).unwrap().records = 100;
@@ -267,11 +267,11 @@ fn all_may_be_put_back_together_and_none_is_replaced_if_they_differ() {
         cluster.hosts.get_mut(&node).unwrap().records = 90;
         cluster.restart(n);
     }
-    assert_eq!(trusts(&mut cluster, 5000), [Some(FolderTrust::Old { replaceable: false }); 3]);
+    assert_eq!(trusts(&mut cluster, 5000), [Some(DirectoryTrust::Old { replaceable: false }); 3]);
 }
 
 #[test]
-fn a_folder_whose_others_are_away_is_trusted_after_a_while() {
+fn a_directory_whose_others_are_away_is_trusted_after_a_while() {
     let mut cluster = grown();
     let others = [cluster.ids[0], cluster.ids[2]];
     others.iter().for_each(|node| cluster.stop(*node));
@@ -282,29 +282,29 @@ fn a_folder_whose_others_are_away_is_trusted_after_a_while() {
     assert_eq!(trusts(&mut cluster, 1000)[1], SOUND, "nobody to ask");
     // Better late than never.
     others.iter().for_each(|node| cluster.resume(*node));
-    assert_eq!(trusts(&mut cluster, 10_000)[1], Some(FolderTrust::Old { replaceable: true }));
+    assert_eq!(trusts(&mut cluster, 10_000)[1], Some(DirectoryTrust::Old { replaceable: true }));
 }
 
 #[test]
-fn two_old_folders_of_three_wait_for_an_operator() {
+fn two_old_directories_of_three_wait_for_an_operator() {
     let mut cluster = grown();
     for n in 0..2 {
         let node = cluster.ids[n];
         cluster.hosts.get_mut(&node).unwrap().records = 80 + n as u64;
         cluster.restart(n);
     }
-    let waits = Some(FolderTrust::Old { replaceable: false });
+    let waits = Some(DirectoryTrust::Old { replaceable: false });
     assert_eq!(trusts(&mut cluster, 10_000), [waits, waits, SOUND]);
 }
 
 #[test]
-fn an_old_folder_is_not_set_aside_while_another_member_is_away_or_refilled() {
+fn an_old_directory_is_not_set_aside_while_another_member_is_away_or_rebuilt() {
     let mut cluster = grown();
     let (old, other) = (cluster.ids[0], cluster.ids[1]);
     cluster.hosts.get_mut(&old).unwrap().records = 80;
     cluster.stop(other);
     cluster.restart(0);
-    let waits = Some(FolderTrust::Old { replaceable: false });
+    let waits = Some(DirectoryTrust::Old { replaceable: false });
     assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "one is away");
     cluster.restart(1);
     let joining = [PartitionId(3)].into();
@@ -313,5 +313,5 @@ fn an_old_folder_is_not_set_aside_while_another_member_is_away_or_refilled() {
     assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "one is refilled");
     let fact = Fact::CopiesChanged { shard: 0, copies: CopiesSummary::default().into() };
     cluster.step(other, Some(Event::Fact(fact)));
-    assert_eq!(trusts(&mut cluster, 10_000)[0], Some(FolderTrust::Old { replaceable: true }));
+    assert_eq!(trusts(&mut cluster, 10_000)[0], Some(DirectoryTrust::Old { replaceable: true }));
 }

@@ -7,7 +7,7 @@ use anser_machine::Random;
 use anser_model::ring::{
     Change, ChangeError, ChangeId, MemberChange, MemberChanges, NodeName, Properties, Record,
 };
-use anser_model::{FolderId, KeyspaceName, Member, NodeId, Step};
+use anser_model::{DirectoryId, KeyspaceName, Member, NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
 use anser_proto::{Body, Refusal, Tick};
 use std::collections::BTreeSet;
@@ -52,7 +52,7 @@ impl Cluster {
 }
 
 fn changed(step: u64) -> Option<AdminReply> {
-    Some(AdminReply::Changed { step: Step(step) })
+    Some(AdminReply::Changed { step: RingVersion(step) })
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_change_is_made_within_a_quarter_of_a_second_and_known_to_all_when_it_is_ans
         );
         let exists = NotChanged::Refused(ChangeError::KeyspaceExists(named("logs")));
         assert_eq!(cluster.answer(8), Some(&AdminReply::NotChanged(exists)));
-        assert!(cluster.decided.keys().eq(&[Step(1), Step(2)]), "a retry is the same change");
+        assert!(cluster.decided.keys().eq(&[RingVersion(1), RingVersion(2)]), "a retry is the same change");
     }
 }
 
@@ -154,12 +154,12 @@ fn changes_survive_restarts_losses_and_each_other() {
 }
 
 /// Node n starts with an empty folder.
-fn lose_folder(cluster: &mut Cluster, n: usize, folder: FolderId) {
+fn lose_directory(cluster: &mut Cluster, n: usize, directory: DirectoryId) {
     let node = cluster.ids[n];
     cluster.hosts.get_mut(&node).unwrap().slots.clear();
     cluster.restart(n);
     let mut anew = config(n, 77);
-    anew.member.folder = folder;
+    anew.member.directory = directory;
     anew.cluster_speaks = cluster.hosts[&node].speaks;
     let host = cluster.hosts.get_mut(&node).unwrap();
     (host.machine, host.ring, host.records) = (Membership::new(anew), None, 0);
@@ -167,15 +167,15 @@ fn lose_folder(cluster: &mut Cluster, n: usize, folder: FolderId) {
 }
 
 #[test]
-fn votes_that_were_lost_with_their_folders_are_restored_by_all_members() {
+fn votes_that_were_lost_with_their_directories_are_restored_by_all_members() {
     let mut cluster = cluster(3, 4);
     cluster.want(0, 7, create("logs"));
     cluster.run_ms(500);
-    let folder = FolderId([99; 16]);
-    lose_folder(&mut cluster, 1, folder);
-    lose_folder(&mut cluster, 2, folder);
+    let directory = DirectoryId([99; 16]);
+    lose_directory(&mut cluster, 1, directory);
+    lose_directory(&mut cluster, 2, directory);
     cluster.run_ms(5000);
-    let seats = [member(0), Member { folder, ..member(1) }, Member { folder, ..member(2) }];
+    let seats = [member(0), Member { directory, ..member(1) }, Member { directory, ..member(2) }];
     let restore = Change::RestoreVotes { members: seats.to_vec() };
     cluster.want(0, 8, create("vain"));
     cluster.run_ms(5000);
@@ -197,14 +197,17 @@ fn votes_that_were_lost_with_their_folders_are_restored_by_all_members() {
 }
 
 #[test]
-fn a_node_with_another_folder_gets_its_vote_back() {
+fn a_node_with_another_directory_gets_its_vote_back() {
     let mut cluster = cluster(3, 3);
-    let folder = FolderId([99; 16]);
-    lose_folder(&mut cluster, 2, folder);
+    let directory = DirectoryId([99; 16]);
+    lose_directory(&mut cluster, 2, directory);
     cluster.run_ms(5000);
     let newest = cluster.hosts[&cluster.ids[0]].ring.clone().unwrap();
     let seat = newest.entry(&member(2).node).unwrap().member;
-    assert_eq!((newest.step, seat.folder, newest.voters.contains(&seat)), (Step(2), folder, true));
+    assert_eq!(
+        (newest.step, seat.directory, newest.voters.contains(&seat)),
+        (RingVersion(2), directory, true)
+    );
     cluster.stop(cluster.ids[0]);
     cluster.want(1, 7, create("logs"));
     cluster.run_ms(2000);
@@ -224,7 +227,7 @@ fn a_cluster_with_older_nodes_names_them() {
 }
 
 #[test]
-fn an_old_copy_of_a_folder_has_no_vote() {
+fn an_old_copy_of_a_directory_has_no_vote() {
     let mut cluster = cluster(3, 8);
     (0..3).for_each(|n| cluster.grow(n, 100));
     cluster.run_ms(10_000);

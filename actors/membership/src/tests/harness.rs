@@ -5,11 +5,11 @@
 use crate::slots::{KeptPeers, encode_peers};
 use crate::{Config, Membership, Probing};
 use anser_machine::{
-    Clocks, DiskRequest, Effect, Event, Fact, Feedback, FolderTrust, Machine, Now, Outbox, Peers, Random,
+    Clocks, DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Machine, Now, Outbox, Peers, Random,
     SlotName,
 };
 use anser_model::ring::{DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
-use anser_model::{ClusterId, FolderId, Member, NodeId, Step};
+use anser_model::{ClusterId, DirectoryId, Member, NodeId, RingVersion};
 use anser_proto::admin::AdminRequest;
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX};
 use anser_proto::gossip::{Gossip, Heard, Mark, PeerState, Rumour};
@@ -26,7 +26,7 @@ pub fn member(n: usize) -> Member {
     let mut node = [0; 16];
     node[..8].copy_from_slice(&(n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes());
     node[8..].copy_from_slice(&(n as u64).to_be_bytes());
-    Member { node: NodeId(node), folder: FolderId([7; 16]) }
+    Member { node: NodeId(node), directory: DirectoryId([7; 16]) }
 }
 
 pub fn address(n: usize) -> SocketAddr {
@@ -43,7 +43,7 @@ pub fn session(node: NodeId) -> Address {
 
 /// The slot of peers of whom only the addresses are known.
 pub fn addresses_slot(addresses: &[(NodeId, SocketAddr)]) -> Bytes {
-    encode_peers(&KeptPeers { addresses: addresses.to_vec(), folders: Vec::new() })
+    encode_peers(&KeptPeers { addresses: addresses.to_vec(), directories: Vec::new() })
 }
 
 /// A probe of a node of whose folder nothing is known.
@@ -67,7 +67,7 @@ pub fn config(n: usize, seed: u64) -> Config {
         address: address(n),
         cluster_name: "tests".into(),
         probing: Probing::default(),
-        life: 0,
+        generation: 0,
         random_seed: seed * 1000 + n as u64,
         replace_after_ms: None,
         speaks: Version::NEWEST,
@@ -117,7 +117,7 @@ pub struct Host {
     /// How many records its log holds.
     pub records: u64,
     /// What it makes of its folder.
-    pub trust: Option<FolderTrust>,
+    pub trust: Option<DirectoryTrust>,
     /// What the cluster speaks, as its folder says.
     pub speaks: Version,
     /// How far its wall clock is off, and what it makes of all clocks.
@@ -141,7 +141,7 @@ pub struct Cluster {
     pub replies: Vec<Envelope>,
     pub messages: u64,
     /// The record of each step, as the first node that adopted it has it.
-    pub decided: BTreeMap<Step, Arc<Record>>,
+    pub decided: BTreeMap<RingVersion, Arc<Record>>,
     /// Whether something was published since it was last looked at.
     news: bool,
     queue: BTreeMap<(u64, u64), Delivery>,
@@ -231,7 +231,7 @@ impl Cluster {
         let envelope = Envelope {
             from: session(node),
             to: membership(node),
-            op: OpId { life: 0, seq },
+            op: OpId { generation: 0, seq },
             step: Default::default(),
             deadline,
             body,
@@ -397,7 +397,7 @@ impl Cluster {
             Effect::Publish(Fact::ClusterSpeaks(version)) => {
                 assert_eq!(self.hosts[&node].speaks, version, "durable before it is said");
             }
-            Effect::Publish(Fact::FolderJudged(trust)) => {
+            Effect::Publish(Fact::DirectoryJudged(trust)) => {
                 self.news = true;
                 self.hosts.get_mut(&node).unwrap().trust = Some(trust);
             }

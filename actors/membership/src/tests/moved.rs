@@ -34,7 +34,7 @@ fn others_are_told_the_new_address_with_a_new_incarnation() {
 }
 
 #[test]
-fn with_an_empty_folder_the_incarnation_of_the_former_address_is_refuted() {
+fn with_an_empty_directory_the_incarnation_of_the_former_address_is_refuted() {
     let mut alone = Alone::speaking(3);
     let former = Rumour { address: address(9), ..rumour(0, 1, PeerState::Alive) };
     alone.hear(1, Gossip::PushPullReply { rumours: vec![former] });

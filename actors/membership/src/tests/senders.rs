@@ -3,7 +3,7 @@
 use super::alone::{Alone, rumour, said};
 use super::harness::{ack, genesis, member, probe};
 use anser_machine::{Effect, Event, Fact, Feedback, SlotName};
-use anser_model::Step;
+use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeId, Founding, Record};
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
@@ -21,7 +21,7 @@ fn record(step: u64, members: &[usize], removed: &[usize]) -> Record {
     let founding = Founding { cluster, cluster_name, roster, partitions, seed, mac_key: mac_keys[0] };
     let mut forgotten: Vec<_> = removed.iter().map(|n| member(*n).node).collect();
     forgotten.sort_unstable();
-    Record { step: Step(step), prev: [7; 32], forgotten, ..Record::genesis(founding).unwrap() }
+    Record { step: RingVersion(step), prev: [7; 32], forgotten, ..Record::genesis(founding).unwrap() }
 }
 
 /// Node 0 of three members at step 5, of which `alive` are alive.
@@ -46,7 +46,7 @@ fn push(record: &Record) -> Gossip {
 /// One message of each kind. Each arm names the next kind, so a new kind does not compile without a place in the chain.
 fn every_kind(record: &Record) -> Vec<Gossip> {
     let rumours = || vec![rumour(1, 50, PeerState::Dead), rumour(0, 50, PeerState::Dead)];
-    let (target, step) = (member(1).node, Step(6));
+    let (target, step) = (member(1).node, RingVersion(6));
     let ballot = Ballot { number: 99, proposer: target, draw: 0 };
     let next = |previous: &Gossip| {
         Some(match previous {
@@ -55,7 +55,7 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
             Gossip::ProbeFor { .. } => Gossip::ProbeForAck { target, rumours: rumours() },
             Gossip::ProbeForAck { .. } => Gossip::PushPull { rumours: rumours() },
             Gossip::PushPull { .. } => Gossip::PushPullReply { rumours: rumours() },
-            Gossip::PushPullReply { .. } => Gossip::PullRing { have: Step(0) },
+            Gossip::PushPullReply { .. } => Gossip::PullRing { have: RingVersion(0) },
             Gossip::PullRing { .. } => push(record),
             Gossip::PushRing { .. } => Gossip::Compare,
             Gossip::Compare => Gossip::Compared { wall_ms: 1, cluster: Version::NEWEST },
@@ -80,7 +80,7 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
 /// Delivers a message from step 9. Returns whether any state of the machine changed, and the effects.
 fn deliver(mut node: Alone, sender: usize, gossip: Gossip) -> (bool, Vec<Effect>) {
     let before = format!("{:?}", node.machine);
-    let effects = node.hear_at(sender, Step(9), gossip);
+    let effects = node.hear_at(sender, RingVersion(9), gossip);
     (before != format!("{:?}", node.machine), effects)
 }
 
@@ -118,7 +118,7 @@ fn no_message_of_a_removed_node_changes_anything_although_it_knows_the_secret() 
 
 #[test]
 fn no_message_of_a_node_that_never_joined_changes_anything() {
-    let pull = Gossip::PullRing { have: Step(5) };
+    let pull = Gossip::PullRing { have: RingVersion(5) };
     for alive in 1..=3 {
         assert_no_effect(alive, UNKNOWN, &without_secret(exchanged()), Some(&pull));
     }
@@ -134,9 +134,9 @@ fn a_node_that_slept_through_a_full_exchange_gets_the_record_from_a_new_member()
     // Alone, or together with another sleeper.
     for alive in [1, 2] {
         let mut node = node(alive);
-        assert!(node.hear_at(UNKNOWN, Step(5), probe(Vec::new())).is_empty());
-        let effects = node.hear_at(UNKNOWN, Step(9), probe(Vec::new()));
-        assert!(matches!(said(&effects)[..], [(_, _, Gossip::PullRing { have: Step(5) })]));
+        assert!(node.hear_at(UNKNOWN, RingVersion(5), probe(Vec::new())).is_empty());
+        let effects = node.hear_at(UNKNOWN, RingVersion(9), probe(Vec::new()));
+        assert!(matches!(said(&effects)[..], [(_, _, Gossip::PullRing { have: RingVersion(5) })]));
         assert!(adopts(node, UNKNOWN, &exchanged()));
     }
 }

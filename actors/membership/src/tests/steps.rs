@@ -8,7 +8,7 @@ use crate::Membership;
 use crate::ring_keeper::{Verdict, judge};
 use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback, Machine, SlotName};
 use anser_model::ring::{NodeName, Record};
-use anser_model::{ClusterId, FolderId, Hlc, Member, NodeId, Step};
+use anser_model::{ClusterId, DirectoryId, Hlc, Member, NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
 use anser_proto::gossip::{Gossip, Heard, Mark, PeerState, Trust};
@@ -18,7 +18,7 @@ use bytes::Bytes;
 fn replies(effects: &[Effect]) -> Vec<Body> {
     let reply = |effect: &Effect| match effect {
         Effect::Send(envelope) if envelope.to == session(member(0).node) => {
-            assert_eq!((envelope.op, envelope.deadline), (OpId { life: 5, seq: 78 }, Tick(9)));
+            assert_eq!((envelope.op, envelope.deadline), (OpId { generation: 5, seq: 78 }, Tick(9)));
             Some(envelope.body.clone())
         }
         _ => None,
@@ -64,10 +64,10 @@ fn a_start_reads_the_slots_and_says_nothing_before_its_incarnation_is_durable() 
     assert!(alone.hear(1, probe(vec![])).is_empty());
     alone.own(INCARNATION);
     let effects = alone.hear(1, probe(vec![]));
-    let mark = Mark { folder: member(0).folder, records: 0, trust: Trust::Unsure };
+    let mark = Mark { directory: member(0).directory, records: 0, trust: Trust::Unsure };
     let rumours = vec![rumour(0, 42, PeerState::Alive)];
     let ack = Gossip::ProbeAck { rumours, mark, heard: Heard::Nothing };
-    assert_eq!(said(&effects), [(member(1).node, OpId { life: 5, seq: 77 }, ack)]);
+    assert_eq!(said(&effects), [(member(1).node, OpId { generation: 5, seq: 77 }, ack)]);
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_silent_peer_is_probed_then_by_others_then_suspected_then_dead() {
                             from: membership(to),
                             to: membership(member(0).node),
                             op,
-                            step: Step(1),
+                            step: RingVersion(1),
                             deadline: Tick(u64::MAX),
                             body: Body::Gossip(ack(vec![])),
                         };
@@ -173,10 +173,10 @@ fn a_probe_for_another_is_passed_on_and_its_answer_back() {
     let from = membership(target);
     let body = Body::Gossip(ack(vec![]));
     let envelope =
-        Envelope { from, to: membership(member(0).node), op, step: Step(1), deadline: Tick(0), body };
+        Envelope { from, to: membership(member(0).node), op, step: RingVersion(1), deadline: Tick(0), body };
     let effects = alone.event(Event::Message(envelope.clone()));
     let (to, op, ack) = said(&effects).remove(0);
-    assert_eq!((to, op), (member(1).node, OpId { life: 5, seq: 77 }));
+    assert_eq!((to, op), (member(1).node, OpId { generation: 5, seq: 77 }));
     assert!(matches!(ack, Gossip::ProbeForAck { target: t, .. } if t == target));
     assert!(said(&alone.event(Event::Message(envelope))).is_empty(), "once");
 }
@@ -249,16 +249,16 @@ fn beliefs_are_exchanged_once_with_whom_one_meets_and_again_after_its_death() {
 fn records_are_judged_by_this_table() {
     let me = member(0);
     let own = genesis(3);
-    let next = Record { step: Step(2), prev: own.hash(), ..own.clone() };
-    let leap = Record { step: Step(3), ..next.clone() };
+    let next = Record { step: RingVersion(2), prev: own.hash(), ..own.clone() };
+    let leap = Record { step: RingVersion(3), ..next.clone() };
     let fork = Record { prev: [9; 32], ..next.clone() };
     let other = genesis_of(ClusterId([2; 16]), "tests", 3);
     let named_otherwise = genesis_of(ClusterId([1; 16]), "others", 3);
-    let other_folder = Member { folder: FolderId([8; 16]), ..me };
+    let other_directory = Member { directory: DirectoryId([8; 16]), ..me };
     let table = [
         (None, &own, me, Verdict::Adopt),
         (None, &named_otherwise, me, Verdict::Refuse),
-        (None, &own, other_folder, Verdict::Adopt),
+        (None, &own, other_directory, Verdict::Adopt),
         (None, &own, member(3), Verdict::Refuse),
         (Some(&own), &own, me, Verdict::Nothing),
         (Some(&own), &other, me, Verdict::Refuse),
@@ -328,12 +328,15 @@ fn a_bad_founding_changes_nothing() {
 fn a_later_step_is_pulled_now_and_then_and_only_the_right_record_is_taken() {
     let mut alone = Alone::speaking(0);
     let pulls = |effects: &[Effect]| {
-        said(effects).iter().filter(|(_, _, gossip)| *gossip == Gossip::PullRing { have: Step(0) }).count()
+        said(effects)
+            .iter()
+            .filter(|(_, _, gossip)| *gossip == Gossip::PullRing { have: RingVersion(0) })
+            .count()
     };
-    assert_eq!(pulls(&alone.hear_at(1, Step(1), probe(vec![]))), 1);
-    assert_eq!(pulls(&alone.hear_at(1, Step(1), probe(vec![]))), 0);
+    assert_eq!(pulls(&alone.hear_at(1, RingVersion(1), probe(vec![]))), 1);
+    assert_eq!(pulls(&alone.hear_at(1, RingVersion(1), probe(vec![]))), 0);
     alone.run_ms(600);
-    assert_eq!(pulls(&alone.hear_at(1, Step(1), probe(vec![]))), 1);
+    assert_eq!(pulls(&alone.hear_at(1, RingVersion(1), probe(vec![]))), 1);
     let push = |record: &Record| Gossip::PushRing { records: vec![record.encode()] };
     let wrong = genesis_of(ClusterId([1; 16]), "others", 3);
     assert!(saves(&alone.hear(1, push(&wrong))).is_empty());
@@ -347,9 +350,9 @@ fn a_later_step_is_pulled_now_and_then_and_only_the_right_record_is_taken() {
     assert!(saves(&alone.hear(1, push(&genesis(3)))).is_empty(), "known");
 
     let pushed = |effects: &[Effect]| said(effects).iter().any(|(_, _, gossip)| *gossip == push(&genesis(3)));
-    assert!(pushed(&alone.hear(1, Gossip::PullRing { have: Step(0) })));
-    assert!(!pushed(&alone.hear(1, Gossip::PullRing { have: Step(1) })));
-    assert!(alone.hear(7, Gossip::PullRing { have: Step(0) }).is_empty(), "a stranger gets no keys");
+    assert!(pushed(&alone.hear(1, Gossip::PullRing { have: RingVersion(0) })));
+    assert!(!pushed(&alone.hear(1, Gossip::PullRing { have: RingVersion(1) })));
+    assert!(alone.hear(7, Gossip::PullRing { have: RingVersion(0) }).is_empty(), "a stranger gets no keys");
 }
 
 #[test]

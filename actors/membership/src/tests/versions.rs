@@ -75,7 +75,7 @@ fn members_tell_each_other_what_was_concluded() {
 }
 
 #[test]
-fn a_new_folder_follows_what_it_was_told_before_it_knew_who_is_a_member() {
+fn a_new_directory_follows_what_it_was_told_before_it_knew_who_is_a_member() {
     let mut alone = Alone::speaking(0);
     for n in [1, 2, 7] {
         alone.hear(n, Gossip::PushPullReply { rumours: vec![rumour(n, 1, PeerState::Alive)] });

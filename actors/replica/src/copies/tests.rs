@@ -1,10 +1,10 @@
 //! The cell of copies: what it holds, byte by byte, and when.
 
 use super::*;
-use anser_model::{Hlc, Round};
+use anser_model::{GcGeneration, Hlc};
 
-const OWN: FolderId = FolderId([1; 16]);
-const FORMER: FolderId = FolderId([2; 16]);
+const OWN: DirectoryId = DirectoryId([1; 16]);
+const FORMER: DirectoryId = DirectoryId([2; 16]);
 
 fn partitions(numbers: &[u16]) -> impl Iterator<Item = PartitionId> {
     numbers.iter().copied().map(PartitionId)
@@ -15,13 +15,13 @@ fn joining(copies: &Copies) -> Vec<u16> {
 }
 
 #[test]
-fn copies_are_refilled_once_for_whichever_former_folder_the_ring_names() {
-    let filled = |seats: &[FolderId]| {
+fn copies_are_rebuilt_once_for_whichever_former_directory_the_ring_names() {
+    let filled = |seats: &[DirectoryId]| {
         let mut copies = Copies::default();
         seats.iter().for_each(|ring| copies.fill(OWN, *ring, partitions(&[3])));
         joining(&copies) == [3]
     };
-    let another = FolderId([3; 16]);
+    let another = DirectoryId([3; 16]);
     assert!(!filled(&[OWN]) && filled(&[FORMER]));
     assert!(filled(&[OWN, FORMER]), "another process took its name");
     let mut copies = Copies::default();
@@ -56,7 +56,7 @@ fn the_cell_has_its_golden_bytes_and_comes_back() {
     assert_eq!(cell, [&[2][..], &content, &[0, 0]].concat(), "nobody has told what is fenced off");
     copies.raise(Fence::default());
     assert_eq!(copies.begin_save(), [&[1][..], &content].concat(), "as version 1 reads it");
-    copies.raise(Fence { round: Round(300), floor: Hlc(5) });
+    copies.raise(Fence { gc_generation: GcGeneration(300), floor: Hlc(5) });
     assert!(!copies.is_fence_durable());
     let cell = copies.begin_save();
     assert_eq!(cell, [&[2][..], &content, &[1, 0xac, 2, 5, 0]].concat());
@@ -65,7 +65,7 @@ fn the_cell_has_its_golden_bytes_and_comes_back() {
     let mut restored = Copies::restored(Some(&cell)).unwrap();
     assert_eq!((joining(&restored), restored.begin_drops()), (vec![3, 17, 300], vec![1]));
     assert!(restored.begin_drops().is_empty(), "once");
-    assert_eq!(restored.fence(), Some(Fence { round: Round(300), floor: Hlc(5) }));
+    assert_eq!(restored.fence(), Some(Fence { gc_generation: GcGeneration(300), floor: Hlc(5) }));
     assert!(restored.is_fence_durable());
     for bad in [&b""[..], b"\x03\x00\x00\x00", b"\x01\x00\x00", b"\x01\x00\x00\x00\x00"] {
         assert!(Copies::restored(Some(bad)).is_err(), "{bad:?}");
@@ -74,7 +74,7 @@ fn the_cell_has_its_golden_bytes_and_comes_back() {
 }
 
 #[test]
-fn a_folder_that_is_not_the_rings_holds_nothing_that_was_promised() {
+fn a_directory_that_is_not_the_rings_holds_nothing_that_was_promised() {
     let held = || partitions(&[0, 2]);
     let mut copies = Copies::default();
     copies.fill(OWN, OWN, held());
@@ -92,7 +92,7 @@ fn a_folder_that_is_not_the_rings_holds_nothing_that_was_promised() {
 }
 
 #[test]
-fn what_is_refilled_while_another_is_saved_waits_for_its_own_save() {
+fn what_is_rebuilt_while_another_is_saved_waits_for_its_own_save() {
     let mut copies = Copies::default();
     copies.fill(OWN, FORMER, partitions(&[0, 1]));
     copies.finish(PartitionId(0));
@@ -106,7 +106,7 @@ fn what_is_refilled_while_another_is_saved_waits_for_its_own_save() {
 }
 
 #[test]
-fn what_is_lost_while_it_is_saved_as_refilled_is_lost() {
+fn what_is_lost_while_it_is_saved_as_rebuilt_is_lost() {
     let mut copies = Copies::default();
     copies.fill(OWN, FORMER, partitions(&[0, 1]));
     copies.finish(PartitionId(0));

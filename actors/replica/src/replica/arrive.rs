@@ -25,7 +25,7 @@ impl Replica {
     pub(super) fn go_on_arriving(&mut self, now: Now, out: &mut Outbox) {
         let me = self.config.member.node;
         while self.shard.phase == Phase::Serving
-            && self.can_refill()
+            && self.can_rebuild()
             && !self.catching_up.is_full()
             && let Some(holdings) = &self.holdings
             && let Some(errand) = self.arrivals.next(now.tick, holdings.arriving(), &me)
@@ -35,7 +35,7 @@ impl Replica {
             let asker = Asker {
                 from: own,
                 to: own,
-                op: OpId { life: self.config.life, seq },
+                op: OpId { generation: self.config.generation, seq },
                 step: self.epoch(tree),
                 deadline: now.tick.plus_ms(READ_MS),
                 partition: tree.partition,
@@ -47,7 +47,8 @@ impl Replica {
 
     /// Something was read, or could not be.
     pub(super) fn on_arrival_answer(&mut self, now: Now, answer: &Envelope, out: &mut Outbox) {
-        let is_own = answer.from.node == self.config.member.node && answer.op.life == self.config.life;
+        let is_own =
+            answer.from.node == self.config.member.node && answer.op.generation == self.config.generation;
         if is_own && self.shard.phase == Phase::Serving {
             let is_read = matches!(answer.body, Body::Synced(SyncReply::CaughtUp { .. }));
             self.arrivals.hear(now.tick, answer.op.seq, is_read);

@@ -10,7 +10,7 @@ use crate::shard::Phase;
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::{Tree, TreeId, WAY, short};
-use anser_model::{NodeId, Round, Step};
+use anser_model::{GcGeneration, NodeId, RingVersion};
 use anser_proto::replicate::{NODES_MAX, PageEntry, PagePlace, Place, ReplicaReply, ReplicaRequest};
 use anser_proto::sync::{SyncReply, TreeName};
 use anser_proto::{Body, Envelope, OpId, Refusal, Role, Tick, Version};
@@ -88,16 +88,16 @@ impl Replica {
         out: &mut Outbox,
     ) {
         let TreeId { partition, keyspace } = catch_up.tree;
-        let round = self.round();
+        let gc_generation = self.gc_generation();
         if node == catch_up.with {
-            catch_up.round = round;
+            catch_up.gc_generation = gc_generation;
         }
         let request = match question {
             Question::Nodes { level, nodes } => {
-                ReplicaRequest::ReadNodes { partition, round, keyspace, level, nodes }
+                ReplicaRequest::ReadNodes { partition, gc_generation, keyspace, level, nodes }
             }
             Question::Range { range, except } => {
-                ReplicaRequest::ReadRange { partition, round, range, except }
+                ReplicaRequest::ReadRange { partition, gc_generation, range, except }
             }
         };
         let epoch = self.epoch(catch_up.tree);
@@ -105,7 +105,7 @@ impl Replica {
         out.send(Envelope {
             from: address(partition, self.config.member.node),
             to: address(partition, node),
-            op: OpId { life: self.config.life, seq },
+            op: OpId { generation: self.config.generation, seq },
             step: epoch,
             deadline,
             body: Body::Replicate(request),
@@ -113,20 +113,20 @@ impl Replica {
     }
 
     /// The epoch of a tree's keys; 0 for one that is not held.
-    pub(super) fn epoch(&self, tree: TreeId) -> Step {
+    pub(super) fn epoch(&self, tree: TreeId) -> RingVersion {
         let epoch = self.holdings.as_ref().and_then(|holdings| holdings.epoch(tree.keyspace, tree.partition));
         epoch.unwrap_or_default()
     }
 
     /// Merges what another copy has, as what a coordinator sends.
     fn merge_missing(&mut self, now: Now, catch_up: CatchUp, entries: Vec<PageEntry>, out: &mut Outbox) {
-        let (tree @ TreeId { partition, .. }, round) = (catch_up.tree, catch_up.round);
+        let (tree @ TreeId { partition, .. }, gc_generation) = (catch_up.tree, catch_up.gc_generation);
         let (seq, deadline) = self.catching_up.wait(now.tick, catch_up);
         let own = address(partition, self.config.member.node);
-        let op = OpId { life: self.config.life, seq };
+        let op = OpId { generation: self.config.generation, seq };
         let asker = Asker { from: own, to: own, op, step: self.epoch(tree), deadline, partition };
         for PageEntry { place: PagePlace { keyspace, key }, state } in entries {
-            let place = Place { keyspace, partition, round };
+            let place = Place { keyspace, partition, gc_generation };
             let operation = Operation { asker, place, key, task: Task::Store(state) };
             // The other's word on what is in the partition is not taken for it.
             if let Some(operation) = self.admitted(now, operation, out) {
@@ -137,7 +137,7 @@ impl Replica {
 
     /// An answer to what was asked for a copy that catches up.
     pub(super) fn on_catch_up_answer(&mut self, now: Now, answer: Envelope, out: &mut Outbox) {
-        let is_heard = self.shard.phase == Phase::Serving && answer.op.life == self.config.life;
+        let is_heard = self.shard.phase == Phase::Serving && answer.op.generation == self.config.generation;
         // A predecessor's operations had the same numbers: its late answers end nothing.
         if !is_heard {
             return;
@@ -188,7 +188,7 @@ impl Replica {
         &self,
         asker: &Asker,
         tree: TreeId,
-        round: Round,
+        gc_generation: GcGeneration,
         (level, nodes): (u8, &[u32]),
         out: &mut Outbox,
     ) {
@@ -197,7 +197,7 @@ impl Replica {
             admit_reader(
                 asker,
                 (tree.partition, Some(tree.keyspace), self.knows_hints()),
-                round,
+                gc_generation,
                 holdings,
                 self.shard.copies.fence(),
             )?;

@@ -41,7 +41,7 @@ impl Replica {
             self.given_up.insert(group, BTreeSet::new());
         }
         self.doubts.settle(group);
-        self.refill.forget(lost.iter().copied());
+        self.rebuild.forget(lost.iter().copied());
         self.shard.lose(group, &lost, self.step(), out);
         self.shard.copies.save(out);
         self.publish_copies(out);
@@ -100,7 +100,7 @@ impl Replica {
         if self.doubts.meets(group, whole, refused, now.tick) {
             self.on_damaged_group(group, out);
         }
-        self.go_on_refilling(now, out);
+        self.go_on_rebuilding(now, out);
     }
 
     /// Which copies may be trusted is durable.
@@ -114,7 +114,7 @@ impl Replica {
         self.publish_copies(out);
         self.drop_marked(out);
         self.shard.flush_if_due(out);
-        self.go_on_refilling(now, out);
+        self.go_on_rebuilding(now, out);
     }
 
     /// Has tables dropped of which it is durable that they are void.
@@ -178,7 +178,7 @@ impl Replica {
     /// Tells the node how the copies are.
     pub(super) fn publish_copies(&mut self, out: &mut Outbox) {
         let Some(holdings) = &self.holdings else { return };
-        let (waiting, awaited) = self.refill.awaited();
+        let (waiting, awaited) = self.rebuild.awaited();
         let summary = self.shard.copies.summary(holdings);
         let arrivals = self.arrivals_summary();
         self.reports.copies(CopiesSummary { waiting, awaited, arrivals, ..summary }, out);

@@ -6,12 +6,12 @@ use super::Replica;
 use crate::admit::admit_reader;
 use crate::operation::{Asker, Operation, PagePart, PageRequest, Task};
 use crate::pages::{Bounds, Gathered, reply};
-use crate::refill::{Heard, Next, OwnOp};
+use crate::rebuild::{Heard, Next, OwnOp};
 use crate::shard::Phase;
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox, Ticket};
 use anser_model::merkle::TreeId;
-use anser_model::{NodeId, PartitionId, Round, Step};
+use anser_model::{GcGeneration, NodeId, PartitionId, RingVersion};
 use anser_proto::replicate::{PageEntry, PagePlace, Place, ReplicaRequest};
 use anser_proto::sync::KeyRange;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role};
@@ -20,34 +20,34 @@ use bytes::Bytes;
 
 impl Replica {
     /// Does what is due: begins partitions, asks for pages, gives up on those that take too long.
-    pub(super) fn go_on_refilling(&mut self, now: Now, out: &mut Outbox) {
-        if self.shard.phase != Phase::Serving || self.holdings.is_none() || !self.can_refill() {
+    pub(super) fn go_on_rebuilding(&mut self, now: Now, out: &mut Outbox) {
+        if self.shard.phase != Phase::Serving || self.holdings.is_none() || !self.can_rebuild() {
             return;
         }
-        self.begin_refilling(now);
+        self.begin_rebuilding(now);
         // A partition that can't go on makes place for another, which is due then: each is met once at most.
-        for _ in 0..=self.refill.len() {
-            let due = self.refill.due(now.tick);
+        for _ in 0..=self.rebuild.len() {
+            let due = self.rebuild.due(now.tick);
             if due.is_empty() {
                 break;
             }
             due.into_iter().for_each(|partition| self.next_page(now, partition, out));
         }
         self.shard.copies.save_if_due(out);
-        if self.refill.looks(now.tick) {
+        if self.rebuild.looks(now.tick) {
             self.publish_copies(out);
         }
     }
 
     /// Whether copies may take anything: not before a member has told what is fenced off.
-    pub(super) fn can_refill(&self) -> bool {
+    pub(super) fn can_rebuild(&self) -> bool {
         self.shard.copies.fence().is_some()
     }
 
-    fn begin_refilling(&mut self, now: Now) {
+    fn begin_rebuilding(&mut self, now: Now) {
         let Some(holdings) = &self.holdings else { return };
         let copies = &self.shard.copies;
-        let joining = copies.joining().iter().filter(|partition| copies.is_to_be_refilled(**partition));
+        let joining = copies.joining().iter().filter(|partition| copies.is_to_be_rebuilt(**partition));
         // One that comes here is not filled on after it lost something: first the ring gives that up.
         let is_due = |at: &&PartitionId| !holdings.is_only_here(**at) && !holdings.comes_here(**at);
         let joining = joining.filter(is_due);
@@ -60,49 +60,50 @@ impl Replica {
         let wanted = wanted.map(|partition| {
             (partition, copies.losses(group_of(partition)), holdings.epoch_of_rows(partition))
         });
-        let wanted: Vec<(PartitionId, u32, Step)> = wanted.collect();
-        self.refill.begin(now.tick, &wanted);
+        let wanted: Vec<(PartitionId, u32, RingVersion)> = wanted.collect();
+        self.rebuild.begin(now.tick, &wanted);
     }
 
     /// Asks for a partition's next page, of the present source or of another; or it is complete.
     fn next_page(&mut self, now: Now, partition: PartitionId, out: &mut Outbox) {
         let Some(holdings) = &self.holdings else { return };
         let me = self.config.member.node;
-        match self.refill.next(now.tick, partition, (&me, self.round()), holdings) {
+        match self.rebuild.next(now.tick, partition, (&me, self.gc_generation()), holdings) {
             Some(Next::Ask { source, after, op }) => {
-                let round = op.round;
+                let gc_generation = op.gc_generation;
                 out.send(Envelope {
                     from: address(partition, me),
                     to: address(partition, source),
-                    op: OpId { life: self.config.life, seq: op.seq },
+                    op: OpId { generation: self.config.generation, seq: op.seq },
                     step: holdings.epoch_of_rows(partition),
                     deadline: op.until,
-                    body: Body::Replicate(ReplicaRequest::ReadPage { partition, round, after }),
+                    body: Body::Replicate(ReplicaRequest::ReadPage { partition, gc_generation, after }),
                 });
             }
             Some(Next::Finish) => {
                 self.shard.copies.finish(partition);
                 self.doubts.shown(partition, now.tick, &mut self.tickets, out);
-                self.begin_refilling(now);
+                self.begin_rebuilding(now);
             }
-            Some(Next::Nothing) => self.begin_refilling(now),
+            Some(Next::Nothing) => self.begin_rebuilding(now),
             None => {}
         }
     }
 
     /// An answer to this copy's own requests: to a source, or to itself where a page is merged.
-    pub(super) fn on_refill_answer(&mut self, now: Now, answer: Envelope, out: &mut Outbox) {
+    pub(super) fn on_rebuild_answer(&mut self, now: Now, answer: Envelope, out: &mut Outbox) {
         let Envelope { from, to, op, body, .. } = answer;
         let Ok(partition) = u16::try_from(to.slot).map(PartitionId) else { return };
         // A shard that has stopped takes nothing in any more.
-        let is_heard =
-            self.shard.phase == Phase::Serving && op.life == self.config.life && from.role == Role::Replica;
+        let is_heard = self.shard.phase == Phase::Serving
+            && op.generation == self.config.generation
+            && from.role == Role::Replica;
         if !is_heard {
             return;
         }
-        match self.refill.hear(now.tick, partition, from.node, op.seq, body) {
-            Heard::Page { entries, more, round } => {
-                self.merge_page(now, partition, (entries, more), round, out)
+        match self.rebuild.hear(now.tick, partition, from.node, op.seq, body) {
+            Heard::Page { entries, more, gc_generation } => {
+                self.merge_page(now, partition, (entries, more), gc_generation, out)
             }
             Heard::GoOn => self.next_page(now, partition, out),
             Heard::Nothing => {}
@@ -116,7 +117,7 @@ impl Replica {
         now: Now,
         partition: PartitionId,
         (mut entries, more): (Vec<PageEntry>, bool),
-        round: Round,
+        gc_generation: GcGeneration,
         out: &mut Outbox,
     ) {
         let Some(holdings) = &self.holdings else { return };
@@ -129,20 +130,20 @@ impl Replica {
                 && holdings.takes_writes(*keyspace, partition)
                 && holdings.partition_of(*keyspace, key) == partition
         });
-        let Some(op) = self.refill.merge(now.tick, partition, entries.len(), more, last) else { return };
+        let Some(op) = self.rebuild.merge(now.tick, partition, entries.len(), more, last) else { return };
         if entries.is_empty() {
-            if self.refill.merged(now.tick, partition) {
+            if self.rebuild.merged(now.tick, partition) {
                 self.next_page(now, partition, out);
             }
             return;
         }
         let OwnOp { seq, until, .. } = op;
         let own = address(partition, self.config.member.node);
-        let op = OpId { life: self.config.life, seq };
+        let op = OpId { generation: self.config.generation, seq };
         for PageEntry { place: PagePlace { keyspace, key }, state } in entries {
             let step = self.epoch(TreeId { partition, keyspace });
             let asker = Asker { from: own, to: own, op, step, deadline: until, partition };
-            let place = Place { keyspace, partition, round };
+            let place = Place { keyspace, partition, gc_generation };
             let operation = Operation { asker, place, key, task: Task::Store(state) };
             // Not if this shard has gone to another round since the page was asked for.
             if let Some(operation) = self.admitted(now, operation, out) {
@@ -207,7 +208,7 @@ impl Replica {
         admit_reader(
             &request.asker,
             (partition, keyspace, self.knows_hints()),
-            request.round,
+            request.gc_generation,
             holdings,
             self.shard.copies.fence(),
         )

@@ -11,7 +11,7 @@ use crate::shard::Phase;
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::TreeId;
-use anser_model::{Hlc, KeyState, NodeId, PartitionId, Round};
+use anser_model::{GcGeneration, Hlc, KeyState, NodeId, PartitionId};
 use anser_proto::replicate::{Place, ReplicaReply, ReplicaRequest, Want};
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Envelope, OpId, Refusal, Role};
@@ -33,19 +33,19 @@ impl Replica {
             SyncRequest::Fence { .. } if self.shard.copies.fence().is_none() => {
                 asker.refuse(Refusal::NotServing, self.step(), out);
             }
-            SyncRequest::BeginAnew { round, floor } => {
-                self.shard.copies.raise(Fence { round, floor });
-                self.fencing.push((asker, Round(0)));
+            SyncRequest::BeginAnew { gc_generation, floor } => {
+                self.shard.copies.raise(Fence { gc_generation, floor });
+                self.fencing.push((asker, GcGeneration(0)));
                 self.shard.copies.save(out);
                 self.publish_copies(out);
                 self.answer_fenced(out);
                 // Copies may take something from now on.
-                self.go_on_refilling(now, out);
+                self.go_on_rebuilding(now, out);
             }
-            SyncRequest::Fence { round, floor } => {
+            SyncRequest::Fence { gc_generation, floor } => {
                 let latest = Hlc::from_ms(now.wall_ms.saturating_sub(self.config.limits.retry_window_ms));
-                self.shard.copies.raise(Fence { round, floor: floor.min(latest) });
-                self.fencing.push((asker, round));
+                self.shard.copies.raise(Fence { gc_generation, floor: floor.min(latest) });
+                self.fencing.push((asker, gc_generation));
                 self.shard.copies.save_if_due(out);
                 self.answer_fenced(out);
             }
@@ -60,8 +60,8 @@ impl Replica {
                 self.refuse_all(before, Refusal::Busy, out);
                 self.go_on_forgetting(now, out);
             }
-            SyncRequest::Forget { round } => {
-                let before = self.forgetting.forget(asker, round);
+            SyncRequest::Forget { gc_generation } => {
+                let before = self.forgetting.forget(asker, gc_generation);
                 self.refuse_all(before, Refusal::Busy, out);
                 self.go_on_forgetting(now, out);
             }
@@ -104,13 +104,16 @@ impl Replica {
         if !self.shard.copies.is_fence_durable() {
             return;
         }
-        let Some(Fence { round, floor }) = self.shard.copies.fence() else { return };
-        let life = self.shard.actor().life.0;
+        let Some(Fence { gc_generation, floor }) = self.shard.copies.fence() else { return };
+        let generation = self.shard.actor().instance.0;
         for (asker, asked) in core::mem::take(&mut self.fencing) {
-            if asked > Round(0) && self.hinted.held_since(asked) {
+            if asked > GcGeneration(0) && self.hinted.held_since(asked) {
                 asker.refuse(Refusal::NotServing, self.step(), out);
             } else {
-                asker.answer(Body::Synced(SyncReply::Fenced { round, floor, life, since: self.step() }), out);
+                asker.answer(
+                    Body::Synced(SyncReply::Fenced { gc_generation, floor, generation, since: self.step() }),
+                    out,
+                );
             }
         }
     }
@@ -130,23 +133,23 @@ impl Replica {
         {
             match work {
                 Work::Hold(_) => {
-                    let round = self.round();
-                    let place = Place { keyspace: grave.keyspace, partition: grave.partition, round };
+                    let gc_generation = self.gc_generation();
+                    let place = Place { keyspace: grave.keyspace, partition: grave.partition, gc_generation };
                     let request = ReplicaRequest::ReadState { place, key: grave.key, want: Want::Full };
                     self.ask_replica(now, seq, me, request, out);
                 }
-                Work::Forget(round) => {
+                Work::Forget(gc_generation) => {
                     let others: Vec<NodeId> =
                         grave.replicas.iter().copied().filter(|node| *node != me).collect();
                     let first = if others.is_empty() { &grave.replicas } else { &others };
-                    self.have_forgotten(now, seq, &grave, (&state, round), first, out);
+                    self.have_forgotten(now, seq, &grave, (&state, gc_generation), first, out);
                     self.forgetting.sent(seq, state);
                 }
             }
         }
         if let Some((asker, work, keys)) = self.forgetting.take_end() {
             let reply = match work {
-                Work::Hold(_) => SyncReply::Held { keys, round: self.round() },
+                Work::Hold(_) => SyncReply::Held { keys, gc_generation: self.gc_generation() },
                 Work::Forget(_) => SyncReply::Forgotten { keys },
             };
             asker.answer(Body::Synced(reply), out);
@@ -154,8 +157,8 @@ impl Replica {
     }
 
     /// The round that this shard is in.
-    pub(super) fn round(&self) -> Round {
-        self.shard.copies.fence().unwrap_or_default().round
+    pub(super) fn gc_generation(&self) -> GcGeneration {
+        self.shard.copies.fence().unwrap_or_default().gc_generation
     }
 
     fn ask_replica(&self, now: Now, seq: u64, node: NodeId, request: ReplicaRequest, out: &mut Outbox) {
@@ -172,7 +175,7 @@ impl Replica {
         out.send(Envelope {
             from: address(partition, self.config.member.node),
             to: address(partition, node),
-            op: OpId { life: self.config.life, seq },
+            op: OpId { generation: self.config.generation, seq },
             step: self.epoch(TreeId { partition, keyspace }),
             deadline: now.tick.plus_ms(STEP_MS),
             body: Body::Replicate(request),
@@ -185,10 +188,10 @@ impl Replica {
         now: Now,
         seq: u64,
         grave: &Grave,
-        (state, round): (Bytes, Round),
+        (state, gc_generation): (Bytes, GcGeneration),
         out: &mut Outbox,
     ) {
-        let place = Place { keyspace: grave.keyspace, partition: grave.partition, round };
+        let place = Place { keyspace: grave.keyspace, partition: grave.partition, gc_generation };
         for node in &grave.replicas {
             let request = ReplicaRequest::StoreState { place, key: grave.key.clone(), state: state.clone() };
             self.ask_replica(now, seq, *node, request, out);
@@ -202,11 +205,11 @@ impl Replica {
         now: Now,
         seq: u64,
         grave: &Grave,
-        (state, round): (&Bytes, Round),
+        (state, gc_generation): (&Bytes, GcGeneration),
         nodes: &[NodeId],
         out: &mut Outbox,
     ) {
-        let place = Place { keyspace: grave.keyspace, partition: grave.partition, round };
+        let place = Place { keyspace: grave.keyspace, partition: grave.partition, gc_generation };
         for node in nodes {
             let request = ReplicaRequest::ForgetState { place, key: grave.key.clone(), state: state.clone() };
             self.ask_replica(now, seq, *node, request, out);
@@ -216,17 +219,19 @@ impl Replica {
     /// A replica answers something that was asked for a run of forgetting.
     pub(super) fn on_forgetting_answer(&mut self, now: Now, answer: Envelope, out: &mut Outbox) {
         let Envelope { from, to, op, body, .. } = answer;
-        if self.shard.phase != Phase::Serving || op.life != self.config.life {
+        if self.shard.phase != Phase::Serving || op.generation != self.config.generation {
             return;
         }
         if self.shard.graves.hears(op.seq) {
             return self.looked_through_page(now, PartitionId(u16::try_from(to.slot).unwrap_or(0)), body);
         }
         match body {
-            Body::Replicated(ReplicaReply::State { state, round }) => {
-                if let Heard::Read { seq, grave, state, round } = self.forgetting.read(op, state, round) {
+            Body::Replicated(ReplicaReply::State { state, gc_generation }) => {
+                if let Heard::Read { seq, grave, state, gc_generation } =
+                    self.forgetting.read(op, state, gc_generation)
+                {
                     if self.may_be_forgotten(now, &state) {
-                        self.have_held(now, seq, &grave, (state, round), out);
+                        self.have_held(now, seq, &grave, (state, gc_generation), out);
                     } else {
                         self.forgetting.leave_out(seq);
                         self.see_alive(&grave, &state);
@@ -236,9 +241,9 @@ impl Replica {
             Body::Replicated(ReplicaReply::Durable) => {
                 let me = self.config.member.node;
                 if let Some((grave, state)) = self.forgetting.answered(op.seq, from.node, me)
-                    && let Some(Work::Forget(round)) = self.forgetting.work()
+                    && let Some(Work::Forget(gc_generation)) = self.forgetting.work()
                 {
-                    self.have_forgotten(now, op.seq, &grave, (&state, round), &[me], out);
+                    self.have_forgotten(now, op.seq, &grave, (&state, gc_generation), &[me], out);
                 }
             }
             // It is tried again in the next run.
@@ -268,13 +273,13 @@ impl Replica {
 
     /// Somebody is in a later round than this shard: it is so from now on. (Not before what it has fenced off is read back: that would
     /// be overwritten.)
-    pub(super) fn follow_round(&mut self, from: &NodeId, round: Round, out: &mut Outbox) {
+    pub(super) fn follow_round(&mut self, from: &NodeId, gc_generation: GcGeneration, out: &mut Outbox) {
         if self.shard.phase != Phase::Serving {
             return;
         }
         let is_member = self.holdings.as_ref().is_some_and(|holdings| holdings.is_member(from));
-        if is_member && self.shard.copies.fence().is_some_and(|fence| round > fence.round) {
-            self.shard.copies.raise(Fence { round, ..Fence::default() });
+        if is_member && self.shard.copies.fence().is_some_and(|fence| gc_generation > fence.gc_generation) {
+            self.shard.copies.raise(Fence { gc_generation, ..Fence::default() });
             self.shard.copies.save_if_due(out);
         }
     }

@@ -10,7 +10,7 @@ use crate::shard::Phase;
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::ring::Within;
-use anser_model::{Key, KeyState, KeyspaceId, PartitionId, Step};
+use anser_model::{Key, KeyState, KeyspaceId, PartitionId, RingVersion};
 use anser_proto::replicate::{PageEntry, PagePlace, ReplicaReply};
 use anser_proto::{Body, OpId, Tick, Version};
 use anser_storage::StoreKey;
@@ -66,11 +66,17 @@ impl Replica {
             return;
         }
         let own = address(partition, self.config.member.node);
-        let op = OpId { life: self.config.life, seq: self.forgetting.draw() };
-        let step = self.holdings.as_ref().map_or(Step(0), |holdings| holdings.epoch_of_rows(partition));
+        let op = OpId { generation: self.config.generation, seq: self.forgetting.draw() };
+        let step =
+            self.holdings.as_ref().map_or(RingVersion(0), |holdings| holdings.epoch_of_rows(partition));
         let deadline = now.tick.plus_ms(STEP_MS);
         let asker = Asker { from: own, to: own, op, step, deadline, partition };
-        let request = PageRequest { asker, partition, round: self.round(), part: PagePart::After(None) };
+        let request = PageRequest {
+            asker,
+            partition,
+            gc_generation: self.gc_generation(),
+            part: PagePart::After(None),
+        };
         self.shard.graves.wait(op.seq, deadline);
         let bounds = Bounds::from(start, partition);
         let number = self.pages.ask(now.tick, request, bounds, self.config.limits.page_bytes);

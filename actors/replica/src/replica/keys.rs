@@ -164,7 +164,7 @@ impl Replica {
         match done {
             Ok(()) => {}
             Err(Broken::State) => self.on_damaged_state(asker, loaded.lsn.is_none(), out),
-            Err(Broken::Life) => self.stop_as_clone(asker, out),
+            Err(Broken::InstanceId) => self.stop_as_clone(asker, out),
         }
     }
 

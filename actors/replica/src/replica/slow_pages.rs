@@ -5,7 +5,7 @@
 use super::Replica;
 use crate::catching_up::CatchingUp;
 use anser_machine::{Now, Outbox};
-use anser_model::{Hlc, Round};
+use anser_model::{GcGeneration, Hlc};
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Envelope};
 
@@ -16,16 +16,16 @@ impl Replica {
     /// The source reports that a page is still on its way.
     pub(super) fn on_page_in_transit(&mut self, now: Now, notice: &Envelope, out: &mut Outbox) {
         let Envelope { from, to, op, step, deadline, .. } = *notice;
-        let round = self.round();
-        let awaited = match op.life == self.config.life {
+        let gc_generation = self.gc_generation();
+        let awaited = match op.generation == self.config.generation {
             true if CatchingUp::is_one(op.seq) => self.catching_up.page_in_transit(from.node, op.seq),
-            true => self.refill.awaited_page(from.node, op.seq),
+            true => self.rebuild.awaited_page(from.node, op.seq),
             false => None,
         };
         if let Some((requested_in, timeout)) = awaited {
             let stalls_at = now.tick.plus_ms(STALL_MS);
             self.gc_paused_until = stalls_at;
-            if requested_in >= round {
+            if requested_in >= gc_generation {
                 *timeout = stalls_at;
                 return;
             }
@@ -47,7 +47,7 @@ impl Replica {
     /// other members would advance their GC generation, and this shard follows them.
     pub(super) fn postpones_gc(&self, now: Now, request: &SyncRequest) -> bool {
         // With no floor, a node with an empty data directory asks for the current generation.
-        let starts_run = matches!(request, SyncRequest::Fence { round: Round(0), floor } if *floor > Hlc(0));
+        let starts_run = matches!(request, SyncRequest::Fence { gc_generation: GcGeneration(0), floor } if *floor > Hlc(0));
         starts_run && now.tick < self.gc_paused_until
     }
 }

@@ -12,7 +12,7 @@ use crate::room::Room;
 use crate::shard::Phase;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{DiskRequest, FolderTrust, Group, LogRecord, Lsn, Now, Outbox, StoredTable, TableId};
+use anser_machine::{DirectoryTrust, DiskRequest, Group, LogRecord, Lsn, Now, Outbox, StoredTable, TableId};
 use anser_model::KeyState;
 use anser_model::ring::Record;
 use anser_proto::Refusal;
@@ -40,11 +40,11 @@ impl Replica {
     fn fill_seat(&mut self, out: &mut Outbox) {
         let is_loaded = !matches!(self.shard.phase, Phase::New | Phase::ReadingCopies);
         let Some(holdings) = self.holdings.as_ref().filter(|_| is_loaded) else { return };
-        if let Some(folder) = holdings.folder() {
+        if let Some(directory) = holdings.directory() {
             if holdings.is_newcomer() {
                 self.shard.copies.arrive();
             }
-            self.shard.copies.fill(self.config.member.folder, folder, holdings.held());
+            self.shard.copies.fill(self.config.member.directory, directory, holdings.held());
             self.shard.copies.lose_only_copies(holdings);
         }
         self.drop_marked(out);
@@ -100,13 +100,13 @@ impl Replica {
     }
 
     /// Whether the folder is an old copy of itself is known, or known better.
-    pub(super) fn on_folder_judged(&mut self, now: Now, trust: FolderTrust, out: &mut Outbox) {
+    pub(super) fn on_directory_judged(&mut self, now: Now, trust: DirectoryTrust, out: &mut Outbox) {
         match trust {
-            FolderTrust::Sound => {
+            DirectoryTrust::Sound => {
                 self.is_sound = true;
                 self.serve_if_sound(now, out);
             }
-            FolderTrust::Old { .. } | FolderTrust::Removed => self.stop(Refusal::NotServing, out),
+            DirectoryTrust::Old { .. } | DirectoryTrust::Removed => self.stop(Refusal::NotServing, out),
         }
     }
 
@@ -118,7 +118,7 @@ impl Replica {
             self.publish_serving(out);
             self.find_hinted();
             self.drop_unlisted(out);
-            self.go_on_refilling(now, out);
+            self.go_on_rebuilding(now, out);
             self.go_on_arriving(now, out);
         }
     }
@@ -131,7 +131,7 @@ impl Replica {
             self.doubts = Doubts::default();
             self.shard.engine.leave_plain(Arc::new(record.plain_keyspaces()));
             let holdings = Holdings::new(record, member.node, shard, shards);
-            self.refill.follow(now.tick, |partition| holdings.epoch_of_rows(partition));
+            self.rebuild.follow(now.tick, |partition| holdings.epoch_of_rows(partition));
             self.arrivals.follow(now.tick, holdings.arriving());
             self.shard.copies.leave(|partition| !holdings.holds(partition));
             self.holdings = Some(holdings);
@@ -142,7 +142,7 @@ impl Replica {
             self.find_hinted();
             self.drop_unlisted(out);
             self.shard.copies.save_if_due(out);
-            self.go_on_refilling(now, out);
+            self.go_on_rebuilding(now, out);
             self.go_on_arriving(now, out);
         }
     }

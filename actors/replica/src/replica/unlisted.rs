@@ -46,7 +46,7 @@ impl Replica {
             return;
         }
         self.shard.engine.trees_dropped();
-        if let Some(asker) = self.hinted.dropped(trees, self.round()) {
+        if let Some(asker) = self.hinted.dropped(trees, self.gc_generation()) {
             asker.answer(Body::Synced(SyncReply::Dropped), out);
         }
         self.shard.flush_if_due(out);

@@ -10,8 +10,8 @@ pub fn catch_up(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
     bench.step(Event::Message(Envelope {
         from: Address { node: member(from).node, role: Role::Syncer, slot: 0 },
         to: Address { node: member(1).node, role: Role::Replica, slot: u32::from(partition.0) },
-        op: OpId { life: 4, seq: 99 },
-        step: Step(1),
+        op: OpId { generation: 4, seq: 99 },
+        step: RingVersion(1),
         deadline: PATIENCE,
         body: Body::Sync(SyncRequest::CatchUp { tree, with: member(2).node }),
     }))
@@ -44,7 +44,7 @@ fn a_copy_merges_what_it_lacks_part_by_part_and_counts_it() {
     let page = range(vec![bench.entry("k", &newer)], Some(key("k")));
     assert_eq!(bench.answer(&asked, page), [], "it is not durable yet");
     let (asked, _) = asked_beside(&mut bench);
-    let op = OpId { life: asked.op.life + 1, ..asked.op };
+    let op = OpId { generation: asked.op.generation + 1, ..asked.op };
     assert_eq!(
         bench.answer(&Envelope { op, ..asked.clone() }, range(Vec::new(), None)),
         [],
@@ -102,8 +102,13 @@ fn nodes_that_no_tree_has_are_refused() {
     let mut bench = Bench::new();
     let partition = bench.place(&key("k")).partition;
     let mut ask = |level, nodes: Vec<u32>| {
-        let request =
-            ReplicaRequest::ReadNodes { partition, round: Round(0), keyspace: KEYSPACE, level, nodes };
+        let request = ReplicaRequest::ReadNodes {
+            partition,
+            gc_generation: GcGeneration(0),
+            keyspace: KEYSPACE,
+            level,
+            nodes,
+        };
         bench.ask(Ask { from: 2, role: Role::Replica, ..Ask::default() }, request).1.remove(0).1
     };
     let nothing = |nodes: usize| Body::Replicated(ReplicaReply::Nodes { children: vec![0; 16 * nodes] });
@@ -130,7 +135,7 @@ fn others_are_shown_what_they_lack_and_nothing_else() {
             after: None,
             until: None,
         };
-        let request = ReplicaRequest::ReadRange { partition, round: Round(0), range, except };
+        let request = ReplicaRequest::ReadRange { partition, gc_generation: GcGeneration(0), range, except };
         let (_, answers) = bench.ask(Ask { from: 2, role: Role::Replica, ..Ask::default() }, request);
         match answers.into_iter().next() {
             Some((_, Body::Replicated(ReplicaReply::Range { entries, more: None }))) => entries,

@@ -43,7 +43,7 @@ fn action() -> impl Strategy<Value = Action> {
 
 /// What was asked, to judge the answer by.
 enum Asked {
-    Write { key: u8, rid: Rid },
+    Write { key: u8, rid: RequestId },
     Store { key: u8, state: KeyState },
     Read { key: u8 },
 }
@@ -58,7 +58,7 @@ struct Watcher {
     /// The states that mints told of, until they are durable.
     told: BTreeMap<u64, KeyState>,
     shown: BTreeMap<u8, Bytes>,
-    owners: BTreeMap<Dot, Rid>,
+    owners: BTreeMap<Dot, RequestId>,
     elsewhere: u64,
 }
 
@@ -138,8 +138,8 @@ fn name(key: u8) -> String {
 
 fn run(actions: Vec<Action>, memtable_bytes: usize) {
     let mut lives = 1;
-    let start = |life: u64, disk: FakeDisk| {
-        let mut config = config(life);
+    let start = |generation: u64, disk: FakeDisk| {
+        let mut config = config(generation);
         config.limits.engine.memtable_bytes = memtable_bytes;
         config.limits.pending_max = 12;
         Bench::warm(config, disk)

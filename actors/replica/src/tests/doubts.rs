@@ -1,6 +1,6 @@
 //! Tables that the disk refuses to read: kept until the others have shown all, and still refused then.
 
-use super::refill::{others_are_empty, page, with_a_table};
+use super::rebuild::{others_are_empty, page, with_a_table};
 use super::*;
 
 /// A look-up meets a block that the disk refuses.
@@ -33,7 +33,7 @@ fn reads_its_table(bench: &mut Bench) {
 #[test]
 fn what_can_be_read_again_was_never_lost() {
     let mut bench = refused_once();
-    let life = bench.replica.copy_life();
+    let generation = bench.replica.instance_id();
     let asked = others_are_empty(&mut bench, |asked| asked.to.slot == 0);
     bench.disk.refuses_blocks = false;
     reads_its_table(&mut bench);
@@ -42,7 +42,7 @@ fn what_can_be_read_again_was_never_lost() {
     bench.settle();
     assert_eq!(others_are_empty(&mut bench, |_| false), []);
     assert!(bench.copies.joining.is_empty() && bench.disk.tables() == 1);
-    assert_eq!(bench.replica.copy_life(), life);
+    assert_eq!(bench.replica.instance_id(), generation);
     reads_its_table(&mut bench);
     // The next refusal is a new one.
     bench.own(Feedback::GroupUnreadable { group: 0 });

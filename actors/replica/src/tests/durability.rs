@@ -61,7 +61,8 @@ fn a_read_waits_for_what_it_shows_and_only_for_that() {
     let through = bench.disk.sync().unwrap();
     bench.mint("k", write(2, "b", Seen::Present));
     let answers = bench.own(through);
-    let digest_reply = Body::Replicated(ReplicaReply::Digest { digest: state.digest(), round: Round(0) });
+    let digest_reply =
+        Body::Replicated(ReplicaReply::Digest { digest: state.digest(), gc_generation: GcGeneration(0) });
     assert_eq!(answers[1..], [(full, state_reply(&state)), (digest, digest_reply)]);
 
     // The other key's unsynced write is none of this read's business.

@@ -75,9 +75,9 @@ fn what_waits_is_checked_again_when_the_ring_has_moved_on() {
     let mut bench = in_a_table();
     let (mint, _) = bench.mint("k", write(2, "b", Seen::Present));
     let mut newer = ring();
-    (newer.step, newer.keyspaces[0].since) = (Step(2), Step(2));
+    (newer.step, newer.keyspaces[0].since) = (RingVersion(2), RingVersion(2));
     bench.step(Event::Fact(Fact::RingAdopted(Arc::new(newer))));
-    assert_eq!(bench.serve_disk(), [(mint, refused(Refusal::StaleStep(Step(2))))]);
+    assert_eq!(bench.serve_disk(), [(mint, refused(Refusal::StaleStep(RingVersion(2))))]);
 }
 
 #[test]

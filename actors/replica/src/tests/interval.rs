@@ -7,7 +7,7 @@ fn bench() -> Bench {
     Bench::interval(config(1), FakeDisk::default())
 }
 
-fn dots(state: &[u8]) -> Vec<Actor> {
+fn dots(state: &[u8]) -> Vec<DotAuthor> {
     let state = KeyState::decode(state).unwrap();
     state.live().iter().flat_map(|(_, version)| version.dots.iter().map(|dot| dot.actor)).collect()
 }
@@ -40,12 +40,12 @@ fn a_read_shows_what_is_in_memory() {
     let (full, answers) = bench.read("k", Want::Full);
     assert_eq!(answers, [(full, state_reply(&state))]);
     let (digest, answers) = bench.read("k", Want::Digest);
-    let reply = ReplicaReply::Digest { digest: state.digest(), round: Round(0) };
+    let reply = ReplicaReply::Digest { digest: state.digest(), gc_generation: GcGeneration(0) };
     assert_eq!(answers, [(digest, Body::Replicated(reply))]);
 }
 
 #[test]
-fn a_copy_that_is_refilled_is_shown_and_told_only_what_is_durable() {
+fn a_copy_that_is_rebuilt_is_shown_and_told_only_what_is_durable() {
     let mut bench = bench();
     bench.mint("k", write(1, "a", Seen::Present));
     let (page, answers) = bench.ask_page("k", None);

@@ -9,7 +9,7 @@ mod fetch;
 mod interval;
 mod only_copies;
 mod pages;
-mod refill;
+mod rebuild;
 mod refusals;
 mod slow_pages;
 mod stopping;
@@ -19,7 +19,7 @@ mod unlisted;
 use crate::fences::Fence;
 use crate::{Limits, Replica, ReplicaConfig};
 use anser_machine::{
-    CopiesSummary, Count, DiskRequest, Effect, Event, Fact, Feedback, FolderTrust, Machine, Now, Outbox,
+    CopiesSummary, Count, DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Machine, Now, Outbox,
     Room, RoomLevel, SlotName,
 };
 use anser_model::ring::{
@@ -27,8 +27,8 @@ use anser_model::ring::{
 };
 use anser_model::state::{Seen, Write};
 use anser_model::{
-    Actor, Body as Value, ClusterId, FolderId, Hlc, Key, KeyState, KeyspaceId, Life, Member, NodeId, Rid,
-    Round, Step, Token,
+    Body as Value, ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState,
+    KeyspaceId, Member, NodeId, RequestId, RingVersion, Token,
 };
 use anser_proto::replicate::{
     DURABLE_ALL_MAX, PageEntry, PagePlace, Place, ReplicaReply, ReplicaRequest, Want,
@@ -46,11 +46,11 @@ pub const PATIENCE: Tick = Tick(1_000_000);
 const TIMEOUTS_AT_ONCE: u32 = 1000;
 
 pub fn member(node: u8) -> Member {
-    Member { node: NodeId([node; 16]), folder: FolderId([node; 16]) }
+    Member { node: NodeId([node; 16]), directory: DirectoryId([node; 16]) }
 }
 
-pub fn actor(node: u8, life: u64) -> Actor {
-    Actor { node: member(node).node, life: Life(life) }
+pub fn actor(node: u8, generation: u64) -> DotAuthor {
+    DotAuthor { node: member(node).node, instance: InstanceId(generation) }
 }
 
 /// Nodes 1 to 3, which all hold all 8 partitions.
@@ -79,13 +79,13 @@ pub fn ring_of(nodes: u8) -> Record {
     .unwrap()
 }
 
-pub fn config(copy_life: u64) -> ReplicaConfig {
+pub fn config(instance_id: u64) -> ReplicaConfig {
     ReplicaConfig {
         member: member(1),
         shard: 0,
         shards: 1,
-        life: u32::try_from(copy_life).unwrap(),
-        copy_life: Life(copy_life),
+        generation: u32::try_from(instance_id).unwrap(),
+        instance_id: InstanceId(instance_id),
         limits: Limits::default(),
     }
 }
@@ -94,8 +94,8 @@ pub fn key(name: &str) -> Key {
     Key::new(name.as_bytes().to_vec()).unwrap()
 }
 
-pub fn rid(seq: u64) -> Rid {
-    Rid { writer: 5, seq }
+pub fn rid(seq: u64) -> RequestId {
+    RequestId { writer: 5, seq }
 }
 
 pub fn write(seq: u64, value: &str, seen: Seen) -> Write {
@@ -134,8 +134,8 @@ pub fn seen(state: &[u8]) -> Seen {
 pub struct Ask {
     pub from: u8,
     pub role: Role,
-    pub step: Step,
-    pub round: Round,
+    pub step: RingVersion,
+    pub gc_generation: GcGeneration,
     pub deadline: Tick,
     pub place: Option<Place>,
 }
@@ -145,8 +145,8 @@ impl Default for Ask {
         Ask {
             from: 1,
             role: Role::Coordinator,
-            step: Step(1),
-            round: Round(0),
+            step: RingVersion(1),
+            gc_generation: GcGeneration(0),
             deadline: PATIENCE,
             place: None,
         }
@@ -241,11 +241,11 @@ impl Bench {
             match effect {
                 Effect::Send(envelope) => {
                     assert_eq!(envelope.from.role, Role::Replica);
-                    if envelope.to.role == Role::Replica && envelope.op.life != 4 {
+                    if envelope.to.role == Role::Replica && envelope.op.generation != 4 {
                         self.sent.push(envelope);
                         continue;
                     }
-                    assert_eq!(envelope.op.life, 4);
+                    assert_eq!(envelope.op.generation, 4);
                     answers.push((envelope.op.seq, envelope.body));
                 }
                 Effect::Disk(request) => self.disk.ask(request),
@@ -297,12 +297,12 @@ impl Bench {
     pub fn recover(&mut self) {
         self.read_back();
         self.fence();
-        assert_eq!(self.judge_folder(FolderTrust::Sound), []);
+        assert_eq!(self.judge_directory(DirectoryTrust::Sound), []);
     }
 
     /// The node knows what its folder is worth.
-    pub fn judge_folder(&mut self, trust: FolderTrust) -> Vec<Answer> {
-        self.step(Event::Fact(Fact::FolderJudged(trust)))
+    pub fn judge_directory(&mut self, trust: DirectoryTrust) -> Vec<Answer> {
+        self.step(Event::Fact(Fact::DirectoryJudged(trust)))
     }
 
     /// Syncs the log.
@@ -369,7 +369,11 @@ impl Bench {
     }
 
     pub fn place(&self, key: &Key) -> Place {
-        Place { keyspace: KEYSPACE, partition: self.ring.partition_of(KEYSPACE, key), round: Round(0) }
+        Place {
+            keyspace: KEYSPACE,
+            partition: self.ring.partition_of(KEYSPACE, key),
+            gc_generation: GcGeneration(0),
+        }
     }
 
     /// Sends a request as `ask` says. The answers that came at once, and the request's number.
@@ -379,7 +383,7 @@ impl Bench {
         let envelope = Envelope {
             from: Address { node: member(ask.from).node, role: ask.role, slot: 0 },
             to: Address { node: member(1).node, role: Role::Replica, slot: u32::from(partition.0) },
-            op: OpId { life: 4, seq: self.seq },
+            op: OpId { generation: 4, seq: self.seq },
             step: ask.step,
             deadline: ask.deadline,
             body: Body::Replicate(request),
@@ -396,10 +400,14 @@ impl Bench {
         let envelope = Envelope {
             from: address(2),
             to: address(1),
-            op: OpId { life: 4, seq: self.seq },
-            step: Step(1),
+            op: OpId { generation: 4, seq: self.seq },
+            step: RingVersion(1),
             deadline: self.now.tick.plus_ms(1000),
-            body: Body::Replicate(ReplicaRequest::ReadPage { partition, round: Round(0), after }),
+            body: Body::Replicate(ReplicaRequest::ReadPage {
+                partition,
+                gc_generation: GcGeneration(0),
+                after,
+            }),
         };
         (self.seq, self.step(Event::Message(envelope)))
     }
@@ -441,5 +449,5 @@ pub fn minted_state(answers: &[Answer]) -> Bytes {
 }
 
 pub fn state_reply(state: &KeyState) -> Body {
-    Body::Replicated(ReplicaReply::State { state: state.encode(), round: Round(0) })
+    Body::Replicated(ReplicaReply::State { state: state.encode(), gc_generation: GcGeneration(0) })
 }

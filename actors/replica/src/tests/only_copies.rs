@@ -1,6 +1,6 @@
 //! A lost folder held the only copies of a keyspace beside copies that others have too.
 
-use super::refill::others_are_empty;
+use super::rebuild::others_are_empty;
 use super::*;
 use anser_machine::AcceptedLoss;
 use anser_model::PartitionId;
@@ -12,20 +12,20 @@ use std::collections::BTreeSet;
 const ONE: KeyspaceId = KeyspaceId(2);
 const LATER: KeyspaceId = KeyspaceId(3);
 
-fn foreign_config(copy_life: u64) -> ReplicaConfig {
-    let other = Member { folder: FolderId([99; 16]), ..member(1) };
-    ReplicaConfig { member: other, ..config(copy_life) }
+fn foreign_config(instance_id: u64) -> ReplicaConfig {
+    let other = Member { directory: DirectoryId([99; 16]), ..member(1) };
+    ReplicaConfig { member: other, ..config(instance_id) }
 }
 
 /// Three nodes hold the first keyspace, and one of them each partition of these.
 pub fn ring_with(keyspaces: &[KeyspaceId]) -> Record {
     let mut ring = ring();
-    let step = Step(u64::try_from(keyspaces.len()).unwrap());
+    let step = RingVersion(u64::try_from(keyspaces.len()).unwrap());
     for id in keyspaces {
         ring.keyspaces.push(Keyspace { id: *id, replicas: Replicas::PerDc(1), ..Keyspace::first() });
     }
     let profiles = [Replicas::PerDc(1), Replicas::PerDc(3)];
-    ring.placement = Placement::compute(Step(1), 8, &profiles, &ring.roster, None).unwrap();
+    ring.placement = Placement::compute(RingVersion(1), 8, &profiles, &ring.roster, None).unwrap();
     Record { step, ..ring }
 }
 
@@ -37,8 +37,8 @@ fn own_trees(ring: &Record) -> BTreeSet<TreeId> {
 }
 
 /// Started with what is on the disk.
-fn started(copy_life: u64, disk: FakeDisk, ring: &Record) -> Bench {
-    let mut bench = Bench::cold(foreign_config(copy_life), disk);
+fn started(instance_id: u64, disk: FakeDisk, ring: &Record) -> Bench {
+    let mut bench = Bench::cold(foreign_config(instance_id), disk);
     bench.ring = Arc::new(ring.clone());
     bench.adopt_ring();
     bench.timeout();
@@ -51,7 +51,7 @@ fn read_in(bench: &mut Bench, tree: TreeId) -> Body {
     let ring = bench.ring.clone();
     let mut keys = (0..1000).map(|number| key(&format!("k{number}")));
     let key = keys.find(|key| ring.partition_of(tree.keyspace, key) == tree.partition).unwrap();
-    let place = Place { keyspace: tree.keyspace, partition: tree.partition, round: Round(0) };
+    let place = Place { keyspace: tree.keyspace, partition: tree.partition, gc_generation: GcGeneration(0) };
     let request = ReplicaRequest::ReadState { place, key, want: Want::Full };
     let (_, answers) = bench.ask(Ask::default(), request);
     answers[0].1.clone()
@@ -66,7 +66,7 @@ fn answers(bench: &mut Bench, tree: TreeId) -> bool {
 }
 
 #[test]
-fn all_others_are_refilled_and_only_copies_stay_silent_until_their_loss_is_accepted() {
+fn all_others_are_rebuilt_and_only_copies_stay_silent_until_their_loss_is_accepted() {
     let ring = ring_with(&[ONE]);
     let lost = own_trees(&ring);
     assert!((1..8).contains(&lost.len()));
@@ -99,7 +99,7 @@ fn all_others_are_refilled_and_only_copies_stay_silent_until_their_loss_is_accep
     assert!(bench.copies.gone == left && answers(&mut bench, tree));
 
     // Without the keyspace there is nothing to accept.
-    bench.ring = Arc::new(Record { step: Step(9), ..super::ring() });
+    bench.ring = Arc::new(Record { step: RingVersion(9), ..super::ring() });
     bench.adopt_ring();
     assert!(bench.copies.gone.is_empty());
 }
@@ -138,8 +138,8 @@ fn adopt_before_the_fence(config: ReplicaConfig, records: [Record; 2]) -> Bench 
 fn a_new_node_does_not_report_a_new_one_replica_keyspace_as_lost() {
     let mut joined = ring_of(4);
     let founders: Vec<_> = joined.roster.iter().filter(|entry| entry.member != member(1)).cloned().collect();
-    joined.placement = Placement::compute(Step(1), 8, &[Replicas::PerDc(3)], &founders, None).unwrap();
-    let created = Record { step: Step(2), ..ring_with(&[ONE]) };
+    joined.placement = Placement::compute(RingVersion(1), 8, &[Replicas::PerDc(3)], &founders, None).unwrap();
+    let created = Record { step: RingVersion(2), ..ring_with(&[ONE]) };
     let tree = *own_trees(&created).first().unwrap();
     let mut bench = adopt_before_the_fence(config(1), [joined, created]);
     assert_eq!(bench.copies.gone, BTreeSet::new());
@@ -148,7 +148,7 @@ fn a_new_node_does_not_report_a_new_one_replica_keyspace_as_lost() {
 
 #[test]
 fn a_replacement_directory_reports_a_keyspace_missing_from_its_first_record_as_lost() {
-    let current = Record { step: Step(2), ..ring_with(&[ONE]) };
+    let current = Record { step: RingVersion(2), ..ring_with(&[ONE]) };
     let lost = own_trees(&current);
     let bench = adopt_before_the_fence(foreign_config(1), [ring(), current]);
     assert_eq!(bench.copies.gone, lost);

@@ -5,7 +5,7 @@ use super::*;
 /// Asks all three things of a copy, as `ask` says; all must be refused so.
 fn all_refused(bench: &mut Bench, ask: impl Fn() -> Ask, refusal: Refusal) {
     let mut place = ask().place.unwrap_or(bench.place(&key("k")));
-    place.round = ask().round;
+    place.gc_generation = ask().gc_generation;
     let requests = [
         ReplicaRequest::MintVersion { place, key: key("k"), write: Box::new(write(1, "a", Seen::Present)) },
         ReplicaRequest::StoreState { place, key: key("k"), state: foreign(1, "a").encode() },
@@ -44,34 +44,36 @@ fn nothing_is_served_before_recovery_and_a_ring() {
 fn another_epoch_or_round_or_place_is_refused() {
     let mut bench = Bench::new();
     let mut newer = ring();
-    newer.step = Step(5);
+    newer.step = RingVersion(5);
     // The last step changed nothing for it.
-    newer.keyspaces[0].since = Step(4);
+    newer.keyspaces[0].since = RingVersion(4);
     bench.step(Event::Fact(Fact::RingAdopted(Arc::new(newer))));
     bench.adopt_ring(); // An older one changes nothing.
-    let at = |step| move || Ask { step: Step(step), ..Ask::default() };
-    all_refused(&mut bench, at(3), Refusal::StaleStep(Step(5)));
-    all_refused(&mut bench, at(6), Refusal::FutureStep(Step(5)));
+    let at = |step| move || Ask { step: RingVersion(step), ..Ask::default() };
+    all_refused(&mut bench, at(3), Refusal::StaleStep(RingVersion(5)));
+    all_refused(&mut bench, at(6), Refusal::FutureStep(RingVersion(5)));
 
     let place = bench.place(&key("k"));
     let elsewhere = Place { partition: anser_model::PartitionId((place.partition.0 + 1) % 8), ..place };
     let unknown = Place { keyspace: KeyspaceId(99), ..place };
     for place in [elsewhere, unknown] {
-        let ask = move || Ask { step: Step(4), place: Some(place), ..Ask::default() };
+        let ask = move || Ask { step: RingVersion(4), place: Some(place), ..Ask::default() };
         all_refused(&mut bench, ask, Refusal::NotServing);
     }
 
-    let fence = Fence { round: Round(3), floor: Hlc(0) };
+    let fence = Fence { gc_generation: GcGeneration(3), floor: Hlc(0) };
     bench.replica.shard.copies.raise(fence);
-    let in_round = |round| move || Ask { step: Step(4), round: Round(round), ..Ask::default() };
-    all_refused(&mut bench, in_round(2), Refusal::StaleRound(Round(3)));
+    let in_round = |gc_generation| {
+        move || Ask { step: RingVersion(4), gc_generation: GcGeneration(gc_generation), ..Ask::default() }
+    };
+    all_refused(&mut bench, in_round(2), Refusal::StaleGcGeneration(GcGeneration(3)));
     // Who asks in a later round takes the shard along.
-    let place = Place { round: Round(4), ..place };
+    let place = Place { gc_generation: GcGeneration(4), ..place };
     let read = ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full };
     let (seq, answers) = bench.ask(in_round(4)(), read);
     assert!(matches!(&answers[..], [(of, Body::Replicated(_))] if *of == seq));
     bench.serve_disk();
-    all_refused(&mut bench, in_round(3), Refusal::StaleRound(Round(4)));
+    all_refused(&mut bench, in_round(3), Refusal::StaleGcGeneration(GcGeneration(4)));
 }
 
 #[test]
@@ -108,7 +110,7 @@ fn clocks_are_bounded_on_both_sides() {
     assert_eq!(bench.mint("k", ahead).1.len(), 1);
 
     let floor = Hlc::from_ms(WALL_MS - 500);
-    bench.replica.shard.copies.raise(Fence { round: Round(0), floor });
+    bench.replica.shard.copies.raise(Fence { gc_generation: GcGeneration(0), floor });
     let mut old = write(2, "b", Seen::Present);
     old.issued = floor;
     let (seq, answers) = bench.mint("j", old.clone());

@@ -1,7 +1,7 @@
 //! Pages that take longer than every timeout, while their source reports progress.
 
 use super::catching_up::{asked_beside, catch_up, range};
-use super::refill::{foreign_config, others_are_empty, page};
+use super::rebuild::{foreign_config, others_are_empty, page};
 use super::*;
 use anser_proto::sync::{SyncReply, SyncRequest};
 
@@ -37,15 +37,18 @@ fn stored_values(bench: &mut Bench) -> Vec<String> {
 }
 
 /// Whether the shard accepts a fence.
-fn accepts_fence(bench: &mut Bench, round: u64, floor: u64) -> bool {
+fn accepts_fence(bench: &mut Bench, gc_generation: u64, floor: u64) -> bool {
     let address = |role| Address { node: member(1).node, role, slot: 0 };
     let mut answers = bench.step(Event::Message(Envelope {
         from: address(Role::Syncer),
         to: address(Role::Replica),
-        op: OpId { life: 4, seq: 7 },
-        step: Step(1),
+        op: OpId { generation: 4, seq: 7 },
+        step: RingVersion(1),
         deadline: Tick(u64::MAX),
-        body: Body::Sync(SyncRequest::Fence { round: Round(round), floor: Hlc(floor) }),
+        body: Body::Sync(SyncRequest::Fence {
+            gc_generation: GcGeneration(gc_generation),
+            floor: Hlc(floor),
+        }),
     }));
     answers.extend(bench.serve_disk());
     answers.extend(bench.sync());
@@ -88,7 +91,7 @@ fn notices_of_another_node_or_actor_generation_extend_nothing() {
     let (mut bench, request) = repairing();
     bench.pass_ms(1_000);
     let timeout = bench.replica.next_timeout();
-    let (to, op) = (Address { node: member(3).node, ..request.to }, OpId { life: 77, ..request.op });
+    let (to, op) = (Address { node: member(3).node, ..request.to }, OpId { generation: 77, ..request.op });
     assert_notice_is_cancelled(&mut bench, &Envelope { to, ..request.clone() });
     assert_notice_is_cancelled(&mut bench, &Envelope { op, ..request });
     assert_eq!(bench.replica.next_timeout(), timeout);

@@ -128,7 +128,7 @@ fn answers_to_a_predecessor_change_nothing() {
 }
 
 #[test]
-fn nothing_is_answered_before_the_folder_is_known_to_be_no_old_copy() {
+fn nothing_is_answered_before_the_directory_is_known_to_be_no_old_copy() {
     let mut bench = Bench::warm(config(1), FakeDisk::default());
     bench.mint("k", write(1, "a", Seen::Present));
     bench.sync();
@@ -141,12 +141,12 @@ fn nothing_is_answered_before_the_folder_is_known_to_be_no_old_copy() {
     assert_eq!(answers, [(read, refused(Refusal::NotServing))]);
     let (asked, answers) = bench.ask_page("k", None);
     assert_eq!(answers, [(asked, refused(Refusal::NotServing))]);
-    assert_eq!(bench.judge_folder(FolderTrust::Sound), []);
+    assert_eq!(bench.judge_directory(DirectoryTrust::Sound), []);
     assert_eq!(bench.facts, [false, true]);
     let (_, answers) = bench.read("k", Want::Full);
     assert!(matches!(answers[0].1, Body::Replicated(ReplicaReply::State { .. })), "{answers:?}");
     // From an old one nothing is told any more.
-    bench.judge_folder(FolderTrust::Old { replaceable: false });
+    bench.judge_directory(DirectoryTrust::Old { replaceable: false });
     let (read, answers) = bench.read("k", Want::Full);
     assert_eq!((answers, bench.facts.last()), (vec![(read, refused(Refusal::NotServing))], Some(&false)));
 }

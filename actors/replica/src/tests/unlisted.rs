@@ -160,7 +160,7 @@ impl Store {
 /// Two keyspaces, or, a step later, the first one alone.
 fn record(step: u64) -> Arc<Record> {
     let mut record = ring();
-    record.step = Step(step);
+    record.step = RingVersion(step);
     let second =
         Keyspace { id: SECOND, name: KeyspaceName::new("second").unwrap(), ..record.keyspaces[0].clone() };
     record.keyspaces.extend((step == 1).then_some(second));
@@ -168,22 +168,26 @@ fn record(step: u64) -> Arc<Record> {
 }
 
 /// A shard that is read back from its disk.
-fn started(store: &mut Store, copy_life: u64, step: u64, speaks: Version) -> Bench {
-    let mut config = config(copy_life);
+fn started(store: &mut Store, instance_id: u64, step: u64, speaks: Version) -> Bench {
+    let mut config = config(instance_id);
     config.limits.engine = EngineLimits { memtable_bytes: 30_000, frozen_max: 2, cache_bytes: 1 << 20 };
     let mut bench = Bench::cold(config, FakeDisk::default());
     bench.step(Event::Fact(Fact::ClusterSpeaks(speaks)));
     bench.step(Event::Fact(Fact::RingAdopted(record(step))));
     bench.timeout();
     store.serve(&mut bench);
-    bench.judge_folder(FolderTrust::Sound);
+    bench.judge_directory(DirectoryTrust::Sound);
     store.serve(&mut bench);
     assert_eq!(bench.facts.last(), Some(&true));
     bench
 }
 
 fn place(keyspace: KeyspaceId, name: &str) -> Place {
-    Place { keyspace, partition: record(1).partition_of(keyspace, &key(name)), round: Round(0) }
+    Place {
+        keyspace,
+        partition: record(1).partition_of(keyspace, &key(name)),
+        gc_generation: GcGeneration(0),
+    }
 }
 
 /// Text that hardly compresses.
@@ -260,7 +264,7 @@ fn a_keyspace_that_a_new_record_lacks_is_dropped_and_its_room_comes_back() {
     assert_eq!((store.dropped, held(&mut store, &mut bench, SECOND)), (0, KEYS as usize));
     bench.step(Event::Fact(Fact::RingAdopted(record(2))));
     assert_eq!(held(&mut store, &mut bench, SECOND), 0, "at once");
-    let ask = Ask { step: Step(2), ..Ask::default() };
+    let ask = Ask { step: RingVersion(2), ..Ask::default() };
     let request = ReplicaRequest::MintVersion {
         place: place(SECOND, "1"),
         key: key("1"),
@@ -286,7 +290,7 @@ fn a_node_that_slept_through_the_change_drops_the_keyspace_when_it_is_back() {
 }
 
 #[test]
-fn nothing_is_dropped_before_the_folder_is_left_to_builds_that_know_of_it() {
+fn nothing_is_dropped_before_the_directory_is_left_to_builds_that_know_of_it() {
     let mut store = Store::default();
     drop(filled(&mut store));
     let before = store.table_bytes();

@@ -29,7 +29,7 @@ const LIMITS: Limits = Limits { memtable_bytes: 12_000, frozen_max: 2, cache_byt
 
 /// Runs all checks, each on a disk of its own with two shards.
 pub fn check<P: Port>(mut fresh: impl FnMut() -> P) {
-    a_folder_is_left_to_newer_builds_for_good(fresh());
+    a_directory_is_left_to_newer_builds_for_good(fresh());
     for version in [Version::ONE, Version::TWO] {
         check_left_to(|| {
             let mut disk = fresh();
@@ -128,7 +128,7 @@ fn slots_keep_what_was_saved<P: Port>(mut disk: P) {
     }
 }
 
-fn a_folder_is_left_to_newer_builds_for_good<P: Port>(mut disk: P) {
+fn a_directory_is_left_to_newer_builds_for_good<P: Port>(mut disk: P) {
     assert_eq!(leave_to(&mut disk, Version::ONE), Version::ONE);
     assert_eq!(leave_to(&mut disk, Version::TWO), Version::TWO);
     for restart in [P::killed, P::reopened] {

@@ -12,7 +12,9 @@ use anser_machine::{Asker, DiskRequest, Feedback, LogRecord, Lsn, Outbox, PlainK
 use anser_model::merkle::{Fingerprint, Tree, TreeId};
 use anser_model::ring::Within;
 use anser_model::state::{Seen, Write};
-use anser_model::{Actor, Body, Hlc, Key, KeyState, KeyspaceId, Life, NodeId, PartitionId, Rid};
+use anser_model::{
+    Body, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId,
+};
 use bytes::Bytes;
 
 const SHARD: Asker = Asker::Shard(0);
@@ -72,14 +74,14 @@ pub fn state(seed: u64, length: usize) -> Bytes {
 pub fn whole_state(seed: u64, value: Bytes) -> Bytes {
     let mut state = KeyState::default();
     let write = Write {
-        rid: Rid { writer: 1, seq: seed },
+        rid: RequestId { writer: 1, seq: seed },
         issued: Hlc(1),
         expires: None,
         body: Body::Value(value),
         seen: Seen::Present,
         retry: false,
     };
-    state.mint(Actor { node: NodeId([7; 16]), life: Life(1) }, seed + 1, &write).unwrap();
+    state.mint(DotAuthor { node: NodeId([7; 16]), instance: InstanceId(1) }, seed + 1, &write).unwrap();
     state.encode()
 }
 

@@ -14,7 +14,9 @@ use crate::store::{Manifest, TableEntry, TreeName, TreeStore, install, recovery}
 use anser_machine::Inputs;
 use anser_model::ring::Within;
 use anser_model::state::{Seen, Write};
-use anser_model::{Actor, Body, Hlc, Key, KeyState, KeyspaceId, Life, NodeId, PartitionId, Rid};
+use anser_model::{
+    Body, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId,
+};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -113,7 +115,7 @@ fn state(number: u16, length: usize) -> Bytes {
     let value: Bytes = (0..length).map(|at| (at * usize::from(number + 1) % 253) as u8).collect();
     let counter = 1 + u64::from(number) + (length as u64) * 1000;
     let write = Write {
-        rid: Rid { writer: 1, seq: counter },
+        rid: RequestId { writer: 1, seq: counter },
         issued: Hlc(1),
         expires: None,
         body: Body::Value(value),
@@ -121,7 +123,7 @@ fn state(number: u16, length: usize) -> Bytes {
         retry: false,
     };
     let mut state = KeyState::default();
-    state.mint(Actor { node: NodeId([7; 16]), life: Life(1) }, counter, &write).unwrap();
+    state.mint(DotAuthor { node: NodeId([7; 16]), instance: InstanceId(1) }, counter, &write).unwrap();
     state.encode()
 }
 

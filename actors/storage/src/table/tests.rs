@@ -6,7 +6,9 @@ use anser_machine::{PlainKeyspaces, TableId};
 use anser_model::ring::Compression;
 use anser_model::ring::Within;
 use anser_model::state::{Seen, Write};
-use anser_model::{Actor, Body, Hlc, Key, KeyState, KeyspaceId, Life, NodeId, PartitionId, Rid};
+use anser_model::{
+    Body, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId,
+};
 use bytes::Bytes;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -104,11 +106,11 @@ fn a_plain_keyspace_has_blocks_of_its_own_that_are_not_compressed() {
 #[test]
 fn blocks_with_deleted_keys_are_found_from_their_first_end_on() {
     let state = |number: u32| {
-        let (rid, issued) = (Rid { writer: 1, seq: 1 }, Hlc::from_ms(u64::from(number)));
+        let (rid, issued) = (RequestId { writer: 1, seq: 1 }, Hlc::from_ms(u64::from(number)));
         let body = if number % 100 == 50 { Body::Tombstone } else { Body::Value(vec![7; 900].into()) };
         let write = Write { rid, issued, expires: None, body, seen: Seen::Nothing, retry: false };
         let mut state = KeyState::default();
-        state.mint(Actor { node: NodeId([1; 16]), life: Life(1) }, 1, &write).unwrap();
+        state.mint(DotAuthor { node: NodeId([1; 16]), instance: InstanceId(1) }, 1, &write).unwrap();
         state.encode().to_vec()
     };
     let key = |number: u32| number.to_be_bytes();

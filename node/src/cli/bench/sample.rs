@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn overlapping_and_unknown_writes_may_stand_in_its_place() {
+    fn overlapping_and_unknown_writes_may_fallback_its_place() {
         let mut sample = Sample::default();
         sample.begin(4, 1);
         sample.begin(4, 2);

@@ -1,6 +1,6 @@
 //! `store check`: whether a data folder is as it was stored.
 
-use super::FolderArgs;
+use super::DirectoryArgs;
 use super::survey::{DamageJson, Survey};
 use crate::cli::failure::Failure;
 use crate::cli::output;
@@ -26,7 +26,7 @@ Nothing in DIR is changed. The store is read from a copy, made beside DIR or in 
 at the end, since opening the original would mend and rewrite it.")]
 pub struct CheckArgs {
     #[command(flatten)]
-    folder: FolderArgs,
+    directory: DirectoryArgs,
 }
 
 /// `store check --json`.
@@ -34,7 +34,8 @@ pub struct CheckArgs {
 struct CheckJson<'a> {
     sound: bool,
     node: Option<String>,
-    folder: Option<String>,
+    #[serde(rename = "folder")]
+    directory: Option<String>,
     tables: usize,
     blocks: u64,
     log_segments: usize,
@@ -48,9 +49,9 @@ struct CheckJson<'a> {
 
 impl CheckArgs {
     pub(super) async fn run(self) -> Result<(), Failure> {
-        let at = |failure: Failure| failure.at(format_args!("store check {}", self.folder.dir.display()));
-        let survey = Survey::of(&self.folder, "checking").await.map_err(at)?;
-        if self.folder.json {
+        let at = |failure: Failure| failure.at(format_args!("store check {}", self.directory.dir.display()));
+        let survey = Survey::of(&self.directory, "checking").await.map_err(at)?;
+        if self.directory.json {
             output::json(&json(&survey))?;
         } else {
             output::line(&text(&survey))?;
@@ -63,7 +64,7 @@ fn json(survey: &Survey) -> CheckJson<'_> {
     CheckJson {
         sound: survey.is_sound(),
         node: survey.whose.map(|whose| whose.node.to_string()),
-        folder: survey.whose.map(|whose| whose.folder.to_string()),
+        directory: survey.whose.map(|whose| whose.directory.to_string()),
         tables: survey.tables.len(),
         blocks: survey.blocks,
         log_segments: survey.segments.len(),

@@ -22,7 +22,7 @@ pub enum StoreCommand {
 
 /// Which folder, and how it is read.
 #[derive(Clone, Debug, clap::Args)]
-pub struct FolderArgs {
+pub struct DirectoryArgs {
     /// The data folder: [node] data_dir of the configuration
     #[arg(value_parser = parse::path())]
     dir: PathBuf,
@@ -44,7 +44,7 @@ impl StoreCommand {
     }
 }
 
-impl FolderArgs {
+impl DirectoryArgs {
     fn options(&self) -> InspectOptions {
         InspectOptions { scratch: self.scratch.clone(), patience: None }
     }

@@ -1,6 +1,6 @@
 //! `store stat`: what is in a data folder.
 
-use super::FolderArgs;
+use super::DirectoryArgs;
 use super::survey::Survey;
 use crate::cli::failure::Failure;
 use crate::cli::output;
@@ -30,14 +30,15 @@ each record of it in the log that no table holds. If something is damaged, what 
 exit status is 2.")]
 pub struct StatArgs {
     #[command(flatten)]
-    folder: FolderArgs,
+    directory: DirectoryArgs,
 }
 
 /// `store stat --json`.
 #[derive(Debug, Serialize)]
 struct StatJson {
     node: Option<String>,
-    folder: Option<String>,
+    #[serde(rename = "folder")]
+    directory: Option<String>,
     shards: Option<u32>,
     format: u32,
     bytes_on_disk: u64,
@@ -88,10 +89,10 @@ struct PartitionJson {
 
 impl StatArgs {
     pub(super) async fn run(self) -> Result<(), Failure> {
-        let at = |failure: Failure| failure.at(format_args!("store stat {}", self.folder.dir.display()));
-        let survey = Survey::of(&self.folder, "reading").await.map_err(at)?;
+        let at = |failure: Failure| failure.at(format_args!("store stat {}", self.directory.dir.display()));
+        let survey = Survey::of(&self.directory, "reading").await.map_err(at)?;
         let stat = StatJson::of(&survey);
-        if self.folder.json {
+        if self.directory.json {
             output::json(&stat)?;
         } else {
             output::line(&text(&stat))?;
@@ -107,7 +108,7 @@ impl StatJson {
         tables.sort_by_key(|table| (table.shard, table.table));
         StatJson {
             node: survey.whose.map(|whose| whose.node.to_string()),
-            folder: survey.whose.map(|whose| whose.folder.to_string()),
+            directory: survey.whose.map(|whose| whose.directory.to_string()),
             shards: survey.whose.map(|whose| whose.shards),
             format: survey.whose.map_or(FORMAT, |whose| whose.format),
             bytes_on_disk: survey.on_disk,
@@ -186,7 +187,7 @@ fn text(stat: &StatJson) -> String {
     let unknown = || "unknown".to_owned();
     let mut parts = vec![format!(
         "folder {} of node {}: {} shards, format {}, {} on disk, {} changes of the manifest, {} trees to be dropped, {} hash trees that were dropped and still take room",
-        stat.folder.clone().unwrap_or_else(unknown),
+        stat.directory.clone().unwrap_or_else(unknown),
         stat.node.clone().unwrap_or_else(unknown),
         stat.shards.map_or_else(unknown, |shards| shards.to_string()),
         stat.format,

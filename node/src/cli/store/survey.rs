@@ -1,6 +1,6 @@
 //! All that was found in a folder, gathered with a progress bar.
 
-use super::FolderArgs;
+use super::DirectoryArgs;
 use crate::cli::failure::{Failure, FailureKind};
 use crate::cli::progress;
 use crate::disk::inspect::{Told, Whose, inspect};
@@ -49,14 +49,14 @@ pub struct Survey {
 
 impl Survey {
     /// Looks at a folder. Ctrl-C, or the end of its terminal, ends it and leaves nothing behind.
-    pub async fn of(folder: &FolderArgs, what: &'static str) -> Result<Survey, Failure> {
+    pub async fn of(directory: &DirectoryArgs, what: &'static str) -> Result<Survey, Failure> {
         quiet_other_threads();
         let begun = Instant::now();
         let mut survey = Survey::default();
         let bar = progress::bar(what, Some(0), true);
-        let options = folder.options();
+        let options = directory.options();
         let inspected = tokio::select! {
-            inspected = inspect(&folder.dir, &options, |told| survey.take(told, &bar)) => inspected.map_err(Failure::usage),
+            inspected = inspect(&directory.dir, &options, |told| survey.take(told, &bar)) => inspected.map_err(Failure::usage),
             _ = told_to_end() => Err(Failure::new(FailureKind::Interrupted, "interrupted")),
         };
         bar.finish_and_clear();

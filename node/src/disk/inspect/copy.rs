@@ -69,9 +69,9 @@ impl Scratch {
         }
         let name = format!(".anser-check-{}-{:x}", std::process::id(), fastrand::u64(..));
         let scratch = Scratch { path: parent.join(name) };
-        let folders = DATABASES.into_iter().chain([SEGMENTS]);
-        let folders = folders.map(|part| fs::create_dir_all(scratch.path.join(part)));
-        folders.collect::<io::Result<()>>().map_err(|error| uncopied(&error))?;
+        let directories = DATABASES.into_iter().chain([SEGMENTS]);
+        let directories = directories.map(|part| fs::create_dir_all(scratch.path.join(part)));
+        directories.collect::<io::Result<()>>().map_err(|error| uncopied(&error))?;
         for file in &store.files {
             let target = scratch.path.join(file.strip_prefix(&store.dir).unwrap_or(file));
             let file = file.clone();

@@ -5,7 +5,7 @@
 //! damage like others. Deliberately absent: repair. A damaged copy is refilled from the other replicas, not merged from.
 
 mod copy;
-mod folder;
+mod directory;
 mod reading;
 mod report;
 
@@ -39,10 +39,10 @@ pub async fn inspect(
     options: &InspectOptions,
     mut tell: impl FnMut(Told),
 ) -> Result<(), InspectError> {
-    let _lock = folder::lock(dir)?;
-    let whose = folder::whose(dir, &mut tell)?;
-    let reached = folder::witness(dir, &mut tell)?;
-    let Some(store) = folder::store(dir, &mut tell)? else { return Ok(()) };
+    let _lock = directory::lock(dir)?;
+    let whose = directory::whose(dir, &mut tell)?;
+    let reached = directory::witness(dir, &mut tell)?;
+    let Some(store) = directory::store(dir, &mut tell)? else { return Ok(()) };
     tell(Told::OnDisk(store.bytes));
     let beside = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let scratch = options.scratch.as_deref().unwrap_or(beside);

@@ -1,7 +1,7 @@
 //! What is told of a folder that is looked at.
 
-use crate::disk::folder::OpenError;
-use anser_model::{FolderId, NodeId};
+use crate::disk::directory::OpenError;
+use anser_model::{DirectoryId, NodeId};
 use anser_storage::store::check::Finding;
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ pub(super) const UNREADABLE: &str = "a node that opens it ends or hangs";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Whose {
     /// The folder's identity.
-    pub folder: FolderId,
+    pub directory: DirectoryId,
     /// The node's.
     pub node: NodeId,
     /// How many shards it has.
@@ -55,7 +55,7 @@ pub enum InspectError {
     Unopened(#[from] OpenError),
     /// There is no data folder.
     #[error("{} is no data folder{hint}", dir.display())]
-    NoFolder {
+    NoDirectory {
         /// Where one was looked for.
         dir: PathBuf,
         /// Where there might be one.

@@ -3,13 +3,13 @@
 use super::*;
 use std::ops::ControlFlow;
 
-struct Folder {
+struct Directory {
     root: tempfile::TempDir,
 }
 
-impl Folder {
-    fn new() -> Folder {
-        Folder { root: tempfile::tempdir().unwrap() }
+impl Directory {
+    fn new() -> Directory {
+        Directory { root: tempfile::tempdir().unwrap() }
     }
 
     fn open(&self) -> Result<SegmentFiles, StoreError> {
@@ -53,8 +53,8 @@ fn content(number: u64) -> Vec<u8> {
 }
 
 /// A segment with so many records, each synced.
-fn written(folder: &Folder, segment: u64, count: u64) -> SegmentFiles {
-    let files = folder.open().unwrap();
+fn written(directory: &Directory, segment: u64, count: u64) -> SegmentFiles {
+    let files = directory.open().unwrap();
     files.begin(segment).unwrap();
     for number in 0..count {
         append(&files, segment, number, &content(number));
@@ -65,39 +65,39 @@ fn written(folder: &Folder, segment: u64, count: u64) -> SegmentFiles {
 
 #[test]
 fn what_was_written_is_there_also_if_the_last_record_was_torn() {
-    let folder = Folder::new();
-    let files = written(&folder, 3, 5);
+    let directory = Directory::new();
+    let files = written(&directory, 3, 5);
     append(&files, 3, 5, &content(5));
     append(&files, 3, 6, &content(6));
     let all: Vec<Vec<u8>> = (0..7).map(content).collect();
     assert_eq!(records(&files, 3), all);
-    assert_eq!(records(&folder.open().unwrap(), 3), all);
+    assert_eq!(records(&directory.open().unwrap(), 3), all);
     // Neither of the last two was durable.
     let first = all[5].clone();
-    folder.damage(3, |file| {
+    directory.damage(3, |file| {
         let place = file.windows(first.len()).position(|at| at == first).unwrap();
         file[place + 300] ^= 1;
     });
-    let files = folder.open().unwrap();
+    let files = directory.open().unwrap();
     assert_eq!(records(&files, 3), all[..5]);
     files.end_all().unwrap();
-    let files = folder.open().unwrap();
+    let files = directory.open().unwrap();
     assert_eq!(records(&files, 3), all[..5]);
     assert!(files.append(3, &5_u64.to_be_bytes(), b"more").is_err(), "it was ended");
 }
 
 #[test]
 fn a_record_that_was_durable_is_missed() {
-    let folder = Folder::new();
-    let files = written(&folder, 3, 5);
+    let directory = Directory::new();
+    let files = written(&directory, 3, 5);
     files.end(3).unwrap();
     drop(files);
-    let path = folder.path("3");
+    let path = directory.path("3");
     let sound = fs::read(&path).unwrap();
     let end = sound.iter().rposition(|byte| *byte != 0).unwrap();
     for at in (0..end).step_by(97) {
-        folder.damage(3, |file| file[at] ^= 8);
-        match read(&folder.open().unwrap(), 3) {
+        directory.damage(3, |file| file[at] ^= 8);
+        match read(&directory.open().unwrap(), 3) {
             Err(StoreError::Damaged(_)) => {}
             Err(error) => panic!("{error}"),
             // The record that ends the segment is missed once a later one is written to.
@@ -111,19 +111,19 @@ fn a_record_that_was_durable_is_missed() {
 
 #[test]
 fn the_last_records_of_a_segment_are_missed_too() {
-    let folder = Folder::new();
-    let files = written(&folder, 3, 5);
+    let directory = Directory::new();
+    let files = written(&directory, 3, 5);
     files.end(3).unwrap();
     files.begin(4).unwrap();
     append(&files, 4, 0, b"later");
     files.sync().unwrap();
     drop(files);
     let last = content(4);
-    folder.damage(3, |file| {
+    directory.damage(3, |file| {
         let place = file.windows(last.len()).position(|at| at == last).unwrap();
         file[place..].fill(0);
     });
-    let files = folder.open().unwrap();
+    let files = directory.open().unwrap();
     let error = read(&files, 3).unwrap_err();
     assert_eq!(error, StoreError::Damaged("segment 3 of the log: its last records are not there".into()));
     assert_eq!(records(&files, 4), [b"later"], "the others can be read");
@@ -131,34 +131,34 @@ fn the_last_records_of_a_segment_are_missed_too() {
 
 #[test]
 fn a_segment_takes_the_file_of_one_that_is_gone_and_shows_nothing_of_it() {
-    let folder = Folder::new();
-    let files = written(&folder, 3, 5);
+    let directory = Directory::new();
+    let files = written(&directory, 3, 5);
     files.begin(4).unwrap();
     files.remove(3).unwrap();
     files.remove(4).unwrap();
-    assert!(folder.path(SPARE).exists() && !folder.path("3").exists() && !folder.path("4").exists());
-    let files = folder.open().unwrap();
+    assert!(directory.path(SPARE).exists() && !directory.path("3").exists() && !directory.path("4").exists());
+    let files = directory.open().unwrap();
     assert_eq!(files.segments(), Vec::<u64>::new());
-    let before = fs::metadata(folder.path(SPARE)).unwrap().len();
+    let before = fs::metadata(directory.path(SPARE)).unwrap().len();
     files.begin(5).unwrap();
-    assert!(!folder.path(SPARE).exists());
+    assert!(!directory.path(SPARE).exists());
     append(&files, 5, 0, b"new");
     files.sync().unwrap();
-    assert_eq!(files.bytes(), before.max(fs::metadata(folder.path("5")).unwrap().len()));
-    assert_eq!(records(&folder.open().unwrap(), 5), [b"new"]);
+    assert_eq!(files.bytes(), before.max(fs::metadata(directory.path("5")).unwrap().len()));
+    assert_eq!(records(&directory.open().unwrap(), 5), [b"new"]);
 }
 
 /// Found by a review: users may store what a segment's file holds, and a file keeps its old content behind the end.
 #[test]
 fn what_a_user_stored_is_no_record() {
-    let folder = Folder::new();
-    let files = written(&folder, 9, 5);
+    let directory = Directory::new();
+    let files = written(&directory, 9, 5);
     files.end(9).unwrap();
-    let mut copied = fs::read(folder.path("9")).unwrap();
+    let mut copied = fs::read(directory.path("9")).unwrap();
     copied.truncate(copied.iter().rposition(|byte| *byte != 0).unwrap());
     drop(files);
-    fs::remove_file(folder.path("9")).unwrap();
-    let files = folder.open().unwrap();
+    fs::remove_file(directory.path("9")).unwrap();
+    let files = directory.open().unwrap();
     files.begin(3).unwrap();
     // Each of its headers is where one may be.
     (0..4).for_each(|shift| append(&files, 3, shift, &copied[usize::try_from(shift).unwrap()..]));
@@ -168,13 +168,13 @@ fn what_a_user_stored_is_no_record() {
     append(&files, 9, 0, b"new");
     files.sync().unwrap();
     drop(files);
-    assert_eq!(records(&folder.open().unwrap(), 9), [b"new"]);
+    assert_eq!(records(&directory.open().unwrap(), 9), [b"new"]);
 }
 
 #[test]
 fn a_segment_that_ends_early_gives_its_room_back() {
-    let folder = Folder::new();
-    let files = written(&folder, 1, 2);
+    let directory = Directory::new();
+    let files = written(&directory, 1, 2);
     append(&files, 1, 2, &[7; 60_000]);
     for number in 3..20 {
         append(&files, 1, number, &[7; 60_000]);
@@ -186,26 +186,26 @@ fn a_segment_that_ends_early_gives_its_room_back() {
     append(&files, 2, 0, b"small");
     files.end(2).unwrap();
     assert!(files.bytes() < 100);
-    assert_eq!(records(&folder.open().unwrap(), 2), [b"small"]);
+    assert_eq!(records(&directory.open().unwrap(), 2), [b"small"]);
 }
 
 #[test]
 fn records_have_an_order_and_any_length_up_to_the_longest() {
-    let folder = Folder::new();
-    let files = folder.open().unwrap();
+    let directory = Directory::new();
+    let files = directory.open().unwrap();
     files.begin(1).unwrap();
     let lengths = [1, 3, 4, anser_storage::store::VALUE_BYTES_MAX];
     for (number, length) in (0..).zip(lengths) {
         append(&files, 1, number, &vec![9; length]);
     }
-    assert!(folder.open().is_ok());
+    assert!(directory.open().is_ok());
     assert_eq!(records(&files, 1).iter().map(Vec::len).collect::<Vec<_>>(), lengths);
 }
 
 #[test]
 fn after_a_failure_nothing_more_is_written() {
-    let folder = Folder::new();
-    let files = written(&folder, 1, 2);
+    let directory = Directory::new();
+    let files = written(&directory, 1, 2);
     assert!(files.append(1, &7_u64.to_be_bytes(), b"not the next").is_err());
     assert!(files.append(1, &2_u64.to_be_bytes(), b"the next").is_err());
     assert!(files.sync().is_err());

@@ -72,16 +72,16 @@ mod tests {
 
     #[test]
     fn what_was_written_since_the_last_opening_is_known() {
-        let folder = tempfile::tempdir().unwrap();
-        read(&folder.path().join("none"), SEGMENT_BYTES).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        read(&directory.path().join("none"), SEGMENT_BYTES).unwrap();
         let open = || {
-            let config = sled::Config::new().path(folder.path()).segment_size(SEGMENT_BYTES);
+            let config = sled::Config::new().path(directory.path()).segment_size(SEGMENT_BYTES);
             config.flush_every_ms(None).open().unwrap()
         };
         let newer = || {
-            let since = snapshots::newest(folder.path()).unwrap().map_or(0, |(place, _)| place);
+            let since = snapshots::newest(directory.path()).unwrap().map_or(0, |(place, _)| place);
             let since = since / SEGMENT_BYTES as i64 * SEGMENT_BYTES as i64;
-            let file = std::fs::read(folder.path().join("db")).unwrap();
+            let file = std::fs::read(directory.path().join("db")).unwrap();
             let places = file.chunks(SEGMENT_BYTES).map(|segment| place_of(segment.first_chunk().unwrap()));
             places.filter(|place| *place >= since && place % SEGMENT_BYTES as i64 == 0).count()
         };
@@ -96,6 +96,6 @@ mod tests {
         let db = open();
         write(&db, 1);
         assert!((1..=3).contains(&newer()), "{} segments", newer());
-        read(folder.path(), SEGMENT_BYTES).unwrap();
+        read(directory.path(), SEGMENT_BYTES).unwrap();
     }
 }

@@ -41,8 +41,8 @@ mod tests {
         for (total_gib, segment_mib) in sizes {
             let segment_bytes = segment_bytes_for(total_gib << 30);
             assert_eq!(segment_bytes, segment_mib << 20, "{total_gib} GiB");
-            let folder = tempfile::tempdir().unwrap();
-            let config = sled::Config::new().path(folder.path().join("db"));
+            let directory = tempfile::tempdir().unwrap();
+            let config = sled::Config::new().path(directory.path().join("db"));
             config.segment_size(usize::try_from(segment_bytes).unwrap()).open().unwrap();
         }
     }

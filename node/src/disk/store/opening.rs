@@ -2,7 +2,7 @@
 
 use super::Store;
 use crate::disk::config::DiskConfig;
-use crate::disk::folder::Folder;
+use crate::disk::directory::Directory;
 use crate::disk::port::Port;
 use crate::disk::sled_trees::DATABASES;
 use crate::disk::store_trees::{SEGMENTS, StoreTrees};
@@ -18,22 +18,22 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 impl Store {
     /// Opens the store of a folder, drops what doesn't count, and makes the segment that the log goes on in.
-    pub fn open(folder: &Folder, config: &DiskConfig, port: Arc<Port>) -> Result<Store, StoreError> {
-        if !folder.created {
+    pub fn open(directory: &Directory, config: &DiskConfig, port: Arc<Port>) -> Result<Store, StoreError> {
+        if !directory.created {
             let parts = DATABASES.into_iter().chain([SEGMENTS]);
-            let files = parts.filter_map(|part| std::fs::read_dir(folder.store.join(part)).ok()).flatten();
+            let files = parts.filter_map(|part| std::fs::read_dir(directory.store.join(part)).ok()).flatten();
             let bytes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
             tracing::info!(
                 "opening the store: {} MiB on disk, of which all is read that was written since the start before",
                 bytes.sum::<u64>() >> 20
             );
         }
-        let trees = StoreTrees::open(&folder.store, config.cache_bytes)?
+        let trees = StoreTrees::open(&directory.store, config.cache_bytes)?
             .with_probes(&port.injected_delay, &port.pending_calls);
-        if folder.created {
+        if directory.created {
             recovery::create(&trees)?;
             trees.sync()?;
-            folder.finish_creation()?;
+            directory.finish_creation()?;
         }
         let mut told = Instant::now();
         let opened = recovery::open_telling(&trees, &mut |read, of| {
@@ -42,7 +42,7 @@ impl Store {
                 tracing::info!("reading the log back: {read} of {of} segments");
             }
         })?;
-        let witness = Witness::open(folder.dir(), folder.created)?;
+        let witness = Witness::open(directory.dir(), directory.created)?;
         let reached = witness.reached();
         if !opened.has_reached(reached.changes, reached.segment, reached.pieces) {
             return Err(StoreError::Damaged("its newest writes, which were synced, are not there".into()));
@@ -65,14 +65,14 @@ impl Store {
             trees,
             log_bytes_max: config.log_bytes_max,
             configured_log: config.commit_log,
-            dir: folder.dir().to_path_buf(),
+            dir: directory.dir().to_path_buf(),
             merge_free_bytes_min: config.merge_free_bytes_min,
             unflushed: Mutex::new(opened.unflushed),
             prepared: Mutex::new(None),
             manifest: Mutex::new(opened.manifest),
             segments: Mutex::new(opened.segments),
             witness: Mutex::new(witness),
-            identity: Mutex::new(folder.identity),
+            identity: Mutex::new(directory.identity),
         };
         store.port.set_block_reader(Some(store.trees.sled.block_reader().clone()));
         store.trees.segments.end_all()?;

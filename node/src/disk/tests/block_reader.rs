@@ -27,7 +27,7 @@ fn fill(shard: &mut Shard<OnDisk>, round: u32, each: usize) {
 
 /// A folder with all keys in its tables.
 fn filled() -> (tempfile::TempDir, PathBuf, Shard<OnDisk>) {
-    let (guard, dir) = folder();
+    let (guard, dir) = directory();
     let mut shard = open_dir(&dir);
     fill(&mut shard, 0, 1);
     shard.settle();

@@ -9,7 +9,7 @@ fn segment_files(dir: &Path) -> usize {
 
 #[test]
 fn default_log_stays_in_sled_in_the_newest_format() {
-    let (_guard, dir) = folder();
+    let (_guard, dir) = directory();
     let node = open_with_log(&dir, config().commit_log);
     node.append(0, 1, noise(1, 100));
     node.answers.durable(0, 1);
@@ -19,7 +19,7 @@ fn default_log_stays_in_sled_in_the_newest_format() {
 
 #[test]
 fn switching_logs_after_a_kill_keeps_every_record_and_leaves_no_files() {
-    let (guard, mut dir) = folder();
+    let (guard, mut dir) = directory();
     let mut written = Vec::new();
     for (lsn, commit_log) in (1..=5).zip(COMMIT_LOGS.into_iter().cycle()) {
         let node = open_with_log(&dir, commit_log);

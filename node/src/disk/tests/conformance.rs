@@ -66,13 +66,13 @@ pub fn open_shard(dir: &Path, config: &DiskConfig, limits: Limits) -> Result<Sha
 }
 
 #[test]
-fn a_folder_answers_as_all_disks_do() {
+fn a_directory_answers_as_all_disks_do() {
     let temporary = tempfile::tempdir().unwrap();
-    let mut folders = 0;
+    let mut directories = 0;
     for commit_log in COMMIT_LOGS {
         disk::check(|| {
-            folders += 1;
-            OnDisk::open(temporary.path().join(format!("{folders}")), vec![commit_log])
+            directories += 1;
+            OnDisk::open(temporary.path().join(format!("{directories}")), vec![commit_log])
         });
     }
 }
@@ -96,7 +96,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 12, max_shrink_iters: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_folder_is_a_map(
+    fn a_directory_is_a_map(
         steps in prop::collection::vec(any::<[u32; 3]>(), 1..120),
         logs in prop::collection::vec(prop::sample::select(&COMMIT_LOGS), 1..4),
         version in prop::sample::select(&Version::ALL),
@@ -113,16 +113,16 @@ proptest! {
 /// Each opening that does not go on with the folder before has one of its own.
 struct Sled {
     root: tempfile::TempDir,
-    folders: usize,
+    directories: usize,
 }
 
 impl Sled {
-    fn folder(&self) -> PathBuf {
-        self.root.path().join(self.folders.to_string())
+    fn directory(&self) -> PathBuf {
+        self.root.path().join(self.directories.to_string())
     }
 
     fn open(&self) -> SledTrees {
-        SledTrees::open(&self.folder(), CACHE_BYTES).unwrap()
+        SledTrees::open(&self.directory(), CACHE_BYTES).unwrap()
     }
 }
 
@@ -130,7 +130,7 @@ impl trees::Stand for Sled {
     type Trees = SledTrees;
 
     fn fresh(&mut self) -> SledTrees {
-        self.folders += 1;
+        self.directories += 1;
         self.open()
     }
 
@@ -140,9 +140,9 @@ impl trees::Stand for Sled {
     }
 
     fn killed(&mut self, trees: SledTrees) -> SledTrees {
-        let before = self.folder();
-        self.folders += 1;
-        copy(&before, &self.folder());
+        let before = self.directory();
+        self.directories += 1;
+        copy(&before, &self.directory());
         drop(trees);
         self.open()
     }
@@ -150,5 +150,5 @@ impl trees::Stand for Sled {
 
 #[test]
 fn sled_is_as_all_trees_are() {
-    trees::check(&mut Sled { root: tempfile::tempdir().unwrap(), folders: 0 });
+    trees::check(&mut Sled { root: tempfile::tempdir().unwrap(), directories: 0 });
 }

@@ -118,8 +118,8 @@ fn db(dir: &Path, database: &str) -> PathBuf {
 /// Every file of the folder but its lock, which holds nothing.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let parts = DATABASES.into_iter().chain([SEGMENTS]).map(|part| dir.join("store").join(part));
-    let folders: Vec<PathBuf> = parts.chain([dir.to_path_buf()]).collect();
-    let entries = folders.iter().flat_map(|folder| std::fs::read_dir(folder).unwrap());
+    let directories: Vec<PathBuf> = parts.chain([dir.to_path_buf()]).collect();
+    let entries = directories.iter().flat_map(|directory| std::fs::read_dir(directory).unwrap());
     let paths = entries.map(|entry| entry.unwrap().path());
     let mut files: Vec<PathBuf> = paths.filter(|path| path.is_file() && !path.ends_with("LOCK")).collect();
     files.sort();
@@ -284,7 +284,7 @@ fn a_store_that_does_not_answer_is_told() {
 
 #[test]
 fn a_slot_that_fell_back_alone_is_told_and_refused() {
-    let (_guard, dir) = super::folder();
+    let (_guard, dir) = super::directory();
     let node = super::open(&dir);
     node.save(SlotName::Incarnation, Bytes::from_static(b"5"));
     node.close();

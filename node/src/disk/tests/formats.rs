@@ -11,10 +11,10 @@ pub fn leave_to(node: &Node, version: Version) -> Version {
 }
 
 #[test]
-fn a_folder_that_is_left_to_newer_builds_has_their_format_and_is_the_same_otherwise() {
-    let (_guard, dir) = folder();
+fn a_directory_that_is_left_to_newer_builds_has_their_format_and_is_the_same_otherwise() {
+    let (_guard, dir) = directory();
     let node = open(&dir);
-    let (identity, left_to) = (node.opened.folder, node.opened.left_to);
+    let (identity, left_to) = (node.opened.directory, node.opened.left_to);
     let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
     assert_eq!(left_to, Version::ONE);
     assert!(text().contains("\nformat 6\n"), "the build before opens it");
@@ -23,14 +23,14 @@ fn a_folder_that_is_left_to_newer_builds_has_their_format_and_is_the_same_otherw
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
     node.close();
     let node = open(&dir);
-    assert_eq!((node.opened.folder, node.opened.left_to), (identity, Version::TWO));
+    assert_eq!((node.opened.directory, node.opened.left_to), (identity, Version::TWO));
     assert_eq!(node.load(SlotName::Peers).as_deref(), Some(&b"peers"[..]));
     node.close();
 }
 
 #[test]
-fn a_folder_whose_identity_cannot_be_written_now_goes_on_and_is_left_later() {
-    let (_guard, dir) = folder();
+fn a_directory_whose_identity_cannot_be_written_now_goes_on_and_is_left_later() {
+    let (_guard, dir) = directory();
     let node = open(&dir);
     // A folder has the name of the file that is to be written.
     std::fs::create_dir(dir.join("identity.next")).unwrap();
@@ -43,7 +43,7 @@ fn a_folder_whose_identity_cannot_be_written_now_goes_on_and_is_left_later() {
 
 #[test]
 fn a_log_goes_on_in_files_and_is_read_back_from_wherever_it_is() {
-    let (guard, dir) = folder();
+    let (guard, dir) = directory();
     let node = open_with(&dir, &config_for(CommitLog::Files)).unwrap();
     let lot = noise(1, 1 << 20);
     let append = |range: std::ops::RangeInclusive<u64>| {

@@ -21,7 +21,7 @@ use std::time::Instant;
 /// Rounds unless told.
 const ROUNDS: u64 = 8;
 /// Says which folder the process is to write to.
-const FOLDER: &str = "ANSER_KILLED_FOLDER";
+const DIRECTORY: &str = "ANSER_KILLED_FOLDER";
 /// Set if the process is to write its commit log to files.
 const FILE_LOG: &str = "ANSER_KILLED_FILE_LOG";
 /// The commit log of each round, in rotation. Each log is recovered by itself and by the other one.
@@ -79,7 +79,7 @@ impl FeedbackSink for Channel {
 
 /// A shard over the folder, without the machine around it.
 struct Shard {
-    opened: OpenedFolder,
+    opened: OpenedDirectory,
     handle: DiskHandle,
     answers: mpsc::Receiver<Feedback>,
     engine: Engine,
@@ -281,7 +281,7 @@ fn check_leaves(shard: &mut Shard) {
 
 #[test]
 fn a_process_killed_at_any_moment_keeps_what_it_was_told() {
-    if let Some(dir) = std::env::var_os(FOLDER) {
+    if let Some(dir) = std::env::var_os(DIRECTORY) {
         write_until_killed(Path::new(&dir));
     }
     let rounds = std::env::var("ANSER_KILL_ROUNDS").map_or(ROUNDS, |text| text.parse().expect("a number"));
@@ -293,7 +293,7 @@ fn a_process_killed_at_any_moment_keeps_what_it_was_told() {
         let test = "disk::tests::killed::a_process_killed_at_any_moment_keeps_what_it_was_told";
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", test, "--nocapture"])
-            .env(FOLDER, guard.path())
+            .env(DIRECTORY, guard.path())
             .envs((log_of(round) == CommitLog::Files).then_some((FILE_LOG, "1")))
             .stdout(std::process::Stdio::null())
             .spawn()

@@ -80,11 +80,11 @@ impl Disk {
     /// Opens what a cut leaves: all that was durable is there.
     fn cut(&mut self) {
         self.cuts += 1;
-        let folder = tempfile::tempdir().unwrap();
-        copy(&self.dir, folder.path());
-        std::fs::write(folder.path().join("db"), after_a_cut(&self.dir.join("db"), &mut self.random))
+        let directory = tempfile::tempdir().unwrap();
+        copy(&self.dir, directory.path());
+        std::fs::write(directory.path().join("db"), after_a_cut(&self.dir.join("db"), &mut self.random))
             .unwrap();
-        let database = open(folder.path());
+        let database = open(directory.path());
         for ((table, key), tag) in &self.kept {
             let found =
                 database.existing(piece(*table, *key)).and_then(|tree| tree.get(key.to_be_bytes()).unwrap());
@@ -129,10 +129,10 @@ fn write_tables(database: &Database, disk: &Mutex<Disk>, tables: Range<u64>) {
 
 /// How often the power was cut.
 fn run(seed: u64) -> u32 {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = Arc::new(Mutex::new(Disk::new(folder.path(), seed)));
+    let directory = tempfile::tempdir().unwrap();
+    let disk = Arc::new(Mutex::new(Disk::new(directory.path(), seed)));
     for opening in 0..OPENINGS {
-        let database = open(folder.path());
+        let database = open(directory.path());
         database.sync().unwrap();
         disk.lock().unwrap().synced(true);
         let watching = disk.clone();

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn what_is_on_a_disk_that_takes_no_writes_is_still_read() {
-    let (_guard, dir) = folder();
+    let (_guard, dir) = directory();
     let node = open(&dir);
     node.append(0, 1, Bytes::from_static(b"one"));
     node.answers.durable(0, 1);
@@ -31,7 +31,7 @@ fn what_is_on_a_disk_that_takes_no_writes_is_still_read() {
     wait(Asker::Shard(0), |feedback| matches!(feedback, Feedback::DiskFailed));
     node.close();
     // What sled could not write keeps its file open until the process ends.
-    let (_guard, again) = folder();
+    let (_guard, again) = directory();
     copy(&dir, &again);
     let node = open(&again);
     let (tables, records, next) = node.recover(0);

@@ -31,7 +31,7 @@ fn flushed_log_releases_its_space_and_accepts_writes_afterwards() {
     for (commit_log, records, bytes_max) in
         [(CommitLog::Sled, 5000, 40 << 20), (CommitLog::Files, 90, 8 << 20)]
     {
-        let (_guard, dir) = folder();
+        let (_guard, dir) = directory();
         let node = open_with_log(&dir, commit_log);
         write_records(&node, records, LOG_BYTES / records);
         node.flush(0, &[("k".to_owned(), noise(0, 1))], records);
@@ -47,7 +47,7 @@ fn flushed_log_releases_its_space_and_accepts_writes_afterwards() {
 #[test]
 fn unflushed_records_survive_reclaiming() {
     for commit_log in COMMIT_LOGS {
-        let (_guard, dir) = folder();
+        let (_guard, dir) = directory();
         let node = open_with_log(&dir, commit_log);
         write_records(&node, 2, 1 << 20);
         node.handle.reclaim_space();
@@ -63,7 +63,7 @@ fn unflushed_records_survive_reclaiming() {
 
 #[test]
 fn dropped_sstables_release_their_space() {
-    let (_guard, dir) = folder();
+    let (_guard, dir) = directory();
     let node = open(&dir);
     let segments = |count| node.trees().sled.segments(count);
     let state = noise(1, 1 << 20);

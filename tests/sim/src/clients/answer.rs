@@ -62,7 +62,7 @@ fn of_refusal(refusal: Refusal) -> Answer {
         | Refusal::NotServing
         | Refusal::StaleStep(_)
         | Refusal::FutureStep(_)
-        | Refusal::StaleRound(_) => Answer::Nothing(Failure::NotReady),
+        | Refusal::StaleGcGeneration(_) => Answer::Nothing(Failure::NotReady),
         Refusal::NotAllowed => Answer::Denied(Failure::NotAllowed),
         Refusal::TooOld => Answer::Denied(Failure::TooOld),
         Refusal::TooManySiblings => Answer::Denied(Failure::TooManySiblings),

@@ -379,7 +379,7 @@ impl Disk {
     }
 
     fn tell_all(&self, outcome: &mut Outcome) {
-        let lives = self.askers.iter().map(|(asker, life)| (*asker, *life));
+        let lives = self.askers.iter().map(|(asker, generation)| (*asker, *generation));
         outcome.answers.extend(lives.map(|origin| (origin, self.refusal(origin.0))));
     }
 

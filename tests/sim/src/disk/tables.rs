@@ -161,9 +161,9 @@ impl Disk {
         self.change_manifest(|manifest| manifest.replace(&removed, entries, clear_through))?;
         self.manifest.tell_dropped(&mut added);
         let place = FIRST_SHARD + shard as usize;
-        if let Some(life) = self.askers.get(&place) {
+        if let Some(generation) = self.askers.get(&place) {
             let told = Feedback::TablesReplaced { removed: removed.clone(), added };
-            outcome.answers.push(((place, *life), told));
+            outcome.answers.push(((place, *generation), told));
         }
         for table in removed {
             self.trees.drop_tree(TreeName::Table(table))?;
@@ -175,8 +175,8 @@ impl Disk {
     /// A shard is told that a table of a group can't be trusted.
     fn tell_damaged(&self, shard: u32, group: Group, outcome: &mut Outcome) {
         let place = FIRST_SHARD + shard as usize;
-        if let Some(life) = self.askers.get(&place) {
-            outcome.answers.push(((place, *life), Feedback::GroupDamaged { group }));
+        if let Some(generation) = self.askers.get(&place) {
+            outcome.answers.push(((place, *generation), Feedback::GroupDamaged { group }));
         }
     }
 

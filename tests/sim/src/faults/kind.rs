@@ -44,7 +44,7 @@ pub(crate) enum Kind {
     /// The link between the data centres becomes slow, until the replicas have converged over it.
     SlowLink,
     /// A folder is lost: the node starts with an empty one, and is refilled.
-    LostFolder,
+    LostDirectory,
     /// A folder is put back as it was some time ago.
     OldCopy,
     /// Bits flip in what is stored, or some of it becomes zero.
@@ -92,7 +92,7 @@ impl Kind {
             | Kind::BadTable
             | Kind::LossAtWrite
             | Kind::ClockJump
-            | Kind::LostFolder
+            | Kind::LostDirectory
             | Kind::OldCopy
             | Kind::FlippedBits
             | Kind::FullDisk
@@ -118,7 +118,7 @@ impl Kind {
             | Kind::BadBlocks
             | Kind::BadTable
             | Kind::LossAtWrite
-            | Kind::LostFolder
+            | Kind::LostDirectory
             | Kind::OldCopy
             | Kind::FlippedBits
             | Kind::FullDisk

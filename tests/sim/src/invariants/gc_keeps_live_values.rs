@@ -23,7 +23,7 @@ pub(crate) fn check(node: usize, erased: &KeyState, wall_ms: u64) -> Result<(), 
 mod tests {
     use super::*;
     use anser_model::state::{Seen, Write};
-    use anser_model::{Actor, Hlc, Life, NodeId, Rid};
+    use anser_model::{DotAuthor, Hlc, InstanceId, NodeId, RequestId};
 
     #[test]
     fn only_tombstones_and_expired_values_may_be_erased() {
@@ -35,9 +35,11 @@ mod tests {
         ] {
             let mut state = KeyState::default();
             for (seq, (body, expires)) in (1..).zip(versions) {
-                let rid = Rid { writer: 1, seq };
+                let rid = RequestId { writer: 1, seq };
                 let write = Write { rid, issued: Hlc(1), expires, body, seen: Seen::Nothing, retry: false };
-                state.mint(Actor { node: NodeId([1; 16]), life: Life(1) }, seq, &write).unwrap();
+                state
+                    .mint(DotAuthor { node: NodeId([1; 16]), instance: InstanceId(1) }, seq, &write)
+                    .unwrap();
             }
             assert_eq!(check(0, &state, 100).is_ok(), may_erase, "{state:?}");
         }

@@ -25,7 +25,7 @@ pub(crate) mod mints_settle_what_they_saw;
 pub(crate) mod new_replicas_know;
 pub(crate) mod nothing_from_nowhere;
 pub(crate) mod nothing_is_left_over;
-pub(crate) mod old_folders_are_known;
+pub(crate) mod old_directories_are_known;
 pub(crate) mod older_writes_go;
 pub(crate) mod one_record_a_step;
 pub(crate) mod one_writer_one_version;
@@ -36,8 +36,8 @@ pub(crate) mod open_mints_stay_open;
 pub(crate) mod queues_are_bounded;
 pub(crate) mod quorums_intersect;
 pub(crate) mod reads_see_acked_writes;
+pub(crate) mod rebuilt_copies_know;
 pub(crate) mod receipts_tell_the_truth;
-pub(crate) mod refilled_copies_know;
 pub(crate) mod removed_nodes_stay_out;
 pub(crate) mod replicas_agree;
 pub(crate) mod retries_make_no_sibling;
@@ -54,7 +54,7 @@ pub(crate) mod views_agree;
 pub(crate) mod voters_can_vote;
 
 use crate::truth::{Truth, Written};
-use anser_model::{Context, Rid};
+use anser_model::{Context, RequestId};
 use anser_proto::client::GetReply;
 
 /// What was true when a read began.
@@ -103,7 +103,7 @@ pub(crate) fn number_of(value: &[u8]) -> Option<usize> {
 }
 
 /// A request, for people.
-pub(crate) fn shown(rid: &Rid) -> String {
+pub(crate) fn shown(rid: &RequestId) -> String {
     format!("{:04x}:{}", rid.writer & 0xffff, rid.seq)
 }
 

@@ -2,11 +2,11 @@
 //! it asked crashed or its disk failed, never says of that write that nothing happened.
 
 use super::shown;
-use anser_model::Rid;
+use anser_model::RequestId;
 use anser_proto::client::{Failure, Outcome};
 
 /// Judges what it answers.
-pub(crate) fn check(rid: &Rid, outcome: &Outcome) -> Result<(), String> {
+pub(crate) fn check(rid: &RequestId, outcome: &Outcome) -> Result<(), String> {
     match outcome {
         Outcome::Failed(Failure::Unknown { .. })
         | Outcome::Put(_)

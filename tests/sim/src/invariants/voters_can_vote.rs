@@ -1,7 +1,7 @@
 //! A record gives a new vote only to a node of this cluster that has adopted a ring record.
 
 use crate::world::node::Node;
-use anser_model::Step;
+use anser_model::RingVersion;
 use anser_model::ring::Record;
 
 /// Checks the voters of `record` that `before` did not have.
@@ -10,7 +10,7 @@ pub(crate) fn check(before: &Record, record: &Record, nodes: &[Node]) -> Result<
         let flaw = match nodes.iter().find(|node| node.id() == voter.node) {
             None => "never joined",
             // The proposer cannot know about a directory that was lost during the election.
-            Some(node) if node.entry.member == *voter && node.step == Step(0) => "has no ring record",
+            Some(node) if node.entry.member == *voter && node.step == RingVersion(0) => "has no ring record",
             Some(_) => continue,
         };
         return Err(format!(

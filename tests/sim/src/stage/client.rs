@@ -4,7 +4,9 @@ use super::{Stage, Telling};
 use crate::schedule::MS;
 use crate::world::Job;
 use crate::world::node::true_wall_ms;
-use anser_model::{Body as Value, Hlc, Key, KeyspaceId, Level, NodeId, PartitionId, Rid, Step, minter_order};
+use anser_model::{
+    Body as Value, Hlc, Key, KeyspaceId, Level, NodeId, PartitionId, RequestId, RingVersion, minter_order,
+};
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, PutRequest};
 use anser_proto::frame::{self, LENGTH_BYTES};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
@@ -88,14 +90,14 @@ impl Stage {
         let player = &mut self.players[c];
         loop {
             player.seq += 1;
-            let rid = Rid { writer: player.writer, seq: player.seq };
+            let rid = RequestId { writer: player.writer, seq: player.seq };
             if minter_order(rid, &near).first() == Some(&wanted) {
                 break;
             }
         }
         player.writes += 1;
         player.clock = player.clock.tick(wall_ms);
-        let rid = Rid { writer: player.writer, seq: player.seq };
+        let rid = RequestId { writer: player.writer, seq: player.seq };
         let put = PutRequest {
             keyspace: found.keyspace,
             key,
@@ -138,8 +140,8 @@ impl Stage {
         let envelope = Envelope {
             from: Address { node: id, role: Role::Session, slot },
             to: Address { node: id, role: Role::Coordinator, slot: 0 },
-            op: OpId { life: slot, seq: self.players[c].asks },
-            step: Step(0),
+            op: OpId { generation: slot, seq: self.players[c].asks },
+            step: RingVersion(0),
             deadline: Tick(now + within_ms.unwrap_or(PATIENCE_MS) * MS),
             body: Body::Client(request),
         };

@@ -362,7 +362,7 @@ impl Stage {
                 (0..KEYS_MAX).for_each(|slot| self.copies[n].remember(slot));
                 self.take_turns(n, |_| true);
                 if named == ["folder=lost"] {
-                    self.world.lose_folder(n);
+                    self.world.lose_directory(n);
                     self.copies[n] = Copies::new(KEYS_MAX);
                 }
             }

@@ -4,7 +4,7 @@
 //! seen. Beside the versions of a state stands only what they do not say themselves.
 
 use crate::world::World;
-use anser_model::{Body as Value, Context, Dot, KeyState, Life, NodeId, Rid};
+use anser_model::{Body as Value, Context, Dot, InstanceId, KeyState, NodeId, RequestId};
 use std::collections::BTreeMap;
 
 /// Longest value that is written out.
@@ -16,8 +16,8 @@ pub(super) struct Names {
     /// The nodes' places in the world, in the order of their names: by data centre, then by identity.
     order: Vec<usize>,
     ids: Vec<NodeId>,
-    lives: BTreeMap<usize, Vec<Life>>,
-    requests: BTreeMap<Rid, String>,
+    lives: BTreeMap<usize, Vec<InstanceId>>,
+    requests: BTreeMap<RequestId, String>,
     hashes: BTreeMap<u64, String>,
     tokens: Vec<String>,
     digests: BTreeMap<u64, String>,
@@ -61,13 +61,13 @@ impl Names {
     }
 
     /// Gives a request its name.
-    pub fn christen(&mut self, rid: Rid, name: String) {
+    pub fn christen(&mut self, rid: RequestId, name: String) {
         self.hashes.insert(rid.hash64(), name.clone());
         self.requests.insert(rid, name);
     }
 
     /// A request's name.
-    pub fn request(&self, rid: &Rid) -> String {
+    pub fn request(&self, rid: &RequestId) -> String {
         self.requests.get(rid).cloned().unwrap_or_else(|| "?".into())
     }
 
@@ -92,11 +92,11 @@ impl Names {
         self.digests.get(&digest).cloned().unwrap_or_else(|| "?".into())
     }
 
-    fn actor(&mut self, id: &NodeId, life: Life) -> String {
+    fn actor(&mut self, id: &NodeId, instance: InstanceId) -> String {
         let place = self.place_of(id).unwrap_or(usize::MAX);
         let lives = self.lives.entry(place).or_default();
-        let number = lives.iter().position(|known| *known == life).unwrap_or_else(|| {
-            lives.push(life);
+        let number = lives.iter().position(|known| *known == instance).unwrap_or_else(|| {
+            lives.push(instance);
             lives.len() - 1
         });
         let letter = char::from(b'a' + u8::try_from(number % 26).unwrap_or(0));
@@ -104,7 +104,7 @@ impl Names {
     }
 
     fn dot(&mut self, dot: &Dot) -> String {
-        format!("{}:{}", self.actor(&dot.actor.node, dot.actor.life), dot.counter)
+        format!("{}:{}", self.actor(&dot.actor.node, dot.actor.instance), dot.counter)
     }
 
     /// A key's state; of one that can't be read, that.

@@ -3,7 +3,7 @@
 use super::names::{Names, text, value};
 use crate::disk::FIRST_SHARD;
 use crate::world::node::{COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SYNCER};
-use anser_machine::{DiskRequest, Fact, Feedback, FolderTrust, Inputs, SlotName};
+use anser_machine::{DirectoryTrust, DiskRequest, Fact, Feedback, Inputs, SlotName};
 use anser_proto::client::{ClientReply, ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::gossip::{Gossip, Rumour};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest, Want};
@@ -124,11 +124,13 @@ impl Names {
             Body::Sync(SyncRequest::CompareRoots { roots }) => format!("of {} trees", roots.len()),
             Body::Sync(SyncRequest::CatchUp { with, .. }) => format!("with {}", self.id(with)),
             Body::Sync(
-                SyncRequest::Fence { round, .. }
-                | SyncRequest::BeginAnew { round, .. }
-                | SyncRequest::Forget { round },
+                SyncRequest::Fence { gc_generation, .. }
+                | SyncRequest::BeginAnew { gc_generation, .. }
+                | SyncRequest::Forget { gc_generation },
             )
-            | Body::Synced(SyncReply::Fenced { round, .. }) => format!("in round {}", round.0),
+            | Body::Synced(SyncReply::Fenced { gc_generation, .. }) => {
+                format!("in round {}", gc_generation.0)
+            }
             Body::Sync(SyncRequest::Hold { .. }) => "what was deleted".into(),
             Body::Sync(SyncRequest::DropHinted { trees }) => format!("{} trees", trees.len()),
             Body::Synced(SyncReply::Held { keys, .. } | SyncReply::Forgotten { keys }) => {
@@ -355,12 +357,12 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         Fact::RingAdopted(record) => Some(format!("is at step {}", record.step.0)),
         Fact::ShardChanged { shard, serving: true } => Some(format!("shard {shard} answers")),
         Fact::ShardChanged { shard, serving: false } => Some(format!("shard {shard} does not answer yet")),
-        Fact::FolderJudged(FolderTrust::Sound) => Some("trusts its folder".to_owned()),
-        Fact::FolderJudged(FolderTrust::Old { replaceable }) => Some(match replaceable {
+        Fact::DirectoryJudged(DirectoryTrust::Sound) => Some("trusts its folder".to_owned()),
+        Fact::DirectoryJudged(DirectoryTrust::Old { replaceable }) => Some(match replaceable {
             true => "has an old copy of its folder, which is to be set aside".to_owned(),
             false => "has an old copy of its folder".to_owned(),
         }),
-        Fact::FolderJudged(FolderTrust::Removed) => Some("knows that it was removed".to_owned()),
+        Fact::DirectoryJudged(DirectoryTrust::Removed) => Some("knows that it was removed".to_owned()),
         Fact::ClusterSpeaks(version) => Some(format!("knows that all members speak version {version}")),
         Fact::RoomChanged(room) => Some(format!("has room on its disk: {:?}", room.level)),
         Fact::CopiesChanged { shard, copies } if !copies.joining.is_empty() => {

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 impl Truth {
     /// The nodes that are no replicas of a key, and have had a write where it counts.
-    pub fn stand_ins(&self, slot: usize, write: usize) -> Vec<usize> {
+    pub fn fallbacks(&self, slot: usize, write: usize) -> Vec<usize> {
         self.others(slot).filter(|node| self.has_had(*node, slot, write)).collect()
     }
 

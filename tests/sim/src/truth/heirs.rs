@@ -1,7 +1,7 @@
 //! What superseded what: by taking it off a copy, by a token that had seen it, or by its age.
 
 use super::Truth;
-use anser_model::Rid;
+use anser_model::RequestId;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
@@ -43,7 +43,7 @@ impl Truth {
     }
 
     /// Whether a request settled a write itself.
-    pub fn is_heir(&self, rid: &Rid, write: usize) -> bool {
+    pub fn is_heir(&self, rid: &RequestId, write: usize) -> bool {
         self.write_of(rid).is_some_and(|heir| self.settlers(write).any(|settler| settler == heir))
     }
 }

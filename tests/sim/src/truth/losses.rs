@@ -1,6 +1,6 @@
 //! What copies lose, and what that does to promises that rested on them.
 
-use super::{Fate, Folder, Stored, Truth};
+use super::{Directory, Fate, Stored, Truth};
 use anser_machine::Lsn;
 use anser_model::{KeyState, PartitionId};
 use bytes::Bytes;
@@ -74,7 +74,7 @@ impl Truth {
     }
 
     /// A node's folder is gone.
-    pub fn lose_folder(&mut self, node: usize) {
+    pub fn lose_directory(&mut self, node: usize) {
         self.copies[node].lose_all();
         self.lose_all_aside(node, false);
         for slot in 0..self.slots.len() {
@@ -103,7 +103,7 @@ impl Truth {
 
     /// A node's partition says that it is refilled. Gives the writes that it had acknowledged with a majority, and does not
     /// know.
-    pub fn refilled(&mut self, node: usize, partition: PartitionId) -> Vec<usize> {
+    pub fn rebuilt(&mut self, node: usize, partition: PartitionId) -> Vec<usize> {
         self.lost[node].remove(&partition);
         let mut unknown = Vec::new();
         for slot in 0..self.slots.len() {
@@ -126,7 +126,7 @@ impl Truth {
     pub fn answers_without(&self, node: usize, write: usize) -> bool {
         let slot = self.writes[write].slot;
         let is_lost = self.lost[node].contains_key(&self.slots[slot].partition());
-        let answers = !is_lost && self.folders[node] != Folder::Old;
+        let answers = !is_lost && self.directories[node] != Directory::Old;
         answers && !self.knows_of(self.copies[node].durable(slot), write)
     }
 

@@ -18,8 +18,8 @@ use anser_model::level::Site;
 use anser_model::ring::{Blind, Durability, QuorumKind, Record};
 use anser_model::state::Stamp;
 use anser_model::{
-    Actor as Minter, Context, Dot, Hlc, Key, KeyState, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId,
-    Rid, Step,
+    Context, Dot, DotAuthor as Minter, Hlc, Key, KeyState, KeyspaceId, KeyspaceName, Level, NodeId,
+    PartitionId, RequestId, RingVersion,
 };
 use anser_storage::StoreKey;
 use bytes::Bytes;
@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 /// What is to be expected of the folder that a node was founded with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Folder {
+pub(crate) enum Directory {
     /// It has all that was synced.
     Whole,
     /// Something in it is not what was written, noticed or not.
@@ -60,7 +60,7 @@ pub(crate) enum Fate {
 /// One write of a client.
 #[derive(Debug)]
 pub(crate) struct Written {
-    pub rid: Rid,
+    pub rid: RequestId,
     /// The request id as tokens name it.
     pub hash: u64,
     pub slot: usize,
@@ -109,8 +109,8 @@ pub(crate) struct Slot {
     /// How many there were before they changed last.
     pub before: usize,
     /// The step since which these do, and the one since which those did.
-    pub moved: Step,
-    pub moved_before: Step,
+    pub moved: RingVersion,
+    pub moved_before: RingVersion,
     pub strict: bool,
     /// Whether it is acknowledged and shown from memory.
     pub interval: bool,
@@ -156,13 +156,13 @@ pub(crate) struct Truth {
     /// Whether no node's clock was ever further off than nodes allow for.
     pub clocks_agree: bool,
     pub dots: HashMap<Dot, usize>,
-    by_rid: HashMap<Rid, usize>,
+    by_rid: HashMap<RequestId, usize>,
     by_hash: HashMap<u64, usize>,
     by_store_key: HashMap<Bytes, usize>,
     /// What each node's copies hold. Of a folder that is gone: what it held.
     pub copies: Vec<Copies>,
     /// What became of each node's folder.
-    pub folders: Vec<Folder>,
+    pub directories: Vec<Directory>,
     /// Each node's partitions that lost what they held, and are not refilled yet.
     pub lost: Vec<BTreeMap<PartitionId, Loss>>,
 }
@@ -264,7 +264,7 @@ impl Truth {
             ids,
             rings: Rings::default(),
             copies: (0..nodes).map(|_| Copies::new(slots.len())).collect(),
-            folders: vec![Folder::Whole; nodes],
+            directories: vec![Directory::Whole; nodes],
             lost: vec![BTreeMap::new(); nodes],
             slots,
             writes: Vec::new(),
@@ -296,7 +296,7 @@ impl Truth {
     pub fn whole_replicas(&self, slot: usize) -> impl Iterator<Item = usize> + '_ {
         let partition = self.slots[slot].partition();
         let whole = move |node: &usize| {
-            self.folders[*node] == Folder::Whole && !self.lost[*node].contains_key(&partition)
+            self.directories[*node] == Directory::Whole && !self.lost[*node].contains_key(&partition)
         };
         self.slots[slot].nodes.iter().copied().filter(whole)
     }
@@ -310,7 +310,7 @@ impl Truth {
         };
         let is_short = |slot: &Slot| slot.nodes.len() < at_first(slot);
         !self.slots.iter().any(is_short)
-            && self.folders.iter().all(|folder| *folder == Folder::Whole)
+            && self.directories.iter().all(|directory| *directory == Directory::Whole)
             && self.lost.iter().all(BTreeMap::is_empty)
     }
 
@@ -333,12 +333,12 @@ impl Truth {
     }
 
     /// Whether a receipt may name this step.
-    pub fn has_step(&self, step: Step) -> bool {
+    pub fn has_step(&self, step: RingVersion) -> bool {
         step >= self.record.step && self.rings.newest().is_some_and(|newest| step <= newest.step)
     }
 
     /// The write of a request.
-    pub fn write_of(&self, rid: &Rid) -> Option<usize> {
+    pub fn write_of(&self, rid: &RequestId) -> Option<usize> {
         self.by_rid.get(rid).copied()
     }
 
@@ -348,7 +348,14 @@ impl Truth {
     }
 
     /// A client begins a write, having seen these.
-    pub fn begin(&mut self, rid: Rid, slot: usize, issued: Hlc, is_delete: bool, seen: Vec<usize>) -> usize {
+    pub fn begin(
+        &mut self,
+        rid: RequestId,
+        slot: usize,
+        issued: Hlc,
+        is_delete: bool,
+        seen: Vec<usize>,
+    ) -> usize {
         let number = self.writes.len();
         for write in seen {
             self.writes[write].seen_by.push(number);

@@ -3,7 +3,7 @@
 use super::{Fate, Truth};
 use anser_model::level::Site;
 use anser_model::ring::Record;
-use anser_model::{Level, Need, NodeId, Step};
+use anser_model::{Level, Need, NodeId, RingVersion};
 
 /// On how many replicas a write rests for certain.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ fn is_of(row: &[Site], nodes: &[NodeId]) -> bool {
 
 impl Truth {
     /// A key's row at a step, and behind it the row to come, if a copy moved.
-    pub fn rows_at(&self, slot: usize, step: Step) -> Vec<Vec<Site>> {
+    pub fn rows_at(&self, slot: usize, step: RingVersion) -> Vec<Vec<Site>> {
         let known = &self.slots[slot];
         let record: &Record = self.rings.at(step).unwrap_or(&self.record);
         let keyspace = record.keyspace_by_id(known.keyspace);
@@ -36,7 +36,14 @@ impl Truth {
     }
 
     /// What a put promises that met a level at a step, where so many stood in for replicas, and `held` replicas hold it.
-    pub fn promise(&self, slot: usize, level: Level, step: Step, fallbacks: usize, held: usize) -> Promise {
+    pub fn promise(
+        &self,
+        slot: usize,
+        level: Level,
+        step: RingVersion,
+        fallbacks: usize,
+        held: usize,
+    ) -> Promise {
         let rows = self.rows_at(slot, step);
         let known = &self.slots[slot];
         let needed = |row: &Vec<Site>| least(level, row).unwrap_or(0).saturating_sub(fallbacks);

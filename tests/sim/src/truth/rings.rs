@@ -1,6 +1,6 @@
 //! The ring's records, as they were decided, and what operators were told of their changes.
 
-use anser_model::Step;
+use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeId, Record};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ const LISTED_CHANGES_MAX: usize = 64;
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Rings {
-    decided: BTreeMap<Step, Arc<Record>>,
+    decided: BTreeMap<RingVersion, Arc<Record>>,
     /// Changes of which an operator was told that they were not made, and never will be.
     unmade: BTreeSet<ChangeId>,
     /// How many changes were asked for.
@@ -32,7 +32,7 @@ impl Rings {
     }
 
     /// The record of a step.
-    pub fn at(&self, step: Step) -> Option<&Record> {
+    pub fn at(&self, step: RingVersion) -> Option<&Record> {
         self.decided.get(&step).map(|record| &**record)
     }
 

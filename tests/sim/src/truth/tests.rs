@@ -11,7 +11,7 @@ fn what_is_lost_while_its_acknowledgement_is_on_the_way_is_a_promise_of_majoriti
     let slot = truth.slots.iter().position(|slot| !slot.interval).expect("most are not");
     let nodes = truth.slots[slot].nodes.clone();
     for needed in 1..=nodes.len() {
-        let rid = Rid { writer: 1, seq: needed as u64 };
+        let rid = RequestId { writer: 1, seq: needed as u64 };
         let write = truth.begin(rid, slot, Hlc::from_ms(1), false, Vec::new());
         // No copy knows it any more.
         truth.acknowledge(write, Promise { needed, to_come: None }, 1, nodes[..needed].to_vec());

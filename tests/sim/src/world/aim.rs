@@ -100,7 +100,7 @@ impl World {
             self.faults.aim = None;
         }
         let group = group_of(slot.partition());
-        self.settle_folders();
+        self.settle_directories();
         // Who would hear of it later might lose what another has lost by then.
         let hears_late = self.nodes[n].paused || self.nodes[n].grey_us > 0;
         if !hits || is_late || hears_late || self.faults.over || !self.truth.may_lose_any() {
@@ -110,8 +110,8 @@ impl World {
         let at = self.now();
         self.journal.line(at, || format!("node {n} is to lose key {} at a write", shot.slot));
         let actor = FIRST_SHARD + shard as usize;
-        let life = self.nodes[n].cells[actor].life;
-        self.post(n, actor, Mail::Feedback(life, Box::new(Feedback::GroupDamaged { group })));
+        let generation = self.nodes[n].cells[actor].generation;
+        self.post(n, actor, Mail::Feedback(generation, Box::new(Feedback::GroupDamaged { group })));
         self.undo_after(SECOND, Undo::Restart(n));
     }
 }

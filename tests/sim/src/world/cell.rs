@@ -7,7 +7,7 @@ use anser_coordinator::Coordinator;
 use anser_hints::HintStore;
 use anser_machine::{Event, Fact, Facts, Feedback, Machine};
 use anser_membership::Membership;
-use anser_model::Step;
+use anser_model::RingVersion;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Tick};
 use anser_replica::Replica;
@@ -66,7 +66,7 @@ pub(crate) enum Mail {
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
     to: Address,
-    step: Step,
+    step: RingVersion,
     deadline: Tick,
     copies: usize,
 }
@@ -78,7 +78,7 @@ pub(crate) struct Cell {
     pub actor: Option<Actor>,
     /// Its machine's twin, if there are to be some.
     pub twin: Option<Twin>,
-    pub life: u32,
+    pub generation: u32,
     /// When its timer goes off, in virtual time.
     pub wake: Option<u64>,
     /// How much is in its mailbox.

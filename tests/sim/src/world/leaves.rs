@@ -5,7 +5,7 @@ use super::cell::Actor;
 use super::node::SHARDS;
 use crate::disk::FIRST_SHARD;
 use crate::invariants::leaves_are_of_the_data::{check, check_roots};
-use crate::truth::Folder;
+use crate::truth::Directory;
 use crate::verdicts::Invariant;
 use anser_model::merkle::{Fingerprint, Tally, Tree, TreeId};
 use anser_model::ring::Within;
@@ -34,7 +34,7 @@ impl World {
 
     /// A shard's copies serve: their trees are those of what they hold. Those that are being refilled are judged later.
     pub(super) fn see_leaves(&mut self, n: usize, shard: u32) {
-        if self.truth.folders[n] != Folder::Whole {
+        if self.truth.directories[n] != Directory::Whole {
             return;
         }
         for id in self.trees().into_iter().filter(|id| u32::from(id.partition.0) % SHARDS == shard) {

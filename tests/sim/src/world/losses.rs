@@ -7,13 +7,13 @@ use crate::coverage::Situation;
 use crate::dice::Dice;
 use crate::disk::{Disk, FIRST_SHARD};
 use crate::invariants::incarnations_grow::Said;
-use crate::invariants::{joining_copies_are_silent, refilled_copies_know};
+use crate::invariants::{joining_copies_are_silent, rebuilt_copies_know};
 use crate::schedule::{MS, SECOND};
-use crate::truth::{Folder, Loss};
+use crate::truth::{Directory, Loss};
 use crate::verdicts::Invariant;
 use crate::world::{Job, SYNC_US};
 use anser_machine::{CopiesSummary, Fact};
-use anser_model::{FolderId, PartitionId, Step};
+use anser_model::{DirectoryId, PartitionId, RingVersion};
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope, Role};
 use anser_storage::{StoreKey, group_of};
@@ -27,15 +27,15 @@ const SEEDS_US: u64 = SECOND;
 
 impl World {
     /// A node gets an empty folder in place of its own, as of the next start: it takes its seat with it, and is refilled.
-    pub fn lose_folder(&mut self, n: usize) {
-        self.truth.lose_folder(n);
-        self.truth.folders[n] = Folder::Whole;
+    pub fn lose_directory(&mut self, n: usize) {
+        self.truth.lose_directory(n);
+        self.truth.directories[n] = Directory::Whole;
         let seed = self.nodes[n].dice.u64();
         let node = &mut self.nodes[n];
-        node.entry.member.folder = FolderId(node.dice.u128().to_le_bytes());
+        node.entry.member.directory = DirectoryId(node.dice.u128().to_le_bytes());
         node.disk = Disk::create(Dice::new(seed, "disk"), node.disk.health);
         node.put_back = false;
-        (node.step_said, node.step, node.said) = (Step(0), Step(0), Said::default());
+        (node.step_said, node.step, node.said) = (RingVersion(0), RingVersion(0), Said::default());
         self.journal.line(self.schedule.now(), || format!("node {n} has an empty folder"));
     }
 
@@ -110,13 +110,13 @@ impl World {
             }
         }
         let of_shard = |partition: &PartitionId| u32::from(partition.0) % SHARDS == shard;
-        let refilled: Vec<PartitionId> = self.truth.lost[n]
+        let rebuilt: Vec<PartitionId> = self.truth.lost[n]
             .keys()
             .copied()
             .filter(|partition| of_shard(partition) && !copies.joining.contains(partition))
             .collect();
-        for partition in refilled {
-            self.see_refilled(n, partition);
+        for partition in rebuilt {
+            self.see_rebuilt(n, partition);
         }
     }
 
@@ -164,13 +164,13 @@ impl World {
         }
     }
 
-    fn see_refilled(&mut self, n: usize, partition: PartitionId) {
+    fn see_rebuilt(&mut self, n: usize, partition: PartitionId) {
         let at = self.now();
         self.journal.line(at, || format!("node {n} has refilled partition {}", partition.0));
-        self.coverage.sometimes(Situation::Refilled);
-        let unknown = self.truth.refilled(n, partition);
-        let result = refilled_copies_know::check(&self.truth, &unknown);
-        self.judge(Invariant::RefilledCopiesKnow, result);
+        self.coverage.sometimes(Situation::Rebuilt);
+        let unknown = self.truth.rebuilt(n, partition);
+        let result = rebuilt_copies_know::check(&self.truth, &unknown);
+        self.judge(Invariant::RebuiltCopiesKnow, result);
     }
 
     /// A shard's cell of copies is being saved, or is.
@@ -197,7 +197,7 @@ impl World {
                 && let Body::Replicated(ReplicaReply::Durable | ReplicaReply::DurableAll { .. }) =
                     envelope.body
             {
-                self.coverage.sometimes(Situation::WriteAtRefill);
+                self.coverage.sometimes(Situation::WriteAtRebuild);
             }
             let result = joining_copies_are_silent::check(envelope);
             self.judge(Invariant::JoiningCopiesAreSilent, result);
@@ -205,25 +205,26 @@ impl World {
     }
 
     /// What was damaged may be whole by now: all of it was dropped, and what was lost by that is refilled.
-    pub fn settle_folders(&mut self) {
+    pub fn settle_directories(&mut self) {
         let now = self.now();
         for n in 0..self.nodes.len() {
             let node = &self.nodes[n];
             let sound =
                 now >= node.unsound_until && !node.disk.has_damage() && node.disk.health.bad_blocks == 0;
-            if self.truth.folders[n] == Folder::Damaged && sound && node.up && node.disk.takes_writes() {
-                self.truth.folders[n] = Folder::Whole;
+            if self.truth.directories[n] == Directory::Damaged && sound && node.up && node.disk.takes_writes()
+            {
+                self.truth.directories[n] = Directory::Whole;
             }
         }
     }
 
     /// Whether a process ends while some of its copies are being refilled.
-    pub(super) fn is_refilling(&self, n: usize) -> bool {
+    pub(super) fn is_rebuilding(&self, n: usize) -> bool {
         self.nodes[n].up && !self.truth.lost[n].is_empty()
     }
 
     /// The copies that don't answer, for people.
-    pub fn not_refilled(&self) -> String {
+    pub fn not_rebuilt(&self) -> String {
         let said = |n: usize| {
             let joining = self.nodes[n].copies.iter().map(|(shard, copies)| (*shard, &copies.joining));
             format!("node {n} says {:?}, lost {:?}", joining.collect::<Vec<_>>(), self.truth.lost[n].keys())
@@ -232,7 +233,7 @@ impl World {
     }
 
     /// Whether all copies of all nodes answer.
-    pub fn all_are_refilled(&self) -> bool {
+    pub fn all_are_rebuilt(&self) -> bool {
         let full = |n: usize| {
             let copies = &self.nodes[n].copies;
             let answers = |copies: &Arc<CopiesSummary>| copies.joining.is_empty() && copies.gone.is_empty();

@@ -4,7 +4,7 @@ use super::World;
 use super::node::COORDINATOR;
 use crate::invariants::open_mints_stay_open;
 use crate::verdicts::Invariant;
-use anser_model::Rid;
+use anser_model::RequestId;
 use anser_proto::client::{ClientReply, ClientRequest};
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role};
@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub(super) struct Mints {
     /// Who was asked, in which operations.
-    asked: BTreeMap<(usize, Rid), Vec<(OpId, Address)>>,
+    asked: BTreeMap<(usize, RequestId), Vec<(OpId, Address)>>,
     /// Writes of which nobody can say whether they were minted, until their client is answered.
-    open: BTreeSet<(usize, Rid)>,
+    open: BTreeSet<(usize, RequestId)>,
 }
 
 impl World {

@@ -12,7 +12,7 @@ use anser_hints::HintStore;
 use anser_machine::{CopiesSummary, Now, Peers};
 use anser_membership::{Membership, Probing};
 use anser_model::ring::{Record, RosterEntry};
-use anser_model::{Actor as Minter, Dot, Life, NodeId, Step};
+use anser_model::{Dot, DotAuthor as Minter, InstanceId, NodeId, RingVersion};
 use anser_proto::{Tick, Version};
 use anser_replica::{Limits, Replica, ReplicaConfig};
 use anser_storage::LOG_PER_MEMTABLE;
@@ -105,7 +105,7 @@ pub(crate) struct Node {
     /// What came while it was paused.
     pub held: Vec<Job>,
     pub cells: Vec<Cell>,
-    pub lives: Vec<Life>,
+    pub lives: Vec<InstanceId>,
     pub disk: Disk,
     /// Microseconds that each event takes longer.
     pub grey_us: u64,
@@ -128,9 +128,9 @@ pub(crate) struct Node {
     pub unsound_until: u64,
     /// Whether its folder is an old copy.
     pub put_back: bool,
-    pub step_said: Step,
+    pub step_said: RingVersion,
     /// The step that it adopted last.
-    pub step: Step,
+    pub step: RingVersion,
     pub said: Said,
     /// The newest version that its build speaks.
     pub speaks: Version,
@@ -170,8 +170,8 @@ impl Node {
             unwritten: Vec::new(),
             unsound_until: 0,
             put_back: false,
-            step_said: Step(0),
-            step: Step(0),
+            step_said: RingVersion(0),
+            step: RingVersion(0),
             said: Said::default(),
             speaks: Version::NEWEST,
             met: BTreeMap::new(),
@@ -205,10 +205,10 @@ impl Node {
         self.saves = vec![Saves::default(); SHARDS as usize];
         self.unwritten = vec![Unwritten::default(); SHARDS as usize];
         self.last_local = at;
-        self.lives = vec![Life(0); SHARDS as usize];
+        self.lives = vec![InstanceId(0); SHARDS as usize];
         self.cells = (0..ACTORS).map(|_| Cell::default()).collect();
         for cell in &mut self.cells {
-            cell.life = self.dice.u64() as u32;
+            cell.generation = self.dice.u64() as u32;
         }
     }
 
@@ -239,7 +239,7 @@ impl Node {
 
     /// Builds the machine of one of its actors.
     pub fn build(&mut self, actor: usize) -> Actor {
-        let (member, life) = (self.entry.member, self.cells[actor].life);
+        let (member, generation) = (self.entry.member, self.cells[actor].generation);
         match actor {
             MEMBERSHIP => Actor::Membership(Box::new(Membership::new(anser_membership::Config {
                 member,
@@ -252,7 +252,7 @@ impl Node {
                 cluster_name: "sim".to_owned(),
                 probing: Probing::default(),
                 replace_after_ms: self.bounds.replace_after_ms,
-                life,
+                generation,
                 random_seed: self.draw_seed(),
                 speaks: self.speaks,
                 cluster_speaks: self.disk.left_to(),
@@ -261,7 +261,7 @@ impl Node {
                 let usual = anser_coordinator::Config::new(
                     member.node,
                     self.entry.dc.clone(),
-                    life,
+                    generation,
                     self.draw_seed(),
                 );
                 let config = anser_coordinator::Config { inflight_max: self.bounds.inflight, ..usual };
@@ -271,18 +271,18 @@ impl Node {
             SYNCER => {
                 let config =
                     SyncerConfig { me: member.node, shards: SHARDS, forgetting: self.bounds.forgetting };
-                Actor::Syncer(Box::new(Syncer::new(config, life)))
+                Actor::Syncer(Box::new(Syncer::new(config, generation)))
             }
-            HINTS => Actor::Hints(Box::new(HintStore::new(member.node, life))),
+            HINTS => Actor::Hints(Box::new(HintStore::new(member.node, generation))),
             shard => {
                 let shard = shard - FIRST_SHARD;
-                self.lives[shard] = Life(self.dice.u64());
+                self.lives[shard] = InstanceId(self.dice.u64());
                 Actor::Replica(Box::new(Replica::new(ReplicaConfig {
                     member,
                     shard: u32::try_from(shard).expect("few shards"),
                     shards: SHARDS,
-                    life,
-                    copy_life: self.lives[shard],
+                    generation,
+                    instance_id: self.lives[shard],
                     limits: self.bounds.replica,
                 })))
             }
@@ -291,7 +291,7 @@ impl Node {
 
     /// Whether a dot was minted by a shard's present copy.
     pub fn minted(&self, shard: usize, dot: &Dot) -> bool {
-        dot.actor == Minter { node: self.id(), life: self.lives[shard] }
+        dot.actor == Minter { node: self.id(), instance: self.lives[shard] }
     }
 }
 

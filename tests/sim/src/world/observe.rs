@@ -96,7 +96,7 @@ impl World {
         }
         if self.truth.writes[mint.write].dots.len() > 1 {
             self.coverage.sometimes(Situation::MintedTwice);
-            let heirs = |live: &(anser_model::Rid, _)| self.truth.is_heir(&live.0, mint.write);
+            let heirs = |live: &(anser_model::RequestId, _)| self.truth.is_heir(&live.0, mint.write);
             if before.live().iter().any(heirs) {
                 self.coverage.sometimes(Situation::ForgottenRetry);
             }
@@ -295,7 +295,7 @@ impl World {
                 }
             }
             Fact::CopiesChanged { shard, copies } => self.follow_copies(n, *shard, copies),
-            Fact::FolderJudged(trust) => self.follow_folder(n, *trust),
+            Fact::DirectoryJudged(trust) => self.follow_directory(n, *trust),
             Fact::ClusterSpeaks(version) => self.see_conclusion(n, *version),
             Fact::ClocksCompared(clocks) => self.correct_clock_of(n, clocks),
             Fact::RingAdopted(record) => {
@@ -360,7 +360,7 @@ impl World {
         if actor == COORDINATOR {
             self.see_coordinator(n, envelope);
         }
-        if envelope.op.life == STRAY_LIFE {
+        if envelope.op.generation == STRAY_LIFE {
             self.judge(Invariant::StraysAreRefused, strays_are_refused::check(envelope));
         }
         if self.nodes[n].cells[actor].disk_failed && envelope.from.role == Role::Replica {

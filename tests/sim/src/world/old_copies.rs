@@ -4,14 +4,14 @@ use super::cell::Actor;
 use super::node::{MEMBERSHIP, Node};
 use super::{Job, World};
 use crate::coverage::Situation;
-use crate::disk::Backup as FolderBackup;
+use crate::disk::Backup as DirectoryBackup;
 use crate::invariants::incarnations_grow::Said;
-use crate::invariants::{old_folders_are_known, removed_nodes_stay_out};
+use crate::invariants::{old_directories_are_known, removed_nodes_stay_out};
 use crate::schedule::MS;
-use crate::truth::{Backup, Folder};
+use crate::truth::{Backup, Directory};
 use crate::verdicts::Invariant;
-use anser_machine::FolderTrust;
-use anser_model::Step;
+use anser_machine::DirectoryTrust;
+use anser_model::RingVersion;
 use anser_proto::{Envelope, Role};
 
 /// How often it is tried to put a copy back: others may not remember yet that the folder went on since.
@@ -21,7 +21,7 @@ const TRY_AGAIN_US: u64 = 500 * MS;
 /// A copy of a node's folder.
 #[derive(Debug)]
 pub(crate) struct OldCopy {
-    pub folder: FolderBackup,
+    pub directory: DirectoryBackup,
     pub backup: Backup,
     /// So many records were in its logs, synced or not.
     pub records: u64,
@@ -37,27 +37,27 @@ impl World {
                 let job = Job::PutBack { node: n, backup: copy, tries: tries + 1 };
                 self.schedule.after(TRY_AGAIN_US, job);
             } else {
-                self.truth.folders[n] = Folder::Whole;
+                self.truth.directories[n] = Directory::Whole;
             }
             return;
         }
         self.journal.line(at, || format!("node {n}: an old copy of its folder is put back"));
         self.kill(n, true);
-        self.nodes[n].disk.put_back(copy.folder);
+        self.nodes[n].disk.put_back(copy.directory);
         self.truth.copies[n].restore(&copy.backup);
         // That it says an incarnation again is refuted by those who know a higher one.
         self.nodes[n].said = Said::default();
-        self.nodes[n].step_said = Step(0);
+        self.nodes[n].step_said = RingVersion(0);
         self.nodes[n].put_back = true;
-        self.truth.folders[n] = Folder::Old;
+        self.truth.directories[n] = Directory::Old;
         self.start_after(n, 50 * MS);
     }
 
     fn all_remember_more(&self, n: usize, records: u64) -> bool {
-        let (id, folder) = (self.nodes[n].id(), self.nodes[n].entry.member.folder);
+        let (id, directory) = (self.nodes[n].id(), self.nodes[n].entry.member.directory);
         let remembers = |node: &Node| match node.cells.get(MEMBERSHIP).and_then(|cell| cell.actor.as_ref()) {
             Some(Actor::Membership(machine)) => {
-                machine.remembers(&id).is_some_and(|(of, held)| of == folder && held > records)
+                machine.remembers(&id).is_some_and(|(of, held)| of == directory && held > records)
             }
             _ => false,
         };
@@ -65,17 +65,17 @@ impl World {
     }
 
     /// A node's verdict on its own folder.
-    pub(super) fn follow_folder(&mut self, n: usize, trust: FolderTrust) {
+    pub(super) fn follow_directory(&mut self, n: usize, trust: DirectoryTrust) {
         let at = self.now();
         self.journal.line(at, || format!("node {n} judges its folder: {trust:?}"));
-        let result = old_folders_are_known::check_trust(self.nodes[n].put_back, trust);
-        self.judge(Invariant::OldFoldersAreKnown, result);
-        if trust == FolderTrust::Removed {
+        let result = old_directories_are_known::check_trust(self.nodes[n].put_back, trust);
+        self.judge(Invariant::OldDirectoriesAreKnown, result);
+        if trust == DirectoryTrust::Removed {
             self.coverage.sometimes(Situation::NodeRemoved);
             let result = removed_nodes_stay_out::check_told(&self.truth.rows, &self.nodes[n].id());
             self.judge(Invariant::RemovedNodesStayOut, result);
         }
-        if let FolderTrust::Old { replaceable: true } = trust {
+        if let DirectoryTrust::Old { replaceable: true } = trust {
             self.schedule.after(MS, Job::SetAside { node: n, boot: self.nodes[n].boot });
         }
     }
@@ -85,17 +85,17 @@ impl World {
         if !self.nodes[n].up || self.nodes[n].boot != boot {
             return;
         }
-        self.coverage.sometimes(Situation::OldFolderKnown);
+        self.coverage.sometimes(Situation::OldDirectoryKnown);
         self.kill(n, false);
-        self.lose_folder(n);
+        self.lose_directory(n);
         self.start_after(n, 50 * MS);
     }
 
     /// A copy in an old folder says something.
     pub(super) fn see_old_said(&mut self, n: usize, envelope: &Envelope) {
         if self.nodes[n].put_back && envelope.from.role == Role::Replica {
-            let result = old_folders_are_known::check_said(envelope);
-            self.judge(Invariant::OldFoldersAreKnown, result);
+            let result = old_directories_are_known::check_said(envelope);
+            self.judge(Invariant::OldDirectoriesAreKnown, result);
         }
     }
 }

@@ -12,7 +12,7 @@ use anser_model::ring::{
     Blocker, Change, ChangeId, Compression, MemberChange, MemberChanges, MemberState, Properties, QuorumKind,
     Replicas, RosterEntry, Weight,
 };
-use anser_model::{KeyspaceName, NodeId, Step};
+use anser_model::{KeyspaceName, NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
 use anser_proto::sync::TreeName;
 use anser_proto::{Address, Body, Envelope, OpId, Role};
@@ -125,12 +125,12 @@ impl World {
 
     /// A node is gone with all that it held. Not if another copy may be needed for what it had.
     fn end_for_good(&mut self, n: usize) -> bool {
-        self.settle_folders();
+        self.settle_directories();
         let may_go = self.truth.may_lose_any() && self.truth.rows.goal.is_none() && self.has_all_votes();
         if may_go {
             self.coverage.sometimes(Situation::GoneForGood);
             self.kill(n, true);
-            self.lose_folder(n);
+            self.lose_directory(n);
             self.start_after(n, GONE_US);
         }
         may_go
@@ -148,7 +148,7 @@ impl World {
     /// The same to every member that knows no ring yet.
     pub(crate) fn introduce_all(&mut self) {
         for n in self.members() {
-            if self.nodes[n].step == Step(0) {
+            if self.nodes[n].step == RingVersion(0) {
                 self.introduce(n);
             }
         }
@@ -183,8 +183,8 @@ impl World {
         let envelope = Envelope {
             from: Address { node: node.id(), role: Role::Session, slot: OPERATOR },
             to: Address { node: node.id(), role: Role::Membership, slot: 0 },
-            op: OpId { life: 1, seq },
-            step: Step(0),
+            op: OpId { generation: 1, seq },
+            step: RingVersion(0),
             deadline: node.tick(at + patience_ms * MS),
             body: Body::Admin(asked),
         };

@@ -57,7 +57,7 @@ impl World {
             }
             StoreError::Damaged(_) if self.nodes[n].disk.is_damaged() => {
                 self.coverage.sometimes(Situation::SetAside);
-                self.lose_folder(n);
+                self.lose_directory(n);
                 self.start_after(n, MS);
             }
             StoreError::Failed(_) | StoreError::Unreadable(_) | StoreError::Damaged(_) => {
@@ -96,8 +96,8 @@ impl World {
             return;
         }
         let at = self.schedule.now();
-        if self.is_refilling(n) {
-            self.coverage.sometimes(Situation::CrashAtRefill);
+        if self.is_rebuilding(n) {
+            self.coverage.sometimes(Situation::CrashAtRebuild);
         }
         let node = &mut self.nodes[n];
         node.up = false;
@@ -137,8 +137,8 @@ impl World {
         let envelope = Envelope {
             from: Address { node: node.id(), role: Role::Session, slot: OPERATOR },
             to: Address { node: node.id(), role: Role::Membership, slot: 0 },
-            op: OpId { life: 0, seq: 1 },
-            step: anser_model::Step(0),
+            op: OpId { generation: 0, seq: 1 },
+            step: anser_model::RingVersion(0),
             deadline: node.tick(self.schedule.now() + 10 * SECOND),
             body: Body::Admin(request),
         };

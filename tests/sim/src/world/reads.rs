@@ -39,7 +39,7 @@ impl World {
         }
         let known_strict = self.truth.slots[slot].strict;
         for write in &read.shown {
-            let aside = if known_strict { 0 } else { self.truth.stand_ins(slot, *write).len() };
+            let aside = if known_strict { 0 } else { self.truth.fallbacks(slot, *write).len() };
             let holders = self.truth.acknowledgers(slot, *write).len() + aside;
             let result = shown_is_durable::check(&self.truth, read.start, *write, holders);
             self.judge(Invariant::ShownIsDurable, result);

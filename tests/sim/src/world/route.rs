@@ -167,7 +167,7 @@ impl World {
 fn line(envelope: &Envelope) -> String {
     let what = format!("{:?}", envelope.body);
     let short: String = what.chars().take(160).collect();
-    format!("{} op {}:{} {short}", envelope.to.role.name(), envelope.op.life, envelope.op.seq)
+    format!("{} op {}:{} {short}", envelope.to.role.name(), envelope.op.generation, envelope.op.seq)
 }
 
 /// How long a client waits before it tries again after a refusal.

@@ -55,7 +55,7 @@ impl World {
                 cell.learn(&fact);
                 Event::Fact(fact)
             }
-            Mail::Feedback(life, _) if life != cell.life => return,
+            Mail::Feedback(generation, _) if generation != cell.generation => return,
             Mail::Feedback(_, feedback) => Event::Own(*feedback),
         };
         let hears_of_failure = matches!(event, Event::Own(Feedback::DiskFailed));
@@ -175,7 +175,7 @@ impl World {
     fn follow_life(&mut self, n: usize, actor: usize) {
         let node = &mut self.nodes[n];
         if let Some(Actor::Replica(machine)) = &node.cells[actor].actor {
-            node.lives[actor - FIRST_SHARD] = machine.copy_life();
+            node.lives[actor - FIRST_SHARD] = machine.instance_id();
         }
     }
 
@@ -187,7 +187,7 @@ impl World {
         let boot = self.nodes[n].boot;
         let cell = &mut self.nodes[n].cells[actor];
         (cell.actor, cell.twin, cell.disk_failed) = (None, None, false);
-        cell.life = cell.life.wrapping_add(1);
+        cell.generation = cell.generation.wrapping_add(1);
         cell.wake = None;
         cell.panicked += 1;
         let pause_us = (BACKOFF_US << cell.panicked.min(6)).min(BACKOFF_US_MAX);
@@ -216,8 +216,8 @@ impl World {
                 }
                 Effect::Disk(request) => {
                     self.see_request(n, actor, &request);
-                    let life = self.nodes[n].cells[actor].life;
-                    let outcome = self.nodes[n].disk.submit((actor, life), request);
+                    let generation = self.nodes[n].cells[actor].generation;
+                    let outcome = self.nodes[n].disk.submit((actor, generation), request);
                     self.follow_disk(n, outcome);
                     self.see_disk_queue(n);
                 }
@@ -241,13 +241,13 @@ impl World {
     /// What follows from something that the disk did.
     pub(super) fn follow_disk(&mut self, n: usize, outcome: Outcome) {
         self.judge_damage(n);
-        for ((actor, life), feedback) in outcome.answers {
+        for ((actor, generation), feedback) in outcome.answers {
             self.see_feedback(n, actor, &feedback);
             let flushed = match &feedback {
                 Feedback::Flushed { through, .. } => Some(*through),
                 _ => None,
             };
-            self.post(n, actor, Mail::Feedback(life, Box::new(feedback)));
+            self.post(n, actor, Mail::Feedback(generation, Box::new(feedback)));
             if let Some(through) = flushed {
                 self.strike(n, u32::try_from(actor - FIRST_SHARD).expect("few shards"), through);
             }

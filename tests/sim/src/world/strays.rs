@@ -10,7 +10,7 @@ use crate::dice::Dice;
 use crate::disk::FIRST_SHARD;
 use crate::schedule::SECOND;
 use anser_model::state::{Seen, Write};
-use anser_model::{Body as Value, Hlc, KeyState, PartitionId, Rid, Round};
+use anser_model::{Body as Value, GcGeneration, Hlc, KeyState, PartitionId, RequestId};
 use anser_proto::replicate::{Place, ReplicaRequest, Want};
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 
@@ -32,11 +32,11 @@ impl World {
         } else {
             own
         };
-        let place = Place { keyspace: slot.keyspace, partition, round: Round(0) };
+        let place = Place { keyspace: slot.keyspace, partition, gc_generation: GcGeneration(0) };
         let key = slot.key.clone();
         let wall_ms = self.nodes[n].now(self.schedule.now()).wall_ms;
         let write = Write {
-            rid: Rid { writer: dice.u128(), seq: 1 },
+            rid: RequestId { writer: dice.u128(), seq: 1 },
             issued: Hlc::from_ms(wall_ms),
             expires: None,
             body: Value::Tombstone,
@@ -52,7 +52,7 @@ impl World {
         let envelope = Envelope {
             from: Address { node: node.id(), role: Role::Coordinator, slot: 0 },
             to: Address { node: node.id(), role: Role::Replica, slot: u32::from(partition.0) },
-            op: OpId { life: STRAY_LIFE, seq: dice.u64() },
+            op: OpId { generation: STRAY_LIFE, seq: dice.u64() },
             step: self.truth.record.step,
             deadline: node.tick(self.schedule.now() + SECOND),
             body: Body::Replicate(request),
@@ -73,10 +73,14 @@ impl World {
         let envelope = Envelope {
             from: Address { node: other.id(), role: role.0, slot: role.1 },
             to: Address { node: self.nodes[n].id(), role: role.0, slot: role.1 },
-            op: OpId { life: EARLY_LIFE, seq: dice.u64() },
+            op: OpId { generation: EARLY_LIFE, seq: dice.u64() },
             step: self.truth.record.step,
             deadline: self.nodes[n].tick(self.schedule.now() + SECOND),
-            body: Body::Replicate(ReplicaRequest::ReadPage { partition, round: Round(0), after: None }),
+            body: Body::Replicate(ReplicaRequest::ReadPage {
+                partition,
+                gc_generation: GcGeneration(0),
+                after: None,
+            }),
         };
         self.post_stray(n, partition, envelope);
     }

@@ -13,7 +13,7 @@ use crate::invariants::{
 use crate::schedule::MS;
 use crate::truth::{Fate, least};
 use crate::verdicts::Invariant;
-use anser_model::{Body as Value, Hlc, NodeId, Rid, minter_order};
+use anser_model::{Body as Value, Hlc, NodeId, RequestId, minter_order};
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetReply, GetRequest, PutReply, PutRequest};
 use anser_proto::frame;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
@@ -69,21 +69,21 @@ impl World {
         self.attempt(c);
     }
 
-    fn request(&mut self, c: usize, wish: &Wish) -> (ClientRequest, Option<usize>, Rid) {
+    fn request(&mut self, c: usize, wish: &Wish) -> (ClientRequest, Option<usize>, RequestId) {
         let wall_ms = true_wall_ms(self.schedule.now());
         let client = &mut self.clients[c];
         let slot = &self.truth.slots[wish.slot];
         let (keyspace, key) = (slot.keyspace_name.clone(), slot.key.clone());
         let (given, is_delete) = match wish.what {
             What::Get => {
-                let rid = Rid { writer: client.dice.u128(), seq: 0 };
+                let rid = RequestId { writer: client.dice.u128(), seq: 0 };
                 return (ClientRequest::Get(GetRequest { keyspace, key, level: wish.level }), None, rid);
             }
             What::Put(given) => (given, false),
             What::Delete(given) => (given, true),
         };
         client.writes += 1;
-        let rid = Rid { writer: client.writer, seq: client.writes };
+        let rid = RequestId { writer: client.writer, seq: client.writes };
         let now_ms = wall_ms.saturating_add_signed(client.offset_ms);
         let taken = Some(client.taken).filter(|taken| taken.ms() <= now_ms + TAKEN_AHEAD_MS_MAX);
         client.clock = client.clock.max(taken.unwrap_or_default()).tick(now_ms);
@@ -127,7 +127,7 @@ impl World {
     }
 
     /// The nodes to ask: replicas in the order of minters, the near ones first; now and then any order.
-    fn candidates(&mut self, c: usize, slot: usize, rid: Rid) -> Vec<usize> {
+    fn candidates(&mut self, c: usize, slot: usize, rid: RequestId) -> Vec<usize> {
         let nodes: Vec<NodeId> = self.truth.slots[slot].sites.iter().map(|site| site.node).collect();
         let mut order: Vec<usize> = minter_order(rid, &nodes).iter().map(|id| self.truth.node(id)).collect();
         let end = self.nodes.len() + c;
@@ -167,14 +167,14 @@ impl World {
                 self.coverage.sometimes(Situation::LostAnswer);
             }
         }
-        let op = OpId { life: c as u32, seq };
+        let op = OpId { generation: c as u32, seq };
         operation.asked = Some((n, op));
         let id = self.nodes[n].id();
         let envelope = Envelope {
             from: Address { node: id, role: Role::Session, slot: c as u32 },
             to: Address { node: id, role: Role::Coordinator, slot: 0 },
             op,
-            step: anser_model::Step(0),
+            step: anser_model::RingVersion(0),
             deadline: Tick(at + slice),
             body: Body::Client(operation.request.clone()),
         };

@@ -2,7 +2,7 @@
 
 use anser_client::{Client, ConnectError, Profile};
 use anser_model::ring::{DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
-use anser_model::{ClusterId, FolderId, Hlc, Level, Member, NodeId, Step};
+use anser_model::{ClusterId, DirectoryId, Hlc, Level, Member, NodeId, RingVersion};
 use anser_proto::client::{
     ClientReply, ClientRequest, Failure, Outcome, PutReceipt, PutReply, PutRequest, RingReply,
 };
@@ -37,12 +37,13 @@ pub struct Nodes {
     seen: Vec<Arc<Seen>>,
     ids: Vec<NodeId>,
     networks: Vec<NodeNetwork>,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 /// A write that met its level.
 pub fn stored() -> Option<Outcome> {
-    let receipt = PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: Step(1), level: Level::Quorum };
+    let receipt =
+        PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
     Some(Outcome::Put(PutReply { context: "token".to_owned(), receipt }))
 }
 
@@ -50,12 +51,12 @@ impl Nodes {
     /// Starts so many nodes, each a replica of every key, that store all they are asked to.
     pub fn start(count: usize) -> Nodes {
         let ca = create_ca(CLUSTER).unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        write_pair(folder.path(), "ca", &ca);
-        write_pair(folder.path(), "client", &leaf(&ca, Kind::Client, "client"));
+        let directory = tempfile::tempdir().unwrap();
+        write_pair(directory.path(), "ca", &ca);
+        write_pair(directory.path(), "client", &leaf(&ca, Kind::Client, "client"));
         let stranger = leaf(&create_ca(CLUSTER).unwrap(), Kind::Client, "client");
-        write_pair(folder.path(), "stranger", &stranger);
-        let mut nodes = Nodes { seen: vec![], ids: vec![], networks: vec![], folder };
+        write_pair(directory.path(), "stranger", &stranger);
+        let mut nodes = Nodes { seen: vec![], ids: vec![], networks: vec![], directory };
         for at in 0..count {
             nodes.add(&ca, &format!("n{at}"));
         }
@@ -76,7 +77,7 @@ impl Nodes {
             credentials,
             quic: SocketAddr::from(([127, 0, 0, 1], 0)),
             bulk: SocketAddr::from(([127, 0, 0, 1], 0)),
-            member: Member { node, folder: FolderId([1; 16]) },
+            member: Member { node, directory: DirectoryId([1; 16]) },
             cluster: Arc::new(ClusterCell::new(Some(ClusterId([7; 16])))),
             boot: 1,
             clock: Arc::new(move || Tick(u64::try_from(born.elapsed().as_micros()).unwrap())),
@@ -92,7 +93,7 @@ impl Nodes {
 
     fn ring(&self) -> RingReply {
         let entry = |(node, at): (&NodeId, usize)| RosterEntry {
-            member: Member { node: *node, folder: FolderId([1; 16]) },
+            member: Member { node: *node, directory: DirectoryId([1; 16]) },
             name: NodeName::new(format!("n{at}")).unwrap(),
             dc: DcName::new("dc1").unwrap(),
             zone: ZoneName::new(format!("z{at}")).unwrap(),
@@ -148,7 +149,7 @@ impl Nodes {
 
     /// The profile of a client.
     pub fn profile(&self, name: &str, addresses: Vec<SocketAddr>) -> Profile {
-        let path = |file: String| self.folder.path().join(file);
+        let path = |file: String| self.directory.path().join(file);
         Profile {
             addresses,
             ca: path("ca.pem".to_owned()),
@@ -162,9 +163,9 @@ fn leaf(ca: &PemPair, kind: Kind, name: &str) -> PemPair {
     issue(&ca.certificate, &ca.key, CLUSTER, kind, name, 1).unwrap()
 }
 
-fn write_pair(folder: &Path, name: &str, pair: &PemPair) {
-    std::fs::write(folder.join(format!("{name}.pem")), &pair.certificate).unwrap();
-    std::fs::write(folder.join(format!("{name}.key")), &pair.key).unwrap();
+fn write_pair(directory: &Path, name: &str, pair: &PemPair) {
+    std::fs::write(directory.join(format!("{name}.pem")), &pair.certificate).unwrap();
+    std::fs::write(directory.join(format!("{name}.key")), &pair.key).unwrap();
 }
 
 impl Seen {

@@ -2,18 +2,18 @@
 
 use super::*;
 use crate::Body;
-use crate::id::{Actor, Life, NodeId, Rid};
+use crate::id::{DotAuthor, InstanceId, NodeId, RequestId};
 use crate::ring::Within;
 use crate::state::{Seen, Write};
 use crate::{Hlc, state};
 use bytes::Bytes;
 
-const ACTOR: Actor = Actor { node: NodeId([7; 16]), life: Life(3) };
+const ACTOR: DotAuthor = DotAuthor { node: NodeId([7; 16]), instance: InstanceId(3) };
 
 fn minted(bodies: &[Body]) -> KeyState {
     let mut state = KeyState::default();
     for (body, seq) in bodies.iter().zip(1..) {
-        let rid = Rid { writer: 1, seq };
+        let rid = RequestId { writer: 1, seq };
         let write = Write {
             rid,
             issued: Hlc(seq),

@@ -1,6 +1,6 @@
 //! The catalogue: keyspaces and their properties, the same at every node because the ring chain decides them.
 
-use crate::id::{KeyspaceId, Step};
+use crate::id::{KeyspaceId, RingVersion};
 use crate::key::KeyspaceName;
 use crate::level::Level;
 use crate::ring::roster::DcName;
@@ -88,7 +88,7 @@ pub struct Keyspace {
     /// How long what is written without an end of its own lasts, in milliseconds; for ever if none.
     pub ttl_ms: Option<u64>,
     /// The step that made it, or changed what a quorum of it is: nobody counts by the one before.
-    pub since: Step,
+    pub since: RingVersion,
     /// How its tables are stored.
     pub compression: Compression,
 }
@@ -107,7 +107,7 @@ impl Keyspace {
             durability: Durability::Fsync,
             blind: Blind::Supersede,
             ttl_ms: None,
-            since: Step(1),
+            since: RingVersion(1),
             compression: Compression::Lz4,
         }
     }

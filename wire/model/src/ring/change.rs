@@ -14,7 +14,7 @@ use super::catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, Quor
 use super::placement::{Placement, PlacementError};
 use super::record::{BadRecord, CHANGES_MAX, KEYSPACES_MAX, Record};
 use super::roster::{DcName, MemberState, NodeName, RosterEntry};
-use crate::id::{KeyspaceId, Member, NodeId, Step};
+use crate::id::{KeyspaceId, Member, NodeId, RingVersion};
 use crate::key::KeyspaceName;
 use crate::level::Level;
 use alloc::boxed::Box;
@@ -381,7 +381,7 @@ impl Record {
 
 impl Change {
     /// The step of the record that makes it.
-    pub fn step_after(&self, step: Step) -> Step {
+    pub fn step_after(&self, step: RingVersion) -> RingVersion {
         match self.electorate() {
             Electorate::Voters => step.next(),
             Electorate::AllBut(_) => step.next_reign(),

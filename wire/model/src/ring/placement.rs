@@ -9,7 +9,7 @@ mod moving;
 mod order;
 mod quota;
 
-use crate::id::{Member, NodeId, PartitionId, Step};
+use crate::id::{Member, NodeId, PartitionId, RingVersion};
 use crate::level::Site;
 use crate::ring::catalogue::Replicas;
 use crate::ring::roster::{DcName, MemberState, RosterEntry};
@@ -44,7 +44,7 @@ struct Table {
     width: u16,
     rows: Vec<u16>,
     /// The step that each row is of.
-    epochs: Vec<Step>,
+    epochs: Vec<RingVersion>,
 }
 
 /// Why there is no placement.
@@ -77,7 +77,7 @@ impl Placement {
     /// Places `partitions` partitions of each profile on the roster, moving as little as balance allows from `before`. All
     /// rows are of `step`. Deterministic: the same arguments give the same table.
     pub fn compute(
-        step: Step,
+        step: RingVersion,
         partitions: u16,
         profiles: &[Replicas],
         roster: &[RosterEntry],
@@ -123,7 +123,7 @@ impl Placement {
     }
 
     /// The step that a partition's row is of; none for an unknown profile.
-    pub fn epoch(&self, profile: &Replicas, partition: PartitionId) -> Option<Step> {
+    pub fn epoch(&self, profile: &Replicas, partition: PartitionId) -> Option<RingVersion> {
         self.table(profile)?.epochs.get(usize::from(partition.0)).copied()
     }
 
@@ -147,7 +147,7 @@ impl Placement {
     /// The members that stand in, in order, when replicas are away: those of the next rows of the table, as many in
     /// each data centre as it holds replicas (or as it has left).
     pub fn fallbacks(&self, profile: &Replicas, partition: PartitionId) -> impl Iterator<Item = Member> + '_ {
-        let places = self.table(profile).map(|table| self.stand_ins(table, usize::from(partition.0)));
+        let places = self.table(profile).map(|table| self.fallback_order(table, usize::from(partition.0)));
         places
             .unwrap_or_default()
             .into_iter()
@@ -164,7 +164,7 @@ impl Placement {
         self.table(profile).is_some()
     }
 
-    fn stand_ins(&self, table: &Table, partition: usize) -> Vec<u16> {
+    fn fallback_order(&self, table: &Table, partition: usize) -> Vec<u16> {
         let own = table.row(partition).unwrap_or_default();
         let mut wanted: Vec<(u16, usize)> = Vec::new();
         for dc in own.iter().map(|place| self.dc(*place)) {
@@ -297,7 +297,7 @@ fn held_before(
 /// A member's own number, which breaks ties differently for each partition.
 fn seed(member: &Member) -> u64 {
     let NodeId(node) = member.node;
-    xxhash_rust::xxh3::xxh3_64_with_seed(&node, u64::from_le_bytes(first_half(member.folder.0)))
+    xxhash_rust::xxh3::xxh3_64_with_seed(&node, u64::from_le_bytes(first_half(member.directory.0)))
 }
 
 fn first_half(bytes: [u8; 16]) -> [u8; 8] {

@@ -13,7 +13,7 @@ pub(super) use rules::{CHANGES_MAX, KEYSPACES_MAX};
 
 use super::access::AccessList;
 use super::change::ChangeId;
-use crate::id::{ClusterId, KeyspaceId, Member, NodeId, PartitionId, Step};
+use crate::id::{ClusterId, KeyspaceId, Member, NodeId, PartitionId, RingVersion};
 use crate::key::{Key, KeyspaceName};
 use crate::ring::Within;
 use crate::ring::catalogue::{Compression, Keyspace, Replicas};
@@ -32,11 +32,11 @@ pub struct Record {
     /// The cluster's name, as its certificates say it.
     pub cluster_name: String,
     /// Its place in the chain; the genesis is 1.
-    pub step: Step,
+    pub step: RingVersion,
     /// Hash of the record before; zeros at the genesis.
     pub prev: [u8; 32],
     /// The step that last changed members or keyspaces.
-    pub since: Step,
+    pub since: RingVersion,
     /// The members, sorted.
     pub roster: Vec<RosterEntry>,
     /// Who decides the next record.
@@ -111,14 +111,14 @@ impl Record {
         let record = Record {
             cluster: founding.cluster,
             cluster_name: founding.cluster_name,
-            step: Step(1),
+            step: RingVersion(1),
             prev: [0; 32],
-            since: Step(1),
+            since: RingVersion(1),
             voters: roster.iter().map(|entry| entry.member).collect(),
             forgotten: Vec::new(),
             partitions: founding.partitions,
             seed: founding.seed,
-            placement: Placement::compute(Step(1), founding.partitions, &profiles, &roster, None)?,
+            placement: Placement::compute(RingVersion(1), founding.partitions, &profiles, &roster, None)?,
             goal: None,
             moves: Vec::new(),
             last_keyspace: keyspace.id,
@@ -165,19 +165,19 @@ impl Record {
 
     /// The epoch of a keyspace's keys in a partition: the last step that changed who holds them, or what a quorum of them is. None
     /// for an unknown keyspace.
-    pub fn epoch(&self, keyspace: KeyspaceId, partition: PartitionId) -> Option<Step> {
+    pub fn epoch(&self, keyspace: KeyspaceId, partition: PartitionId) -> Option<RingVersion> {
         let keyspace = self.keyspace_by_id(keyspace)?;
         Some(self.placement.epoch(&keyspace.replicas, partition)?.max(keyspace.since))
     }
 
     /// The latest epoch of the keys that a row is for.
-    pub fn epoch_of_row(&self, profile: &Replicas, partition: PartitionId) -> Step {
+    pub fn epoch_of_row(&self, profile: &Replicas, partition: PartitionId) -> RingVersion {
         let keyspaces = self.keyspaces.iter().filter(|keyspace| keyspace.replicas == *profile);
         keyspaces.filter_map(|keyspace| self.epoch(keyspace.id, partition)).max().unwrap_or_default()
     }
 
     /// The epoch of a partition's rows, whatever the keyspace.
-    pub fn epoch_of_rows(&self, partition: PartitionId) -> Step {
+    pub fn epoch_of_rows(&self, partition: PartitionId) -> RingVersion {
         let profiles = self.keyspaces.iter().map(|keyspace| &keyspace.replicas);
         profiles.filter_map(|profile| self.placement.epoch(profile, partition)).max().unwrap_or_default()
     }

@@ -16,7 +16,7 @@ use super::settled::Settled;
 use super::{BadState, Body, KeyState, Stamp, Version};
 use crate::context::Context;
 use crate::hlc::Hlc;
-use crate::id::{Dot, Rid};
+use crate::id::{Dot, RequestId};
 use crate::layout::{Reader, put_context, put_count, put_varint};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -103,7 +103,7 @@ impl KeyState {
     }
 }
 
-fn put_version(out: &mut Vec<u8>, context: &Context, rid: &Rid, version: &Version) {
+fn put_version(out: &mut Vec<u8>, context: &Context, rid: &RequestId, version: &Version) {
     out.extend_from_slice(&rid.writer.to_le_bytes());
     put_varint(out, rid.seq);
     put_count(out, version.dots.len());
@@ -124,7 +124,7 @@ fn put_version(out: &mut Vec<u8>, context: &Context, rid: &Rid, version: &Versio
     }
 }
 
-fn put_swept(out: &mut Vec<u8>, swept: &Stamp, live: &[(Rid, Version)]) {
+fn put_swept(out: &mut Vec<u8>, swept: &Stamp, live: &[(RequestId, Version)]) {
     let place = live.iter().position(|(rid, version)| *rid == swept.rid && version.issued == swept.issued);
     put_count(out, place.map_or(0, |place| place + 1));
     if place.is_none() {
@@ -136,12 +136,12 @@ fn put_swept(out: &mut Vec<u8>, swept: &Stamp, live: &[(Rid, Version)]) {
 
 /// The end of a state of kind 2. What is live is no older, and a blind write that is live is named by its place.
 fn read_swept(reader: &mut Reader<'_>, mut state: KeyState) -> Option<KeyState> {
-    let stamp = |(rid, version): &(Rid, Version)| Stamp { issued: version.issued, rid: *rid };
+    let stamp = |(rid, version): &(RequestId, Version)| Stamp { issued: version.issued, rid: *rid };
     let swept = match usize::try_from(reader.varint()?).ok()?.checked_sub(1) {
         Some(place) => stamp(state.live.get(place)?),
         None => {
             let issued = Hlc(reader.u64()?);
-            let rid = Rid { writer: u128::from_le_bytes(reader.array()?), seq: reader.varint()? };
+            let rid = RequestId { writer: u128::from_le_bytes(reader.array()?), seq: reader.varint()? };
             let swept = Stamp { issued, rid };
             if state.live.iter().any(|live| stamp(live) == swept) {
                 return None;
@@ -156,7 +156,7 @@ fn read_swept(reader: &mut Reader<'_>, mut state: KeyState) -> Option<KeyState> 
 fn read_state(reader: &mut Reader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeyState> {
     let context = reader.context()?;
     let count = reader.count(VERSION_BYTES_MIN)?;
-    let mut live: Vec<(Rid, Version)> = Vec::with_capacity(count);
+    let mut live: Vec<(RequestId, Version)> = Vec::with_capacity(count);
     for _ in 0..count {
         let (rid, version) = read_version(reader, &context, &keep)?;
         if live.last().is_some_and(|(last, _)| *last >= rid) {
@@ -180,8 +180,8 @@ fn read_version(
     reader: &mut Reader<'_>,
     context: &Context,
     keep: impl Fn(&[u8]) -> Bytes,
-) -> Option<(Rid, Version)> {
-    let rid = Rid { writer: u128::from_le_bytes(reader.array()?), seq: reader.varint()? };
+) -> Option<(RequestId, Version)> {
+    let rid = RequestId { writer: u128::from_le_bytes(reader.array()?), seq: reader.varint()? };
     let count = reader.count(DOT_BYTES_MIN)?;
     let mut dots: Vec<Dot> = Vec::with_capacity(count);
     for _ in 0..count {
@@ -210,7 +210,7 @@ fn read_version(
 }
 
 /// Whether no dot is on two request ids.
-fn dots_are_distinct(live: &[(Rid, Version)]) -> bool {
+fn dots_are_distinct(live: &[(RequestId, Version)]) -> bool {
     if live.len() < 2 {
         return true;
     }

@@ -74,7 +74,7 @@ impl KeyState {
 mod tests {
     use super::*;
     use crate::state::{Seen, Write};
-    use crate::{Actor, Hlc, Life, NodeId, Rid};
+    use crate::{DotAuthor, Hlc, InstanceId, NodeId, RequestId};
     use bytes::Bytes;
 
     #[test]
@@ -93,9 +93,11 @@ mod tests {
         for (versions, dead_from) in cases {
             let mut state = KeyState::default();
             for (seq, (body, expires)) in (1..).zip(versions) {
-                let (rid, issued) = (Rid { writer: 1, seq }, Hlc::from_ms(100));
+                let (rid, issued) = (RequestId { writer: 1, seq }, Hlc::from_ms(100));
                 let write = Write { rid, issued, expires, body, seen: Seen::Nothing, retry: false };
-                state.mint(Actor { node: NodeId([1; 16]), life: Life(1) }, seq, &write).unwrap();
+                state
+                    .mint(DotAuthor { node: NodeId([1; 16]), instance: InstanceId(1) }, seq, &write)
+                    .unwrap();
             }
             assert_eq!(state.dead_from_ms(), dead_from, "{state:?}");
             let encoded = state.encode();

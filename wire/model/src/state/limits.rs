@@ -3,7 +3,7 @@
 //! Invariant: a write that supersedes all siblings is accepted however far merges have grown the state.
 
 use super::{Body, KeyState, SIBLING_BYTES_MAX, SIBLINGS_MAX, Seen, Stamp, Version};
-use crate::id::Rid;
+use crate::id::RequestId;
 
 impl KeyState {
     /// Whether a write respects the limits. Above the size limit, it must not increase the total.
@@ -22,7 +22,7 @@ impl KeyState {
     }
 }
 
-fn total_bytes<'a>(versions: impl Iterator<Item = &'a (Rid, Version)>) -> usize {
+fn total_bytes<'a>(versions: impl Iterator<Item = &'a (RequestId, Version)>) -> usize {
     versions.map(|(_, version)| value_bytes(&version.body)).sum()
 }
 
@@ -37,7 +37,7 @@ fn value_bytes(body: &Body) -> usize {
 mod tests {
     use super::*;
     use crate::state::{MintError, Minted, Write};
-    use crate::{Actor, Hlc, Key, KeyspaceId, Life, NodeId, Token};
+    use crate::{DotAuthor, Hlc, InstanceId, Key, KeyspaceId, NodeId, Token};
 
     /// Seven values of this size are exactly at the limit.
     const SEVENTH: usize = SIBLING_BYTES_MAX / 7;
@@ -47,9 +47,9 @@ mod tests {
     }
 
     fn mint(state: &mut KeyState, node: u8, seq: u64, body: Body, seen: Seen) -> Result<Minted, MintError> {
-        let rid = Rid { writer: node.into(), seq };
+        let rid = RequestId { writer: node.into(), seq };
         let write = Write { rid, issued: Hlc::from_ms(seq), expires: None, body, seen, retry: false };
-        state.mint(Actor { node: NodeId([node; 16]), life: Life(1) }, seq, &write)
+        state.mint(DotAuthor { node: NodeId([node; 16]), instance: InstanceId(1) }, seq, &write)
     }
 
     /// The merged state of `nodes` replicas that each accepted `count` siblings in isolation.

@@ -5,7 +5,7 @@
 
 use super::{Body, KeyState, Merged, Version};
 use crate::context::Context;
-use crate::id::{Dot, Rid};
+use crate::id::{Dot, RequestId};
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::mem;
@@ -57,7 +57,7 @@ impl KeyState {
     }
 
     /// Keeps a version that only this side has, unless the other has settled it. Whether it stayed.
-    fn keep(&mut self, rid: Rid, version: Version, other: &Context) -> bool {
+    fn keep(&mut self, rid: RequestId, version: Version, other: &Context) -> bool {
         let seen = version.dots.iter().any(|dot| other.contains(dot));
         let stays = !seen && !self.is_gone(&rid, &version);
         if stays {
@@ -67,7 +67,7 @@ impl KeyState {
     }
 
     /// Takes a version that only the other side has, unless this one has settled it. Whether it was taken.
-    fn adopt(&mut self, rid: Rid, version: &Version) -> bool {
+    fn adopt(&mut self, rid: RequestId, version: &Version) -> bool {
         let seen = version.dots.iter().any(|dot| self.context.contains(dot));
         let taken = !seen && !self.is_gone(&rid, version);
         if taken {
@@ -77,7 +77,7 @@ impl KeyState {
     }
 
     /// Joins the two sides' versions of one request, unless it is settled. Whether anything changed.
-    fn join(&mut self, rid: Rid, mut mine: Version, theirs: &Version, clashes: &mut usize) -> bool {
+    fn join(&mut self, rid: RequestId, mut mine: Version, theirs: &Version, clashes: &mut usize) -> bool {
         if self.is_gone(&rid, &mine) {
             return true;
         }
@@ -96,7 +96,7 @@ impl KeyState {
     }
 
     /// Whether a version is settled, or older than a blind write.
-    fn is_gone(&self, rid: &Rid, version: &Version) -> bool {
+    fn is_gone(&self, rid: &RequestId, version: &Version) -> bool {
         self.sweeps(rid, version) || (!self.settled.is_empty() && self.settled.contains(rid.hash64()))
     }
 }

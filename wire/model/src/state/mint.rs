@@ -4,7 +4,7 @@
 //! showed and by the write's own dot).
 
 use super::{KeyState, MintError, Minted, Seen, Stamp, Version, Write};
-use crate::id::{Actor, Dot};
+use crate::id::{Dot, DotAuthor};
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -21,7 +21,7 @@ impl KeyState {
     /// # Panics
     /// If the dot is known already, or `counter` is 0: its actor is no longer this copy's own, and the version would be
     /// lost in the next merge. The copy must draw a new Life.
-    pub fn mint(&mut self, actor: Actor, counter: u64, write: &Write) -> Result<Minted, MintError> {
+    pub fn mint(&mut self, actor: DotAuthor, counter: u64, write: &Write) -> Result<Minted, MintError> {
         if self.has_seen(&write.rid, write.issued) {
             return Ok(Minted::Known);
         }

@@ -7,7 +7,7 @@
 
 use super::{KeyState, Version};
 use crate::hlc::Hlc;
-use crate::id::Rid;
+use crate::id::RequestId;
 
 /// A write's place in the order of time: of two with the same clock, the greater request id is the younger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,7 +15,7 @@ pub struct Stamp {
     /// The client's clock at the first attempt.
     pub issued: Hlc,
     /// The request.
-    pub rid: Rid,
+    pub rid: RequestId,
 }
 
 impl KeyState {
@@ -31,12 +31,12 @@ impl KeyState {
     /// that its holder was shown the effect of.
     pub(super) fn sweep_before(&mut self, clock: Hlc) {
         if self.swept.map_or(Hlc::default(), |swept| swept.issued) < clock {
-            self.sweep(Stamp { issued: clock, rid: Rid { writer: 0, seq: 0 } });
+            self.sweep(Stamp { issued: clock, rid: RequestId { writer: 0, seq: 0 } });
         }
     }
 
     /// Whether a version goes: a younger blind write is known.
-    pub(super) fn sweeps(&self, rid: &Rid, version: &Version) -> bool {
+    pub(super) fn sweeps(&self, rid: &RequestId, version: &Version) -> bool {
         self.swept.is_some_and(|swept| Stamp { issued: version.issued, rid: *rid } < swept)
     }
 }

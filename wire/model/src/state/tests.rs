@@ -1,16 +1,16 @@
 //! One step each: what minting, merging and the codec do to a state.
 
 use super::*;
-use crate::id::{Actor, Life, NodeId};
+use crate::id::{DotAuthor, InstanceId, NodeId};
 use alloc::vec;
 use std::format;
 
-fn actor(node: u8) -> Actor {
-    Actor { node: NodeId([node; 16]), life: Life(u64::from(node) << 32) }
+fn actor(node: u8) -> DotAuthor {
+    DotAuthor { node: NodeId([node; 16]), instance: InstanceId(u64::from(node) << 32) }
 }
 
-fn rid(seq: u64) -> Rid {
-    Rid { writer: 7, seq }
+fn rid(seq: u64) -> RequestId {
+    RequestId { writer: 7, seq }
 }
 
 fn write(seq: u64, value: &str, seen: Seen) -> Write {
@@ -19,7 +19,7 @@ fn write(seq: u64, value: &str, seen: Seen) -> Write {
 }
 
 fn values(state: &KeyState) -> Vec<Bytes> {
-    let value = |(_, version): &(Rid, Version)| match &version.body {
+    let value = |(_, version): &(RequestId, Version)| match &version.body {
         Body::Value(value) => value.clone(),
         Body::Tombstone => unreachable!("a tombstone is not shown"),
     };

@@ -71,9 +71,9 @@ proptest! {
 
     #[test]
     fn contexts_join(entries in prop::collection::vec((0..6_u8, 1..9_u64), 0..20), split in 0..20_usize) {
-        use anser_model::{Actor, Dot, Life, NodeId};
+        use anser_model::{DotAuthor, Dot, InstanceId, NodeId};
         let dot = |(node, counter): &(u8, u64)| {
-            Dot { actor: Actor { node: NodeId([*node; 16]), life: Life(1) }, counter: *counter }
+            Dot { actor: DotAuthor { node: NodeId([*node; 16]), instance: InstanceId(1) }, counter: *counter }
         };
         let of = |entries: &[(u8, u64)]| {
             let mut context = Context::default();

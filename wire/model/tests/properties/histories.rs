@@ -3,7 +3,7 @@
 //! The oracle knows of each mint what its write had seen, as sets of requests: what is live in a copy is then every
 //! request that came there, less all that some mint there had seen, and less all that is older than a blind write there.
 
-use anser_model::id::{Actor, Dot, Life, NodeId, Rid};
+use anser_model::id::{Dot, DotAuthor, InstanceId, NodeId, RequestId};
 use anser_model::state::{Body, KeyState, Minted, SETTLED_MAX, Seen, Stamp, Write};
 use anser_model::{Hlc, Token};
 use bytes::Bytes;
@@ -93,7 +93,7 @@ pub struct Snapshot {
 
 struct Copy {
     now: Snapshot,
-    actor: Actor,
+    actor: DotAuthor,
     counter: u64,
     /// What it was after each of its changes: what a restart may fall back to.
     past: Vec<Snapshot>,
@@ -102,10 +102,10 @@ struct Copy {
 pub struct History {
     rule: Rule,
     copies: Vec<Copy>,
-    writes: Vec<(Write, Option<BTreeSet<Rid>>)>,
-    tokens: Vec<(Seen, BTreeSet<Rid>)>,
+    writes: Vec<(Write, Option<BTreeSet<RequestId>>)>,
+    tokens: Vec<(Seen, BTreeSet<RequestId>)>,
     lives: u64,
-    minted: BTreeMap<Dot, (Rid, BTreeSet<Rid>)>,
+    minted: BTreeMap<Dot, (RequestId, BTreeSet<RequestId>)>,
     /// The mints that supersede all that is older, and than what.
     sweeps: BTreeMap<Dot, Stamp>,
     /// Every state that was ever in a copy.
@@ -134,8 +134,8 @@ impl History {
     }
 
     /// The requests that must be live in a state made of these mints.
-    pub fn live(&self, mints: &BTreeSet<Dot>) -> BTreeSet<Rid> {
-        let mut live: BTreeSet<Rid> = mints.iter().map(|dot| self.minted[dot].0).collect();
+    pub fn live(&self, mints: &BTreeSet<Dot>) -> BTreeSet<RequestId> {
+        let mut live: BTreeSet<RequestId> = mints.iter().map(|dot| self.minted[dot].0).collect();
         for dot in mints {
             let (rid, seen) = &self.minted[dot];
             live.retain(|other| other == rid || !seen.contains(other));
@@ -150,13 +150,13 @@ impl History {
         mints.iter().filter_map(|dot| self.sweeps.get(dot)).max().copied()
     }
 
-    fn stamp(&self, rid: &Rid) -> Stamp {
+    fn stamp(&self, rid: &RequestId) -> Stamp {
         let (write, _) = &self.writes[usize::try_from(rid.seq).unwrap()];
         Stamp { issued: write.issued, rid: *rid }
     }
 
     /// The request that a dot was minted for.
-    pub fn minted_for(&self, dot: &Dot) -> Option<Rid> {
+    pub fn minted_for(&self, dot: &Dot) -> Option<RequestId> {
         self.minted.get(dot).map(|(rid, _)| *rid)
     }
 
@@ -166,7 +166,7 @@ impl History {
     }
 
     /// The requests that were minted here, or that a write had seen that was.
-    fn known(&self, mints: &BTreeSet<Dot>) -> BTreeSet<Rid> {
+    fn known(&self, mints: &BTreeSet<Dot>) -> BTreeSet<RequestId> {
         let mut known = BTreeSet::new();
         for (rid, seen) in mints.iter().map(|dot| &self.minted[dot]) {
             known.insert(*rid);
@@ -175,9 +175,9 @@ impl History {
         known
     }
 
-    fn actor(&mut self, copy: usize) -> Actor {
+    fn actor(&mut self, copy: usize) -> DotAuthor {
         self.lives += 1;
-        Actor { node: NodeId([u8::try_from(copy).unwrap(); 16]), life: Life(self.lives) }
+        DotAuthor { node: NodeId([u8::try_from(copy).unwrap(); 16]), instance: InstanceId(self.lives) }
     }
 
     fn step(&mut self, op: &Op) {
@@ -206,7 +206,7 @@ impl History {
                     Seen::Present | Seen::Nothing | Seen::Older => Hlc::default(),
                 };
                 let write = Write {
-                    rid: Rid { writer: 5, seq },
+                    rid: RequestId { writer: 5, seq },
                     issued: Hlc(Hlc::from_ms(1_000 + seq - behind).0 + seq).max(newest.tick(0)),
                     expires: None,
                     body: if *delete { Body::Tombstone } else { value },
@@ -247,7 +247,7 @@ impl History {
         }
     }
 
-    fn mint(&mut self, at: usize, write: &Write, shown: Option<BTreeSet<Rid>>) {
+    fn mint(&mut self, at: usize, write: &Write, shown: Option<BTreeSet<RequestId>>) {
         let mints = &self.copies[at].now.mints;
         let known = self.known(mints);
         let swept = self.swept(mints);
@@ -272,7 +272,7 @@ impl History {
                 if let Seen::Token { ages, .. } = &write.seen
                     && ages.swept > Hlc::default()
                 {
-                    let stamp = Stamp { issued: ages.swept, rid: Rid { writer: 0, seq: 0 } };
+                    let stamp = Stamp { issued: ages.swept, rid: RequestId { writer: 0, seq: 0 } };
                     self.sweeps.insert(dot, stamp);
                 }
                 let mut present = if maybe_forgotten || sweeps { BTreeSet::new() } else { known };

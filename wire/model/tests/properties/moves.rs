@@ -4,7 +4,7 @@ use anser_model::ring::{
     Change, ChangeId, DcName, Founding, MemberChange, MemberChanges, MemberState, NodeName, Progress, Record,
     Replicas, RosterEntry, Weight, ZoneName,
 };
-use anser_model::{ClusterId, FolderId, Member, NodeId, PartitionId};
+use anser_model::{ClusterId, DirectoryId, Member, NodeId, PartitionId};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ pub const STEPS_MAX: usize = 2_000;
 
 pub fn cluster(members: &[(u8, u8)]) -> Record {
     let entry = |(id, (dc, zone)): (u8, &(u8, u8))| RosterEntry {
-        member: Member { node: NodeId([id; 16]), folder: FolderId([1; 16]) },
+        member: Member { node: NodeId([id; 16]), directory: DirectoryId([1; 16]) },
         name: NodeName::new(format!("n{id}")).unwrap(),
         dc: DcName::new(format!("dc{dc}")).unwrap(),
         zone: ZoneName::new(format!("z{zone}")).unwrap(),
@@ -156,7 +156,7 @@ fn another_weight_moves_no_copy_twice() {
 }
 
 #[test]
-fn few_of_those_that_are_dead_for_long_are_replaced_and_none_that_others_must_stand_in_for() {
+fn few_of_those_that_are_dead_for_long_are_replaced_and_none_that_others_must_fallback_for() {
     let dcs = |counts: &[u8]| -> Vec<(u8, u8)> {
         (1..).zip(counts).flat_map(|(dc, count)| (0..*count).map(move |zone| (dc, zone))).collect()
     };

@@ -5,7 +5,7 @@ use anser_model::ring::{
     Blocker, Change, ChangeError, ChangeId, DcName, MemberChange, MemberChanges, Move, NodeName, Progress,
     Properties, Record, Replicas, Warning, Weight, ZoneName,
 };
-use anser_model::{FolderId, KeyspaceName, Member, NodeId};
+use anser_model::{DirectoryId, KeyspaceName, Member, NodeId};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
@@ -193,7 +193,7 @@ fn second_of_two_removals_warns_if_rebalancing_has_not_finished() {
 }
 
 fn join(id: u8, dc_id: u8) -> MemberChange {
-    let member = Member { node: node(id), folder: FolderId([1; 16]) };
+    let member = Member { node: node(id), directory: DirectoryId([1; 16]) };
     MemberChange::Join {
         member,
         dc: dc(dc_id),

@@ -3,7 +3,7 @@
 use anser_model::ring::{
     DcName, MemberState, NodeName, Placement, PlacementError, Replicas, RosterEntry, Weight, ZoneName,
 };
-use anser_model::{FolderId, Member, NodeId, PartitionId, Step};
+use anser_model::{DirectoryId, Member, NodeId, PartitionId, RingVersion};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ fn entry(id: u16, dc: u8, zone: u8, weight: u16) -> RosterEntry {
     node[..8].copy_from_slice(&u64::from(id).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes());
     node[8..10].copy_from_slice(&id.to_be_bytes());
     RosterEntry {
-        member: Member { node: NodeId(node), folder: FolderId([1; 16]) },
+        member: Member { node: NodeId(node), directory: DirectoryId([1; 16]) },
         name: NodeName::new(format!("n{id}")).unwrap(),
         dc: DcName::new(format!("dc{dc}")).unwrap(),
         zone: ZoneName::new(format!("z{zone}")).unwrap(),
@@ -74,7 +74,7 @@ fn check_rows(rows: &[Vec<Member>], roster: &[RosterEntry], replicas: u8) {
 }
 
 fn compute(partitions: u16, replicas: u8, roster: &[RosterEntry], before: Option<&Placement>) -> Placement {
-    Placement::compute(Step(1), partitions, &[Replicas::PerDc(replicas)], roster, before).unwrap()
+    Placement::compute(RingVersion(1), partitions, &[Replicas::PerDc(replicas)], roster, before).unwrap()
 }
 
 proptest! {
@@ -157,14 +157,14 @@ proptest! {
     }
 
     #[test]
-    fn stand_ins_are_no_replicas_and_distinct(roster in rosters(), replicas in 1..4_u8) {
+    fn fallbacks_are_no_replicas_and_distinct(roster in rosters(), replicas in 1..4_u8) {
         let profile = Replicas::PerDc(replicas);
         let placement = compute(64, replicas, &roster, None);
         for partition in (0..64).map(PartitionId) {
             let own: BTreeSet<Member> = placement.replicas(&profile, partition).collect();
-            let stand_ins: Vec<Member> = placement.fallbacks(&profile, partition).collect();
-            let distinct: BTreeSet<Member> = stand_ins.iter().copied().collect();
-            prop_assert_eq!(distinct.len(), stand_ins.len());
+            let fallbacks: Vec<Member> = placement.fallbacks(&profile, partition).collect();
+            let distinct: BTreeSet<Member> = fallbacks.iter().copied().collect();
+            prop_assert_eq!(distinct.len(), fallbacks.len());
             prop_assert!(own.is_disjoint(&distinct));
             for dc in roster.iter().map(|entry| &entry.dc).collect::<BTreeSet<_>>() {
                 let of = |members: &BTreeSet<Member>| {
@@ -214,7 +214,7 @@ fn no_more_moves_than_gainers_gain() {
     assert_eq!(moves(&five, &heavier), 102);
     assert_eq!(moves(&five, &even(6, 1)), 128);
     let mut refolded = five.clone();
-    refolded[1].member.folder = FolderId([2; 16]);
+    refolded[1].member.directory = DirectoryId([2; 16]);
     let before = compute(256, 3, &five, None);
     let after = compute(256, 3, &refolded, Some(&before));
     let nodes = |placement: &Placement, partition| {
@@ -261,7 +261,8 @@ fn two_data_centres_take_turns_to_lead() {
         (DcName::new("dc1").unwrap(), 2),
         (DcName::new("elsewhere").unwrap(), 3),
     ]);
-    let placement = Placement::compute(Step(7), 64, std::slice::from_ref(&profile), &roster, None).unwrap();
+    let placement =
+        Placement::compute(RingVersion(7), 64, std::slice::from_ref(&profile), &roster, None).unwrap();
     let rows = rows(&placement, &profile, 64);
     let dc_of = |member: &Member| roster.iter().find(|e| e.member == *member).unwrap().dc.as_str();
     assert_eq!(rows.iter().filter(|row| dc_of(&row[0]) == "dc0").count(), 32);
@@ -276,7 +277,7 @@ fn two_data_centres_take_turns_to_lead() {
 fn what_cannot_be_placed_is_refused() {
     let roster = even(3, 1);
     let refused = |partitions, profile: Replicas, roster: &[RosterEntry]| {
-        Placement::compute(Step(1), partitions, &[profile], roster, None).unwrap_err()
+        Placement::compute(RingVersion(1), partitions, &[profile], roster, None).unwrap_err()
     };
     let elsewhere = Replicas::Table(vec![(DcName::new("dc9").unwrap(), 3)]);
     assert_eq!(refused(8, Replicas::PerDc(3), &[]), PlacementError::NoMembers);

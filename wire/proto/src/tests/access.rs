@@ -17,7 +17,7 @@ use anser_model::ring::{
     AccessAction, AccessChange, CertificateName, Change, ChangeId, DcName, Founding, MemberState, NodeName,
     Permission, Record, RosterEntry, Weight, ZoneName,
 };
-use anser_model::{ClusterId, FolderId, KeyspaceName, Step};
+use anser_model::{ClusterId, DirectoryId, KeyspaceName, RingVersion};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Identity {
@@ -158,7 +158,7 @@ pub(super) fn change(name: &str, action: AccessAction) -> Change {
 /// The record that gives [`identities`] their meaning.
 pub(super) fn record() -> Record {
     let entry = RosterEntry {
-        member: anser_model::Member { node: node(1), folder: FolderId([1; 16]) },
+        member: anser_model::Member { node: node(1), directory: DirectoryId([1; 16]) },
         name: NodeName::new("n1").unwrap(),
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z1").unwrap(),
@@ -209,7 +209,9 @@ fn every_message_is_accepted_from_its_senders_and_no_others() {
     for body in bodies().into_iter().chain(repair_all) {
         let (handler, senders) = rule(&body);
         for (identity, sender) in identities() {
-            for (to, step) in Role::ALL.into_iter().flat_map(|to| [(to, Step(1)), (to, Step(u64::MAX))]) {
+            for (to, step) in
+                Role::ALL.into_iter().flat_map(|to| [(to, RingVersion(1)), (to, RingVersion(u64::MAX))])
+            {
                 let envelope = Envelope { step, ..message(sender, body.clone(), to) };
                 let decision = authorize(sender, &envelope, Some(&record));
                 if !senders.contains(&identity) || to == Role::Session {

@@ -7,7 +7,7 @@ use super::samples::{bodies, envelope, node};
 use crate::frame::{self, LENGTH_BYTES};
 use crate::hello::{Hello, Purpose};
 use crate::{Envelope, Tick};
-use anser_model::{ClusterId, FolderId, Member};
+use anser_model::{ClusterId, DirectoryId, Member};
 use bytes::BytesMut;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -24,7 +24,7 @@ fn hellos() -> Vec<(String, Hello)> {
     let node = Hello {
         cluster_name: "prod".into(),
         cluster: Some(ClusterId([9; 16])),
-        member: Some(Member { node: node(1), folder: FolderId([2; 16]) }),
+        member: Some(Member { node: node(1), directory: DirectoryId([2; 16]) }),
         boot: 77,
         purpose: Purpose::Control,
         bulk_port: Some(7401),

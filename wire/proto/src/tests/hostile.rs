@@ -81,7 +81,7 @@ fn what_is_too_long_is_not_written_and_leaves_the_buffer_alone() {
     let place = crate::replicate::Place {
         keyspace: anser_model::KeyspaceId(1),
         partition: anser_model::PartitionId(1),
-        round: anser_model::Round(1),
+        gc_generation: anser_model::GcGeneration(1),
     };
     let key = anser_model::Key::new(&b"k"[..]).unwrap();
     let body = crate::Body::Replicate(crate::replicate::ReplicaRequest::StoreState { place, key, state });
@@ -95,7 +95,7 @@ fn the_longest_names_make_a_hello_that_fits() {
     let hello = Hello {
         cluster_name: "x".repeat(63),
         cluster: Some(anser_model::ClusterId([255; 16])),
-        member: Some(anser_model::Member { node: node(1), folder: anser_model::FolderId([255; 16]) }),
+        member: Some(anser_model::Member { node: node(1), directory: anser_model::DirectoryId([255; 16]) }),
         boot: u64::MAX,
         purpose: Purpose::Session,
         bulk_port: Some(u16::MAX),

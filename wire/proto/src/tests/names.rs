@@ -205,7 +205,7 @@ fn refusal_name(refusal: &Refusal) -> &'static str {
         Refusal::NotAllowed => "not allowed",
         Refusal::StaleStep(_) => "stale step",
         Refusal::FutureStep(_) => "future step",
-        Refusal::StaleRound(_) => "stale round",
+        Refusal::StaleGcGeneration(_) => "stale round",
         Refusal::NotServing => "not serving",
         Refusal::TooOld => "too old",
         Refusal::BadClock => "bad clock",

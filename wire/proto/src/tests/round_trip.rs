@@ -7,7 +7,8 @@ use crate::gossip::{Gossip, Heard, Mark, PeerState, RUMOURS_PER_DATAGRAM_MAX, Ru
 use crate::replicate::{Place, ReplicaRequest};
 use crate::{Address, Body, Class, Envelope, OpId, Role, Tick};
 use anser_model::{
-    FolderId, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId, Rid, Round, Step,
+    DirectoryId, GcGeneration, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId, RequestId,
+    RingVersion,
 };
 use bytes::BytesMut;
 use proptest::prelude::*;
@@ -44,7 +45,7 @@ fn put() -> impl Strategy<Value = PutRequest> {
         any::<String>().prop_map(ContextArg::Token)
     ];
     let level = prop_oneof![Just(None), any::<u8>().prop_map(|count| Some(Level::Count(count)))];
-    let rid = (any::<u128>(), any::<u64>()).prop_map(|(writer, seq)| Rid { writer, seq });
+    let rid = (any::<u128>(), any::<u64>()).prop_map(|(writer, seq)| RequestId { writer, seq });
     ("[a-z0-9_-]{1,64}", key(), rid, any::<u64>(), any::<Option<u64>>(), body, context, level, any::<bool>())
         .prop_map(|(keyspace, key, rid, issued, expires, body, context, level, retry)| PutRequest {
             keyspace: KeyspaceName::new(keyspace).unwrap(),
@@ -60,10 +61,10 @@ fn put() -> impl Strategy<Value = PutRequest> {
 }
 
 fn place() -> impl Strategy<Value = Place> {
-    (any::<u32>(), any::<u16>(), any::<u64>()).prop_map(|(keyspace, partition, round)| Place {
+    (any::<u32>(), any::<u16>(), any::<u64>()).prop_map(|(keyspace, partition, gc_generation)| Place {
         keyspace: KeyspaceId(keyspace),
         partition: PartitionId(partition),
-        round: Round(round),
+        gc_generation: GcGeneration(gc_generation),
     })
 }
 
@@ -91,11 +92,11 @@ fn address() -> impl Strategy<Value = Address> {
 
 fn any_envelope() -> impl Strategy<Value = Envelope> {
     (address(), address(), any::<(u32, u64)>(), any::<u64>(), any::<u64>(), body()).prop_map(
-        |(from, to, (life, seq), step, deadline, body)| Envelope {
+        |(from, to, (generation, seq), step, deadline, body)| Envelope {
             from,
             to,
-            op: OpId { life, seq },
-            step: Step(step),
+            op: OpId { generation, seq },
+            step: RingVersion(step),
             deadline: Tick(deadline),
             body,
         },
@@ -147,7 +148,7 @@ fn as_many_rumours_as_go_with_a_probe_fit_a_datagram() {
         state: PeerState::Dead,
     };
     let rumours = vec![worst; RUMOURS_PER_DATAGRAM_MAX];
-    let mark = Mark { folder: FolderId([255; 16]), records: u64::MAX, trust: Trust::Old };
+    let mark = Mark { directory: DirectoryId([255; 16]), records: u64::MAX, trust: Trust::Old };
     for gossip in [
         Gossip::Probe { rumours: rumours.clone(), mark },
         Gossip::ProbeAck { rumours: rumours.clone(), mark, heard: Heard::Records(u64::MAX) },
@@ -160,8 +161,8 @@ fn as_many_rumours_as_go_with_a_probe_fit_a_datagram() {
         let sent = Envelope {
             from: worst,
             to: worst,
-            op: OpId { life: u32::MAX, seq: u64::MAX },
-            step: Step(u64::MAX),
+            op: OpId { generation: u32::MAX, seq: u64::MAX },
+            step: RingVersion(u64::MAX),
             deadline: Tick(u64::MAX),
             body,
         };

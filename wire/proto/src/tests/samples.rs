@@ -21,8 +21,8 @@ use anser_model::ring::{
 use anser_model::state::{Seen, Write};
 use anser_model::token::Ages;
 use anser_model::{
-    Actor, Context, Dot, FolderId, Hlc, Key, KeyspaceId, KeyspaceName, Level, Life, Member, NodeId,
-    PartitionId, Rid, Round, Step,
+    Context, DirectoryId, Dot, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyspaceId, KeyspaceName,
+    Level, Member, NodeId, PartitionId, RequestId, RingVersion,
 };
 use bytes::Bytes;
 use std::net::SocketAddr;
@@ -35,8 +35,8 @@ pub(super) fn envelope(body: Body) -> Envelope {
     Envelope {
         from: Address { node: node(1), role: Role::Coordinator, slot: 0 },
         to: Address { node: node(2), role: Role::Replica, slot: 300 },
-        op: OpId { life: 7, seq: 70_000 },
-        step: Step(3),
+        op: OpId { generation: 7, seq: 70_000 },
+        step: RingVersion(3),
         deadline: Tick(2_500_000),
         body,
     }
@@ -51,19 +51,19 @@ fn v6() -> SocketAddr {
 }
 
 fn place() -> Place {
-    Place { keyspace: KeyspaceId(1), partition: PartitionId(300), round: Round(2) }
+    Place { keyspace: KeyspaceId(1), partition: PartitionId(300), gc_generation: GcGeneration(2) }
 }
 
 fn key() -> Key {
     Key::new(&b"key"[..]).unwrap()
 }
 
-fn rid() -> Rid {
-    Rid { writer: 1 << 100, seq: 9 }
+fn rid() -> RequestId {
+    RequestId { writer: 1 << 100, seq: 9 }
 }
 
 fn dot() -> Dot {
-    Dot { actor: Actor { node: node(3), life: Life(u64::MAX) }, counter: 5 }
+    Dot { actor: DotAuthor { node: node(3), instance: InstanceId(u64::MAX) }, counter: 5 }
 }
 
 fn value() -> anser_model::Body {
@@ -100,7 +100,7 @@ fn put(body: anser_model::Body, context: ContextArg) -> PutRequest {
 }
 
 fn mark() -> Mark {
-    Mark { folder: FolderId([9; 16]), records: 300, trust: Trust::Sound }
+    Mark { directory: DirectoryId([9; 16]), records: 300, trust: Trust::Sound }
 }
 
 fn gossip() -> Vec<Body> {
@@ -111,18 +111,18 @@ fn gossip() -> Vec<Body> {
         Gossip::ProbeForAck { target: node(5), rumours: Vec::new() },
         Gossip::PushPull { rumours: rumours() },
         Gossip::PushPullReply { rumours: Vec::new() },
-        Gossip::PullRing { have: Step(1) },
+        Gossip::PullRing { have: RingVersion(1) },
         Gossip::PushRing { records: vec![Bytes::from_static(b"record"), Bytes::new()] },
         Gossip::Compare,
         Gossip::Compared { wall_ms: 1_700_000_000_000, cluster: Version::TWO },
-        Gossip::Prepare { step: Step(2), ballot: ballot() },
+        Gossip::Prepare { step: RingVersion(2), ballot: ballot() },
         Gossip::Promised { ballot: ballot(), accepted: None },
         Gossip::Promised { ballot: ballot(), accepted: Some((ballot(), Bytes::from_static(b"record"))) },
         Gossip::Accept { ballot: ballot(), record: Bytes::from_static(b"record") },
         Gossip::Accepted { ballot: ballot() },
         Gossip::Outvoted { by: ballot() },
-        Gossip::Moving { step: Step(3), filled: vec![0, 300], hopeless: vec![1] },
-        Gossip::HoldsNothing { step: Step(300) },
+        Gossip::Moving { step: RingVersion(3), filled: vec![0, 300], hopeless: vec![1] },
+        Gossip::HoldsNothing { step: RingVersion(300) },
         Gossip::Removed,
         Gossip::RemovedWithProof { proof: [9; 32] },
     ];
@@ -142,7 +142,7 @@ fn page_entry() -> PageEntry {
 }
 
 fn read_page(after: Option<PagePlace>) -> ReplicaRequest {
-    ReplicaRequest::ReadPage { partition: place().partition, round: Round(2), after }
+    ReplicaRequest::ReadPage { partition: place().partition, gc_generation: GcGeneration(2), after }
 }
 
 fn key_range(after: Option<Key>) -> KeyRange {
@@ -151,7 +151,7 @@ fn key_range(after: Option<Key>) -> KeyRange {
 
 fn read_range(after: Option<Key>, except: Vec<u64>) -> ReplicaRequest {
     let range = key_range(after);
-    ReplicaRequest::ReadRange { partition: place().partition, round: Round(2), range, except }
+    ReplicaRequest::ReadRange { partition: place().partition, gc_generation: GcGeneration(2), range, except }
 }
 
 fn sync() -> Vec<Body> {
@@ -161,12 +161,17 @@ fn sync() -> Vec<Body> {
         Body::Sync(SyncRequest::CatchUp { tree, with: node(3) }),
         Body::Synced(SyncReply::Differ { trees: vec![tree] }),
         Body::Synced(SyncReply::CaughtUp { keys: 3, bytes: 900 }),
-        Body::Sync(SyncRequest::Fence { round: Round(300), floor: Hlc(5) }),
-        Body::Sync(SyncRequest::BeginAnew { round: Round(300), floor: Hlc(5) }),
+        Body::Sync(SyncRequest::Fence { gc_generation: GcGeneration(300), floor: Hlc(5) }),
+        Body::Sync(SyncRequest::BeginAnew { gc_generation: GcGeneration(300), floor: Hlc(5) }),
         Body::Sync(SyncRequest::Hold { floor: Hlc(5) }),
-        Body::Sync(SyncRequest::Forget { round: Round(300) }),
-        Body::Synced(SyncReply::Fenced { round: Round(300), floor: Hlc(5), life: u64::MAX, since: Step(3) }),
-        Body::Synced(SyncReply::Held { keys: 3, round: Round(300) }),
+        Body::Sync(SyncRequest::Forget { gc_generation: GcGeneration(300) }),
+        Body::Synced(SyncReply::Fenced {
+            gc_generation: GcGeneration(300),
+            floor: Hlc(5),
+            generation: u64::MAX,
+            since: RingVersion(3),
+        }),
+        Body::Synced(SyncReply::Held { keys: 3, gc_generation: GcGeneration(300) }),
         Body::Synced(SyncReply::Forgotten { keys: 3 }),
         Body::Sync(SyncRequest::DropHinted { trees: vec![(tree, 300)] }),
         Body::Synced(SyncReply::Dropped),
@@ -196,7 +201,7 @@ fn replicate() -> Vec<Body> {
         read_page(Some(page_place())),
         ReplicaRequest::ReadNodes {
             partition: place().partition,
-            round: Round(2),
+            gc_generation: GcGeneration(2),
             keyspace: KeyspaceId(1),
             level: 1,
             nodes: vec![0, 15],
@@ -205,10 +210,10 @@ fn replicate() -> Vec<Body> {
         read_range(Some(key()), vec![1, u64::MAX]),
     ];
     let replies = [
-        ReplicaReply::Minted { state: Bytes::from_static(b"state"), round: Round(2) },
+        ReplicaReply::Minted { state: Bytes::from_static(b"state"), gc_generation: GcGeneration(2) },
         ReplicaReply::Durable,
-        ReplicaReply::State { state: Bytes::new(), round: Round(0) },
-        ReplicaReply::Digest { digest: u64::MAX, round: Round(2) },
+        ReplicaReply::State { state: Bytes::new(), gc_generation: GcGeneration(0) },
+        ReplicaReply::Digest { digest: u64::MAX, gc_generation: GcGeneration(2) },
         ReplicaReply::Page { entries: vec![page_entry()], more: true },
         ReplicaReply::Page { entries: Vec::new(), more: false },
         ReplicaReply::Held,
@@ -278,13 +283,20 @@ fn client_replies() -> Vec<Body> {
         written_at_ms: 1,
         expires_at_ms: Some(2),
     };
-    let put = PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: Step(1), level: Level::Quorum };
-    let get = GetReceipt { replicas: 3, answered: 2, fallbacks: 1, step: Step(1), level: Level::LocalQuorum };
+    let put =
+        PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
+    let get = GetReceipt {
+        replicas: 3,
+        answered: 2,
+        fallbacks: 1,
+        step: RingVersion(1),
+        level: Level::LocalQuorum,
+    };
     let cluster = ClusterReply {
         name: "prod".into(),
         id: "00".into(),
         seen_by: node(1),
-        step: Step(1),
+        step: RingVersion(1),
         partitions: 256,
         members: vec![member_view()],
     };
@@ -337,7 +349,7 @@ fn admin() -> Vec<Body> {
         AdminReply::Founded,
         AdminReply::AlreadyFounded,
         AdminReply::BadGenesis,
-        AdminReply::Changed { step: Step(300) },
+        AdminReply::Changed { step: RingVersion(300) },
         AdminReply::NotChanged(NotChanged::Refused(ChangeError::KeyspaceExists(KeyspaceName::default()))),
         AdminReply::NotChanged(NotChanged::OldMembers(vec![node(2)])),
         AdminReply::NotChanged(NotChanged::NoMajority { alive: 1, voters: 3 }),
@@ -369,7 +381,7 @@ fn admin() -> Vec<Body> {
 }
 
 fn member() -> Member {
-    Member { node: node(1), folder: FolderId([2; 16]) }
+    Member { node: node(1), directory: DirectoryId([2; 16]) }
 }
 
 fn changes() -> Vec<Change> {
@@ -409,7 +421,7 @@ fn changes() -> Vec<Change> {
                     },
                 ),
             ],
-            since: Some(Step(3)),
+            since: Some(RingVersion(3)),
             fewer_replicas: true,
         }),
     ]
@@ -420,7 +432,7 @@ fn access_control() -> Vec<Body> {
         Body::Admin(AdminRequest::ChangeRing { id: ChangeId(300), change: access::change("web", action) })
     };
     let members = vec![(node(1), NodeName::new("n1").unwrap())];
-    let description = AccessDescription { step: Step(300), list: access::record().access, members };
+    let description = AccessDescription { step: RingVersion(300), list: access::record().access, members };
     vec![
         change(AccessAction::Revoke),
         change(AccessAction::Grant(KeyspaceName::default(), Permission::Read)),
@@ -436,9 +448,9 @@ fn refusals() -> Vec<Body> {
         Refusal::Busy,
         Refusal::NotSent,
         Refusal::NotAllowed,
-        Refusal::StaleStep(Step(2)),
-        Refusal::FutureStep(Step(3)),
-        Refusal::StaleRound(Round(4)),
+        Refusal::StaleStep(RingVersion(2)),
+        Refusal::FutureStep(RingVersion(3)),
+        Refusal::StaleGcGeneration(GcGeneration(4)),
         Refusal::NotServing,
         Refusal::TooOld,
         Refusal::BadClock,

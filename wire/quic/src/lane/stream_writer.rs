@@ -97,12 +97,12 @@ impl<'a> StreamWriter<'a> {
     }
 
     async fn next_event(&mut self) -> Option<Event> {
-        let Writer { queue, life, .. } = self.writer;
+        let Writer { queue, liveness, .. } = self.writer;
         let changed = queue.ready();
-        let is_stopped = life.is_stopped();
+        let is_stopped = liveness.is_stopped();
         let has_next = !is_stopped && !queue.is_empty();
         let is_busy = has_next || !self.open.is_empty();
-        if !is_busy && !life.is_running() {
+        if !is_busy && !liveness.is_running() {
             return None;
         }
         let oldest_ended = self.open.front().map(|oldest| oldest.stream.stopped());
@@ -121,9 +121,9 @@ impl<'a> StreamWriter<'a> {
 
     /// Starts the next queued message that is still wanted. Without one the stream ends empty, which readers ignore.
     fn start_next(&mut self, stream: SendStream) {
-        let Writer { queue, life, port } = self.writer;
+        let Writer { queue, liveness, port } = self.writer;
         let mut batch = Vec::new();
-        while !life.is_stopped() {
+        while !liveness.is_stopped() {
             queue.take(0, &mut batch);
             let Some(envelope) = batch.pop() else { return };
             let now = port.now();

@@ -5,7 +5,7 @@ use crate::{
     BindError, ClientEndpoint, Clock, ClusterCell, Credentials, Identity, InboundSink, Kind, Limits,
     NetworkConfig, NetworkHandle, NodeNetwork, PemPair, Source, create_ca, issue,
 };
-use anser_model::{FolderId, Hlc, Key, KeyspaceName, Level, Member, NodeId, Rid, Step};
+use anser_model::{DirectoryId, Hlc, Key, KeyspaceName, Level, Member, NodeId, RequestId, RingVersion};
 use anser_proto::client::{
     ClientReply, ClientRequest, ContextArg, GetReceipt, GetReply, Outcome, PutRequest, ShownVersion,
 };
@@ -229,7 +229,7 @@ impl Node {
             credentials: settings.credentials,
             quic: settings.quic,
             bulk: settings.bulk,
-            member: Member { node: id, folder: FolderId([1; 16]) },
+            member: Member { node: id, directory: DirectoryId([1; 16]) },
             cluster: Arc::new(settings.cluster),
             boot: settings.boot,
             clock,
@@ -311,10 +311,11 @@ fn mark(request: &Envelope) -> u64 {
 
 fn reply_with(value: Bytes) -> ClientReply {
     let dot = anser_model::Dot {
-        actor: anser_model::Actor { node: NodeId([0; 16]), life: anser_model::Life(1) },
+        actor: anser_model::DotAuthor { node: NodeId([0; 16]), instance: anser_model::InstanceId(1) },
         counter: 1,
     };
-    let receipt = GetReceipt { replicas: 1, answered: 1, fallbacks: 0, step: Step(1), level: Level::Quorum };
+    let receipt =
+        GetReceipt { replicas: 1, answered: 1, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
     let versions = vec![ShownVersion { value, dot, written_at_ms: 1, expires_at_ms: None }];
     let outcome = Outcome::Get(GetReply { versions, context: String::new(), receipt });
     ClientReply { clock: Hlc::default(), outcome }
@@ -325,7 +326,7 @@ pub(super) fn put(value: Vec<u8>) -> Body {
     Body::Client(ClientRequest::Put(Box::new(PutRequest {
         keyspace: KeyspaceName::new("default").unwrap(),
         key: Key::new(&b"k"[..]).unwrap(),
-        rid: Rid { writer: 1, seq: 1 },
+        rid: RequestId { writer: 1, seq: 1 },
         issued: Hlc::default(),
         expires: None,
         body: anser_model::Body::Value(value.into()),

@@ -2,7 +2,7 @@
 
 use super::harness::{Authority, Node, Settings};
 use crate::Kind;
-use anser_model::Round;
+use anser_model::GcGeneration;
 use anser_proto::frame::FRAME_BYTES_MAX;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope, Refusal, Version};
@@ -39,8 +39,10 @@ async fn an_oversized_request_is_delivered_or_refused_by_the_connections_version
 #[tokio::test]
 async fn an_oversized_reply_reaches_an_older_peer_as_a_refusal() {
     let (sender, peer) = pair(OLDER);
-    let body =
-        Body::Replicated(ReplicaReply::State { state: vec![0; FRAME_BYTES_MAX].into(), round: Round(0) });
+    let body = Body::Replicated(ReplicaReply::State {
+        state: vec![0; FRAME_BYTES_MAX].into(),
+        gc_generation: GcGeneration(0),
+    });
     sender.handle.send(vec![Envelope { body, ..sender.request(peer.id, 1, 0) }]);
     assert!(first_reply(&peer).await == TOO_LARGE);
 }

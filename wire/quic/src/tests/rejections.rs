@@ -5,7 +5,7 @@ use crate::dial::{Dialled, Target, dial};
 use crate::handshake::Judge;
 use crate::settings::{self, End};
 use crate::{BindError, ClusterCell, ConnectError, Credentials, Kind, Limits, Rejection, verify};
-use anser_model::{ClusterId, FolderId, Member};
+use anser_model::{ClusterId, DirectoryId, Member};
 use anser_proto::hello::{Hello, Purpose};
 use rustls::client::ResolvesClientCert;
 use std::net::SocketAddr;
@@ -175,7 +175,7 @@ async fn only_its_own_nodes_certificate_starts_a_network() {
             credentials,
             quic,
             bulk: LOOPBACK,
-            member: Member { node, folder: FolderId([1; 16]) },
+            member: Member { node, directory: DirectoryId([1; 16]) },
             cluster: Arc::default(),
             boot: 1,
             clock: Arc::new(super::harness::now),

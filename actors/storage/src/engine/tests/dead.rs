@@ -6,7 +6,7 @@ use super::*;
 fn what_was_deleted_is_found_in_the_memtable_in_parts() {
     let mut engine = Engine::new(Limits { memtable_bytes: 1 << 30, frozen_max: 1, cache_bytes: 0 });
     let deleted = |counter| {
-        let rid = Rid { writer: 1, seq: counter };
+        let rid = RequestId { writer: 1, seq: counter };
         let write = Write {
             rid,
             issued: Hlc::from_ms(7),
@@ -16,7 +16,7 @@ fn what_was_deleted_is_found_in_the_memtable_in_parts() {
             retry: false,
         };
         let mut state = KeyState::default();
-        state.mint(Actor { node: NodeId([7; 16]), life: Life(1) }, counter, &write).unwrap();
+        state.mint(DotAuthor { node: NodeId([7; 16]), instance: InstanceId(1) }, counter, &write).unwrap();
         state.encode()
     };
     let keys = u16::try_from(LOOKS_MAX).unwrap() * 3 + 30;

@@ -9,7 +9,7 @@ use anser_machine::{Frozen, Stored, TableId, Voided};
 use anser_model::merkle::Fingerprint;
 use anser_model::ring::{Compression, Within};
 use anser_model::state::{Seen, Write};
-use anser_model::{Actor, Body, Hlc, Key, KeyspaceId, Life, NodeId, Rid};
+use anser_model::{Body, DotAuthor, Hlc, InstanceId, Key, KeyspaceId, NodeId, RequestId};
 
 const SHARDS: u32 = 2;
 
@@ -29,14 +29,14 @@ fn state(number: u32, length: usize) -> Bytes {
     // Not compressible.
     let value: Vec<u8> = (0..length).map(|at| (at * at * 31 + at * 7 + number as usize) as u8).collect();
     let write = Write {
-        rid: Rid { writer: 1, seq: u64::from(number) },
+        rid: RequestId { writer: 1, seq: u64::from(number) },
         issued: Hlc(1),
         expires: None,
         body: if number % 40 == 5 { Body::Tombstone } else { Body::Value(value.into()) },
         seen: Seen::Present,
         retry: false,
     };
-    state.mint(Actor { node: NodeId([7; 16]), life: Life(1) }, 1, &write).unwrap();
+    state.mint(DotAuthor { node: NodeId([7; 16]), instance: InstanceId(1) }, 1, &write).unwrap();
     state.encode()
 }
 

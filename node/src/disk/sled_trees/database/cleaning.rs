@@ -91,8 +91,8 @@ mod tests {
     fn half_empty_segments_are_cleared_without_any_other_write() {
         /// Values of 4 KiB, of which every fourth stays.
         const VALUES: u32 = 1024;
-        let folder = tempfile::tempdir().unwrap();
-        let database = Database::open(folder.path(), 256 << 10, 1 << 20).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let database = Database::open(directory.path(), 256 << 10, 1 << 20).unwrap();
         let piece = |key: u32| Piece::of(TreeName::Table(TableId((key % 4).into())), &[]);
         (0..VALUES).for_each(|key| database.put(piece(key), &key.to_be_bytes(), &[]).unwrap());
         (0..VALUES).for_each(|key| database.put(piece(key), &key.to_be_bytes(), &[7; 4 << 10]).unwrap());

@@ -9,19 +9,19 @@ use crate::world::World;
 use crate::world::cell::Mail;
 use crate::world::node::MEMBERSHIP;
 use anser_model::ring::{NodeName, Record, RosterEntry};
-use anser_model::{FolderId, Member, NodeId, Step};
+use anser_model::{DirectoryId, Member, NodeId, RingVersion};
 use anser_proto::gossip::{Gossip, Mark, Trust};
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 
 /// An actor generation that no actor has, so that a member ignores the replies to its clone.
 const IMPOSTOR_LIFE: u32 = u32::MAX - 2;
 /// Its ID sorts last in a roster.
-const OUTSIDER: Member = Member { node: NodeId([0xff; 16]), folder: FolderId([0xff; 16]) };
+const OUTSIDER: Member = Member { node: NodeId([0xff; 16]), directory: DirectoryId([0xff; 16]) };
 
 impl World {
     /// Sends node `n` a forged ring record, or the probe of a clone.
     pub(super) fn impersonate(&mut self, n: usize, dice: &mut Dice) {
-        if self.nodes[n].step == Step(0) || self.nodes[n].put_back {
+        if self.nodes[n].step == RingVersion(0) || self.nodes[n].put_back {
             return;
         }
         let cloned = dice.index(self.nodes.len());
@@ -36,11 +36,11 @@ impl World {
             );
         } else {
             self.coverage.sometimes(Situation::EmptyClone);
-            let mark = Mark { folder: OUTSIDER.folder, records: 0, trust: Trust::Unsure };
+            let mark = Mark { directory: OUTSIDER.directory, records: 0, trust: Trust::Unsure };
             self.post_gossip(
                 self.nodes[cloned].id(),
                 n,
-                Step(0),
+                RingVersion(0),
                 Gossip::Probe { rumours: Vec::new(), mark },
             );
         }
@@ -57,12 +57,12 @@ impl World {
         record
     }
 
-    fn post_gossip(&mut self, sender: NodeId, n: usize, step: Step, gossip: Gossip) {
+    fn post_gossip(&mut self, sender: NodeId, n: usize, step: RingVersion, gossip: Gossip) {
         let address = |node| Address { node, role: Role::Membership, slot: 0 };
         let envelope = Envelope {
             from: address(sender),
             to: address(self.nodes[n].id()),
-            op: OpId { life: IMPOSTOR_LIFE, seq: 1 },
+            op: OpId { generation: IMPOSTOR_LIFE, seq: 1 },
             step,
             deadline: self.nodes[n].tick(self.schedule.now() + SECOND),
             body: Body::Gossip(gossip),

@@ -1,7 +1,7 @@
 //! The rules of access changes, and record format 3.
 
 use super::*;
-use crate::id::{ClusterId, FolderId, Member, NodeId};
+use crate::id::{ClusterId, DirectoryId, Member, NodeId};
 use crate::ring::{
     BadRecord, Change, ChangeError, ChangeId, DcName, Founding, MemberChange, MemberChanges, MemberState,
     NodeName, Properties, Record, Weight, ZoneName,
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 fn entry(node: u8) -> RosterEntry {
     RosterEntry {
-        member: Member { node: NodeId([node; 16]), folder: FolderId([node; 16]) },
+        member: Member { node: NodeId([node; 16]), directory: DirectoryId([node; 16]) },
         name: NodeName::new(format!("n{node}")).unwrap(),
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("a").unwrap(),

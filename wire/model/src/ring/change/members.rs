@@ -3,7 +3,7 @@
 //! Keeps I-17: a node that was removed is no member ever again.
 
 use super::ChangeError;
-use crate::id::{Member, Step};
+use crate::id::{Member, RingVersion};
 use crate::ring::record::Record;
 use crate::ring::roster::{DcName, MemberState, NodeName, RosterEntry, Weight, ZoneName};
 use alloc::collections::BTreeMap;
@@ -43,14 +43,18 @@ pub struct MemberChanges {
     /// What is asked for of whom.
     pub changes: Vec<(NodeName, MemberChange)>,
     /// The step that had changed members or keyspaces last when this was planned: with another it is refused. None to have it in any case.
-    pub since: Option<Step>,
+    pub since: Option<RingVersion>,
     /// Whether keys may have fewer replicas than before.
     pub fewer_replicas: bool,
 }
 
 impl Record {
     /// Makes them; the copies are yet to move.
-    pub(super) fn change_members(&mut self, asked: &MemberChanges, since: Step) -> Result<(), ChangeError> {
+    pub(super) fn change_members(
+        &mut self,
+        asked: &MemberChanges,
+        since: RingVersion,
+    ) -> Result<(), ChangeError> {
         if asked.since.is_some_and(|planned| planned != since) {
             return Err(ChangeError::Outdated);
         }

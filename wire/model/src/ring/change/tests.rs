@@ -1,13 +1,13 @@
 //! Changes against each of their rules, and what a record is after them.
 
 use super::*;
-use crate::id::{ClusterId, FolderId, NodeId, PartitionId};
+use crate::id::{ClusterId, DirectoryId, NodeId, PartitionId};
 use crate::ring::{Founding, NodeName, RosterEntry, Weight, ZoneName};
 use std::format;
 
 fn entry(node: u8, dc: &str) -> RosterEntry {
     RosterEntry {
-        member: Member { node: NodeId([node; 16]), folder: FolderId([node; 16]) },
+        member: Member { node: NodeId([node; 16]), directory: DirectoryId([node; 16]) },
         name: NodeName::new(format!("n{node}")).unwrap(),
         dc: DcName::new(dc).unwrap(),
         zone: ZoneName::new("a").unwrap(),
@@ -61,7 +61,7 @@ fn a_keyspace_is_made_and_its_id_never_used_again() {
     let first = made(&cluster("aaa"), &create("logs", properties));
     let logs = first.keyspace(&named("logs")).unwrap();
     assert_eq!(first.plain_keyspaces(), [logs.id].into());
-    assert_eq!((logs.id, logs.since, logs.ttl_ms), (KeyspaceId(2), Step(2), Some(5)));
+    assert_eq!((logs.id, logs.since, logs.ttl_ms), (KeyspaceId(2), RingVersion(2), Some(5)));
     let without = made(&first, &Change::DropKeyspace { name: named("logs") });
     assert_eq!((without.keyspaces.len(), without.last_keyspace), (1, KeyspaceId(2)));
     let again = made(&without, &create("logs", Properties::default()));
@@ -94,9 +94,12 @@ fn rows_of_others_stay_when_a_keyspace_comes_and_goes() {
         assert!(before.rows(&first, partition).eq(after.rows(&first, partition)));
         let row = after.rows(&replicas, partition).next().unwrap();
         assert_eq!(row.iter().filter(|site| site.dc.as_str() == "b").count(), 1);
-        assert_eq!((row.len(), after.epoch(KeyspaceId(1), partition)), (3, Some(Step(1))));
-        assert_eq!(after.epoch(KeyspaceId(2), partition), Some(Step(2)));
-        assert_eq!((before.epoch_of_rows(partition), after.epoch_of_rows(partition)), (Step(1), Step(2)));
+        assert_eq!((row.len(), after.epoch(KeyspaceId(1), partition)), (3, Some(RingVersion(1))));
+        assert_eq!(after.epoch(KeyspaceId(2), partition), Some(RingVersion(2)));
+        assert_eq!(
+            (before.epoch_of_rows(partition), after.epoch_of_rows(partition)),
+            (RingVersion(1), RingVersion(2))
+        );
     }
     let gone = made(&after, &Change::DropKeyspace { name: named("two") });
     assert_eq!(gone.placement, before.placement);
@@ -109,9 +112,9 @@ fn what_a_quorum_is_belongs_to_an_epoch() {
         let next = made(&record, &alter("logs", properties));
         (next.since, next.keyspace(&named("logs")).unwrap().since)
     };
-    assert_eq!(since(some(|p| p.quorum = Some(QuorumKind::Strict))), (Step(3), Step(3)));
-    assert_eq!(since(some(|p| p.durability = Some(Durability::Interval))), (Step(3), Step(3)));
-    assert_eq!(since(some(|p| p.write = Some(Level::All))), (Step(3), Step(2)));
+    assert_eq!(since(some(|p| p.quorum = Some(QuorumKind::Strict))), (RingVersion(3), RingVersion(3)));
+    assert_eq!(since(some(|p| p.durability = Some(Durability::Interval))), (RingVersion(3), RingVersion(3)));
+    assert_eq!(since(some(|p| p.write = Some(Level::All))), (RingVersion(3), RingVersion(2)));
 }
 
 #[test]
@@ -160,21 +163,21 @@ fn what_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn another_folder_takes_its_nodes_seat_and_vote() {
+fn another_directory_takes_its_nodes_seat_and_vote() {
     let record = cluster("aaa");
-    let member = Member { node: NodeId([2; 16]), folder: FolderId([77; 16]) };
+    let member = Member { node: NodeId([2; 16]), directory: DirectoryId([77; 16]) };
     let next = made(&record, &Change::TakeSeat { member });
     assert_eq!(next.entry(&member.node).unwrap().member, member);
     assert!(next.voters.contains(&member) && next.placement.members().contains(&member));
-    assert_eq!(next.epoch_of_rows(PartitionId(0)), Step(1));
+    assert_eq!(next.epoch_of_rows(PartitionId(0)), RingVersion(1));
 }
 
 #[test]
 fn votes_that_were_lost_are_restored_in_another_reign() {
     let record = cluster("aaa");
-    let folder = FolderId([77; 16]);
+    let directory = DirectoryId([77; 16]);
     let mut members: Vec<Member> = record.roster.iter().map(|entry| entry.member).collect();
-    (members[1].folder, members[2].folder) = (folder, folder);
+    (members[1].directory, members[2].directory) = (directory, directory);
     let restore = |members: &[Member], without: &[NodeId]| {
         let members = members.to_vec();
         let change = match without {
@@ -184,10 +187,10 @@ fn votes_that_were_lost_are_restored_in_another_reign() {
         record.next(ChangeId(1), &change)
     };
     let next = restore(&members, &[]).unwrap().unwrap();
-    assert_eq!((next.step, &next.voters), (Step(1_000_000_000), &members));
+    assert_eq!((next.step, &next.voters), (RingVersion(1_000_000_000), &members));
     let further = made(&record, &create("x", Properties::default()));
     assert!(next.follows(&further) && !further.follows(&next), "however far the former one got");
-    assert_eq!(made(&next, &create("x", Properties::default())).step, Step(1_000_000_001));
+    assert_eq!(made(&next, &create("x", Properties::default())).step, RingVersion(1_000_000_001));
     let gone = members.pop().unwrap().node;
     assert_eq!(restore(&members, &[]), Err(ChangeError::SomeAway));
     assert_eq!(

@@ -202,12 +202,12 @@ fn spread(mut candidates: Vec<Candidate<'_>>, wanted: usize) -> Vec<Candidate<'_
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{FolderId, NodeId};
+    use crate::id::{DirectoryId, NodeId};
     use crate::ring::roster::{DcName, NodeName, Weight, ZoneName};
 
     #[test]
     fn a_majority_of_the_elected_voters_can_vote() {
-        let member = |id: u8| Member { node: NodeId([id; 16]), folder: FolderId([1; 16]) };
+        let member = |id: u8| Member { node: NodeId([id; 16]), directory: DirectoryId([1; 16]) };
         let elected = |states: &[MemberState], lost: &[u8]| -> Vec<u8> {
             let entry = |(id, state): (u8, &MemberState)| RosterEntry {
                 member: member(id),

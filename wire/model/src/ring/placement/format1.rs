@@ -2,7 +2,7 @@
 //! 1 see as much of each as the narrowest one has, which is enough to find a replica.
 
 use super::{Placement, Table, without_nobody};
-use crate::id::{Member, Step};
+use crate::id::{Member, RingVersion};
 use crate::ring::catalogue::Replicas;
 use crate::ring::roster::DcName;
 use alloc::vec::Vec;
@@ -49,7 +49,7 @@ impl From<&Placement> for PlacementOfFormat1 {
 impl From<PlacementOfFormat1> for Placement {
     fn from(first: PlacementOfFormat1) -> Placement {
         let table = |TableOfFormat1 { profile, width, rows }| {
-            let epochs = alloc::vec![Step(1); rows.len() / usize::from(width).max(1)];
+            let epochs = alloc::vec![RingVersion(1); rows.len() / usize::from(width).max(1)];
             Table { profile, width, rows, epochs }
         };
         let tables = first.tables.into_iter().map(table).collect();

@@ -1,7 +1,7 @@
 //! A placement whose rows change one by one, while members come and go.
 
 use super::{NOBODY, Placement, PlacementError, Table};
-use crate::id::{Member, NodeId, PartitionId, Step};
+use crate::id::{Member, NodeId, PartitionId, RingVersion};
 use crate::ring::catalogue::Replicas;
 use crate::ring::roster::{DcName, MemberState, RosterEntry};
 use alloc::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl Placement {
     /// The same, with rows for exactly these profiles: those of new ones are of `step`, no other changes.
     pub(in crate::ring) fn with_profiles(
         mut self,
-        step: Step,
+        step: RingVersion,
         partitions: u16,
         profiles: &[Replicas],
         roster: &[RosterEntry],
@@ -83,7 +83,7 @@ impl Placement {
         profile: &Replicas,
         partition: PartitionId,
         row: &[Member],
-        step: Step,
+        step: RingVersion,
     ) {
         let mut places: Vec<u16> = row.iter().filter_map(|member| self.place(&member.node)).collect();
         let at = usize::from(partition.0);
@@ -98,7 +98,7 @@ impl Placement {
     }
 
     /// Who counts in a row has changed with this step, though not the row itself.
-    pub(in crate::ring) fn touch(&mut self, profile: &Replicas, partition: PartitionId, step: Step) {
+    pub(in crate::ring) fn touch(&mut self, profile: &Replicas, partition: PartitionId, step: RingVersion) {
         let table = self.tables.iter_mut().find(|table| table.profile == *profile);
         if let Some(epoch) = table.and_then(|table| table.epochs.get_mut(usize::from(partition.0))) {
             *epoch = step;

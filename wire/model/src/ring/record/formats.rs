@@ -5,7 +5,7 @@
 //! Format 1 also tells clients of a later record what they need of it, as if it were the first: they know no other.
 
 use super::{BadRecord, Record};
-use crate::id::{ClusterId, KeyspaceId, Member, NodeId, Step};
+use crate::id::{ClusterId, KeyspaceId, Member, NodeId, RingVersion};
 use crate::key::KeyspaceName;
 use crate::level::Level;
 use crate::ring::access::AccessList;
@@ -41,7 +41,7 @@ enum Side {
 struct RecordOfFormat1 {
     cluster: ClusterId,
     cluster_name: String,
-    step: Step,
+    step: RingVersion,
     prev: [u8; 32],
     kind: Kind,
     roster: Vec<RosterEntry>,
@@ -53,7 +53,7 @@ struct RecordOfFormat1 {
     /// One that is to come; none was ever written.
     next: Option<()>,
     read: Side,
-    intro: Step,
+    intro: RingVersion,
     keyspaces: Vec<KeyspaceOfFormat1>,
     mac_keys: Vec<[u8; 32]>,
 }
@@ -74,7 +74,7 @@ struct KeyspaceOfFormat1 {
 impl Record {
     /// A format byte, then the record.
     pub fn encode(&self) -> Bytes {
-        if self.step == Step(1) {
+        if self.step == RingVersion(1) {
             self.encode_as_first()
         } else if self.access.is_empty() {
             encode(LATER, self)
@@ -94,7 +94,7 @@ impl Record {
             Some((&FIRST, content)) => Record::from(decode::<RecordOfFormat1>(content)?),
             Some((&LATER, content)) => decode(content)?,
             Some((&WITH_ACCESS, content)) => match decode::<(Record, AccessList)>(content)? {
-                (record, access) if access.is_empty() || record.step == Step(1) => {
+                (record, access) if access.is_empty() || record.step == RingVersion(1) => {
                     return Err(BadRecord::Malformed);
                 }
                 (record, access) => Record { access, ..record },
@@ -126,8 +126,8 @@ impl From<&Record> for RecordOfFormat1 {
         RecordOfFormat1 {
             cluster: record.cluster,
             cluster_name: record.cluster_name.clone(),
-            step: Step(1),
-            prev: if record.step == Step(1) { record.prev } else { [0; 32] },
+            step: RingVersion(1),
+            prev: if record.step == RingVersion(1) { record.prev } else { [0; 32] },
             kind: Kind::Genesis,
             roster: record.roster.clone(),
             voters: record.voters.clone(),
@@ -137,7 +137,7 @@ impl From<&Record> for RecordOfFormat1 {
             placement: (&record.placement).into(),
             next: None,
             read: Side::Old,
-            intro: Step(1),
+            intro: RingVersion(1),
             keyspaces: record.keyspaces.iter().map(KeyspaceOfFormat1::from).collect(),
             mac_keys: record.mac_keys.clone(),
         }
@@ -199,7 +199,7 @@ impl From<KeyspaceOfFormat1> for Keyspace {
             durability: first.durability,
             blind: first.blind,
             ttl_ms: None,
-            since: Step(1),
+            since: RingVersion(1),
             compression: Compression::Lz4,
         }
     }

@@ -3,7 +3,7 @@
 //! Keeps I-17: a forgotten node is in no roster.
 
 use super::{BadRecord, Record};
-use crate::id::{Member, Step};
+use crate::id::{Member, RingVersion};
 use crate::ring::catalogue::{Durability, QuorumKind, Replicas};
 use alloc::vec::Vec;
 
@@ -28,10 +28,10 @@ impl Record {
     }
 
     fn check_place(&self) -> Result<(), &'static str> {
-        if (self.step == Step(1)) != (self.prev == [0; 32]) {
+        if (self.step == RingVersion(1)) != (self.prev == [0; 32]) {
             return Err("is no step 1 without a step before, and none after it");
         }
-        if !(Step(1)..=self.step).contains(&self.since) {
+        if !(RingVersion(1)..=self.step).contains(&self.since) {
             return Err("was changed after itself");
         }
         if self.changes.len() > CHANGES_MAX {
@@ -101,7 +101,7 @@ impl Record {
             return Err("has a keyspace above the highest that there ever was");
         }
         for keyspace in &self.keyspaces {
-            if !(Step(1)..=self.step).contains(&keyspace.since) {
+            if !(RingVersion(1)..=self.step).contains(&keyspace.since) {
                 return Err("has a keyspace that was made after itself");
             }
             let sorted = match &keyspace.replicas {

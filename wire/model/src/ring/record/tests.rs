@@ -1,7 +1,7 @@
 //! The genesis, its golden bytes, and a record against each of its rules.
 
 use super::*;
-use crate::id::FolderId;
+use crate::id::DirectoryId;
 use crate::level::Level;
 use crate::ring::ChangeId;
 use crate::ring::{DcName, Durability, MemberState, NodeName, QuorumKind, Weight, ZoneName};
@@ -10,7 +10,7 @@ use std::string::ToString;
 
 fn entry(node: u8) -> RosterEntry {
     RosterEntry {
-        member: Member { node: NodeId([node; 16]), folder: FolderId([node + 100; 16]) },
+        member: Member { node: NodeId([node; 16]), directory: DirectoryId([node + 100; 16]) },
         name: NodeName::new(format!("n{node}")).unwrap(),
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("a").unwrap(),
@@ -37,7 +37,7 @@ fn genesis() -> Record {
 #[test]
 fn a_genesis_places_the_first_keyspace_on_all_members() {
     let record = genesis();
-    assert_eq!((record.step, record.since, record.voters.len()), (Step(1), Step(1), 3));
+    assert_eq!((record.step, record.since, record.voters.len()), (RingVersion(1), RingVersion(1), 3));
     let keyspace = record.keyspace(&KeyspaceName::default()).unwrap();
     assert_eq!(keyspace, record.keyspace_by_id(KeyspaceId(1)).unwrap());
     assert_eq!((keyspace.read, keyspace.write), (Level::Quorum, Level::Quorum));
@@ -48,7 +48,7 @@ fn a_genesis_places_the_first_keyspace_on_all_members() {
     nodes.sort_unstable();
     assert_eq!(nodes, [1, 2, 3].map(|node| NodeId([node; 16])));
     assert!(sites.iter().all(|site| site.dc.as_str() == "dc1"));
-    assert_eq!(record.epoch(keyspace.id, partition), Some(Step(1)));
+    assert_eq!(record.epoch(keyspace.id, partition), Some(RingVersion(1)));
     assert_eq!(record.entry(&NodeId([2; 16])), Some(&entry(2)));
     assert_eq!(record.entry(&NodeId([4; 16])), None);
 }
@@ -109,7 +109,7 @@ fn aim(record: &mut Record, moves: &[Move]) {
 
 /// The record after one, and something done to it: the format of the first has no room for all that may be wrong.
 fn later(record: &Record, damage: impl Fn(&mut Record)) -> Record {
-    let mut later = Record { step: Step(2), prev: record.hash(), ..record.clone() };
+    let mut later = Record { step: RingVersion(2), prev: record.hash(), ..record.clone() };
     damage(&mut later);
     later
 }
@@ -142,11 +142,14 @@ type Damage = Box<dyn Fn(&mut Record)>;
 
 #[test]
 fn each_rule_is_kept() {
-    let stranger = Member { node: NodeId([8; 16]), folder: FolderId([8; 16]) };
-    let other_folder = |record: &mut Record| record.roster[0].member.folder = FolderId([0; 16]);
+    let stranger = Member { node: NodeId([8; 16]), directory: DirectoryId([8; 16]) };
+    let other_directory = |record: &mut Record| record.roster[0].member.directory = DirectoryId([0; 16]);
     let breaks: Vec<(&str, Damage)> = vec![
-        ("is no step 1", Box::new(|r| r.step = Step(2))),
-        ("changed after itself", Box::new(|r| (r.step, r.prev, r.since) = (Step(2), [1; 32], Step(3)))),
+        ("is no step 1", Box::new(|r| r.step = RingVersion(2))),
+        (
+            "changed after itself",
+            Box::new(|r| (r.step, r.prev, r.since) = (RingVersion(2), [1; 32], RingVersion(3))),
+        ),
         ("too many changes", Box::new(|r| *r = later(r, |r| r.changes = vec![ChangeId(1); CHANGES_MAX + 1]))),
         ("is no step 1", Box::new(|r| r.prev = [1; 32])),
         ("cluster name", Box::new(|r| r.cluster_name.clear())),
@@ -159,7 +162,7 @@ fn each_rule_is_kept() {
         ("no voters", Box::new(|r| r.voters.clear())),
         ("no voters", Box::new(|r| r.voters.reverse())),
         ("voters outside", Box::new(move |r| r.voters = vec![stranger])),
-        ("voters outside", Box::new(other_folder)),
+        ("voters outside", Box::new(other_directory)),
         ("forgotten nodes that", Box::new(|r| r.forgotten = vec![NodeId([9; 16]), NodeId([8; 16])])),
         ("forgotten node among", Box::new(|r| r.forgotten = vec![NodeId([2; 16])])),
         ("power of two", Box::new(|r| r.partitions = 3)),
@@ -178,7 +181,7 @@ fn each_rule_is_kept() {
             Box::new(|r| *r = later(r, |r| aim(r, &[moving(r, 1, 9), moving(r, 1, 9)]))),
         ),
         ("above the highest", Box::new(|r| *r = later(r, |r| r.last_keyspace = KeyspaceId(0)))),
-        ("made after itself", Box::new(|r| *r = later(r, |r| r.keyspaces[0].since = Step(3)))),
+        ("made after itself", Box::new(|r| *r = later(r, |r| r.keyspaces[0].since = RingVersion(3)))),
         ("keyspaces that are not", Box::new(|r| r.keyspaces.push(r.keyspaces[0].clone()))),
         (
             "two keyspaces of one name",

@@ -1,7 +1,7 @@
 //! One step each: what a blind write supersedes at the copy that mints it, and at all that meet it.
 
 use crate::hlc::Hlc;
-use crate::id::{Actor, Life, NodeId, Rid};
+use crate::id::{DotAuthor, InstanceId, NodeId, RequestId};
 use crate::state::{BadState, Body, KeyState, Minted, SIBLINGS_MAX, Seen, Write};
 use crate::token::Ages;
 use alloc::vec::Vec;
@@ -9,13 +9,13 @@ use bytes::Bytes;
 use std::format;
 use std::string::String;
 
-fn actor(node: u8) -> Actor {
-    Actor { node: NodeId([node; 16]), life: Life(1) }
+fn actor(node: u8) -> DotAuthor {
+    DotAuthor { node: NodeId([node; 16]), instance: InstanceId(1) }
 }
 
 /// A write whose clock is its number.
 fn write(seq: u64, seen: Seen) -> Write {
-    let (rid, body) = (Rid { writer: 7, seq }, Body::Value(Bytes::from(format!("{seq}"))));
+    let (rid, body) = (RequestId { writer: 7, seq }, Body::Value(Bytes::from(format!("{seq}"))));
     Write { rid, issued: Hlc::from_ms(seq), expires: None, body, seen, retry: false }
 }
 
@@ -51,8 +51,8 @@ fn a_write_that_is_older_than_a_blind_one_counts_as_known() {
     for seen in [Seen::Older, Seen::Nothing, Seen::Present] {
         assert_eq!(state.mint(actor(1), 2, &write(4, seen)), Ok(Minted::Known));
     }
-    assert!(state.has_seen(&Rid { writer: 7, seq: 4 }, Hlc::from_ms(4)));
-    assert!(!state.has_seen(&Rid { writer: 7, seq: 6 }, Hlc::from_ms(6)));
+    assert!(state.has_seen(&RequestId { writer: 7, seq: 4 }, Hlc::from_ms(4)));
+    assert!(!state.has_seen(&RequestId { writer: 7, seq: 6 }, Hlc::from_ms(6)));
     assert_eq!(state, before);
 }
 
@@ -94,7 +94,7 @@ fn a_swept_state_has_golden_bytes() {
     let mut state = minted(1, &[(2, Seen::Older)]);
     assert_eq!(hex(&state), GOLDEN_LIVE);
     assert_eq!(KeyState::decode(&state.encode()), Ok(state.clone()));
-    let (context, rids) = (state.context().clone(), Vec::from([Rid { writer: 7, seq: 2 }.hash64()]));
+    let (context, rids) = (state.context().clone(), Vec::from([RequestId { writer: 7, seq: 2 }.hash64()]));
     state.mint(actor(1), 2, &write(3, Seen::Token { context, rids, ages: Ages::default() })).unwrap();
     assert_eq!(hex(&state), GOLDEN_GONE);
     assert_eq!(KeyState::decode(&state.encode()), Ok(state));
@@ -113,6 +113,6 @@ const GOLDEN_GONE: &str = concat!(
 #[test]
 fn a_live_version_that_should_be_gone_is_refused() {
     let mut state = minted(1, &[(1, Seen::Nothing), (2, Seen::Nothing)]);
-    state.swept = Some(super::Stamp { issued: Hlc::from_ms(2), rid: Rid { writer: 7, seq: 2 } });
+    state.swept = Some(super::Stamp { issued: Hlc::from_ms(2), rid: RequestId { writer: 7, seq: 2 } });
     assert_eq!(KeyState::decode(&state.encode()), Err(BadState::Malformed));
 }

@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_refilled_from_all_majorities() {
+    fn copies_are_rebuilt_from_all_majorities() {
         use Standing::{All, Enough, Short};
         let table: [(&[u8], &[u8], Standing); 14] = [
             (&[1], &[], Short),

@@ -211,13 +211,13 @@ impl Work {
         }
     }
 
-    /// See [`super::Refill::hear`].
+    /// See [`super::Rebuild::hear`].
     pub fn hear(&mut self, now: Tick, from: NodeId, seq: u64, body: Body) -> Heard {
         match (&mut self.wait, body) {
             (Wait::Page { source, op }, Body::Replicated(ReplicaReply::Page { entries, more }))
                 if op.seq == seq && *source == from =>
             {
-                Heard::Page { entries, more, round: op.round }
+                Heard::Page { entries, more, gc_generation: op.gc_generation }
             }
             (Wait::Merge { op, left, .. }, Body::Replicated(ReplicaReply::Durable)) if op.seq == seq => {
                 *left = left.saturating_sub(1);
@@ -286,14 +286,14 @@ pub(super) fn doubled(pause_ms: u64, times: u32, longest_ms: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::Round;
+    use anser_model::GcGeneration;
 
     #[test]
     fn a_source_whose_pages_come_late_gets_longer() {
         let (mut work, source) = (Work::new(Tick(0)), NodeId([1; 16]));
         for page_ms in [3_000, 6_000, 12_000, 24_000, 48_000, 48_000] {
             assert_eq!(work.page_ms(&source), page_ms);
-            work.ask(source, OwnOp { seq: 1, round: Round(0), until: Tick(0) });
+            work.ask(source, OwnOp { seq: 1, gc_generation: GcGeneration(0), until: Tick(0) });
             work.give_up(Tick(0));
         }
     }

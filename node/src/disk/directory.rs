@@ -17,7 +17,7 @@ use super::config::DiskConfig;
 use super::durable::sync_dir;
 use super::sled_trees::DATABASES;
 use super::witness;
-use anser_model::FolderId;
+use anser_model::DirectoryId;
 use anser_proto::Version;
 use anser_storage::store::StoreError;
 use std::fs::{self, File, TryLockError};
@@ -49,7 +49,7 @@ impl Drop for Lock {
 
 /// A locked folder of the right node.
 #[derive(Debug)]
-pub(super) struct Folder {
+pub(super) struct Directory {
     dir: PathBuf,
     pub lock: Lock,
     pub identity: Identity,
@@ -59,7 +59,7 @@ pub(super) struct Folder {
 }
 
 /// Locks a folder and checks whose it is, or begins to make one.
-pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Folder, OpenError> {
+pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Directory, OpenError> {
     let io = |error: io::Error| OpenError::io(dir, &error);
     fs::create_dir_all(dir).map_err(io)?;
     let file = File::options().create(true).truncate(false).write(true).open(dir.join(LOCK)).map_err(io)?;
@@ -99,7 +99,7 @@ pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Folder, OpenError>
         }
         Err(error) => return Err(io(error)),
     };
-    Ok(Folder { dir: dir.to_path_buf(), lock, identity, store, created })
+    Ok(Directory { dir: dir.to_path_buf(), lock, identity, store, created })
 }
 
 /// Whether the files of both databases are there.
@@ -120,10 +120,10 @@ fn begin_creation(dir: &Path, config: &DiskConfig) -> io::Result<Identity> {
             Ok(()) | Err(_) => {}
         }
     }
-    let mut folder = FolderId::default();
-    getrandom::fill(&mut folder.0).map_err(io::Error::other)?;
+    let mut directory = DirectoryId::default();
+    getrandom::fill(&mut directory.0).map_err(io::Error::other)?;
     let identity =
-        Identity { folder, node: config.node, shards: config.shards.max(1), left_to: Version::ONE };
+        Identity { directory, node: config.node, shards: config.shards.max(1), left_to: Version::ONE };
     let mut file = File::create(dir.join(IDENTITY_NEW))?;
     file.write_all(identity.to_text().as_bytes())?;
     file.sync_all()?;
@@ -131,7 +131,7 @@ fn begin_creation(dir: &Path, config: &DiskConfig) -> io::Result<Identity> {
     Ok(identity)
 }
 
-impl Folder {
+impl Directory {
     /// Where it is.
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -160,8 +160,8 @@ mod tests {
 
     #[test]
     fn a_lock_ends_though_a_child_process_has_the_file_still() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(LOCK);
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(LOCK);
         let lock = Lock::take(File::create(&path).unwrap()).unwrap();
         let _of_the_child = lock.0.try_clone().unwrap();
         let again = || Lock::take(File::open(&path).unwrap());

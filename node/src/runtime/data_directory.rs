@@ -4,7 +4,7 @@ use super::budget::{self, Budget};
 use super::room;
 use super::switchboard::Switchboard;
 use crate::config::{ByteSize, Config};
-use crate::disk::{Disk, DiskConfig, FeedbackSink, OpenedFolder, Space};
+use crate::disk::{Disk, DiskConfig, FeedbackSink, OpenedDirectory, Space};
 use anser_model::NodeId;
 use anyhow::{Context, Result, bail};
 use std::num::NonZeroUsize;
@@ -16,7 +16,7 @@ const START_BYTES_MIN: u64 = 16 << 20;
 const SHARDS_MAX: u32 = 16;
 
 /// Opens the data folder; a new one gets a shard for each processor that the network's thread leaves free, if memory allows it.
-pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>) -> Result<OpenedFolder> {
+pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>) -> Result<OpenedDirectory> {
     let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let shards =
         u32::try_from(processors - 1).unwrap_or(SHARDS_MAX).min(budget::shards_max(config.memory_bytes));

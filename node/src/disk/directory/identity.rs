@@ -3,7 +3,7 @@
 use super::error::OpenError;
 use super::format::{FORMAT, FORMATS};
 use crate::disk::durable::sync_dir;
-use anser_model::{FolderId, NodeId};
+use anser_model::{DirectoryId, NodeId};
 use anser_proto::Version;
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -21,7 +21,7 @@ const TITLE: &str = "anser data folder";
 /// Whose a folder is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::disk) struct Identity {
-    pub folder: FolderId,
+    pub directory: DirectoryId,
     pub node: NodeId,
     pub shards: u32,
     /// It is left to builds that speak this version.
@@ -57,8 +57,9 @@ impl Identity {
     }
 
     fn to_text_in(self, format: u32) -> String {
-        let Identity { folder, node, shards, .. } = self;
-        let mut text = format!("{TITLE}\nformat {format}\nfolder {folder}\nnode {node}\nshards {shards}\n");
+        let Identity { directory, node, shards, .. } = self;
+        let mut text =
+            format!("{TITLE}\nformat {format}\nfolder {directory}\nnode {node}\nshards {shards}\n");
         let checksum = crc32c::crc32c(text.as_bytes());
         let _ = writeln!(text, "crc32c {checksum:08x}");
         text
@@ -78,9 +79,9 @@ impl Identity {
             return Err(OpenError::UnknownFormat { dir: dir.to_path_buf(), found: known.into() });
         }
         let read = || {
-            let (folder, node) = (field("folder ").parse().ok()?, field("node ").parse().ok()?);
+            let (directory, node) = (field("folder ").parse().ok()?, field("node ").parse().ok()?);
             let (format, left_to) = *format?;
-            let identity = Identity { folder, node, shards: field("shards ").parse().ok()?, left_to };
+            let identity = Identity { directory, node, shards: field("shards ").parse().ok()?, left_to };
             (identity.to_text_in(format) == text && identity.shards > 0).then_some(identity)
         };
         read().ok_or_else(|| OpenError::Damaged {

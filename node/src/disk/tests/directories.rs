@@ -6,8 +6,8 @@ use crate::disk::sled_trees::snapshots::UNFINISHED;
 
 /// Found by killing a process again and again while it started: sled 0.34.7 writes a snapshot as it opens.
 #[test]
-fn a_process_killed_over_a_snapshot_leaves_a_sound_folder() {
-    let (_guard, dir) = folder();
+fn a_process_killed_over_a_snapshot_leaves_a_sound_directory() {
+    let (_guard, dir) = directory();
     let node = open(&dir);
     node.append(0, 1, noise(1, 300));
     node.answers.durable(0, 1);
@@ -28,10 +28,10 @@ fn a_process_killed_over_a_snapshot_leaves_a_sound_folder() {
 
 #[test]
 fn what_was_durable_is_there_after_a_close() {
-    let (_guard, dir) = folder();
+    let (_guard, dir) = directory();
     let node = open(&dir);
     assert!(node.opened.created);
-    let folder = node.opened.folder;
+    let directory = node.opened.directory;
     for lsn in 1..=300 {
         node.append(0, lsn, noise(lsn, 100));
         node.append(1, lsn, noise(lsn + 1000, 50));
@@ -43,7 +43,7 @@ fn what_was_durable_is_there_after_a_close() {
 
     let node = open(&dir);
     assert!(!node.opened.created);
-    assert_eq!((node.opened.folder, node.opened.shards), (folder, 2));
+    assert_eq!((node.opened.directory, node.opened.shards), (directory, 2));
     let (tables, records, next) = node.recover(1);
     assert!(tables.is_empty());
     assert_eq!(next, Lsn(301));
@@ -58,7 +58,7 @@ fn what_was_durable_is_there_after_a_close() {
 
 #[test]
 fn what_was_durable_is_there_after_a_kill() {
-    let (guard, dir) = folder();
+    let (guard, dir) = directory();
     let node = open(&dir);
     for lsn in 1..=200 {
         node.append(0, lsn, noise(lsn, 1000));
@@ -90,7 +90,7 @@ fn what_was_durable_is_there_after_a_kill() {
 
 #[test]
 fn big_states_stay_out_of_the_blobs() {
-    let (_guard, dir) = folder();
+    let (_guard, dir) = directory();
     let node = open(&dir);
     let sizes = [0, 1, 3_000, 4_096, 5_000, 47_000, 65_536, 70_000, 1 << 20, 16 << 20];
     let entries: Vec<(String, Bytes)> =
@@ -122,7 +122,7 @@ fn big_states_stay_out_of_the_blobs() {
 
 #[test]
 fn the_log_is_dropped_once_it_is_in_tables() {
-    let (_guard, dir) = folder();
+    let (_guard, dir) = directory();
     let node = open(&dir);
     let lot = noise(1, 1 << 20);
     for lsn in 1..=100 {
@@ -145,7 +145,7 @@ fn the_log_is_dropped_once_it_is_in_tables() {
 
 #[test]
 fn a_shard_that_writes_little_does_not_keep_the_log() {
-    let (_guard, dir) = folder();
+    let (_guard, dir) = directory();
     let node = open_with(&dir, &DiskConfig { log_bytes_max: 64 << 20, ..config() }).unwrap();
     node.append(1, 1, Bytes::from_static(b"one"));
     let entries = [("k".to_owned(), Bytes::from_static(b"v"))];
@@ -167,8 +167,8 @@ fn a_shard_that_writes_little_does_not_keep_the_log() {
 }
 
 #[test]
-fn a_folder_is_used_by_one_process_and_one_node() {
-    let (_guard, dir) = folder();
+fn a_directory_is_used_by_one_process_and_one_node() {
+    let (_guard, dir) = directory();
     let node = open(&dir);
     let error = open_with(&dir, &config()).err().unwrap();
     assert!(matches!(error, OpenError::InUse { .. }), "{error}");
@@ -186,8 +186,8 @@ fn a_folder_is_used_by_one_process_and_one_node() {
 }
 
 #[test]
-fn a_folder_of_another_format_or_without_identity_is_refused() {
-    let (_guard, dir) = folder();
+fn a_directory_of_another_format_or_without_identity_is_refused() {
+    let (_guard, dir) = directory();
     open(&dir).close();
     let identity = dir.join("identity");
     let text = std::fs::read_to_string(&identity).unwrap();
@@ -210,8 +210,8 @@ fn a_folder_of_another_format_or_without_identity_is_refused() {
 }
 
 #[test]
-fn a_folder_of_somebody_else_is_left_alone() {
-    let (_guard, dir) = folder();
+fn a_directory_of_somebody_else_is_left_alone() {
+    let (_guard, dir) = directory();
     std::fs::create_dir_all(dir.join("store/shelf")).unwrap();
     let error = Disk::open_or_set_aside(&dir, &config(), &(Arc::new(Answers::default()) as _)).err().unwrap();
     assert!(matches!(error, OpenError::Strange { .. }), "{error}");
@@ -220,7 +220,7 @@ fn a_folder_of_somebody_else_is_left_alone() {
 
 #[test]
 fn a_creation_that_was_cut_short_begins_anew() {
-    let (_guard, dir) = folder();
+    let (_guard, dir) = directory();
     open(&dir).close();
     std::fs::rename(dir.join("identity"), dir.join("identity.new")).unwrap();
     let node = open(&dir);
@@ -230,7 +230,7 @@ fn a_creation_that_was_cut_short_begins_anew() {
 
 #[test]
 fn damage_is_noticed_and_never_silent() {
-    let (guard, dir) = folder();
+    let (guard, dir) = directory();
     let node = open(&dir);
     for lsn in 1..=2000 {
         node.append(0, lsn, noise(lsn, 300));

@@ -6,9 +6,9 @@ use anser_model::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The ring is of 8 partitions; the folder is not the one that it names.
-pub fn foreign_config(copy_life: u64) -> ReplicaConfig {
-    let other = Member { folder: FolderId([99; 16]), ..member(1) };
-    ReplicaConfig { member: other, ..config(copy_life) }
+pub fn foreign_config(instance_id: u64) -> ReplicaConfig {
+    let other = Member { directory: DirectoryId([99; 16]), ..member(1) };
+    ReplicaConfig { member: other, ..config(instance_id) }
 }
 
 pub fn page(entries: Vec<PageEntry>, more: bool) -> Body {
@@ -48,7 +48,7 @@ pub fn others_are_empty(bench: &mut Bench, but: impl Fn(&Envelope) -> bool) -> V
 }
 
 #[test]
-fn a_copy_in_another_folder_takes_writes_and_answers_nothing_until_both_others_were_read() {
+fn a_copy_in_another_directory_takes_writes_and_answers_nothing_until_both_others_were_read() {
     let mut bench = Bench::warm(foreign_config(1), FakeDisk::default());
     assert_eq!((bench.copies.serving, bench.copies.joining.len(), bench.copies.alone), (0, 8, 0));
     let not_serving = refused(Refusal::NotServing);
@@ -96,7 +96,7 @@ fn a_copy_in_another_folder_takes_writes_and_answers_nothing_until_both_others_w
 }
 
 #[test]
-fn what_was_not_durable_as_refilled_is_refilled_again() {
+fn what_was_not_durable_as_rebuilt_is_rebuilt_again() {
     let mut bench = Bench::warm(foreign_config(1), FakeDisk::default());
     bench.pass_ms(0);
     let kept = others_are_empty(&mut bench, |asked| slot(asked) == 3);
@@ -196,7 +196,7 @@ pub fn with_a_table() -> Bench {
 }
 
 #[test]
-fn what_can_not_be_read_costs_only_its_look_up_while_nothing_can_be_refilled() {
+fn what_can_not_be_read_costs_only_its_look_up_while_nothing_can_be_rebuilt() {
     let mut bench = with_a_table();
     bench.own(Feedback::ReadOnly);
     bench.disk.bad_blocks = true;
@@ -211,13 +211,13 @@ fn what_can_not_be_read_costs_only_its_look_up_while_nothing_can_be_refilled() {
 #[test]
 fn a_damaged_table_costs_its_group_and_a_life() {
     let mut bench = with_a_table();
-    let life = bench.replica.copy_life();
+    let generation = bench.replica.instance_id();
     bench.disk.bad_blocks = true;
     let (read, _) = bench.read("k", Want::Full);
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     assert_eq!(bench.own(Feedback::FetchFailed { ticket }), [(read, refused(Refusal::NotServing))]);
     assert_eq!((bench.copies.joining.len(), bench.copies.losses.get(&0)), (8, Some(&1)));
-    assert_eq!(bench.replica.copy_life(), life.next());
+    assert_eq!(bench.replica.instance_id(), generation.next());
     // It is said before it is done, and stores that come now lie behind it in the log.
     assert!(matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Save { slot: SlotName::Copies, .. }]));
     let (store, answers) = bench.store("k", &foreign(2, "stored"));
@@ -243,7 +243,7 @@ fn a_damaged_table_costs_its_group_and_a_life() {
     // The new life begins to count anew.
     let minted = bench.minted("new", write(9, "b", Seen::Present)).1;
     let minted = KeyState::decode(&minted).unwrap();
-    assert_eq!(minted.context().get(&Actor { node: member(1).node, life: life.next() }), 1);
+    assert_eq!(minted.context().get(&DotAuthor { node: member(1).node, instance: generation.next() }), 1);
 }
 
 #[test]
@@ -254,7 +254,7 @@ fn tables_that_are_given_up_go_whatever_keyspace_is_made_meanwhile() {
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     bench.own(Feedback::FetchFailed { ticket });
     // It has one replica, which is here for some partitions.
-    bench.ring = Arc::new(Record { step: Step(2), ..only_copies::ring_with(&[KeyspaceId(2)]) });
+    bench.ring = Arc::new(Record { step: RingVersion(2), ..only_copies::ring_with(&[KeyspaceId(2)]) });
     bench.adopt_ring();
     bench.serve_disk();
     assert_eq!(bench.disk.tables(), 0);
@@ -296,7 +296,7 @@ fn the_only_copy_is_not_wiped() {
     assert_eq!(bench.facts.last(), Some(&false));
     assert_eq!((bench.disk.tables(), bench.disk.is_idle()), (1, true));
 
-    let lost = Member { folder: FolderId([99; 16]), ..member(1) };
+    let lost = Member { directory: DirectoryId([99; 16]), ..member(1) };
     let mut bench = Bench::cold(ReplicaConfig { member: lost, ..config(1) }, FakeDisk::default());
     bench.ring = Arc::new(ring_of_one());
     bench.adopt_ring();
@@ -317,7 +317,8 @@ fn the_only_copy_refuses_what_it_cannot_read_and_answers_for_the_rest() {
     bench.disk.bad_blocks = true;
     let place = bench.place(&key("k"));
     let read = ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full };
-    let page = ReplicaRequest::ReadPage { partition: place.partition, round: Round(0), after: None };
+    let page =
+        ReplicaRequest::ReadPage { partition: place.partition, gc_generation: GcGeneration(0), after: None };
     for (role, request) in [(Role::Coordinator, read), (Role::Replica, page)] {
         let (seq, _) = bench.ask(Ask { role, ..Ask::default() }, request);
         assert_eq!(bench.serve_disk(), [(seq, refused(Refusal::DiskFailed))]);
@@ -343,7 +344,7 @@ fn ring_of_one() -> Record {
     alone.roster.retain(|entry| entry.member == member(1));
     let profiles = [alone.keyspaces[0].replicas.clone()];
     alone.placement =
-        anser_model::ring::Placement::compute(Step(1), 8, &profiles, &alone.roster, None).unwrap();
+        anser_model::ring::Placement::compute(RingVersion(1), 8, &profiles, &alone.roster, None).unwrap();
     alone
 }
 
@@ -360,7 +361,7 @@ fn a_merge_that_finds_damage_loses_the_group_once() {
 }
 
 #[test]
-fn what_is_lost_again_and_again_is_refilled_ever_later() {
+fn what_is_lost_again_and_again_is_rebuilt_ever_later() {
     let mut bench = with_a_table();
     let lose = |bench: &mut Bench, pauses_ms: u64| {
         bench.own(Feedback::GroupDamaged { group: 0 });
@@ -469,7 +470,7 @@ fn who_is_waited_for_is_told_once_it_has_given_nothing_for_long() {
 }
 
 #[test]
-fn partitions_that_cannot_be_refilled_keep_no_others_waiting() {
+fn partitions_that_cannot_be_rebuilt_keep_no_others_waiting() {
     let mut bench = Bench::cold(foreign_config(1), FakeDisk::default());
     let ring = ring_of(["dc1"; 4], 64);
     bench.ring = Arc::new(ring.clone());

@@ -39,7 +39,7 @@ async fn write_at(client: &Client, round: u8, level: Level) {
 }
 
 /// Waits until a node has all that the others hold.
-fn wait_refilled(cluster: &TestCluster, node: usize) {
+fn wait_rebuilt(cluster: &TestCluster, node: usize) {
     cluster.wait_whole();
     let node = &cluster.nodes[node];
     let in_state = |state| node.metric("anser_partitions", &[("state", state)]);
@@ -63,7 +63,7 @@ async fn holds_all_alone(cluster: &TestCluster, node: usize, round: u8) {
 }
 
 fn data(node: &TestNode) -> PathBuf {
-    node.folder.join("data")
+    node.directory.join("data")
 }
 
 /// The largest file below a folder.
@@ -92,13 +92,13 @@ fn a_node_that_was_away_catches_up_without_readers() {
 }
 
 #[test]
-fn a_node_whose_folder_was_deleted_is_refilled() {
+fn a_node_whose_directory_was_deleted_is_rebuilt() {
     let mut cluster = TestCluster::start_as(STAY_DOWN);
     block_on(async { write_all(&cluster.client().await, 1).await });
     cluster.stop();
     fs::remove_dir_all(data(&cluster.nodes[1])).unwrap();
     cluster.run_dev();
-    wait_refilled(&cluster, 1);
+    wait_rebuilt(&cluster, 1);
     block_on(holds_all_alone(&cluster, 1, 1));
 }
 
@@ -134,18 +134,18 @@ fn copy_dir(from: &Path, to: &Path) {
 
 /// What lies beside a node's data folder.
 fn beside(node: &TestNode) -> Vec<String> {
-    let entries = fs::read_dir(&node.folder).unwrap();
+    let entries = fs::read_dir(&node.directory).unwrap();
     entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
 #[test]
-fn an_old_copy_of_a_folder_is_recognised_set_aside_and_refilled() {
+fn an_old_copy_of_a_directory_is_recognised_set_aside_and_rebuilt() {
     let mut cluster = TestCluster::start_as(STAY_DOWN);
     block_on(async { write_all(&cluster.client().await, 1).await });
     cluster.stop();
-    let folder = data(&cluster.nodes[0]);
+    let directory = data(&cluster.nodes[0]);
     let copy = cluster.scratch().join("copy");
-    copy_dir(&folder, &copy);
+    copy_dir(&directory, &copy);
 
     cluster.run_dev();
     cluster.wait_whole();
@@ -153,11 +153,11 @@ fn an_old_copy_of_a_folder_is_recognised_set_aside_and_refilled() {
     // The others remember how far it was once they were told.
     std::thread::park_timeout(TOLD_WITHIN);
     cluster.stop();
-    fs::remove_dir_all(&folder).unwrap();
-    copy_dir(&copy, &folder);
+    fs::remove_dir_all(&directory).unwrap();
+    copy_dir(&copy, &directory);
     cluster.run_dev();
-    wait_refilled(&cluster, 0);
-    let aside = fs::canonicalize(&cluster.nodes[0].folder).unwrap().join("data.aside-1");
+    wait_rebuilt(&cluster, 0);
+    let aside = fs::canonicalize(&cluster.nodes[0].directory).unwrap().join("data.aside-1");
     assert!(aside.is_dir());
     // The process that set it aside is another than the one that tells.
     let told = &cluster.nodes[0].page("/ready")["notes"]["set_aside"];
@@ -166,18 +166,18 @@ fn an_old_copy_of_a_folder_is_recognised_set_aside_and_refilled() {
 }
 
 #[test]
-fn a_damaged_folder_is_set_aside_and_refilled() {
+fn a_damaged_directory_is_set_aside_and_rebuilt() {
     let mut cluster = TestCluster::start_as(STAY_DOWN);
     block_on(async { write_all(&cluster.client().await, 1).await });
     cluster.stop();
-    let folder = data(&cluster.nodes[2]);
-    let (bytes, file) = largest(&folder.join("store/log"));
+    let directory = data(&cluster.nodes[2]);
+    let (bytes, file) = largest(&directory.join("store/log"));
     let mut file = OpenOptions::new().write(true).open(file).unwrap();
     file.seek(SeekFrom::Start(0)).unwrap();
     file.write_all(&vec![0; usize::try_from(bytes).unwrap()]).unwrap();
     drop(file);
     cluster.run_dev();
-    wait_refilled(&cluster, 2);
+    wait_rebuilt(&cluster, 2);
     assert!(beside(&cluster.nodes[2]).iter().any(|name| name == "data.aside-1"));
     block_on(holds_all_alone(&cluster, 2, 1));
 }

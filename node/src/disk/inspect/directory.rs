@@ -2,7 +2,7 @@
 
 use super::copy::StoreFiles;
 use super::report::{self, Damage, InspectError, Told, Whose};
-use crate::disk::folder::{IDENTITY, IDENTITY_NEW, Identity, LOCK, Lock, OpenError, STORE};
+use crate::disk::directory::{IDENTITY, IDENTITY_NEW, Identity, LOCK, Lock, OpenError, STORE};
 use crate::disk::sled_trees::DATABASES;
 use crate::disk::witness::{self, Reached};
 use std::fs::{self, File, TryLockError};
@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 /// The folder that a node's own one has it in.
-const DATA_FOLDER: &str = "data";
+const DATA_DIRECTORY: &str = "data";
 
 fn failed(path: &Path, error: &std::io::Error) -> InspectError {
     InspectError::Failed { path: path.to_path_buf(), what: error.to_string() }
@@ -20,12 +20,12 @@ fn failed(path: &Path, error: &std::io::Error) -> InspectError {
 pub(super) fn lock(dir: &Path) -> Result<Option<Lock>, InspectError> {
     let names = [IDENTITY, IDENTITY_NEW, STORE];
     if !names.iter().any(|name| dir.join(name).exists()) {
-        let inner = dir.join(DATA_FOLDER);
+        let inner = dir.join(DATA_DIRECTORY);
         let hint = match inner.join(IDENTITY).exists() {
             true => format!("; {} is one", inner.display()),
             false => String::new(),
         };
-        return Err(InspectError::NoFolder { dir: dir.to_path_buf(), hint });
+        return Err(InspectError::NoDirectory { dir: dir.to_path_buf(), hint });
     }
     let path = dir.join(LOCK);
     // For writing, where that can be: a network file system locks no other.
@@ -47,8 +47,8 @@ pub(super) fn whose(dir: &Path, tell: &mut dyn FnMut(Told)) -> Result<Option<Who
     let what = match fs::read(&path).map(String::from_utf8) {
         Ok(Ok(text)) => match Identity::parse(dir, &text) {
             Ok(identity) => {
-                let Identity { folder, node, shards, .. } = identity;
-                let whose = Whose { folder, node, shards, format: identity.format() };
+                let Identity { directory, node, shards, .. } = identity;
+                let whose = Whose { directory, node, shards, format: identity.format() };
                 tell(Told::Whose(whose));
                 return Ok(Some(whose));
             }

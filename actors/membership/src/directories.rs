@@ -9,9 +9,9 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use anser_machine::FolderTrust;
+use anser_machine::DirectoryTrust;
 use anser_model::ring::Franchise;
-use anser_model::{FolderId, Member, NodeId};
+use anser_model::{DirectoryId, Member, NodeId};
 use anser_proto::Tick;
 use anser_proto::gossip::{Heard, Mark, Trust};
 use serde::{Deserialize, Serialize};
@@ -27,35 +27,35 @@ pub(crate) const ASK_GAP_MS: u64 = 200;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Remembered {
     /// The folder that it ran with last.
-    pub folder: FolderId,
+    pub directory: DirectoryId,
     /// The most records that it said to hold.
     pub records: u64,
     /// Those that it ran with before, the oldest first.
-    former: Vec<FolderId>,
+    former: Vec<DirectoryId>,
 }
 
 impl Remembered {
     fn of(mark: &Mark) -> Remembered {
-        Remembered { folder: mark.folder, records: mark.records, former: Vec::new() }
+        Remembered { directory: mark.directory, records: mark.records, former: Vec::new() }
     }
 
     /// Takes in what the peer says itself.
     fn hear(&mut self, mark: &Mark) {
-        if mark.folder == self.folder {
+        if mark.directory == self.directory {
             self.records = self.records.max(mark.records);
-        } else if !self.former.contains(&mark.folder) {
+        } else if !self.former.contains(&mark.directory) {
             let surplus = (self.former.len() + 1).saturating_sub(FORMER_MAX);
             self.former.drain(..surplus);
-            self.former.push(self.folder);
-            (self.folder, self.records) = (mark.folder, mark.records);
+            self.former.push(self.directory);
+            (self.directory, self.records) = (mark.directory, mark.records);
         }
     }
 
     /// What to tell it of the folder that it runs with.
-    fn tell(&self, folder: &FolderId) -> Heard {
-        if *folder == self.folder {
+    fn tell(&self, directory: &DirectoryId) -> Heard {
+        if *directory == self.directory {
             Heard::Records(self.records)
-        } else if self.former.contains(folder) {
+        } else if self.former.contains(directory) {
             Heard::Replaced
         } else {
             Heard::Nothing
@@ -66,14 +66,14 @@ impl Remembered {
 /// What a peer last reported to this process.
 #[derive(Clone, Copy, Debug)]
 struct Report {
-    folder: FolderId,
+    directory: DirectoryId,
     /// Whether it has a ring record, in a directory that is not known to be stale.
     can_vote: bool,
 }
 
 /// What is remembered of the peers' folders.
 #[derive(Debug, Default)]
-pub(crate) struct Folders {
+pub(crate) struct Directories {
     peers: BTreeMap<NodeId, Remembered>,
     /// As it is on disk.
     saved: BTreeMap<NodeId, Remembered>,
@@ -82,19 +82,19 @@ pub(crate) struct Folders {
     reports: BTreeMap<NodeId, Report>,
 }
 
-impl Folders {
+impl Directories {
     /// As it was saved.
-    pub fn restored(saved: Vec<(NodeId, Remembered)>) -> Folders {
+    pub fn restored(saved: Vec<(NodeId, Remembered)>) -> Directories {
         let peers: BTreeMap<_, _> = saved.into_iter().collect();
-        Folders { saved: peers.clone(), peers, ..Folders::default() }
+        Directories { saved: peers.clone(), peers, ..Directories::default() }
     }
 
     /// A peer says how far its folder is; it is told what is remembered of that folder from before.
     pub fn hear(&mut self, node: NodeId, mark: &Mark) -> Heard {
-        self.reports.insert(node, Report { folder: mark.folder, can_vote: mark.trust != Trust::Old });
+        self.reports.insert(node, Report { directory: mark.directory, can_vote: mark.trust != Trust::Old });
         match self.peers.get_mut(&node) {
             Some(known) => {
-                let told = known.tell(&mark.folder);
+                let told = known.tell(&mark.directory);
                 known.hear(mark);
                 told
             }
@@ -108,19 +108,19 @@ impl Folders {
     /// The same for a peer without a ring record. Its directory has acknowledged nothing, so it does not supersede the remembered
     /// one yet: it may belong to a second process with the member's key.
     pub fn hear_without_record(&mut self, node: NodeId, mark: &Mark) -> Heard {
-        self.reports.insert(node, Report { folder: mark.folder, can_vote: false });
-        self.peers.get(&node).map_or(Heard::Nothing, |known| known.tell(&mark.folder))
+        self.reports.insert(node, Report { directory: mark.directory, can_vote: false });
+        self.peers.get(&node).map_or(Heard::Nothing, |known| known.tell(&mark.directory))
     }
 
     /// The directory that a peer ran with last.
-    fn last_folder(&self, node: &NodeId) -> Option<FolderId> {
-        let reported = self.reports.get(node).map(|report| report.folder);
-        reported.or_else(|| self.peers.get(node).map(|known| known.folder))
+    fn last_directory(&self, node: &NodeId) -> Option<DirectoryId> {
+        let reported = self.reports.get(node).map(|report| report.directory);
+        reported.or_else(|| self.peers.get(node).map(|known| known.directory))
     }
 
     /// Whether a peer runs with this directory and can vote with it.
     pub fn runs_with(&self, member: &Member) -> Franchise {
-        if self.last_folder(&member.node).is_some_and(|folder| folder != member.folder) {
+        if self.last_directory(&member.node).is_some_and(|directory| directory != member.directory) {
             Franchise::Lost
         } else if self.reports.get(&member.node).is_some_and(|report| report.can_vote) {
             Franchise::Has
@@ -155,7 +155,7 @@ impl Folders {
 
     /// Whether a member ran with this folder last.
     pub fn is_present(&self, member: &Member) -> bool {
-        self.last_folder(&member.node) == Some(member.folder)
+        self.last_directory(&member.node) == Some(member.directory)
     }
 
     /// What this node will remember of a peer's folder after a crash.
@@ -184,8 +184,8 @@ pub(crate) struct Other {
 
 /// This node's own folder.
 #[derive(Debug)]
-pub(crate) struct OwnFolder {
-    folder: FolderId,
+pub(crate) struct OwnDirectory {
+    directory: DirectoryId,
     shards: usize,
     /// By shard, how many records its log holds durably; none where it can't be read back.
     records: BTreeMap<u32, Option<u64>>,
@@ -200,14 +200,14 @@ pub(crate) struct OwnFolder {
     until: Option<Tick>,
     /// Whether something is known that was not judged.
     undecided: bool,
-    told: Option<FolderTrust>,
+    told: Option<DirectoryTrust>,
 }
 
-impl OwnFolder {
+impl OwnDirectory {
     /// A folder of so many shards of which nothing is known yet.
-    pub fn new(folder: FolderId, shards: u32) -> OwnFolder {
-        OwnFolder {
-            folder,
+    pub fn new(directory: DirectoryId, shards: u32) -> OwnDirectory {
+        OwnDirectory {
+            directory,
             shards: usize::try_from(shards).unwrap_or(usize::MAX),
             records: BTreeMap::new(),
             joining: BTreeMap::new(),
@@ -227,7 +227,7 @@ impl OwnFolder {
             Trust::Sound => Trust::Unsure,
             Trust::Asking | Trust::Unsure | Trust::Old => self.trust,
         };
-        Mark { folder: self.folder, records: self.count(), trust }
+        Mark { directory: self.directory, records: self.count(), trust }
     }
 
     /// Whether no copy in it is being refilled.
@@ -251,7 +251,7 @@ impl OwnFolder {
     }
 
     /// So many copies of a shard are being refilled.
-    pub fn refills(&mut self, shard: u32, joining: usize) {
+    pub fn rebuilds(&mut self, shard: u32, joining: usize) {
         self.joining.insert(shard, joining);
     }
 
@@ -315,37 +315,37 @@ impl OwnFolder {
 
     /// Judges by what is known now, `others` being the other members; none if there is no ring that this folder is part of.
     /// The verdict, if it is another than the last.
-    pub fn judge(&mut self, now: Tick, others: Option<&[Other]>) -> Option<FolderTrust> {
+    pub fn judge(&mut self, now: Tick, others: Option<&[Other]>) -> Option<DirectoryTrust> {
         self.undecided = false;
         let verdict = self.verdict(now, others)?;
         self.trust = match verdict {
-            FolderTrust::Sound if self.have_all_answered(others) => Trust::Sound,
-            FolderTrust::Sound => self.trust.max(Trust::Unsure),
-            FolderTrust::Old { .. } | FolderTrust::Removed => Trust::Old,
+            DirectoryTrust::Sound if self.have_all_answered(others) => Trust::Sound,
+            DirectoryTrust::Sound => self.trust.max(Trust::Unsure),
+            DirectoryTrust::Old { .. } | DirectoryTrust::Removed => Trust::Old,
         };
         self.was_sound |= self.trust == Trust::Sound && others.is_some();
         (self.told.replace(verdict) != Some(verdict)).then_some(verdict)
     }
 
-    fn verdict(&self, now: Tick, others: Option<&[Other]>) -> Option<FolderTrust> {
+    fn verdict(&self, now: Tick, others: Option<&[Other]>) -> Option<DirectoryTrust> {
         // A folder that was in no ring has promised nothing.
-        let Some(others) = others else { return Some(FolderTrust::Sound) };
+        let Some(others) = others else { return Some(DirectoryTrust::Sound) };
         let heard = |other: &Other| self.said.get(&other.node).and_then(|said| said.heard);
         let is_old =
             self.trust == Trust::Old || others.iter().filter_map(heard).any(|heard| self.is_further(heard));
         if is_old {
-            return Some(FolderTrust::Old {
+            return Some(DirectoryTrust::Old {
                 replaceable: !self.was_sound && is_replaceable(&self.said, others),
             });
         }
         if matches!(self.trust, Trust::Sound | Trust::Unsure) {
-            return Some(FolderTrust::Sound);
+            return Some(DirectoryTrust::Sound);
         }
         // Whom those who answered believe dead is not waited for.
         let answered = others.is_empty() || others.iter().any(|other| heard(other).is_some());
         let all_heard = answered && others.iter().all(|other| other.is_dead || heard(other).is_some());
         let waited = self.until.is_some_and(|until| until <= now);
-        (self.is_read_back() && (all_heard || waited)).then_some(FolderTrust::Sound)
+        (self.is_read_back() && (all_heard || waited)).then_some(DirectoryTrust::Sound)
     }
 
     /// Whether every other member has said what it remembers.

@@ -1,17 +1,17 @@
 //! A folder that was put back from an old copy is recognised by what all others remember of it, and until it
 //! is replaced its copies acknowledge and show nothing. No other folder is taken for an old one.
 
-use anser_machine::FolderTrust;
+use anser_machine::DirectoryTrust;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope};
 
 /// Judges what a node makes of its folder.
-pub(crate) fn check_trust(put_back: bool, trust: FolderTrust) -> Result<(), String> {
+pub(crate) fn check_trust(put_back: bool, trust: DirectoryTrust) -> Result<(), String> {
     match trust {
-        FolderTrust::Old { .. } if !put_back => {
+        DirectoryTrust::Old { .. } if !put_back => {
             Err("a folder that was not put back counts as old".to_owned())
         }
-        FolderTrust::Sound | FolderTrust::Old { .. } | FolderTrust::Removed => Ok(()),
+        DirectoryTrust::Sound | DirectoryTrust::Old { .. } | DirectoryTrust::Removed => Ok(()),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::holdings::Holdings;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::level::Site;
-use anser_model::{NodeId, PartitionId, Round, Step};
+use anser_model::{GcGeneration, NodeId, PartitionId, RingVersion};
 use anser_proto::replicate::{PageEntry, PagePlace};
 use anser_proto::{Body, Tick};
 use sources::is_alone;
@@ -36,7 +36,7 @@ struct Waiting {
     /// Not before.
     from: Tick,
     /// The epoch of its rows.
-    epoch: Step,
+    epoch: RingVersion,
 }
 
 /// An operation of this copy's own, and when it has taken too long.
@@ -44,7 +44,7 @@ struct Waiting {
 pub(crate) struct OwnOp {
     pub seq: u64,
     /// The round that it began in: what comes by it was not read before.
-    pub round: Round,
+    pub gc_generation: GcGeneration,
     pub until: Tick,
 }
 
@@ -63,7 +63,7 @@ pub(crate) enum Next {
 #[derive(Debug)]
 pub(crate) enum Heard {
     /// A page, to be merged.
-    Page { entries: Vec<PageEntry>, more: bool, round: Round },
+    Page { entries: Vec<PageEntry>, more: bool, gc_generation: GcGeneration },
     /// The partition goes on at once.
     GoOn,
     /// Nothing to be done now.
@@ -72,7 +72,7 @@ pub(crate) enum Heard {
 
 /// All that are being refilled.
 #[derive(Debug, Default)]
-pub(crate) struct Refill {
+pub(crate) struct Rebuild {
     works: BTreeMap<PartitionId, Work>,
     /// Those that wait for it, and those of them that are worked on.
     waiting: BTreeMap<PartitionId, Waiting>,
@@ -87,7 +87,7 @@ pub(crate) struct Refill {
     left_out: BTreeSet<NodeId>,
 }
 
-impl Refill {
+impl Rebuild {
     /// An operator goes on without what was lost of these partitions: those that are refilled now are read from these nodes alone.
     pub fn accept(&mut self, now: Tick, whole: &BTreeMap<PartitionId, BTreeSet<NodeId>>) {
         for (partition, nodes) in whole {
@@ -100,7 +100,7 @@ impl Refill {
     }
 
     /// Another record is in force: where a partition's replicas are others now, what was read of them counts no more.
-    pub fn follow(&mut self, now: Tick, epoch: impl Fn(PartitionId) -> Step) {
+    pub fn follow(&mut self, now: Tick, epoch: impl Fn(PartitionId) -> RingVersion) {
         for (partition, waiting) in &mut self.waiting {
             let epoch = epoch(*partition);
             if waiting.epoch != epoch {
@@ -137,7 +137,7 @@ impl Refill {
 
     /// Gives free places to some of these partitions, told with how often they were lost, and the epoch of their rows. Those come first that wait longest: who was
     /// never asked about comes before who could not be read.
-    pub fn begin(&mut self, now: Tick, wanted: &[(PartitionId, u32, Step)]) {
+    pub fn begin(&mut self, now: Tick, wanted: &[(PartitionId, u32, RingVersion)]) {
         if self.waiting.is_empty() {
             self.left_out.clear();
         }
@@ -174,18 +174,19 @@ impl Refill {
         &mut self,
         now: Tick,
         partition: PartitionId,
-        (me, round): (&NodeId, Round),
+        (me, gc_generation): (&NodeId, GcGeneration),
         holdings: &Holdings,
     ) -> Option<Next> {
         let since = self.waiting.get(&partition).map_or(now, |waiting| waiting.since);
         let sources = self.sources(partition, me, holdings);
         let work = self.works.get_mut(&partition)?;
         work.give_up(now);
-        self.left_out.extend(work.ask_aside(&self.left_out, || holdings.stand_ins(partition)));
+        self.left_out.extend(work.ask_aside(&self.left_out, || holdings.fallbacks(partition)));
         Some(match work.choose(now, since, partition, me, &sources) {
             Choice::Read { source, after } => {
                 self.last_op += 1;
-                let op = OwnOp { seq: self.last_op, round, until: now.plus_ms(work.page_ms(&source)) };
+                let op =
+                    OwnOp { seq: self.last_op, gc_generation, until: now.plus_ms(work.page_ms(&source)) };
                 work.ask(source, op);
                 Next::Ask { source, after, op }
             }
@@ -215,9 +216,9 @@ impl Refill {
     }
 
     /// If this page is awaited: the GC generation of its request, and its timeout.
-    pub fn awaited_page(&mut self, source: NodeId, seq: u64) -> Option<(Round, &mut Tick)> {
+    pub fn awaited_page(&mut self, source: NodeId, seq: u64) -> Option<(GcGeneration, &mut Tick)> {
         let mut requests = self.works.values_mut().filter_map(|work| work.request_to(source));
-        requests.find(|op| op.seq == seq).map(|op| (op.round, &mut op.until))
+        requests.find(|op| op.seq == seq).map(|op| (op.gc_generation, &mut op.until))
     }
 
     /// So many entries of a page are merged now, each by this operation. None if the source does not go on with it.
@@ -230,7 +231,7 @@ impl Refill {
         last: Option<PagePlace>,
     ) -> Option<OwnOp> {
         self.last_op += 1;
-        let op = OwnOp { seq: self.last_op, round: Round(0), until: now.plus_ms(MERGE_MS) };
+        let op = OwnOp { seq: self.last_op, gc_generation: GcGeneration(0), until: now.plus_ms(MERGE_MS) };
         self.works.get_mut(&partition)?.merge(now, op, entries, more, last).then_some(op)
     }
 

@@ -10,16 +10,16 @@ use anser_model::{Need, NodeId};
 
 /// One of them, and the replica that it stands in for.
 #[derive(Clone, Copy, Debug)]
-struct StandIn {
+struct Fallback {
     node: NodeId,
     replica: NodeId,
 }
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(crate) struct StandIns(Vec<StandIn>);
+pub(crate) struct Fallbacks(Vec<Fallback>);
 
-impl StandIns {
+impl Fallbacks {
     /// Whether a level's need is met by those who answered.
     pub fn meet(&self, need: &Need, answered: impl Fn(&NodeId) -> bool) -> bool {
         need.met_if(|replica| self.counts(replica, &answered))
@@ -55,7 +55,7 @@ impl StandIns {
             let mut free = plan.reserves.iter().filter(|reserve| is_free(&reserve.node));
             let next = free.find_map(|reserve| {
                 let replica = reserve.near.iter().find(|near| lacking.contains(near))?;
-                Some(StandIn { node: reserve.node, replica: *replica })
+                Some(Fallback { node: reserve.node, replica: *replica })
             });
             let Some(next) = next else { return (called, false) };
             called.push(next.node);
@@ -71,7 +71,7 @@ impl StandIns {
         if let Some(replica) = near().find(|replica| is_away(replica)).or_else(|| near().next()).copied()
             && self.0.iter().all(|one| one.node != node)
         {
-            self.0.push(StandIn { node, replica });
+            self.0.push(Fallback { node, replica });
         }
     }
 }
@@ -99,12 +99,12 @@ mod tests {
     }
 
     #[test]
-    fn as_many_stand_in_as_are_lacking_and_near() {
+    fn as_many_fallback_as_are_lacking_and_near() {
         let (plan, sites) = plan();
         let need = |level: Level| level.need(&sites, &sites[0].dc).unwrap();
         let alive = |up: &'static [u8]| move |node: &NodeId| up.contains(&node.0[0]);
         let call =
-            |level, up: &'static [u8]| StandIns::default().call(&need(level), &plan, alive(up), |_| true);
+            |level, up: &'static [u8]| Fallbacks::default().call(&need(level), &plan, alive(up), |_| true);
         assert_eq!(call(Level::Quorum, &[1, 2, 4]), (vec![], true));
         assert_eq!(call(Level::Quorum, &[1, 4]), (vec![node(5)], true));
         assert_eq!(call(Level::LocalQuorum, &[4]), (vec![node(5), node(6)], true));
@@ -116,11 +116,11 @@ mod tests {
     fn one_answer_for_a_replica_counts_beside_none_of_its_own() {
         let (plan, sites) = plan();
         let need = Level::Count(2).need(&sites, &sites[0].dc).unwrap();
-        let mut stand_ins = StandIns::default();
-        stand_ins.join(node(5), &plan, |replica| *replica == node(2));
+        let mut fallbacks = Fallbacks::default();
+        fallbacks.join(node(5), &plan, |replica| *replica == node(2));
         let answered = |all: &'static [u8]| move |node: &NodeId| all.contains(&node.0[0]);
-        assert!(stand_ins.meet(&need, answered(&[1, 5])) && !stand_ins.meet(&need, answered(&[2, 5])));
-        assert!(!stand_ins.meet(&need, answered(&[1, 6])), "it was not asked");
-        assert_eq!((stand_ins.count(answered(&[1, 5])), stand_ins.count(answered(&[2, 5]))), (1, 0));
+        assert!(fallbacks.meet(&need, answered(&[1, 5])) && !fallbacks.meet(&need, answered(&[2, 5])));
+        assert!(!fallbacks.meet(&need, answered(&[1, 6])), "it was not asked");
+        assert_eq!((fallbacks.count(answered(&[1, 5])), fallbacks.count(answered(&[2, 5]))), (1, 0));
     }
 }
