@@ -6,6 +6,7 @@
 
 extern crate alloc;
 
+mod backoff;
 pub mod context;
 pub mod hlc;
 pub mod id;
@@ -18,6 +19,7 @@ pub mod ring;
 pub mod state;
 pub mod token;
 
+pub use backoff::backoff;
 pub use context::Context;
 pub use hlc::Hlc;
 pub use id::{
