@@ -61,7 +61,7 @@ pub(crate) async fn accept(shared: Arc<Shared>, bulk: bool) {
 fn tell(shared: &Shared, address: SocketAddr, why: &'static str) {
     // A seed list may name its reader.
     if why != Rejection::Oneself.words()
-        && let Some(unsaid) = shared.complaints.due(address.ip(), why)
+        && let Some(unsaid) = shared.rejection_log.admit((address.ip(), why))
     {
         tracing::warn!(%address, why, unsaid, "a connection was not taken");
     }

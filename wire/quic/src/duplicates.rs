@@ -32,7 +32,7 @@ pub(crate) async fn admit(
         // Not `DuplicateNode`, which tells the dialler that it is the duplicate.
         Rejection::OtherNode
     } else if let Some(original) = original {
-        if shared.complaints.due(address.ip(), "uses a running node's key").is_some() {
+        if shared.rejection_log.admit((address.ip(), "uses a running node's key")).is_some() {
             tracing::error!(
                 "refused a duplicate of node {0}: the process at {address} has the key of {0}, which is running at {original}; stop \
                  the duplicate, and give it its own name and key (`anser certs node`) and an empty data directory",

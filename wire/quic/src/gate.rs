@@ -48,7 +48,7 @@ impl Remote {
     fn report(&self, shared: &Shared, denial: Denial, body: Option<&Body>) {
         let Some(reason) = denial.reason() else { return };
         shared.inbound.denied(reason);
-        let Some(suppressed) = shared.denials.due(self.identity.node, reason) else { return };
+        let Some(suppressed) = shared.denial_log.admit((self.identity.node, reason)) else { return };
         let (request, keyspace) = match body {
             Some(Body::Client(ClientRequest::Put(put))) => ("write", Some(put.keyspace.as_str())),
             Some(Body::Client(ClientRequest::Get(get))) => ("read", Some(get.keyspace.as_str())),

@@ -15,7 +15,7 @@
 //! | frames on a connection | `queue`, `lane`, `reader` |
 //! | a connection, from the socket on | `host_port`, `resets`, `settings`, `dial` |
 //! | a client's network | `call`, `client` |
-//! | what a node's network knows | `cluster_cell`, `config`, `inbound_sink`, `stats`, `complaints`, `fence`, `hearing`, `link`, `peer`, `under_way`, `sessions`, `trust`, `shared` |
+//! | what a node's network knows | `cluster_cell`, `config`, `inbound_sink`, `stats`, `log_limiter`, `fence`, `hearing`, `link`, `peer`, `under_way`, `sessions`, `trust`, `shared` |
 //! | what it does | `route`, `gate`, `node_port`, `duplicates`, `install`, `node_dial`, `session`, `accept`, `revalidation`, `start`, `renewal`, `network` |
 
 mod accept;
@@ -23,7 +23,6 @@ mod call;
 mod certificates;
 mod client;
 mod cluster_cell;
-mod complaints;
 mod config;
 mod credential_files;
 mod credentials;
@@ -39,6 +38,7 @@ mod inbound_sink;
 mod install;
 mod lane;
 mod link;
+mod log_limiter;
 mod network;
 mod node_dial;
 mod node_port;
@@ -77,6 +77,7 @@ pub use credentials::{Credentials, CredentialsError};
 pub use host_port::{BadHostPort, HostPort, Unresolved};
 pub use identity::{BadIdentity, Identity, Kind, Passport, is_name};
 pub use inbound_sink::{InboundSink, Source};
+pub use log_limiter::LogLimiter;
 pub use network::{NetworkHandle, NodeNetwork};
 pub use rejection::{ConnectError, Rejection};
 pub use settings::SOCKET_BUFFER_BYTES;

@@ -141,7 +141,7 @@ fn tell(shared: &Shared, address: SocketAddr, error: &ConnectError) {
         // A seed list may name its reader.
         Some(Rejection::Oneself) => {}
         Some(why) => {
-            if let Some(unsaid) = shared.complaints.due(address.ip(), why.words()) {
+            if let Some(unsaid) = shared.rejection_log.admit((address.ip(), why.words())) {
                 tracing::warn!(%error, unsaid, "dialled in vain");
             }
             shared.inbound.rejected(why.words());

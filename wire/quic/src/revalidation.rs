@@ -118,7 +118,7 @@ async fn close(
     }
     handshake::refuse(&connection, why);
     shared.inbound.rejected(why.words());
-    if let Some(suppressed) = shared.denials.due(identity.node, why.words()) {
+    if let Some(suppressed) = shared.denial_log.admit((identity.node, why.words())) {
         let (Identity { kind, name, .. }, address) = (identity, connection.remote_address());
         tracing::warn!(%kind, name, %address, reason = why.words(), suppressed, "closed a connection: its certificate is no longer accepted");
     }

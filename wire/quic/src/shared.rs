@@ -3,13 +3,13 @@
 //! Deliberately absent: a lock that is held while anything is waited for, or while the node is told something.
 
 use crate::cluster_cell::ClusterCell;
-use crate::complaints::Complaints;
 use crate::config::{Clock, Limits};
 use crate::fence::Fence;
 use crate::handshake::Judge;
 use crate::hearing::Hearing;
 use crate::inbound_sink::InboundSink;
 use crate::link::Link;
+use crate::log_limiter::LogLimiter;
 use crate::peer::Peer;
 use crate::sessions::Sessions;
 use crate::stats::Stats;
@@ -19,6 +19,7 @@ use anser_proto::Tick;
 use anser_proto::hello::{Hello, Purpose};
 use quinn::Endpoint;
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::runtime::Handle;
@@ -44,9 +45,10 @@ pub(crate) struct Shared {
     pub limits: Limits,
     pub inbound: Arc<dyn InboundSink>,
     pub stats: Stats,
-    pub complaints: Complaints,
+    /// Limits the log of rejected connections, per address and reason.
+    pub rejection_log: LogLimiter<(IpAddr, &'static str)>,
     /// Limits the log of denials, per certificate key.
-    pub denials: Complaints<NodeId>,
+    pub denial_log: LogLimiter<(NodeId, &'static str)>,
     pub fence: Fence,
     /// Control, data and sessions.
     pub main: Half,
