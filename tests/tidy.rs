@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The arrows: a crate and the crates of ours that it may lean on.
-const ARROWS: [(&str, &[&str]); 16] = [
+const ARROWS: [(&str, &[&str]); 17] = [
     ("anser-model", &[]),
     ("anser-proto", &["anser-model"]),
     ("anser-quic", &["anser-model", "anser-proto"]),
@@ -43,7 +43,6 @@ const ARROWS: [(&str, &[&str]); 16] = [
             "anser-model",
             "anser-proto",
             "anser-quic",
-            "anser-client",
             "anser-machine",
             "anser-storage",
             "anser-membership",
@@ -56,8 +55,13 @@ const ARROWS: [(&str, &[&str]); 16] = [
         ],
     ),
     (
+        "anser-cli",
+        &["anser-model", "anser-proto", "anser-quic", "anser-client", "anser-storage", "anser-node"],
+    ),
+    (
         "anser",
         &[
+            "anser-cli",
             "anser-node",
             "anser-model",
             "anser-proto",
@@ -85,9 +89,9 @@ const RESERVED: [(&str, &[&str]); 10] = [
     ("actix-rt", &["anser-host"]),
     ("sled", &["anser-node"]),
     ("axum", &["anser-node"]),
-    ("clap", &["anser-node"]),
-    ("anyhow", &["anser-node", "anser"]),
-    ("tokio", &["anser-quic", "anser-client", "anser-host", "anser-node", "anser"]),
+    ("clap", &["anser-cli"]),
+    ("anyhow", &["anser-node", "anser-cli", "anser"]),
+    ("tokio", &["anser-quic", "anser-client", "anser-host", "anser-node", "anser-cli", "anser"]),
 ];
 
 /// Crates that can reach no clock, socket, disk, thread or executor.

@@ -1,17 +1,11 @@
-//! Assembly and I/O: boot, config, disk, metrics, admin HTTP and the command line.
+//! The Anser server: configuration, startup, the disk backend, metrics and the HTTP endpoints.
 //!
-//! The only crate that knows every other one. Deliberately absent: any rule of the protocol; those are the actors'.
+//! This crate connects the actors to each other, to the network and to the disk. Deliberately absent:
+//! protocol rules, which belong to the actors, and the command line, which is the `anser-cli` crate.
 
-pub mod certs;
-pub mod cli;
 pub mod config;
-pub mod demo;
-pub mod dev;
 pub mod disk;
-mod duration;
+pub mod duration;
 pub mod http;
-pub mod init;
 pub mod metrics;
 pub mod runtime;
-
-pub use cli::main;

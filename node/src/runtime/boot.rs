@@ -7,33 +7,17 @@ use crate::config::{Config, LogFormat};
 use crate::disk;
 use anser_host::runtime::System;
 use anyhow::{Context, Result, anyhow, bail};
-use std::path::PathBuf;
+use std::path::Path;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
-/// What `anser node` is told.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Example:
-  anser node --config /etc/anser/node.toml
-
-Every key of the file can be overridden by ANSER_<SECTION>_<KEY>, for instance ANSER_LOG_LEVEL=debug.")]
-pub struct NodeArgs {
-    /// The configuration file
-    #[arg(long, value_parser = crate::cli::parse::path())]
-    pub config: PathBuf,
-    /// Stop when standard input ends: for a supervisor that wants no orphans
-    #[arg(long, hide = true)]
-    pub supervised: bool,
-}
-
-/// Runs a node until it is told to stop.
-pub fn run(args: &NodeArgs) -> Result<()> {
-    let config = Config::load(&args.config)?;
+/// Runs a node until it receives a stop signal or, if `supervised`, until standard input is closed.
+pub fn run(config_path: &Path, supervised: bool) -> Result<()> {
+    let config = Config::load(config_path)?;
     start_log(&config)?;
     config.strays.iter().for_each(|stray| tracing::warn!("{stray}"));
     let data_dir = config.data_dir.clone();
-    match System::new().block_on(serve(config, args.supervised))? {
+    match System::new().block_on(serve(config, supervised))? {
         Ended::Told => Ok(()),
         Ended::DirectoryIsOld => {
             let aside = disk::set_aside(&data_dir)?;

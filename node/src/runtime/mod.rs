@@ -34,5 +34,5 @@ mod udp_buffers;
 mod upgrade;
 mod view;
 
-pub use boot::{NodeArgs, run};
-pub(crate) use news::{MOST, REMOVED, clock_words};
+pub use boot::run;
+pub use news::{MOST, REMOVED, clock_words};

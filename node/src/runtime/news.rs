@@ -58,7 +58,7 @@ pub(super) fn tell_progress(shard: u32, before: Option<&CopiesSummary>, now: &Co
 }
 
 /// Of a node that was removed.
-pub(crate) const REMOVED: &str = "this node was removed from its cluster for good, and serves nothing any more; to join again, it needs a new \
+pub const REMOVED: &str = "this node was removed from its cluster for good, and serves nothing any more; to join again, it needs a new \
                                   key (`anser certs node`) and an empty data folder";
 
 /// Says what the data folder is worth, if it is not sound.
@@ -95,10 +95,10 @@ pub(super) fn tell_clocks(known: &Known, clocks: &Clocks) {
 }
 
 /// Whose clocks another one is compared with, where a majority agrees.
-pub(crate) const MOST: &str = "most members'";
+pub const MOST: &str = "most members'";
 
 /// One clock that is off, against [`MOST`] or somebody's.
-pub(crate) fn clock_words(name: &str, ahead_ms: i64, whose: &str) -> String {
+pub fn clock_words(name: &str, ahead_ms: i64, whose: &str) -> String {
     let seconds = ahead_ms.unsigned_abs().saturating_add(500) / 1000;
     let way = if ahead_ms < 0 { "behind" } else { "ahead of" };
     let follows = match whose {

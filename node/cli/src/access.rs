@@ -1,0 +1,212 @@
+//! `anser access`: revocations and per-keyspace grants.
+//!
+//! Invariant: the output never suggests that a certificate is shut out while a member may still accept it.
+
+use crate::failure::{Failure, FailureKind};
+use crate::{ClientArgs, keyspace, output};
+use anser_client::access::{Access, AccessChanged, AccessError, CertificateName, Permission, Rights};
+use anser_client::keyspaces::ChangeError;
+use anser_client::ring::NodeName;
+use anser_client::{Client, KeyspaceName, RingError};
+use serde_json::{Value, json};
+
+/// The way to shut out a certificate that needs neither voters nor a finished upgrade.
+const ROTATE_CA: &str =
+    "to shut out a certificate now, rotate the CA (\"CA rotation\" in deploy/docs/security.md)";
+
+/// `anser access`.
+#[derive(Debug, clap::Subcommand)]
+pub enum AccessCommand {
+    /// List revocations and grants, and the members that have not confirmed them
+    #[command(after_help = "Example:\n  anser access list --json | jq .unconfirmed")]
+    List(OutputArgs),
+    /// Refuse every certificate with a name, also on open connections
+    #[command(after_help = "\
+Example:
+  anser access revoke old-laptop
+
+Applies to clients, operators and nodes that are not members. Give the replacement certificate another name.
+An operator cannot revoke its own name.")]
+    Revoke(NameArgs),
+    /// Set a name's permission for one keyspace
+    #[command(after_help = "\
+Examples:
+  anser access grant web orders write
+  anser access grant reports orders read
+
+A name without any grant may read and write every keyspace. From its first grant on, it has only what was granted.")]
+    Grant {
+        #[command(flatten)]
+        target: NameArgs,
+        /// Name of an existing keyspace
+        #[arg(value_parser = |text: &str| KeyspaceName::new(text))]
+        keyspace: KeyspaceName,
+        /// none, read or write; write includes read
+        #[arg(value_parser = permission)]
+        permission: Permission,
+    },
+    /// Remove a name's revocation or grants, so that it may read and write every keyspace again
+    #[command(after_help = "Example:\n  anser access reset web")]
+    Reset(NameArgs),
+}
+
+/// The name whose rights change.
+#[derive(Debug, clap::Args)]
+pub struct NameArgs {
+    /// Name in the certificate, as given to `anser certs`
+    #[arg(value_parser = |text: &str| CertificateName::new(text))]
+    name: CertificateName,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// The options of every access command.
+#[derive(Debug, clap::Args)]
+pub struct OutputArgs {
+    /// Print a JSON document
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl AccessCommand {
+    /// Runs the command.
+    pub async fn run(self) -> Result<(), Failure> {
+        match self {
+            AccessCommand::List(args) => args.list().await.map_err(|failure| failure.at("access list")),
+            AccessCommand::Revoke(target) => {
+                target.change("revoke", "is revoked", async |client| client.revoke(&target.name).await).await
+            }
+            AccessCommand::Grant { target, keyspace, permission } => {
+                let result = format!(
+                    "has permission {} in keyspace {keyspace}, and no access to keyspaces without a grant",
+                    permission.name()
+                );
+                target
+                    .change("grant", &result, async |client| {
+                        client.grant(&target.name, &keyspace, permission).await
+                    })
+                    .await
+            }
+            AccessCommand::Reset(target) => {
+                let result = "may read and write every keyspace";
+                target.change("reset", result, async |client| client.reset_access(&target.name).await).await
+            }
+        }
+    }
+}
+
+impl OutputArgs {
+    async fn list(&self) -> Result<(), Failure> {
+        let fetch = async |client: &Client| match client.access().await {
+            Ok(access) => Ok(access),
+            Err(error) => Err(keyspace::failure(client, error).await),
+        };
+        let Access { list, unconfirmed, .. } = self.client.with_operators(fetch).await?;
+        if self.json {
+            let names: Vec<Value> = list.iter().map(|(name, rights)| document(name, rights)).collect();
+            output::json(&json!({ "names": names, "unconfirmed": unconfirmed }))?;
+        } else {
+            for (name, rights) in list.iter() {
+                output::line(&format!("{name}: {}", summary(rights)))?;
+            }
+            let other = if list.is_empty() { "" } else { " other" };
+            output::line(&format!("every{other} name may read and write every keyspace"))?;
+        }
+        warn_unconfirmed(&unconfirmed);
+        Ok(())
+    }
+}
+
+impl NameArgs {
+    /// Commits a change, and prints the name followed by `result`.
+    async fn change(
+        &self,
+        action: &str,
+        result: &str,
+        commit: impl AsyncFnOnce(&Client) -> Result<AccessChanged, RingError>,
+    ) -> Result<(), Failure> {
+        let name = &self.name;
+        let commit = async |client: &Client| match commit(client).await {
+            Ok(changed) => Ok(changed.unconfirmed),
+            Err(error) => Err(failure(client, error).await),
+        };
+        let committed = self.output.client.with_operators(commit).await;
+        let unconfirmed =
+            committed.map_err(|failure| with_consequence(failure, name).at(format!("access {action}")))?;
+        if self.output.json {
+            output::json(&json!({ "name": name, "action": action, "unconfirmed": unconfirmed }))?;
+        } else {
+            let members = if unconfirmed.is_empty() { "all" } else { "not all" };
+            output::line(&format!("{name} {result}; {members} members have confirmed"))?;
+        }
+        warn_unconfirmed(&unconfirmed);
+        Ok(())
+    }
+}
+
+async fn failure(client: &Client, error: RingError) -> Failure {
+    match &error {
+        RingError::Refused(ChangeError::Access(AccessError::OperatorRevoked(_))) => {
+            Failure::new(FailureKind::NotAllowed, error)
+        }
+        RingError::Unknown => Failure::new(
+            FailureKind::Unknown,
+            "unknown: the voters did not decide in time; run the command again",
+        ),
+        RingError::OldMembers(_) => {
+            keyspace::failure(client, error).await.at("the upgrade to 0.3.0 is not finished")
+        }
+        _ => keyspace::failure(client, error).await,
+    }
+}
+
+/// Adds the state of the name's access to a failure that the cluster caused.
+fn with_consequence(failure: Failure, name: &CertificateName) -> Failure {
+    let state = match failure.kind {
+        FailureKind::Unavailable | FailureKind::Unreachable => "access remains unchanged",
+        FailureKind::Unknown => "until then, assume that access remains unchanged",
+        FailureKind::Missing
+        | FailureKind::Usage
+        | FailureKind::Conflict
+        | FailureKind::NotAllowed
+        | FailureKind::Interrupted
+        | FailureKind::Bug => return failure,
+    };
+    Failure::new(failure.kind, format!("{failure}; {state} for {name}; {ROTATE_CA}"))
+}
+
+fn warn_unconfirmed(members: &[NodeName]) {
+    if !members.is_empty() {
+        let names: Vec<&str> = members.iter().map(NodeName::as_str).collect();
+        output::note(&format!(
+            "not confirmed by {}: a member enforces the previous rights until it hears from another member; check again with \
+             `anser access list`",
+            names.join(", ")
+        ));
+    }
+}
+
+fn document(name: &CertificateName, rights: &Rights) -> Value {
+    let grants: Value =
+        rights.grants().map(|(keyspace, permission)| (keyspace.as_str(), permission.name())).collect();
+    json!({ "name": name, "revoked": *rights == Rights::Revoked, "grants": grants })
+}
+
+fn summary(rights: &Rights) -> String {
+    let grants: Vec<String> =
+        rights.grants().map(|(keyspace, permission)| format!("{keyspace}={}", permission.name())).collect();
+    if *rights == Rights::Revoked {
+        "revoked".to_owned()
+    } else if grants.is_empty() {
+        "no keyspaces".to_owned()
+    } else {
+        grants.join(" ")
+    }
+}
+
+fn permission(text: &str) -> Result<Permission, &'static str> {
+    let all = [Permission::None, Permission::Read, Permission::Write];
+    all.into_iter().find(|permission| permission.name() == text).ok_or("expected none, read or write")
+}

@@ -1,0 +1,182 @@
+//! What an operator wants of the members: as words of `cluster apply`, and as the changes that it comes to.
+
+use super::new_node::Newcomer;
+use crate::failure::Failure;
+use anser_client::ring::{MemberChange, NodeName, Weight};
+use anser_client::{ClusterReply, HostPort, HostProfile};
+use anser_model::NodeId;
+use anser_proto::gossip::PeerState;
+use std::str::FromStr;
+
+/// One thing that is wanted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Wish {
+    /// A node shall hold a share by this strength.
+    Weight(NodeName, Weight),
+    /// It shall hold nothing, and stay a member.
+    Drain(NodeName),
+    /// It shall hold its share, and stay.
+    Keep(NodeName),
+    /// It shall hold nothing, and then be no member any more.
+    Remove(NodeName),
+    /// It does not come back: the others take its place at once.
+    RemoveDead(NodeName),
+    /// The node at this address becomes a member.
+    Join(HostPort),
+}
+
+/// How they are written, for errors and help.
+pub const WORDS: &str =
+    "weight=NODE:WEIGHT, drain=NODE, keep=NODE, remove=NODE, remove-dead=NODE or join=HOST:PORT";
+
+/// A node's name.
+pub fn node(text: &str) -> Result<NodeName, String> {
+    NodeName::new(text).map_err(|error| error.to_string())
+}
+
+/// A node's weight.
+pub fn weight(text: &str) -> Result<Weight, String> {
+    text.parse().ok().and_then(Weight::new).ok_or_else(|| "a weight is 1 to 1000".to_owned())
+}
+
+impl FromStr for Wish {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Wish, String> {
+        let unknown = || format!("write a change as {WORDS}");
+        let (what, whom) = text.split_once('=').ok_or_else(unknown)?;
+        match what {
+            "weight" => {
+                let (name, strength) = whom.split_once(':').ok_or("write it as weight=NODE:WEIGHT")?;
+                Ok(Wish::Weight(node(name)?, weight(strength)?))
+            }
+            "drain" => node(whom).map(Wish::Drain),
+            "keep" => node(whom).map(Wish::Keep),
+            "remove" => node(whom).map(Wish::Remove),
+            "remove-dead" => node(whom).map(Wish::RemoveDead),
+            "join" => {
+                whom.parse().map(Wish::Join).map_err(|error| format!("{error}; write it as join=HOST:PORT"))
+            }
+            _ => Err(unknown()),
+        }
+    }
+}
+
+/// The changes that they come to, and the nodes that are to become members by them.
+pub async fn resolve(
+    profile: &HostProfile,
+    cluster: &ClusterReply,
+    wishes: &[Wish],
+) -> Result<(Vec<(NodeName, MemberChange)>, Vec<Newcomer>), Failure> {
+    let (mut changes, mut newcomers) = (Vec::new(), Vec::new());
+    for wish in wishes {
+        let change = match wish {
+            Wish::Weight(name, weight) => (name.clone(), MemberChange::Weight(*weight)),
+            Wish::Drain(name) => (name.clone(), MemberChange::Drain),
+            Wish::Keep(name) => (name.clone(), MemberChange::Keep),
+            Wish::Remove(name) => (name.clone(), MemberChange::Remove),
+            Wish::RemoveDead(name) => (name.clone(), MemberChange::RemoveDead),
+            Wish::Join(host) => {
+                let newcomer = Newcomer::meet(profile, host, cluster).await?;
+                let description = newcomer.description();
+                let (member, name) = (description.member, description.name.clone());
+                let (dc, zone, weight) =
+                    (description.dc.clone(), description.zone.clone(), description.weight);
+                newcomers.push(newcomer);
+                if cluster.members.iter().any(|known| known.node == member.node) {
+                    // A run before this one ended halfway.
+                    continue;
+                }
+                (name, MemberChange::Join { member, dc, zone, weight })
+            }
+        };
+        changes.push(change);
+    }
+    for newcomer in &newcomers {
+        let description = newcomer.description();
+        reuse_name(cluster, &description.name, description.member.node, &mut changes)?;
+    }
+    check_removals(cluster, &changes)?;
+    Ok((changes, newcomers))
+}
+
+/// Adjusts the changes if the joining `node` has the name of a member.
+fn reuse_name(
+    cluster: &ClusterReply,
+    name: &NodeName,
+    node: NodeId,
+    changes: &mut Vec<(NodeName, MemberChange)>,
+) -> Result<(), Failure> {
+    let Some(member) = cluster.members.iter().find(|member| member.name == *name) else { return Ok(()) };
+    let removal = changes.iter().position(|change| *change == (name.clone(), MemberChange::RemoveDead));
+    let removal = removal.map(|at| changes.remove(at));
+    if member.node == node {
+        if changes.contains(&(name.clone(), MemberChange::Remove)) {
+            return Err(Failure::usage(format!(
+                "node {name} cannot replace itself; give the address of the new node"
+            )));
+        }
+        // The name already refers to the replacement, which a repeated command must not remove.
+        return Ok(());
+    }
+    let Some(removal) = removal else {
+        return Err(Failure::usage(format!(
+            "there is a node {name} already, with a different key; if it is dead, run `anser cluster replace {name} ADDRESS --dead`; \
+             otherwise give the new node another name, or run `anser cluster remove {name}` first"
+        )));
+    };
+    // Changes apply in order, and the name must be free before the join.
+    changes.insert(0, removal);
+    Ok(())
+}
+
+/// Refuses to decommission a dead node, and to remove a live node as dead.
+pub(super) fn check_removals(
+    cluster: &ClusterReply,
+    changes: &[(NodeName, MemberChange)],
+) -> Result<(), Failure> {
+    for (name, change) in changes {
+        if *change == MemberChange::Remove && is_dead(cluster, name) {
+            return Err(Failure::usage(format!(
+                "node {name} seems dead, and can't give its copies away: start it first; or, if it never comes back, remove it as dead \
+                 (`--dead`, or remove-dead={name}): the others go on with the copies that they have"
+            )));
+        }
+        if *change == MemberChange::RemoveDead && !is_dead(cluster, name) && is_member(cluster, name) {
+            return Err(Failure::usage(format!(
+                "node {name} does not seem dead: stop it first, or remove it without that word, so that it gives its copies away"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn is_dead(cluster: &ClusterReply, name: &NodeName) -> bool {
+    cluster.members.iter().any(|member| member.name == *name && member.state == PeerState::Dead)
+}
+
+fn is_member(cluster: &ClusterReply, name: &NodeName) -> bool {
+    cluster.members.iter().any(|member| member.name == *name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_are_read_as_they_are_written() {
+        let name = |text| NodeName::new(text).unwrap();
+        let read = |text: &str| text.parse::<Wish>();
+        assert_eq!(read("weight=n3:200"), Ok(Wish::Weight(name("n3"), Weight::new(200).unwrap())));
+        assert_eq!(read("remove=n2"), Ok(Wish::Remove(name("n2"))));
+        assert_eq!(read("remove-dead=n2"), Ok(Wish::RemoveDead(name("n2"))));
+        assert_eq!(read("join=n4.shop.test:7400"), Ok(Wish::Join("n4.shop.test:7400".parse().unwrap())));
+        assert_eq!(
+            (read("drain=n2"), read("keep=n2")),
+            (Ok(Wish::Drain(name("n2"))), Ok(Wish::Keep(name("n2"))))
+        );
+        for wrong in ["n2", "weight=n3", "weight=n3:0", "stop=n2", "join=n4", "remove="] {
+            assert!(read(wrong).is_err(), "{wrong}");
+        }
+    }
+}

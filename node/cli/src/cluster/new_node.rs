@@ -1,0 +1,113 @@
+//! A node that runs, and is to become a member of a cluster that there is: it is asked who it is, and told who the others are.
+
+use super::init;
+use crate::failure::{Failure, FailureKind};
+use anser_client::{Client, ClusterReply, HostPort, HostProfile};
+use anser_model::ring::Record;
+use anser_proto::Version;
+use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
+use anser_proto::gossip::PeerState;
+use anser_quic::{ClientConnection, ClientEndpoint, Credentials};
+use std::time::Duration;
+
+/// How long a member gets to show its protocol version.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// See the module.
+pub struct Newcomer {
+    host: HostPort,
+    connection: ClientConnection,
+    description: NodeDescription,
+    /// Its connection ends with it.
+    _endpoint: ClientEndpoint,
+}
+
+impl Newcomer {
+    /// Asks the node at `host` who it is. One that is in another cluster is refused.
+    pub async fn meet(
+        profile: &HostProfile,
+        host: &HostPort,
+        cluster: &ClusterReply,
+    ) -> Result<Newcomer, Failure> {
+        let credentials =
+            Credentials::load(&profile.ca, &profile.cert, &profile.key).map_err(Failure::usage)?;
+        init::check_operator(credentials.identity())?;
+        let endpoint = ClientEndpoint::new(credentials);
+        let (connection, description) = init::describe(&endpoint, "the node", host).await?;
+        let name = &description.name;
+        if !can_join(connection.version(), &endpoint, cluster).await {
+            return Err(Failure::new(
+                FailureKind::Unavailable,
+                format!(
+                    "node {name} runs an older release than the cluster accepts; nothing changed; upgrade it and try again"
+                ),
+            ));
+        }
+        let is_ours =
+            |bytes| Record::decode(bytes).is_ok_and(|record| record.cluster.to_string() == cluster.id);
+        if description.genesis.as_ref().is_some_and(|bytes| !is_ours(bytes)) {
+            return Err(Failure::usage(format!(
+                "node {name} is in another cluster already; give it an empty data folder, and it can join"
+            )));
+        }
+        let member = cluster.members.iter().find(|member| member.node == description.member.node);
+        let running_at =
+            member.filter(|member| member.state == PeerState::Alive).and_then(|member| member.address);
+        if let Some(original) = running_at.filter(|address| *address != description.address) {
+            return Err(Failure::usage(format!(
+                "the process at {host} is a duplicate of node {name}, which is running at {original} with the same key; nothing \
+                 changed; stop the duplicate, and give it its own name, a new key (`anser certs node`) and an empty data directory"
+            )));
+        }
+        Ok(Newcomer { host: host.clone(), connection, description, _endpoint: endpoint })
+    }
+
+    /// Who it is.
+    pub fn description(&self) -> &NodeDescription {
+        &self.description
+    }
+
+    /// Tells it where the members are.
+    pub async fn introduce(&self, cluster: &ClusterReply) -> Result<(), Failure> {
+        let members = cluster.members.iter();
+        let addresses = members.filter_map(|member| Some((member.node, member.address?))).collect();
+        let name = self.description.name.as_str();
+        match init::ask(&self.connection, "the node", AdminRequest::Meet { addresses }).await {
+            Ok(AdminReply::Met) => Ok(()),
+            Ok(_) | Err(_) => Err(Failure::new(
+                FailureKind::Unknown,
+                format!(
+                    "node {name} is a member, and was not reached again to hear of the others; join {} again",
+                    self.host
+                ),
+            )),
+        }
+    }
+}
+
+/// A client that also knows the addresses of the newcomers, if there are any: the change may remove every node of the profile.
+pub async fn client_including(profile: &HostProfile, newcomers: &[Newcomer]) -> Option<Client> {
+    if newcomers.is_empty() {
+        return None;
+    }
+    let mut profile = profile.clone();
+    profile.hosts.extend(newcomers.iter().map(|newcomer| newcomer.host.clone()));
+    Client::connect_to_hosts(profile).await.ok()
+}
+
+/// Whether members will accept a node of this protocol version. They refuse an older one once all of them have been upgraded.
+async fn can_join(version: Version, endpoint: &ClientEndpoint, cluster: &ClusterReply) -> bool {
+    if version == Version::NEWEST {
+        return true;
+    }
+    if version == Version::ONE {
+        return false;
+    }
+    let alive = cluster.members.iter().filter(|member| member.state == PeerState::Alive);
+    for address in alive.filter_map(|member| member.address) {
+        if endpoint.connect(address, CONNECT_TIMEOUT).await.is_ok_and(|member| member.version() <= version) {
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,104 @@
+//! `cluster plan`: what a change of the members would move, before it is made.
+
+use super::change::{self, Wish};
+use crate::failure::Failure;
+use crate::output::json::Explained;
+use crate::output::{self, warnings};
+use crate::{ClientArgs, keyspace};
+use anser_client::ring::{NodeName, Warning};
+use anser_client::{Client, HostProfile, PlannedMember, RingError};
+use anser_node::config::ByteSize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// `anser cluster plan`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Changes are written as for `anser cluster apply`. Nothing is changed.
+Warns if a keyspace would lose its last replicas, or a new data centre would be created.
+
+Example:
+  anser cluster plan remove=n2 weight=n3:200")]
+pub struct PlanArgs {
+    /// What might be
+    #[arg(value_name = "CHANGE", required = true)]
+    changes: Vec<Wish>,
+    /// Accept that keys have fewer replicas, where too few nodes are left
+    #[arg(long)]
+    fewer_replicas: bool,
+    /// Print a JSON document
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// What it comes to, by node.
+type Planned = BTreeMap<NodeName, PlannedMember>;
+
+impl PlanArgs {
+    /// Runs it.
+    pub async fn run(self) -> Result<(), Failure> {
+        let (planned, warnings) = self.plan().await.map_err(|failure| failure.at("cluster plan"))?;
+        if self.json {
+            return output::json(&document(&planned, &warnings));
+        }
+        output::line(&words(&planned))?;
+        warnings::lines(&warnings).try_for_each(|line| output::line(&line))
+    }
+
+    async fn plan(&self) -> Result<(Planned, Vec<Warning>), Failure> {
+        let plan = async |client: &Client, profile: &HostProfile| {
+            let (changes, _) = change::resolve(profile, &client.cluster().await?, &self.changes).await?;
+            let planned = async {
+                let (ring, stored) = (client.ring().await?, client.stored().await?);
+                let warnings = ring.warnings(&changes, self.fewer_replicas).map_err(RingError::Refused)?;
+                let planned = ring.plan(changes, self.fewer_replicas, &stored).map_err(RingError::Refused)?;
+                Ok((planned, warnings))
+            };
+            match planned.await {
+                Ok(planned) => Ok(planned),
+                Err(error) => Err(keyspace::failure(client, error).await),
+            }
+        };
+        self.client.as_operator(plan).await
+    }
+}
+
+fn document(planned: &Planned, warnings: &[Warning]) -> Value {
+    let member = |(name, member): (&NodeName, &PlannedMember)| {
+        (name.to_string(), json!({ "takes": member.takes, "gives": member.gives, "bytes": member.bytes }))
+    };
+    let copies: usize = planned.values().map(|member| member.takes).sum();
+    let bytes: u64 = planned.values().map(|member| member.bytes).sum();
+    json!({
+        "copies": copies,
+        "bytes": bytes,
+        "warnings": Explained::all(warnings),
+        "members": planned.iter().map(member).collect::<serde_json::Map<String, Value>>(),
+    })
+}
+
+fn words(planned: &Planned) -> String {
+    if planned.is_empty() {
+        return "no copy would move".to_owned();
+    }
+    let width = planned.keys().map(|name| name.as_str().len()).max().unwrap_or(0);
+    let line = |(name, member): (&NodeName, &PlannedMember)| {
+        let name = name.as_str();
+        let PlannedMember { takes, gives, bytes, .. } = member;
+        match (takes, gives) {
+            (0, gives) => format!("{name:width$}  gives {gives} copies of partitions"),
+            (takes, 0) => {
+                format!("{name:width$}  takes {takes} copies of partitions, about {}", ByteSize(*bytes))
+            }
+            (takes, gives) => {
+                format!(
+                    "{name:width$}  takes {takes} copies of partitions, about {}, and gives {gives}",
+                    ByteSize(*bytes)
+                )
+            }
+        }
+    };
+    planned.iter().map(line).collect::<Vec<_>>().join("\n")
+}

@@ -1,0 +1,99 @@
+//! `repair`: all copies are compared now, and read what they lack.
+
+use super::status::name_of;
+use crate::ClientArgs;
+use crate::failure::{Failure, FailureKind};
+use crate::output::{self, progress};
+use anser_client::{Client, ClusterReply, KeyspaceName, Repair, RepairError};
+use anser_model::NodeId;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+/// `anser repair`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Copies are compared all the time; this does it now, and waits until they are equal.
+
+Examples:
+  anser repair
+  anser repair default --json | jq .repaired")]
+pub struct RepairArgs {
+    /// Only this keyspace
+    #[arg(value_name = "KEYSPACE", value_parser = crate::parse::keyspace)]
+    keyspace: Option<KeyspaceName>,
+    /// Print a JSON document
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// `repair --json`.
+#[derive(Debug, Serialize)]
+struct RepairJson<'a> {
+    compared: u64,
+    repaired: u64,
+    bytes: u64,
+    seconds: f64,
+    away: &'a [String],
+    full: &'a [String],
+}
+
+impl RepairArgs {
+    /// Runs it.
+    pub async fn run(self) -> Result<(), Failure> {
+        let begun = Instant::now();
+        let bar = progress::bar("repairing", None, false);
+        let show = |repair: &Repair| {
+            bar.set_position(repair.repaired);
+            bar.set_message(format!("keys, {} pairs of nodes left", repair.left));
+        };
+        let repair = async |client: &Client| {
+            Ok((client.cluster().await?, client.repair(self.keyspace.as_ref(), show).await))
+        };
+        let done = self.client.with(repair).await.map_err(|failure| failure.at("repair"));
+        bar.finish_and_clear();
+        let (cluster, repair) = done?;
+        let repair = repair.map_err(|error| {
+            let hint = match error {
+                RepairError::OldMembers => ": `anser cluster status` names them",
+                _ => "",
+            };
+            let kind =
+                if error == RepairError::NotAllowed { FailureKind::NotAllowed } else { FailureKind::Usage };
+            Failure::new(kind, format!("{error}{hint}")).at("repair")
+        })?;
+        let seconds = begun.elapsed().as_secs_f64();
+        let names = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| name_of(&cluster, node)).collect();
+        let (away, full): (Vec<String>, Vec<String>) = (names(&repair.away), names(&repair.full));
+        if self.json {
+            let Repair { compared, repaired, bytes, .. } = repair;
+            output::json(&RepairJson { compared, repaired, bytes, seconds, away: &away, full: &full })?;
+        } else {
+            output::line(&words(&cluster, &repair, seconds))?;
+        }
+        if !away.is_empty() && !self.json {
+            output::note(&format!("not compared: {}; they catch up once they are back", away.join(", ")));
+        }
+        if full.is_empty() {
+            return Ok(());
+        }
+        let line = format!("the disk of {} is full: make room, and its copies catch up", full.join(", "));
+        Err(Failure::new(FailureKind::Unavailable, line).at("repair"))
+    }
+}
+
+fn words(cluster: &ClusterReply, repair: &Repair, seconds: f64) -> String {
+    if repair.compared == 0 && !repair.away.is_empty() {
+        return "no copy could be compared with another".to_owned();
+    }
+    let found = match repair.repaired {
+        0 => "all were equal".to_owned(),
+        keys => format!("{keys} keys were lacking somewhere, and are there now ({} bytes)", repair.bytes),
+    };
+    format!(
+        "compared {} copies of {} partitions in {seconds:.1} s: {found}",
+        repair.compared, cluster.partitions
+    )
+}

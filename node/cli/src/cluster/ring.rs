@@ -1,0 +1,91 @@
+//! `cluster ring`: who holds what, and what moves.
+
+use super::blockers;
+use crate::failure::Failure;
+use crate::output::json::Explained;
+use crate::{ClientArgs, keyspace, output};
+use anser_client::Client;
+use anser_client::ring::{Blocker, Ring};
+use serde_json::{Value, json};
+
+/// `anser cluster ring`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+`copies` and `rows` describe the keyspace `default`. `replicas` and `moving` count all keyspaces, as `anser cluster status` does;
+keyspaces with the same replication setting share replica sets and count once.
+
+Examples:
+  anser cluster ring
+  anser cluster ring --json | jq '.rows[17]'    the nodes that hold partition 17")]
+pub struct RingArgs {
+    /// Print a JSON document
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl RingArgs {
+    /// Runs it.
+    pub async fn run(self) -> Result<(), Failure> {
+        let what = async |client: &Client| match client.ring().await {
+            Ok(ring) => Ok((blockers::find(client, &client.cluster().await?, &ring).await, ring)),
+            Err(error) => Err(keyspace::failure(client, error).await),
+        };
+        let (blockers, ring) = self.client.with(what).await.map_err(|failure| failure.at("cluster ring"))?;
+        if self.json {
+            output::json(&document(&ring, &blockers))
+        } else {
+            output::line(&words(&ring, &blockers))
+        }
+    }
+}
+
+fn document(ring: &Ring, blockers: &[Blocker]) -> Value {
+    let member = |member: anser_client::ring::RingMember| {
+        let value = json!({
+            "copies": member.copies,
+            "replicas": member.replicas,
+            "weight": member.weight,
+            "drained": member.is_drained,
+        });
+        (member.name.to_string(), value)
+    };
+    let rows: Vec<Vec<String>> =
+        ring.rows().iter().map(|row| row.iter().map(ToString::to_string).collect()).collect();
+    json!({
+        "step": ring.step(),
+        "settled": ring.is_settled(),
+        "partitions": ring.partitions(),
+        "members": ring.members().into_iter().map(member).collect::<serde_json::Map<String, Value>>(),
+        "rows": rows,
+        "moving": ring.moving(),
+        "blockers": Explained::all(blockers),
+    })
+}
+
+fn words(ring: &Ring, blockers: &[Blocker]) -> String {
+    let moving = match ring.moving() {
+        0 => "all copies are where they shall be".to_owned(),
+        moving => format!("{moving} copies are still to move"),
+    };
+    let mut lines = vec![format!("step {}, {} partitions: {moving}", ring.step(), ring.partitions())];
+    let members = ring.members();
+    let width = members.iter().map(|member| member.name.as_str().len()).max().unwrap_or(0);
+    lines.extend(members.iter().map(|member| {
+        let drained = match member {
+            _ if member.is_leaving => ", leaves",
+            _ if member.is_away && member.replicas > 0 => ", down and not yet fully replaced",
+            _ if member.is_away => ", replaced until it is back",
+            _ if member.is_drained => ", drained",
+            _ => "",
+        };
+        let name = member.name.as_str();
+        format!(
+            "{name:width$}  {} copies of keyspace default, {} over all keyspaces, weight {}{drained}",
+            member.copies, member.replicas, member.weight
+        )
+    }));
+    lines.extend(blockers::lines(blockers));
+    lines.join("\n")
+}

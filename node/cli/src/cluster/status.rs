@@ -1,0 +1,228 @@
+//! `cluster status`: the members, as one of them sees them.
+
+use super::accept_loss::AcceptLossArgs;
+use super::blockers;
+use super::members::{ApplyArgs, DrainArgs, KeepArgs, RemoveArgs, ReplaceArgs, WeightArgs};
+use super::plan::PlanArgs;
+use super::ring::RingArgs;
+use crate::failure::Failure;
+use crate::output::json::StatusJson;
+use crate::{ClientArgs, output};
+use anser_client::ring::Ring;
+use anser_client::{Client, ClusterReply, Differences};
+use anser_model::NodeId;
+use anser_node::runtime::{MOST, clock_words};
+
+/// `anser cluster`.
+#[derive(Debug, clap::Subcommand)]
+pub enum ClusterCommand {
+    /// The members and whether they seem alive, the ring's step and partitions
+    Status(StatusArgs),
+    /// Who holds what, and what moves
+    Ring(RingArgs),
+    /// Have a node hold more or less than others
+    Weight(WeightArgs),
+    /// Have a node give its copies to the others
+    Drain(DrainArgs),
+    /// Take `drain` or `remove` back
+    Keep(KeepArgs),
+    /// Have a node leave for good
+    Remove(RemoveArgs),
+    /// Have a new node take another's place
+    Replace(ReplaceArgs),
+    /// Make several such changes at once
+    Apply(ApplyArgs),
+    /// Tell what `apply` would move
+    Plan(PlanArgs),
+    /// Go on where too many copies were lost at once
+    AcceptLoss(AcceptLossArgs),
+}
+
+/// `anser cluster status`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+REPLICAS counts partition replicas over all keyspaces; keyspaces with the same replication setting share replica sets and count once.
+Lines that begin with `blocked:` report why a topology change cannot finish, and how to proceed.
+
+Examples:
+  anser cluster status
+  anser cluster status --json | jq '.members[] | select(.state != \"alive\")'")]
+pub struct StatusArgs {
+    /// Print a JSON document
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl ClusterCommand {
+    /// Runs it.
+    pub async fn run(self) -> Result<(), Failure> {
+        match self {
+            ClusterCommand::Status(args) => args.run().await,
+            ClusterCommand::Ring(args) => args.run().await,
+            ClusterCommand::Weight(args) => args.run().await,
+            ClusterCommand::Drain(args) => args.run().await,
+            ClusterCommand::Keep(args) => args.run().await,
+            ClusterCommand::Remove(args) => args.run().await,
+            ClusterCommand::Replace(args) => args.run().await,
+            ClusterCommand::Apply(args) => args.run().await,
+            ClusterCommand::Plan(args) => args.run().await,
+            ClusterCommand::AcceptLoss(args) => args.run().await,
+        }
+    }
+}
+
+impl StatusArgs {
+    async fn run(self) -> Result<(), Failure> {
+        let describe = async |client: &Client| {
+            let cluster = client.cluster().await?;
+            let ring = client.ring().await.ok();
+            let blockers = match &ring {
+                Some(ring) => blockers::find(client, &cluster, ring).await,
+                None => Vec::new(),
+            };
+            // It is beside the point if nobody tells: a node of the build before, say.
+            Ok((cluster, client.differences().await.ok().flatten(), ring, blockers))
+        };
+        let (cluster, differences, ring, blockers) =
+            self.client.with(describe).await.map_err(|failure| failure.at("cluster status"))?;
+        if self.json {
+            return output::json(&StatusJson::of(&cluster, differences.as_ref(), ring.as_ref(), &blockers));
+        }
+        let notes = differences.iter().flat_map(|differences| notes(&cluster, differences));
+        let notes = notes.chain(ring.iter().flat_map(moves)).chain(blockers::lines(&blockers));
+        output::line(&core::iter::once(table(&cluster)).chain(notes).collect::<Vec<_>>().join("\n"))
+    }
+}
+
+/// A member's name, or where it has none any more its id.
+pub fn name_of(cluster: &ClusterReply, node: &NodeId) -> String {
+    let member = cluster.members.iter().find(|member| member.node == *node);
+    member.map_or_else(|| node.short(), |member| member.name.to_string())
+}
+
+/// A line on each difference between the members that should not last.
+fn notes(cluster: &ClusterReply, differences: &Differences) -> Vec<String> {
+    let whose = if differences.clocks_agreed { MOST } else { "another member's" };
+    let clocks = differences.clocks_ahead_ms.iter();
+    let mut notes: Vec<String> =
+        clocks.map(|(node, ahead_ms)| clock_words(&name_of(cluster, node), *ahead_ms, whose)).collect();
+    if !differences.old.is_empty() {
+        let old: Vec<String> = differences.old.iter().map(|node| name_of(cluster, node)).collect();
+        notes.push(format!(
+            "not known to run the newest build: {}; until every member does, the cluster goes on as the build before",
+            old.join(", ")
+        ));
+    }
+    notes
+}
+
+/// Notes on the replica counts and on rebalancing.
+fn moves(ring: &Ring) -> Vec<String> {
+    let (members, mut lines) = (ring.members(), Vec::new());
+    if members.iter().any(|member| member.replicas != member.copies) {
+        lines.push(
+            "REPLICAS counts all keyspaces; `anser cluster ring` also counts keyspace default alone"
+                .to_owned(),
+        );
+    }
+    if ring.moving() > 0 {
+        lines.push(format!("{} copies of partitions are still to move", ring.moving()));
+    }
+    for member in members.iter().filter(|member| member.is_away) {
+        let progress = match member.replicas {
+            0 => "other nodes hold its replicas until it returns".to_owned(),
+            left => format!("{left} of its replicas have not been re-replicated"),
+        };
+        lines.push(format!("{} has been down for longer than `replace_after`: {progress}", member.name));
+    }
+    lines
+}
+
+/// A line on the cluster, and a table with a row a member.
+fn table(cluster: &ClusterReply) -> String {
+    let mut rows =
+        vec![["NODE", "STATE", "DC", "ZONE", "ADDRESS", "WEIGHT", "REPLICAS", "ID"].map(str::to_owned)];
+    rows.extend(cluster.members.iter().map(|member| {
+        [
+            member.name.to_string(),
+            member.state.name().to_owned(),
+            member.dc.to_string(),
+            member.zone.to_string(),
+            member.address.map_or_else(|| "?".to_owned(), |address| address.to_string()),
+            member.weight.to_string(),
+            member.replicas.to_string(),
+            member.node.short(),
+        ]
+    }));
+    let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(String::len).max();
+    let seen_by = cluster.members.iter().find(|member| member.node == cluster.seen_by);
+    let mut text = format!(
+        "cluster {} ({}), step {}, {} partitions, as {} sees it",
+        cluster.name,
+        cluster.id.get(..8).unwrap_or(&cluster.id),
+        cluster.step.0,
+        cluster.partitions,
+        seen_by.map_or_else(|| cluster.seen_by.short(), |member| member.name.to_string()),
+    );
+    for row in &rows {
+        let cells = row.iter().enumerate();
+        let padded =
+            cells.map(|(column, cell)| format!("{cell:<width$}", width = width(column).unwrap_or(0)));
+        text.push('\n');
+        text.push_str(padded.collect::<Vec<_>>().join("  ").trim_end());
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use anser_client::MemberView;
+    use anser_model::RingVersion;
+    use anser_model::ring::{DcName, NodeName, ZoneName};
+    use anser_proto::gossip::PeerState;
+
+    fn cluster() -> ClusterReply {
+        let member = |name: &str, id: u8, state| MemberView {
+            node: NodeId([id; 16]),
+            name: NodeName::new(name).unwrap(),
+            dc: DcName::new("dc1").unwrap(),
+            zone: ZoneName::new("z").unwrap(),
+            weight: 100,
+            address: "127.0.0.1:7400".parse().ok(),
+            state,
+            incarnation: 1,
+            replicas: 256,
+        };
+        ClusterReply {
+            name: "dev".to_owned(),
+            id: "0123456789abcdef".to_owned(),
+            seen_by: NodeId([2; 16]),
+            step: RingVersion(1),
+            partitions: 256,
+            members: vec![member("node-1", 1, PeerState::Dead), member("node-2", 2, PeerState::Alive)],
+        }
+    }
+
+    #[test]
+    fn the_table_is_aligned() {
+        assert_eq!(
+            table(&cluster()),
+            "cluster dev (01234567), step 1, 256 partitions, as node-2 sees it\n\
+             NODE    STATE  DC   ZONE  ADDRESS         WEIGHT  REPLICAS  ID\n\
+             node-1  dead   dc1  z     127.0.0.1:7400  100     256       01010101\n\
+             node-2  alive  dc1  z     127.0.0.1:7400  100     256       02020202"
+        );
+    }
+
+    #[test]
+    fn the_document_names_states() {
+        let json = serde_json::to_value(StatusJson::of(&cluster(), None, None, &[])).unwrap();
+        assert_eq!(json["step"], 1);
+        assert_eq!(json["partitions"], 256);
+        assert_eq!(json["members"][0]["state"], "dead");
+        assert_eq!(json["members"][1]["name"], "node-2");
+    }
+}

@@ -1,0 +1,149 @@
+//! The rows of a file, one after the other, however it is written: which reader takes it is decided here.
+//!
+//! A bad row is told and skipped; only where nobody could say what follows does the reading end. What is ambiguous is
+//! never guessed at: the reading ends with the option that settles it.
+
+use super::json;
+use super::lines::{Line, Lines};
+use super::row::Row;
+use super::table::{self, Dialect, HeaderSearch};
+use crate::failure::Failure;
+use std::ffi::OsStr;
+use std::fmt;
+use std::io::BufRead;
+use std::path::Path;
+
+/// One record of the file.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Record {
+    pub place: Place,
+    /// What it holds, or what is wrong with it.
+    pub row: Result<Row, String>,
+}
+
+/// Where a record begins, from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Place {
+    /// In lines.
+    Line(u64),
+    /// In the elements of a JSON document.
+    Element(u64),
+}
+
+impl Place {
+    /// What `--from` calls it.
+    pub fn number(self) -> u64 {
+        match self {
+            Place::Line(number) | Place::Element(number) => number,
+        }
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Place::Line(number) => write!(f, "line {number}"),
+            Place::Element(number) => write!(f, "element {number}"),
+        }
+    }
+}
+
+/// How a file is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    /// JSON lines, or a document that is an array or holds exactly one
+    Json,
+    /// A header row, then rows; the separator is found in the header
+    Csv,
+    /// The same, with tabs
+    Tsv,
+}
+
+/// What the user said about the file.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reading {
+    pub format: Option<Format>,
+    pub key_field: Option<String>,
+    pub separator: Option<char>,
+    /// Whether quotation marks are text like any other.
+    pub plain_quotes: bool,
+}
+
+impl Reading {
+    /// With the format that a file's name tells, unless the user said one.
+    pub fn of_file(mut self, path: &Path) -> Reading {
+        self.format = self.format.or_else(|| by_name(path));
+        self
+    }
+}
+
+fn by_name(path: &Path) -> Option<Format> {
+    let extension = path.extension().and_then(OsStr::to_str)?.to_ascii_lowercase();
+    match extension.as_str() {
+        "gz" | "zst" => by_name(Path::new(path.file_stem()?)),
+        "csv" => Some(Format::Csv),
+        "tsv" | "tab" => Some(Format::Tsv),
+        "json" | "jsonl" | "ndjson" => Some(Format::Json),
+        _ => None,
+    }
+}
+
+/// Takes records until it answers false.
+pub(super) type Sink<'a> = &'a mut dyn FnMut(Record) -> bool;
+
+/// Reads all records of a text. Adds to `notes` the lines that were skipped and the names that were matched loosely.
+pub(super) fn read(
+    source: &mut dyn BufRead,
+    reading: &Reading,
+    notes: &mut Vec<String>,
+    sink: Sink<'_>,
+) -> Result<(), Failure> {
+    let mut lines = Lines::of(source);
+    let Some(first) = lines.first_byte()? else { return Ok(()) };
+    let format = match reading.format {
+        Some(format) => format,
+        None if reading.separator.is_some() => Format::Csv,
+        None => by_content(first, &mut lines, reading.key_field.as_deref())?,
+    };
+    let tabs = format == Format::Tsv;
+    match format {
+        Format::Json => json::read(lines, reading.key_field.as_deref(), sink),
+        Format::Csv | Format::Tsv => {
+            let dialect = Dialect { separator: reading.separator, tabs, plain_quotes: reading.plain_quotes };
+            table::read(lines, dialect, reading.key_field.as_deref(), notes, sink)
+        }
+    }
+}
+
+/// What a text is of which nothing is known: JSON if one of its first two lines begins like it, so that a bad first line
+/// hides no others; a table if its first line has columns, or is a title above a header.
+fn by_content(first: u8, lines: &mut Lines<'_>, key_field: Option<&str>) -> Result<Format, Failure> {
+    let like_json = |first: u8| matches!(first, b'{' | b'[');
+    if like_json(first) {
+        return Ok(Format::Json);
+    }
+    let head: Vec<Line> = [lines.next_full()?, lines.next_full()?].into_iter().flatten().collect();
+    let begins = |line: &Line| line.bytes.iter().copied().find(|byte| !byte.is_ascii_whitespace());
+    let is_json = head.iter().filter_map(begins).any(like_json);
+    let has_columns = head.first().is_some_and(|line| line.text().is_ok_and(table::has_columns));
+    let shown = head.first().map(|line| shown(&String::from_utf8_lossy(&line.bytes))).unwrap_or_default();
+    lines.put_back(head.into_iter());
+    match (is_json, has_columns) {
+        (true, _) => Ok(Format::Json),
+        (false, true) => Ok(Format::Csv),
+        (false, false) if (HeaderSearch { separator: None, key_field }).preamble_length(lines)? > 0 => {
+            Ok(Format::Csv)
+        }
+        (false, false) => Err(Failure::usage(format!(
+            "it begins with {shown}, which is neither JSON nor a header with columns; say what it is by --format"
+        ))),
+    }
+}
+
+/// A text of the file, for an error: its beginning, quoted.
+pub(super) fn shown(text: &str) -> String {
+    const SHOWN_CHARS_MAX: usize = 40;
+    let text = text.trim();
+    let more = if text.chars().count() > SHOWN_CHARS_MAX { "…" } else { "" };
+    format!("{:?}{more}", text.chars().take(SHOWN_CHARS_MAX).collect::<String>())
+}

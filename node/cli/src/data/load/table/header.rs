@@ -1,0 +1,136 @@
+//! A table's header: which separator it has, its columns, and which of them is the key.
+
+use super::Dialect;
+use super::fields::{Cutter, Field};
+use crate::data::load::lines::{Line, Lines};
+use crate::data::load::row;
+use crate::data::load::source::shown;
+use crate::failure::Failure;
+
+/// The separators that are looked for.
+pub(super) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+
+/// A column.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Column {
+    pub name: String,
+    /// Its name stands among spaces, so its fields are written so too.
+    pub padded: bool,
+}
+
+/// The fields of one line.
+pub(super) fn split(line: &str, separator: char) -> Vec<Field> {
+    let mut cutter = Cutter::new(separator, false);
+    cutter.take(line);
+    cutter.end()
+}
+
+fn count(line: &str, separator: char) -> usize {
+    split(line, separator).len()
+}
+
+/// Whether a line may be a header of several columns.
+pub(in crate::data::load) fn has_columns(line: &str) -> bool {
+    SEPARATORS.iter().any(|separator| count(line, *separator) > 1)
+}
+
+/// Consumes a first line such as `sep=;`, which spreadsheets use, and returns its separator.
+pub(super) fn declared_separator(lines: &mut Lines<'_>) -> Result<Option<char>, Failure> {
+    let Some(first) = lines.next_full()? else { return Ok(None) };
+    let text = first.text().unwrap_or_default();
+    if let Some(declared) = text.trim_end_matches(['\r', '\n']).trim_matches('"').strip_prefix("sep=") {
+        return Ok(declared.chars().next());
+    }
+    lines.put_back([first].into_iter());
+    Ok(None)
+}
+
+/// Detects the separator from the header. If the header contains several, the first row decides.
+pub(super) fn separator(lines: &mut Lines<'_>, dialect: &Dialect) -> Result<char, Failure> {
+    let default = if dialect.tabs { '\t' } else { ',' };
+    let Some(first) = lines.next_full()? else { return Ok(default) };
+    let text = String::from_utf8_lossy(&first.bytes).trim_start_matches('\u{feff}').to_owned();
+    let there: Vec<char> = SEPARATORS.into_iter().filter(|separator| count(&text, *separator) > 1).collect();
+    let found = match there.as_slice() {
+        [] => Ok(default),
+        [only] => Ok(*only),
+        [..] if dialect.tabs && there.contains(&'\t') => Ok('\t'),
+        several => {
+            let second = lines.next_full()?;
+            let found = fitting(&text, second.as_ref(), several);
+            lines.put_back(second.into_iter());
+            found.ok_or_else(|| {
+                Failure::usage(format!(
+                    "line {}: {} can be cut by {}; say which one by --separator",
+                    first.number,
+                    shown(&text),
+                    several.iter().map(|char| format!("{char:?}")).collect::<Vec<_>>().join(" and by ")
+                ))
+            })
+        }
+    };
+    lines.put_back([first].into_iter());
+    found
+}
+
+/// The separator that cuts header and first row into as many fields; none if several do.
+fn fitting(header: &str, row: Option<&Line>, there: &[char]) -> Option<char> {
+    let Some(row) = row else { return there.first().copied() };
+    let row = String::from_utf8_lossy(&row.bytes);
+    let mut fitting = there.iter().filter(|separator| count(header, **separator) == count(&row, **separator));
+    match (fitting.next(), fitting.next()) {
+        (Some(only), None) => Some(*only),
+        (None, _) => there.first().copied(),
+        (Some(_), Some(_)) => None,
+    }
+}
+
+/// The columns of a header.
+pub(super) fn columns(fields: &[Field]) -> Result<Vec<Column>, String> {
+    let names: Vec<&str> = fields.iter().map(|field| field.text.trim()).collect();
+    if names.first().is_some_and(|name| name.starts_with(['<', '{'])) {
+        return Err("it is no header of a table; if the file is JSON, say --format json".to_owned());
+    }
+    for (name, at) in names.iter().zip(1..).filter(|(name, _)| !name.is_empty()) {
+        if let Some(before) = names.iter().take(at - 1).position(|other| other == name) {
+            return Err(format!(
+                "columns {} and {at} are both named {name:?}; give one another name, or the file a header row",
+                before + 1
+            ));
+        }
+    }
+    let padded = |field: &Field| !field.quoted && field.text != field.text.trim();
+    Ok(fields
+        .iter()
+        .zip(names)
+        .map(|(field, name)| Column { name: name.to_owned(), padded: padded(field) })
+        .collect())
+}
+
+/// Which column is the key: the named one, or the first. Case matters only where several columns would match.
+pub(super) fn key_column(columns: &[Column], named: Option<&str>) -> Result<usize, String> {
+    let names = || columns.iter().map(|column| column.name.as_str());
+    let Some(name) = named else {
+        return match names().next() {
+            // A file without a header would lose its first row.
+            Some(name) if name.parse::<f64>().is_ok() => Err(format!(
+                "the first column is named {name:?}; if that is a row, put a header above it, else say --key-field {name}"
+            )),
+            Some(_) | None => Ok(0),
+        };
+    };
+    if let Some(exact) = names().position(|column| column == name.trim()) {
+        return Ok(exact);
+    }
+    let mut matching = names().enumerate().filter(|(_, column)| row::same_name(column, name));
+    match (matching.next(), matching.next()) {
+        (Some((only, _)), None) => Ok(only),
+        (Some((_, first)), Some((_, second))) => {
+            Err(format!("--key-field {name:?} matches both {first:?} and {second:?}; give the exact name"))
+        }
+        (None, _) => {
+            let names: Vec<String> = names().map(|column| column.escape_debug().to_string()).collect();
+            Err(format!("there is no column {name:?}; there are {}", names.join(", ")))
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Tables: a header, then rows, separated by commas, semicolons, tabs or whatever the user says. The value of a row is a JSON
+//! object of its fields.
+//!
+//! Text stays as it was written, but for what only the way of writing brings: spaces around names, keys, and fields of columns
+//! whose name has them too; empty fields without a column; a header that comes again, since files were joined.
+
+mod fields;
+mod header;
+mod preamble;
+mod rows;
+
+use super::lines::Lines;
+use super::row::{self, Row};
+use super::source::{Place, Record, Sink, shown};
+use crate::failure::Failure;
+use fields::Field;
+use header::Column;
+pub(super) use header::has_columns;
+pub(super) use preamble::HeaderSearch;
+use rows::{Cut, Rows};
+
+/// What is known of how a table is written.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Dialect {
+    /// The separator, if the user said one.
+    pub separator: Option<char>,
+    /// Whether it is a table with tabs.
+    pub tabs: bool,
+    /// Whether quotation marks are text like any other.
+    pub plain_quotes: bool,
+}
+
+/// Reads all rows.
+pub(super) fn read(
+    mut lines: Lines<'_>,
+    dialect: Dialect,
+    key_field: Option<&str>,
+    notes: &mut Vec<String>,
+    sink: Sink<'_>,
+) -> Result<(), Failure> {
+    let separator = dialect.separator.or(header::declared_separator(&mut lines)?);
+    notes.extend(HeaderSearch { separator, key_field }.skip_preamble(&mut lines)?);
+    let separator = separator.map_or_else(|| header::separator(&mut lines, &dialect), Ok)?;
+    let mut rows = Rows { lines, separator, plain_quotes: dialect.plain_quotes };
+    let Some(Cut { line, fields }) = rows.next()? else { return Ok(()) };
+    let bad_header = |why: String| Failure::usage(format!("line {line}: {why}"));
+    let names = fields.map_err(bad_header)?;
+    let columns = header::columns(&names).map_err(bad_header)?;
+    let key = header::key_column(&columns, key_field).map_err(bad_header)?;
+    if let Some((asked, column)) = key_field.zip(columns.get(key))
+        && column.name != asked.trim()
+    {
+        notes.push(format!("--key-field {asked:?} matched the column {:?}", column.name));
+    }
+    if key_field.is_none() && columns.first().is_some_and(|column| column.name.starts_with("# ")) {
+        notes.push(format!(
+            "line {line} was read as the header; if it is a comment, name the key column with --key-field"
+        ));
+    }
+    let table = Table { columns, key, header_line: line, sure: dialect.separator.is_some() };
+    let mut is_first = true;
+    while let Some(Cut { line, fields }) = rows.next()? {
+        if std::mem::take(&mut is_first) && fields.as_ref().is_ok_and(|fields| table.is_below_title(fields)) {
+            return Err(bad_header(format!(
+                "it has one name, and line {line} has several fields; if it is a title, name the key column with \
+                 --key-field; otherwise set --separator"
+            )));
+        }
+        if table.columns.len() > 1 && fields.as_ref() == Ok(&names) {
+            continue;
+        }
+        let row = fields.and_then(|fields| table.row(&fields));
+        if !sink(Record { place: Place::Line(line), row }) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// What a header says.
+struct Table {
+    columns: Vec<Column>,
+    key: usize,
+    header_line: u64,
+    /// The user said the separator.
+    sure: bool,
+}
+
+impl Table {
+    /// Whether the header is a title, by the row that follows.
+    fn is_below_title(&self, row: &[Field]) -> bool {
+        let full = row.iter().filter(|field| !field.trimmed().is_empty()).count();
+        // The first column may be an index without a name.
+        let names = 1 + self.columns.iter().skip(1).filter(|column| !column.name.is_empty()).count();
+        names == 1 && (full > 1 || self.may_be_several(row))
+    }
+
+    /// Whether a row's only field has what may be separators.
+    fn may_be_several(&self, row: &[Field]) -> bool {
+        matches!(row, [only] if !self.sure && !only.quoted && only.text.contains([';', '\t']))
+    }
+
+    fn row(&self, fields: &[Field]) -> Result<Row, String> {
+        let (there, more) = fields.split_at(fields.len().min(self.columns.len()));
+        let too_many = more.iter().any(|field| !field.trimmed().is_empty());
+        if too_many || there.len() < self.columns.len() {
+            let advice =
+                if too_many { "; a field that holds the separator needs quotation marks" } else { "" };
+            return Err(format!(
+                "it has {} fields, the header (line {}) has {}{advice}",
+                fields.len(),
+                self.header_line,
+                self.columns.len()
+            ));
+        }
+        if self.may_be_several(there) {
+            return Err(format!(
+                "it may have several fields, and the header (line {}) has one; say the separator by --separator",
+                self.header_line
+            ));
+        }
+        let mut named = Vec::with_capacity(there.len());
+        for ((column, field), number) in self.columns.iter().zip(there).zip(1..) {
+            let text = if column.padded { field.trimmed() } else { &field.text };
+            // Only the first column may lack a name: it is that of an index.
+            match (column.name.is_empty() && number > 1, field.trimmed().is_empty()) {
+                (false, _) => named.push((column.name.as_str(), text)),
+                (true, true) => {}
+                (true, false) => {
+                    return Err(format!(
+                        "column {number} has no name in the header (line {}), and holds {}; name it there",
+                        self.header_line,
+                        shown(text)
+                    ));
+                }
+            }
+        }
+        let key = there.get(self.key).map(Field::trimmed).unwrap_or_default();
+        if key.is_empty() {
+            let name = self.columns.get(self.key).map(|column| column.name.as_str()).unwrap_or_default();
+            return Err(format!(
+                "the key is empty: it is column {} ({name:?}); --key-field names another",
+                self.key + 1
+            ));
+        }
+        row::of_table(named.into_iter(), key)
+    }
+}

@@ -1,0 +1,188 @@
+//! What came of the rows of a load: how many, which failed, and where to take it up again.
+
+use super::source::Place;
+use crate::failure::{Failure, FailureKind};
+
+/// Most failures that the report lists.
+const LISTED_MAX: usize = 10;
+/// With so many failures one after the other, the load stops: the cluster is not there, or the file is another one.
+const FAILURES_IN_A_ROW_MAX: u64 = 200;
+
+/// A count of rows.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    pub done: u64,
+    pub failed: u64,
+    /// Rows whose key another row has, too.
+    pub repeated: u64,
+    /// Workers that panicked.
+    pub bugs: u64,
+    taken: Option<(Place, Place)>,
+    first_failed: Option<Place>,
+    in_a_row: u64,
+    listed: Vec<String>,
+    worst: Option<Failure>,
+    /// Some failures are the file's; others may pass.
+    by_file: bool,
+    may_pass: bool,
+}
+
+impl Tally {
+    /// A row was taken on.
+    pub fn take(&mut self, place: Place, repeated: bool) {
+        let (first, last) = self.taken.unwrap_or((place, place));
+        self.taken = Some((first.min(place), last.max(place)));
+        self.repeated += u64::from(repeated);
+    }
+
+    /// Whether there was no row at all.
+    pub fn is_empty(&self) -> bool {
+        self.taken.is_none()
+    }
+
+    /// A row is stored, or as it should be.
+    pub fn done(&mut self) {
+        self.done += 1;
+        self.in_a_row = 0;
+    }
+
+    /// A row is not (or perhaps) stored, or not as it should be.
+    pub fn failed(&mut self, place: Place, failure: Failure) {
+        self.failed += 1;
+        self.in_a_row += 1;
+        self.first_failed = Some(self.first_failed.map_or(place, |first| first.min(place)));
+        match failure.kind {
+            FailureKind::Usage => self.by_file = true,
+            FailureKind::Missing | FailureKind::Conflict | FailureKind::Bug => {}
+            FailureKind::Unavailable
+            | FailureKind::Unknown
+            | FailureKind::NotAllowed
+            | FailureKind::Unreachable
+            | FailureKind::Interrupted => self.may_pass = true,
+        }
+        if self.listed.len() < LISTED_MAX {
+            self.listed.push(format!("{place}: {failure}"));
+        }
+        let unknown = failure.kind == FailureKind::Unknown;
+        let known_before = self.worst.as_ref().is_some_and(|worst| worst.kind != FailureKind::Unknown);
+        if self.worst.is_none() || (unknown && known_before) {
+            self.worst = Some(failure.at(place));
+        }
+    }
+
+    /// Whether going on is of no use.
+    pub fn is_hopeless(&self) -> bool {
+        self.in_a_row >= FAILURES_IN_A_ROW_MAX
+    }
+
+    /// What failed, a line each, the first ones.
+    pub fn report(&self) -> impl Iterator<Item = String> + '_ {
+        let more = self.failed.saturating_sub(self.listed.len() as u64);
+        let more = (more > 0).then(|| format!("and {more} more"));
+        self.listed.iter().cloned().chain(more)
+    }
+
+    /// Where to begin so that nothing is left out; none if it is all done, or nothing was begun.
+    pub fn resume_from(&self, stopped: bool) -> Option<u64> {
+        let next = self.taken.filter(|_| stopped).map(|(_, last)| last.number() + 1);
+        match (self.first_failed.map(Place::number), next) {
+            (Some(failed), Some(next)) => Some(failed.min(next)),
+            (failed, next) => failed.or(next),
+        }
+    }
+
+    /// What to do to go on, where that is less than the whole again: a value that differs needs another remedy.
+    pub fn advice(&self, stopped: bool, file_is_broken: bool) -> Option<String> {
+        let from = self.resume_from(stopped)?;
+        let helps = stopped || self.by_file || self.may_pass;
+        let first = self.taken.map(|(first, _)| first.number());
+        let mended = if self.by_file || file_is_broken { ", once the file is mended" } else { "" };
+        (helps && first.is_some_and(|first| first < from))
+            .then(|| format!("to go on there, run it again with --from {from}{mended}"))
+    }
+
+    /// How the load ends: an unknown row weighs more than any other, else the first failure tells.
+    pub fn end(&self) -> Result<(), Failure> {
+        match &self.worst {
+            None => Ok(()),
+            Some(worst) => Err(Failure::new(
+                worst.kind,
+                format!("{} of {} rows failed: {worst}", self.failed, self.failed + self.done),
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failure(kind: FailureKind) -> Failure {
+        Failure::new(kind, "why")
+    }
+
+    fn taken(rows: u64) -> Tally {
+        let mut tally = Tally::default();
+        for line in 1..=rows {
+            tally.take(Place::Line(line), false);
+        }
+        tally
+    }
+
+    #[test]
+    fn a_load_without_failures_ends_well() {
+        let mut tally = taken(1);
+        tally.done();
+        assert_eq!(tally.end(), Ok(()));
+        assert_eq!(tally.resume_from(false), None);
+        assert_eq!(tally.resume_from(true), Some(2));
+        assert_eq!(taken(0).resume_from(true), None);
+    }
+
+    #[test]
+    fn it_is_taken_up_at_the_first_row_that_failed() {
+        let mut tally = taken(9);
+        tally.failed(Place::Line(7), failure(FailureKind::Usage));
+        tally.failed(Place::Line(4), failure(FailureKind::Unavailable));
+        assert_eq!(tally.resume_from(false), Some(4));
+        assert_eq!(tally.resume_from(true), Some(4));
+    }
+
+    #[test]
+    fn to_go_on_is_advised_where_it_helps() {
+        let advice = |place, kind, stopped| {
+            let mut tally = taken(9);
+            tally.failed(Place::Line(place), failure(kind));
+            tally.advice(stopped, false)
+        };
+        let at_4 = "to go on there, run it again with --from 4";
+        assert_eq!(advice(4, FailureKind::Unreachable, false).unwrap(), at_4);
+        assert_eq!(advice(4, FailureKind::Usage, false).unwrap(), format!("{at_4}, once the file is mended"));
+        assert_eq!(advice(4, FailureKind::Missing, true).unwrap(), at_4);
+        assert_eq!(advice(4, FailureKind::Conflict, false), None, "a value that differs will differ again");
+        assert_eq!(advice(1, FailureKind::Unreachable, true), None, "that is the whole again");
+    }
+
+    #[test]
+    fn an_unknown_row_decides_the_exit_status() {
+        let mut tally = Tally::default();
+        tally.failed(Place::Line(1), failure(FailureKind::Usage));
+        assert_eq!(tally.end().unwrap_err().kind, FailureKind::Usage);
+        tally.failed(Place::Line(2), failure(FailureKind::Unknown));
+        tally.failed(Place::Line(3), failure(FailureKind::Usage));
+        assert_eq!(tally.end().unwrap_err().kind, FailureKind::Unknown);
+    }
+
+    #[test]
+    fn the_report_is_bounded_and_hopelessness_needs_a_row_of_failures() {
+        let mut tally = Tally::default();
+        for line in 0..FAILURES_IN_A_ROW_MAX {
+            assert!(!tally.is_hopeless());
+            tally.failed(Place::Line(line), failure(FailureKind::Unreachable));
+        }
+        assert!(tally.is_hopeless());
+        assert_eq!(tally.report().count(), LISTED_MAX + 1);
+        tally.done();
+        assert!(!tally.is_hopeless());
+    }
+}

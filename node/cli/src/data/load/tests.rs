@@ -1,0 +1,304 @@
+//! Texts as people and programs write them, and the rows that they are.
+
+use super::input::Input;
+use super::source::{Format, Place, Reading, Record, read};
+use crate::failure::Failure;
+use encoding_rs::Encoding;
+use flate2::{Compression, write::GzEncoder};
+use indicatif::ProgressBar;
+use std::io::{Cursor, Write};
+
+/// What rows are, `KEY=VALUE` with their number, or what is wrong with them; and how the reading ended.
+type Rows = (Vec<(u64, Result<String, String>)>, Result<(), Failure>);
+
+fn rows_of(bytes: &[u8], reading: &Reading, encoding: Option<&'static Encoding>) -> Rows {
+    let mut all = Vec::new();
+    let mut sink = |Record { place, row }: Record| {
+        let row = row.map(|row| format!("{}={}", row.key, String::from_utf8_lossy(&row.value)));
+        all.push((place.number(), row));
+        true
+    };
+    let input = Input::Stream(Box::new(Cursor::new(bytes.to_vec())));
+    let text = input.text(encoding, &ProgressBar::hidden());
+    let ended = text.and_then(|mut text| read(&mut *text, reading, &mut Vec::new(), &mut sink));
+    (all, ended)
+}
+
+fn reading(format: Option<Format>, key_field: Option<&str>) -> Reading {
+    Reading { format, key_field: key_field.map(str::to_owned), ..Reading::default() }
+}
+
+/// The rows of a text that has no fault but in rows.
+fn rows(text: &str, format: Format, key_field: Option<&str>) -> Vec<(u64, Result<String, String>)> {
+    let (rows, ended) = rows_of(text.as_bytes(), &reading(Some(format), key_field), None);
+    ended.unwrap();
+    rows
+}
+
+fn fine(number: u64, row: &str) -> (u64, Result<String, String>) {
+    (number, Ok(row.to_owned()))
+}
+
+/// The table that all ways of writing it have to give.
+const TABLE: [(u64, &str); 2] =
+    [(2, r#"a1={"id":"a1","name":"Ada"}"#), (3, r#"a2={"id":"a2","name":"Zoë; x"}"#)];
+
+fn is_table(bytes: &[u8], reading: &Reading, encoding: Option<&'static Encoding>) {
+    let (rows, ended) = rows_of(bytes, reading, encoding);
+    let text = String::from_utf8_lossy(bytes);
+    ended.unwrap_or_else(|failure| panic!("{text:?}: {failure}"));
+    assert_eq!(rows, TABLE.map(|(line, row)| fine(line, row)), "{text:?}");
+}
+
+/// The one failure that a text ends with, or has in its only bad row.
+fn refusal(text: &str, reading: &Reading) -> String {
+    let (rows, ended) = rows_of(text.as_bytes(), reading, None);
+    let mut bad = rows.into_iter().filter_map(|(line, row)| Some(format!("line {line}: {}", row.err()?)));
+    let said = ended.err().map(|failure| failure.line).or_else(|| bad.next());
+    assert_eq!(bad.next(), None, "{text:?}");
+    said.unwrap_or_else(|| panic!("{text:?} was read"))
+}
+
+#[test]
+fn a_table_is_read_however_a_spreadsheet_saved_it() {
+    let csv = reading(Some(Format::Csv), None);
+    for text in [
+        "id,name\na1,Ada\na2,Zoë; x\n",
+        "id,name\r\na1,Ada\r\na2,Zoë; x",
+        "id,name\ra1,Ada\ra2,Zoë; x\r",
+        "\u{feff}id,name\na1,Ada\na2,Zoë; x\n\n \n",
+        "id;name\na1;Ada\na2;\"Zoë; x\"\n",
+        "id\tname\na1\tAda\na2\tZoë; x\n",
+        "\"id\",\"name\"\n\"a1\",\"Ada\"\n\"a2\",\"Zoë; x\"\n",
+        "id, name\na1, Ada\na2, \"Zoë; x\"\n",
+        " id ,name \n a1 ,Ada \na2 , Zoë; x \n",
+        "id,name,,\na1,Ada,,\na2,Zoë; x,,\n,,,\n",
+        "id,name\na1,Ada,\na2,Zoë; x,,\n",
+    ] {
+        is_table(text.as_bytes(), &csv, None);
+    }
+    let tabs = "id\tname\na1\tAda\na2\tZoë; x\n";
+    is_table(tabs.as_bytes(), &reading(Some(Format::Tsv), None), None);
+    is_table(tabs.as_bytes(), &reading(None, None), None);
+}
+
+#[test]
+fn encodings_and_packing_are_seen_in_the_content() {
+    let (text, any) = ("id,name\na1,Ada\na2,Zoë; x\n", reading(None, None));
+    let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let marked = [&[0xff, 0xfe][..], &wide].concat();
+    is_table(&marked, &any, None);
+    is_table(&wide, &any, None);
+    let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    is_table(&big, &any, None);
+    let latin: Vec<u8> = text.chars().map(|char| char as u8).collect();
+    is_table(&latin, &any, Encoding::for_label(b"windows-1252"));
+    let (rows, _) = rows_of(&latin, &any, None);
+    assert!(rows[0].1.is_ok() && rows[1].1.as_ref().is_err_and(|why| why.contains("--encoding")), "{rows:?}");
+
+    let gzip = |bytes: &[u8]| {
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
+        gzip.write_all(bytes).unwrap();
+        gzip.finish().unwrap()
+    };
+    is_table(&gzip(&marked), &any, None);
+    is_table(&[gzip(&text.as_bytes()[..12]), gzip(&text.as_bytes()[12..])].concat(), &any, None);
+    let frame =
+        |text: &[u8]| ruzstd::encoding::compress_to_vec(text, ruzstd::encoding::CompressionLevel::Fastest);
+    let skipped = [0x50, 0x2a, 0x4d, 0x18, 2, 0, 0, 0, 9, 9];
+    let frames = [&skipped[..], &frame(&text.as_bytes()[..12]), &frame(&text.as_bytes()[12..])].concat();
+    is_table(&frames, &any, None);
+    for cut in [&gzip(text.as_bytes())[..20], &frames[..frames.len() - 6]] {
+        let (_, ended) = rows_of(cut, &any, None);
+        assert!(ended.unwrap_err().line.contains("can't be read"));
+    }
+}
+
+#[test]
+fn what_is_no_text_is_refused_by_its_kind() {
+    for (bytes, said) in [
+        (&b"PK\x03\x04\x14\x00\x06\x00"[..], "save the sheet as CSV"),
+        (b"BZh91AY&SY", "bzcat"),
+        (b"SQLite format 3\0", "SQLite"),
+        (b"\x7fELF\x02\x01\x01\x00\x00\x00", "no text"),
+    ] {
+        let (rows, ended) = rows_of(bytes, &reading(Some(Format::Csv), None), None);
+        assert_eq!(rows, []);
+        assert!(ended.unwrap_err().line.contains(said), "{said}");
+    }
+}
+
+#[test]
+fn what_is_ambiguous_in_a_table_is_refused_with_its_line() {
+    let csv = reading(Some(Format::Csv), None);
+    for (text, said) in [
+        ("id,name,name\n1,2,3\n", "columns 2 and 3 are both named \"name\""),
+        ("id,name\na1,Ada,x\n", "line 2: it has 3 fields"),
+        ("id,name\n\n\na1\n", "line 4: it has 1 fields"),
+        ("id;price, EUR\na1;1,5\n", "say which one by --separator"),
+        ("id,name,\na1,Ada,x\n", "column 3 has no name"),
+        ("id,name\n ,Ada\n", "the key is empty"),
+        ("Report\nid;name\n", "line 1: it has one name"),
+        ("Report\n1,Ada\n2,Bob\n", "if it is a title"),
+        ("name\nSmith, John\nDoe, Jane\n", "if it is a title"),
+        ("# export\n#id,name\na1,Ada\na2,Bob\n", "if it is a title"),
+        ("id\na1\na2;x\n", "line 3: it may have several fields"),
+        ("1,Ada\n2,Bob\n", "put a header above it"),
+        ("<!DOCTYPE html>\n<html>\n", "no header"),
+        ("{\"key\":1}\n", "--format json"),
+        ("id,name\na1,\"the 12\" model\na2,x\n", "line 2: text follows a closing quotation mark"),
+        ("id,name\na1,x\na2,\"open\na3,y\n", "line 3: a quotation mark opens a field here"),
+        ("id,name\na1,\"open\na2,\"x\"\n", "line 2: a quotation mark opens a field here"),
+    ] {
+        let refusal = refusal(text, &csv);
+        assert!(refusal.contains(said), "{text:?}: {refusal}");
+    }
+    let named = |name| refusal("Id,name\n1,x\n", &reading(Some(Format::Csv), Some(name)));
+    assert!(refusal("Id,ID\n1,2\n", &reading(None, Some("id"))).contains("matches both"));
+    assert!(named("x").contains("there are Id, name"));
+    assert!(refusal("words\nand more\n", &reading(None, None)).contains("--format"));
+}
+
+#[test]
+fn what_the_user_says_settles_it() {
+    let semicolons = Reading { separator: Some(';'), ..reading(None, None) };
+    let (rows, ended) = rows_of(b"id;price, EUR\na1;1,5\n", &semicolons, None);
+    assert_eq!((rows, ended), (vec![fine(2, r#"a1={"id":"a1","price, EUR":"1,5"}"#)], Ok(())));
+    let plain = Reading { plain_quotes: true, ..reading(Some(Format::Tsv), None) };
+    let (rows, ended) = rows_of(b"id\tname\na1\t\"the 12\na2\tx\n", &plain, None);
+    assert_eq!((&rows[0], rows.len(), ended), (&fine(2, r#"a1={"id":"a1","name":"\"the 12"}"#), 2, Ok(())));
+}
+
+#[test]
+fn rows_of_a_table_keep_their_line_and_text() {
+    let text = "id,name\n1,Ada\n2\n\n3,\"two\r\nlines\"\nid,name\n4, x \n";
+    let all = rows(text, Format::Csv, Some("id"));
+    assert_eq!(all[0], fine(2, r#"1={"id":"1","name":"Ada"}"#));
+    assert_eq!((all[1].0, all[1].1.is_err()), (3, true));
+    assert_eq!(all[2], fine(5, r#"3={"id":"3","name":"two\r\nlines"}"#));
+    assert_eq!(all[3..], [fine(8, r#"4={"id":"4","name":" x "}"#)], "a header that comes again is none");
+    assert_eq!(
+        rows(",name\n0,Ada\n", Format::Csv, None),
+        [fine(2, r#"0={"":"0","name":"Ada"}"#)],
+        "an index"
+    );
+    assert_eq!(rows("sep=|\na|b\n1|2\n", Format::Csv, None), [fine(3, r#"1={"a":"1","b":"2"}"#)]);
+}
+
+#[test]
+fn json_lines_with_blank_and_bad_lines_between() {
+    let text = "{\"key\":\"a\",\"value\":\"1\"}\n\nnonsense\n{\"key\":\"b\",\"value\":2}";
+    for text in [text.to_owned(), text.replace('\n', "\r"), format!("\u{feff}{text}")] {
+        let all = rows(&text, Format::Json, None);
+        assert_eq!(all[0], fine(1, "a=1"));
+        assert_eq!((all[1].0, all[1].1.is_err()), (3, true));
+        assert_eq!(all[2], fine(4, "b=2"));
+    }
+}
+
+#[test]
+fn a_bad_first_line_does_not_hide_the_others() {
+    for first in ["{\"key\":", "nonsense, and more"] {
+        let text = format!("{first}\n{{\"key\":\"b\",\"value\":2}}\n");
+        let (all, ended) = rows_of(text.as_bytes(), &reading(None, None), None);
+        assert!(all[0].1.is_err() && ended.is_ok(), "{all:?}");
+        assert_eq!(all[1], fine(2, "b=2"));
+    }
+}
+
+#[test]
+fn documents_are_an_array_or_hold_one() {
+    let expected = [fine(1, "AW={\"a\":\"AW\"}"), fine(2, "AF={\"a\":\"AF\", \"n\":1}")];
+    for text in [
+        "[{\"a\":\"AW\"},{\"a\":\"AF\", \"n\":1}]",
+        "{\"3166-1\":[{\"a\":\"AW\"},{\"a\":\"AF\", \"n\":1}]}",
+        "{\n  \"3166-1\": [\n    {\"a\":\"AW\"},\n    {\"a\":\"AF\", \"n\":1}\n  ]\n}\n",
+        "\u{feff}[\r\n{\"a\":\"AW\"},\r\n{\"a\":\"AF\", \"n\":1}\r\n]\r\n",
+    ] {
+        assert_eq!(rows(text, Format::Json, Some("a")), expected, "{text}");
+    }
+    let pretty = "{\n \"a\": \"x\"\n}\n{\n \"a\": \"y\"\n}\n";
+    let objects = [fine(1, "x={\n \"a\": \"x\"\n}"), fine(2, "y={\n \"a\": \"y\"\n}")];
+    assert_eq!(rows(pretty, Format::Json, Some("a")), objects, "as jq prints them");
+}
+
+#[test]
+fn a_document_that_ends_too_early_is_told_after_its_rows() {
+    let json = reading(Some(Format::Json), Some("a"));
+    let (rows, ended) = rows_of(b"[\n{\"a\":1},\n{\"a\":2},\n{\"a", &json, None);
+    assert_eq!(rows, [fine(1, "1={\"a\":1}"), fine(2, "2={\"a\":2}")]);
+    let line = ended.unwrap_err().line;
+    assert!(line.contains("ends too early") && line.contains("line 4"), "{line}");
+    assert!(refusal("// rows\n{\n \"a\": 1\n}\n", &json).contains("no JSON"));
+    assert!(refusal("{\"rows\": [\n {\"a\":1},\n {\"a\"", &json).contains("ends too early"));
+}
+
+#[test]
+fn nothing_has_no_records() {
+    for format in [Some(Format::Json), Some(Format::Csv), None] {
+        for text in ["", "\n \n", "\u{feff}", "[]"] {
+            let is_table = format == Some(Format::Csv);
+            if !(is_table && text == "[]") {
+                assert_eq!(
+                    rows_of(text.as_bytes(), &reading(format, None), None),
+                    (vec![], Ok(())),
+                    "{text:?}"
+                );
+            }
+        }
+    }
+    assert_eq!(rows("id,name\n", Format::Csv, None), []);
+    assert_eq!(Place::Line(3).to_string(), "line 3");
+}
+
+/// The keys of a text without bad rows, and the notes on it.
+fn keys_and_notes(text: &str, key_field: Option<&str>) -> (String, String) {
+    let (mut keys, mut notes) = (Vec::new(), Vec::new());
+    let mut sink = |record: Record| {
+        keys.push(record.row.unwrap_or_else(|why| panic!("{text:?}: {why}")).key.to_string());
+        true
+    };
+    let read = read(&mut text.as_bytes(), &reading(None, key_field), &mut notes, &mut sink);
+    read.unwrap_or_else(|failure| panic!("{text:?}: {failure}"));
+    (keys.join(" "), notes.join("; "))
+}
+
+#[test]
+fn titles_and_comments_above_the_header_are_skipped_and_reported() {
+    for (text, skipped) in [
+        ("Report\nid,name\na1,Ada\na2,Bob\n", "line 1 above the header: \"Report\""),
+        ("Report,,\n,,\nid,name,\na1,Ada,\na2,Bob,\n", "lines 1 to 2"),
+        ("# exported today, by hand\n// second\n\nid;name\na1;Ada\na2;Bob\n", "lines 1 to 2"),
+        ("sep=;\nReport, final\nid;name\na1;Ada\na2;Bob\n", "line 2"),
+        ("\"Report\n\nid, name\na1, Ada\na2, Bob\n", "line 1"),
+    ] {
+        for key_field in [None, Some("id")] {
+            let (keys, notes) = keys_and_notes(text, key_field);
+            assert_eq!(keys, "a1 a2", "{text:?}");
+            assert!(notes.starts_with(&format!("skipped {skipped}")), "{text:?}: {notes}");
+        }
+    }
+}
+
+#[test]
+fn key_field_identifies_the_header_below_lines_with_separators() {
+    for above in ["Sales, first quarter\n", "# one, two, three\n", "From:,May,June\n\n"] {
+        let (keys, notes) = keys_and_notes(&format!("{above}name,ID,age\nAda,a1,36\n"), Some("id"));
+        assert_eq!(keys, "a1");
+        assert!(notes.contains("skipped line 1") && notes.contains("matched the column \"ID\""), "{notes}");
+    }
+}
+
+#[test]
+fn possible_headers_and_rows_are_never_skipped() {
+    for (text, key_field, keys) in [
+        ("#id,name\na1,Ada\na2,Bob\n", None, "a1 a2"),
+        ("#id,name,note\na1,Ada,\na2,Bob,\n", None, "a1 a2"),
+        ("#id,name\na1,name\na2,Bob\n", Some("name"), "name Bob"),
+        ("#,name\na1,Ada\n#2,Bob\n", None, "a1 #2"),
+        ("ID,id\na1,b1\n", Some("id"), "b1"),
+    ] {
+        assert_eq!(keys_and_notes(text, key_field), (keys.to_owned(), String::new()), "{text:?}");
+    }
+    assert!(refusal("key,name\nid,Ada\na2,Bob\n", &reading(None, Some("id"))).contains("no column"));
+}

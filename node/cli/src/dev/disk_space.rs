@@ -1,0 +1,48 @@
+//! Whether a cluster that serves also takes writes: on a small disk its nodes may not.
+
+use super::NodeProcess;
+use crate::output;
+use anser_node::config::ByteSize;
+use anser_node::http;
+
+/// Says so if less is free than a node keeps.
+pub(super) async fn tell_shortage(process: &NodeProcess) {
+    let Ok((200, page)) = http::get(process.plan().http, "/metrics").await else { return };
+    if let Some((free, reserve)) = shortage(&page) {
+        output::note(&format!(
+            "writes are refused: {free} are free on the disk of {}, and each node keeps {reserve}; make room, or lower \
+             what asks for it: ANSER_LIMITS_DISK_RESERVE and ANSER_LIMITS_MEMORY",
+            process.plan().directory.display()
+        ));
+    }
+}
+
+/// What is free and what is kept, if that is more.
+fn shortage(metrics: &str) -> Option<(ByteSize, ByteSize)> {
+    let gauge = |name: &str| {
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+        value.parse::<f64>().ok().map(|value| value as u64)
+    };
+    let (free, reserve) = (gauge("anser_disk_free_bytes")?, gauge("anser_disk_reserve_bytes")?);
+    let usable = free.saturating_add(gauge("anser_disk_vacant_bytes").unwrap_or(0));
+    (usable < reserve).then_some((ByteSize(free), ByteSize(reserve)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn less_than_the_reserve_is_a_shortage() {
+        let page = |free: u64, vacant: u64| {
+            format!(
+                "# TYPE anser_disk_free_bytes gauge\nanser_disk_free_bytes {free}\nanser_disk_vacant_bytes {vacant}\n\
+                 anser_disk_reserve_bytes 268435456\n"
+            )
+        };
+        assert_eq!(shortage(&page(100 << 20, 10)), Some((ByteSize(100 << 20), ByteSize(256 << 20))));
+        assert_eq!(shortage(&page(100 << 20, 156 << 20)), None);
+        assert_eq!(shortage(&page(1 << 30, 0)), None);
+        assert_eq!(shortage(""), None);
+    }
+}

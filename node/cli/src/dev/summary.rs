@@ -1,0 +1,104 @@
+//! What `dev` prints once every node serves: who runs where, and commands that can be pasted.
+
+use super::{Cluster, NodeProcess};
+use crate::output;
+use anyhow::{Context, Result};
+use std::ffi::OsStr;
+use std::fmt::Write as _;
+use std::os::unix::ffi::OsStrExt as _;
+
+/// Prints it, as a table or as JSON.
+pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
+    let profile = cluster.layout.client_profile();
+    if json {
+        let nodes: Vec<_> = cluster.processes.iter().map(row).collect();
+        return Ok(output::json(&serde_json::json!({ "nodes": nodes, "profile": profile }))?);
+    }
+    let mut text = format!("{:<6} {:<6} {:>8}  {:<22} HTTP\n", "NODE", "DC", "PID", "QUIC");
+    for process in &cluster.processes {
+        let (plan, pid) = (process.plan(), process.pid().unwrap_or(0));
+        let quic = plan.quic.to_string();
+        writeln!(text, "{:<6} {:<6} {pid:>8}  {quic:<22} http://{}", plan.name, plan.dc, plan.http)?;
+    }
+    let is_found = std::env::current_dir()?.join("anser-dev/client.toml") == profile;
+    let another = std::env::var_os("ANSER_PROFILE").is_some_and(|named| !named.is_empty());
+    let option = if is_found && !another {
+        String::new()
+    } else {
+        format!(" --profile {}", quoted(profile.as_os_str()))
+    };
+    writeln!(text, "\ntry, in another terminal, in this folder:")?;
+    let program = program()?;
+    for words in ["put{} greeting hello", "get{} greeting", "cluster status{}"] {
+        writeln!(text, "  {program} {}", words.replace("{}", &option))?;
+    }
+    if let Some(process) = cluster.processes.first() {
+        writeln!(
+            text,
+            "  kill -9 $(cat {}/pid)   # and get again",
+            quoted(process.plan().directory.as_os_str())
+        )?;
+    }
+    Ok(output::line(&text)?)
+}
+
+fn row(process: &NodeProcess) -> serde_json::Value {
+    let plan = process.plan();
+    serde_json::json!({
+        "node": plan.name, "dc": plan.dc, "pid": process.pid(), "quic": plan.quic, "http": plan.http,
+    })
+}
+
+/// How a shell in this folder calls this program: by its name if it finds it so, else by its path.
+fn program() -> Result<String> {
+    let own = std::env::current_exe().context("cannot find this program's own file")?;
+    let directories = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&directories)
+        .map(|directory| directory.join("anser"))
+        .find(|file| file.is_file());
+    if found.and_then(|file| file.canonicalize().ok()) == own.canonicalize().ok() {
+        return Ok("anser".to_owned());
+    }
+    let here = std::env::current_dir()?;
+    Ok(match own.strip_prefix(&here) {
+        Ok(relative) => quoted(std::path::Path::new(".").join(relative).as_os_str()),
+        Err(_) => quoted(own.as_os_str()),
+    })
+}
+
+/// A word as a shell takes it, whatever is in it.
+fn quoted(word: &OsStr) -> String {
+    let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-+=:,@%".contains(byte);
+    match word.to_str() {
+        Some(text) if !text.is_empty() && text.as_bytes().iter().all(plain) => text.to_owned(),
+        Some(text) if !text.chars().any(char::is_control) => format!("'{}'", text.replace('\'', r"'\''")),
+        // What a terminal doesn't show as it is.
+        Some(_) | None => format!("$'{}'", word.as_bytes().escape_ascii()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::process::Command;
+
+    #[test]
+    fn a_shell_reads_back_what_was_quoted() {
+        let words: [&[u8]; 9] = [
+            b"/home/ada/anser-dev",
+            b"My Data/Ada's (1)",
+            "Büro".as_bytes(),
+            b"$HOME `id` \"x\" \\ !! *",
+            b"",
+            b"two\nlines\tand \x1b[31m",
+            b"\xff'\xfe",
+            b"~/x;ls",
+            b"''",
+        ];
+        for word in words {
+            let quoted = quoted(OsStr::from_bytes(word));
+            let said = Command::new("bash").arg("-c").arg(format!("printf %s {quoted}")).output().unwrap();
+            assert_eq!(said.stdout, word, "{quoted}");
+        }
+    }
+}

@@ -1,0 +1,379 @@
+//! `keyspace`: keyspaces and their properties.
+
+use crate::cluster::status::name_of;
+use crate::failure::{Failure, FailureKind};
+use crate::output::warnings::PauseArgs;
+use crate::{ClientArgs, output, parse};
+use anser_client::keyspaces::{
+    Blind, ChangeError, Compression, Conflicts, DcName, Durability, Keyspace, Properties, QuorumKind,
+    Replicas,
+};
+use anser_client::ring::Warning;
+use anser_client::{Client, KeyspaceName, Level, RingError};
+use anser_node::duration;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The words of each choice, the default first.
+const QUORUMS: [(&str, QuorumKind); 2] = [("sloppy", QuorumKind::Sloppy), ("strict", QuorumKind::Strict)];
+const CONFLICTS: [(&str, Conflicts); 2] =
+    [("siblings", Conflicts::Siblings), ("last_write_wins", Conflicts::LastWriteWins)];
+const DURABILITIES: [(&str, Durability); 2] =
+    [("fsync", Durability::Fsync), ("interval", Durability::Interval)];
+const COMPRESSIONS: [(&str, Compression); 2] = [("lz4", Compression::Lz4), ("off", Compression::Off)];
+const BLINDS: [(&str, Blind); 3] =
+    [("supersede", Blind::Supersede), ("sibling", Blind::Sibling), ("reject", Blind::Reject)];
+
+/// `anser keyspace`.
+#[derive(Debug, clap::Subcommand)]
+pub enum KeyspaceCommand {
+    /// Make a keyspace
+    #[command(after_help = "\
+Examples:
+  anser keyspace create logs --replicas 2 --ttl 30d
+  anser keyspace create accounts --quorum strict
+  anser keyspace create counters --replicas dc1=3,dc2=2 --conflicts last_write_wins
+
+Keys are then written and read as logs/KEY.")]
+    Create(CreateArgs),
+    /// List the keyspaces
+    #[command(after_help = "Example:\n  anser keyspace list --json | jq '.[].name'")]
+    List(ListArgs),
+    /// Show a keyspace's properties
+    #[command(after_help = "Example:\n  anser keyspace show default")]
+    Show(ShowArgs),
+    /// Alter a keyspace's properties; `replicas` and `conflicts` stay as they are
+    #[command(after_help = "Example:\n  anser keyspace alter logs --ttl 7d --write all")]
+    Alter(AlterArgs),
+    /// Drop a keyspace and all that is in it
+    #[command(after_help = "Example:\n  anser keyspace drop logs")]
+    Drop(DropArgs),
+}
+
+/// The properties, as options.
+#[derive(Debug, clap::Args)]
+struct PropertyArgs {
+    /// How many replicas in each data centre (3), or in which, as dc1=3,dc2=2
+    #[arg(long, value_name = "N|DC=N,…", value_parser = replicas)]
+    replicas: Option<Replicas>,
+    /// The level of reads that name none (quorum)
+    #[arg(long, value_name = "LEVEL", value_parser = any_level)]
+    read: Option<Level>,
+    /// The level of writes that name none (quorum)
+    #[arg(long, value_name = "LEVEL", value_parser = any_level)]
+    write: Option<Level>,
+    /// Whether other nodes may stand in for replicas that are away: sloppy, or strict
+    #[arg(long, value_name = "KIND", value_parser = |text: &str| chosen(&QUORUMS, text))]
+    quorum: Option<QuorumKind>,
+    /// What concurrent writes leave: siblings, or last_write_wins
+    #[arg(long, value_name = "WHAT", value_parser = |text: &str| chosen(&CONFLICTS, text))]
+    conflicts: Option<Conflicts>,
+    /// When a write is acknowledged: fsync, or interval (from memory; on disk within a second)
+    #[arg(long, value_name = "WHEN", value_parser = |text: &str| chosen(&DURABILITIES, text))]
+    durability: Option<Durability>,
+    /// What a write without context does to what is there: supersede, sibling, or reject
+    #[arg(long, value_name = "WHAT", value_parser = |text: &str| chosen(&BLINDS, text))]
+    blind: Option<Blind>,
+    /// How long what is written lasts if the write does not say, as 30d; or off
+    #[arg(long, value_name = "DURATION", value_parser = ttl)]
+    ttl: Option<u64>,
+    /// How tables are stored: lz4, or off, for values that are compressed already
+    #[arg(long, value_name = "HOW", value_parser = |text: &str| chosen(&COMPRESSIONS, text))]
+    compression: Option<Compression>,
+}
+
+/// `anser keyspace create`.
+#[derive(Debug, clap::Args)]
+pub struct CreateArgs {
+    /// Its name: 1 to 64 of the characters a-z, 0-9, _ and -
+    #[arg(value_parser = parse::keyspace)]
+    name: KeyspaceName,
+    #[command(flatten)]
+    properties: PropertyArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// `anser keyspace alter`.
+#[derive(Debug, clap::Args)]
+pub struct AlterArgs {
+    /// Which one
+    #[arg(value_parser = parse::keyspace)]
+    name: KeyspaceName,
+    #[command(flatten)]
+    properties: PropertyArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// `anser keyspace list`.
+#[derive(Debug, clap::Args)]
+pub struct ListArgs {
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// `anser keyspace show`.
+#[derive(Debug, clap::Args)]
+pub struct ShowArgs {
+    /// Which one
+    #[arg(value_parser = parse::keyspace)]
+    name: KeyspaceName,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// `anser keyspace drop`.
+#[derive(Debug, clap::Args)]
+pub struct DropArgs {
+    /// Which one
+    #[arg(value_parser = parse::keyspace)]
+    name: KeyspaceName,
+    #[command(flatten)]
+    pause: PauseArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, clap::Args)]
+struct OutputArgs {
+    /// Print a JSON document
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl KeyspaceCommand {
+    /// Runs it.
+    pub async fn run(self) -> Result<(), Failure> {
+        match self {
+            KeyspaceCommand::Create(CreateArgs { name, properties, output }) => {
+                let properties = Properties::from(properties);
+                let make = async |client: &Client| client.create_keyspace(&name, properties).await;
+                output.change("keyspace create", &name, make).await
+            }
+            KeyspaceCommand::Alter(AlterArgs { name, properties, output }) => {
+                let properties = Properties::from(properties);
+                if properties == Properties::default() {
+                    return Err(Failure::usage(
+                        "keyspace alter: name a property, see `anser keyspace alter --help`",
+                    ));
+                }
+                let alter = async |client: &Client| client.alter_keyspace(&name, properties).await;
+                output.change("keyspace alter", &name, alter).await
+            }
+            KeyspaceCommand::List(ListArgs { output }) => {
+                let all =
+                    output.client.with(keyspaces).await.map_err(|failure| failure.at("keyspace list"))?;
+                match output.json {
+                    true => output::json(&all.iter().map(document).collect::<Vec<_>>()),
+                    false => output::line(&all.iter().map(words).collect::<Vec<_>>().join("\n")),
+                }
+            }
+            KeyspaceCommand::Show(ShowArgs { name, output }) => {
+                let show = async |client: &Client| find(client, &name).await;
+                let shown = output.client.with(show).await.map_err(|failure| failure.at("keyspace show"))?;
+                output.show(&shown)
+            }
+            KeyspaceCommand::Drop(DropArgs { name, pause, output: OutputArgs { json, client } }) => {
+                let drop = async |client: &Client| drop_keyspace(client, &name, pause).await;
+                client.with_operators(drop).await.map_err(|failure| failure.at("keyspace drop"))?;
+                match json {
+                    true => output::json(&json!({ "name": name.as_str(), "dropped": true })),
+                    false => {
+                        output::line(&format!("keyspace {name} is gone; its room comes back within minutes"))
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl OutputArgs {
+    /// Has a keyspace changed, and shows what it is then.
+    async fn change(
+        &self,
+        what: &str,
+        name: &KeyspaceName,
+        change: impl AsyncFnOnce(&Client) -> Result<(), RingError>,
+    ) -> Result<(), Failure> {
+        let change = async |client: &Client| match change(client).await {
+            Ok(()) => find(client, name).await,
+            Err(error) => Err(failure(client, error).await),
+        };
+        self.show(&self.client.with_operators(change).await.map_err(|failure| failure.at(what))?)
+    }
+
+    fn show(&self, keyspace: &Keyspace) -> Result<(), Failure> {
+        if self.json { output::json(&document(keyspace)) } else { output::line(&words(keyspace)) }
+    }
+}
+
+async fn drop_keyspace(client: &Client, name: &KeyspaceName, pause: PauseArgs) -> Result<(), Failure> {
+    // Without a pause the warning would only repeat the command. The cluster refuses to drop `default`.
+    if pause.pauses() && *name != KeyspaceName::default() {
+        let keyspace = find(client, name).await?.name;
+        pause.warn(&[Warning::KeyspaceDropped { keyspace }]).await;
+    }
+    match client.drop_keyspace(name).await {
+        Ok(()) => Ok(()),
+        Err(error) => Err(failure(client, error).await),
+    }
+}
+
+async fn keyspaces(client: &Client) -> Result<Vec<Keyspace>, Failure> {
+    match client.keyspaces().await {
+        Ok(keyspaces) => Ok(keyspaces),
+        Err(error) => Err(failure(client, error).await),
+    }
+}
+
+async fn find(client: &Client, name: &KeyspaceName) -> Result<Keyspace, Failure> {
+    let found = keyspaces(client).await?.into_iter().find(|keyspace| keyspace.name == *name);
+    found.ok_or_else(|| Failure::usage(ChangeError::UnknownKeyspace(name.clone())))
+}
+
+pub(super) async fn failure(client: &Client, error: RingError) -> Failure {
+    let kind = match &error {
+        RingError::Refused(ChangeError::KeyspaceExists(_) | ChangeError::Outdated) => FailureKind::Conflict,
+        RingError::Refused(_) => FailureKind::Usage,
+        RingError::Unavailable { .. } => FailureKind::Unavailable,
+        RingError::NotAllowed => FailureKind::NotAllowed,
+        RingError::Unreachable => FailureKind::Unreachable,
+        RingError::OldMembers(old) => {
+            let Ok(cluster) = client.cluster().await else {
+                return Failure::new(FailureKind::Unavailable, error);
+            };
+            let names: Vec<String> = old.iter().map(|node| name_of(&cluster, node)).collect();
+            let line = format!("{error}: {}; replace them, and try again", names.join(", "));
+            return Failure::new(FailureKind::Unavailable, line);
+        }
+        _ => FailureKind::Unknown,
+    };
+    Failure::new(kind, error)
+}
+
+/// A keyspace as JSON, by the names that the options have.
+fn document(keyspace: &Keyspace) -> Value {
+    let replicas = match &keyspace.replicas {
+        Replicas::PerDc(count) => json!(count),
+        Replicas::Table(counts) => counts.iter().map(|(dc, count)| (dc.to_string(), json!(count))).collect(),
+    };
+    json!({
+        "name": keyspace.name.as_str(),
+        "replicas": replicas,
+        "read": keyspace.read.to_string(),
+        "write": keyspace.write.to_string(),
+        "quorum": word(&QUORUMS, &keyspace.quorum),
+        "conflicts": word(&CONFLICTS, &keyspace.conflicts),
+        "durability": word(&DURABILITIES, &keyspace.durability),
+        "blind": word(&BLINDS, &keyspace.blind),
+        "compression": word(&COMPRESSIONS, &keyspace.compression),
+        "ttl": keyspace.ttl_ms.map(|ms| duration::words(Duration::from_millis(ms))),
+    })
+}
+
+/// A keyspace on one line: what differs from one keyspace to the next.
+fn words(keyspace: &Keyspace) -> String {
+    let document = document(keyspace);
+    let pairs = document
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(name, value)| *name != "name" && !value.is_null());
+    let pairs = pairs.map(|(name, value)| match value {
+        Value::String(text) => format!("{name}={text}"),
+        Value::Object(counts) => {
+            let counts: Vec<String> = counts.iter().map(|(dc, count)| format!("{dc}={count}")).collect();
+            format!("{name}={}", counts.join(","))
+        }
+        other => format!("{name}={other}"),
+    });
+    format!("{}: {}", keyspace.name, pairs.collect::<Vec<_>>().join(" "))
+}
+
+fn chosen<T: Copy>(table: &[(&str, T)], text: &str) -> Result<T, String> {
+    let found = table.iter().find(|(word, _)| *word == text);
+    let words: Vec<&str> = table.iter().map(|(word, _)| *word).collect();
+    found.map(|(_, value)| *value).ok_or_else(|| format!("there are {}", words.join(" and ")))
+}
+
+fn word<'a, T: PartialEq>(table: &[(&'a str, T)], value: &T) -> &'a str {
+    table.iter().find(|(_, one)| one == value).map_or("", |(word, _)| *word)
+}
+
+/// `3`, or `dc1=3,dc2=2`.
+fn replicas(text: &str) -> Result<Replicas, String> {
+    const HINT: &str = "a number from 1 to 255, or one for each data centre, as dc1=3,dc2=2";
+    let count = |text: &str| text.parse::<u8>().ok().filter(|count| *count > 0).ok_or(HINT);
+    if !text.contains('=') {
+        return Ok(Replicas::PerDc(count(text)?));
+    }
+    let mut counts = Vec::new();
+    for pair in text.split(',') {
+        let (dc, replicas) = pair.split_once('=').ok_or(HINT)?;
+        counts.push((DcName::new(dc).map_err(|error| error.to_string())?, count(replicas)?));
+    }
+    counts.sort_unstable();
+    if counts.windows(2).any(|pair| matches!(pair, [(a, _), (b, _)] if a == b)) {
+        return Err("a data centre is named twice".to_owned());
+    }
+    Ok(Replicas::Table(counts))
+}
+
+/// A level by its name, or a number of replicas.
+fn any_level(text: &str) -> Result<Level, String> {
+    parse::count(text).or_else(|_| parse::level(text))
+}
+
+/// In milliseconds; 0 for `off`.
+fn ttl(text: &str) -> Result<u64, String> {
+    if text == "off" {
+        return Ok(0);
+    }
+    let ttl = duration::parse(text).map_err(|hint| format!("{hint}; or off"))?;
+    u64::try_from(ttl.as_millis()).map_err(|_| "that is longer than anything lasts; use off".to_owned())
+}
+
+impl From<PropertyArgs> for Properties {
+    fn from(args: PropertyArgs) -> Properties {
+        let PropertyArgs { replicas, read, write, quorum, conflicts, durability, blind, ttl, compression } =
+            args;
+        Properties { replicas, read, write, quorum, conflicts, durability, blind, ttl_ms: ttl, compression }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replicas_are_a_number_or_one_for_each_data_centre() {
+        let dc = |name| DcName::new(name).unwrap();
+        assert_eq!(replicas("3"), Ok(Replicas::PerDc(3)));
+        assert_eq!(replicas("dc2=2,dc1=3"), Ok(Replicas::Table(vec![(dc("dc1"), 3), (dc("dc2"), 2)])));
+        for bad in ["", "0", "256", "dc1", "dc1=", "dc1=0", "dc1=3,", "dc1=3,dc1=2", "DC=1"] {
+            assert!(replicas(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn properties_are_shown_by_the_names_and_words_that_set_them() {
+        let mut keyspace = Keyspace::first();
+        assert_eq!(
+            words(&keyspace),
+            "default: blind=supersede compression=lz4 conflicts=siblings durability=fsync quorum=sloppy read=quorum replicas=3 write=quorum"
+        );
+        (keyspace.ttl_ms, keyspace.replicas) = (ttl("36h").ok(), replicas("dc1=3,dc2=2").unwrap());
+        let shown = document(&keyspace);
+        assert_eq!((&shown["ttl"], &shown["replicas"]), (&json!("36h"), &json!({"dc1": 3, "dc2": 2})));
+    }
+
+    #[test]
+    fn a_choice_names_what_there_is() {
+        assert_eq!(chosen(&QUORUMS, "strict"), Ok(QuorumKind::Strict));
+        assert_eq!(chosen(&QUORUMS, "Strict"), Err("there are sloppy and strict".to_owned()));
+        assert_eq!((ttl("off"), any_level("2")), (Ok(0), Ok(Level::Count(2))));
+    }
+}

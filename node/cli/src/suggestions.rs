@@ -1,0 +1,40 @@
+//! Words that other stores and tools have for what this one does, too.
+
+/// Words, and the command that is meant.
+const MEANT: [(&[&str], &str); 11] = [
+    (&["set", "write", "insert", "add", "update", "upsert", "save", "create"], "anser put KEY VALUE"),
+    (&["read", "fetch", "show", "cat", "query", "select", "find"], "anser get KEY"),
+    (&["delete", "remove", "rm", "unset", "erase", "drop"], "anser del KEY"),
+    (&["status", "stat", "info", "health", "members", "nodes", "ring", "ping"], "anser cluster status"),
+    (&["start", "run", "up"], "anser dev"),
+    (&["serve", "server", "daemon"], "anser node --config FILE"),
+    (&["import", "restore", "mset"], "anser load FILE"),
+    (&["benchmark", "perf"], "anser bench"),
+    (&["check", "fsck", "verify"], "anser store check DIR"),
+    (&["revoke", "grant", "acl", "auth", "permissions"], "anser access"),
+    (&["ca", "cert", "certificate", "certificates", "tls"], "anser certs"),
+];
+
+/// The command that a word means that is none.
+pub(super) fn meant_by(word: &str) -> Option<&'static str> {
+    let word = word.to_ascii_lowercase();
+    MEANT.iter().find(|(words, _)| words.contains(&word.as_str())).map(|(_, command)| *command)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::CommandFactory as _;
+
+    #[test]
+    fn every_word_is_no_command_and_means_one() {
+        let cli = crate::Cli::command();
+        let commands: Vec<&str> = cli.get_subcommands().map(clap::Command::get_name).collect();
+        for (words, meant) in MEANT {
+            assert!(words.iter().all(|word| !commands.contains(word)), "{words:?}");
+            assert!(meant.split(' ').nth(1).is_some_and(|command| commands.contains(&command)), "{meant}");
+        }
+        assert_eq!(meant_by("DELETE"), Some("anser del KEY"));
+        assert_eq!(meant_by("gett"), None);
+    }
+}
