@@ -8,10 +8,10 @@ extern crate alloc;
 
 mod backoff;
 pub mod context;
+mod encoding;
 pub mod hlc;
 pub mod id;
 pub mod key;
-mod layout;
 pub mod level;
 pub mod merkle;
 pub mod minter;

@@ -14,10 +14,10 @@
 //! token doesn't name it. Nodes of protocol version 1 read and write version 1.
 
 use crate::context::Context;
+use crate::encoding::{Reader, put_context, put_count, put_varint};
 use crate::hlc::Hlc;
 use crate::id::{KeyspaceId, RequestId};
 use crate::key::Key;
-use crate::layout::{Reader, put_context, put_count, put_varint};
 use crate::state::{KeyState, SETTLED_MAX, Seen};
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -15,9 +15,9 @@
 use super::settled::Settled;
 use super::{BadState, Body, KeyState, Stamp, Version};
 use crate::context::Context;
+use crate::encoding::{Reader, put_context, put_count, put_varint};
 use crate::hlc::Hlc;
 use crate::id::{Dot, RequestId};
-use crate::layout::{Reader, put_context, put_count, put_varint};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

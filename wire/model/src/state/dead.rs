@@ -1,7 +1,7 @@
 //! When nothing is left of a key but that it was deleted: what may be forgotten one day.
 
 use super::{Body, KeyState};
-use crate::layout::Reader;
+use crate::encoding::Reader;
 
 /// As the codec has them.
 const KINDS: [u8; 2] = [1, 2];
