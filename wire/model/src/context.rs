@@ -3,9 +3,13 @@
 //! Keeps: entries are sorted by actor, none is zero, none is ever truncated. So a key that is written over many restarts has a long
 //! one: an entry for each life that wrote it.
 
-use crate::id::{Dot, DotAuthor};
+use crate::encoding::{ByteReader, put_length, put_varint};
+use crate::id::{Dot, DotAuthor, InstanceId, NodeId};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
+
+/// Minimum size of an encoded entry: node ID, instance ID and counter.
+pub(crate) const ENTRY_BYTES_MIN: usize = 16 + 8 + 1;
 
 /// `context[a] = n` says that all dots (a, 1..=n) of this key are known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -92,5 +96,26 @@ impl Context {
     /// Whether nothing is known.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Appends the encoding that key states and tokens share: `count, (node 16, instance 8, counter)*`.
+    pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
+        put_length(out, self.len());
+        for (author, counter) in &self.0 {
+            out.extend_from_slice(&author.node.0);
+            out.extend_from_slice(&author.instance.0.to_le_bytes());
+            put_varint(out, *counter);
+        }
+    }
+
+    /// Decodes the output of [`Context::encode_into`].
+    pub(crate) fn read(reader: &mut ByteReader<'_>) -> Option<Context> {
+        let count = reader.count(ENTRY_BYTES_MIN)?;
+        let mut entries = Vec::with_capacity(count);
+        for _ in 0..count {
+            let author = DotAuthor { node: NodeId(reader.array()?), instance: InstanceId(reader.u64()?) };
+            entries.push((author, reader.canonical_varint()?));
+        }
+        Context::try_from(entries).ok()
     }
 }

@@ -1,54 +1,84 @@
-//! Reading and writing of the formats that are laid out by hand: key states and tokens. Fixed-width numbers are little
-//! endian; counts are LEB128 in their shortest form only, so that equal values have equal bytes.
+//! Primitives for the hand-written binary formats: key states, context tokens and the storage engine's files.
+//!
+//! Fixed-width integers are little endian. Varints are unsigned LEB128 and are always written in their
+//! shortest form. Key states and tokens are also read with the canonical methods, which reject longer forms,
+//! so that equal values have equal bytes.
 
-use crate::context::Context;
-use crate::id::{DotAuthor, InstanceId, NodeId};
 use alloc::vec::Vec;
 
-/// Fewest bytes of a context's entry: node, life and counter.
-const ENTRY_BYTES_MIN: usize = 16 + 8 + 1;
+/// A bounds-checked reader over a byte slice.
+///
+/// Every read returns `None` if the input is truncated or invalid. The position is unspecified after that.
+#[derive(Clone, Debug)]
+pub struct ByteReader<'a>(&'a [u8]);
 
-/// What is still to be read. Every method gives `None` at the end of the input, or at what can't be.
-pub(crate) struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    pub fn new(bytes: &'a [u8]) -> Reader<'a> {
-        Reader(bytes)
+impl<'a> ByteReader<'a> {
+    /// Starts at the first byte of `bytes`.
+    #[inline]
+    pub fn new(bytes: &'a [u8]) -> ByteReader<'a> {
+        ByteReader(bytes)
     }
 
-    pub fn is_at_end(&self) -> bool {
-        self.0.is_empty()
+    /// The unread bytes.
+    #[inline]
+    pub fn rest(&self) -> &'a [u8] {
+        self.0
     }
 
+    /// Reads `count` bytes.
+    #[inline]
     pub fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(count)?;
-        self.0 = rest;
-        Some(taken)
+        self.0.split_off(..count)
     }
 
+    /// Reads `N` bytes as an array.
+    #[inline]
     pub fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (taken, rest) = self.0.split_first_chunk()?;
-        self.0 = rest;
-        Some(*taken)
+        self.take(N)?.try_into().ok()
     }
 
+    /// Reads one byte.
+    #[inline]
     pub fn byte(&mut self) -> Option<u8> {
-        self.array().map(|[byte]| byte)
+        self.0.split_off_first().copied()
     }
 
+    /// Reads a little-endian `u32`.
+    #[inline]
+    pub fn u32(&mut self) -> Option<u32> {
+        self.array().map(u32::from_le_bytes)
+    }
+
+    /// Reads a little-endian `u64`.
+    #[inline]
     pub fn u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// A shortest-form LEB128 number.
+    /// Reads a varint of up to 10 bytes that fits 64 bits. Accepts forms that are longer than necessary.
+    #[inline]
     pub fn varint(&mut self) -> Option<u64> {
+        self.leb128::<false>()
+    }
+
+    /// Like [`ByteReader::varint`], but accepts only the shortest form.
+    #[inline]
+    pub fn canonical_varint(&mut self) -> Option<u64> {
+        self.leb128::<true>()
+    }
+
+    #[inline]
+    fn leb128<const CANONICAL: bool>(&mut self) -> Option<u64> {
+        // Most varints have one byte.
+        if let [byte @ ..0x80, rest @ ..] = self.0 {
+            self.0 = rest;
+            return Some(u64::from(*byte));
+        }
         let mut value = 0;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
             let bits = u64::from(byte & 0x7f);
-            let fits = (bits << shift) >> shift == bits;
-            let shortest = byte != 0 || shift == 0;
-            if !fits || !shortest {
+            if (bits << shift) >> shift != bits || (CANONICAL && byte == 0) {
                 return None;
             }
             value |= bits << shift;
@@ -59,49 +89,50 @@ impl<'a> Reader<'a> {
         None
     }
 
-    /// A count of things that take at least `bytes_min` each, and so no more than the input can hold.
-    pub fn count(&mut self, bytes_min: usize) -> Option<usize> {
-        let count = usize::try_from(self.varint()?).ok()?;
+    /// Reads a varint length that does not exceed the rest of the input.
+    #[inline]
+    pub fn length(&mut self) -> Option<usize> {
+        usize::try_from(self.varint()?).ok().filter(|length| *length <= self.0.len())
+    }
+
+    /// Reads a [length](ByteReader::length), then that number of bytes.
+    #[inline]
+    pub fn length_prefixed(&mut self) -> Option<&'a [u8]> {
+        let length = self.length()?;
+        self.take(length)
+    }
+
+    /// Reads the canonical count of items that take at least `bytes_min` bytes each. Rejects a count that the
+    /// rest of the input cannot hold, so the caller may allocate for it.
+    pub(crate) fn count(&mut self, bytes_min: usize) -> Option<usize> {
+        let count = usize::try_from(self.canonical_varint()?).ok()?;
         (count <= self.0.len() / bytes_min.max(1)).then_some(count)
     }
-
-    pub fn context(&mut self) -> Option<Context> {
-        let count = self.count(ENTRY_BYTES_MIN)?;
-        let mut entries = Vec::with_capacity(count);
-        for _ in 0..count {
-            let actor = DotAuthor { node: NodeId(self.array()?), instance: InstanceId(self.u64()?) };
-            entries.push((actor, self.varint()?));
-        }
-        Context::try_from(entries).ok()
-    }
 }
 
-/// Appends a shortest-form LEB128 number.
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    loop {
+/// Appends a varint in its shortest form.
+#[inline]
+pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
         let [low, ..] = value.to_le_bytes();
-        value >>= 7;
-        if value == 0 {
-            out.push(low & 0x7f);
-            return;
-        }
         out.push(low | 0x80);
+        value >>= 7;
     }
+    let [low, ..] = value.to_le_bytes();
+    out.push(low);
 }
 
-/// Appends a count.
-pub(crate) fn put_count(out: &mut Vec<u8>, count: usize) {
-    put_varint(out, u64::try_from(count).unwrap_or(u64::MAX));
+/// Appends a length, a count or an index as a varint.
+#[inline]
+pub fn put_length(out: &mut Vec<u8>, length: usize) {
+    put_varint(out, u64::try_from(length).unwrap_or(u64::MAX));
 }
 
-/// Appends a context.
-pub(crate) fn put_context(out: &mut Vec<u8>, context: &Context) {
-    put_count(out, context.len());
-    for (actor, counter) in context.entries() {
-        out.extend_from_slice(&actor.node.0);
-        out.extend_from_slice(&actor.instance.0.to_le_bytes());
-        put_varint(out, *counter);
-    }
+/// Appends the length of `bytes`, then `bytes`.
+#[inline]
+pub fn put_length_prefixed(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_length(out, bytes.len());
+    out.extend_from_slice(bytes);
 }
 
 #[cfg(test)]
@@ -109,23 +140,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_have_one_form() {
-        for value in [0, 1, 127, 128, 16_383, 16_384, u64::from(u32::MAX), u64::MAX - 1, u64::MAX] {
-            let mut bytes = Vec::new();
-            put_varint(&mut bytes, value);
-            let mut reader = Reader::new(&bytes);
-            assert_eq!(reader.varint(), Some(value));
-            assert!(reader.is_at_end());
-            assert_eq!(Reader::new(&bytes[..bytes.len() - 1]).varint(), None, "{value} cut short");
+    fn varints_round_trip_and_reject_truncation_and_overflow() {
+        for read in [
+            |reader: &mut ByteReader<'_>| reader.varint(),
+            |reader: &mut ByteReader<'_>| reader.canonical_varint(),
+        ] {
+            for value in [0, 1, 127, 128, 16_383, 16_384, u64::from(u32::MAX), u64::MAX - 1, u64::MAX] {
+                let mut bytes = Vec::new();
+                put_varint(&mut bytes, value);
+                let mut reader = ByteReader::new(&bytes);
+                assert_eq!(read(&mut reader), Some(value));
+                assert!(reader.rest().is_empty());
+                assert_eq!(read(&mut ByteReader::new(&bytes[..bytes.len() - 1])), None, "{value} truncated");
+            }
+            assert_eq!(read(&mut ByteReader::new(&[0xff; 10])), None, "more than 64 bits");
+            assert_eq!(read(&mut ByteReader::new(&[0xff; 9])), None, "no final byte");
         }
-        assert_eq!(Reader::new(&[0x80, 0x00]).varint(), None, "a longer form of 0");
-        assert_eq!(Reader::new(&[0xff; 10]).varint(), None, "more than 64 bits");
-        assert_eq!(Reader::new(&[0xff; 9]).varint(), None, "no end");
     }
 
     #[test]
-    fn counts_fit_the_input() {
-        assert_eq!(Reader::new(&[2, 0, 0]).count(1), Some(2));
-        assert_eq!(Reader::new(&[3, 0, 0]).count(1), None);
+    fn only_the_canonical_reader_rejects_padded_varints() {
+        for (padded, value) in [(&[0x80, 0x00][..], 0), (&[0xff, 0x80, 0x00], 127)] {
+            assert_eq!(ByteReader::new(padded).varint(), Some(value));
+            assert_eq!(ByteReader::new(padded).canonical_varint(), None);
+        }
+    }
+
+    #[test]
+    fn counts_and_lengths_are_bounded_by_the_input() {
+        assert_eq!(ByteReader::new(&[2, 0, 0]).count(1), Some(2));
+        assert_eq!(ByteReader::new(&[3, 0, 0]).count(1), None);
+        assert_eq!(ByteReader::new(&[2, 7, 8, 9]).length_prefixed(), Some(&[7, 8][..]));
+        assert_eq!(ByteReader::new(&[3, 7, 8]).length(), None);
     }
 }

@@ -8,7 +8,7 @@ extern crate alloc;
 
 mod backoff;
 pub mod context;
-mod encoding;
+pub mod encoding;
 pub mod hlc;
 pub mod id;
 pub mod key;
@@ -21,6 +21,7 @@ pub mod token;
 
 pub use backoff::backoff;
 pub use context::Context;
+pub use encoding::ByteReader;
 pub use hlc::Hlc;
 pub use id::{
     ClusterId, DirectoryId, Dot, DotAuthor, GcGeneration, InstanceId, KeyspaceId, Member, NodeId,

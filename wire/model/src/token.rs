@@ -14,7 +14,7 @@
 //! token doesn't name it. Nodes of protocol version 1 read and write version 1.
 
 use crate::context::Context;
-use crate::encoding::{Reader, put_context, put_count, put_varint};
+use crate::encoding::{ByteReader, put_length, put_varint};
 use crate::hlc::Hlc;
 use crate::id::{KeyspaceId, RequestId};
 use crate::key::Key;
@@ -124,8 +124,8 @@ impl Token {
         );
         let version = if self.ages.is_some() { VERSION_AGES } else { VERSION };
         bytes.push(version);
-        put_context(&mut bytes, &self.context);
-        put_count(&mut bytes, self.rids.len());
+        self.context.encode_into(&mut bytes);
+        put_length(&mut bytes, self.rids.len());
         for hash in &self.rids {
             bytes.extend_from_slice(&hash.to_le_bytes());
         }
@@ -169,20 +169,20 @@ impl Token {
 }
 
 fn read(version: u8, content: &[u8]) -> Option<Token> {
-    let mut reader = Reader::new(content);
-    let context = reader.context()?;
+    let mut reader = ByteReader::new(content);
+    let context = Context::read(&mut reader)?;
     let count = reader.count(HASH_BYTES)?;
     let mut rids = Vec::with_capacity(count);
     for _ in 0..count {
         rids.push(reader.u64()?);
     }
     let ages = if version == VERSION_AGES { Some(read_ages(&mut reader)?) } else { None };
-    reader.is_at_end().then_some(Token { context, rids, ages })
+    reader.rest().is_empty().then_some(Token { context, rids, ages })
 }
 
-fn read_ages(reader: &mut Reader<'_>) -> Option<Ages> {
+fn read_ages(reader: &mut ByteReader<'_>) -> Option<Ages> {
     let newest = reader.u64()?;
-    let swept = newest.checked_sub(reader.varint()?)?;
+    let swept = newest.checked_sub(reader.canonical_varint()?)?;
     Some(Ages { newest: Hlc(newest), swept: Hlc(swept) })
 }
 

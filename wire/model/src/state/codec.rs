@@ -15,7 +15,7 @@
 use super::settled::Settled;
 use super::{BadState, Body, KeyState, Stamp, Version};
 use crate::context::Context;
-use crate::encoding::{Reader, put_context, put_count, put_varint};
+use crate::encoding::{ByteReader, put_length, put_varint};
 use crate::hlc::Hlc;
 use crate::id::{Dot, RequestId};
 use alloc::vec::Vec;
@@ -42,12 +42,12 @@ impl KeyState {
     /// Appends what [`KeyState::encode`] gives.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         out.push(if self.swept.is_some() { KIND_SWEPT } else { KIND });
-        put_context(out, &self.context);
-        put_count(out, self.live.len());
+        self.context.encode_into(out);
+        put_length(out, self.live.len());
         for (rid, version) in &self.live {
             put_version(out, &self.context, rid, version);
         }
-        put_count(out, self.settled.entries().len());
+        put_length(out, self.settled.entries().len());
         for (hash, issued) in self.settled.entries() {
             out.extend_from_slice(&hash.to_le_bytes());
             out.extend_from_slice(&issued.0.to_le_bytes());
@@ -73,7 +73,7 @@ impl KeyState {
     }
 
     fn decode_with(bytes: &[u8], keep: impl Fn(&[u8]) -> Bytes) -> Result<KeyState, BadState> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = ByteReader::new(bytes);
         let state = match reader.byte() {
             Some(KIND) => read_state(&mut reader, keep),
             Some(KIND_SWEPT) => {
@@ -82,7 +82,7 @@ impl KeyState {
             Some(kind) => return Err(BadState::UnknownKind(kind)),
             None => None,
         };
-        state.filter(|_| reader.is_at_end()).ok_or(BadState::Malformed)
+        state.filter(|_| reader.rest().is_empty()).ok_or(BadState::Malformed)
     }
 
     /// About how many bytes [`KeyState::encode`] gives: a little more than it will be.
@@ -106,10 +106,10 @@ impl KeyState {
 fn put_version(out: &mut Vec<u8>, context: &Context, rid: &RequestId, version: &Version) {
     out.extend_from_slice(&rid.writer.to_le_bytes());
     put_varint(out, rid.seq);
-    put_count(out, version.dots.len());
+    put_length(out, version.dots.len());
     for dot in &version.dots {
         let place = context.entries().binary_search_by(|(actor, _)| actor.cmp(&dot.actor));
-        put_count(out, place.unwrap_or_else(|_| unreachable!("live dot {dot} is not in its context")));
+        put_length(out, place.unwrap_or_else(|_| unreachable!("live dot {dot} is not in its context")));
         put_varint(out, dot.counter);
     }
     out.extend_from_slice(&version.issued.0.to_le_bytes());
@@ -119,14 +119,14 @@ fn put_version(out: &mut Vec<u8>, context: &Context, rid: &RequestId, version: &
         put_varint(out, expires_ms);
     }
     if let Body::Value(value) = &version.body {
-        put_count(out, value.len());
+        put_length(out, value.len());
         out.extend_from_slice(value);
     }
 }
 
 fn put_swept(out: &mut Vec<u8>, swept: &Stamp, live: &[(RequestId, Version)]) {
     let place = live.iter().position(|(rid, version)| *rid == swept.rid && version.issued == swept.issued);
-    put_count(out, place.map_or(0, |place| place + 1));
+    put_length(out, place.map_or(0, |place| place + 1));
     if place.is_none() {
         out.extend_from_slice(&swept.issued.0.to_le_bytes());
         out.extend_from_slice(&swept.rid.writer.to_le_bytes());
@@ -135,13 +135,14 @@ fn put_swept(out: &mut Vec<u8>, swept: &Stamp, live: &[(RequestId, Version)]) {
 }
 
 /// The end of a state of kind 2. What is live is no older, and a blind write that is live is named by its place.
-fn read_swept(reader: &mut Reader<'_>, mut state: KeyState) -> Option<KeyState> {
+fn read_swept(reader: &mut ByteReader<'_>, mut state: KeyState) -> Option<KeyState> {
     let stamp = |(rid, version): &(RequestId, Version)| Stamp { issued: version.issued, rid: *rid };
-    let swept = match usize::try_from(reader.varint()?).ok()?.checked_sub(1) {
+    let swept = match usize::try_from(reader.canonical_varint()?).ok()?.checked_sub(1) {
         Some(place) => stamp(state.live.get(place)?),
         None => {
             let issued = Hlc(reader.u64()?);
-            let rid = RequestId { writer: u128::from_le_bytes(reader.array()?), seq: reader.varint()? };
+            let rid =
+                RequestId { writer: u128::from_le_bytes(reader.array()?), seq: reader.canonical_varint()? };
             let swept = Stamp { issued, rid };
             if state.live.iter().any(|live| stamp(live) == swept) {
                 return None;
@@ -153,8 +154,8 @@ fn read_swept(reader: &mut Reader<'_>, mut state: KeyState) -> Option<KeyState> 
     state.live.iter().all(|live| stamp(live) >= swept).then_some(state)
 }
 
-fn read_state(reader: &mut Reader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeyState> {
-    let context = reader.context()?;
+fn read_state(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeyState> {
+    let context = Context::read(reader)?;
     let count = reader.count(VERSION_BYTES_MIN)?;
     let mut live: Vec<(RequestId, Version)> = Vec::with_capacity(count);
     for _ in 0..count {
@@ -177,17 +178,17 @@ fn read_state(reader: &mut Reader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<
 }
 
 fn read_version(
-    reader: &mut Reader<'_>,
+    reader: &mut ByteReader<'_>,
     context: &Context,
     keep: impl Fn(&[u8]) -> Bytes,
 ) -> Option<(RequestId, Version)> {
-    let rid = RequestId { writer: u128::from_le_bytes(reader.array()?), seq: reader.varint()? };
+    let rid = RequestId { writer: u128::from_le_bytes(reader.array()?), seq: reader.canonical_varint()? };
     let count = reader.count(DOT_BYTES_MIN)?;
     let mut dots: Vec<Dot> = Vec::with_capacity(count);
     for _ in 0..count {
-        let place = usize::try_from(reader.varint()?).ok()?;
+        let place = usize::try_from(reader.canonical_varint()?).ok()?;
         let (actor, seen) = *context.entries().get(place)?;
-        let dot = Dot { actor, counter: reader.varint()? };
+        let dot = Dot { actor, counter: reader.canonical_varint()? };
         let ascends = dots.last().is_none_or(|last| *last < dot);
         if !ascends || dot.counter == 0 || dot.counter > seen {
             return None;
@@ -199,7 +200,7 @@ fn read_version(
     if dots.is_empty() || flags & !(FLAG_TOMBSTONE | FLAG_EXPIRES) != 0 {
         return None;
     }
-    let expires = if flags & FLAG_EXPIRES == 0 { None } else { Some(reader.varint()?) };
+    let expires = if flags & FLAG_EXPIRES == 0 { None } else { Some(reader.canonical_varint()?) };
     let body = if flags & FLAG_TOMBSTONE == 0 {
         let length = reader.count(1)?;
         Body::Value(keep(reader.take(length)?))

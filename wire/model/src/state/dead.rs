@@ -1,7 +1,7 @@
 //! When nothing is left of a key but that it was deleted: what may be forgotten one day.
 
 use super::{Body, KeyState};
-use crate::encoding::Reader;
+use crate::encoding::ByteReader;
 
 /// As the codec has them.
 const KINDS: [u8; 2] = [1, 2];
@@ -41,23 +41,23 @@ impl KeyState {
 
     /// The same of an encoded state, without reading all of it. None for what is malformed too.
     pub fn encoded_dead_from_ms(state: &[u8]) -> Option<u64> {
-        let mut reader = Reader::new(state);
+        let mut reader = ByteReader::new(state);
         reader.byte().filter(|kind| KINDS.contains(kind))?;
         for _ in 0..reader.count(CONTEXT_ENTRY_BYTES_MIN)? {
             reader.take(ACTOR_BYTES)?;
-            reader.varint()?;
+            reader.canonical_varint()?;
         }
         let mut latest = None;
         for _ in 0..reader.count(VERSION_BYTES_MIN)? {
             reader.take(16)?;
-            reader.varint()?;
+            reader.canonical_varint()?;
             for _ in 0..reader.count(DOT_BYTES_MIN)? {
-                reader.varint()?;
-                reader.varint()?;
+                reader.canonical_varint()?;
+                reader.canonical_varint()?;
             }
             let issued_ms = crate::hlc::Hlc(reader.u64()?).ms();
             let flags = reader.byte()?;
-            let end = if flags & FLAG_EXPIRES == 0 { None } else { Some(reader.varint()?) };
+            let end = if flags & FLAG_EXPIRES == 0 { None } else { Some(reader.canonical_varint()?) };
             let is_deleted = flags & FLAG_TOMBSTONE != 0;
             let dead_from = if is_deleted { issued_ms } else { end?.max(issued_ms) };
             latest = latest.max(Some(dead_from));
