@@ -1,11 +1,11 @@
-//! Stories of each mechanism, as text in `tests/scenarios`: commands, and below each the exact output of the production
-//! machines. `UPDATE=1 cargo test --test scenarios` writes into the stories what their commands give now.
+//! Runs the scripts in `tests/scenarios`, which contain commands and the exact output of the production
+//! machines. `UPDATE=1 cargo test --test scenarios` rewrites the expected output.
 
 use anser_sim::stage::{Scene, play, rewritten};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Fewer stories than this are a folder that was not found.
+/// Guards against passing because the scripts were not found.
 const STORIES_MIN: usize = 10;
 
 fn stories() -> Vec<PathBuf> {
@@ -17,7 +17,7 @@ fn stories() -> Vec<PathBuf> {
     stories
 }
 
-/// Where a scene differs from its story, for people.
+/// Describes a mismatch between expected and actual output.
 fn difference(path: &Path, scene: &Scene) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let (expected, got): (Vec<&str>, Vec<&str>) =
@@ -36,35 +36,35 @@ fn difference(path: &Path, scene: &Scene) -> String {
     )
 }
 
-/// Plays one story; gives where it differs. Rewrites it instead, if asked to.
+/// Runs one scenario, and returns its first mismatch. With `update`, rewrites the file instead.
 fn check(path: &Path, update: bool) -> Option<String> {
-    let text = fs::read_to_string(path).expect("a story");
+    let text = fs::read_to_string(path).expect("a readable scenario");
     let scenes = play(&text);
     assert!(!scenes.is_empty(), "{} has no command", path.display());
     if update {
-        fs::write(path, rewritten(&text, &scenes)).expect("a story can be written");
+        fs::write(path, rewritten(&text, &scenes)).expect("a writable scenario");
         return None;
     }
     scenes.iter().find(|scene| scene.got != scene.expected).map(|scene| difference(path, scene))
 }
 
 #[test]
-fn stories_go_as_they_are_told() {
+fn scenarios_match_their_expected_output() {
     let (stories, update) = (stories(), std::env::var_os("UPDATE").is_some());
     let differences: Vec<String> = stories.iter().filter_map(|path| check(path, update)).collect();
     assert!(
         differences.is_empty(),
-        "{}\nIf that is right: UPDATE=1 cargo test --test scenarios, and read the difference.",
+        "{}\nIf the new output is correct, run `UPDATE=1 cargo test --test scenarios` and review the diff.",
         differences.join("\n")
     );
-    assert!(stories.len() >= STORIES_MIN, "only {} stories", stories.len());
+    assert!(stories.len() >= STORIES_MIN, "only {} scenarios", stories.len());
 }
 
 #[test]
-fn a_difference_says_where_it_is_and_what_came_instead() {
-    let scenes = play("cluster nodes=3\n----\nok\n\nwhere k\n----\nk is at n1 n2\n");
+fn mismatch_report_shows_location_and_actual_output() {
+    let scenes = play("cluster nodes=3\n----\nok\n\nreplicas k\n----\nreplicas of k: n1 n2\n");
     let told = difference(Path::new("tests/scenarios/some.txt"), &scenes[1]);
-    for part in ["tests/scenarios/some.txt:5: where k", "| k is at n1 n2\n", "| k is at n1 n2 n3\n"] {
+    for part in ["tests/scenarios/some.txt:5: replicas k", "| replicas of k: n1 n2\n", "| replicas of k: n1 n2 n3\n"] {
         assert!(told.contains(part), "{told}");
     }
 }

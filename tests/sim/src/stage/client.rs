@@ -1,4 +1,5 @@
-//! The clients of a story: each attempt is one request; what comes back is told, and nothing is tried again by itself.
+//! Scripted clients. Each command sends one request; replies appear in the trace, and nothing is retried
+//! automatically.
 
 use super::{Stage, Telling};
 use crate::schedule::MS;
@@ -12,10 +13,10 @@ use anser_proto::frame::{self, LENGTH_BYTES};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use bytes::BytesMut;
 
-/// How long a client waits for its answer unless it says otherwise.
+/// Default request timeout.
 const PATIENCE_MS: u64 = 1000;
 
-/// One client.
+/// The state of one scripted client.
 #[derive(Debug)]
 pub(super) struct Player {
     writer: u128,
@@ -23,11 +24,11 @@ pub(super) struct Player {
     writes: u64,
     asks: u64,
     clock: Hlc,
-    /// Its last write and the node that was asked, for another attempt.
+    /// The last write and its coordinator, for `retry`.
     last: Option<(PutRequest, usize)>,
 }
 
-/// What a request may be given beside its key.
+/// The optional `name=value` arguments of a request.
 #[derive(Debug, Default)]
 pub(super) struct Extras {
     pub at: Option<usize>,
@@ -38,17 +39,16 @@ pub(super) struct Extras {
     pub within_ms: Option<u64>,
 }
 
-/// Where a key is.
+/// The placement of a key.
 pub(super) struct Where {
     pub keyspace: anser_model::KeyspaceName,
     pub id: KeyspaceId,
     pub partition: PartitionId,
-    /// The places of its replicas.
+    /// Node indices of the replicas.
     pub replicas: Vec<usize>,
 }
 
 impl Player {
-    /// One that has done nothing.
     pub fn new(number: usize) -> Player {
         let writer = number as u128 + 1;
         Player { writer, seq: 0, writes: 0, asks: 0, clock: Hlc::default(), last: None }
@@ -56,7 +56,7 @@ impl Player {
 }
 
 impl Stage {
-    /// Where a key of a keyspace (the first, if none is named) is.
+    /// Locates a key in the named keyspace, or by default in the first.
     pub(super) fn locate(&self, keyspace: Option<&str>, key: &Key) -> Result<Where, String> {
         let record = &self.world.truth.rows;
         let mut keyspaces = record.keyspaces.iter();
@@ -68,7 +68,7 @@ impl Stage {
         Ok(Where { keyspace: known.name.clone(), id: known.id, partition, replicas })
     }
 
-    /// A client writes. Its request's number is one with which the wanted replica is the first to mint.
+    /// Sends a write from client `c`, choosing a request ID that selects the desired minter.
     pub(super) fn put(&mut self, c: usize, key: Key, body: Value, extras: Extras) -> Result<(), String> {
         let found = self.locate(extras.keyspace.as_deref(), &key)?;
         let at = extras.at.unwrap_or_else(|| self.names.nodes()[0]);
@@ -84,7 +84,7 @@ impl Stage {
             .collect();
         let wanted = self.world.nodes[minter].id();
         if !near.contains(&wanted) {
-            return Err("the minter is no replica of the key".into());
+            return Err("the minter is not a replica of the key".into());
         }
         let wall_ms = true_wall_ms(self.world.now());
         let player = &mut self.players[c];
@@ -115,15 +115,15 @@ impl Stage {
         Ok(())
     }
 
-    /// A client tries its last write again.
+    /// Sends the last write of client `c` again, with the same request ID.
     pub(super) fn retry(&mut self, c: usize, extras: &Extras) -> Result<(), String> {
-        let (put, at) = self.players[c].last.clone().ok_or("it has written nothing")?;
+        let (put, at) = self.players[c].last.clone().ok_or("the client has no write to retry")?;
         let put = PutRequest { retry: true, ..put };
         self.ask(c, extras.at.unwrap_or(at), ClientRequest::Put(Box::new(put)), extras.within_ms);
         Ok(())
     }
 
-    /// A client reads.
+    /// Sends a read from client `c`.
     pub(super) fn get(&mut self, c: usize, key: Key, extras: &Extras) -> Result<(), String> {
         let found = self.locate(extras.keyspace.as_deref(), &key)?;
         let at = extras.at.unwrap_or_else(|| self.names.nodes()[0]);

@@ -1,26 +1,48 @@
-//! The commands of a story.
+//! The commands of scenario files.
 //!
-//! | command | what it does |
-//! |---|---|
-//! | `cluster nodes=3 [dcs=1] [memtable=BYTES]` | a new cluster, founded; so many nodes in each data centre |
-//! | `tell clients nodes disks facts gossip Kind` | what is told of from now on; `tell` alone: all but gossip |
-//! | `put c1 KEY VALUE`, `delete c1 KEY`, `get c1 KEY` | a client asks a node: `at=n1 minter=n2 context=T1\|none level=all keyspace=strict within=300ms` |
-//! | `retry c1 [at=n2]` | the client tries its last write again |
-//! | `hold [n1 -> n2] [Kind]`, `hold n1 <-> n2`, `free [Kind]` | holds what is on such a way from now on; holds that no more, or nothing, and delivers what was |
-//! | `deliver`, `drop`, `twice`, `newest` `[n1 -> n2] [Kind]` | delivers held messages, loses them, delivers them and keeps them, delivers the newest first |
-//! | `way` | what is held |
-//! | `cut n1 -> n2`, `cut n1`, `cut n1 n2 \| n3`, `mend` | nothing passes one way, from and to a node, between two sides; all passes again |
-//! | `disk slow n1 n2`, `tables slow n1`, `disk fast n1`, `sync n1`, `table n1` | disks end nothing by themselves, or nothing of their work on tables; do again; end one sync; end one step of that work |
-//! | `crash n1 n2 [keep=all\|folder=lost]`, `start n1`, `pause n1`, `resume n1` | processes end (and lose what was not synced, or all), start, stop, go on |
-//! | `panic n1.coordinator`, `panic n1.replica KEY` | the next step of an actor panics |
-//! | `change n1 drain=n4 keep=n3 remove=n2` | an operator asks a node to have others hold nothing, their share again, or leave |
-//! | `change n1 without=n3,n4` | an operator asks a node to go on without others, for ever, though most votes are gone with them |
-//! | `change n1 remove-dead=n4` | an operator removes a node immediately, without moving its replicas first |
-//! | `keyspace n1 NAME dc1=2`, `ring KEYSPACE…` | creates a keyspace through a node; prints replicas per node, and pending moves |
-//! | `time 500ms` | time passes |
-//! | `where KEY`, `show KEY [keyspace=quick]`, `beliefs` | who has a key; what they hold of it; what nodes believe of each other |
+//! Cluster and output:
 //!
-//! A value `x*3000` is so many of the letter.
+//! - `cluster nodes=3 [dcs=1] [memtable=BYTES]` creates a cluster with `nodes` nodes per data centre.
+//! - `trace [clients] [nodes] [disks] [facts] [gossip] [Kind…]` selects the traced categories and message
+//!   kinds. Without arguments it selects all categories except gossip.
+//! - `advance 500ms` advances virtual time.
+//! - `replicas KEY` prints a key's replica set, and `show KEY [keyspace=quick]` each replica's state.
+//! - `membership` prints each node's view of its peers.
+//! - `ring KEYSPACE…` prints the number of replicas per node, and the pending moves.
+//!
+//! Clients:
+//!
+//! - `put c1 KEY VALUE`, `delete c1 KEY` and `get c1 KEY` send a request. Options: `at=n1` (coordinator),
+//!   `minter=n2`, `context=T1` or `context=none`, `level=all`, `keyspace=strict`, `timeout=300ms`. The value
+//!   `x*3000` repeats `x` 3000 times.
+//! - `retry c1 [at=n2]` repeats the client's last write.
+//!
+//! Network, where FILTER is `[n1 -> n2] [Kind]`, and `*` matches any endpoint:
+//!
+//! - `hold FILTER` and `hold n1 <-> n2` intercept matching messages from now on. `held` lists them.
+//! - `release [FILTER]` removes that filter, or all filters, and delivers the matching held messages.
+//! - `deliver FILTER` and `drop FILTER` deliver or discard held messages. `duplicate FILTER` delivers them
+//!   and keeps them held. `reverse FILTER` delivers them newest first.
+//! - `cut n1 -> n2`, `cut n1` and `cut n1 n2 | n3` cut one direction, isolate a node or partition the
+//!   network. `heal` restores all links.
+//!
+//! Disks and processes:
+//!
+//! - `disk stall n1 n2` stalls syncs and SSTable work, `sstables stall n1` only the latter. `disk resume n1`
+//!   ends either stall.
+//! - `sync n1` completes one stalled sync, and `sstable-step n1` one stalled step of SSTable work.
+//! - `crash n1 n2` kills processes and discards unsynced data. `keep=all` keeps that data, and
+//!   `directory=lost` discards the entire data directory.
+//! - `start n1`, `pause n1` and `resume n1` start, suspend and continue a process.
+//! - `panic n1.coordinator`, `panic n1.membership` and `panic n1.replica KEY` make the actor's next step
+//!   panic.
+//!
+//! Operator requests, sent to the first node named:
+//!
+//! - `change n1 drain=n4 keep=n3 remove=n2` drains a node, cancels a drain, or decommissions a node.
+//! - `change n1 remove-dead=n4` removes a node immediately, without moving its replicas first.
+//! - `change n1 without=n3,n4` abandons nodes permanently, even if they hold the voting majority.
+//! - `keyspace n1 NAME dc1=2` creates a keyspace.
 
 use super::client::Extras;
 use super::wires::{Held, Wire};
@@ -37,13 +59,13 @@ use anser_proto::client::ContextArg;
 use anser_storage::StoreKey;
 use std::mem::take;
 
-/// Runs one command; gives what it tells.
+/// Runs one command and returns its output.
 pub(super) fn run(stage: &mut Option<Stage>, command: &str) -> String {
     let words: Vec<&str> = command.split_whitespace().collect();
     let (plain, named): (Vec<&str>, Vec<&str>) = words.iter().copied().partition(|word| !word.contains('='));
     let done = match (plain.as_slice(), stage) {
         (["cluster"], stage) => cluster(&named).map(|new| *stage = Some(new)).map(|()| Vec::new()),
-        (_, None) => Err("there is no cluster yet".to_owned()),
+        (_, None) => Err("the first command must be `cluster`".to_owned()),
         ([verb, rest @ ..], Some(stage)) => stage.run(verb, rest, &named),
         ([], Some(_)) => Err("no command".to_owned()),
     };
@@ -61,23 +83,23 @@ fn cluster(named: &[&str]) -> Result<Stage, String> {
             Some(("dcs", count)) => dcs = number(count)?,
             Some(("nodes", count)) => nodes = number(count)?,
             Some(("memtable", bytes)) => memtable = Some(number(bytes)?),
-            _ => return Err(format!("{word} is unknown")),
+            _ => return Err(format!("unknown argument {word}")),
         }
     }
     Ok(Stage::new(dcs, nodes, memtable))
 }
 
 fn number(text: &str) -> Result<usize, String> {
-    text.parse().map_err(|_| format!("{text} is no number"))
+    text.parse().map_err(|_| format!("invalid number {text}"))
 }
 
 fn ms(text: &str) -> Result<u64, String> {
     let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let count: u64 = digits.parse().map_err(|_| format!("{text} is no time"))?;
+    let count: u64 = digits.parse().map_err(|_| format!("invalid duration {text}"))?;
     match unit {
         "ms" => Ok(count),
         "s" => Ok(count * 1000),
-        _ => Err(format!("{text} is no time")),
+        _ => Err(format!("invalid duration {text}")),
     }
 }
 
@@ -90,7 +112,7 @@ fn client(name: &str) -> Result<usize, String> {
     number
         .filter(|number| (1..=CLIENTS).contains(number))
         .map(|n| n - 1)
-        .ok_or(format!("{name} is no client"))
+        .ok_or(format!("unknown client {name}"))
 }
 
 fn value(text: &str) -> Value {
@@ -102,7 +124,7 @@ impl Stage {
     fn run(&mut self, verb: &str, plain: &[&str], named: &[&str]) -> Result<Vec<String>, String> {
         let mut us = COMMAND_US;
         match (verb, plain) {
-            ("tell", telling) => self.set_telling(telling)?,
+            ("trace", telling) => self.set_telling(telling)?,
             ("put", [c, key_text, text]) => {
                 self.put(client(c)?, key(key_text)?, value(text), self.extras(named)?)?;
             }
@@ -117,14 +139,14 @@ impl Stage {
                     self.handle_held(verb, wire)?;
                 }
             }
-            ("hold" | "free" | "deliver" | "drop" | "twice" | "newest" | "way", wire) => {
+            ("hold" | "release" | "deliver" | "drop" | "duplicate" | "reverse" | "held", wire) => {
                 let wire = self.wire(wire)?;
                 self.handle_held(verb, wire)?;
             }
-            ("cut" | "mend", ends) => self.cut(verb == "cut", ends)?,
-            ("disk" | "tables", ["slow", nodes @ ..]) => self.slow_disks(verb, nodes)?,
-            ("disk" | "tables", ["fast", nodes @ ..]) => self.speed_disks(nodes)?,
-            ("sync" | "table", nodes @ [_, ..]) => self.end_disks_turns(verb, nodes)?,
+            ("cut" | "heal", ends) => self.cut(verb == "cut", ends)?,
+            ("disk" | "sstables", ["stall", nodes @ ..]) => self.slow_disks(verb, nodes)?,
+            ("disk" | "sstables", ["resume", nodes @ ..]) => self.speed_disks(nodes)?,
+            ("sync" | "sstable-step", nodes @ [_, ..]) => self.end_disks_turns(verb, nodes)?,
             ("crash" | "start" | "pause" | "resume", nodes @ [_, ..]) => {
                 for node in nodes {
                     self.handle_process(verb, self.node(node)?, named)?;
@@ -134,13 +156,13 @@ impl Stage {
             ("change", [at]) => self.change_members(self.node(at)?, named)?,
             ("keyspace", [at, name]) => self.create_keyspace(self.node(at)?, name, named)?,
             ("ring", keyspaces) => self.print_ring(keyspaces),
-            ("time", [text]) => {
+            ("advance", [text]) => {
                 us = ms(text)? * MS;
                 self.since = Some(self.world.now());
             }
-            ("where", [text]) => self.tell_where(text)?,
+            ("replicas", [text]) => self.tell_where(text)?,
             ("show", [text]) => self.show(text, named)?,
-            ("beliefs", []) => self.tell_beliefs(),
+            ("membership", []) => self.tell_beliefs(),
             _ => return Err("no such command".to_owned()),
         }
         self.hear();
@@ -150,7 +172,7 @@ impl Stage {
     }
 
     fn node(&self, name: &str) -> Result<usize, String> {
-        self.names.place(name).ok_or(format!("{name} is no node"))
+        self.names.place(name).ok_or(format!("unknown node {name}"))
     }
 
     fn change_members(&mut self, at: usize, named: &[&str]) -> Result<(), String> {
@@ -166,7 +188,7 @@ impl Stage {
             Some(("keep", name)) => Ok((self.node(name)?, MemberChange::Keep)),
             Some(("remove", name)) => Ok((self.node(name)?, MemberChange::Remove)),
             Some(("remove-dead", name)) => Ok((self.node(name)?, MemberChange::RemoveDead)),
-            _ => Err(format!("{word} is unknown")),
+            _ => Err(format!("unknown argument {word}")),
         };
         let changes = named.iter().map(change).collect::<Result<Vec<_>, String>>()?;
         self.world.ask_for_members(at, changes);
@@ -180,16 +202,17 @@ impl Stage {
                 Some(("at", name)) => extras.at = Some(self.node(name)?),
                 Some(("minter", name)) => extras.minter = Some(self.node(name)?),
                 Some(("level", level)) => {
-                    extras.level = Some(level.parse().map_err(|_| format!("{level} is no level"))?);
+                    extras.level =
+                        Some(level.parse().map_err(|_| format!("invalid consistency level {level}"))?);
                 }
                 Some(("keyspace", name)) => extras.keyspace = Some(name.to_owned()),
-                Some(("within", time)) => extras.within_ms = Some(ms(time)?),
+                Some(("timeout", time)) => extras.within_ms = Some(ms(time)?),
                 Some(("context", "none")) => extras.context = Some(ContextArg::Sibling),
                 Some(("context", name)) => {
-                    let token = self.names.token_named(name).ok_or(format!("{name} is no token"))?;
+                    let token = self.names.token_named(name).ok_or(format!("unknown context {name}"))?;
                     extras.context = Some(ContextArg::Token(token.to_owned()));
                 }
-                _ => return Err(format!("{word} is unknown")),
+                _ => return Err(format!("unknown argument {word}")),
             }
         }
         Ok(extras)
@@ -211,19 +234,19 @@ impl Stage {
                     self.kinds.insert(kind.to_owned());
                     continue;
                 }
-                other => return Err(format!("{other} can't be told of")),
+                other => return Err(format!("unknown trace category {other}")),
             });
         }
         Ok(())
     }
 
-    /// The end with a name: a node, or a client, which come after the nodes; none for `*`.
+    /// Resolves a name to an endpoint index, in which clients follow nodes. `*` yields `None`.
     fn end(&self, name: &str) -> Result<Option<usize>, String> {
         if name == "*" {
             return Ok(None);
         }
         let clients = client(name).map(|c| self.world.nodes.len() + c);
-        self.node(name).or(clients).map(Some).map_err(|_| format!("{name} is neither node nor client"))
+        self.node(name).or(clients).map(Some).map_err(|_| format!("unknown node or client {name}"))
     }
 
     fn wire(&self, words: &[&str]) -> Result<Wire, String> {
@@ -233,7 +256,7 @@ impl Stage {
                 Ok(Wire { from: self.end(from)?, to: self.end(to)?, kind: kind(rest) })
             }
             rest if rest.len() < 2 => Ok(Wire { from: None, to: None, kind: kind(rest) }),
-            _ => Err("a way is: n1 -> n2 Kind".to_owned()),
+            _ => Err("expected a filter such as: n1 -> n2 Kind".to_owned()),
         }
     }
 
@@ -242,11 +265,11 @@ impl Stage {
             self.wires.push(wire);
             return Ok(());
         }
-        if verb == "way" {
+        if verb == "held" {
             self.lines.extend(self.held.iter().map(|held| held.text.clone()));
             return Ok(());
         }
-        if verb == "free" {
+        if verb == "release" {
             let is_all = wire == Wire::default();
             self.wires.retain(|held| !is_all && *held != wire);
             for held in if is_all { take(&mut self.held) } else { self.take_held(&wire) } {
@@ -258,13 +281,13 @@ impl Stage {
         if meant.is_empty() {
             return Err("no such message is held".to_owned());
         }
-        if verb == "newest" {
+        if verb == "reverse" {
             meant.reverse();
         }
         for held in &meant {
             if verb == "drop" { self.lines.push(format!("x {}", held.text)) } else { self.deliver(held) }
         }
-        if verb == "twice" {
+        if verb == "duplicate" {
             self.held.extend(meant);
         }
         Ok(())
@@ -292,7 +315,7 @@ impl Stage {
             [] if !cut => {
                 ways.extend(nodes.iter().flat_map(|a| nodes.iter().map(|b| (*a, *b))));
             }
-            _ => return Err("what is cut: n1, or n1 -> n2, or n1 n2 | n3".to_owned()),
+            _ => return Err("expected one of: n1, n1 -> n2, n1 n2 | n3".to_owned()),
         }
         for (from, to) in ways {
             if cut != self.world.network.is_cut(from, to) {
@@ -325,13 +348,13 @@ impl Stage {
             let meant = if verb == "sync" { Turn::Commit } else { Turn::Tables };
             let n = self.node(node)?;
             if !self.end_turns(n, |turn| turn == meant) {
-                return Err(format!("the disk of {node} has nothing of that to end"));
+                return Err(format!("the disk of {node} has no such stalled task"));
             }
         }
         Ok(())
     }
 
-    /// Ends a disk's turns of a kind; whether there was one.
+    /// Completes the matching stalled tasks of node `n`'s disk. Returns whether there were any.
     fn end_turns(&mut self, n: usize, meant: impl Fn(Turn) -> bool) -> bool {
         let turns = self.take_turns(n, meant);
         let some = !turns.is_empty();
@@ -354,14 +377,14 @@ impl Stage {
                 let stays = match named {
                     [] => Stays::Nothing,
                     ["keep=all"] => Stays::All,
-                    ["folder=lost"] => Stays::Nothing,
-                    _ => return Err("a crash keeps what was synced, keep=all, or folder=lost".to_owned()),
+                    ["directory=lost"] => Stays::Nothing,
+                    _ => return Err("expected no argument, keep=all or directory=lost".to_owned()),
                 };
                 self.world.kill_leaving(n, stays);
                 self.copies[n].crash();
                 (0..KEYS_MAX).for_each(|slot| self.copies[n].remember(slot));
                 self.take_turns(n, |_| true);
-                if named == ["folder=lost"] {
+                if named == ["directory=lost"] {
                     self.world.lose_directory(n);
                     self.copies[n] = Copies::new(KEYS_MAX);
                 }
@@ -374,13 +397,13 @@ impl Stage {
     }
 
     fn panic(&mut self, actor: &str, rest: &[&str]) -> Result<(), String> {
-        let (node, role) = actor.split_once('.').ok_or("which actor of it?")?;
+        let (node, role) = actor.split_once('.').ok_or("expected NODE.ACTOR")?;
         let n = self.node(node)?;
         let place = match (role, rest) {
             ("membership", []) => MEMBERSHIP,
             ("coordinator", []) => COORDINATOR,
             ("replica", [text]) => Stage::shard_actor(self.locate(None, &key(text)?)?.partition.0),
-            _ => return Err("an actor: n1.membership, n1.coordinator, n1.replica KEY".to_owned()),
+            _ => return Err("expected one of: n1.membership, n1.coordinator, n1.replica KEY".to_owned()),
         };
         let cells = &mut self.world.nodes[n].cells;
         cells.get_mut(place).ok_or("the node is down")?.panics = true;
@@ -391,11 +414,11 @@ impl Stage {
         let found = self.locate(None, &key(text)?)?;
         let mut replicas: Vec<String> = found.replicas.iter().map(|n| self.names.node(*n)).collect();
         replicas.sort();
-        self.lines.push(format!("{text} is at {}", replicas.join(" ")));
+        self.lines.push(format!("replicas of {text}: {}", replicas.join(" ")));
         Ok(())
     }
 
-    /// What the replicas of a key hold; what is in memory only stands apart.
+    /// Prints each replica's durable state of a key, and its state in memory if that differs.
     fn show(&mut self, text: &str, named: &[&str]) -> Result<(), String> {
         let key = key(text)?;
         let keyspace = named.iter().find_map(|word| word.strip_prefix("keyspace="));

@@ -1,9 +1,8 @@
-//! A stage for stories: a small cluster of the production machines, hosted as in every run of the simulator, but with the
-//! network, the disks and the time in the hands of a script.
+//! Scripted scenarios: a small simulated cluster whose network, disks and clock are controlled by commands.
 //!
-//! Between two commands nothing happens. A command takes two milliseconds of virtual time, in which all that is not held
-//! arrives and is synced. What the machines do is told in the order that they do it. Deliberately absent: chance (every
-//! message takes the same time), and judgement: a script says what must come out.
+//! Time advances only during commands. Most take two milliseconds of virtual time, enough to deliver and sync
+//! everything that is not held. The output traces the machines' effects in order. Deliberately absent:
+//! randomness (all messages have the same latency) and assertions (the script contains the expected output).
 
 mod client;
 mod commands;
@@ -39,56 +38,56 @@ use wires::{Held, Wire};
 
 /// Virtual time that a command takes.
 const COMMAND_US: u64 = 2 * MS;
-/// Clients of a stage.
+/// Number of scripted clients.
 const CLIENTS: usize = 4;
-/// Most keys of a story.
+/// Maximum number of keys in a scenario.
 const KEYS_MAX: usize = 64;
-/// The seed of every stage.
+/// The seed of every scenario.
 const SEED: u64 = 1;
 
-/// What is told of.
+/// A category of trace output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Telling {
-    /// What clients say and hear.
+    /// Requests from clients, and replies to them.
     Clients,
-    /// What nodes say to each other, and within.
+    /// Messages between actors, within and across nodes.
     Nodes,
-    /// What disks are asked and answer.
+    /// Disk requests and completions.
     Disks,
-    /// What nodes believe of each other, and other facts.
+    /// Membership changes and other facts.
     Facts,
-    /// Gossip.
+    /// Messages between membership actors.
     Gossip,
 }
 
-/// See the module.
+/// A running scenario: the simulated cluster, and the state of the script that controls it.
 struct Stage {
     world: World,
     names: Names,
     players: Vec<Player>,
-    /// What is held back.
+    /// Messages that match one of these filters are held.
     wires: Vec<Wire>,
     held: Vec<Held>,
-    /// Nodes whose disks end their work only when told to, and the work that waits.
+    /// The stalled kinds of disk task, by node, and the tasks that wait.
     slow_turns: BTreeSet<(usize, Turn)>,
     turns: Vec<(usize, u32, Turn)>,
     telling: BTreeSet<Telling>,
-    /// Kinds of messages that are told of whatever else is.
+    /// Message kinds that are traced regardless of their category.
     kinds: BTreeSet<String>,
     beliefs: BTreeMap<usize, Arc<Peers>>,
     copies: Vec<Copies>,
     keys: Vec<Bytes>,
-    /// When the present command began, if it lets time pass: lines then say how much.
+    /// Start time of the current `advance` command, whose lines are prefixed with the elapsed time.
     since: Option<u64>,
     lines: Vec<String>,
 }
 
 impl Stage {
-    /// A cluster that was founded, and whose nodes know each other.
+    /// Creates an initialized cluster whose nodes have discovered each other.
     fn new(dcs: usize, nodes_per_dc: usize, memtable_bytes: Option<usize>) -> Stage {
         let nodes = nodes_per_dc as u64;
         let profile = Profile {
-            name: "stage",
+            name: "scenario",
             dcs,
             nodes_per_dc: (nodes, nodes),
             spares: 0,
@@ -108,7 +107,7 @@ impl Stage {
         let usual = EngineLimits::default();
         let engine = EngineLimits { memtable_bytes: memtable_bytes.unwrap_or(usual.memtable_bytes), ..usual };
         for (node, seed) in world.nodes.iter_mut().zip(1..) {
-            // Not drawn, so that stories stay as they are when the simulator draws more or less elsewhere.
+            // Fixed, so that traces do not change when other code draws more or fewer random numbers.
             node.machine_seed = Some(seed);
             node.disk.health = Health { sync_us: 0, bad_blocks: 0, fails: false };
             node.bounds.replica = Limits { engine, ..Limits::default() };
@@ -138,7 +137,7 @@ impl Stage {
         }
     }
 
-    /// Lets time pass, and things happen that are not held.
+    /// Advances virtual time, running all jobs that are not held.
     fn pass(&mut self, us: u64) {
         let until = self.world.now() + us;
         while let Some(job) = self.world.schedule.next(until) {
@@ -146,7 +145,7 @@ impl Stage {
         }
     }
 
-    /// Something is about to happen: it does, or is held.
+    /// Runs a job, unless the script holds it.
     fn meet(&mut self, job: Job) {
         match job {
             Job::Disk { node, boot, turn } if self.slow_turns.contains(&(node, turn)) => {
@@ -175,7 +174,7 @@ impl Stage {
         self.hear();
     }
 
-    /// Tells what was done since it was last told.
+    /// Traces the events since the last call.
     fn hear(&mut self) {
         let seen = self.world.seen.as_mut().map(std::mem::take).unwrap_or_default();
         for seen in seen {
@@ -194,7 +193,7 @@ impl Stage {
             }
         }
         if let Some(broken) = self.world.verdicts.broken() {
-            let line = format!("BROKEN {}: {}", broken.invariant, broken.what);
+            let line = format!("VIOLATION {}: {}", broken.invariant, broken.what);
             self.line(Telling::Clients, line);
         }
     }
@@ -205,7 +204,8 @@ impl Stage {
             (_, Role::Session) => Telling::Clients,
             _ => Telling::Nodes,
         };
-        // The states in a message get their names here, told of or not.
+        // Formatting assigns names to the states in a message, so it must happen even if the message is not
+        // traced.
         let (body, mark) = (self.names.body(&envelope.body), self.mark(n, envelope));
         let (from, to) = (self.names.address(&envelope.from), self.names.address(&envelope.to));
         if self.telling.contains(&telling) || self.kinds.contains(words::kind(&envelope.body)) {
@@ -233,9 +233,9 @@ impl Stage {
             }
             Feedback::RecoveredLog { records, next } => {
                 for log_record in records {
-                    let record = record::decode(&log_record.bytes).expect("what is read back is a record");
+                    let record = record::decode(&log_record.bytes).expect("a recovered record decodes");
                     let slot = self.slot(record.key.as_bytes());
-                    let state = KeyState::decode(&record.state).expect("what is read back is a state");
+                    let state = KeyState::decode(&record.state).expect("a recovered state decodes");
                     self.copies[n].read_back(log_record.lsn, slot, || Rc::new(state));
                 }
                 for slot in (0..self.keys.len()).filter(|_| next.is_some()) {
@@ -278,7 +278,7 @@ impl Stage {
                 if news {
                     let (who, whom) = (self.names.node(n), self.names.id(id));
                     let (state, incarnation) = (peer.state.name(), peer.incarnation);
-                    self.line(Telling::Facts, format!("{who} believes {whom} {state} {incarnation}"));
+                    self.line(Telling::Facts, format!("{who} marks {whom} {state} {incarnation}"));
                 }
             }
         }
@@ -300,10 +300,10 @@ impl Stage {
         self.lines.push(passed.unwrap_or_default() + line);
     }
 
-    /// The place of a key among those that the story wrote.
+    /// Returns the index of a key, assigning one on first use.
     fn slot(&mut self, store_key: &Bytes) -> usize {
         self.keys.iter().position(|known| known == store_key).unwrap_or_else(|| {
-            assert!(self.keys.len() < KEYS_MAX, "a story has at most {KEYS_MAX} keys");
+            assert!(self.keys.len() < KEYS_MAX, "a scenario has at most {KEYS_MAX} keys");
             self.keys.push(store_key.clone());
             self.keys.len() - 1
         })

@@ -1,19 +1,19 @@
-//! Short names that stay the same from run to run: nodes, Lives, requests, tokens; and key states written with them.
+//! Short, stable names for nodes, replica instances, requests and contexts, and the notation for key states.
 //!
-//! A version is `c1.1@n1a:1 "bread"`: the first request of client 1, with the dot 1 of the first Life of node 1 that was
-//! seen. Beside the versions of a state stands only what they do not say themselves.
+//! The version `c1.1@n1a:1 "bread"` is the first write of client 1, with counter 1 of the first observed
+//! replica instance of node 1. After its versions, a state lists only the metadata that they do not imply.
 
 use crate::world::World;
 use anser_model::{Body as Value, Context, Dot, InstanceId, KeyState, NodeId, RequestId};
 use std::collections::BTreeMap;
 
-/// Longest value that is written out.
+/// Longer values are shown by their length.
 const VALUE_SHOWN_MAX: usize = 24;
 
-/// See the module.
+/// The names assigned so far.
 #[derive(Debug, Default)]
 pub(super) struct Names {
-    /// The nodes' places in the world, in the order of their names: by data centre, then by identity.
+    /// Node indices in name order: by data centre, then by node ID.
     order: Vec<usize>,
     ids: Vec<NodeId>,
     lives: BTreeMap<usize, Vec<InstanceId>>,
@@ -24,7 +24,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// The names of a world's nodes.
+    /// Names the nodes of a world.
     pub fn of(world: &World) -> Names {
         let mut order: Vec<usize> = (0..world.nodes.len()).collect();
         order.sort_by_key(|n| (world.nodes[*n].entry.dc.clone(), *n));
@@ -33,34 +33,34 @@ impl Names {
         Names { order, ids, digests, ..Names::default() }
     }
 
-    /// All nodes' places, in the order of their names.
+    /// All node indices, in name order.
     pub fn nodes(&self) -> Vec<usize> {
         self.order.clone()
     }
 
-    /// The name of the node at a place.
+    /// The name of the node with index `n`.
     pub fn node(&self, n: usize) -> String {
         let number = self.order.iter().position(|place| *place == n);
         number.map_or_else(|| "n?".into(), |number| format!("n{}", number + 1))
     }
 
-    /// The place of the node with a name.
+    /// The index of the named node.
     pub fn place(&self, name: &str) -> Option<usize> {
         let number: usize = name.strip_prefix('n')?.parse().ok()?;
         self.order.get(number.checked_sub(1)?).copied()
     }
 
-    /// The place of a node.
+    /// The index of the node with this ID.
     pub fn place_of(&self, id: &NodeId) -> Option<usize> {
         self.ids.iter().position(|known| known == id)
     }
 
-    /// The name of a node.
+    /// The name of the node with this ID.
     pub fn id(&self, id: &NodeId) -> String {
         self.place_of(id).map_or_else(|| "n?".into(), |n| self.node(n))
     }
 
-    /// Gives a request its name.
+    /// Registers the name of a request.
     pub fn christen(&mut self, rid: RequestId, name: String) {
         self.hashes.insert(rid.hash64(), name.clone());
         self.requests.insert(rid, name);
@@ -71,7 +71,7 @@ impl Names {
         self.requests.get(rid).cloned().unwrap_or_else(|| "?".into())
     }
 
-    /// A token's name, by when it was seen first.
+    /// The name of a context token. Tokens are numbered in order of first appearance.
     pub fn token(&mut self, text: &str) -> String {
         let known = self.tokens.iter().position(|token| token == text);
         let number = known.unwrap_or_else(|| {
@@ -81,13 +81,13 @@ impl Names {
         format!("T{}", number + 1)
     }
 
-    /// The token with a name.
+    /// Looks up a context token by name.
     pub fn token_named(&self, name: &str) -> Option<&str> {
         let number: usize = name.strip_prefix('T')?.parse().ok()?;
         self.tokens.get(number.checked_sub(1)?).map(String::as_str)
     }
 
-    /// Which state a digest is of, by its dots.
+    /// The dots of the state that has this digest.
     pub fn digest(&self, digest: u64) -> String {
         self.digests.get(&digest).cloned().unwrap_or_else(|| "?".into())
     }
@@ -107,12 +107,12 @@ impl Names {
         format!("{}:{}", self.actor(&dot.actor.node, dot.actor.instance), dot.counter)
     }
 
-    /// A key's state; of one that can't be read, that.
+    /// Formats an encoded key state.
     pub fn encoded(&mut self, state: &[u8]) -> String {
         KeyState::decode(state).map_or_else(|_| "{unreadable}".into(), |state| self.state(&state))
     }
 
-    /// A key's state.
+    /// Formats a key state.
     pub fn state(&mut self, state: &KeyState) -> String {
         let mut said = Context::default();
         let (mut versions, mut all_dots) = (Vec::new(), Vec::new());
@@ -138,26 +138,26 @@ impl Names {
             parts.push(format!("seen {}", seen.join(" ")));
         }
         if !settled.is_empty() {
-            parts.push(format!("settled {}", settled.join(" ")));
+            parts.push(format!("superseded {}", settled.join(" ")));
         }
         let swept = state.swept().filter(|swept| state.live().iter().all(|(rid, _)| *rid != swept.rid));
         if let Some(swept) = swept.filter(|swept| swept.rid.writer != 0) {
-            parts.push(format!("nothing older than {}", self.request(&swept.rid)));
+            parts.push(format!("supersedes writes before {}", self.request(&swept.rid)));
         }
         parts.retain(|part| !part.is_empty());
         format!("{{{}}}", parts.join("; "))
     }
 }
 
-/// What a write wrote.
+/// Formats a value or tombstone.
 pub(super) fn value(body: &Value) -> String {
     match body {
-        Value::Tombstone => "deleted".into(),
+        Value::Tombstone => "tombstone".into(),
         Value::Value(bytes) => text(bytes),
     }
 }
 
-/// A value's bytes.
+/// Quotes a short value, or gives the length of a long one.
 pub(super) fn text(bytes: &[u8]) -> String {
     if bytes.len() > VALUE_SHOWN_MAX {
         format!("<{} bytes>", bytes.len())

@@ -1,35 +1,35 @@
-//! A story as text: prose, and commands with the exact output below each, up to an empty line.
+//! The scenario file format: comments, and commands followed by their exact output up to an empty line.
 //!
 //! ```text
-//! # Prose.
+//! # A comment.
 //! put c1 k bread
 //! ----
 //! c1 -> n1.coordinator Put k "bread" (c1.1)
 //! ```
 //!
-//! The manner is that of CockroachDB's datadriven and of etcd raft's testdata. Keeps: a text that is rewritten with what
-//! it gave plays as itself.
+//! The format follows CockroachDB's datadriven tests and etcd raft's testdata. Invariant: a script that was
+//! rewritten with its actual output passes.
 
 use super::{Stage, commands};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// What stands between a command and its output.
+/// Separates a command from its output.
 const RULE: &str = "----";
 
-/// One command of a story.
+/// One executed command of a scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scene {
-    /// Its line in the text, from 1 on.
+    /// Line number of the command, starting at 1.
     pub line: usize,
-    /// The command.
+    /// The command line.
     pub command: String,
-    /// The output that the text has.
+    /// The output in the script.
     pub expected: String,
-    /// The output that it gave.
+    /// The actual output.
     pub got: String,
 }
 
-/// Plays a story: all its commands, whatever comes of them.
+/// Runs every command of a script, continuing after errors and mismatches.
 pub fn play(text: &str) -> Vec<Scene> {
     let mut stage: Option<Stage> = None;
     let mut scenes = Vec::new();
@@ -53,7 +53,7 @@ pub fn play(text: &str) -> Vec<Scene> {
     scenes
 }
 
-/// The text with the output that its commands gave.
+/// Returns the script with each expected output replaced by the actual one.
 pub fn rewritten(text: &str, scenes: &[Scene]) -> String {
     let mut out = String::new();
     let mut scenes = scenes.iter().peekable();
@@ -77,11 +77,10 @@ pub fn rewritten(text: &str, scenes: &[Scene]) -> String {
 mod tests {
     use super::*;
 
-    const STORY: &str =
-        "# A put.\ncluster nodes=3\n----\nok\n\nwhere k\n----\nk is at n9\n\nnonsense\nbeliefs\n";
+    const STORY: &str = "# A put.\ncluster nodes=3\n----\nok\n\nreplicas k\n----\nreplicas of k: n9\n\nnonsense\nmembership\n";
 
     #[test]
-    fn a_story_is_played_to_its_end_and_says_where_it_differs() {
+    fn script_runs_to_the_end_and_reports_mismatches() {
         let scenes = play(STORY);
         let brief: Vec<(usize, &str, bool)> = scenes
             .iter()
@@ -91,22 +90,25 @@ mod tests {
             brief,
             [
                 (2, "cluster nodes=3", true),
-                (6, "where k", false),
+                (6, "replicas k", false),
                 (10, "nonsense", false),
                 (11, "beliefs", false)
             ]
         );
-        assert_eq!((&scenes[1].got[..], &scenes[2].got[..]), ("k is at n1 n2 n3", "error: no such command"));
+        assert_eq!(
+            (&scenes[1].got[..], &scenes[2].got[..]),
+            ("replicas of k: n1 n2 n3", "error: no such command")
+        );
     }
 
     #[test]
-    fn a_rewritten_story_plays_as_itself() {
+    fn rewritten_script_passes() {
         let text = rewritten(STORY, &play(STORY));
         let again = play(&text);
         assert!(again.iter().all(|scene| scene.got == scene.expected), "{again:?}");
         assert_eq!(rewritten(&text, &again), text);
-        assert!(
-            text.starts_with("# A put.\ncluster nodes=3\n----\nok\n\nwhere k\n----\nk is at n1 n2 n3\n\n")
-        );
+        assert!(text.starts_with(
+            "# A put.\ncluster nodes=3\n----\nok\n\nreplicas k\n----\nreplicas of k: n1 n2 n3\n\n"
+        ));
     }
 }

@@ -1,26 +1,26 @@
-//! What a world tells a stage of what its actors do, in the order that they do it.
+//! The events that a world records, in order, for a scenario's trace.
 
 use crate::world::World;
 use anser_machine::{DiskRequest, Fact, Feedback};
 use anser_proto::Envelope;
 
-/// One thing that an actor did, or that was done to it.
+/// An effect of an actor, or an input to it.
 #[derive(Debug)]
 pub(crate) enum Seen {
-    /// An actor of a node says something.
+    /// An actor sent a message.
     Said { node: usize, envelope: Box<Envelope> },
-    /// An actor asks the disk.
+    /// An actor submitted a disk request.
     Asked { node: usize, actor: usize, request: DiskRequest },
-    /// The disk answers.
+    /// The disk completed a request.
     Answered { node: usize, actor: usize, feedback: Feedback },
-    /// A node's actors are told a fact.
+    /// A fact was published to a node's actors.
     Learnt { node: usize, fact: Fact },
     /// A step of an actor panicked.
     Panicked { node: usize, actor: usize },
 }
 
 impl World {
-    /// Tells whoever watches.
+    /// Records an event if a scenario is tracing.
     pub(crate) fn tell(&mut self, seen: impl FnOnce() -> Seen) {
         if let Some(told) = &mut self.seen {
             told.push(seen());

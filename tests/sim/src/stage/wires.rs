@@ -1,4 +1,4 @@
-//! What is on the way: carried at once, unless a wire of it is held, cut, or leads to nobody.
+//! The scripted network: delivers a message unless it is held, its link is cut or its destination is down.
 
 use super::{Stage, words};
 use crate::world::Job;
@@ -7,10 +7,10 @@ use anser_proto::frame;
 use anser_proto::{Body, Envelope, Role, Tick};
 use bytes::Bytes;
 
-/// Virtual time that is given to one held message, so that its first consequences are told below it.
+/// Virtual time allowed per delivered message, so that its immediate effects are traced below it.
 const DELIVERY_US: u64 = 10;
 
-/// Which messages are meant. What is not said means all, but gossip only by its kind or as `Gossip`.
+/// Selects messages. `None` matches anything, except that gossip matches only its own kind or `Gossip`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Wire {
     pub from: Option<usize>,
@@ -18,22 +18,21 @@ pub(super) struct Wire {
     pub kind: Option<String>,
 }
 
-/// A message that is held.
+/// An intercepted message.
 #[derive(Debug)]
 pub(super) struct Held {
     pub from: usize,
-    /// A node, or a client: these come after the nodes.
+    /// Endpoint index; clients follow nodes.
     pub to: usize,
     pub kind: &'static str,
     pub is_gossip: bool,
-    /// What a story calls it.
+    /// The message as it appears in the trace.
     pub text: String,
     boot: u32,
     bytes: Bytes,
 }
 
 impl Wire {
-    /// Whether a message is meant.
     pub fn means(&self, from: usize, to: usize, kind: &str, is_gossip: bool) -> bool {
         let ends = self.from.is_none_or(|meant| meant == from) && self.to.is_none_or(|meant| meant == to);
         ends && match &self.kind {
@@ -44,7 +43,7 @@ impl Wire {
 }
 
 impl Stage {
-    /// What becomes of a message that a node says, if it is not simply carried.
+    /// The trace suffix of a message that will not be delivered normally; otherwise empty.
     pub(super) fn mark(&self, from: usize, envelope: &Envelope) -> &'static str {
         let to = match envelope.to.role {
             Role::Session => self.world.nodes.len() + envelope.to.slot as usize,
@@ -53,7 +52,7 @@ impl Stage {
         self.mark_between(from, to, &envelope.body)
     }
 
-    /// The same between two ends.
+    /// Like `mark`, for two endpoint indices.
     pub(super) fn mark_between(&self, from: usize, to: usize, body: &Body) -> &'static str {
         if from == to {
             return "";
@@ -62,9 +61,9 @@ impl Stage {
         let is_gossip = matches!(body, Body::Gossip(_));
         let held = || self.wires.iter().any(|wire| wire.means(from, to, words::kind(body), is_gossip));
         if down {
-            " [nobody there]"
+            " [node down]"
         } else if self.world.network.is_cut(from, to) {
-            " [cut off]"
+            " [link cut]"
         } else if held() {
             " [held]"
         } else {
@@ -72,7 +71,7 @@ impl Stage {
         }
     }
 
-    /// A frame arrives, unless it is held.
+    /// Delivers a frame, or holds it if a filter matches.
     pub(super) fn carry(&mut self, job: Job) {
         let (from, to, boot, bytes) = match &job {
             Job::Frame { from, to, boot, bytes } => (*from, *to, *boot, bytes.clone()),
@@ -89,7 +88,7 @@ impl Stage {
     }
 
     fn arrive(&mut self, from: usize, to: usize, boot: u32, bytes: Bytes) {
-        // A client has heard what its node said when the line was told.
+        // A scripted client does not process replies: they were traced when sent.
         if to < self.world.nodes.len() {
             self.let_happen(Job::Frame { from, to, boot, bytes });
         }
@@ -99,13 +98,13 @@ impl Stage {
     pub(super) fn deliver(&mut self, held: &Held) {
         self.lines.push(format!("> {}", held.text));
         if self.world.nodes.get(held.to).is_some_and(|node| node.boot != held.boot) {
-            self.lines.push("  (meant for a process that has ended)".into());
+            self.lines.push("  (addressed to a process that has exited)".into());
         }
         self.arrive(held.from, held.to, held.boot, held.bytes.clone());
         self.pass(DELIVERY_US);
     }
 
-    /// Takes the held messages that are meant out.
+    /// Removes and returns the held messages that match.
     pub(super) fn take_held(&mut self, wire: &Wire) -> Vec<Held> {
         let (meant, others) = std::mem::take(&mut self.held)
             .into_iter()
@@ -118,7 +117,7 @@ impl Stage {
         let nodes = &self.world.nodes;
         let end = nodes.get(to).or(nodes.get(from)).expect("one end is a node").id();
         let sender = nodes.get(from).map_or(end, |node| node.id());
-        frame::decode(bytes, sender, end, Tick(self.world.now())).expect("what is held can be read")
+        frame::decode(bytes, sender, end, Tick(self.world.now())).expect("a held frame decodes")
     }
 
     fn text(&mut self, from: usize, to: usize, envelope: &Envelope) -> String {
@@ -131,7 +130,7 @@ impl Stage {
         format!("{sender} -> {receiver} {}", self.names.body(&envelope.body))
     }
 
-    /// The shard's place among a node's actors that has a partition.
+    /// The index of the replica actor that serves a partition.
     pub(super) fn shard_actor(partition: u16) -> usize {
         crate::disk::FIRST_SHARD + (u32::from(partition) % SHARDS) as usize
     }

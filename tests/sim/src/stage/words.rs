@@ -1,4 +1,4 @@
-//! Messages, disk requests and facts in a few words.
+//! Formats messages, disk requests and facts for scenario traces.
 
 use super::names::{Names, text, value};
 use crate::disk::FIRST_SHARD;
@@ -11,7 +11,7 @@ use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Address, Body, Role};
 use anser_storage::record;
 
-/// What an actor is called.
+/// The name of the actor with this index.
 pub(super) fn actor(place: usize) -> &'static str {
     match place {
         MEMBERSHIP => "membership",
@@ -47,7 +47,7 @@ fn gossip_kind(gossip: &Gossip) -> &'static str {
     }
 }
 
-/// The kind of a message, as stories name it.
+/// The kind of a message, as used in traces and filters.
 pub(super) fn kind(body: &Body) -> &'static str {
     match body {
         Body::Gossip(gossip) => gossip_kind(gossip),
@@ -101,7 +101,7 @@ pub(super) fn kind(body: &Body) -> &'static str {
 }
 
 impl Names {
-    /// An actor's address.
+    /// Formats an actor's address.
     pub fn address(&self, address: &Address) -> String {
         match address.role {
             Role::Session => format!("c{}", u64::from(address.slot) + 1),
@@ -109,7 +109,7 @@ impl Names {
         }
     }
 
-    /// A message, after its kind.
+    /// Formats a message: its kind, then a summary of its content.
     pub fn body(&mut self, body: &Body) -> String {
         let what = match body {
             Body::Gossip(gossip) => self.gossip(gossip),
@@ -117,7 +117,7 @@ impl Names {
             Body::Replicated(ReplicaReply::State { state, .. }) => self.encoded(state),
             Body::Replicated(ReplicaReply::Digest { digest, .. }) => format!("of {}", self.digest(*digest)),
             Body::Replicated(ReplicaReply::Page { entries, more }) => {
-                format!("of {} keys{}", entries.len(), if *more { ", and there are more" } else { "" })
+                format!("of {} keys{}", entries.len(), if *more { ", more follow" } else { "" })
             }
             Body::Replicated(ReplicaReply::Nodes { children }) => format!("of {} nodes", children.len()),
             Body::Replicated(ReplicaReply::Range { entries, .. }) => format!("of {} keys", entries.len()),
@@ -129,21 +129,21 @@ impl Names {
                 | SyncRequest::Forget { gc_generation },
             )
             | Body::Synced(SyncReply::Fenced { gc_generation, .. }) => {
-                format!("in round {}", gc_generation.0)
+                format!("in GC generation {}", gc_generation.0)
             }
-            Body::Sync(SyncRequest::Hold { .. }) => "what was deleted".into(),
+            Body::Sync(SyncRequest::Hold { .. }) => "tombstones".into(),
             Body::Sync(SyncRequest::DropHinted { trees }) => format!("{} trees", trees.len()),
             Body::Synced(SyncReply::Held { keys, .. } | SyncReply::Forgotten { keys }) => {
                 format!("{keys} keys")
             }
             Body::Synced(SyncReply::Differ { trees }) => format!("in {} trees", trees.len()),
-            Body::Synced(SyncReply::CaughtUp { keys, .. }) => format!("by {keys} keys"),
+            Body::Synced(SyncReply::CaughtUp { keys, .. }) => format!("{keys} keys repaired"),
             Body::ForwardPut(put) | Body::Client(ClientRequest::Put(put)) => self.put(put),
             Body::Client(ClientRequest::Get(get)) => get_words(get),
             Body::ClientReply(reply) | Body::ForwardPutReply(reply) => self.reply(reply),
             Body::Replicated(ReplicaReply::DurableAll { seqs }) => format!("of {} writes", seqs.len()),
             Body::Refused(refusal) => format!("{refusal:?}"),
-            // What was minted is in the line of its append, or in those of the stores that follow.
+            // The minted state already appears in the append, or in the `StoreState` messages that follow.
             Body::Replicated(ReplicaReply::Minted { .. } | ReplicaReply::Durable | ReplicaReply::Held)
             | Body::Synced(SyncReply::Dropped | SyncReply::PageInTransit | SyncReply::PageCancelled)
             | Body::Client(
@@ -171,7 +171,7 @@ impl Names {
             words.push_str(&format!(", {level}"));
         }
         if put.retry {
-            words.push_str(", again");
+            words.push_str(", retry");
         }
         words + ")"
     }
@@ -179,10 +179,10 @@ impl Names {
     fn reply(&mut self, reply: &ClientReply) -> String {
         match &reply.outcome {
             Outcome::Put(put) => format!(
-                "stored: durable at {} of {}{}, for {}; token {}",
+                "stored: durable on {} of {}{}, level {}; context {}",
                 put.receipt.durable,
                 put.receipt.replicas,
-                others(put.receipt.fallbacks),
+                fallbacks(put.receipt.fallbacks),
                 put.receipt.level,
                 self.token(&put.context)
             ),
@@ -190,9 +190,9 @@ impl Names {
                 let values: Vec<String> = get.versions.iter().map(|shown| text(&shown.value)).collect();
                 let found = if values.is_empty() { "not found".into() } else { values.join(" | ") };
                 let (answered, replicas) = (get.receipt.answered, get.receipt.replicas);
-                let others = others(get.receipt.fallbacks);
+                let fallbacks = fallbacks(get.receipt.fallbacks);
                 let token = self.token(&get.context);
-                format!("{found}; {answered} of {replicas}{others} answered; token {token}")
+                format!("{found}; {answered} of {replicas}{fallbacks} replied; context {token}")
             }
             Outcome::Failed(failure) => failure_words(failure),
             Outcome::Ring(_)
@@ -213,8 +213,8 @@ impl Names {
             | ReplicaRequest::ForgetState { key, state, .. } => {
                 format!("{key} {}", self.encoded(state))
             }
-            ReplicaRequest::ReadState { key, want: Want::Full, .. } => format!("{key}, whole"),
-            ReplicaRequest::ReadState { key, want: Want::Digest, .. } => format!("{key}, its digest"),
+            ReplicaRequest::ReadState { key, want: Want::Full, .. } => format!("{key} (full state)"),
+            ReplicaRequest::ReadState { key, want: Want::Digest, .. } => format!("{key} (digest)"),
             ReplicaRequest::ReadPage { partition, after, .. } => match after {
                 Some(after) => format!("of partition {} after {}", partition.0, after.key),
                 None => format!("of partition {}", partition.0),
@@ -223,7 +223,7 @@ impl Names {
                 format!("below {} nodes of partition {}", nodes.len(), partition.0)
             }
             ReplicaRequest::ReadRange { partition, except, .. } => {
-                format!("of partition {}, but for {} keys", partition.0, except.len())
+                format!("of partition {}, except {} keys", partition.0, except.len())
             }
         }
     }
@@ -237,18 +237,18 @@ impl Names {
             Gossip::ProbeFor { target, rumours } | Gossip::ProbeForAck { target, rumours } => {
                 format!("{} {}", self.id(target), self.rumours(rumours))
             }
-            Gossip::PullRing { have } => format!("after step {}", have.0),
+            Gossip::PullRing { have } => format!("after ring version {}", have.0),
             Gossip::PushRing { records } => format!("{} records", records.len()),
             Gossip::Compare | Gossip::Removed | Gossip::RemovedWithProof { .. } => String::new(),
-            Gossip::HoldsNothing { step } => format!("by the record of step {}", step.0),
-            Gossip::Compared { cluster, .. } => format!("all members speak version {cluster}"),
-            Gossip::Prepare { step, ballot } => format!("step {} by ballot {}", step.0, ballot.number),
+            Gossip::HoldsNothing { step } => format!("at ring version {}", step.0),
+            Gossip::Compared { cluster, .. } => format!("cluster protocol version {cluster}"),
+            Gossip::Prepare { step, ballot } => format!("ring version {}, ballot {}", step.0, ballot.number),
             Gossip::Promised { ballot, .. } | Gossip::Accept { ballot, .. } | Gossip::Accepted { ballot } => {
-                format!("by ballot {}", ballot.number)
+                format!("ballot {}", ballot.number)
             }
             Gossip::Outvoted { by } => format!("by ballot {}", by.number),
             Gossip::Moving { step, filled, hopeless } => {
-                format!("of step {}: filled {filled:?}, hopeless {hopeless:?}", step.0)
+                format!("at ring version {}: transferred {filled:?}, failed {hopeless:?}", step.0)
             }
         }
     }
@@ -260,7 +260,7 @@ impl Names {
         format!("[{}]", rumours.iter().map(word).collect::<Vec<_>>().join(", "))
     }
 
-    /// What an actor asks of the disk; none if that is not worth a line.
+    /// Formats a disk request, or returns `None` if traces omit it.
     pub fn request_to_disk(&mut self, request: &DiskRequest) -> Option<String> {
         Some(match request {
             DiskRequest::Append(log_record) => {
@@ -268,25 +268,23 @@ impl Names {
                 format!("appends {}", self.encoded(&record.state))
             }
             DiskRequest::Flush { frozen, through } => {
-                format!("has a table written of {} keys, the log through {}", frozen.entries.len(), through.0)
+                format!("flushes {} keys, covering the log through {}", frozen.entries.len(), through.0)
             }
             DiskRequest::Fetch { table, block, count: 1, .. } => {
-                format!("fetches block {block} of table {}", table.0)
+                format!("fetches block {block} of SSTable {}", table.0)
             }
             DiskRequest::Fetch { table, block, count, .. } => {
-                format!("fetches {count} blocks of table {} from block {block} on", table.0)
+                format!("fetches {count} blocks of SSTable {} from block {block}", table.0)
             }
             DiskRequest::Merge { inputs: Inputs::Neighbours(tables), .. } => {
-                format!("has {} tables merged", tables.len())
+                format!("compacts {} SSTables", tables.len())
             }
-            DiskRequest::Merge { inputs: Inputs::Alone(_), .. } => "has a table written anew".to_owned(),
-            DiskRequest::Wipe { group } => format!("has the tables of group {} dropped", group),
-            DiskRequest::DropTrees { trees, .. } => format!("has {} hash trees dropped", trees.len()),
-            DiskRequest::Recover => "has its log and tables read back".into(),
+            DiskRequest::Merge { inputs: Inputs::Alone(_), .. } => "rewrites an SSTable".to_owned(),
+            DiskRequest::Wipe { group } => format!("drops the SSTables of partition group {}", group),
+            DiskRequest::DropTrees { trees, .. } => format!("drops the data of {} Merkle trees", trees.len()),
+            DiskRequest::Recover => "recovers its log and SSTables".into(),
             DiskRequest::Save { slot: SlotName::Incarnation, .. } => "saves its new incarnation".into(),
-            DiskRequest::Save { slot: SlotName::Copies, .. } => {
-                "saves which copies are being refilled".into()
-            }
+            DiskRequest::Save { slot: SlotName::Copies, .. } => "saves its rebuild state".into(),
             DiskRequest::Save { slot: SlotName::Ring | SlotName::Peers, .. }
             | DiskRequest::Load { .. }
             | DiskRequest::LeaveTo(_) => {
@@ -296,9 +294,9 @@ impl Names {
     }
 }
 
-/// Those who stood in.
-fn others(fallbacks: u8) -> String {
-    if fallbacks > 0 { format!(" and {fallbacks} for others") } else { String::new() }
+/// The part of a receipt that counts fallback nodes.
+fn fallbacks(count: u8) -> String {
+    if count > 0 { format!(" + {count} fallback") } else { String::new() }
 }
 
 fn get_words(get: &GetRequest) -> String {
@@ -315,33 +313,33 @@ fn failure_words(failure: &Failure) -> String {
     }
 }
 
-/// What the disk answers; none if that is not worth a line.
+/// Formats a disk completion, or returns `None` if traces omit it.
 pub(super) fn feedback(feedback: &Feedback) -> Option<String> {
     Some(match feedback {
-        Feedback::Durable { through } => format!("has synced the log through {}", through.0),
+        Feedback::Durable { through } => format!("synced the log through {}", through.0),
         Feedback::RecoveredTables { tables, damaged } if damaged.is_empty() => {
-            format!("gives back {} tables", tables.len())
+            format!("recovered {} SSTables", tables.len())
         }
         Feedback::RecoveredTables { tables, damaged } => {
-            format!("gives back {} tables, those of {} groups are damaged", tables.len(), damaged.len())
+            format!("recovered {} SSTables, {} groups corrupt", tables.len(), damaged.len())
         }
-        Feedback::RecoveredLog { records, .. } => format!("gives back {} log records", records.len()),
+        Feedback::RecoveredLog { records, .. } => format!("recovered {} log records", records.len()),
         Feedback::Flushed { tables, .. } => {
             let ids: Vec<String> = tables.iter().map(|table| table.id.0.to_string()).collect();
-            format!("has installed table {}", ids.join(", "))
+            format!("installed SSTable {}", ids.join(", "))
         }
         Feedback::TablesReplaced { removed, added } => {
-            format!("has {} tables in place of {}", added.len(), removed.len())
+            format!("replaced {} SSTables with {}", removed.len(), added.len())
         }
-        Feedback::Saved { slot: SlotName::Incarnation } => "has saved the incarnation".into(),
-        Feedback::Saved { slot: SlotName::Copies } => "has saved which copies are being refilled".into(),
-        Feedback::GroupDamaged { group } => format!("has damaged tables of group {}", group),
-        Feedback::Wiped { group } => format!("has dropped the tables of group {}", group),
-        Feedback::TreesDropped { trees } => format!("has dropped {} hash trees", trees.len()),
-        Feedback::GroupUnreadable { group } => format!("can't read a table of group {}", group),
+        Feedback::Saved { slot: SlotName::Incarnation } => "saved the incarnation".into(),
+        Feedback::Saved { slot: SlotName::Copies } => "saved the rebuild state".into(),
+        Feedback::GroupDamaged { group } => format!("found corruption in partition group {}", group),
+        Feedback::Wiped { group } => format!("dropped the SSTables of partition group {}", group),
+        Feedback::TreesDropped { trees } => format!("dropped the data of {} Merkle trees", trees.len()),
+        Feedback::GroupUnreadable { group } => format!("could not read partition group {}", group),
         Feedback::FetchFailed { .. } | Feedback::BlockUnreadable { .. } => "could not read a block".into(),
-        Feedback::ReadOnly => "takes no writes any more".into(),
-        Feedback::DiskFailed => "has failed".into(),
+        Feedback::ReadOnly => "became read-only".into(),
+        Feedback::DiskFailed => "failed".into(),
         Feedback::Fetched { .. }
         | Feedback::TableGone { .. }
         | Feedback::Merged { .. }
@@ -351,26 +349,26 @@ pub(super) fn feedback(feedback: &Feedback) -> Option<String> {
     })
 }
 
-/// What a node's actors are told, but for beliefs; none if that is not worth a line.
+/// Formats a fact, or returns `None` if traces omit it. The caller traces peer states.
 pub(super) fn fact(fact: &Fact) -> Option<String> {
     match fact {
-        Fact::RingAdopted(record) => Some(format!("is at step {}", record.step.0)),
-        Fact::ShardChanged { shard, serving: true } => Some(format!("shard {shard} answers")),
-        Fact::ShardChanged { shard, serving: false } => Some(format!("shard {shard} does not answer yet")),
-        Fact::DirectoryJudged(DirectoryTrust::Sound) => Some("trusts its folder".to_owned()),
+        Fact::RingAdopted(record) => Some(format!("adopts ring version {}", record.step.0)),
+        Fact::ShardChanged { shard, serving: true } => Some(format!("shard {shard} is serving")),
+        Fact::ShardChanged { shard, serving: false } => Some(format!("shard {shard} is not serving")),
+        Fact::DirectoryJudged(DirectoryTrust::Sound) => Some("trusts its data directory".to_owned()),
         Fact::DirectoryJudged(DirectoryTrust::Old { replaceable }) => Some(match replaceable {
-            true => "has an old copy of its folder, which is to be set aside".to_owned(),
-            false => "has an old copy of its folder".to_owned(),
+            true => "has a stale data directory, to be quarantined".to_owned(),
+            false => "has a stale data directory".to_owned(),
         }),
-        Fact::DirectoryJudged(DirectoryTrust::Removed) => Some("knows that it was removed".to_owned()),
-        Fact::ClusterSpeaks(version) => Some(format!("knows that all members speak version {version}")),
-        Fact::RoomChanged(room) => Some(format!("has room on its disk: {:?}", room.level)),
+        Fact::DirectoryJudged(DirectoryTrust::Removed) => Some("learns that it was removed".to_owned()),
+        Fact::ClusterSpeaks(version) => Some(format!("adopts cluster protocol version {version}")),
+        Fact::RoomChanged(room) => Some(format!("has disk space level {:?}", room.level)),
         Fact::CopiesChanged { shard, copies } if !copies.joining.is_empty() => {
-            Some(format!("shard {shard} refills {} partitions", copies.joining.len()))
+            Some(format!("shard {shard} rebuilds {} partitions", copies.joining.len()))
         }
         Fact::CopiesChanged { .. } => None,
         Fact::ClocksCompared(clocks) if !clocks.ahead_ms.is_empty() => {
-            Some(format!("sees {} clocks that are off", clocks.ahead_ms.len()))
+            Some(format!("sees {} skewed clocks", clocks.ahead_ms.len()))
         }
         Fact::ClocksCompared(_)
         | Fact::PeersChanged(_)
