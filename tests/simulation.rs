@@ -1,12 +1,12 @@
-//! Whole clusters in virtual time: some seeds of every profile, each twice with one outcome.
+//! Runs a few simulator seeds of every fault profile, each twice to check determinism.
 //!
-//! `cargo sim` runs more of them, faster; so does the gate.
+//! `cargo sim` and `.ci/run` run more seeds, in an optimized build.
 
 use anser_sim::{Options, PROFILES, Profile, Report, profile, run};
 
-/// Seeds of each profile.
+/// The seeds to run in each profile.
 const SEEDS: std::ops::Range<u64> = 1000..1001;
-/// Milliseconds of faults in each: shorter than usual, since these runs are not optimised.
+/// Duration of the fault phase: shorter than usual, since this build is not optimized.
 const FAULTS_MS: u64 = 4_000;
 
 fn passes(report: &Report) {
@@ -26,7 +26,7 @@ fn twice_each(profile: &Profile) {
 }
 
 #[test]
-fn seeds_of_every_profile_pass_and_each_has_one_outcome() {
+fn every_profile_passes_and_is_deterministic() {
     std::thread::scope(|scope| {
         for profile in PROFILES {
             scope.spawn(|| twice_each(&profile.lasting_ms(FAULTS_MS)));
@@ -35,7 +35,7 @@ fn seeds_of_every_profile_pass_and_each_has_one_outcome() {
 }
 
 #[test]
-fn a_log_changes_nothing() {
+fn logging_does_not_change_a_run() {
     let profile = profile("faults").expect("it is there").lasting_ms(1_000);
     let silent = run(7, &profile, &Options::default());
     let logged = run(7, &profile, &Options { log: true, ..Options::default() });
@@ -44,7 +44,7 @@ fn a_log_changes_nothing() {
 }
 
 #[test]
-fn timeouts_that_come_early_or_twice_change_nothing() {
+fn early_and_repeated_timeouts_do_not_change_a_run() {
     let eager = Options { eager_timers: true, ..Options::default() };
     std::thread::scope(|scope| {
         for profile in PROFILES {
@@ -65,9 +65,9 @@ fn timeouts_that_come_early_or_twice_change_nothing() {
 }
 
 #[test]
-fn disks_that_lie_about_syncing_are_found_out() {
+fn disks_that_skip_syncs_are_detected() {
     let profile = profile("disks").expect("it is there").lasting_ms(FAULTS_MS);
     let options = Options { lying_disks: true, ..Options::default() };
     let broken = |seed| run(seed, &profile, &options).violation.is_some();
-    assert!((0..10).any(broken), "no seed noticed");
+    assert!((0..10).any(broken), "no seed detected the lying disks");
 }

@@ -1,7 +1,7 @@
-//! What a run met: the faults that were injected, and the situations that should arise sometimes if the runs are to show
-//! anything.
+//! Coverage counters: injected faults, and situations that must occur in some run for the checks to be
+//! meaningful.
 
-/// Declares a closed set of names.
+/// Declares an enum whose variants have names for reports.
 macro_rules! names {
     ($(#[$doc:meta])* $set:ident { $($name:ident = $text:literal),* $(,)? }) => {
         $(#[$doc])*
@@ -9,10 +9,10 @@ macro_rules! names {
         pub(crate) enum $set { $(#[doc = $text] $name),* }
 
         impl $set {
-            /// All of them.
+            /// All variants, in declaration order.
             pub const ALL: &[$set] = &[$($set::$name),*];
 
-            /// The name.
+            /// The name used in reports.
             pub fn name(self) -> &'static str {
                 match self { $($set::$name => $text),* }
             }
@@ -21,7 +21,7 @@ macro_rules! names {
 }
 
 names! {
-    /// What is injected.
+    /// An injected fault, as counted in reports.
     Injected {
         Crash = "crash",
         LongCrash = "long_crash",
@@ -33,114 +33,114 @@ names! {
         Pause = "pause",
         Panic = "panic",
         Poison = "poison",
-        Stray = "stray",
+        Stray = "misrouted_request",
         SlowDisk = "slow_disk",
         DiskFailure = "disk_failure",
-        BadBlocks = "bad_blocks",
-        BadTable = "bad_table",
+        BadBlocks = "unreadable_blocks",
+        BadTable = "corrupt_sstable",
         ClockJump = "clock_jump",
-        Storm = "storm",
+        Storm = "packet_loss_burst",
         SlowLink = "slow_link",
-        LostDirectory = "lost_folder",
+        LostDirectory = "lost_directory",
         LossAtWrite = "loss_at_write",
-        OldCopy = "old_copy",
+        OldCopy = "stale_directory",
         FlippedBits = "flipped_bits",
         FullDisk = "full_disk",
-        ShortDisk = "short_disk",
+        ShortDisk = "low_disk_space",
         Swizzle = "swizzle",
-        ReplicasAway = "replicas_away",
+        ReplicasAway = "replicas_down",
         LongPartition = "long_partition",
         Upgrade = "upgrade",
         RingChange = "ring_change",
         MemberChange = "member_change",
         AccessChange = "access_change",
         Lost = "message_lost",
-        Doubled = "message_doubled",
+        Doubled = "message_duplicated",
         Late = "message_late",
         NotSent = "message_not_sent",
     }
 }
 
 names! {
-    /// What should arise sometimes.
+    /// A situation that `--require-coverage` expects at least once.
     Situation {
         CrashBeforeSync = "a crash between append and sync",
-        TornWrite = "a crash that kept a part of what was not synced",
-        CrashAtTable = "a crash while a table was written",
-        PanicInFlight = "an actor panicked with requests in its hands",
-        FormerBoot = "a message came for a former boot",
-        LostAnswer = "a write's answer was lost, and the write retried",
-        RetryKnown = "a retry was found minted already",
+        TornWrite = "a crash kept part of the unsynced data",
+        CrashAtTable = "a crash during a flush",
+        PanicInFlight = "an actor panicked with requests in flight",
+        FormerBoot = "a message arrived for an exited process",
+        LostAnswer = "a write was retried after a lost reply",
+        RetryKnown = "a retry found its write already minted",
         MintedTwice = "a write was minted twice",
-        ForgottenRetry = "a retry met what had settled it, at a copy that had forgotten it",
+        ForgottenRetry = "a retry was minted beside the write that had superseded it",
         ReadRepair = "a read repaired a replica",
-        RepairRacesWrite = "a read repair met a write of the same key under way",
-        Siblings = "a read showed siblings",
-        SiblingsSettled = "a write settled siblings",
-        Deleted = "a read found a deleted key gone",
-        TableWritten = "a memtable became a table",
-        TablesMerged = "tables were merged",
-        TablePruned = "a table was pruned",
-        RefusedShort = "a write was refused while a disk had little room",
-        TableGone = "a read met a table that was merged meanwhile",
-        CrashAtMerge = "a crash while tables were merged",
+        RepairRacesWrite = "a read repair raced with a write to the same key",
+        Siblings = "a read returned siblings",
+        SiblingsSettled = "a write resolved siblings",
+        Deleted = "a read found a key deleted",
+        TableWritten = "a memtable was flushed",
+        TablesMerged = "SSTables were compacted",
+        TablePruned = "an SSTable was pruned",
+        RefusedShort = "a write was refused for low disk space",
+        TableGone = "a read raced with the compaction of its SSTable",
+        CrashAtMerge = "a crash during a compaction",
         BlockFetched = "a read fetched a block",
-        RunFetched = "a page fetched neighbouring blocks at once",
-        ReplayedLog = "a shard read its log back",
-        Busy = "a request was refused for want of room",
-        BadClock = "a write's clock was too far ahead",
-        ClockBehind = "a write's clock was too far behind what it had to supersede",
-        Overtaken = "a write was overtaken by a younger one before it was minted",
+        RunFetched = "a page fetched several adjacent blocks",
+        ReplayedLog = "a shard replayed its log",
+        Busy = "a request was refused as overloaded",
+        BadClock = "a write's timestamp was too far ahead",
+        ClockBehind = "a write's timestamp was behind the version it had to supersede",
+        Overtaken = "a write was superseded before it was minted",
         MissedSuperseded = "a write superseded a version that its minter had missed",
-        PeerDead = "a node believed another dead",
+        PeerDead = "a node marked a peer dead",
         Refuted = "a node refuted a rumour about itself",
-        Unavailable = "too few replicas seemed alive",
-        Unknown = "a write ended unknown",
+        Unavailable = "too few replicas were considered alive",
+        Unknown = "a write had an unknown outcome",
         Failed = "a write failed",
         Forwarded = "a put was forwarded to its minter",
-        TakenBack = "a crash took back what was acknowledged from memory",
-        StrictRepair = "a strict read made what it shows durable",
-        LargeValue = "a value took several pieces of the log",
-        SetAside = "a damaged folder was set aside",
-        DamageMet = "a process read what was damaged",
-        ReadRefused = "a disk refused to read a block",
-        GroupLost = "a copy lost what it held",
-        OldDirectoryKnown = "an old copy of a folder was recognised",
-        GroupWiped = "a group's tables were dropped",
-        Rebuilt = "a copy was refilled",
-        CrashAtRebuild = "a crash while copies were refilled",
-        WriteAtRebuild = "a write came to a copy that was being refilled",
+        TakenBack = "a crash lost a write that was acknowledged from memory",
+        StrictRepair = "a strict read repaired a replica before replying",
+        LargeValue = "a value spanned several log fragments",
+        SetAside = "a corrupt data directory was quarantined",
+        DamageMet = "a process read corrupt data",
+        ReadRefused = "a block was unreadable",
+        GroupLost = "a replica lost its data",
+        OldDirectoryKnown = "a stale data directory was detected",
+        GroupWiped = "a partition group was wiped",
+        Rebuilt = "a replica was rebuilt",
+        CrashAtRebuild = "a crash during a rebuild",
+        WriteAtRebuild = "a rebuilding replica received a write",
         StartedFull = "a process could not start on a full disk",
-        StoppedFull = "a store ended its writes for want of room",
-        ReadWhenFull = "a copy was read whose disk took no writes",
-        ClockCorrected = "a node went by the others' clocks",
-        Upgraded = "a cluster learnt that all of its nodes speak a new version",
-        MixedBuilds = "builds of two versions talked to each other",
+        StoppedFull = "a store became read-only on a full disk",
+        ReadWhenFull = "a replica served a read from a read-only disk",
+        ClockCorrected = "a node corrected its clock from its peers",
+        Upgraded = "the cluster protocol version increased",
+        MixedBuilds = "nodes of different protocol versions communicated",
         RingChanged = "an operator changed the ring",
         AccessChangeInUpgrade = "an operator requested an access change during an upgrade",
         RevokedClientDenied = "a revoked client was denied",
         UngrantedClientDenied = "a client was denied for lack of a grant",
         NonMemberDenied = "a message from a non-member node was denied",
-        CopyMoves = "a copy began to move",
-        CopyMoved = "a copy took another's place",
+        CopyMoves = "a replica move began",
+        CopyMoved = "a replica set changed",
         MovesBlocked = "an operator changed members while moves were blocked by a down node",
-        Replaced = "a member that was dead for long was replaced",
+        Replaced = "a long-dead member was replaced",
         ForgedRing = "a node that never joined sent a ring record",
         EmptyClone = "an empty clone of a member reached another member",
         NodeJoined = "a node joined",
         NodeRemoved = "a node learnt that it was removed",
         GoneForGood = "a dead node was removed",
-        RingUnknown = "an operator was not told whether the ring changed",
-        DeleteForgotten = "a delete was forgotten",
-        StoodIn = "a member stood in for a replica at a write",
-        StoodInAtRead = "a member stood in for a replica at a read",
-        MintedAside = "a member minted that holds no copy",
-        HintsDropped = "what was held for others was handed over and dropped",
-        SeatTaken = "a node's new folder took the seat of the one before",
+        RingUnknown = "a ring change had an unknown outcome",
+        DeleteForgotten = "a tombstone was collected",
+        StoodIn = "a fallback node acknowledged a write",
+        StoodInAtRead = "a fallback node served a read",
+        MintedAside = "a fallback node minted a write",
+        HintsDropped = "hints were delivered and dropped",
+        SeatTaken = "a node rejoined with a new data directory",
     }
 }
 
-/// See the module.
+/// The counters of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Coverage {
     injected: Vec<u64>,
@@ -154,22 +154,22 @@ impl Default for Coverage {
 }
 
 impl Coverage {
-    /// A fault was injected.
+    /// Counts an injected fault.
     pub fn inject(&mut self, what: Injected) {
         self.injected[what as usize] += 1;
     }
 
-    /// A situation arose.
+    /// Counts an occurrence of a situation.
     pub fn sometimes(&mut self, what: Situation) {
         self.met[what as usize] += 1;
     }
 
-    /// How often each fault was injected.
+    /// The number of injections of each fault.
     pub fn injected(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         Injected::ALL.iter().map(|what| (what.name(), self.injected[*what as usize]))
     }
 
-    /// How often each situation arose.
+    /// The number of occurrences of each situation.
     pub fn met(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         Situation::ALL.iter().map(|what| (what.name(), self.met[*what as usize]))
     }

@@ -1,6 +1,6 @@
-//! Faults: what can go wrong, when it does, and how it ends.
+//! Fault injection: schedules faults, applies them and ends them.
 //!
-//! Each occurrence has a number and dice of its own, so that a run can leave some out and the others stay as they were.
+//! Each occurrence has its own number and generator, so `--skip` can omit some without changing the rest.
 
 mod cuts;
 mod kind;
@@ -20,14 +20,14 @@ use anser_proto::Version;
 pub(crate) use kind::Kind;
 use std::collections::BTreeMap;
 
-/// How long a node is away at least that is away for long.
+/// Minimum downtime of a long crash.
 const AWAY_US: u64 = 100 * SECOND;
-/// So long after blocks can be read again, losses may come of those that could not.
+/// How long after blocks become readable again an earlier read failure may still cause data loss.
 const UNSOUND_US: u64 = SECOND;
-/// Less than this is what a disk that is short of room has for merges.
+/// Upper bound on the free space that a nearly full disk reports for compaction.
 const ROOM_BYTES: u64 = 40_000;
 
-/// How a fault ends.
+/// The action that ends a lasting fault.
 #[derive(Clone, Debug)]
 pub(crate) enum Undo {
     Cuts(Vec<(usize, usize)>),
@@ -41,25 +41,24 @@ pub(crate) enum Undo {
     Storm,
 }
 
-/// The faults of a run.
+/// The fault injector's state.
 #[derive(Debug)]
 pub(crate) struct Faults {
     seed: u64,
-    /// How many occurred.
+    /// The number of occurrences so far, including skipped ones.
     pub occurred: u64,
-    /// Those that last, by number.
+    /// Lasting faults, by activation number.
     pub active: BTreeMap<u64, Undo>,
     activated: u64,
-    /// Whether no more begin.
+    /// Whether the fault phase has ended.
     pub over: bool,
-    /// Until when processes are left running, so that one may be refilled without beginning anew.
+    /// Until this time no fault terminates a process or actor, so that a rebuild can run uninterrupted.
     spared_until: u64,
-    /// A write at which a copy is to lose what it holds.
+    /// The pending targeted replica loss.
     pub aim: Option<Aim>,
 }
 
 impl Faults {
-    /// None yet.
     pub fn new(seed: u64) -> Faults {
         Faults {
             seed,
@@ -72,7 +71,7 @@ impl Faults {
         }
     }
 
-    /// A fault lasts.
+    /// Registers a lasting fault, and returns its activation number.
     pub fn activate(&mut self, undo: Undo) -> u64 {
         self.activated += 1;
         self.active.insert(self.activated, undo);
@@ -81,7 +80,7 @@ impl Faults {
 }
 
 impl World {
-    /// Plans the first fault of each kind.
+    /// Schedules the first occurrence of each fault in the profile.
     pub fn plan_faults(&mut self) {
         for which in 0..self.profile.faults.len() {
             let us = Dice::new(self.seed, &format!("first-{which}")).wait(self.profile.faults[which].1 * MS);
@@ -89,7 +88,7 @@ impl World {
         }
     }
 
-    /// The next fault of a kind begins, and the one after it is planned.
+    /// Injects the profile's fault number `which`, and schedules its next occurrence.
     pub(crate) fn next_fault(&mut self, which: usize) {
         if self.faults.over {
             return;
@@ -198,7 +197,7 @@ impl World {
                     self.truth.directories[n] = Directory::Damaged;
                     self.nodes[n].disk.health.bad_blocks = 300_000;
                     self.undo_after(dice.wait(SECOND), Undo::Restart(n));
-                    // A disk that reads badly is slow too, and more comes between two steps.
+                    // A failing disk is often slow too, which lets more events interleave with its steps.
                     if dice.chance(400_000) {
                         self.nodes[n].disk.health.sync_us = dice.between(2, 40) * MS;
                         self.undo_after(dice.wait(SECOND), Undo::Disk(n));
@@ -221,7 +220,7 @@ impl World {
         }
     }
 
-    /// Most replicas of a key are away for seconds, or all: longer than it takes the others to believe it.
+    /// Stops most or all replicas of a key for long enough that their peers mark them dead.
     fn end_replicas(&mut self, dice: &mut Dice) {
         self.coverage.inject(Injected::ReplicasAway);
         let slot = dice.index(self.truth.slots.len());
@@ -234,11 +233,11 @@ impl World {
         }
     }
 
-    /// A node is away for long while another that lost its folder would be refilled from it, and a third, which would do
-    /// instead, was cut off until then.
+    /// Stops one replica of a key for a long time, usually while a second loses its directory and needs it
+    /// for the rebuild. A third replica, the alternative source, is cut off until then and so is stale.
     fn end_for_long(&mut self, dice: &mut Dice) {
         self.coverage.inject(Injected::LongCrash);
-        // Of a key that is written, if there is one that is written more than others.
+        // Prefer the hot key, if there is one.
         let slot = self.clients[0].hot.unwrap_or_else(|| dice.index(self.truth.slots.len()));
         let mut nodes = self.truth.slots[slot].nodes.clone();
         dice.shuffle(&mut nodes);
@@ -255,7 +254,7 @@ impl World {
         self.schedule.after(lag_us - 1, Job::Away { node: nodes[0], us, lost });
     }
 
-    /// A node is away for so long; and perhaps another loses its folder at the same time.
+    /// Keeps node `n` down for `us` microseconds. Node `lost`, if any, loses its directory at the same time.
     pub(crate) fn go_away(&mut self, n: usize, us: u64, lost: Option<usize>) {
         if self.faults.over {
             return;
@@ -270,13 +269,13 @@ impl World {
         }
     }
 
-    /// A shard is told that a table of some group can't be trusted.
+    /// Reports a corrupt SSTable in a random partition group to its shard.
     fn find_bad_table(&mut self, n: usize, dice: &mut Dice) {
         self.settle_directories();
         let shard = u32::try_from(dice.below(u64::from(SHARDS))).expect("few shards");
         let actor = FIRST_SHARD + shard as usize;
         let groups = self.nodes[n].disk.groups(shard);
-        // Who would hear of it later might lose what another has lost by then.
+        // A delayed node might lose its data only after another replica has lost the same data.
         let hears_late = self.nodes[n].paused || self.nodes[n].grey_us > 0;
         if groups.is_empty() || hears_late || !self.truth.may_lose_any() {
             return;
@@ -285,18 +284,18 @@ impl World {
         let group = groups[dice.index(groups.len())];
         let generation = self.nodes[n].cells[actor].generation;
         self.post(n, actor, Mail::Feedback(generation, Box::new(Feedback::GroupDamaged { group })));
-        // The only copy stops by it, and is started again.
+        // A sole replica stops on corruption, and needs a restart.
         self.undo_after(dice.wait(SECOND), Undo::Restart(n));
     }
 
-    /// A node hears how much room its disk has.
+    /// Publishes a disk space level on node `n`.
     fn tell_room(&mut self, n: usize, room: anser_machine::Room) {
         if self.nodes[n].up {
             self.publish(n, &Fact::RoomChanged(room));
         }
     }
 
-    /// A disk takes a few keys more, or no sync.
+    /// Fills a disk: it accepts only a few more puts, or fails its syncs.
     fn fill_disk(&mut self, n: usize, dice: &mut Dice) {
         self.coverage.inject(Injected::FullDisk);
         let few = u32::try_from(dice.below(4)).unwrap_or(0);
@@ -305,7 +304,7 @@ impl World {
         self.undo_after(dice.wait(2 * SECOND), Undo::Room(n));
     }
 
-    /// A node loses some of what it holds, or all. One of each key's replicas at a time, until it is refilled.
+    /// Destroys some or all of a node's data. Only one node at a time is affected, until it has been rebuilt.
     fn spoil(&mut self, kind: Kind, n: usize, dice: &mut Dice) {
         self.settle_directories();
         if !self.truth.may_lose_any() || !self.truth.is_member(n) {
@@ -324,8 +323,9 @@ impl World {
                 self.coverage.inject(Injected::FlippedBits);
                 self.truth.directories[n] = Directory::Damaged;
                 let at = self.now();
-                self.journal.line(at, || format!("node {n}: damage in {what}"));
-                // Some of it is met as it is read, the rest at the next start. What stops by it is started again.
+                self.journal.line(at, || format!("node {n}: corruption in {what}"));
+                // Corruption is found by a read or at the next start. Restart the node if it stops as a
+                // result.
                 self.undo_after(SECOND + dice.wait(SECOND), Undo::Restart(n));
                 if dice.chance(500_000) {
                     let us = dice.wait(SECOND);
@@ -343,7 +343,7 @@ impl World {
         }
     }
 
-    /// Some processes end one by one, and start again in another order.
+    /// Stops a random set of nodes one by one, and restarts them in another order.
     fn swizzle(&mut self, dice: &mut Dice) {
         self.coverage.inject(Injected::Swizzle);
         let mut nodes: Vec<usize> = (0..self.nodes.len()).filter(|_| dice.chance(600_000)).collect();
@@ -359,7 +359,7 @@ impl World {
         }
     }
 
-    /// The process of a build before this one ends, and one of this build starts in its place.
+    /// Restarts one node that runs an older protocol version with the newest.
     fn upgrade(&mut self, dice: &mut Dice) {
         let old: Vec<usize> = (0..self.nodes.len()).filter(|n| self.nodes[*n].is_old()).collect();
         if !old.is_empty() {
@@ -371,7 +371,7 @@ impl World {
         }
     }
 
-    /// A process ends, and starts again after a while.
+    /// Stops a running node, and restarts it after `us` microseconds.
     pub(crate) fn stop_for(&mut self, n: usize, us: u64) {
         if !self.faults.over && self.nodes[n].up {
             self.kill(n, false);
@@ -379,10 +379,10 @@ impl World {
         }
     }
 
-    /// A fault ends.
+    /// Ends a lasting fault.
     pub(crate) fn undo(&mut self, undo: Undo) {
         let at = self.now();
-        self.journal.line(at, || format!("ends: {undo:?}"));
+        self.journal.line(at, || format!("fault ends: {undo:?}"));
         match undo {
             Undo::Cuts(cuts) => {
                 for (from, to) in cuts {
@@ -416,7 +416,7 @@ impl World {
         }
     }
 
-    /// The operator starts a node again of which a shard or the disk has stopped.
+    /// Restarts a node whose store or one of whose shards has stopped, as an operator would.
     pub(crate) fn restart_if_stopped(&mut self, n: usize) {
         let node = &self.nodes[n];
         let stopped = !node.disk.takes_writes() || node.serving.values().any(|serving| !serving);
@@ -426,7 +426,7 @@ impl World {
         }
     }
 
-    /// All faults end.
+    /// Ends all faults, upgrades all nodes and starts those that are down.
     pub fn heal(&mut self) {
         (self.faults.over, self.faults.aim) = (true, None);
         for undo in std::mem::take(&mut self.faults.active).into_values() {

@@ -1,4 +1,4 @@
-//! What a world begins with: the members, the first ring record with its keyspaces, the bounds of the actors.
+//! The initial configuration of a simulated cluster: members, first ring record, keyspaces and actor limits.
 
 use crate::dice::Dice;
 use crate::world::node::Bounds;
@@ -11,17 +11,17 @@ use anser_replica::{EngineLimits, Limits};
 use anser_syncer::Forgetting;
 use std::sync::Arc;
 
-/// For how long clients try a write again, where deletes are forgotten.
+/// The retry window in profiles with tombstone GC.
 pub(crate) const RETRY_WINDOW_MS: u64 = 1_000;
 
-/// The members: so many in each data centre.
+/// Generates `per_dc` members in each of `dcs` data centres, sorted by ID.
 pub fn roster(dice: &mut Dice, dcs: usize, per_dc: usize) -> Vec<RosterEntry> {
     let mut roster: Vec<RosterEntry> = (0..dcs * per_dc).map(|number| entry(dice, number, dcs)).collect();
     roster.sort_by_key(|entry| entry.member);
     roster
 }
 
-/// Nodes beyond the founders, which may join: so many, numbered from `first`.
+/// Generates `count` spare nodes that may join later, numbered from `first`.
 pub(crate) fn spares(seed: u64, first: usize, count: u64) -> impl Iterator<Item = RosterEntry> {
     let mut dice = Dice::new(seed, "spare nodes");
     (first..).take(usize::try_from(count).unwrap_or(0)).map(move |number| entry(&mut dice, number, 1))
@@ -41,8 +41,8 @@ fn entry(dice: &mut Dice, number: usize, dcs: usize) -> RosterEntry {
     }
 }
 
-/// The first record, of a ring of so many partitions: a sloppy keyspace, a strict one, one whose blind writes become
-/// siblings, and one that is acknowledged from memory.
+/// Creates the first ring record, with four keyspaces: `default` (sloppy quorum), `strict`, `forks` (blind
+/// writes become siblings) and `quick` (acknowledged from memory).
 pub fn genesis(dice: &mut Dice, roster: &[RosterEntry], partitions: u16) -> Arc<Record> {
     let mut mac_key = [0; 32];
     mac_key[..16].copy_from_slice(&dice.u128().to_le_bytes());
@@ -54,7 +54,7 @@ pub fn genesis(dice: &mut Dice, roster: &[RosterEntry], partitions: u16) -> Arc<
         seed: dice.u64(),
         mac_key,
     };
-    let mut record = Record::genesis(founding).expect("a cluster can be founded");
+    let mut record = Record::genesis(founding).expect("a valid initial record");
     let named = |name: &str| KeyspaceName::new(name).expect("a name");
     let strict = Keyspace {
         id: KeyspaceId(2),
@@ -76,15 +76,15 @@ pub fn genesis(dice: &mut Dice, roster: &[RosterEntry], partitions: u16) -> Arc<
     Arc::new(record)
 }
 
-/// The bounds of all actors: usually wide, sometimes so narrow that requests are refused.
+/// Draws the actors' limits: usually generous, sometimes so tight that requests are refused.
 pub(crate) fn bounds(dice: &mut Dice, forgets: bool) -> Bounds {
     let narrow = dice.chance(300_000);
     let usual = Limits::default();
     Bounds {
         replica: Limits {
-            // Sometimes one key each.
+            // The smallest pages hold one key each.
             page_bytes: usize::try_from(dice.between(1, 4)).unwrap_or(1).pow(6),
-            // A page's keys are merged together, and must have room.
+            // Must fit all keys of a page, which are merged together.
             pending_max: if narrow { 8 } else { 4096 },
             engine: EngineLimits {
                 memtable_bytes: usize::try_from(dice.between(1, 30)).unwrap_or(16) * 700,

@@ -1,8 +1,8 @@
-//! The event log of a run: always hashed, so that two runs can be compared, and kept as lines for people if asked for.
+//! The event log of a run. It is always hashed, so that runs can be compared, and optionally kept as text.
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// See the module.
+/// The hash and count of all events, and optionally their descriptions.
 #[derive(Debug)]
 pub(crate) struct Journal {
     hash: u64,
@@ -11,36 +11,35 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// An empty one; whether it keeps lines.
     pub fn new(keeps_lines: bool) -> Journal {
         Journal { hash: 0, events: 0, lines: keeps_lines.then(Vec::new) }
     }
 
-    /// Something happened at a time: `kind` and `content` tell what.
+    /// Adds an event at virtual time `at` to the hash.
     pub fn event(&mut self, at: u64, kind: u64, content: &[u8]) {
         self.events += 1;
         let mixed = (self.hash ^ at).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23) ^ kind;
         self.hash = if content.is_empty() { mixed } else { mixed.rotate_left(17) ^ xxh3_64(content) };
     }
 
-    /// A line for people.
+    /// Appends a line of text. Calls `line` only if text is kept.
     pub fn line(&mut self, at: u64, line: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.lines {
             lines.push(format!("{:>6}.{:06} {}", at / 1_000_000, at % 1_000_000, line()));
         }
     }
 
-    /// Hash of all events.
+    /// The hash of all events so far.
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// How many events.
+    /// The number of events so far.
     pub fn events(&self) -> u64 {
         self.events
     }
 
-    /// The lines.
+    /// The text of the log; empty if none was kept.
     pub fn into_lines(self) -> Vec<String> {
         self.lines.unwrap_or_default()
     }

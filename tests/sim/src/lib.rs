@@ -1,9 +1,10 @@
-//! The simulator: whole clusters of the production machines in virtual time, from one seed.
+//! A deterministic simulator that runs entire clusters of the production state machines in virtual time.
 //!
-//! The machines are the very ones that a node hosts; what is simulated is everything around them: time, network, disks,
-//! clocks, processes, clients. A run is a pure function of its seed, profile and options. Deliberately absent: the node, its
-//! host and QUIC, which have tests of their own; anything that reads a real clock but the runner that times itself.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // A surprise in here is a bug, found by panicking.
+//! The machines are those of a real node. Everything around them is simulated: time, network, disks, clocks,
+//! processes and clients. A run is a pure function of its seed, profile and options. Deliberately absent: the
+//! node, its host and QUIC, which have their own tests, and any use of the real clock outside the runner's
+//! timing.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // A panic is how the simulator reports a bug.
 
 pub mod args;
 mod clients;
@@ -54,7 +55,7 @@ pub struct Options {
 }
 
 impl std::fmt::Display for Options {
-    /// As the command line has them, but for the log.
+    /// Formats the options as command-line flags for a replay, omitting `--log`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if let Some(clients) = self.clients {
             write!(f, " --clients {clients}")?;
@@ -76,29 +77,29 @@ impl std::fmt::Display for Options {
     }
 }
 
-/// What came of one run.
+/// The result of one run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// Its seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// Its profile's name.
+    /// The name of the fault profile.
     pub profile: &'static str,
-    /// Hash of everything that happened, in order.
+    /// Hash of all events, in order.
     pub hash: u64,
-    /// How many things happened.
+    /// The number of events.
     pub events: u64,
-    /// Microseconds of virtual time.
+    /// Elapsed virtual time, in microseconds.
     pub virtual_us: u64,
-    /// What was injected, and how often.
+    /// The number of injections of each fault.
     pub faults: Vec<(&'static str, u64)>,
-    /// How often each invariant was evaluated.
+    /// The number of evaluations of each invariant.
     pub checks: Vec<(&'static str, u64)>,
-    /// How often each situation arose.
+    /// The number of occurrences of each coverage situation.
     pub met: Vec<(&'static str, u64)>,
-    /// How many faults occurred (or were left out), for whoever wants to leave some out.
+    /// The number of fault occurrences, including skipped ones. [`Options::skip`] takes numbers below this.
     pub occurred: u64,
-    /// The broken invariant, if one was.
+    /// The first violated invariant, if any.
     pub violation: Option<Violation>,
-    /// The event log, if asked for.
+    /// The event log, if [`Options::log`] is set.
     pub lines: Vec<String>,
 }

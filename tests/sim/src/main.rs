@@ -1,4 +1,4 @@
-//! `cargo sim`: see the crate's README.
+//! The entry point of `cargo sim`. See the crate's README.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
-//! A run: the cluster is founded, suffers faults (safety is judged all along), is healed, and must then agree and answer in
-//! bounded virtual time. At the end the books are checked.
+//! The phases of a run: initialize the cluster, inject faults, heal, require convergence and availability
+//! within bounded virtual time, and check the final state. Safety invariants are checked throughout.
 
 use crate::clients::{Given, What, Wish};
 use crate::coverage::Situation;
@@ -20,36 +20,38 @@ use anser_model::ring::MemberState;
 use anser_model::{Hlc, Level, RingVersion};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// A founding takes no longer.
+/// Time limit for initializing the cluster.
 const FOUNDING_US: u64 = 10 * SECOND;
-/// After the faults are over, the nodes' views agree within this.
+/// Time limit for membership views to agree after the faults end.
 const AGREEMENT_US: u64 = 40 * SECOND;
-/// And every node knows what all speak within this: a disk that was full is asked again after a minute.
+/// Time limit for all nodes to adopt the newest protocol version. A save to a full disk is retried after a
+/// minute.
 const UPGRADE_US: u64 = 70 * SECOND;
-/// And all copies are refilled within this: two of a partition's that are lost leave each other out after 90 s only.
+/// Time limit for rebuilds. Two lost replicas of one partition stop waiting for each other only after 90 s.
 const REBUILD_US: u64 = 130 * SECOND;
-/// And all copies are where they shall be within this: one whose giver is silent for long is had from others then.
+/// Time limit for rebalancing. It allows for a transfer that gives up on a silent source and uses other
+/// replicas.
 const MOVES_US: u64 = 130 * SECOND;
-/// Between two looks of the operator at what nobody can make good.
+/// Interval at which the operator checks for unrecoverable losses.
 const ACCEPTANCE_US: u64 = 2 * SECOND;
-/// A clock that is off is corrected within this, by as many members at least.
+/// Time limit for correcting a skewed clock, and the number of members that this requires.
 const CLOCKS_US: u64 = 10 * SECOND;
 const CLOCKS_MIN: usize = 3;
 const HOUR_MS: i64 = 3_600_000;
-/// What was held for others is handed over within this after the last write.
+/// Time limit for hinted handoff after the last write.
 const HANDED_OVER_US: u64 = 30 * SECOND;
-/// Copies are equal within this after the last write: what they lack is noticed within a round, and once more.
+/// Time limit for replicas to converge after the last write: two anti-entropy rounds.
 const EQUAL_US: u64 = 60 * SECOND;
-/// The same over a slow link.
+/// The same limit over a slow link.
 const EQUAL_SLOWLY_US: u64 = 180 * SECOND;
-/// And then deletes are forgotten within this.
+/// Time limit for tombstone GC after convergence.
 const FORGOTTEN_US: u64 = 60 * SECOND;
-/// A question of one node to another is answered or forgotten within this.
+/// Time limit for a request between nodes to be answered or to expire.
 const REST_US: u64 = 12 * SECOND;
-/// An operation on a healed cluster takes no longer.
+/// Timeout of an operation on a healed cluster.
 const HEALED_TIMEOUT_US: u64 = 4 * SECOND;
 
-/// Runs one seed.
+/// Runs one seed to its end, or to the first violation.
 pub fn run(seed: u64, profile: &Profile, options: &Options) -> Report {
     let mut world = World::new(seed, profile.with(options), options.clone());
     let ran = catch_unwind(AssertUnwindSafe(|| world.run()));
@@ -75,7 +77,7 @@ impl World {
         }
     }
 
-    /// Starts all processes, and founds the cluster at each.
+    /// Starts all processes, and initializes the cluster on each.
     pub(crate) fn found_cluster(&mut self) {
         for n in 0..self.nodes.len() {
             self.start_after(n, 1 + n as u64 * MS);
@@ -105,7 +107,7 @@ impl World {
         let at = self.now();
         self.journal.line(at, || "the faults are over".to_owned());
         self.heal();
-        // What has stopped by then is an operator's to start again, or to set aside.
+        // As an operator would, restart stopped nodes, and replace the disks of those that stop again.
         self.run_until(self.now() + 3 * SECOND);
         for n in 0..self.nodes.len() {
             self.restart_if_stopped(n);
@@ -179,11 +181,11 @@ impl World {
         (0..self.truth.slots.len()).try_for_each(|slot| replicas_agree::check(&self.truth, slot))
     }
 
-    /// A node's clock is an hour off from now on, and nobody is to notice.
+    /// Skews one node's clock by an hour, and checks that the node corrects it.
     fn put_a_clock_wrong(&mut self) {
         let members = self.members();
         let n = Dice::new(self.seed, "clock").index(members.len());
-        // Of two, each goes by its own.
+        // Two members have no majority, so each keeps its own time.
         let leaving = self.truth.rows.roster.iter().filter(|entry| entry.state == MemberState::Leaving);
         if members.len() >= CLOCKS_MIN + leaving.count() {
             self.nodes[members[n]].wall_offset_ms =
@@ -198,7 +200,7 @@ impl World {
         let put_back = |world: &World| -> Vec<usize> {
             world.members().into_iter().filter(|n| world.nodes[*n].put_back).collect()
         };
-        // In time or not: what is left is judged.
+        // A timeout needs no handling: the check below names the remaining nodes.
         let _late = self.wait_for(AGREEMENT_US, |world| put_back(world).is_empty());
         let result = old_directories_are_known::check_end(&put_back(self));
         self.judge(Invariant::OldDirectoriesAreKnown, result);
@@ -229,7 +231,7 @@ impl World {
         self.judge(Invariant::MovesEnd, moved);
     }
 
-    /// Damage to what has no other replica keeps a shard from starting: the operator replaces the disk.
+    /// Replaces the disk of each node on which corruption of a sole replica keeps a shard from starting.
     fn replace_stopped(&mut self) {
         self.settle_directories();
         for n in self.members() {
@@ -240,7 +242,7 @@ impl World {
         }
     }
 
-    /// Damage that nobody has met yet: the operator replaces the disk, and the node is refilled.
+    /// Replaces each disk with undetected corruption, and waits for the rebuild.
     fn replace_damaged(&mut self) {
         self.settle_directories();
         for n in 0..self.nodes.len() {
@@ -258,8 +260,8 @@ impl World {
         self.run_until(self.now() + SECOND);
     }
 
-    /// Every key is read from all replicas, which repairs them: they must agree. Then it is written, as if the
-    /// first answer were lost, and read again.
+    /// Reads every key at level all, which repairs its replicas, and checks that they agree. Then writes
+    /// every key, retrying as if the first reply were lost, and reads it again.
     fn answer_all(&mut self) {
         let slots = 0..self.truth.slots.len();
         let gets: Vec<Wish> = slots.map(|slot| self.get_of_all(slot)).collect();
@@ -282,7 +284,7 @@ impl World {
         }
     }
 
-    /// A client does all of this, in bounded time; then the last repairs arrive.
+    /// Runs operations on client 0 within a time limit, then waits for the last read repairs.
     fn do_all(&mut self, wishes: Vec<Wish>) {
         let bound = 2 * HEALED_TIMEOUT_US * (wishes.len() as u64 + 1);
         self.clients[0].script.extend(wishes);
@@ -294,7 +296,7 @@ impl World {
 
     fn check_replicas(&mut self) {
         if self.profile.forgets {
-            // One copy forgets before the other.
+            // Replicas collect a tombstone at different times.
             let _late = self.wait_for(EQUAL_US, |world| world.replicas_agree().is_ok());
         }
         for slot in 0..self.truth.slots.len() {
@@ -311,7 +313,7 @@ impl World {
             self.judge(Invariant::AckedWriteSurvives, result);
         }
         self.check_replicas();
-        // Copies go on being compared. What is left over is so for longer.
+        // Anti-entropy keeps sending requests. Only a leaked one outlasts this wait.
         let at_rest =
             |world: &World| world.nodes.iter().flat_map(|node| &node.cells).all(|cell| cell.requests() == 0);
         let _late = self.wait_for(REST_US, at_rest);
@@ -341,7 +343,7 @@ impl World {
         }
     }
 
-    /// Those that were removed, know the ring, and serve.
+    /// The removed nodes that have a ring record and still serve.
     fn removed_that_serve(&self) -> Vec<usize> {
         let serves = |n: &usize| {
             self.nodes[*n].step > RingVersion(0) && self.nodes[*n].serving.values().any(|serving| *serving)
@@ -369,14 +371,14 @@ impl World {
         self.nodes[n].up && self.nodes[n].serving.values().all(|serving| *serving)
     }
 
-    /// Who keeps the cluster from being as it should, for people.
+    /// Describes the nodes that have not recovered.
     fn not_agreed(&self) -> String {
         let steps: Vec<_> = self.members().into_iter().map(|n| (n, self.nodes[n].step.0)).collect();
         let silent: Vec<usize> = self.members().into_iter().filter(|n| !self.serves(*n)).collect();
-        format!("nodes {silent:?} don't serve; steps {steps:?}; {:?}", self.views().err())
+        format!("nodes {silent:?} are not serving; ring versions {steps:?}; {:?}", self.views().err())
     }
 
-    /// Lets time pass until something is so. `Err` if it is not within the bound.
+    /// Advances time until a condition holds. Fails after `within` microseconds, or on a violation.
     fn wait_for(&mut self, within: u64, is_so: impl Fn(&World) -> bool) -> Result<(), String> {
         let end = self.now() + within;
         while !is_so(self) {
@@ -406,7 +408,7 @@ impl World {
     }
 }
 
-/// Every situation that a run may meet, by name.
+/// The names of all coverage situations.
 pub fn situations() -> impl Iterator<Item = &'static str> {
     Situation::ALL.iter().map(|situation| situation.name())
 }

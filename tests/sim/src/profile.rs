@@ -1,36 +1,36 @@
-//! Profiles: what kind of world a seed is run in.
+//! Fault profiles: the cluster size, workload and faults with which a seed runs.
 
 use crate::Options;
 use crate::faults::Kind;
 
-/// A world's size, load and weather.
+/// A cluster size, a workload and a mix of faults.
 #[derive(Clone, Debug)]
 pub struct Profile {
-    /// Its name.
+    /// The name that `--profile` accepts.
     pub name: &'static str,
-    /// Data centres, of so many nodes each.
+    /// The number of data centres, and the inclusive range of nodes in each.
     pub(crate) dcs: usize,
     pub(crate) nodes_per_dc: (u64, u64),
-    /// At most so many nodes that may join.
+    /// Maximum number of spare nodes that may join.
     pub(crate) spares: u64,
-    /// Partitions of the ring: few, so that keys share them, but of two groups of a store.
+    /// The number of partitions: few, so that keys share them, but enough for two partition groups.
     pub(crate) partitions: u16,
-    /// Clients in all.
+    /// Total number of clients.
     pub(crate) clients: usize,
-    /// Keys in each keyspace.
+    /// Keys per keyspace.
     pub(crate) keys: usize,
-    /// Milliseconds that a client waits between two operations, on average.
+    /// Mean think time between a client's operations.
     pub(crate) think_ms: u64,
-    /// Milliseconds after which all clients turn to another key; 0 if each goes its own way.
+    /// Interval at which all clients switch to the next hot key; 0 disables this.
     pub(crate) turn_ms: u64,
-    /// Milliseconds of faults.
+    /// Duration of the fault phase.
     pub(crate) faults_ms: u64,
-    /// In a million: datagrams lost, messages late.
+    /// Probabilities, per million, of losing a datagram and of delaying a message.
     pub(crate) loss: u64,
     pub(crate) late: u64,
-    /// Whether deletes are forgotten: soon, since clients don't try anything for long.
+    /// Whether tombstone GC runs. A short retry window lets it run early.
     pub(crate) forgets: bool,
-    /// Each fault, and milliseconds between two of them on average.
+    /// Each kind of fault, with its mean interval in milliseconds.
     pub(crate) faults: &'static [(Kind, u64)],
 }
 
@@ -117,7 +117,7 @@ const LONG: &[(Kind, u64)] = &[
     (Kind::Swizzle, 20_000),
     (Kind::ShortDisk, 15_000),
 ];
-/// One key of each keyspace, written faster than settled request ids are remembered, with answers that get lost.
+/// One key per keyspace, written fast enough to overflow its request ID history, with lost replies.
 const HOT: &[(Kind, u64)] = &[
     (Kind::ClientCut, 300),
     (Kind::Crash, 3_000),
@@ -126,7 +126,7 @@ const HOT: &[(Kind, u64)] = &[
     (Kind::OneWay, 2_000),
     (Kind::ClockJump, 3_000),
 ];
-/// The same where one key after the other is hot, and copies are lost while they are written.
+/// One hot key after another, with replicas lost during the writes.
 const TURNS: &[(Kind, u64)] = &[
     (Kind::ClientCut, 300),
     (Kind::Crash, 3_000),
@@ -139,9 +139,9 @@ const TURNS: &[(Kind, u64)] = &[
     (Kind::BadBlocks, 400),
     (Kind::BadTable, 200),
 ];
-/// Copies are lost at writes that count on them.
+/// Replicas lost during writes that count on them.
 const LOSSES: &[(Kind, u64)] = &[(Kind::LossAtWrite, 150), (Kind::Storm, 4_000), (Kind::Panic, 4_000)];
-/// A cluster of one: nobody has another copy of anything.
+/// A single node, so no data has a second replica.
 const ALONE: &[(Kind, u64)] = &[
     (Kind::Crash, 1_500),
     (Kind::Panic, 2_000),
@@ -153,7 +153,7 @@ const ALONE: &[(Kind, u64)] = &[
     (Kind::ClientCut, 2_000),
     (Kind::ShortDisk, 3_000),
 ];
-/// Deletes are forgotten amid these.
+/// Faults during tombstone GC.
 const DELETES: &[(Kind, u64)] = &[
     (Kind::Crash, 3_000),
     (Kind::PowerLoss, 12_000),
@@ -168,7 +168,7 @@ const DELETES: &[(Kind, u64)] = &[
     (Kind::BadTable, 5_000),
     (Kind::LostDirectory, 12_000),
 ];
-/// Others stand in for most of a key's replicas, or all.
+/// Fallback nodes substitute for most or all replicas of a key.
 const FALLBACKS: &[(Kind, u64)] = &[
     (Kind::ReplicasAway, 4_000),
     (Kind::Crash, 5_000),
@@ -183,7 +183,7 @@ const FALLBACKS: &[(Kind, u64)] = &[
     (Kind::BadTable, 8_000),
     (Kind::LostDirectory, 20_000),
 ];
-/// Operators change the ring all the time.
+/// Continuous keyspace and access changes.
 const STEPS: &[(Kind, u64)] = &[
     (Kind::ChangeRing, 400),
     (Kind::Crash, 2_000),
@@ -200,7 +200,7 @@ const STEPS: &[(Kind, u64)] = &[
     (Kind::Upgrade, 2_000),
     (Kind::ChangeAccess, 600),
 ];
-/// Copies move all the time.
+/// Continuous membership changes and rebalancing.
 const RING: &[(Kind, u64)] = &[
     (Kind::ChangeMembers, 1_500),
     (Kind::ChangeRing, 3_000),
@@ -253,13 +253,13 @@ const FAULTS: Profile = Profile {
 };
 
 impl Profile {
-    /// The same with so many milliseconds of faults.
+    /// Sets the duration of the fault phase.
     #[must_use]
     pub fn lasting_ms(self, faults_ms: u64) -> Profile {
         Profile { faults_ms, ..self }
     }
 
-    /// The same as the options want it.
+    /// Applies the overrides in `options`.
     pub(crate) fn with(&self, options: &Options) -> Profile {
         Profile {
             clients: options.clients.unwrap_or(self.clients).max(1),
@@ -270,7 +270,7 @@ impl Profile {
     }
 }
 
-/// Every profile.
+/// All fault profiles.
 pub const PROFILES: [Profile; 18] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
@@ -288,7 +288,7 @@ pub const PROFILES: [Profile; 18] = [
         faults: HOT,
         ..FAULTS
     },
-    // Many keys, each with few writes, and many at once: nothing may be forgotten yet.
+    // Many concurrent writes, but few per key, so that no request ID history overflows.
     Profile {
         name: "turns",
         dcs: 2,
@@ -339,7 +339,7 @@ pub const PROFILES: [Profile; 18] = [
     Profile { name: "long", nodes_per_dc: (3, 7), faults_ms: 180_000, keys: 8, faults: LONG, ..FAULTS },
 ];
 
-/// A profile by its name.
+/// Looks up a profile by name.
 pub fn profile(name: &str) -> Option<Profile> {
     PROFILES.into_iter().find(|profile| profile.name == name)
 }

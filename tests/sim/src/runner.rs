@@ -1,4 +1,4 @@
-//! Runs many seeds, several at a time, and tells what came of them.
+//! Runs seeds in parallel, and reports the results.
 
 use crate::args::Command;
 use crate::profile::Profile;
@@ -12,10 +12,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Most failing seeds after which no further one is begun.
+/// No further seed starts after this many failures.
 const FAILURES_MAX: usize = 20;
 
-/// What came of all runs.
+/// The aggregated results of all runs.
 #[derive(Debug, Default)]
 struct Total {
     runs: u64,
@@ -45,9 +45,9 @@ impl Total {
     }
 }
 
-/// Runs what was asked for.
+/// Runs the requested seeds, prints the results, and returns the exit status.
 pub fn run(command: &Command) -> ExitCode {
-    // A machine's panic is a finding of its run, told with its seed.
+    // A machine's panic is reported as a violation, with its seed.
     std::panic::set_hook(Box::new(|_| {}));
     let begun = Instant::now();
     let until = command.minutes.map(|minutes| begun + Duration::from_secs_f64(minutes * 60.0));
@@ -81,7 +81,7 @@ fn run_seed(command: &Command, seed: u64, profile: &Profile, total: &Mutex<Total
         if (again.hash, again.events) != (report.hash, report.events) {
             let what = format!("hash {:016x} and then {:016x}", report.hash, again.hash);
             let at_us = report.virtual_us;
-            report.violation.get_or_insert(Violation { invariant: "one_seed_one_run", at_us, what });
+            report.violation.get_or_insert(Violation { invariant: "runs_are_deterministic", at_us, what });
         }
     }
     let failure = report.violation.as_ref().map(|violation| {
@@ -89,7 +89,7 @@ fn run_seed(command: &Command, seed: u64, profile: &Profile, total: &Mutex<Total
         let log = write_log(&command.logs, seed, profile, &small);
         let log = log.map_or_else(|error| format!("not written, {error}"), |path| path.display().to_string());
         format!(
-            "seed {seed} profile {}: {} broken at {:.6} s: {}; replay: cargo sim {seed} --profile {}{small}; log: {log}",
+            "seed {seed} profile {}: {} violated at {:.6} s: {}; replay: cargo sim {seed} --profile {}{small}; log: {log}",
             profile.name,
             violation.invariant,
             violation.at_us as f64 / 1e6,
@@ -115,7 +115,7 @@ fn run_seed(command: &Command, seed: u64, profile: &Profile, total: &Mutex<Total
     }
 }
 
-/// Runs a failing seed once more, and writes its event log.
+/// Repeats a failing run, and writes its event log.
 fn write_log(dir: &Path, seed: u64, profile: &Profile, options: &Options) -> std::io::Result<PathBuf> {
     let report = crate::run(seed, profile, &Options { log: true, ..options.clone() });
     std::fs::create_dir_all(dir)?;
@@ -142,7 +142,7 @@ fn conclude(command: &Command, total: &Total, seconds: f64) -> ExitCode {
         println!("{document}");
     } else {
         println!(
-            "{} runs, {} failed; {virtual_seconds:.0} virtual seconds in {seconds:.1} s ({:.0} times real time), {} events ({:.0} a second)",
+            "{} runs, {} failed; {virtual_seconds:.0} virtual seconds in {seconds:.1} s ({:.0} times real time), {} events ({:.0} per second)",
             total.runs,
             total.failed.len(),
             virtual_seconds / seconds,
@@ -150,7 +150,7 @@ fn conclude(command: &Command, total: &Total, seconds: f64) -> ExitCode {
             total.events as f64 / seconds
         );
         if !never.is_empty() {
-            println!("never arose: {}", never.join("; "));
+            println!("never occurred: {}", never.join("; "));
         }
     }
     let fine = total.failed.is_empty() && (never.is_empty() || !command.require_coverage);

@@ -1,7 +1,7 @@
-//! Virtual time: what happens next is what is due first, and of two at once the one that was planned first.
+//! The event queue, in virtual time. Jobs run in order of due time, and ties in order of scheduling.
 //!
-//! Half of all is planned for the next microsecond (mailboxes), and so in its order already: it waits in a queue beside the
-//! heap.
+//! Half of all jobs are mailbox deliveries due in the next microsecond. They are scheduled in order, so they
+//! bypass the heap through a FIFO queue.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -11,16 +11,15 @@ pub(crate) const MS: u64 = 1000;
 /// Microseconds of virtual time in a second.
 pub(crate) const SECOND: u64 = 1_000_000;
 
-/// What is planned for no later than so many microseconds from now may join the queue: what comes late would keep all
-/// after it out.
+/// Only jobs due within this time may join the FIFO queue. A later one would keep all subsequent jobs out.
 const SOON_US: u64 = 1;
 
-/// All that is planned.
+/// The scheduled jobs, and the virtual clock.
 #[derive(Debug)]
 pub(crate) struct Schedule<J> {
-    /// When, in which order, and where its job lies.
+    /// Due time, sequence number, and index into `jobs`.
     heap: BinaryHeap<Reverse<(u64, u64, u32)>>,
-    /// What was planned in the order in which it comes: when, and in which order of all.
+    /// Jobs that were scheduled in order, with their due times and sequence numbers.
     queue: VecDeque<(u64, u64, J)>,
     jobs: Vec<Option<J>>,
     free: Vec<u32>,
@@ -29,7 +28,7 @@ pub(crate) struct Schedule<J> {
 }
 
 impl<J> Schedule<J> {
-    /// Nothing yet, at time 1: 0 is before everything.
+    /// An empty schedule at time 1, so that time 0 precedes every event.
     pub fn new() -> Schedule<J> {
         Schedule {
             heap: BinaryHeap::new(),
@@ -41,17 +40,17 @@ impl<J> Schedule<J> {
         }
     }
 
-    /// Microseconds since the beginning.
+    /// The virtual time, in microseconds.
     pub fn now(&self) -> u64 {
         self.now
     }
 
-    /// Plans a job so many microseconds from now.
+    /// Schedules a job `us` microseconds from now.
     pub fn after(&mut self, us: u64, job: J) {
         self.at(self.now.saturating_add(us), job);
     }
 
-    /// Plans a job; one for the past happens now.
+    /// Schedules a job at a time, or now if that time has passed.
     pub fn at(&mut self, at: u64, job: J) {
         let at = at.max(self.now);
         self.planned += 1;
@@ -66,13 +65,14 @@ impl<J> Schedule<J> {
             }
             None => {
                 self.jobs.push(Some(job));
-                u32::try_from(self.jobs.len() - 1).expect("that many jobs at once are a leak")
+                u32::try_from(self.jobs.len() - 1).expect("this many pending jobs indicate a leak")
             }
         };
         self.heap.push(Reverse((at, self.planned, place)));
     }
 
-    /// The next job that is due by `until`; the time moves on to it, or to `until` if there is none.
+    /// Removes the next job due by `until`, and advances the clock to its due time, or to `until` if there is
+    /// none.
     pub fn next(&mut self, until: u64) -> Option<J> {
         let queued = self.queue.front().map(|(at, order, _)| (*at, *order));
         let heaped = self.heap.peek().map(|Reverse((at, order, _))| (*at, *order));
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_come_by_time_and_then_in_the_order_of_planning() {
+    fn jobs_run_by_due_time_then_scheduling_order() {
         let mut schedule = Schedule::new();
         for (us, job) in [(5, 'a'), (3, 'b'), (5, 'c'), (0, 'd'), (9, 'e')] {
             schedule.after(us, job);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_soon_takes_its_turn_with_the_rest() {
+    fn fifo_queue_and_heap_keep_one_order() {
         let mut schedule = Schedule::new();
         for (us, job) in [(2, 'c'), (1, 'a'), (1, 'b'), (0, '0'), (9, 'z')] {
             schedule.after(us, job);
@@ -119,7 +119,7 @@ mod tests {
         let mut seen = Vec::new();
         while let Some(job) = schedule.next(20) {
             if job == 'b' {
-                // Due with `c`, which was planned before them.
+                // Due at the same time as `c`, which was scheduled earlier.
                 schedule.after(1, 'd');
                 schedule.after(1, 'e');
             }

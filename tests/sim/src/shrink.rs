@@ -1,10 +1,10 @@
-//! Makes a failing run small: shorter, fewer clients and keys, and without the faults that it does not need, as long as the same
-//! invariant breaks.
+//! Minimizes a failing run: reduces its duration, clients, keys and faults while the same invariant still
+//! fails.
 
 use crate::profile::Profile;
 use crate::{Options, Report};
 
-/// Most runs that are tried.
+/// Maximum number of runs to try.
 const RUNS_MAX: usize = 500;
 
 struct Shrinking<'a> {
@@ -15,7 +15,7 @@ struct Shrinking<'a> {
     runs: usize,
 }
 
-/// The options of a smaller run that breaks the same invariant.
+/// Returns the options of a smaller run that violates the same invariant.
 pub(crate) fn shrink(report: &Report, profile: &Profile, options: &Options) -> Options {
     let Some(violation) = &report.violation else { return options.clone() };
     let best = Options { log: false, ..options.clone() };
@@ -28,7 +28,7 @@ pub(crate) fn shrink(report: &Report, profile: &Profile, options: &Options) -> O
 }
 
 impl Shrinking<'_> {
-    /// Takes a change if the run still fails as it did.
+    /// Keeps a change if the run still violates the same invariant.
     fn attempt(&mut self, change: impl FnOnce(&mut Options)) -> bool {
         let mut changed = self.best.clone();
         change(&mut changed);
@@ -44,7 +44,7 @@ impl Shrinking<'_> {
         same
     }
 
-    /// Ends the faults earlier, by halves; what broke at a time needs nothing after it.
+    /// Halves the fault phase repeatedly, starting from the time of the violation.
     fn shorten(&mut self, broken_ms: u64) {
         let mut faults_ms = self.profile.with(&self.best).faults_ms.min(broken_ms);
         while faults_ms > 100 && self.attempt(|options| options.faults_ms = Some(faults_ms)) {
@@ -67,7 +67,7 @@ impl Shrinking<'_> {
         }
     }
 
-    /// Leaves out halves of the faults, then quarters, and so on down to each alone.
+    /// Tries to skip each half of the faults, then each quarter, down to single faults.
     fn leave_faults_out(&mut self, occurred: u64) {
         let mut span = occurred;
         while span > 0 {

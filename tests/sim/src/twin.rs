@@ -1,32 +1,34 @@
-//! A twin: a second machine, made as the first one was and given the same events, whose timeouts are called early and twice
-//! besides.
+//! Checks that spurious timeout calls are harmless. A twin is an identical second machine that receives the
+//! same events, plus early and repeated calls of its timeout handler.
 //!
-//! Keeps, exactly: a call before a timeout is due has no effect, and moves no timeout. A call when it is due moves the next
-//! one past that moment, or there is none any more, so that no host can spin. A second call at once is as an early one. So
-//! whatever else happens, both machines do the same, and want to be woken at the same times.
+//! Invariant: a call before the deadline has no effect and moves no deadline. A call at the deadline moves
+//! the next one into the future or clears it, so a host cannot spin. An immediate second call behaves like an
+//! early one. Both machines therefore produce the same effects and deadlines.
 //!
-//! Calls in vain are given the wall clock as the sibling knew it last. A machine that stamps what it says follows the wall
-//! clock whenever it is called, in vain or not; if that clock goes back later, the stamps tell, and may.
+//! Spurious calls receive the wall clock of the last real step. A machine that timestamps its messages
+//! advances its clock on every call, so a later backward jump of the wall clock would legitimately make the
+//! two differ.
 
 use anser_machine::{Event, Machine, Now, Outbox};
 use anser_proto::Tick;
 
-/// See the module.
+/// The second instance of a machine under test.
 pub struct Twin {
     machine: Box<dyn Machine>,
-    /// When it was stepped last.
+    /// The time of the last real step.
     last: Now,
 }
 
 impl Twin {
-    /// The twin of a machine that has not been stepped yet.
+    /// Wraps a new machine, built identically to the original.
     pub fn new(machine: Box<dyn Machine>) -> Twin {
         Twin { machine, last: Now::default() }
     }
 
-    /// Follows its sibling through one step: an event, if there is one, then a timeout, if one is due. `early` are moments;
-    /// those between its last step and this one, at which nothing is due, are tried. `said` is what the sibling did, `next`
-    /// when it wants to be woken. `Err` says in what they differ.
+    /// Repeats one step of the original: the event, if any, then a due timeout. Before that, makes spurious
+    /// calls at those ticks of `early` that lie between the last step and this one.
+    ///
+    /// `said` and `next` are the original's effects and next deadline. An `Err` describes the difference.
     pub fn follow(
         &mut self,
         now: Now,
@@ -40,7 +42,7 @@ impl Twin {
             self.call_in_vain(Now { tick: *tick, ..last }, "early")?;
         }
         if event.is_none() && self.due(now).is_none() {
-            // Its host was woken too early, and left the sibling alone.
+            // The host woke early, and did not call the original.
             return self.call_in_vain(Now { tick: now.tick, ..last }, "early");
         }
         self.last = now;
@@ -57,22 +59,22 @@ impl Twin {
         self.call_in_vain(now, "a second time")?;
         let (its, own) = (format!("{:?}", said), format!("{out:?}"));
         if its != own {
-            return Err(format!("its twin, called early and twice, did {own} instead of {its}"));
+            return Err(format!("after spurious timeouts, the twin produced {own} instead of {its}"));
         }
         let own = self.machine.next_timeout();
         if own == next {
             Ok(())
         } else {
-            Err(format!("its twin wants to be woken at {own:?} instead of {next:?}"))
+            Err(format!("the twin's next timeout is {own:?} instead of {next:?}"))
         }
     }
 
-    /// The timeout that is due.
+    /// The timeout that is due, if any.
     fn due(&self, now: Now) -> Option<(Tick, &'static str)> {
         self.machine.next_timeout().filter(|(at, _)| *at <= now.tick)
     }
 
-    /// Calls a timeout that is not due: nothing may come of it.
+    /// Calls the timeout handler if nothing is due, and checks that the call has no effect.
     fn call_in_vain(&mut self, now: Now, how: &str) -> Result<(), String> {
         if self.due(now).is_some() {
             return Ok(());
@@ -81,7 +83,7 @@ impl Twin {
         self.machine.handle_timeout(now, &mut out);
         let after = self.machine.next_timeout();
         if !out.is_empty() {
-            return Err(format!("a timeout called {how} at {:?}, due at {before:?}, did {out:?}", now.tick));
+            return Err(format!("a timeout called {how} at {:?}, due at {before:?}, produced {out:?}", now.tick));
         }
         if before != after {
             return Err(format!(
@@ -99,7 +101,7 @@ mod tests {
     use anser_machine::Fact;
     use anser_model::NodeId;
 
-    /// Wakes every ten ticks, and has a fault.
+    /// A timer that fires every ten ticks. It is buggy if it ignores its deadline or does not advance it.
     struct Clock {
         next: u64,
         looks: bool,
@@ -125,7 +127,7 @@ mod tests {
         }
     }
 
-    /// What a twin says of 20 ticks of a clock.
+    /// The twin's complaint, if any, about 20 ticks of a clock.
     fn faults(looks: bool, moves: u64) -> Option<String> {
         let clock = || Clock { next: 10, looks, moves };
         let (mut plain, mut twin) = (clock(), Twin::new(Box::new(clock())));
@@ -141,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_noticed() {
+    fn twin_detects_early_and_stuck_timeouts() {
         assert_eq!(faults(true, 10), None);
         assert!(faults(false, 10).is_some_and(|fault| fault.contains("called early")));
         assert!(faults(true, 0).is_some_and(|fault| fault.contains("stuck")));

@@ -1,4 +1,4 @@
-//! How often each invariant was evaluated, and the first that was broken: a run ends there.
+//! Counts the evaluations of each invariant, and records the first violation, which ends the run.
 
 /// Declares the invariants, each with the name it is reported by.
 macro_rules! invariants {
@@ -79,18 +79,18 @@ invariants! {
     TimeoutsAreHarmless = "timeouts_are_harmless",
 }
 
-/// A broken invariant.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which invariant.
+    /// The name of the invariant.
     pub invariant: &'static str,
-    /// Microseconds of virtual time.
+    /// The virtual time of the violation, in microseconds.
     pub at_us: u64,
-    /// What was seen.
+    /// A description of the observation that violated it.
     pub what: String,
 }
 
-/// See the module.
+/// The evaluation counts and first violation of one run.
 #[derive(Debug)]
 pub(crate) struct Verdicts {
     evaluated: [u64; Invariant::ALL.len()],
@@ -104,7 +104,7 @@ impl Default for Verdicts {
 }
 
 impl Verdicts {
-    /// Takes in what an evaluation came to.
+    /// Records the result of one evaluation.
     pub fn judge(&mut self, invariant: Invariant, at_us: u64, result: Result<(), String>) {
         self.evaluated[invariant as usize] += 1;
         if let (Err(what), None) = (result, &self.broken) {
@@ -112,12 +112,12 @@ impl Verdicts {
         }
     }
 
-    /// The first that was broken.
+    /// The first violation, if any.
     pub fn broken(&self) -> Option<&Violation> {
         self.broken.as_ref()
     }
 
-    /// How often each was evaluated.
+    /// The number of evaluations of each invariant.
     pub fn evaluated(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         Invariant::ALL.iter().map(|invariant| (invariant.name(), self.evaluated[*invariant as usize]))
     }

@@ -1,11 +1,11 @@
-//! The runner as people and scripts meet it: arguments, exit codes, one line for each failing seed, one JSON document, and one
-//! hash for one seed in every process.
-#![allow(clippy::expect_used)] // Not all of it is within a test's own function.
+//! Tests the simulator's command line: arguments, exit statuses, failure lines, JSON output, and determinism
+//! across processes.
+#![allow(clippy::expect_used)] // Clippy allows it only inside test functions.
 
 use serde_json::Value;
 use std::process::{Command, Output};
 
-/// A folder for the logs of failing seeds.
+/// The directory for the logs of failing seeds.
 const LOGS: &str = env!("CARGO_TARGET_TMPDIR");
 
 fn sim(line: &str) -> Output {
@@ -18,7 +18,7 @@ fn stdout(output: &Output) -> String {
 }
 
 #[test]
-fn wrong_arguments_are_told_and_end_with_2() {
+fn invalid_arguments_exit_with_2() {
     for line in ["", "--seeds 4..4", "1 --profile none", "1 --none"] {
         let output = sim(line);
         assert_eq!(output.status.code(), Some(2), "{line:?}");
@@ -27,7 +27,7 @@ fn wrong_arguments_are_told_and_end_with_2() {
 }
 
 #[test]
-fn seeds_that_pass_end_with_0_and_the_document_counts_them() {
+fn passing_seeds_exit_with_0_and_are_counted_in_json() {
     let output = sim("--seeds 3..5 --faults-ms 300 --profile faults --json");
     assert_eq!(output.status.code(), Some(0));
     let document: Value = serde_json::from_slice(&output.stdout).expect("one document");
@@ -40,32 +40,32 @@ fn seeds_that_pass_end_with_0_and_the_document_counts_them() {
 }
 
 #[test]
-fn what_never_arose_fails_a_run_that_must_cover_it() {
+fn missing_situation_fails_require_coverage() {
     let output = sim("3 --faults-ms 100 --profile calm --require-coverage");
     assert_eq!(output.status.code(), Some(1));
-    assert!(stdout(&output).contains("never arose: "));
+    assert!(stdout(&output).contains("never occurred: "));
 }
 
 #[test]
-fn a_failing_seed_is_one_line_whose_command_fails_the_same_way() {
+fn failing_seed_prints_a_replay_command_that_fails_identically() {
     let output = sim("0 --profile disks --lying-disks --shrink");
     assert_eq!(output.status.code(), Some(1));
     let told = stdout(&output);
     let lines: Vec<&str> = told.lines().filter(|line| line.starts_with("seed 0 profile disks: ")).collect();
     let [line] = lines.as_slice() else { panic!("one line: {told}") };
     let invariant = line.split_whitespace().nth(4).expect("an invariant");
-    assert!(line.contains(" broken at ") && line.contains("--lying-disks"), "{line}");
+    assert!(line.contains(" violated at ") && line.contains("--lying-disks"), "{line}");
     let (_, log) = line.rsplit_once("; log: ").expect("a log");
-    assert!(std::fs::read_to_string(log).expect("its log").contains("BROKEN"), "{log}");
+    assert!(std::fs::read_to_string(log).expect("its log").contains("VIOLATION"), "{log}");
     let (_, replay) = line.split_once("replay: cargo sim ").expect("a command");
     let (replay, _) = replay.split_once(';').expect("its end");
     let again = sim(replay);
     assert_eq!(again.status.code(), Some(1), "{replay}");
-    assert!(stdout(&again).contains(&format!("seed 0 profile disks: {invariant} broken at ")), "{replay}");
+    assert!(stdout(&again).contains(&format!("seed 0 profile disks: {invariant} violated at ")), "{replay}");
 }
 
 #[test]
-fn one_seed_is_one_run_in_every_process_and_ten_times_in_one() {
+fn hash_is_equal_across_processes_and_repeats() {
     let hash = |line: &str| stdout(&sim(line)).lines().next().map(str::to_owned).expect("a hash");
     let first = hash("7 --hash --faults-ms 300");
     assert!(first.starts_with("seed 7 profile faults hash "), "{first}");
@@ -76,7 +76,7 @@ fn one_seed_is_one_run_in_every_process_and_ten_times_in_one() {
 }
 
 #[test]
-fn a_log_is_printed_and_a_skipped_fault_is_not_in_it() {
+fn log_omits_a_skipped_fault() {
     let log = stdout(&sim("7 --faults-ms 2000 --log"));
     assert!(log.contains(" fault 0: ") && log.contains(" -> node "));
     let without = stdout(&sim("7 --faults-ms 2000 --log --skip 0"));

@@ -1,25 +1,24 @@
-//! What an attempt's answer means to a client. Keeps I-7 on the client's side: what is not known to have left nothing
-//! behind may have happened.
+//! Classifies the reply to one attempt. Invariant: I-7 on the client side; an attempt counts as possibly
+//! applied unless the reply rules that out.
 
 use anser_proto::client::{ClientReply, Failure, GetReply, Outcome, PutReply};
 use anser_proto::{Body, Refusal};
 
-/// See the module.
+/// The meaning of a reply for the client's retry loop.
 #[derive(Debug)]
 pub(crate) enum Answer {
-    /// The put met its level.
+    /// The put met its consistency level.
     Put(PutReply),
-    /// The get met its level.
+    /// The get met its consistency level.
     Got(GetReply),
-    /// Nothing happened; another node, or the same later, may do it.
+    /// Not applied. A retry, later or at another node, may succeed.
     Nothing(Failure),
-    /// It may have happened.
+    /// Possibly applied.
     Unsure,
-    /// Nothing happened, and every node would refuse it.
+    /// Not applied, and every node would refuse it.
     Denied(Failure),
 }
 
-/// Reads an answer.
 pub(crate) fn answer(body: Body) -> Answer {
     match body {
         Body::ClientReply(ClientReply { outcome, .. }) => match outcome {

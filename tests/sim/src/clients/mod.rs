@@ -1,5 +1,5 @@
-//! Clients: each runs one operation after the other, retries it with the same request id until its time is up, and carries
-//! contexts from what it was shown into what it writes, as the client library does.
+//! Simulated clients. Like the SDK, each runs one operation at a time, retries it with the same request ID
+//! until its deadline, and passes the contexts that it receives to later writes.
 
 mod answer;
 mod workload;
@@ -13,18 +13,18 @@ pub(crate) use answer::{Answer, answer};
 use std::collections::{BTreeMap, VecDeque};
 pub(crate) use workload::{FILL, owner};
 
-/// What a write is given as its context.
+/// The context that a write carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Given {
-    /// Nothing.
+    /// No context: a blind write.
     Blind,
-    /// "none".
+    /// The context `none`, which creates a sibling.
     Sibling,
-    /// The last token that this client was given for the key.
+    /// The last context that this client received for the key.
     Token,
 }
 
-/// What a client wants.
+/// The type of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum What {
     Get,
@@ -32,24 +32,24 @@ pub(crate) enum What {
     Delete(Given),
 }
 
-/// One operation that a client wants to do.
+/// An operation that a client intends to run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wish {
     pub slot: usize,
     pub what: What,
     pub level: Option<Level>,
     pub timeout_us: u64,
-    /// Whether it must succeed: the cluster is healthy.
+    /// Whether a failure violates an invariant, because the cluster has healed.
     pub must: bool,
-    /// How often it was tried anew since the client's clock was corrected.
+    /// How many times the write was reissued with a new timestamp.
     pub corrected: u32,
-    /// Whether it is given up at the first answer that is no success, or without one.
+    /// Whether the client gives up after the first failed or unanswered attempt.
     pub once: bool,
-    /// Whether the first acknowledgement is taken as lost, and the write retried.
+    /// Whether the client treats the first acknowledgement as lost, and retries.
     pub again: bool,
 }
 
-/// An operation under way.
+/// An operation in flight.
 #[derive(Debug)]
 pub(crate) struct Operation {
     pub wish: Wish,
@@ -58,37 +58,37 @@ pub(crate) struct Operation {
     pub write: Option<usize>,
     pub start: ReadStart,
     pub deadline: u64,
-    /// The nodes to ask, the best first.
+    /// Coordinators to try, in order of preference.
     pub candidates: Vec<usize>,
     pub attempts: usize,
-    /// Which node was asked, and as what; none while it pauses.
+    /// The node and operation ID of the current attempt; `None` between attempts.
     pub asked: Option<(usize, OpId)>,
-    /// Whether an attempt may have been carried out.
+    /// Whether an attempt may have been applied.
     pub maybe: bool,
 }
 
-/// What a client was given for a key.
+/// A context token that a client received for a key.
 #[derive(Clone, Debug)]
 pub(crate) struct Token {
     pub text: String,
-    /// How many versions were shown with it.
+    /// The number of versions returned with the token.
     pub shown: usize,
-    /// The dots, and whose requests, it has seen; none if it was not looked into.
+    /// The dots and request ID hashes in the token, if it has been decoded.
     pub seen: Option<(Context, Vec<u64>)>,
 }
 
-/// What a client may count on seeing of a key.
+/// A client's history on one key, for checking session guarantees.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Session {
-    /// The token it was given last.
+    /// The most recent context.
     pub token: Option<Token>,
-    /// Its last acknowledged write at each number of replicas.
+    /// The last acknowledged write, by the number of replicas that its level required.
     pub wrote: BTreeMap<usize, usize>,
-    /// The writes that its last strict read showed.
+    /// The writes returned by the last strict read.
     pub saw: Vec<usize>,
 }
 
-/// One client.
+/// The state of one simulated client.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub dc: usize,
@@ -97,31 +97,30 @@ pub(crate) struct Client {
     pub writes: u64,
     pub asks: u64,
     pub clock: Hlc,
-    /// The greatest stamp of its writes that may have been taken.
+    /// The highest timestamp of this client's writes that may have been applied.
     pub taken: Hlc,
-    /// The stamp that its next write needs, since that is issued anew.
+    /// The minimum timestamp of the next write, if that reissues a rejected one.
     pub anew_from: Option<Hlc>,
-    /// For how long that one waits, since what was taken is further ahead than nodes take.
+    /// Delay before the next write, if `max_applied` is further ahead than nodes accept.
     pub early_ms: u64,
-    /// How far its wall clock is off.
+    /// Error of the client's wall clock.
     pub offset_ms: i64,
-    /// By key.
+    /// Indexed by slot.
     pub sessions: Vec<Session>,
     pub current: Option<Operation>,
-    /// What it is told to do, before anything of its own.
+    /// Scripted operations, which run before any random ones.
     pub script: VecDeque<Wish>,
-    /// The key that it works on mostly, if there is one.
+    /// The slot that receives most of this client's operations, if any.
     pub hot: Option<usize>,
-    /// Milliseconds that it waits between two operations, on average.
+    /// Mean think time between operations.
     pub think_ms: u64,
-    /// Whether it begins nothing of its own any more.
+    /// Whether the client has stopped generating random operations.
     pub stopping: bool,
-    /// Counts what it waits for: older timers are void.
+    /// Incremented for each new wait, which invalidates older timers.
     pub generation: u64,
 }
 
 impl Client {
-    /// One that has done nothing.
     pub fn new(dc: usize, hot: Option<usize>, think_ms: u64, mut dice: Dice) -> Client {
         Client {
             dc,
@@ -144,7 +143,7 @@ impl Client {
         }
     }
 
-    /// Whether it has nothing to do.
+    /// Whether no operation is running or scripted.
     pub fn is_idle(&self) -> bool {
         self.current.is_none() && self.script.is_empty()
     }

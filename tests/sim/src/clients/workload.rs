@@ -1,22 +1,23 @@
-//! What clients want: gets, puts with and without context, siblings, deletes, at all levels, on a few keys.
+//! The random workload: gets, puts and deletes on a few keys, with all kinds of context and consistency
+//! level.
 
 use super::{Client, Given, What, Wish};
 use crate::schedule::MS;
 use anser_model::Level;
 
-/// What follows in a value after its write's number.
+/// Padding byte that follows the write number in a value.
 pub(crate) const FILL: u8 = b'.';
 
-/// One key in so many is written by one client alone, who never reads it and knows no contexts.
+/// One in this many keys has a single writer, which never reads it and writes without contexts.
 const OWNED_ONE_IN: usize = 4;
 
-/// The client that alone writes a key, if there is one.
+/// The single writer of a key, if it has one.
 pub(crate) fn owner(slot: usize, clients: usize) -> Option<usize> {
     (slot % OWNED_ONE_IN == OWNED_ONE_IN - 1).then(|| slot / OWNED_ONE_IN % clients)
 }
 
 impl Client {
-    /// What it, the `me`th of so many clients, wants to do next; none if it is to stop.
+    /// Chooses the next operation of client number `me`. Returns `None` if the client is stopping.
     pub fn next_wish(&mut self, me: usize, clients: usize, slots: usize, dcs: usize) -> Option<Wish> {
         if let Some(wish) = self.script.pop_front() {
             return Some(wish);
@@ -69,7 +70,7 @@ impl Client {
         }
     }
 
-    /// The bytes of a value: the write's number, and something more.
+    /// Generates a value: the write number, followed by padding of random length.
     pub fn value(&mut self, number: usize) -> Vec<u8> {
         let more =
             if self.dice.below(600) == 0 { self.dice.between(60_000, 150_000) } else { self.dice.below(120) };
@@ -78,7 +79,7 @@ impl Client {
         value
     }
 
-    /// How long it waits before it does something more.
+    /// Draws the think time before the next operation.
     pub fn think_us(&mut self) -> u64 {
         self.dice.wait(self.think_ms * MS)
     }

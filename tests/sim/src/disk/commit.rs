@@ -1,4 +1,4 @@
-//! Groups of requests that become durable together, and the log's segments that they are written to.
+//! Group commit: batches requests into one log write and one sync, and manages the log segments.
 
 use super::{Disk, Origin, Outcome, Turn, cell_of, shard_of, tables::TableJob};
 use anser_machine::{DiskRequest, Feedback, Lsn};
@@ -7,10 +7,10 @@ use anser_storage::store::cell::Stale;
 use anser_storage::store::{Manifest, Part, StoreError, TreeName, TreeStore, log};
 use std::collections::BTreeMap;
 
-/// Most requests of one group.
+/// Maximum number of requests in a batch.
 const GROUP_MAX: usize = 256;
 
-/// What becomes durable together.
+/// Requests that become durable with one sync.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     content: Vec<u8>,
@@ -19,14 +19,14 @@ pub(super) struct Group {
     answers: Vec<(Origin, Feedback)>,
     saves: bool,
     stale: Vec<Stale>,
-    /// What is done at the tables once this is durable.
+    /// SSTable jobs that start once the batch is durable.
     for_tables: Vec<TableJob>,
-    /// Who wants the folder left to builds that speak which version.
+    /// Requests to raise the directory's minimum protocol version.
     leaves: Vec<(Origin, Version)>,
 }
 
 impl Disk {
-    /// Writes what waits as one group, if the disk is free; its sync takes a while.
+    /// Writes the queued requests as one batch and starts its sync, unless a sync is running.
     pub(super) fn begin_group(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
         if self.group.is_some() || self.waiting.is_empty() {
             return Ok(());
@@ -78,7 +78,7 @@ impl Disk {
             | DiskRequest::Flush { .. }
             | DiskRequest::Wipe { .. }
             | DiskRequest::Merge { .. } => {
-                unreachable!("not of the commit queue")
+                unreachable!("not a request of the commit queue")
             }
         }
         Ok(())
@@ -126,7 +126,7 @@ impl Disk {
         stale.sweep(&self.trees)
     }
 
-    /// Changes the manifest, and drops the segments that are needless then.
+    /// Changes the manifest, and drops the log segments that this makes obsolete.
     pub(super) fn drop_needless(&mut self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
         let mut manifest = self.manifest.clone();
         change(&mut manifest);
@@ -140,13 +140,13 @@ impl Disk {
         Ok(())
     }
 
-    /// The group's sync has ended.
+    /// Completes the current batch after its sync, and starts the next.
     pub(super) fn end_group(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
         let Some(group) = self.group.take() else { return Ok(()) };
         self.trees.sync_part(Part::Log)?;
         outcome.answers.extend(group.answers);
         for (origin, version) in group.leaves {
-            // It is a small file of its own: where there is no room, it stays as it was.
+            // The version is a separate small file, which keeps its old value if the disk is full.
             if self.trees.has_room() {
                 self.left_to = self.left_to.max(version);
             }

@@ -1,4 +1,4 @@
-//! The simulator's disk is as all disks are.
+//! Runs the storage crate's disk conformance suites against the simulated disk.
 
 use super::{Disk, FIRST_SHARD, Health, Origin, Outcome, Stays, Turn};
 use crate::dice::Dice;
@@ -19,7 +19,7 @@ fn place_of(asker: Asker) -> usize {
     }
 }
 
-/// A disk, and what it is busy with.
+/// A disk and its running tasks.
 struct Simulated {
     disk: Disk,
     now_us: u64,
@@ -45,7 +45,7 @@ impl Simulated {
         self.turns.extend(outcome.turns.into_iter().map(|(takes_us, turn)| (self.now_us + takes_us, turn)));
     }
 
-    /// Ends the turn that is the next to end; whether there was one.
+    /// Completes the next task. Returns whether there was one.
     fn go_on(&mut self) -> bool {
         let next = (0..self.turns.len()).min_by_key(|place| self.turns[*place].0);
         let Some(place) = next else { return false };
@@ -68,7 +68,7 @@ impl Port for Simulated {
             let place = self.answers.iter().position(|((of, _), _)| *of == place_of(asker));
             match place.and_then(|place| self.answers.remove(place)) {
                 Some((_, feedback)) => return feedback,
-                None => assert!(self.go_on(), "{asker:?} waits in vain"),
+                None => assert!(self.go_on(), "no reply for {asker:?}"),
             }
         }
     }
@@ -86,7 +86,7 @@ impl Port for Simulated {
 }
 
 #[test]
-fn a_simulated_disk_answers_as_all_disks_do() {
+fn simulated_disk_passes_the_conformance_suite() {
     let mut seed = 0;
     disk::check(|| {
         seed += 1;
@@ -95,7 +95,7 @@ fn a_simulated_disk_answers_as_all_disks_do() {
 }
 
 #[test]
-fn a_simulated_disk_is_a_map() {
+fn simulated_disk_matches_a_map_model() {
     for seed in 0..STORIES {
         let mut dice = Dice::new(seed, "steps");
         let mut number = || u32::try_from(dice.below(1 << 32)).unwrap();

@@ -1,5 +1,5 @@
-//! Damage to what is stored: bits flip, ranges become zero. What was written is kept aside, so that whatever is read for good
-//! can be told from it.
+//! Corrupts stored values by flipping a bit or zeroing a range. Keeps the original values, to detect corrupt
+//! data that is accepted as valid.
 
 use super::trees::SimTrees;
 use crate::dice::Dice;
@@ -7,13 +7,14 @@ use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
-/// In a million, damage that is a range of zeroes.
+/// Probability, per million, that corruption zeroes a range.
 const ZEROES: u64 = 300_000;
-/// Longest such range.
+/// Maximum length of a zeroed range, in bytes.
 const ZEROES_MAX: usize = 64;
 
 impl SimTrees {
-    /// Flips bits of a stored value of one kind of tree, or zeroes a part of it; tells which.
+    /// Corrupts a random value in a random kind of tree. Returns its location, or `None` if no such value
+    /// exists.
     pub fn damage(&self, dice: &mut Dice) -> Option<(TreeName, Vec<u8>)> {
         let mut content = self.content.borrow_mut();
         let kind = dice.below(4);
@@ -52,13 +53,13 @@ impl SimTrees {
         Some((name, key))
     }
 
-    /// What was written, where it is damaged; none if nothing is.
+    /// A view of the trees without their corruption, or `None` if nothing is corrupt.
     pub fn as_written(&self) -> Option<AsWritten<'_>> {
         (!self.damaged.borrow().is_empty()).then_some(AsWritten(self))
     }
 }
 
-/// The trees without their damage.
+/// The trees as they were written, before any corruption.
 pub(crate) struct AsWritten<'a>(&'a SimTrees);
 
 impl AsWritten<'_> {
@@ -108,7 +109,7 @@ mod tests {
     const KEY: [u8; 8] = [0; 8];
 
     #[test]
-    fn damage_changes_what_is_read_and_not_what_was_written() {
+    fn corruption_changes_reads_but_keeps_the_original() {
         let mut dice = Dice::new(1, "damage");
         let trees = SimTrees::default();
         trees.put(LOG, &KEY, &[0; 9]).unwrap();
@@ -118,7 +119,7 @@ mod tests {
         assert_eq!(trees.as_written().unwrap().get(LOG, &KEY).unwrap().unwrap(), [0; 9][..]);
         trees.put(LOG, &KEY, b"1").unwrap();
         assert!(trees.as_written().is_none());
-        // What was never synced, damaged or not, a crash takes back.
+        // A crash discards unsynced values, corrupt or not.
         while trees.damage(&mut dice).is_none() {}
         trees.crash(|_, _| 0);
         assert!(trees.as_written().is_none());

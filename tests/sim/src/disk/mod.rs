@@ -1,7 +1,8 @@
-//! A node's disk: the store's own logic over [`SimTrees`], with time, crashes and failures added.
+//! A simulated disk: the production store logic over [`SimTrees`], with latency, crashes and failures.
 //!
-//! It answers [`DiskRequest`]s as a node's disk does: what arrives while a sync runs is the next group; tables are written
-//! one at a time beside it. Keeps: nothing is answered durable before its sync (unless it was told to lie).
+//! It serves [`DiskRequest`]s like a real node's disk: requests that arrive during a sync form the next
+//! batch, and SSTable jobs run one at a time alongside. Invariant: nothing is reported durable before its
+//! sync, except after [`Disk::lie`].
 
 mod commit;
 #[cfg(test)]
@@ -22,52 +23,52 @@ use tables::TableJob;
 pub(crate) use trees::Room;
 use trees::{Image, SimTrees};
 
-/// Who asked: the actor's place among its node's, and its life.
+/// The sender of a request: the actor's index in its node, and its generation.
 pub type Origin = (usize, u32);
 
-/// Something that the disk is busy with, and that ends after a while.
+/// Disk work that takes virtual time to complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Turn {
-    /// The group's sync.
+    /// The sync of a commit batch.
     Commit,
-    /// A step of the work on tables.
+    /// One step of an SSTable job.
     Tables,
-    /// The first of the blocks that are read.
+    /// The first queued block read.
     Fetch,
 }
 
-/// What follows from a request or the end of a turn.
+/// The effects of submitting a request or completing a task.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// Answers, in order.
+    /// Completions for the requesting actors, in order.
     pub answers: Vec<(Origin, Feedback)>,
-    /// Turns that begin, and how long they take in microseconds.
+    /// Newly started tasks, with their durations in microseconds.
     pub turns: Vec<(u64, Turn)>,
 }
 
-/// What stays of the unsynced changes when a process ends.
+/// The unsynced changes that survive a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stays {
-    /// All: the system writes them yet.
+    /// All of them: the operating system still writes them.
     All,
-    /// Nothing.
+    /// None of them.
     Nothing,
-    /// None, all, or the first ones, as the dice fall.
+    /// A random prefix, which may be empty or complete.
     Drawn,
 }
 
-/// How well a disk does.
+/// The latency and failure behaviour of a disk.
 #[derive(Clone, Copy, Debug)]
 pub struct Health {
-    /// Microseconds that a sync takes on average.
+    /// Mean duration of a sync, in microseconds.
     pub sync_us: u64,
-    /// In a million, blocks that can't be read.
+    /// Probability, per million, that a block read fails.
     pub bad_blocks: u64,
-    /// Whether the next sync fails, which ends the store.
+    /// Whether the next sync fails, which stops the store.
     pub fails: bool,
 }
 
-/// The first shard's place among a node's actors.
+/// The index of the first replica actor in a node.
 pub const FIRST_SHARD: usize = 2;
 
 fn shard_of(origin: Origin) -> u32 {
@@ -81,7 +82,7 @@ fn cell_of(origin: Origin, slot: SlotName) -> Cell {
     }
 }
 
-/// What a folder was at some time.
+/// A snapshot of a data directory.
 #[derive(Debug)]
 pub(crate) struct Backup {
     trees: Image,
@@ -91,17 +92,17 @@ pub(crate) struct Backup {
 /// One node's disk.
 #[derive(Debug)]
 pub struct Disk {
-    /// The folder is left to builds that speak this version.
+    /// The minimum protocol version of a build that may open the directory.
     left_to: Version,
-    /// How well it does from now on.
+    /// The current latency and failure behaviour.
     pub health: Health,
     dice: Dice,
     trees: SimTrees,
     manifest: Manifest,
     segments: Segments,
-    /// What the log held at the start, until each shard is read back.
+    /// Log records found at startup, kept until their shard recovers.
     unflushed: Unflushed,
-    /// The segment that the log goes on in.
+    /// The log segment that receives appends.
     tail: Option<log::Tail>,
     waiting: VecDeque<(Origin, DiskRequest)>,
     group: Option<Group>,
@@ -111,18 +112,19 @@ pub struct Disk {
     next_table: u64,
     fetches: VecDeque<(Origin, DiskRequest)>,
     askers: BTreeMap<usize, u32>,
-    /// Nothing is written any more, since there is no room; blocks are still read.
+    /// Set when the disk is full: writes are refused, and blocks are still read.
     read_only: bool,
     failed: bool,
-    /// Whether something in it was ever damaged.
+    /// Whether corruption was ever injected.
     damaged: bool,
-    /// How often it read where there is damage, and what it took for good.
+    /// The number of reads made while the disk held corrupt data, and any corrupt item that was accepted as
+    /// valid.
     reads_of_damaged: u64,
     misread: Option<String>,
 }
 
 impl Disk {
-    /// A new disk, its store made.
+    /// Creates a disk with an empty store.
     pub fn create(dice: Dice, health: Health) -> Disk {
         let disk = Disk {
             left_to: Version::ONE,
@@ -147,12 +149,12 @@ impl Disk {
             reads_of_damaged: 0,
             misread: None,
         };
-        recovery::create(&disk.trees).expect("memory takes all");
-        disk.trees.sync().expect("memory takes all");
+        recovery::create(&disk.trees).expect("a new disk has space");
+        disk.trees.sync().expect("a new disk has space");
         disk
     }
 
-    /// Opens the store at a process's start.
+    /// Opens the store, as at process start.
     pub fn open(&mut self) -> Result<(), StoreError> {
         if !self.trees.has_room() {
             return Err(StoreError::Failed("no space left".to_owned()));
@@ -176,7 +178,7 @@ impl Disk {
         self.drop_needless(|_| ())
     }
 
-    /// The process ends at once; of the unsynced changes of each part this stays. Gives how many do.
+    /// Simulates a crash in each part of the store. Returns the number of unsynced changes that survive.
     pub fn crash(&mut self, stays: Stays) -> usize {
         let mut sum = 0;
         let dice = &mut self.dice;
@@ -192,39 +194,41 @@ impl Disk {
         sum
     }
 
-    /// How many changes are not synced.
+    /// The number of unsynced changes.
     pub fn unsynced(&self) -> usize {
         self.trees.unsynced()
     }
 
-    /// Whether the store takes writes, until it is opened anew.
+    /// Whether the store accepts writes. Once it has stopped, only reopening resumes them.
     pub fn takes_writes(&self) -> bool {
         !self.read_only && !self.failed
     }
 
-    /// Flips bits in it, or zeroes a part; tells where.
+    /// Corrupts a random value, and returns a description of its location.
     pub fn damage(&mut self) -> Option<String> {
         let (tree, key) = self.trees.damage(&mut self.dice)?;
         self.damaged = true;
         Some(format!("{tree} at {key:?}"))
     }
 
-    /// Whether something in it was ever damaged.
+    /// Whether corruption was ever injected.
     pub fn is_damaged(&self) -> bool {
         self.damaged
     }
 
-    /// Whether something in it is damaged still.
+    /// Whether corrupt data is still stored.
     pub fn has_damage(&self) -> bool {
         self.trees.as_written().is_some()
     }
 
-    /// How often it read where there is damage, since it was asked last, and what it took for good.
+    /// Returns and resets the number of reads made in the presence of corruption, and any corrupt item that
+    /// was accepted as valid.
     pub fn take_reads_of_damaged(&mut self) -> (u64, Option<String>) {
         (std::mem::take(&mut self.reads_of_damaged), self.misread.take())
     }
 
-    /// It read something where there is damage, and took it for good: whether it is what was written.
+    /// Records a successful read in the presence of corruption. `fine` is whether it returned the original
+    /// data.
     fn took(&mut self, fine: bool, what: impl FnOnce() -> String) {
         self.reads_of_damaged += 1;
         if !fine {
@@ -232,68 +236,68 @@ impl Disk {
         }
     }
 
-    /// What a power cut would leave now.
+    /// Takes a snapshot of the data that would survive a power loss now.
     pub(crate) fn back_up(&self) -> Backup {
         Backup { trees: self.trees.image(), left_to: self.left_to }
     }
 
-    /// A backup is put back.
+    /// Restores a snapshot.
     pub(crate) fn put_back(&mut self, backup: Backup) {
         self.trees.put_back(backup.trees);
         self.left_to = backup.left_to;
     }
 
-    /// The folder is left to builds that speak this version.
+    /// The minimum protocol version of a build that may open the directory.
     pub fn left_to(&self) -> Version {
         self.left_to
     }
 
-    /// There is so much room from now on.
+    /// Limits the disk's free space, or lifts the limit.
     pub(crate) fn set_room(&self, room: Room) {
         self.trees.set_room(room);
     }
 
-    /// Whether there is room for everything.
+    /// Whether free space is unlimited.
     pub fn has_room(&self) -> bool {
         self.trees.has_room()
     }
 
-    /// How many requests wait.
+    /// The number of queued requests.
     pub fn queued(&self) -> usize {
         self.waiting.len() + self.table_jobs.len() + self.fetches.len()
     }
 
-    /// How many tables there are.
+    /// The number of SSTables.
     pub fn tables(&self) -> usize {
         self.manifest.tables.len()
     }
 
-    /// Through where tables hold all of a shard's log.
+    /// The last log position of a shard that its SSTables cover.
     pub fn flushed(&self, shard: u32) -> Lsn {
         self.manifest.flushed(shard)
     }
 
-    /// The groups of a shard's tables.
+    /// The partition group of each of a shard's SSTables.
     pub fn groups(&self, shard: u32) -> Vec<anser_machine::Group> {
         self.manifest.tables_of(shard).map(|entry| entry.group).collect()
     }
 
-    /// Whether a table is being written.
+    /// Whether a flush is in progress.
     pub fn is_writing_table(&self) -> bool {
         matches!(self.at_tables, Some(tables::Stage::Written { .. } | tables::Stage::Synced { .. }))
     }
 
-    /// Whether tables are being merged.
+    /// Whether a compaction is in progress.
     pub fn is_merging(&self) -> bool {
         self.merging.is_some()
     }
 
-    /// Lets syncs lie from now on.
+    /// Makes all later syncs report success without making anything durable.
     pub fn lie(&self) {
         self.trees.lie();
     }
 
-    /// Takes a request.
+    /// Queues a request, and starts a task for it if the disk is idle.
     pub fn submit(&mut self, origin: Origin, request: DiskRequest) -> Outcome {
         let mut outcome = Outcome::default();
         if self.failed || (self.read_only && !matches!(request, DiskRequest::Fetch { .. })) {
@@ -336,7 +340,7 @@ impl Disk {
         outcome
     }
 
-    /// A turn has ended.
+    /// Completes a task whose duration has elapsed.
     pub fn finish(&mut self, turn: Turn) -> Outcome {
         let mut outcome = Outcome::default();
         if self.failed || (self.read_only && turn != Turn::Fetch) {
@@ -361,7 +365,7 @@ impl Disk {
         outcome
     }
 
-    /// Something could not be written. Where that is for want of room, reads go on.
+    /// Handles a failed write. A full disk becomes read-only; any other error stops the store.
     fn write_failed(&mut self, outcome: &mut Outcome) {
         if self.trees.has_room() {
             return self.fail(outcome);
@@ -372,7 +376,7 @@ impl Disk {
         self.tell_all(outcome);
     }
 
-    /// The store stops for good, as far as this process goes: everybody who ever asked is told.
+    /// Stops the store until the process restarts, and notifies every actor that has used it.
     fn fail(&mut self, outcome: &mut Outcome) {
         self.failed = true;
         self.tell_all(outcome);
@@ -383,7 +387,7 @@ impl Disk {
         outcome.answers.extend(lives.map(|origin| (origin, self.refusal(origin.0))));
     }
 
-    /// Why nothing is written for an asker any more.
+    /// The feedback that tells an actor why its writes are refused.
     fn refusal(&self, asker: usize) -> Feedback {
         if self.failed || asker < FIRST_SHARD { Feedback::DiskFailed } else { Feedback::ReadOnly }
     }
@@ -404,7 +408,7 @@ impl Disk {
             if let Some(written) = self.trees.as_written()
                 && let Ok(content) = &read
             {
-                // Where a later block is damaged, fewer come.
+                // The result is shorter if a later block is corrupt.
                 let whole = recovery::read_blocks(&written, table, block, count);
                 let fine = whole.is_ok_and(|whole| whole.starts_with(content));
                 self.took(fine, || format!("block {block} of table {}", table.0));
@@ -414,7 +418,7 @@ impl Disk {
                 _ if gone => Feedback::TableGone { ticket },
                 Ok(_) => Feedback::BlockUnreadable { ticket },
                 Err(_) if self.damaged => Feedback::FetchFailed { ticket },
-                Err(error) => panic!("a stored block can't be read back: {error}"),
+                Err(error) => panic!("a stored block is unreadable: {error}"),
             };
             outcome.answers.push((origin, feedback));
         }

@@ -1,5 +1,7 @@
-//! The disk's work on tables: frozen memtables are written, synced and listed, each a moment at which a crash may come;
-//! tables are merged, a little at a time when nothing else is to be done; shards are read back.
+//! SSTable jobs of the simulated disk: flush, compaction and shard recovery.
+//!
+//! A flush writes, syncs and lists its SSTables in separate steps, so that a crash can occur between any two.
+//! Compaction advances in small steps while no other job is queued.
 
 use super::{Disk, FIRST_SHARD, Origin, Outcome, Turn, shard_of};
 use anser_machine::{
@@ -11,12 +13,12 @@ use anser_storage::store::{Manifest, Part, StoreError, TableEntry, TreeName, Tre
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Most records of a shard that are handed over at once when it is read back.
+/// Maximum number of log records in one recovery message.
 const RECORDS_MAX: usize = 64;
-/// Bytes that are merged in one turn: few, so that much may come between.
+/// Bytes compacted per step. Small, so that many events interleave with a compaction.
 const MERGE_BYTES: usize = 2048;
 
-/// What waits for its turn.
+/// A queued SSTable job.
 #[derive(Debug)]
 pub(super) enum TableJob {
     Flush { origin: Origin, frozen: Arc<Frozen>, through: Lsn },
@@ -25,40 +27,40 @@ pub(super) enum TableJob {
     DropTrees { origin: Origin, request: DiskRequest },
 }
 
-/// How far the present job is.
+/// The step that is in progress.
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// The tables are written, and are being synced.
+    /// The flushed SSTables are written, and are being synced.
     Written { origin: Origin, through: Lsn, tables: Vec<(TableEntry, Bytes)> },
-    /// They are synced, and are being listed.
+    /// They are synced, and are being listed in the manifest.
     Synced { origin: Origin, through: Lsn, tables: Vec<(TableEntry, Bytes)> },
-    /// A part of a merge is being done.
+    /// One step of a compaction.
     Merging,
-    /// A group's tables are being dropped.
+    /// A partition group's SSTables are being dropped.
     Wiping { origin: Origin, group: Group },
-    /// Hash trees are being dropped.
+    /// The data of some Merkle trees is being dropped.
     Dropping { origin: Origin, request: DiskRequest },
-    /// A shard is being read back.
+    /// A shard is being recovered.
     Reading { origin: Origin },
 }
 
-/// A merge under way.
+/// A compaction in progress.
 #[derive(Debug)]
 pub(super) struct Merging {
     origin: Origin,
     shard: u32,
     merge: Merge,
-    /// Whether all is written, and is being synced.
+    /// Whether all output is written, so that only the sync remains.
     written: bool,
 }
 
-/// Tables as the manifest lists them, and as their shard is told of them.
+/// Splits new SSTables into their manifest entries and the descriptions that their shard receives.
 fn listed(written: Vec<(TableEntry, Bytes)>) -> (Vec<TableEntry>, Vec<StoredTable>) {
     written.into_iter().map(|(entry, meta)| (entry.clone(), entry.with(meta))).unzip()
 }
 
 impl Disk {
-    /// Begins the next job, if there is one and none is under way.
+    /// Starts the next job, unless one is running.
     pub(super) fn begin_tables(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
         if self.at_tables.is_some() {
             return Ok(());
@@ -83,7 +85,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Begins a merge, if none is under way and its tables are there.
+    /// Starts a compaction, if none is running and its inputs still exist.
     pub(super) fn begin_merge(
         &mut self,
         origin: Origin,
@@ -111,7 +113,7 @@ impl Disk {
         Ok(())
     }
 
-    /// A step of the present job has ended.
+    /// Completes the current step, and starts the next.
     pub(super) fn next_stage(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
         match self.at_tables.take() {
             Some(Stage::Written { origin, through, tables }) => {
@@ -172,7 +174,7 @@ impl Disk {
         Ok(())
     }
 
-    /// A shard is told that a table of a group can't be trusted.
+    /// Tells a shard that an SSTable of a partition group is corrupt.
     fn tell_damaged(&self, shard: u32, group: Group, outcome: &mut Outcome) {
         let place = FIRST_SHARD + shard as usize;
         if let Some(generation) = self.askers.get(&place) {
@@ -180,7 +182,7 @@ impl Disk {
         }
     }
 
-    /// A merge ends without having changed anything.
+    /// Aborts a compaction, and deletes its output.
     fn give_up(&mut self, merging: Merging, outcome: &mut Outcome) -> Result<(), StoreError> {
         for table in merging.merge.written() {
             self.trees.drop_tree(TreeName::Table(table))?;
@@ -236,10 +238,10 @@ impl Disk {
         let (tables, records, next) = match read {
             Ok(read) => read,
             Err(error) if self.damaged => return Err(error),
-            Err(error) => panic!("what was synced can't be read back: {error}"),
+            Err(error) => panic!("synced data is unreadable: {error}"),
         };
         let ShardTables { tables, damaged } = tables;
-        assert!(damaged.is_empty() || self.damaged, "what was synced can't be read back");
+        assert!(damaged.is_empty() || self.damaged, "synced data is corrupt");
         outcome.answers.push((origin, Feedback::RecoveredTables { tables, damaged }));
         let mut records = records.as_slice();
         while records.len() > RECORDS_MAX {
@@ -253,10 +255,10 @@ impl Disk {
     }
 }
 
-/// A shard's tables with their metadata, its log, and the position of the next record.
+/// A recovered shard: its SSTables, its log records, and the position of the next record.
 type Shard = (ShardTables, Vec<LogRecord>, Lsn);
 
-/// Whether a shard was read back as it was written, but for the tables of groups that are known to be damaged.
+/// Whether a shard was recovered as written, apart from the SSTables of groups reported as corrupt.
 fn is_part(read: &Shard, whole: &Shard) -> bool {
     let known = |table: &StoredTable| read.0.tables.contains(table) || read.0.damaged.contains(&table.group);
     let as_written = read.0.tables.iter().all(|table| whole.0.tables.contains(table));

@@ -1,5 +1,5 @@
-//! Ordered trees in memory, as a tree store on a disk is after a crash: what was synced is there, and of what came after,
-//! whatever was put first. They may be damaged, put back from a backup, or have no room.
+//! An in-memory [`TreeStore`] with the crash semantics of a disk: synced changes survive, as does a prefix of
+//! the unsynced ones. Also simulates corruption, snapshots and a full disk.
 
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};
 use bytes::Bytes;
@@ -7,16 +7,17 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-/// One tree. Segments of the log have dense keys, laid out beforehand: a list is ten times as fast.
+/// One ordered tree. Log segments have dense, preallocated keys, for which a list is ten times as fast as a
+/// map.
 #[derive(Clone, Debug)]
 pub(super) enum Tree {
     Map(BTreeMap<Vec<u8>, Bytes>),
     List(Vec<Option<Bytes>>),
 }
 
-/// The place of a key in a list.
+/// The list index of a log key.
 fn place(key: &[u8]) -> usize {
-    let sequence = key.try_into().map(u64::from_be_bytes).expect("a log's key is a sequence");
+    let sequence = key.try_into().map(u64::from_be_bytes).expect("a log key is a sequence number");
     usize::try_from(sequence).expect("a segment is short")
 }
 
@@ -35,7 +36,7 @@ impl Tree {
         }
     }
 
-    /// Sets or removes; gives what was there.
+    /// Sets or removes a key, and returns its previous value.
     pub(super) fn set(&mut self, key: &[u8], value: Option<Bytes>) -> Option<Bytes> {
         match (self, value) {
             (Tree::Map(map), Some(value)) => map.insert(key.to_vec(), value),
@@ -72,13 +73,13 @@ impl Tree {
     }
 }
 
-/// How to take one unsynced change back.
+/// The undo record of an unsynced change.
 #[derive(Clone, Debug)]
 enum Undo {
     Key(TreeName, Vec<u8>, Option<Bytes>),
-    /// A key of the log.
+    /// A key of a log segment.
     Sequence(u64, [u8; 8], Option<Bytes>),
-    /// Keys of a new segment, from this one on, that were laid out one after the other.
+    /// Consecutive preallocated keys of a new segment, starting at this index.
     LaidOut(u64, usize),
     Tree(TreeName, Tree),
 }
@@ -91,7 +92,7 @@ impl Undo {
         }
     }
 
-    /// The key that was written, if it was one.
+    /// The changed key, if the change affected exactly one.
     fn key(&self) -> Option<(TreeName, Vec<u8>)> {
         match self {
             Undo::Key(name, key, _) => Some((*name, key.clone())),
@@ -103,7 +104,7 @@ impl Undo {
 
 pub(super) type Content = BTreeMap<TreeName, Tree>;
 
-/// Takes changes back, the last one first.
+/// Reverts changes, newest first.
 fn take_back(content: &mut Content, undos: impl DoubleEndedIterator<Item = Undo>) {
     for undo in undos.rev() {
         match undo {
@@ -125,23 +126,23 @@ fn take_back(content: &mut Content, undos: impl DoubleEndedIterator<Item = Undo>
     }
 }
 
-/// What there is room for.
+/// The simulated free space of a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Room {
-    /// Everything.
+    /// No limit.
     #[default]
     Plenty,
-    /// So many more keys, then writes are refused.
+    /// This many more puts succeed; later ones fail.
     Keys(u32),
-    /// Writes are taken, and syncs refused.
+    /// Puts succeed, and syncs fail.
     NoSync,
 }
 
-/// What was on a disk at some time.
+/// A snapshot of all trees.
 #[derive(Clone, Debug)]
 pub(crate) struct Image(Content);
 
-/// Sets a key back; a tree without keys is none.
+/// Restores a key's previous value, and removes the tree if it becomes empty.
 fn restore(content: &mut Content, name: TreeName, key: &[u8], before: Option<Bytes>) {
     let gone = before.is_none();
     let tree = content.entry(name).or_insert_with(|| Tree::new(name));
@@ -155,22 +156,23 @@ fn restore(content: &mut Content, name: TreeName, key: &[u8], before: Option<Byt
 #[derive(Debug, Default)]
 pub(crate) struct SimTrees {
     pub(super) content: RefCell<Content>,
-    /// What changed since the last sync, the first change first.
+    /// Changes since the last sync, oldest first.
     unsynced: RefCell<Vec<Undo>>,
-    /// Whether syncs do nothing and say that they did.
+    /// Whether syncs report success without doing anything.
     lies: Cell<bool>,
     room: Cell<Room>,
-    /// Damaged values, as they were written.
+    /// The original content of each corrupted value.
     pub(super) damaged: RefCell<BTreeMap<(TreeName, Vec<u8>), Bytes>>,
 }
 
 impl SimTrees {
-    /// How many changes a crash may take back.
+    /// The number of changes that a crash may revert.
     pub fn unsynced(&self) -> usize {
         self.unsynced.borrow().len()
     }
 
-    /// A crash that keeps of each part the first so many changes since its last sync.
+    /// Simulates a crash. Given a part's number of unsynced changes, `kept` returns how many of the oldest
+    /// survive.
     pub fn crash(&self, mut kept: impl FnMut(Part, usize) -> usize) {
         let mut content = self.content.borrow_mut();
         for part in Part::ALL {
@@ -185,29 +187,28 @@ impl SimTrees {
         }
     }
 
-    /// Lets syncs lie from now on.
+    /// Makes all later syncs report success without doing anything.
     pub fn lie(&self) {
         self.lies.set(true);
     }
 
-    /// There is so much room from now on.
     pub fn set_room(&self, room: Room) {
         self.room.set(room);
     }
 
-    /// Whether there is room for everything.
+    /// Whether free space is unlimited.
     pub fn has_room(&self) -> bool {
         self.room.get() == Room::Plenty
     }
 
-    /// What a power cut would leave now.
+    /// Takes a snapshot of the data that would survive a power loss now.
     pub fn image(&self) -> Image {
         let mut content = self.content.borrow().clone();
         take_back(&mut content, self.unsynced.borrow().iter().cloned());
         Image(content)
     }
 
-    /// All is as it was.
+    /// Restores a snapshot.
     pub fn put_back(&self, image: Image) {
         *self.content.borrow_mut() = image.0;
         self.unsynced.borrow_mut().clear();
@@ -241,7 +242,7 @@ impl SimTrees {
         }
     }
 
-    /// Takes one key from the room that there is.
+    /// Uses up the space of one put, or fails if the disk is full.
     fn take_room(&self) -> Result<(), StoreError> {
         match self.room.get() {
             Room::Plenty | Room::NoSync => Ok(()),
@@ -277,7 +278,7 @@ impl TreeStore for SimTrees {
 
     fn walk(&self, tree: TreeName, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         if let Some(tree) = self.content.borrow().get(&tree) {
-            // Stopping early is the visitor's right, not an error.
+            // A visitor that stops early is not an error.
             let _ = tree.walk(visit);
         }
         Ok(())
@@ -311,7 +312,7 @@ mod tests {
     use super::*;
     use anser_storage::conformance::trees::{Stand, check};
 
-    /// Crashes keep more with each one.
+    /// Counts crashes, so that each keeps a different number of changes.
     #[derive(Default)]
     struct Simulated(usize);
 
@@ -335,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn simulated_trees_are_as_all_trees_are() {
+    fn simulated_trees_pass_the_conformance_suite() {
         check(&mut Simulated::default());
     }
 
@@ -343,7 +344,7 @@ mod tests {
     const KEYS: [[u8; 8]; 2] = [[0; 8], [0, 0, 0, 0, 0, 0, 0, 1]];
 
     #[test]
-    fn a_crash_keeps_what_was_synced_and_the_first_of_the_rest() {
+    fn crash_keeps_synced_changes_and_a_prefix_of_the_rest() {
         let trees = SimTrees::default();
         trees.put(LOG, &KEYS[0], b"1").unwrap();
         trees.sync().unwrap();
@@ -362,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_takes_a_layout_back_and_a_backup_has_what_was_synced() {
+    fn crash_reverts_preallocation_and_snapshot_has_only_synced_changes() {
         let trees = SimTrees::default();
         trees.put(TreeName::Slots, b"c", b"1").unwrap();
         trees.sync().unwrap();
@@ -377,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_refuses_writes_or_syncs() {
+    fn full_disk_refuses_writes_or_syncs() {
         let trees = SimTrees::default();
         trees.set_room(Room::Keys(1));
         assert!(trees.put(LOG, &KEYS[0], b"1").is_ok() && trees.put(LOG, &KEYS[1], b"1").is_err());

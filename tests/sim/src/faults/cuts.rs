@@ -1,4 +1,4 @@
-//! Who does not reach whom, and for how long.
+//! Network partitions: symmetric, one-way, and between a client and a node.
 
 use super::{Kind, Undo};
 use crate::coverage::Injected;
@@ -6,14 +6,14 @@ use crate::dice::Dice;
 use crate::schedule::SECOND;
 use crate::world::World;
 
-/// How long a long partition lasts on average, and the rarest, longest ones.
+/// Mean duration of a long partition, and the duration of the rare longest ones.
 const LONG_US: u64 = 25 * SECOND;
 const HALF_HOUR_US: u64 = 1800 * SECOND;
-/// In a million, long partitions that last half an hour.
+/// Probability, per million, that a long partition lasts half an hour.
 const HALF_HOUR: u64 = 5_000;
 
 impl World {
-    /// Whether all nodes that run reach each other.
+    /// Whether no active fault hinders communication between running nodes.
     pub(crate) fn are_all_in_reach(&self) -> bool {
         let separates = |undo: &Undo| match undo {
             Undo::Cuts(_) | Undo::Grey(_) | Undo::Pause(_) | Undo::Storm => true,
@@ -22,7 +22,7 @@ impl World {
         !self.faults.active.values().any(separates)
     }
 
-    /// The network is cut somewhere.
+    /// Injects a network partition of the given kind.
     pub(super) fn cut(&mut self, kind: Kind, n: usize, dice: &mut Dice) {
         let nodes = self.nodes.len();
         let mut cuts = Vec::new();
@@ -37,10 +37,10 @@ impl World {
                     } else {
                         LONG_US / 2 + dice.wait(LONG_US / 2)
                     };
-                    // It heals while faults go on.
+                    // Extend the fault phase, so that the partition heals while other faults continue.
                     self.suffer_until = self.suffer_until.max(self.now() + lasts_us + 5 * SECOND);
                 }
-                // Sometimes clients reach both sides: they read on one, and write on the other.
+                // Sometimes clients reach both sides, and can read on one and write on the other.
                 let ends = if dice.chance(400_000) { nodes } else { nodes + self.clients.len() };
                 let sides: Vec<bool> = (0..ends).map(|_| dice.chance(500_000)).collect();
                 for from in 0..sides.len() {

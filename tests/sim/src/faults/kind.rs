@@ -1,74 +1,77 @@
-//! The kinds of faults.
+//! The kinds of fault that a profile can inject.
 
-/// What can go wrong.
+/// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A process ends at once, and starts again.
+    /// A process is killed and restarted.
     Crash,
-    /// A process ends, and stays away longer than any operation lasts; sometimes another's folder is lost meanwhile.
+    /// A process stays down for longer than any operation lasts. Usually another node loses its directory
+    /// meanwhile.
     LongCrash,
-    /// Most replicas of a key end, or all, and start again after a while.
+    /// Most or all replicas of a key are down for several seconds.
     ReplicasAway,
-    /// All processes do.
+    /// All nodes lose power and restart.
     PowerLoss,
-    /// Two groups of nodes do not reach each other.
+    /// The network splits into two sides.
     Partition,
-    /// One node does not reach another.
+    /// Messages from one node to another are lost.
     OneWay,
-    /// A client does not reach a node, or does not hear its answers.
+    /// A node's replies to a client are lost, and sometimes the client's requests too.
     ClientCut,
-    /// A node is slow in everything.
+    /// Grey failure: a node is slow to process every event.
     Grey,
-    /// A process is stopped for a while, and goes on.
+    /// A process is suspended for a while.
     Pause,
     /// An actor panics.
     Panic,
-    /// Many actors of all nodes panic at once, as at a request that goes round.
+    /// Many actors on all nodes panic simultaneously, as if handling a poison message.
     Poison,
-    /// A request goes astray, to a copy that it is not for.
+    /// A request reaches a replica that is not responsible for its key.
     Stray,
-    /// A disk is slow.
+    /// A disk has high latency.
     SlowDisk,
-    /// A disk fails: the store stops until the process is started again.
+    /// A sync fails, which stops the store until the process restarts.
     DiskFailure,
-    /// Some blocks can't be read for a while.
+    /// Some block reads fail for a while.
     BadBlocks,
-    /// A table turns out to be damaged while nobody reads it, as a merge finds it.
+    /// An SSTable is found corrupt outside a read, as by a compaction.
     BadTable,
-    /// A copy loses what it holds while a write is under way that counts on it.
+    /// A replica loses its data during a write that counts on its acknowledgement.
     LossAtWrite,
     /// A wall clock jumps.
     ClockJump,
-    /// Much is lost, and late.
+    /// A burst of packet loss and delay.
     Storm,
     /// The link between the data centres becomes slow, until the replicas have converged over it.
     SlowLink,
-    /// A folder is lost: the node starts with an empty one, and is refilled.
+    /// A node restarts with an empty data directory, and is rebuilt.
     LostDirectory,
-    /// A folder is put back as it was some time ago.
+    /// A data directory is restored from an earlier snapshot.
     OldCopy,
-    /// Bits flip in what is stored, or some of it becomes zero.
+    /// Stored data is corrupted by a flipped bit or a zeroed range.
     FlippedBits,
-    /// A disk has no room for a while.
+    /// A disk is full for a while.
     FullDisk,
-    /// A disk has little room for a while, and the node knows it.
+    /// A node is notified that its disk is low on space.
     ShortDisk,
-    /// Some processes are stopped one by one, and started again in another order.
+    /// Several processes stop one by one, and restart in another order.
     Swizzle,
-    /// The cluster is in two parts for long.
+    /// A network partition that lasts from tens of seconds to half an hour.
     LongPartition,
-    /// A node that runs the build before gets this one. In runs with such faults some nodes begin with that build.
+    /// A node is upgraded to the newest protocol version. In profiles with this fault, some nodes may start
+    /// on an older one.
     Upgrade,
-    /// An operator changes the ring.
+    /// An operator creates, alters or drops a keyspace.
     ChangeRing,
-    /// An operator changes who shall hold how much.
+    /// An operator adds, removes, drains or reweights a member.
     ChangeMembers,
     /// An operator revokes a name, or changes its grants.
     ChangeAccess,
 }
 
 impl Kind {
-    /// Whether nodes that run may not reach each other by it. An old copy of a folder is not known as such where nobody can tell.
+    /// Whether the fault can hinder communication between running nodes, which prevents the detection of a
+    /// stale data directory.
     pub fn separates(self) -> bool {
         match self {
             Kind::Partition
@@ -105,7 +108,7 @@ impl Kind {
         }
     }
 
-    /// Whether processes or actors end by it.
+    /// Whether the fault can terminate a process or an actor.
     pub fn ends_any(self) -> bool {
         match self {
             Kind::Crash

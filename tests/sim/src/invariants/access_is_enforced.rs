@@ -27,7 +27,8 @@ fn expected_permission(history: &[&Change], name: &str, keyspace: &KeyspaceName)
     if is_listed { granted } else { Permission::Write }
 }
 
-/// A node whose record includes the changes of `history` decided on a client's request.
+/// Checks a node's decision on a client request. `history` holds the access changes in the node's ring
+/// record.
 pub(crate) fn check_client(
     history: &[&Change],
     name: &str,
@@ -46,7 +47,8 @@ pub(crate) fn check_client(
     Err(format!("{name} has {expected:?} in {keyspace} and needs {needed:?}; allowed: {is_allowed}"))
 }
 
-/// A node decided on another node's message: members may send everything that their actors produce, other nodes only gossip.
+/// Checks a node's decision on a peer's message: members may send anything that their actors produce, other
+/// nodes only gossip.
 pub(crate) fn check_node(
     record: &Record,
     sender: &NodeId,
@@ -60,16 +62,16 @@ pub(crate) fn check_node(
     Err(format!("{} from node {}; member: {is_member}, allowed: {is_allowed}", body.name(), sender.short()))
 }
 
-/// A record was adopted while its oldest member runs protocol version `oldest`.
+/// Checks a record that is adopted while its oldest member runs protocol version `oldest`.
 pub(crate) fn check_record(record: &Record, oldest: Version) -> Result<(), String> {
     if !record.access.is_empty() && !oldest.supports(Capability::AccessControl) {
         return Err(format!(
-            "step {} has an access list while a member runs version {oldest}",
+            "ring version {} has an access list while a member runs protocol version {oldest}",
             record.step.0
         ));
     }
     if OPERATORS.iter().all(|name| record.access.is_revoked(name)) {
-        return Err(format!("step {} revokes every operator", record.step.0));
+        return Err(format!("ring version {} revokes every operator", record.step.0));
     }
     Ok(())
 }

@@ -1,12 +1,14 @@
-//! I-3: no acknowledged version is absent from all copies, unless a write that is there superseded it, or every copy that
-//! held it durably when it was acknowledged was lost since, with fewer than a majority; in a keyspace of durability
-//! `interval`, every copy that held it was lost, or crashed before its sync.
+//! I-3: an acknowledged write is present on some replica, or superseded by a write that is.
+//!
+//! A write acknowledged by less than a majority is exempt if every replica that held it durably at the
+//! acknowledgement has lost its data since. With durability `interval`, a write is exempt if each holder lost
+//! its data or crashed before the sync.
 
 use super::shown;
 use crate::truth::{Fate, Truth};
 use anser_model::KeyState;
 
-/// What is known of a write.
+/// The memoized search result for a write.
 #[derive(Clone, Copy)]
 enum Known {
     Nothing,
@@ -14,7 +16,7 @@ enum Known {
     Lost,
 }
 
-/// Judges one key, from all that its replicas hold durably.
+/// Checks one key, given the merged durable states of its replicas.
 pub(crate) fn check(truth: &Truth, slot: usize, merged: &KeyState) -> Result<(), String> {
     let mut known = vec![Known::Nothing; truth.writes.len()];
     for (rid, _) in merged.live() {
@@ -25,7 +27,7 @@ pub(crate) fn check(truth: &Truth, slot: usize, merged: &KeyState) -> Result<(),
     for number in (0..truth.writes.len()).filter(|number| truth.writes[*number].forgotten) {
         known[number] = Known::Survives;
     }
-    // The newest first: what settled an older one is known by then.
+    // Newest first, so that the results for superseding writes are already memoized.
     for number in truth.slots[slot].writes.iter().rev().copied() {
         let write = &truth.writes[number];
         if let Fate::Acked { at, .. } = write.fate
@@ -34,7 +36,7 @@ pub(crate) fn check(truth: &Truth, slot: usize, merged: &KeyState) -> Result<(),
         {
             let rid = shown(&write.rid);
             return Err(format!(
-                "write {rid} (number {number}), acknowledged at {at} us, is lost; it was settled by {:?} and seen by {:?}",
+                "write {rid} (number {number}), acknowledged at {at} us, is lost; superseded by {:?}, seen by {:?}",
                 write.settled_by, write.seen_by
             ));
         }
@@ -42,14 +44,14 @@ pub(crate) fn check(truth: &Truth, slot: usize, merged: &KeyState) -> Result<(),
     Ok(())
 }
 
-/// Whether a write is live, or superseded by one that survives.
+/// Whether a write is live, or superseded by a write that survives.
 fn survives(truth: &Truth, write: usize, known: &mut [Known]) -> bool {
     let mut stack: Vec<usize> = truth.sweepers(write).chain([write]).collect();
     let mut visited = Vec::new();
     while let Some(next) = stack.pop() {
         match known[next] {
             Known::Survives => {
-                // Whether the others on the way do is not known: not each of them led here.
+                // The other visited writes are undecided again: not all of them lead here.
                 visited.into_iter().for_each(|visited: usize| known[visited] = Known::Nothing);
                 known[write] = Known::Survives;
                 return true;

@@ -1,12 +1,12 @@
-//! I-10: when a put is acknowledged, as many distinct replicas as its level asks for hold it durably, in each row of the ring's step that it
-//! was done at; in a keyspace of durability `interval`, have held it in memory.
+//! I-10: an acknowledged put is durable on as many distinct replicas as its level requires, in each replica
+//! set of the ring version in its receipt. With durability `interval`, having held it in memory is enough.
 
 use super::shown;
 use crate::truth::{Truth, least};
 use anser_model::level::Site;
 use anser_proto::client::PutReceipt;
 
-/// Judges one acknowledgement.
+/// Checks one acknowledgement.
 pub(crate) fn check(truth: &Truth, write: usize, receipt: &PutReceipt) -> Result<(), String> {
     let written = &truth.writes[write];
     let rows = truth.rows_at(written.slot, receipt.step);
@@ -14,7 +14,7 @@ pub(crate) fn check(truth: &Truth, write: usize, receipt: &PutReceipt) -> Result
     let holders: Vec<_> = rows.iter().flatten().filter(|site| has_it(site)).map(|site| site.node).collect();
     let (level, fallbacks) = (receipt.level, usize::from(receipt.fallbacks));
     let is_met = if fallbacks == 0 {
-        // Local levels are of the minter's data centre, wherever that is: one of them must have enough.
+        // Local levels refer to the minter's data centre, which is unknown here: any one may satisfy them.
         let mut dcs = rows.iter().flatten().map(|site| &site.dc);
         dcs.any(|dc| level.need_in_rows(&rows, dc).is_ok_and(|need| need.met_by(&holders)))
     } else {
@@ -32,7 +32,7 @@ pub(crate) fn check(truth: &Truth, write: usize, receipt: &PutReceipt) -> Result
         row.iter().map(state).collect::<Vec<_>>()
     });
     Err(format!(
-        "write {} ({:?}) was acknowledged with {receipt:?}, and its replicas do not hold it as they should: {:?}",
+        "write {} ({:?}) was acknowledged with {receipt:?}, but too few replicas hold it: {:?}",
         shown(&written.rid),
         written.dots,
         states.collect::<Vec<_>>()

@@ -1,15 +1,17 @@
-//! I-8's ground where copies are lost while a write is under way: when it is acknowledged by a majority, the copies that answer
-//! and don't know it are too few for a read of them alone. One that acknowledged it and lost it since does not answer, or
-//! knows it again. (Not in a keyspace of durability `interval`, where a crash may have taken it back by then.)
+//! I-8 when replicas are lost during a write: after a majority acknowledgement, the serving replicas that
+//! lack the write are too few to form a read quorum.
+//!
+//! A replica that acknowledged the write and then lost it must not serve until it has the write again.
+//! Keyspaces with durability `interval` are exempt, since a crash may already have lost the write.
 
 use super::shown;
 use crate::truth::Truth;
 
-/// Judges a write that has just been acknowledged, at a level of so many replicas.
+/// Checks a write whose consistency level required `needed` replicas.
 pub(crate) fn check(truth: &Truth, write: usize, needed: usize) -> Result<(), String> {
     let slot = &truth.slots[truth.writes[write].slot];
     let replicas = slot.nodes.len();
-    // The row may have become shorter since.
+    // The replica set may have shrunk since.
     let needed = needed.min(replicas);
     if 2 * needed <= replicas || slot.interval {
         return Ok(());
@@ -19,7 +21,7 @@ pub(crate) fn check(truth: &Truth, write: usize, needed: usize) -> Result<(), St
         return Ok(());
     }
     Err(format!(
-        "write {} is acknowledged by {needed} of {replicas}, and {:?} answer and do not know it",
+        "write {} was acknowledged by {needed} of {replicas} replicas, but nodes {:?} serve without it",
         shown(&truth.writes[write].rid),
         lacking().collect::<Vec<_>>()
     ))

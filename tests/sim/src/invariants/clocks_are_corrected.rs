@@ -1,14 +1,14 @@
-//! A node whose clock is off goes by most members' clocks.
+//! A node with a skewed clock adopts the time of the majority of members.
 
-/// How far a clock may be off that nobody corrects, and one that is corrected.
+/// The largest allowed error, whether or not the clock is corrected.
 const OFF_MS: u64 = 1300;
 
-/// What a node's machines are told, and what is right.
+/// Compares the wall clock that a node's machines see with the true time.
 pub fn check(node: usize, wall_ms: u64, right_ms: u64) -> Result<(), String> {
     let off_ms = wall_ms.abs_diff(right_ms);
     if off_ms <= OFF_MS {
         Ok(())
     } else {
-        Err(format!("node {node} goes by a clock that is {off_ms} ms off"))
+        Err(format!("the clock of node {node} is off by {off_ms} ms"))
     }
 }

@@ -1,15 +1,15 @@
-//! I-2, the half that a copy shows: what a copy has stored of a key never knows less than what it had stored before, also
-//! over crashes. A context that goes back would let a version return that was settled.
+//! I-2, as far as one replica shows it: the causal context of a stored key never shrinks, even across
+//! crashes. A shrinking context would let a superseded version return.
 
 use anser_model::KeyState;
 
-/// Judges a state that a copy stores after another.
+/// Checks two consecutive states of a key on one replica.
 pub(crate) fn check(before: &KeyState, after: &KeyState) -> Result<(), String> {
     if after.context().covers(before.context()) {
         return Ok(());
     }
     Err(format!(
-        "a copy stored a state that knows {:?} after one that knew {:?}",
+        "a replica stored context {:?} after context {:?}",
         after.context(),
         before.context()
     ))

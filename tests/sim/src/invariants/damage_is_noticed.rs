@@ -1,6 +1,6 @@
-//! What a disk gives back is what was written to it, or an error: a flipped bit is never read as data.
+//! A disk read returns the data that was written, or an error: corruption is never accepted as data.
 
-/// Judges what a disk read where its content was damaged; `misread` is what it took for good.
+/// Checks the reads from a corrupt disk. `misread` names a corrupt item that was accepted.
 pub(crate) fn check(misread: Option<String>) -> Result<(), String> {
-    misread.map_or(Ok(()), |what| Err(format!("damaged, and read as if it were whole: {what}")))
+    misread.map_or(Ok(()), |what| Err(format!("corruption went undetected in {what}")))
 }

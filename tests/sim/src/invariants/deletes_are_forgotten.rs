@@ -1,10 +1,11 @@
-//! I-25: once all members are up and no key is written any more, deletes are forgotten in bounded time: no copy holds a key of which nothing
-//! else is left. (But for writes with a stamp of the future, which a node with a wrong clock took.)
+//! I-25: once all members are up and writes have stopped, tombstones are collected in bounded time: no
+//! replica holds a key that has only tombstones. Writes with future timestamps, accepted by a node with a
+//! skewed clock, are exempt.
 
 use crate::truth::Truth;
 use anser_model::{Body, Hlc, KeyState};
 
-/// Judges one key, at a time.
+/// Checks one key at the true time `now`.
 pub(crate) fn check(truth: &Truth, slot: usize, now: Hlc) -> Result<(), String> {
     let is_grave = |state: &KeyState| {
         state.newest() <= now
@@ -14,7 +15,7 @@ pub(crate) fn check(truth: &Truth, slot: usize, now: Hlc) -> Result<(), String> 
     match truth.whole_replicas(slot).find(|node| is_grave(truth.copies[*node].durable(slot))) {
         None => Ok(()),
         Some(node) => Err(format!(
-            "node {node} still holds the delete of key {} of keyspace {}",
+            "node {node} still holds the tombstone of key {} in keyspace {}",
             truth.slots[slot].key, truth.slots[slot].keyspace_name
         )),
     }

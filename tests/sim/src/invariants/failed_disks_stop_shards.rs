@@ -1,20 +1,20 @@
-//! A shard whose disk has failed says so at once, and from then on answers everything by a refusal, until it is built again:
-//! what it has in memory may never be durable, and nobody but the operator can mend it.
+//! A shard whose disk has failed immediately reports that it is not serving, and refuses all requests until
+//! it restarts. Its memory may hold data that never becomes durable, and only an operator can fix the disk.
 
 use anser_proto::{Body, Envelope};
 
-/// Judges what a shard tells its node of itself, once it has heard that its disk has failed.
+/// Checks the serving state that a shard has published after learning of the failure.
 pub(crate) fn check_told(serving: Option<bool>) -> Result<(), String> {
     match serving {
         Some(false) => Ok(()),
-        Some(true) | None => Err("a shard goes on after its disk has failed".to_owned()),
+        Some(true) | None => Err("a shard keeps serving after its disk has failed".to_owned()),
     }
 }
 
-/// Judges what such a shard sends.
+/// Checks a message from a shard whose disk has failed.
 pub(crate) fn check_said(said: &Envelope) -> Result<(), String> {
     match &said.body {
         Body::Refused(_) => Ok(()),
-        _ => Err(format!("a shard whose disk has failed says {:?}", said.body)),
+        _ => Err(format!("a shard whose disk has failed sent {:?}", said.body)),
     }
 }

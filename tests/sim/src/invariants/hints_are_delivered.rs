@@ -1,15 +1,15 @@
-//! I-18 and I-19: what a node holds for others is dropped only once each replica that answers has it, or what settled it; and in bounded time
-//! after the last fault nothing is held for others any more.
+//! I-18 and I-19: a hint is dropped only after every serving replica holds the write, or one that supersedes
+//! it. Within a bounded time after the last fault, no hints remain.
 
-/// Judges what is dropped; `lacking` says what some replica has not.
+/// Checks the dropping of hints. `lacking` describes a dropped write that a replica lacks.
 pub(crate) fn check(lacking: Option<String>) -> Result<(), String> {
     lacking.map_or(Ok(()), Err)
 }
 
-/// Judges the end: so many trees are held for others, by node.
+/// Checks the end of a run, given each node's number of Merkle trees with hints.
 pub(crate) fn check_end(held: &[usize]) -> Result<(), String> {
     match held.iter().all(|trees| *trees == 0) {
         true => Ok(()),
-        false => Err(format!("nodes hold {held:?} hash trees for others")),
+        false => Err(format!("hints remain; Merkle trees per node: {held:?}")),
     }
 }

@@ -1,19 +1,19 @@
-//! A node never says a lower incarnation than before, and after a start a higher one: what others remember of it is never
-//! claimed anew.
+//! A node's announced incarnation never decreases, and increases after a restart, so it never reuses one that
+//! its peers remember.
 
-/// What a node said of itself so far.
+/// An incarnation that a node announced, and the boot in which it did so.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Said {
     pub boot: u32,
     pub incarnation: u64,
 }
 
-/// Judges an incarnation that a node says in one of its boots.
+/// Checks two consecutive announcements of a node.
 pub(crate) fn check(before: Said, now: Said) -> Result<(), String> {
     let grows = if now.boot > before.boot {
         now.incarnation > before.incarnation
     } else {
         now.incarnation >= before.incarnation
     };
-    if grows { Ok(()) } else { Err(format!("a node said {now:?} after {before:?}")) }
+    if grows { Ok(()) } else { Err(format!("a node announced {now:?} after {before:?}")) }
 }

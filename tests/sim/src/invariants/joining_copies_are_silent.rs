@@ -1,9 +1,9 @@
-//! A copy that lost what it held answers nothing until it is refilled: no reads, no pages for others, and it mints nothing.
+//! A replica that has lost its data serves no reads or pages, and mints nothing, until it is rebuilt.
 
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope};
 
-/// Judges what such a copy says.
+/// Checks a message from a rebuilding replica.
 pub(crate) fn check(said: &Envelope) -> Result<(), String> {
     match &said.body {
         Body::Replicated(
@@ -13,7 +13,7 @@ pub(crate) fn check(said: &Envelope) -> Result<(), String> {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Range { .. },
-        ) => Err(format!("a copy that is not refilled says {:?}", said.body)),
+        ) => Err(format!("a rebuilding replica sent {:?}", said.body)),
         _ => Ok(()),
     }
 }

@@ -1,11 +1,11 @@
-//! The leaves that are kept with the data are those of the data: the hash tree of each copy of a partition's keyspace is
-//! that which its keys sum up to from nothing, over flushes, merges, crashes and losses. And copies of equal live versions
-//! have equal roots, whatever became of each.
+//! Each replica's incrementally maintained Merkle tree equals the tree computed from its keys, across
+//! flushes, compactions, crashes and data loss. Replicas with equal live versions have equal roots,
+//! regardless of their history.
 
 use anser_model::merkle::{Fingerprint, Tally, Tree};
 use anser_model::ring::Within;
 
-/// Judges one copy's tree.
+/// Compares a replica's maintained tree with one computed from `keys`.
 pub(crate) fn check(
     kept: Option<&Tree>,
     keys: impl Iterator<Item = (Within, Fingerprint)>,
@@ -16,9 +16,9 @@ pub(crate) fn check(
     let kept = kept.unwrap_or(&nothing);
     match kept.diff(&summed_up).first() {
         None if kept.root() == summed_up.root() => Ok(()),
-        None => Err("its root is not the sum of its leaves".to_owned()),
+        None => Err("the root is not the sum of the leaves".to_owned()),
         Some(leaf) => Err(format!(
-            "leaf {leaf} of depth {} is kept as {:x?}, and sums up to {:x?}",
+            "leaf {leaf} at depth {} is {:x?}, but its keys sum to {:x?}",
             kept.depth(),
             kept.node(kept.depth(), *leaf),
             summed_up.node(kept.depth(), *leaf)
@@ -26,10 +26,10 @@ pub(crate) fn check(
     }
 }
 
-/// Judges the roots of copies that hold equal live versions.
+/// Checks the roots of replicas that hold equal live versions.
 pub(crate) fn check_roots(roots: &[(usize, Tally)]) -> Result<(), String> {
     match roots.windows(2).find(|pair| pair[0].1 != pair[1].1) {
         None => Ok(()),
-        Some(pair) => Err(format!("of equal live versions, two nodes have unequal roots: {pair:x?}")),
+        Some(pair) => Err(format!("two nodes have equal live versions but different roots: {pair:x?}")),
     }
 }

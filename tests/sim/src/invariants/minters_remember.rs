@@ -1,15 +1,16 @@
-//! I-2 at its root: a copy that mints a dot has seen all earlier dots of the same name for the same key. A context that holds
-//! a dot claims those before it, so a copy that lost something must go on under another Life.
+//! The basis of I-2: a replica that mints a dot has seen all earlier dots of the same instance for that key.
+//! A dot in a context implies its predecessors, so a replica that lost data must continue under a new
+//! instance ID.
 
 use super::shown;
 use crate::truth::{Mint, Truth};
 
-/// Judges one mint.
+/// Checks one mint.
 pub(crate) fn check(truth: &Truth, mint: &Mint) -> Result<(), String> {
     match mint.forgot {
         None => Ok(()),
         Some(before) => Err(format!(
-            "{} was minted as {} at a copy that does not know {before}",
+            "{} was minted as {} by a replica that lacks {before}",
             shown(&truth.writes[mint.write].rid),
             mint.dot
         )),

@@ -1,7 +1,8 @@
-//! What is promised, one file each: plain functions of the truth and of what was seen. `Err` says what was seen instead.
+//! The invariants, one per file. Each is a pure function that compares an observation with the oracle, and
+//! describes any violation in an `Err`.
 //!
-//! They are called where the thing happens (`world::observe`) or at the end of a run (`phases`), and counted by
-//! [`Verdicts`](crate::verdicts::Verdicts).
+//! They are called where the event occurs (mostly `world::observe`) or at the end of a run (`phases`), and
+//! counted by [`Verdicts`](crate::verdicts::Verdicts).
 
 pub(crate) mod access_is_enforced;
 pub(crate) mod acked_write_survives;
@@ -57,33 +58,33 @@ use crate::truth::{Truth, Written};
 use anser_model::{Context, RequestId};
 use anser_proto::client::GetReply;
 
-/// What was true when a read began.
+/// The oracle's state at the start of a read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReadStart {
     pub at: u64,
     pub slot: usize,
-    /// The dots of writes whose quorums meet every quorum of this read's.
+    /// The dots of acknowledged writes whose quorums intersect every quorum of this read.
     pub acked: Context,
-    /// The dots that strict reads had shown.
+    /// The dots that strict reads had returned.
     pub shown: Context,
-    /// How many replicas the read asks.
+    /// The number of replicas that the read requires.
     pub needed: usize,
 }
 
-/// One read that was answered.
+/// A completed read.
 #[derive(Debug)]
 pub(crate) struct Read<'a> {
     pub start: &'a ReadStart,
     pub reply: &'a GetReply,
-    /// What its token has seen.
+    /// The dots in the returned context token.
     pub context: Context,
     pub rids: Vec<u64>,
-    /// The writes whose values it shows.
+    /// The writes whose values were returned.
     pub shown: Vec<usize>,
 }
 
 impl Read<'_> {
-    /// Whether a write is among what its token has seen, or nobody need know of it any more.
+    /// Whether the read's context covers a write, or tombstone GC has made the write irrelevant.
     fn has_seen(&self, write: &Written) -> bool {
         write.forgotten
             || write.dots.iter().any(|dot| self.context.contains(dot))
@@ -91,23 +92,23 @@ impl Read<'_> {
     }
 }
 
-/// Whether a read knows of a write: it is among what its token has seen, or a write that superseded it is.
+/// Whether a read reflects a write: its context covers that write or one that superseded it.
 pub(crate) fn is_known(truth: &Truth, read: &Read<'_>, write: usize) -> bool {
     truth.has_heir(write, |heir| read.has_seen(&truth.writes[heir]))
 }
 
-/// The number of a write, as its value carries it.
+/// Extracts the write number from a value.
 pub(crate) fn number_of(value: &[u8]) -> Option<usize> {
     let (number, _) = value.split_first_chunk::<8>()?;
     usize::try_from(u64::from_le_bytes(*number)).ok()
 }
 
-/// A request, for people.
+/// Formats a request ID for messages.
 pub(crate) fn shown(rid: &RequestId) -> String {
     format!("{:04x}:{}", rid.writer & 0xffff, rid.seq)
 }
 
-/// A write with its client's clock, for people.
+/// Formats a write's request ID and timestamp for messages.
 pub(crate) fn dated(written: &Written) -> String {
     let issued = written.issued;
     format!("{} (issued at {}.{} ms)", shown(&written.rid), issued.ms() % 1_000_000, issued.0 & 0xffff)

@@ -1,10 +1,10 @@
-//! I-15, by what it is for: when a copy has taken another's place, the replicas that answer and don't know a write that a majority acknowledged
-//! are too few for a read of them alone.
+//! The purpose of I-15: after a replica set changes, the serving replicas that lack a majority-acknowledged
+//! write are too few to form a read quorum.
 
 use super::acks_outlast_losses;
 use crate::truth::Truth;
 
-/// Judges a key that has other replicas than before.
+/// Checks a key whose replica set has just changed.
 pub(crate) fn check(truth: &Truth, slot: usize) -> Result<(), String> {
     let writes = truth.slots[slot].writes.iter();
     writes.copied().try_for_each(|write| acks_outlast_losses::check(truth, write, truth.outlasts(write)))

@@ -1,21 +1,21 @@
-//! A folder that was put back from an old copy is recognised by what all others remember of it, and until it
-//! is replaced its copies acknowledge and show nothing. No other folder is taken for an old one.
+//! A data directory restored from a stale snapshot is detected from the peers' records of it. Until it is
+//! replaced, its replicas acknowledge and return nothing. No other directory is considered stale.
 
 use anser_machine::DirectoryTrust;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope};
 
-/// Judges what a node makes of its folder.
+/// Checks a node's verdict on its own directory.
 pub(crate) fn check_trust(put_back: bool, trust: DirectoryTrust) -> Result<(), String> {
     match trust {
         DirectoryTrust::Old { .. } if !put_back => {
-            Err("a folder that was not put back counts as old".to_owned())
+            Err("a directory that was not restored is considered stale".to_owned())
         }
         DirectoryTrust::Sound | DirectoryTrust::Old { .. } | DirectoryTrust::Removed => Ok(()),
     }
 }
 
-/// Judges what a copy says from a folder that was put back.
+/// Checks a message from a replica in a restored directory.
 pub(crate) fn check_said(said: &Envelope) -> Result<(), String> {
     match &said.body {
         Body::Replicated(
@@ -28,15 +28,15 @@ pub(crate) fn check_said(said: &Envelope) -> Result<(), String> {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Range { .. },
-        ) => Err(format!("a copy in an old folder says {:?}", said.body)),
+        ) => Err(format!("a replica in a stale directory sent {:?}", said.body)),
         _ => Ok(()),
     }
 }
 
-/// Judges the end: all that were put back have been recognised.
+/// Checks that no node still runs on a restored directory at the end of a run.
 pub(crate) fn check_end(put_back: &[usize]) -> Result<(), String> {
     match put_back {
         [] => Ok(()),
-        nodes => Err(format!("the old folders of nodes {nodes:?} were not recognised")),
+        nodes => Err(format!("the stale directories of nodes {nodes:?} were not detected")),
     }
 }

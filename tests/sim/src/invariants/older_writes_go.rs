@@ -1,10 +1,11 @@
-//! A write without a context supersedes all that is older, wherever the two meet: a version is not shown beside a younger such
-//! write, nor once one was acknowledged whose quorum the read meets. But for what had seen that write.
+//! A blind write supersedes all writes with older timestamps, except those whose context covers it. A read
+//! never returns such an older version beside the blind write, nor after the blind write was acknowledged by
+//! an intersecting quorum.
 
 use super::{Read, dated};
 use crate::truth::{Fate, Truth};
 
-/// Judges one read.
+/// Checks one read.
 pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
     let replicas = truth.slots[read.start.slot].nodes.len();
     let met = |sweeper: &usize| match truth.writes[*sweeper].fate {
@@ -15,7 +16,7 @@ pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
         let mut sweepers = truth.sweepers(*older).filter(|sweeper| !truth.writes[*sweeper].may_leave_older);
         if let Some(sweeper) = sweepers.find(|sweeper| read.shown.contains(sweeper) || met(sweeper)) {
             return Err(format!(
-                "{} is shown, and {}, which supersedes what is older, is there",
+                "a read returned {} despite the newer blind write {}",
                 dated(&truth.writes[*older]),
                 dated(&truth.writes[sweeper])
             ));

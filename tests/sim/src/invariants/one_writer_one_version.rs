@@ -1,15 +1,16 @@
-//! I-28: of a key that one client alone writes, without contexts and each write after the answer to the one before, nobody sees
-//! two versions; and nobody whose quorum meets those of the writes sees one from before the last acknowledged write, be it a
-//! delete. (Of writes from when all members knew how writes without contexts supersede; and as long as clocks are no further apart
-//! than nodes allow for: a client that is told a wrong time writes into the past.)
+//! I-28: if a single client writes a key sequentially without contexts, no read returns two versions. No read
+//! with an intersecting quorum returns a version older than the last acknowledged write or delete.
+//!
+//! This applies to writes made after all members support superseding by timestamp, and only while clock skew
+//! is within the nodes' tolerance: a client that is told a wrong time writes into the past.
 
 use super::{Read, dated};
 use crate::truth::{Fate, Truth};
 
-/// Judges a read of such a key.
+/// Checks a read of a single-writer key.
 pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
     let slot = &truth.slots[read.start.slot];
-    // Below a majority two of its writes need not meet.
+    // Below a majority, the quorums of two writes need not intersect.
     let replicas = slot.nodes.len();
     let judged = |write: &usize| truth.by_age_from.is_some_and(|from| *write >= from);
     if !truth.clocks_agree || 2 * read.start.needed <= replicas || !read.shown.iter().all(judged) {
@@ -17,7 +18,7 @@ pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
     }
     if let [one, other, ..] = read.shown.as_slice() {
         let [one, other] = [one, other].map(|write| dated(&truth.writes[*write]));
-        return Err(format!("a key of one writer shows {one} beside {other}"));
+        return Err(format!("a single-writer key has the siblings {one} and {other}"));
     }
     let acked = slot.writes.iter().rev().find(|write| match truth.writes[**write].fate {
         Fate::Acked { needed, at } => at <= read.start.at && needed + read.start.needed > replicas,
@@ -25,7 +26,7 @@ pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
     });
     match (acked, read.shown.first()) {
         (Some(acked), Some(shown_one)) if shown_one < acked => Err(format!(
-            "a key of one writer shows {} after {} was acknowledged",
+            "a single-writer key returned {} after {} was acknowledged",
             dated(&truth.writes[*shown_one]),
             dated(&truth.writes[*acked])
         )),

@@ -1,13 +1,16 @@
-//! Where writes supersede by their age, a copy notes as settled only what some token had seen. A write that is noted for another
-//! reason would count as done at copies that never met what superseded it, and be gone. (As long as the key has had fewer writes
-//! than a token names. And but for what a write superseded since it was present, while some member knew no other rule.)
+//! Where blind writes supersede by timestamp, a replica records a request ID as superseded only if some
+//! context covered it. A write recorded for any other reason would count as applied on replicas that never
+//! received its successor, and be lost.
+//!
+//! Exempt are keys with more writes than a token can list, and writes superseded merely for being present,
+//! the rule while some member runs an older protocol version.
 
 use super::dated;
 use crate::truth::Truth;
 use anser_model::KeyState;
 use anser_model::state::SETTLED_MAX;
 
-/// Judges a state that a copy stores after another.
+/// Checks two consecutive states of a key on one replica.
 pub(crate) fn check(truth: &Truth, before: &KeyState, after: &KeyState) -> Result<(), String> {
     if after.swept().is_none() {
         return Ok(());
@@ -23,7 +26,7 @@ pub(crate) fn check(truth: &Truth, before: &KeyState, after: &KeyState) -> Resul
     match writes.into_iter().find(unseen) {
         None => Ok(()),
         Some(write) => {
-            Err(format!("{} is noted as settled, and no token had seen it", dated(&truth.writes[write])))
+            Err(format!("{} is marked superseded, but no context covered it", dated(&truth.writes[write])))
         }
     }
 }

@@ -1,4 +1,5 @@
-//! A build is sent only what its version has; what a new one adds begins once all members are known, durably, to speak it.
+//! A node receives only messages of its protocol version. Features of a new version start only after all
+//! members are durably known to support it.
 
 use anser_model::KeyState;
 use anser_proto::gossip::Gossip;
@@ -6,7 +7,7 @@ use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Version};
 
-/// The first version that has a message.
+/// The protocol version that introduced a message.
 fn since(body: &Body) -> Version {
     match body {
         Body::Synced(SyncReply::PageInTransit | SyncReply::PageCancelled) => Version::THREE,
@@ -28,20 +29,21 @@ fn since(body: &Body) -> Version {
     }
 }
 
-/// A message arrives at a node, where both ends speak `version`.
+/// Checks a message on a connection that negotiated `version`.
 pub fn check(body: &Body, version: Version) -> Result<(), String> {
     if since(body) <= version {
         Ok(())
     } else {
-        Err(format!("a node was told {body:?} on a connection that speaks version {version}"))
+        Err(format!("a node received {body:?} on a connection with protocol version {version}"))
     }
 }
 
-/// A node says that all members speak `version`; the `oldest` that one speaks, and whether its own folder says so by then.
+/// Checks a node's adoption of the cluster protocol `version`. `oldest` is the lowest version of any member,
+/// and `durable` whether the node's directory already records the adoption.
 pub fn check_conclusion(version: Version, oldest: Version, durable: bool) -> Result<(), String> {
     if version <= oldest && durable {
         Ok(())
     } else {
-        Err(format!("version {version} was begun while a member speaks {oldest}; durable: {durable}"))
+        Err(format!("protocol version {version} was adopted while a member runs {oldest}; durable: {durable}"))
     }
 }

@@ -1,11 +1,11 @@
-//! I-7 where answers are made: a coordinator that lost sight of a mint that it asked for, since the copy or the coordinator that
-//! it asked crashed or its disk failed, never says of that write that nothing happened.
+//! I-7 at the coordinator: if a mint request ends in a crash or disk failure of the minter or its
+//! coordinator, the write may have been minted, and is never reported as failed.
 
 use super::shown;
 use anser_model::RequestId;
 use anser_proto::client::{Failure, Outcome};
 
-/// Judges what it answers.
+/// Checks the reply to a write whose mint is in doubt.
 pub(crate) fn check(rid: &RequestId, outcome: &Outcome) -> Result<(), String> {
     match outcome {
         Outcome::Failed(Failure::Unknown { .. })
@@ -18,7 +18,7 @@ pub(crate) fn check(rid: &RequestId, outcome: &Outcome) -> Result<(), String> {
         | Outcome::Record(_)
         | Outcome::Repair(_) => Ok(()),
         Outcome::Failed(failure) => {
-            Err(format!("a mint of write {} is open, and its coordinator answers {failure:?}", shown(rid)))
+            Err(format!("write {} may have been minted, but was reported as {failure:?}", shown(rid)))
         }
     }
 }

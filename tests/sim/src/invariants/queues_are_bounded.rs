@@ -1,7 +1,7 @@
-//! Whatever waits does so within a bound: an actor's mailbox, a coordinator's operations, a copy's waiting requests and
-//! memtables, a disk's queue.
+//! Every queue stays within its bound: mailboxes, coordinator operations, a shard's pending requests and
+//! memtables, and disk requests.
 
-/// Judges one queue.
+/// Checks the size of one queue.
 pub(crate) fn check(name: &str, holds: usize, bound: usize) -> Result<(), String> {
-    if holds <= bound { Ok(()) } else { Err(format!("{name} holds {holds}, and its bound is {bound}")) }
+    if holds <= bound { Ok(()) } else { Err(format!("{name}: {holds} exceeds the bound {bound}")) }
 }

@@ -1,10 +1,10 @@
-//! I-8's ground: in a strict keyspace, where a write's and a read's level leave no room for two quorums that don't meet,
-//! the replicas that hold the write and those that answered the read are more than there are replicas.
+//! The basis of I-8: in a strict keyspace with R + W > N, the replicas that hold a write and those that
+//! answered a later read together outnumber the replica set.
 
 use super::{Read, shown};
 use crate::truth::{Fate, Truth};
 
-/// Judges a read against the last write that was acknowledged before it began.
+/// Checks a read against the last write that was acknowledged before it began.
 pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
     let slot = &truth.slots[read.start.slot];
     let meets = |write: &usize| match truth.writes[*write].fate {
@@ -20,7 +20,7 @@ pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{} was acknowledged by {held} replicas, a read answered by {answered}, of {}: they need not meet",
+        "{} was held by {held} replicas and read from {answered}, of {}: the quorums need not intersect",
         shown(&written.rid),
         slot.nodes.len()
     ))

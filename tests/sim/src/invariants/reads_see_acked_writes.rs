@@ -1,14 +1,15 @@
-//! I-8: a get that starts after a put was acknowledged, when the quorums of both meet, returns that version or one that
-//! settled it. With it: a session reads its own writes.
+//! I-8: if their quorums intersect, a get that starts after a put was acknowledged returns that version or
+//! one that superseded it. This implies read-your-writes.
 
 use super::{Read, is_known, shown};
 use crate::truth::{Fate, Truth};
 
-/// Judges one read.
+/// Checks one read.
 pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
     let start = read.start;
     let slot = &truth.slots[start.slot];
-    // The long way: a context may lack a dot of a write that was minted twice, or settled where the reader did not look.
+    // Slow path: a context may lack the dot of a write that was minted twice, or superseded on a replica
+    // outside this read.
     let doubtful = if read.context.covers(&start.acked) { &slot.acked_twice } else { &slot.writes };
     for write in doubtful.iter().copied() {
         let Fate::Acked { needed, at } = truth.writes[write].fate else { continue };
@@ -16,7 +17,7 @@ pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
         if before && !is_known(truth, read, write) {
             let rid = shown(&truth.writes[write].rid);
             return Err(format!(
-                "a read from {} us on shows {:?} and does not know of write {rid} (number {write}), acknowledged at {at} us",
+                "a read that began at {} us returned {:?}, missing write {rid} (number {write}) acknowledged at {at} us",
                 start.at, read.shown
             ));
         }

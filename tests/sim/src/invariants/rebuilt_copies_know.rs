@@ -1,17 +1,17 @@
-//! I-8's ground where copies are lost: a copy that says that it is refilled knows of every write that it had acknowledged
-//! among a majority, or of one that settled it.
+//! I-8 after data loss: a rebuilt replica holds every write that it had acknowledged as part of a majority,
+//! or a write that superseded it.
 
 use super::shown;
 use crate::truth::Truth;
 
-/// Judges a copy that has just been refilled; `unknown` are the writes that it had acknowledged and does not know.
+/// Checks a replica that has just been rebuilt. `unknown` lists such writes that it lacks.
 pub(crate) fn check(truth: &Truth, unknown: &[usize]) -> Result<(), String> {
     match unknown.first() {
         None => Ok(()),
         Some(write) => {
             let written = &truth.writes[*write];
             Err(format!(
-                "refilled, and it does not know write {} (number {write}), which it had acknowledged with {:?}",
+                "a rebuilt replica lacks write {} (number {write}), which was acknowledged by nodes {:?}",
                 shown(&written.rid),
                 written.held_by
             ))

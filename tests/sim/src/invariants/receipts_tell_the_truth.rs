@@ -1,12 +1,12 @@
-//! I-11: a receipt claims no replica that did not acknowledge, calls none durable that is not, and tells the level that was
-//! asked for. It is judged by the key's rows at the step that it names.
+//! I-11: a receipt counts only replicas that acknowledged, counts as durable only those that are, and states
+//! the requested level. It is checked against the key's replica sets at the ring version that it names.
 
 use crate::truth::{Truth, least};
 use anser_model::Level;
 use anser_model::level::Site;
 use anser_proto::client::{GetReceipt, PutReceipt};
 
-/// Judges the receipt of a put.
+/// Checks the receipt of a put.
 pub(crate) fn check_put(
     truth: &Truth,
     write: usize,
@@ -21,7 +21,7 @@ pub(crate) fn check_put(
         && (receipt.fallbacks == 0 || !truth.slots[slot].strict)
         && truth.has_step(receipt.step);
     if !fits {
-        return Err(format!("{receipt:?} of a put at level {asked} on a key of {} replicas", row.len()));
+        return Err(format!("invalid {receipt:?} for a put at level {asked} with {} replicas", row.len()));
     }
     let (durable, fallbacks) = (usize::from(receipt.durable), usize::from(receipt.fallbacks));
     let is_durable = |node: usize| truth.copies[node].held(slot).any(|state| truth.knows(state, write));
@@ -30,9 +30,9 @@ pub(crate) fn check_put(
     let has_seat = |node: &usize| rows.iter().flatten().any(|site| site.node == truth.ids[*node]);
     let aside = (0..truth.ids.len()).filter(|node| !has_seat(node) && has_had(node)).count();
     if durable > held || fallbacks > aside {
-        return Err(format!("{receipt:?}, and only {held} replicas hold it durably, and {aside} others"));
+        return Err(format!("{receipt:?}, but only {held} replicas and {aside} fallback nodes hold the write"));
     }
-    // From memory the level is met by replicas that the receipt does not call durable.
+    // With durability `interval`, replicas count towards the level without being durable.
     let acked = match truth.slots[slot].interval {
         true => row.iter().filter(|site| has_had(&truth.node(&site.node))).count(),
         false => durable,
@@ -40,7 +40,7 @@ pub(crate) fn check_put(
     enough(row, asked, acked + fallbacks)
 }
 
-/// Judges the receipt of a get.
+/// Checks the receipt of a get.
 pub(crate) fn check_get(
     truth: &Truth,
     slot: usize,
@@ -55,7 +55,7 @@ pub(crate) fn check_get(
         && (receipt.fallbacks == 0 || !truth.slots[slot].strict)
         && truth.has_step(receipt.step);
     if !fits {
-        return Err(format!("{receipt:?} of a get at level {asked} on a key of {} replicas", row.len()));
+        return Err(format!("invalid {receipt:?} for a get at level {asked} with {} replicas", row.len()));
     }
     enough(row, asked, usize::from(receipt.answered) + usize::from(receipt.fallbacks))
 }
@@ -63,7 +63,7 @@ pub(crate) fn check_get(
 fn enough(row: &[Site], asked: Level, told: usize) -> Result<(), String> {
     match least(asked, row) {
         Some(needed) if told < needed => {
-            Err(format!("a receipt of {told} replicas for a level that needs {needed}"))
+            Err(format!("a receipt counts {told} replicas for a level that requires {needed}"))
         }
         _ => Ok(()),
     }

@@ -1,17 +1,18 @@
-//! I-17: a node that was removed hears of it from whomever it greets, serves nothing from then on, and no other believes so of itself.
+//! I-17: a removed node learns of its removal from any member that it contacts, and stops serving. No other
+//! node considers itself removed.
 
 use anser_model::NodeId;
 use anser_model::ring::Record;
 
-/// A node says that it was removed.
+/// Checks a node's conclusion that it was removed.
 pub(crate) fn check_told(newest: &Record, node: &NodeId) -> Result<(), String> {
     if newest.forgotten.contains(node) {
         return Ok(());
     }
-    Err(format!("node {} believes that it was removed, and was not", node.short()))
+    Err(format!("node {} wrongly considers itself removed", node.short()))
 }
 
-/// Those that were removed, and serve all the same after a bounded time.
+/// Checks that no removed node still serves at the end of a run.
 pub(crate) fn check_end(serving: &[usize]) -> Result<(), String> {
-    if serving.is_empty() { Ok(()) } else { Err(format!("nodes {serving:?} were removed, and serve")) }
+    if serving.is_empty() { Ok(()) } else { Err(format!("removed nodes {serving:?} still serve")) }
 }

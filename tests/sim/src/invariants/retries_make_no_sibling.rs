@@ -1,15 +1,15 @@
-//! I-6: for each request the visible effect is that of at most one write, however often it was tried.
+//! I-6: a request has the visible effect of at most one write, however often it is retried.
 
 use super::shown;
 use crate::truth::Truth;
 
-/// Judges the writes that one read shows.
+/// Checks the writes returned by one read.
 pub(crate) fn check(truth: &Truth, writes: &[usize]) -> Result<(), String> {
     for (at, write) in writes.iter().enumerate() {
         if writes[..at].contains(write) {
             let written = &truth.writes[*write];
             return Err(format!(
-                "write {}, tried {} times, is shown twice",
+                "write {}, attempted {} times, was returned twice",
                 shown(&written.rid),
                 written.attempts
             ));

@@ -1,10 +1,10 @@
-//! I-22, as far as it goes without forgetting: once a put that had seen a version was acknowledged, no read whose quorum
-//! meets that put's shows the version again. (Deleted data never comes back.)
+//! I-22 without tombstone GC: once a put whose context covers a version is acknowledged, no read with an
+//! intersecting quorum returns that version. In particular, deleted data never returns.
 
 use super::{Read, shown};
 use crate::truth::{Fate, Truth};
 
-/// Judges one read.
+/// Checks one read.
 pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
     let replicas = truth.slots[read.start.slot].sites.len();
     for old in &read.shown {
@@ -16,7 +16,7 @@ pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
             let Fate::Acked { needed, at } = truth.writes[*newer].fate else { continue };
             if at <= read.start.at && needed + read.start.needed > replicas {
                 return Err(format!(
-                    "{} is shown, and {}, acknowledged at {at} us, had settled it",
+                    "a read returned {}, although {} superseded it and was acknowledged at {at} us",
                     shown(&written.rid),
                     shown(&truth.writes[*newer].rid)
                 ));

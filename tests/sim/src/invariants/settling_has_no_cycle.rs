@@ -1,13 +1,13 @@
-//! I-4 over retries: a write never settles what had settled it. A retry whose request a copy has forgotten may come back as a
-//! sibling; it never takes off what came after it.
+//! I-4 for retries: a write never supersedes a write that superseded it. A retry whose request ID a replica
+//! no longer remembers may reappear as a sibling, but never removes a later write.
 
 use super::shown;
 use crate::truth::{Mint, Truth};
 use std::collections::BTreeSet;
 
-/// Judges one mint.
+/// Checks one mint.
 pub(crate) fn check(truth: &Truth, mint: &Mint) -> Result<(), String> {
-    // Nothing can have settled what was never minted before.
+    // A write that is minted for the first time cannot have been superseded.
     if mint.took_off.is_empty() || truth.writes[mint.write].dots.len() < 2 {
         return Ok(());
     }
@@ -15,7 +15,7 @@ pub(crate) fn check(truth: &Truth, mint: &Mint) -> Result<(), String> {
     match mint.took_off.iter().find(|gone| heirs.contains(gone)) {
         None => Ok(()),
         Some(heir) => Err(format!(
-            "{}, minted again as {}, takes off {}, which had settled it",
+            "{}, minted again as {}, removed {}, which had superseded it",
             shown(&truth.writes[mint.write].rid),
             mint.dot,
             shown(&truth.writes[*heir].rid)
@@ -23,7 +23,7 @@ pub(crate) fn check(truth: &Truth, mint: &Mint) -> Result<(), String> {
     }
 }
 
-/// All that settled a write, directly or through others.
+/// All writes that superseded `write`, directly or transitively.
 fn heirs_of(truth: &Truth, write: usize) -> BTreeSet<usize> {
     let mut heirs = BTreeSet::new();
     let mut stack = vec![write];

@@ -1,15 +1,15 @@
-//! A reader never sees what a power cut could take back: each version shown is durable on a replica (in a keyspace of
-//! durability `interval`, has been in the memory of one); in a strict keyspace on
-//! max(R, N - R + 1) of them, so that every later read meets it (I-9).
+//! A read returns nothing that a power loss could undo: each returned version is durable on a replica, or
+//! with durability `interval` has been in a replica's memory. In a strict keyspace it is on max(R, N - R + 1)
+//! replicas, so that every later read finds it (I-9).
 
 use super::{ReadStart, shown};
 use crate::truth::Truth;
 
-/// Judges one write that a read shows.
+/// Checks one returned write, which `holders` nodes hold.
 pub(crate) fn check(truth: &Truth, start: &ReadStart, write: usize, holders: usize) -> Result<(), String> {
     let slot = &truth.slots[start.slot];
     let replicas = slot.sites.len();
-    // Of a read that a copy answered whose place another had taken, nothing is promised.
+    // `needed` is 0 if a replaced replica may have served the read, which then has no quorum guarantee.
     let needed =
         if slot.strict && start.needed > 0 { start.needed.max(replicas + 1 - start.needed) } else { 1 };
     if holders >= needed {
@@ -17,6 +17,6 @@ pub(crate) fn check(truth: &Truth, start: &ReadStart, write: usize, holders: usi
     }
     let rid = shown(&truth.writes[write].rid);
     Err(format!(
-        "write {rid} (number {write}) is shown, and {holders} replicas hold it as they should, where {needed} should"
+        "a read returned write {rid} (number {write}), which {holders} replicas hold instead of {needed}"
     ))
 }

@@ -1,8 +1,8 @@
-//! I-13: a node's step only grows, also over crashes.
+//! I-13: a node's ring version never decreases, even across crashes.
 
 use anser_model::RingVersion;
 
-/// Judges a step that a node says, after the greatest that it ever said.
+/// Checks the ring version in a node's message against the previous one.
 pub(crate) fn check(before: RingVersion, said: RingVersion) -> Result<(), String> {
-    if said >= before { Ok(()) } else { Err(format!("a node said step {} after step {}", said.0, before.0)) }
+    if said >= before { Ok(()) } else { Err(format!("a node sent ring version {} after {}", said.0, before.0)) }
 }

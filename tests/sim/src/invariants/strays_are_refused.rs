@@ -1,12 +1,12 @@
-//! A copy does nothing that it was not to be asked: what is for a key of another partition, or for a partition that its node
-//! does not hold, is refused. A version there would never be found again.
+//! A replica refuses requests for a key of another partition, or for a partition that its node does not hold.
+//! A version stored there would never be found.
 
 use anser_proto::{Body, Envelope};
 
-/// Judges the answer to such a request.
+/// Checks the reply to a misrouted request.
 pub(crate) fn check(said: &Envelope) -> Result<(), String> {
     match &said.body {
         Body::Refused(_) => Ok(()),
-        _ => Err(format!("a request that went astray is answered {:?}", said.body)),
+        _ => Err(format!("a misrouted request was answered with {:?}", said.body)),
     }
 }

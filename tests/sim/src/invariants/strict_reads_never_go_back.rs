@@ -1,9 +1,10 @@
-//! I-9: in a strict keyspace, with 2R > N, what one read showed every later read shows, or shows what settled it.
+//! I-9: in a strict keyspace with 2R > N, once a read returns a version, every later read returns it or a
+//! version that superseded it.
 
 use super::{Read, is_known, shown};
 use crate::truth::Truth;
 
-/// Judges a read of a strict keyspace.
+/// Checks a read of a strict keyspace.
 pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
     if read.context.covers(&read.start.shown) {
         return Ok(());
@@ -12,7 +13,7 @@ pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
         if *at <= read.start.at && !is_known(truth, read, *write) {
             let rid = shown(&truth.writes[*write].rid);
             return Err(format!(
-                "a read from {} us on does not know of {rid}, which one before showed",
+                "a read that began at {} us misses {rid}, which an earlier read returned",
                 read.start.at
             ));
         }

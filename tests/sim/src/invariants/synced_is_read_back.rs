@@ -1,12 +1,12 @@
-//! "Durable" is for good: what a sync has covered is there when a shard is read back, as long as the folder is whole.
+//! Recovery finds every synced log record, provided that the data directory is intact.
 
 use anser_machine::Lsn;
 
-/// Judges the end of a shard's log, as it was read back; `synced` is the last position that was known to be durable.
+/// Checks the end of a recovered log against `synced`, the last position known to be durable.
 pub(crate) fn check(next: Lsn, synced: Option<Lsn>) -> Result<(), String> {
     match synced {
         Some(synced) if synced >= next => {
-            Err(format!("the log is read back to {}, and was synced through {}", next.0, synced.0))
+            Err(format!("the recovered log ends before {}, but was synced through {}", next.0, synced.0))
         }
         Some(_) | None => Ok(()),
     }

@@ -14,7 +14,7 @@ pub(crate) fn check(before: &Record, record: &Record, nodes: &[Node]) -> Result<
             Some(_) => continue,
         };
         return Err(format!(
-            "step {} gives a vote to node {}, which {flaw}",
+            "ring version {} gives a vote to node {}, which {flaw}",
             record.step.0,
             voter.node.short()
         ));

@@ -1,54 +1,55 @@
-//! Whether a history of one register is linearizable: a memoised search after Wing, Gong and Lowe, split by key.
+//! A linearizability checker for registers: a memoized search per key.
 //!
-//! Sources: Wing, Gong, "Testing and verifying concurrent objects" (1993); Lowe, "Testing for linearizability" (2017).
-//! Keeps: a search whose budget ends is `Unknown`, never a pass. An operation whose end nobody saw may take effect at any
-//! time after its beginning, or never. Ready for keyspaces that promise it; the others promise less.
+//! Sources: Wing and Gong, "Testing and verifying concurrent objects" (1993); Lowe, "Testing for
+//! linearizability" (2017). An operation without a response may take effect at any time after its invocation,
+//! or never. Invariant: a search that exhausts its budget yields `Unknown`, never a pass. No run uses the
+//! checker, since no keyspace guarantees linearizability.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, HashSet};
 
-/// What an operation did to a register. A value is told by its number; none is "nothing there".
+/// An operation on a register. `None` is the empty register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// It read this.
+    /// A read that returned this value.
     Read(Option<u64>),
-    /// It wrote this.
+    /// A write of this value.
     Write(Option<u64>),
-    /// It found the first and wrote the second.
+    /// A successful swap of the first value for the second.
     CompareAndSet(Option<u64>, Option<u64>),
 }
 
 /// One operation of a history.
 #[derive(Clone, Copy, Debug)]
 pub struct Event {
-    /// On which register.
+    /// The register.
     pub key: u64,
-    /// What.
+    /// The operation and its result.
     pub action: Action,
-    /// When it began.
+    /// Time of the invocation.
     pub begun: u64,
-    /// When its answer was seen; none if it never was.
+    /// Time of the response, or `None` if there was none.
     pub ended: Option<u64>,
 }
 
-/// What a search came to.
+/// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order that explains every answer.
+    /// Some order of the operations explains every response.
     Linearizable,
-    /// There is none, for this key.
+    /// No order explains the responses for this key.
     Broken(u64),
-    /// The budget ended first, at this key.
+    /// The search for this key exhausted its budget.
     Unknown(u64),
 }
 
-/// Judges a history, within so many steps of the search for each key.
+/// Checks a history, using at most `budget` search steps per key.
 pub fn check(history: &[Event], budget: usize) -> Verdict {
     let mut keys: BTreeMap<u64, Vec<Event>> = BTreeMap::new();
     for event in history {
-        // A read that nobody saw the answer of says nothing.
+        // A read without a response constrains nothing.
         let silent = event.ended.is_none() && matches!(event.action, Action::Read(_));
         if !silent {
             keys.entry(event.key).or_default().push(*event);
@@ -66,7 +67,7 @@ pub fn check(history: &[Event], budget: usize) -> Verdict {
     unknown.map_or(Verdict::Linearizable, Verdict::Unknown)
 }
 
-/// What a register holds after an action, if that can happen to what it holds now.
+/// The register's value after an action, or `None` if the action is impossible in state `held`.
 fn apply(held: Option<u64>, action: Action) -> Option<Option<u64>> {
     match action {
         Action::Read(seen) => (seen == held).then_some(held),
@@ -75,7 +76,7 @@ fn apply(held: Option<u64>, action: Action) -> Option<Option<u64>> {
     }
 }
 
-/// The set of operations that took effect, as bits.
+/// A bit set of the operations that have been linearized.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Taken(Vec<u64>);
 
@@ -94,7 +95,7 @@ struct Search<'a> {
     events: &'a [Event],
     taken: Taken,
     held: Option<u64>,
-    /// How many with an answer have not taken effect.
+    /// The number of operations with a response that are not linearized yet.
     answered: usize,
     seen: HashSet<(Taken, Option<u64>)>,
     budget: usize,
@@ -112,9 +113,10 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether there is an order; none if the budget ends first.
+    /// Whether a linearization exists, or `None` if the budget runs out.
     fn run(mut self) -> Option<bool> {
-        // Each entry: the operation that took effect, and what was held before; then the next to try at that depth.
+        // Each entry is a linearized operation and the value before it. `from` is the next candidate at the
+        // current depth.
         let mut path: Vec<(usize, Option<u64>)> = Vec::new();
         let mut from = 0;
         loop {
@@ -153,9 +155,9 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The next operation, from a place on, that may be the first of those left, and what is held after it.
+    /// The first operation at or after index `from` that can be linearized next, and the resulting value.
     fn next(&self, from: usize) -> Option<(usize, Option<u64>)> {
-        // Whatever ended before another began comes before it.
+        // An operation that ended before another began must precede it.
         let left = || self.events.iter().enumerate().filter(|(at, _)| !self.taken.has(*at));
         let first_end = left().filter_map(|(_, event)| event.ended).min().unwrap_or(u64::MAX);
         let mut candidates = left().take_while(|(_, event)| event.begun <= first_end);

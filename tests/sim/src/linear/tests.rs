@@ -1,5 +1,5 @@
-//! Tests of the checker: small histories with known verdicts, random ones that are linearizable by their making, and the
-//! same ones with one answer changed.
+//! Checks small histories with known verdicts, random histories that are linearizable by construction, and
+//! the same histories with one response altered.
 
 use super::{Action, Event, Verdict, check};
 use crate::dice::Dice;
@@ -12,7 +12,7 @@ fn event(action: Action, begun: u64, ended: u64) -> Event {
 }
 
 #[test]
-fn small_histories_have_their_known_verdicts() {
+fn small_histories_have_the_expected_verdicts() {
     let fine = Verdict::Linearizable;
     let broken = Verdict::Broken(1);
     let table: &[(&str, &[Event], Verdict)] = &[
@@ -20,17 +20,17 @@ fn small_histories_have_their_known_verdicts() {
         ("a read of a write", &[event(Write(Some(1)), 1, 2), event(Read(Some(1)), 3, 4)], fine),
         ("a stale read", &[event(Write(Some(1)), 1, 2), event(Read(None), 3, 4)], broken),
         (
-            "a read beside a write sees either",
+            "a read concurrent with a write returns either value",
             &[event(Write(Some(1)), 1, 9), event(Read(None), 2, 3), event(Read(Some(1)), 4, 5)],
             fine,
         ),
         (
-            "reads go back",
+            "non-monotonic reads",
             &[event(Write(Some(1)), 1, 9), event(Read(Some(1)), 2, 3), event(Read(None), 4, 5)],
             broken,
         ),
         (
-            "a write that nobody saw the end of may take effect late",
+            "a write without a response may take effect late",
             &[event(Write(Some(1)), 1, 0), event(Read(None), 2, 3), event(Read(Some(1)), 4, 5)],
             fine,
         ),
@@ -53,14 +53,15 @@ fn small_histories_have_their_known_verdicts() {
 }
 
 #[test]
-fn keys_are_judged_apart_and_an_exhausted_budget_is_no_pass() {
+fn keys_are_checked_separately_and_exhausted_budget_is_unknown() {
     let other = Event { key: 2, ..event(Read(Some(7)), 5, 6) };
     assert_eq!(check(&[event(Write(Some(7)), 1, 2), other], BUDGET), Verdict::Broken(2));
     let history: Vec<Event> = (0..40).map(|n| event(Write(Some(n)), 1, 100)).collect();
     assert_eq!(check(&history, 3), Verdict::Unknown(1));
 }
 
-/// A history that a real register gave: each operation took effect at one moment between its beginning and its end.
+/// Generates a linearizable history: each operation takes effect at one instant between its invocation and
+/// its response.
 fn real(dice: &mut Dice, count: u64) -> Vec<Event> {
     let mut effects: Vec<(u64, u64, u64)> = (0..count)
         .map(|_| {
@@ -77,7 +78,7 @@ fn real(dice: &mut Dice, count: u64) -> Vec<Event> {
             1 => Read(held),
             _ => CompareAndSet(held, Some(number as u64)),
         };
-        held = super::apply(held, action).expect("it happened");
+        held = super::apply(held, action).expect("the action is possible");
         history.push(event(action, begun, ended));
     }
     history

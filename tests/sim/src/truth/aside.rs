@@ -1,4 +1,4 @@
-//! What members hold for replicas that were away, and which writes rest on it.
+//! Tracks the hints on fallback nodes, and the acknowledged writes that depend on them.
 
 use super::losses::Left;
 use super::{Copies, Truth};
@@ -9,24 +9,25 @@ use anser_storage::group_of;
 use std::collections::BTreeSet;
 
 impl Truth {
-    /// The nodes that are no replicas of a key, and have had a write where it counts.
+    /// The non-replicas of a key that have held a write at the keyspace's durability.
     pub fn fallbacks(&self, slot: usize, write: usize) -> Vec<usize> {
         self.others(slot).filter(|node| self.has_had(*node, slot, write)).collect()
     }
 
-    /// The nodes that are no replicas of a key.
+    /// The nodes that are not replicas of a key.
     pub fn others(&self, slot: usize) -> impl Iterator<Item = usize> + '_ {
         (0..self.copies.len()).filter(move |node| !self.slots[slot].nodes.contains(node))
     }
 
-    /// A write was acknowledged by some who stood in.
+    /// Records which fallback nodes hold a write that a sloppy quorum acknowledged.
     pub fn rest_aside(&mut self, write: usize) {
         let slot = self.writes[write].slot;
         let knows = |node: &usize| self.knows(self.copies[*node].durable(slot), write);
         self.writes[write].kept_aside = self.others(slot).filter(knows).collect();
     }
 
-    /// A node drops what it held of these trees for others. Gives what one of them lacks.
+    /// Records that a node drops its hints for these Merkle trees. Describes a dropped write that a serving
+    /// replica lacks, if there is one.
     pub fn drop_aside(&mut self, node: usize, shard: u32, trees: &BTreeSet<TreeId>) -> Option<String> {
         let mut lacking = None;
         for slot in 0..self.slots.len() {
@@ -39,7 +40,7 @@ impl Truth {
             for write in held.filter_map(|rid| self.write_of(&rid)).collect::<Vec<_>>() {
                 let mut replicas = self.slots[slot].nodes.iter().copied();
                 if let Some(replica) = replicas.find(|replica| self.answers_without(*replica, write)) {
-                    lacking = Some(format!("node {node} drops write {write}, which node {replica} lacks"));
+                    lacking = Some(format!("node {node} drops the hint for write {write}, which node {replica} lacks"));
                 }
             }
             self.hand_over(node, slot);
@@ -48,7 +49,7 @@ impl Truth {
         lacking
     }
 
-    /// What rested on a node that stood in rests on the replicas that know it.
+    /// Transfers responsibility for a key's writes from a fallback node to the replicas that hold them.
     fn hand_over(&mut self, node: usize, slot: usize) {
         for write in self.slots[slot].writes.clone() {
             if self.writes[write].kept_aside.contains(&node) {
@@ -61,14 +62,14 @@ impl Truth {
         }
     }
 
-    /// A node lost what it held of a key for others.
+    /// Records that a node has lost its hint for a key.
     fn lose_aside(&mut self, node: usize, slot: usize) {
         for write in self.slots[slot].writes.clone() {
             self.writes[write].kept_aside.retain(|keeper| *keeper != node);
         }
     }
 
-    /// The same of all that is in a group's tables, but for what is `left`.
+    /// Records the loss of the hints in a partition group's SSTables. `left` yields the states that remain.
     pub fn lose_group_aside(&mut self, node: usize, shard: u32, group: Group, left: Left<'_>) {
         for slot in 0..self.slots.len() {
             let of_shard = self.slots[slot].shard(SHARDS) == shard as usize;
@@ -82,7 +83,8 @@ impl Truth {
         }
     }
 
-    /// The same of all, with the folder; or with the process, where nothing is synced before it is acknowledged.
+    /// Records the loss of all of a node's hints with its directory. With `only_unsynced`, records a crash
+    /// instead, which affects only keyspaces with durability `interval`.
     pub fn lose_all_aside(&mut self, node: usize, only_unsynced: bool) {
         for slot in 0..self.slots.len() {
             let is_lost = !only_unsynced || self.slots[slot].interval;
@@ -97,13 +99,13 @@ impl Truth {
 }
 
 impl Copies {
-    /// A key's copy is gone, but for what was seen of it.
+    /// Drops a key. Its earlier states stay in the history.
     fn drop_key(&mut self, shard: u32, slot: usize) {
         self.lose(shard, slot, None, false);
         self.dropping.insert((shard, slot));
     }
 
-    /// What a shard had dropped is gone for good.
+    /// Records that a shard's drops have become durable.
     pub fn dropped(&mut self, shard: u32) {
         self.dropping.retain(|(of, _)| *of != shard);
     }

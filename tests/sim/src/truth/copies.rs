@@ -1,45 +1,47 @@
-//! What one node's copies of the keys under test hold: in memory, on the way to the disk, and on it.
+//! The oracle's model of one node's storage: the state of each key in memory, in the unsynced log and on
+//! disk.
 
 use anser_machine::Lsn;
 use anser_model::KeyState;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-/// A state that is stored, and where the log has it; none for a key that was never stored.
+/// A stored state and its log position; `None` if the key was never stored.
 pub(crate) type Stored = Option<(Lsn, Rc<KeyState>)>;
 
-/// One node's copies.
+/// The modelled storage of one node. Vectors are indexed by slot, and maps by shard.
 #[derive(Debug)]
 pub(crate) struct Copies {
     memory: Vec<Rc<KeyState>>,
     durable: Vec<Stored>,
-    /// By shard: appended, and not synced yet.
+    /// Appended records that are not synced yet.
     pending: BTreeMap<u32, VecDeque<(Lsn, usize, Rc<KeyState>)>>,
-    /// The same of processes that are gone: lost, or found in a table, whose listing survived though nobody was told of it.
+    /// Unsynced records of crashed processes. They are lost, unless a flush completed without being reported.
     unsure: BTreeMap<u32, VecDeque<(Lsn, usize, Rc<KeyState>)>>,
-    /// What was durable until it was lost, or a backup was put back.
+    /// States that were durable until a data loss or the restore of a snapshot.
     former: Vec<Vec<Rc<KeyState>>>,
-    /// What was in memory until it was lost: keyspaces of durability `interval` may have told of it.
+    /// States that were lost from memory. With durability `interval` they may have been acknowledged or
+    /// returned.
     told: Vec<Vec<Rc<KeyState>>>,
-    /// What was durable when it was last lost; and what was not known to be, but may have been in a table.
+    /// The durable state before the last loss, and the unsynced states that an SSTable may have held then.
     before_loss: Vec<Stored>,
     unsure_before_loss: Vec<Vec<(Lsn, Rc<KeyState>)>>,
-    /// By shard: the last position that is synced, and the last that was appended.
+    /// The last synced and the last appended log position.
     through: BTreeMap<u32, Lsn>,
     appended: BTreeMap<u32, Lsn>,
-    /// What the log had when it was read back, since the process started.
+    /// The states that this process has recovered from the log.
     in_log: Vec<Stored>,
-    /// What is being dropped, by shard: a crash may leave it.
+    /// Shards and slots with a drop in progress, which a crash may undo.
     pub dropping: BTreeSet<(u32, usize)>,
     empty: Rc<KeyState>,
 }
 
-/// What copies held durably at some time, as a backup of the disk has it.
+/// The durable states in a snapshot of the disk.
 #[derive(Clone, Debug)]
 pub(crate) struct Backup(Vec<Stored>);
 
 impl Copies {
-    /// Of so many keys, all empty.
+    /// An empty store for `slots` keys.
     pub fn new(slots: usize) -> Copies {
         let empty = Rc::new(KeyState::default());
         Copies {
@@ -59,14 +61,14 @@ impl Copies {
         }
     }
 
-    /// A key's state is appended; gives the one before.
+    /// Records an appended state, and returns the previous one.
     pub fn append(&mut self, shard: u32, lsn: Lsn, slot: usize, state: Rc<KeyState>) -> Rc<KeyState> {
         self.appended.insert(shard, lsn);
         self.pending.entry(shard).or_default().push_back((lsn, slot, state.clone()));
         std::mem::replace(&mut self.memory[slot], state)
     }
 
-    /// A shard's log is synced through a position.
+    /// Records that a shard's log is synced through a position.
     pub fn synced(&mut self, shard: u32, through: Lsn) {
         let known = self.through.entry(shard).or_default();
         *known = through.max(*known);
@@ -80,7 +82,7 @@ impl Copies {
         }
     }
 
-    /// The process is gone, and with it what was not synced. (What was written and survived is found when it is read back.)
+    /// Records a crash. Unsynced records that survive it are found during recovery.
     pub fn crash(&mut self) {
         for (shard, pending) in std::mem::take(&mut self.pending) {
             self.unsure.entry(shard).or_default().extend(pending);
@@ -88,13 +90,13 @@ impl Copies {
         self.in_log.fill(None);
     }
 
-    /// What a key's copy had in memory is gone, but for what is durable.
+    /// Discards a key's state in memory, and keeps it in the history.
     pub fn forget(&mut self, slot: usize) {
         self.told[slot].push(self.memory[slot].clone());
         self.remember(slot);
     }
 
-    /// A shard is being read back, and its tables hold all of its log through a position.
+    /// Records during recovery that a shard's SSTables cover its log through `flushed`.
     pub fn found_in_tables(&mut self, shard: u32, flushed: Lsn) {
         for (lsn, slot, state) in self.unsure.remove(&shard).unwrap_or_default() {
             if lsn <= flushed {
@@ -103,14 +105,14 @@ impl Copies {
         }
     }
 
-    /// A record that a shard reads back, at this position: it is durable.
+    /// Records a recovered log record, which is therefore durable.
     pub fn read_back(&mut self, lsn: Lsn, slot: usize, decode: impl FnOnce() -> Rc<KeyState>) {
         let state = decode();
         self.in_log[slot] = Some((lsn, state.clone()));
         self.keep(lsn, slot, state);
     }
 
-    /// A state is durable, at this position.
+    /// Marks a state as durable, unless a later one already is.
     fn keep(&mut self, lsn: Lsn, slot: usize, state: Rc<KeyState>) {
         let newer = self.durable[slot].as_ref().is_none_or(|(known, _)| *known < lsn);
         if newer {
@@ -118,44 +120,44 @@ impl Copies {
         }
     }
 
-    /// All of a shard's log before a position was read back.
+    /// Records that a shard has recovered its log up to, but excluding, `next`.
     pub fn read_back_to(&mut self, shard: u32, next: Lsn) {
         if let Some(last) = next.0.checked_sub(1) {
             self.through.insert(shard, Lsn(last));
         }
     }
 
-    /// A shard was read back: its memory is what is durable.
+    /// Resets a key's state in memory to its durable state.
     pub fn remember(&mut self, slot: usize) {
         self.memory[slot] =
             self.durable[slot].as_ref().map_or_else(|| self.empty.clone(), |(_, state)| state.clone());
     }
 
-    /// What a key's copy holds in memory.
+    /// A key's state in memory.
     pub fn memory(&self, slot: usize) -> &KeyState {
         &self.memory[slot]
     }
 
-    /// What a key's copy holds durably.
+    /// A key's durable state.
     pub fn durable(&self, slot: usize) -> &KeyState {
         self.durable[slot].as_ref().map_or(&self.empty, |(_, state)| state)
     }
 
-    /// What a key's copy holds durably, and what it held before it was lost or a backup was put back.
+    /// A key's durable state, and those that it had before each data loss or restore.
     pub fn held(&self, slot: usize) -> impl Iterator<Item = &KeyState> {
         std::iter::once(self.durable(slot)).chain(self.former[slot].iter().map(|state| &**state))
     }
 
-    /// What a key's copy holds in memory or durably, and all that it held.
+    /// Like `durable_history`, plus the current and the lost states in memory.
     pub fn told(&self, slot: usize) -> impl Iterator<Item = &KeyState> {
         let told = self.told[slot].iter().chain([&self.memory[slot]]);
         self.held(slot).chain(told.map(|state| &**state))
     }
 
-    /// A key's copy is lost, but for what the log still has; `again` before an earlier loss was durable, so that both would
-    /// be undone.
+    /// Records the loss of a key, except for the state `left` in the log. `again` means that an earlier loss
+    /// is not durable yet, so a crash would undo both.
     pub fn lose(&mut self, shard: u32, slot: usize, left: Stored, again: bool) {
-        // What is appended in the step of the loss comes after it.
+        // A record appended in the same step comes after the loss.
         let appended = self.appended.get(&shard).copied().max(self.through.get(&shard).copied());
         let left = left.filter(|(lsn, _)| Some(*lsn) <= appended);
         let through = self.through.get(&shard).copied();
@@ -181,24 +183,23 @@ impl Copies {
         if let Some(pending) = self.pending.get_mut(&shard) {
             pending.retain(|entry| keeps(entry, left));
         }
-        // What a table kept is lost with it, and what the log kept was read back already.
+        // Records in SSTables are lost with them, and those in the log have already been recovered.
         if let Some(unsure) = self.unsure.get_mut(&shard) {
             unsure.retain(|entry| keeps(entry, None));
         }
     }
 
-    /// The log will be read back anew.
+    /// Forgets what the log held for a key, before it is replayed again.
     pub fn read_log_anew(&mut self, slot: usize) {
         self.in_log[slot] = None;
     }
 
-    /// What the log had of a key, where it was read back.
+    /// The state of a key that was recovered from the log.
     pub fn in_log(&self, slot: usize) -> Stored {
         self.in_log[slot].clone()
     }
 
-    /// The loss of a key's copy was not durable when the process ended, and is undone. Tables hold all of the log through
-    /// `flushed`.
+    /// Undoes a loss that was not durable at the time of a crash. SSTables cover the log through `flushed`.
     pub fn find_again(&mut self, slot: usize, flushed: Lsn) {
         let mut found = std::mem::take(&mut self.unsure_before_loss[slot]);
         found.retain(|(lsn, _)| *lsn <= flushed);
@@ -208,7 +209,7 @@ impl Copies {
         self.remember(slot);
     }
 
-    /// The folder is gone.
+    /// Records the loss of the data directory.
     pub fn lose_all(&mut self) {
         for slot in 0..self.durable.len() {
             self.former[slot].extend(self.durable[slot].iter().map(|(_, state)| state.clone()));
@@ -225,12 +226,12 @@ impl Copies {
         self.dropping.clear();
     }
 
-    /// The position of what a key's copy holds durably.
+    /// The log position of a key's durable state.
     pub fn position(&self, slot: usize) -> Option<Lsn> {
         self.durable[slot].as_ref().map(|(lsn, _)| *lsn)
     }
 
-    /// How many records all logs have, synced or not.
+    /// The total number of records in all shards' logs, synced or not.
     pub fn records(&self) -> u64 {
         let next =
             |shard: &u32| self.through.get(shard).max(self.appended.get(shard)).map_or(0, |lsn| lsn.0 + 1);
@@ -238,12 +239,12 @@ impl Copies {
         shards.iter().map(next).sum()
     }
 
-    /// What a backup of the disk has.
+    /// Takes a snapshot of the durable states.
     pub fn back_up(&self) -> Backup {
         Backup(self.durable.clone())
     }
 
-    /// The disk is as it was when the backup was made.
+    /// Restores a snapshot.
     pub fn restore(&mut self, backup: &Backup) {
         self.unsure.clear();
         let former = std::mem::replace(&mut self.durable, backup.0.clone());

@@ -1,13 +1,13 @@
-//! What copies forget: deletes, of which nobody need know any more then, and of which nothing may come back; and which writes were settled, if
-//! there were many.
+//! Tracks what replicas may forget: collected tombstones, and old entries in a key's history of superseded
+//! request IDs.
 
 use super::Truth;
 use anser_model::KeyState;
 use anser_model::state::SETTLED_MAX;
 
 impl Truth {
-    /// A copy forgets a key, of which this was left. Gives the writes that it had settled, and those that still were there as deletes or
-    /// as values that have ended.
+    /// Records that a replica collects a key whose last state was `dead`. Exempts all writes in that state
+    /// from the durability checks, and returns the superseded ones.
     pub fn forget(&mut self, node: usize, slot: usize, dead: &KeyState) -> Vec<usize> {
         let known: Vec<usize> =
             self.slots[slot].writes.iter().copied().filter(|write| self.tells_of(dead, *write)).collect();
@@ -19,36 +19,39 @@ impl Truth {
         for write in &settled {
             self.writes[*write].buried = true;
         }
-        // A name that begins anew with this key does not claim what it has forgotten.
+        // The node's next dot for this key implies nothing about the collected ones.
         let id = self.ids[node];
         self.slots[slot].last_minted.retain(|minter, _| minter.node != id);
         self.slots[slot].forgotten = true;
         settled
     }
 
-    /// A value that was settled by a delete which is forgotten, and is live in a state. A delete that was settled by another may be there: it
-    /// has nothing left to delete, and is forgotten in its turn.
+    /// A value that is live in `state` although a collected tombstone had superseded it. A superseded
+    /// tombstone may be live: it has nothing left to delete, and is collected later.
     pub fn zombie(&self, state: &KeyState) -> Option<usize> {
         let writes = state.live().iter().filter_map(|(rid, _)| self.write_of(rid));
         writes.into_iter().find(|write| self.writes[*write].buried && !self.writes[*write].is_delete)
     }
 
-    /// The same in what any copy of a key holds, and which.
+    /// A node that holds a resurrected write of the key, and that write.
     pub fn zombie_anywhere(&self, slot: usize) -> Option<(usize, usize)> {
         let zombie = |node: &usize| {
             let copies = &self.copies[*node];
             let found = self.zombie(copies.memory(slot)).or_else(|| self.zombie(copies.durable(slot)));
             found.map(|write| (*node, write))
         };
-        // Who was removed keeps what it had, and tells nobody.
+        // A removed node keeps its data, but never sends it.
         let others = self.others(slot).filter(|node| self.is_member(*node));
         self.whole_replicas(slot).chain(others).find_map(|node| zombie(&node))
     }
 
-    /// Whether a copy may no longer know that a write was settled: then it may show again as a sibling (it never supersedes
-    /// anything), which is the price of a bounded memory. So it is with a retry that comes late, and with a write that was
-    /// settled by its id alone (a receipt's token can't tell its dot from an unseen one of the same name before it) while a
-    /// copy that holds it was away. Not only the oldest go: ids that a token brings back count as new, and push out others.
+    /// Whether a replica may have forgotten that a write was superseded. The write may then reappear as a
+    /// sibling, though it never supersedes anything: the price of a bounded history.
+    ///
+    /// This affects late retries. It also affects a write that was superseded by request ID alone while a
+    /// replica holding it was down; a receipt's token cannot distinguish its dot from an earlier, unseen dot
+    /// of the same instance. Any entry can be evicted, not just the oldest, since IDs that a token brings
+    /// back count as new.
     pub fn may_be_forgotten(&self, write: usize) -> bool {
         let written = &self.writes[write];
         let by_id = written.attempts > 1 || written.dots.len() > 1 || written.named_by_id;

@@ -1,4 +1,5 @@
-//! What superseded what: by taking it off a copy, by a token that had seen it, or by its age.
+//! The supersession relation. A write supersedes another by removing it from a replica, by a context that
+//! covers it, or by being a blind write with a later timestamp.
 
 use super::Truth;
 use anser_model::RequestId;
@@ -6,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 impl Truth {
-    /// The writes that settled one: by taking it off a copy, or because their token had seen it.
+    /// The writes that superseded `write` by removing it from a replica, or by a context that covers it.
     pub fn settlers(&self, write: usize) -> impl Iterator<Item = usize> + '_ {
         let written = &self.writes[write];
         let minted = |write: &usize| !self.writes[*write].dots.is_empty();
@@ -14,7 +15,8 @@ impl Truth {
         taken_off.chain(written.seen_by.iter().copied().filter(minted))
     }
 
-    /// The writes that superseded one since it is older, the oldest first. What it had seen did not.
+    /// The blind writes that superseded `write` by timestamp, oldest first. Excludes those that its own
+    /// context covers.
     pub fn sweepers(&self, write: usize) -> impl DoubleEndedIterator<Item = usize> + '_ {
         let written = &self.writes[write];
         let younger = (Bound::Excluded(written.stamp()), Bound::Unbounded);
@@ -22,13 +24,14 @@ impl Truth {
         sweepers.filter(move |sweeper| !self.writes[*sweeper].seen_by.contains(&write))
     }
 
-    /// Whether this is so of a write, or of one that superseded it, directly or through others.
+    /// Whether a predicate holds for a write, or for any write that superseded it, directly or transitively.
     pub fn has_heir(&self, write: usize, is_so: impl Fn(usize) -> bool) -> bool {
-        // Nearly always it is so of the write, or of a young one that superseded it by its age.
+        // Fast path: it nearly always holds for the write itself, or for a recent blind write.
         if is_so(write) || self.sweepers(write).rev().any(&is_so) {
             return true;
         }
-        // What superseded a sweeper by its age superseded the write too: these are asked for once.
+        // A blind write that supersedes one of these also supersedes `write`, so they are collected only
+        // once.
         let mut stack: Vec<usize> = self.sweepers(write).chain([write]).collect();
         let mut visited = BTreeSet::new();
         while let Some(next) = stack.pop() {
@@ -42,7 +45,7 @@ impl Truth {
         false
     }
 
-    /// Whether a request settled a write itself.
+    /// Whether a request directly superseded a write.
     pub fn is_heir(&self, rid: &RequestId, write: usize) -> bool {
         self.write_of(rid).is_some_and(|heir| self.settlers(write).any(|settler| settler == heir))
     }

@@ -1,23 +1,23 @@
-//! What copies lose, and what that does to promises that rested on them.
+//! Tracks data loss on replicas, and its effect on the guarantees of acknowledged writes.
 
 use super::{Directory, Fate, Stored, Truth};
 use anser_machine::Lsn;
 use anser_model::{KeyState, PartitionId};
 use bytes::Bytes;
 
-/// What is left of a stored key, and where the log has it.
+/// Looks up the state that remains of a store key after a loss, and its log position.
 pub(crate) type Left<'a> = &'a dyn Fn(&Bytes) -> Option<(Bytes, Lsn)>;
 
-/// A partition of a node that lost what it held.
+/// A partition whose data a node has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Loss {
-    /// How many saves of its shard's cell must be done for the loss to be durable; 0 once they are.
+    /// The number of the save of the shard's rebuild state that makes the loss durable; 0 once it is durable.
     pub saves: u64,
 }
 
 impl Truth {
-    /// A node's partition loses what it held, but for what `left` knows of a stored key; while its log is not read back, but
-    /// for what that has (`left` is none).
+    /// Records that a node has lost a partition, except for the states that `left` yields. `left` is `None`
+    /// before the shard has replayed its log; the states in the log then remain.
     pub fn lose(
         &mut self,
         node: usize,
@@ -45,7 +45,8 @@ impl Truth {
         self.lost[node].insert(partition, Loss { saves });
     }
 
-    /// A node's shard will read its log back anew: what it had of these partitions may be in tables by now.
+    /// Records that a shard will replay its log again. The records of its partitions may be in SSTables by
+    /// now.
     pub fn read_log_anew(&mut self, node: usize, of_shard: impl Fn(PartitionId) -> bool) {
         for slot in 0..self.slots.len() {
             if of_shard(self.slots[slot].partition()) {
@@ -54,8 +55,8 @@ impl Truth {
         }
     }
 
-    /// A node's process is gone, and with it what was not synced. Of keyspaces that are acknowledged from memory that may be
-    /// what was acknowledged. Gives how many writes have lost a promise so.
+    /// Records a crash, which loses unsynced data. With durability `interval` that may include acknowledged
+    /// writes. Returns the number of writes whose guarantee is weakened.
     pub fn crash(&mut self, node: usize) -> usize {
         self.copies[node].crash();
         self.lose_all_aside(node, true);
@@ -65,7 +66,7 @@ impl Truth {
                 self.copies[node].forget(slot);
                 let forgotten = |write: &usize| !self.knows(self.copies[node].durable(slot), *write);
                 let writes: Vec<usize> = self.slots[slot].writes.iter().copied().filter(forgotten).collect();
-                // No refilling brings it back: it is as if this copy had never held them.
+                // No rebuild restores these writes, so treat this replica as if it had never held them.
                 writes.iter().for_each(|write| self.writes[*write].held_by.retain(|holder| *holder != node));
                 taken_back += self.break_promises_of(node, slot, writes);
             }
@@ -73,7 +74,7 @@ impl Truth {
         taken_back
     }
 
-    /// A node's folder is gone.
+    /// Records the loss of a node's data directory.
     pub fn lose_directory(&mut self, node: usize) {
         self.copies[node].lose_all();
         self.lose_all_aside(node, false);
@@ -86,7 +87,8 @@ impl Truth {
         self.lost[node].extend(held.into_iter().map(|partition| (partition, Loss { saves: 0 })));
     }
 
-    /// A loss that was not durable when the process ended is none; but an earlier one may be, and the partition still `joining`.
+    /// Undoes a loss that was not durable at the time of a crash. If the partition is still `joining`, an
+    /// earlier loss remains in effect.
     pub fn find_again(&mut self, node: usize, partition: PartitionId, joining: bool, flushed: Lsn) {
         if joining {
             self.lost[node].insert(partition, Loss { saves: 0 });
@@ -101,8 +103,8 @@ impl Truth {
         }
     }
 
-    /// A node's partition says that it is refilled. Gives the writes that it had acknowledged with a majority, and does not
-    /// know.
+    /// Records a completed rebuild. Returns the writes that the replica had acknowledged as part of a
+    /// majority, and now lacks.
     pub fn rebuilt(&mut self, node: usize, partition: PartitionId) -> Vec<usize> {
         self.lost[node].remove(&partition);
         let mut unknown = Vec::new();
@@ -122,7 +124,7 @@ impl Truth {
         unknown
     }
 
-    /// Whether a node's copy answers, and knows neither a write nor one that settled it.
+    /// Whether a node's replica is serving although it holds neither a write nor one that superseded it.
     pub fn answers_without(&self, node: usize, write: usize) -> bool {
         let slot = self.writes[write].slot;
         let is_lost = self.lost[node].contains_key(&self.slots[slot].partition());
@@ -130,19 +132,19 @@ impl Truth {
         answers && !self.knows_of(self.copies[node].durable(slot), write)
     }
 
-    /// Whether a state knows of a write, or of one that superseded it.
+    /// Whether a state covers a write, or one that superseded it.
     fn knows_of(&self, state: &KeyState, write: usize) -> bool {
         self.has_heir(write, |heir| self.knows(state, heir))
     }
 
-    /// A node's copy of a key does not hold what was acknowledged any more. With fewer acknowledgements than a majority that
-    /// may have been all; then no read need meet it.
+    /// Records that a replica no longer holds a key's acknowledged writes. A write acknowledged by less than
+    /// a majority may have no holder left, and then no read has to find it.
     fn break_promises(&mut self, node: usize, slot: usize) {
         self.break_promises_of(node, slot, self.slots[slot].writes.clone());
     }
 
-    /// The same, of some of its writes; gives how many of them were acknowledged by it. What was acknowledged from memory may
-    /// be gone even if a majority had it: a crash takes back what no refilling makes good.
+    /// Does the same for the given writes, and returns how many of them the replica had kept. With durability
+    /// `interval` even a majority write may be lost, since no rebuild follows a crash.
     fn break_promises_of(&mut self, node: usize, slot: usize, writes: Vec<usize>) -> usize {
         let (replicas, interval) = (self.slots[slot].nodes.len(), self.slots[slot].interval);
         let mut broken = 0;
@@ -161,7 +163,7 @@ impl Truth {
         broken
     }
 
-    /// A node's copy of a key holds what it knows of.
+    /// Counts a replica again as a keeper of the acknowledged writes that it has regained.
     fn renew_promises(&mut self, node: usize, slot: usize) {
         let known: Vec<usize> = self.slots[slot]
             .writes

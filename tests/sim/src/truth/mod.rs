@@ -1,5 +1,7 @@
-//! What really happened, as nobody in the cluster knows it: every write, every version minted, and what each copy of each
-//! key holds in memory and on disk. The invariants judge by it.
+//! The oracle: the actual history of a run, which no node knows. It records every write, every mint, and each
+//! replica's state of each key in memory and on disk. The invariants compare observations with it.
+//!
+//! Nodes, writes and keys are identified by index. The index of a key under test is called its *slot*.
 
 mod aside;
 mod copies;
@@ -31,72 +33,74 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// What is to be expected of the folder that a node was founded with.
+/// The condition of a node's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Directory {
-    /// It has all that was synced.
+    /// It holds everything that was synced.
     Whole,
-    /// Something in it is not what was written, noticed or not.
+    /// It contains corruption, detected or not.
     Damaged,
-    /// It has, and a copy of it will be put back in its place.
+    /// It is intact, but a snapshot of it is about to be restored.
     Copied,
-    /// It was put back from an old copy: it answers nothing.
+    /// It was restored from a stale snapshot, and must serve nothing.
     Old,
 }
 
-/// How a write ended for its client.
+/// The outcome of a write, as its client sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It has not ended.
+    /// Still in flight.
     Open,
-    /// Acknowledged, at a level of so many replicas.
+    /// Acknowledged at time `at`, and guaranteed to be on `needed` replicas.
     Acked { needed: usize, at: u64 },
-    /// Nothing happened, its client was told.
+    /// Reported as not applied.
     Failed,
-    /// Nobody told.
+    /// Possibly applied.
     Unknown,
 }
 
-/// One write of a client.
+/// The history of one client write.
 #[derive(Debug)]
 pub(crate) struct Written {
     pub rid: RequestId,
-    /// The request id as tokens name it.
+    /// The hash by which tokens and key states list the request ID.
     pub hash: u64,
     pub slot: usize,
     pub issued: Hlc,
     pub is_delete: bool,
     pub fate: Fate,
-    /// If it was acknowledged while a copy moved: the row to come, and how many replicas of that hold it for certain.
+    /// If acknowledged during a move: the pending replica set, and how many of its replicas are guaranteed to
+    /// hold the write.
     pub to_come: Option<(Vec<NodeId>, usize)>,
-    /// The dots that it was minted with.
+    /// The dots with which it was minted.
     pub dots: Vec<Dot>,
-    /// Writes whose tokens had seen this one.
+    /// The writes whose contexts cover this one.
     pub seen_by: Vec<usize>,
-    /// Mints that took this one off the copy that they were made at.
+    /// The mints that removed this write from their replica.
     pub settled_by: Vec<(usize, Dot)>,
-    /// Whether one of these did so for another reason than its age: for a context, or since it was present.
+    /// Whether one of those mints superseded it by context or by presence, rather than by timestamp.
     pub was_settled: bool,
-    /// Whether some mint of it superseded nothing by its age: whoever meets that one alone keeps what is older.
+    /// Whether some mint of it did not supersede by timestamp. A replica that receives only that mint keeps
+    /// older writes.
     pub may_leave_older: bool,
-    /// Whether a write settled it that named it by its request id alone, and none of its dots.
+    /// Whether a superseding context listed its request ID, but none of its dots.
     pub named_by_id: bool,
-    /// How often it was tried.
+    /// The number of attempts.
     pub attempts: u32,
-    /// The value's length; a value is its write's number and then dots.
+    /// The length of the value, which consists of the write number and padding.
     pub length: usize,
-    /// The nodes that held it when it was acknowledged: durably, or where the keyspace says so in memory.
+    /// The replicas that held it, at the keyspace's durability, when it was acknowledged.
     pub held_by: Vec<usize>,
-    /// Those of them whose copies have not been lost since, or know it again.
+    /// Those of `held_by` that have not lost it since, or have regained it.
     pub kept_by: Vec<usize>,
-    /// Nodes that are no replicas, and hold it for those that were away when it was acknowledged.
+    /// The fallback nodes that hold it as a hint.
     pub kept_aside: Vec<usize>,
-    /// Whether some copy has forgotten it, with the delete of its key; and whether it had been settled by then.
+    /// Whether tombstone GC has erased it on some replica, and whether it had been superseded by then.
     pub forgotten: bool,
     pub buried: bool,
 }
 
-/// One key under test, in one keyspace.
+/// The placement, settings and history of one key under test.
 #[derive(Debug)]
 pub(crate) struct Slot {
     pub keyspace: KeyspaceId,
@@ -104,84 +108,85 @@ pub(crate) struct Slot {
     pub key: Key,
     pub store_key: Bytes,
     pub sites: Vec<Site>,
-    /// The places of the nodes that hold it, as `sites` has them.
+    /// The node indices of the replicas, in the order of `sites`.
     pub nodes: Vec<usize>,
-    /// How many there were before they changed last.
+    /// The number of replicas before the last change.
     pub before: usize,
-    /// The step since which these do, and the one since which those did.
+    /// The ring versions at which the current and the previous replica set took effect.
     pub moved: RingVersion,
     pub moved_before: RingVersion,
     pub strict: bool,
-    /// Whether it is acknowledged and shown from memory.
+    /// Whether the keyspace has durability `interval`.
     pub interval: bool,
-    /// Whether writes without a context supersede what is there.
+    /// Whether blind writes supersede existing versions.
     pub supersedes: bool,
     pub read: Level,
     pub write: Level,
-    /// For each number of replicas: the dots of all writes acknowledged by at least so many.
+    /// At index `n`, the dots of all writes acknowledged by at least `n` replicas.
     pub acked: Vec<Context>,
-    /// The writes of this key, in their order.
+    /// The writes to this key, in the order in which they began.
     pub writes: Vec<usize>,
-    /// Writes of which some mint superseded all that is older, by its age.
+    /// The writes that superseded older ones by timestamp.
     pub sweepers: BTreeMap<Stamp, usize>,
-    /// Writes acknowledged that were minted more than once by then, or never since a younger one had superseded them.
+    /// Acknowledged writes without exactly one dot: minted several times, or never because a newer write had
+    /// superseded them.
     pub acked_twice: Vec<usize>,
-    /// The dots that strict reads have shown.
+    /// The dots that strict reads have returned.
     pub shown: Context,
-    /// The writes that strict reads have shown, and when each was shown first.
+    /// The writes that strict reads have returned, each with the time of its first return.
     pub shown_writes: BTreeMap<usize, u64>,
-    /// The state that was appended last anywhere: replicas mostly append the same.
+    /// Caches the last decoded state, since replicas mostly append identical ones.
     last: Option<(Bytes, Rc<KeyState>)>,
-    /// The last dot of each name.
+    /// The last dot minted by each replica instance.
     last_minted: HashMap<Minter, Dot>,
-    /// Whether some copy has forgotten a delete of it.
+    /// Whether some replica has collected a tombstone of this key.
     forgotten: bool,
 }
 
-/// What really happened.
+/// The actual history of a run.
 #[derive(Debug)]
 pub(crate) struct Truth {
-    /// All nodes that there are, in the order of their numbers. The first ones are the founders.
+    /// The IDs of all nodes, by index. The initial members come first.
     pub ids: Vec<NodeId>,
-    /// The first record.
+    /// The initial ring record.
     pub record: Arc<Record>,
-    /// The newest: rows are as it has them.
+    /// The newest ring record, which determines the current replica sets.
     pub rows: Arc<Record>,
-    /// All that were decided since.
+    /// All committed ring records.
     pub rings: Rings,
     pub slots: Vec<Slot>,
     pub writes: Vec<Written>,
-    /// The first write from when all nodes knew that blind writes supersede by age; none before.
+    /// The first write after all nodes began to supersede by timestamp; `None` until they have.
     pub by_age_from: Option<usize>,
-    /// Whether no node's clock was ever further off than nodes allow for.
+    /// Whether clock skew has always stayed within the nodes' tolerance.
     pub clocks_agree: bool,
     pub dots: HashMap<Dot, usize>,
     by_rid: HashMap<RequestId, usize>,
     by_hash: HashMap<u64, usize>,
     by_store_key: HashMap<Bytes, usize>,
-    /// What each node's copies hold. Of a folder that is gone: what it held.
+    /// The modelled storage of each node.
     pub copies: Vec<Copies>,
-    /// What became of each node's folder.
+    /// The condition of each node's data directory.
     pub directories: Vec<Directory>,
-    /// Each node's partitions that lost what they held, and are not refilled yet.
+    /// Each node's partitions that have lost their data, and are not rebuilt yet.
     pub lost: Vec<BTreeMap<PartitionId, Loss>>,
 }
 
-/// What a mint did, for the invariants to judge.
+/// The effects of one mint.
 #[derive(Debug)]
 pub(crate) struct Mint {
     pub write: usize,
     pub dot: Dot,
-    /// Whether the dot had been given to another write.
+    /// Another write to which the same dot was assigned.
     pub reused: Option<usize>,
-    /// An earlier dot of the same name for the same key, if the copy did not know it.
+    /// An earlier dot of the same instance and key that the replica lacks.
     pub forgot: Option<Dot>,
-    /// The writes that it took off the copy, and those that are live beside it.
+    /// The writes that the mint removed, and those that remain as its siblings.
     pub took_off: Vec<usize>,
     pub beside: Vec<usize>,
 }
 
-/// What a copy appended.
+/// The effects of one appended log record.
 #[derive(Debug)]
 pub(crate) struct Appended {
     pub before: Rc<KeyState>,
@@ -190,19 +195,18 @@ pub(crate) struct Appended {
 }
 
 impl Written {
-    /// Its place in the order of time.
+    /// The write's position in timestamp order.
     pub fn stamp(&self) -> Stamp {
         Stamp { issued: self.issued, rid: self.rid }
     }
 }
 
 impl Slot {
-    /// Its partition.
     pub fn partition(&self) -> PartitionId {
         PartitionId(u16::from_be_bytes([self.store_key[0], self.store_key[1]]))
     }
 
-    /// The shard that has it, of so many.
+    /// The index of the shard that serves the key.
     pub fn shard(&self, shards: u32) -> usize {
         (u32::from(self.partition().0) % shards) as usize
     }
@@ -213,14 +217,14 @@ impl Slot {
         {
             return decoded.clone();
         }
-        let decoded = Rc::new(KeyState::decode(state).expect("a copy appends states"));
+        let decoded = Rc::new(KeyState::decode(state).expect("a replica appends valid states"));
         self.last = Some((state.clone(), decoded.clone()));
         decoded
     }
 }
 
 impl Truth {
-    /// Before anything was written.
+    /// Creates an empty history for `keys` keys in each keyspace.
     pub fn new(record: Arc<Record>, keys: usize, ids: Vec<NodeId>) -> Truth {
         let mut slots = Vec::new();
         let nodes = ids.len();
@@ -277,22 +281,22 @@ impl Truth {
         }
     }
 
-    /// The key that a stored key is of.
+    /// The slot of a store key, if the key is under test.
     pub fn slot_of(&self, store_key: &Bytes) -> Option<usize> {
         self.by_store_key.get(store_key).copied()
     }
 
-    /// A node's place.
+    /// The index of a node.
     pub fn node(&self, id: &NodeId) -> usize {
         self.ids.iter().position(|known| known == id).expect("a node")
     }
 
-    /// Whether a node is a member, by the newest record.
+    /// Whether the newest ring record lists a node.
     pub fn is_member(&self, node: usize) -> bool {
         self.rows.entry(&self.ids[node]).is_some()
     }
 
-    /// The places of the nodes whose copies of a key are whole.
+    /// The replicas of a key that are intact and not rebuilding.
     pub fn whole_replicas(&self, slot: usize) -> impl Iterator<Item = usize> + '_ {
         let partition = self.slots[slot].partition();
         let whole = move |node: &usize| {
@@ -301,7 +305,8 @@ impl Truth {
         self.slots[slot].nodes.iter().copied().filter(whole)
     }
 
-    /// Whether a node may lose what it holds: all others are whole, since a copy is refilled from all other replicas, and no fewer than at first.
+    /// Whether a fault may destroy data now. A rebuild needs all other replicas, so every node must be
+    /// intact, and no replica set smaller than it was initially.
     pub fn may_lose_any(&self) -> bool {
         let at_first = |slot: &Slot| {
             self.record.keyspace_by_id(slot.keyspace).map_or(0, |keyspace| {
@@ -314,7 +319,7 @@ impl Truth {
             && self.lost.iter().all(BTreeMap::is_empty)
     }
 
-    /// The partitions that a node holds of keyspaces that clients use.
+    /// The partitions that a node holds in the keyspaces under test.
     fn held(&self, node: usize) -> Vec<PartitionId> {
         (0..self.record.partitions)
             .map(PartitionId)
@@ -322,7 +327,7 @@ impl Truth {
             .collect()
     }
 
-    /// Whether a node has a partition of some keyspace that no other has.
+    /// Whether a node is the only replica of a partition in some keyspace.
     pub fn is_alone(&self, node: usize, partition: PartitionId) -> bool {
         let id = self.ids[node];
         let placement = &self.rows.placement;
@@ -332,22 +337,22 @@ impl Truth {
         })
     }
 
-    /// Whether a receipt may name this step.
+    /// Whether a ring version exists, and so may appear in a receipt.
     pub fn has_step(&self, step: RingVersion) -> bool {
         step >= self.record.step && self.rings.newest().is_some_and(|newest| step <= newest.step)
     }
 
-    /// The write of a request.
+    /// The write with this request ID.
     pub fn write_of(&self, rid: &RequestId) -> Option<usize> {
         self.by_rid.get(rid).copied()
     }
 
-    /// The write that a token or a state names so.
+    /// The write with this request ID hash.
     pub fn write_of_hash(&self, hash: u64) -> Option<usize> {
         self.by_hash.get(&hash).copied()
     }
 
-    /// A client begins a write, having seen these.
+    /// Records a new write whose context covers the writes `seen`, and returns its number.
     pub fn begin(
         &mut self,
         rid: RequestId,
@@ -389,20 +394,20 @@ impl Truth {
         number
     }
 
-    /// A write was acknowledged, which promises so much; these replicas hold it.
+    /// Records the acknowledgement of a write, its guarantee, and the replicas that have held it.
     pub fn acknowledge(&mut self, write: usize, promise: Promise, at: u64, held_by: Vec<usize>) {
         let needed = promise.needed;
         let slot = self.writes[write].slot;
         let (replicas, interval) = (self.slots[slot].nodes.len(), self.slots[slot].interval);
         let now = |node: &usize| self.knows(self.counted(*node, slot), write);
         let kept_by: Vec<usize> = held_by.iter().copied().filter(now).collect();
-        // A copy may have forgotten or lost it while the answer was on its way to the client.
+        // A replica may have lost the write while the reply was in flight.
         let kept = if interval || 2 * needed <= replicas { needed.min(kept_by.len()) } else { needed };
         let written = &mut self.writes[write];
         written.fate = Fate::Acked { needed: kept, at };
         written.to_come = promise.to_come;
-        // Who lost it before it was minted anew owes it to nobody, if enough others have acknowledged it: its refilling may have read
-        // them before.
+        // A replica that lost the write before it was minted again need not regain it if enough other
+        // replicas acknowledged it: the rebuild may have read them earlier.
         let is_anew = written.dots.len() > 1 && kept_by.len() >= needed;
         written.held_by = if interval || is_anew { kept_by.clone() } else { held_by };
         written.kept_by = kept_by;
@@ -413,7 +418,8 @@ impl Truth {
         }
     }
 
-    /// A copy appends a key's new state to its log. Gives the state before and after, and what its actor minted in it.
+    /// Records that a replica appends a key's new state to its log. `mine` recognizes the dots of that
+    /// replica's instance, which identify new mints.
     pub fn append(
         &mut self,
         node: usize,
@@ -429,7 +435,7 @@ impl Truth {
         for (rid, version) in after.live() {
             for dot in version.dots.iter().filter(|dot| mine(dot) && !before.context().contains(dot)) {
                 let Some(write) = self.write_of(rid) else { continue };
-                // What is left of a delete may return to a copy that has forgotten it.
+                // A tombstone may return to a replica that has already collected it.
                 if self.slots[slot].forgotten && self.dots.get(dot) == Some(&write) {
                     continue;
                 }
@@ -458,13 +464,13 @@ impl Truth {
         Appended { before, after, mints }
     }
 
-    /// A shard's copy reads back a key's state.
+    /// Records a state that a shard recovers from its log.
     pub fn read_back(&mut self, node: usize, lsn: Lsn, slot: usize, state: &Bytes) {
         let slots = &mut self.slots;
         self.copies[node].read_back(lsn, slot, || slots[slot].decode(state));
     }
 
-    /// All that the replicas of a key hold durably in whole folders, merged.
+    /// The merge of a key's durable states on all intact replicas.
     pub fn merged(&self, slot: usize) -> KeyState {
         let mut merged = KeyState::default();
         for node in self.whole_replicas(slot) {
@@ -473,18 +479,18 @@ impl Truth {
         merged
     }
 
-    /// What a node's copy of a key holds where it counts: durably, or where the keyspace says so in memory.
+    /// A node's state of a key at the keyspace's durability: on disk, or in memory for `interval`.
     fn counted(&self, node: usize, slot: usize) -> &KeyState {
         let copies = &self.copies[node];
         if self.slots[slot].interval { copies.memory(slot) } else { copies.durable(slot) }
     }
 
-    /// The nodes whose copies have had a write where it counts: durably, or where the keyspace says so in memory.
+    /// The replicas that have held a write at the keyspace's durability.
     pub fn acknowledgers(&self, slot: usize, write: usize) -> Vec<usize> {
         self.slots[slot].nodes.iter().copied().filter(|node| self.has_had(*node, slot, write)).collect()
     }
 
-    /// Whether a node has had a write where it counts: durably, or where the keyspace says so in memory.
+    /// Whether a node holds or has held a write at the keyspace's durability.
     pub fn has_had(&self, node: usize, slot: usize, write: usize) -> bool {
         let copies = &self.copies[node];
         match self.slots[slot].interval {
@@ -493,12 +499,12 @@ impl Truth {
         }
     }
 
-    /// Whether a copy's state knows of a write: it is live there, or superseded; or nobody need know of it any more.
+    /// Whether a state covers a write, or tombstone GC has made the write irrelevant.
     pub fn knows(&self, state: &KeyState, write: usize) -> bool {
         self.writes[write].forgotten || self.tells_of(state, write)
     }
 
-    /// Whether a state itself tells of a write.
+    /// Whether a write is live or superseded in a state.
     pub fn tells_of(&self, state: &KeyState, write: usize) -> bool {
         let written = &self.writes[write];
         written.dots.iter().any(|dot| state.context().contains(dot))

@@ -1,32 +1,33 @@
-//! What a level promised of a key at some step of the ring: by the row as it was, and by the row to come while a copy moved.
+//! Computes what an acknowledgement guarantees, from its consistency level and the key's current and pending
+//! replica sets at that ring version.
 
 use super::{Fate, Truth};
 use anser_model::level::Site;
 use anser_model::ring::Record;
 use anser_model::{Level, Need, NodeId, RingVersion};
 
-/// On how many replicas a write rests for certain.
+/// The number of replicas that are guaranteed to hold an acknowledged write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Promise {
-    /// Of the row as it is.
+    /// The number in the current replica set.
     pub needed: usize,
-    /// The row to come, if a copy moves, and the same of that.
+    /// During a move: the pending replica set, and the number in it.
     pub to_come: Option<(Vec<NodeId>, usize)>,
 }
 
-/// How many replicas a level needs of a row at least, wherever it is asked from.
+/// The fewest replicas of a set that satisfy a level, whichever data centre coordinates.
 pub(crate) fn least(level: Level, row: &[Site]) -> Option<usize> {
     let needs = row.iter().filter_map(|site| level.need(row, &site.dc).ok());
     needs.map(|need| Need::total(&need)).min()
 }
 
-/// Whether a row has these nodes, in whatever order.
+/// Whether a replica set consists of exactly these nodes, in any order.
 fn is_of(row: &[Site], nodes: &[NodeId]) -> bool {
     row.len() == nodes.len() && row.iter().all(|site| nodes.contains(&site.node))
 }
 
 impl Truth {
-    /// A key's row at a step, and behind it the row to come, if a copy moved.
+    /// A key's replica set at a ring version, followed by the pending one during a move.
     pub fn rows_at(&self, slot: usize, step: RingVersion) -> Vec<Vec<Site>> {
         let known = &self.slots[slot];
         let record: &Record = self.rings.at(step).unwrap_or(&self.record);
@@ -35,7 +36,8 @@ impl Truth {
             .map_or_else(Vec::new, |keyspace| record.rows(&keyspace.replicas, known.partition()).collect())
     }
 
-    /// What a put promises that met a level at a step, where so many stood in for replicas, and `held` replicas hold it.
+    /// The guarantee of a put that met `level` at a ring version with the help of `fallbacks` fallback nodes,
+    /// and that `held` current replicas hold.
     pub fn promise(
         &self,
         slot: usize,
@@ -57,14 +59,14 @@ impl Truth {
         let needed = match (came, last) {
             (Some(row), _) => needed(row),
             (None, Some(row)) if 2 * needed(row) > row.len() => known.nodes.len() / 2 + 1,
-            // A copy may have been alone with it whose place another has taken since.
+            // Its only holder may have been replaced since.
             (None, _) => held.min(last.map_or(0, needed)),
         };
         Promise { needed, to_come: None }
     }
 
-    /// On how many replicas of a row that has just changed a write rests for certain, if a majority had it; else none, since another may have
-    /// taken the place of the only copy.
+    /// How many replicas of a just-changed replica set are guaranteed to hold a write. Returns 0 unless a
+    /// majority held it, since its only holder may have been replaced.
     pub fn outlasts(&self, write: usize) -> usize {
         let written = &self.writes[write];
         let slot = &self.slots[written.slot];

@@ -1,4 +1,4 @@
-//! The ring's records, as they were decided, and what operators were told of their changes.
+//! The history of committed ring records, and the outcomes of operators' changes.
 
 use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeId, Record};
@@ -8,13 +8,13 @@ use std::sync::Arc;
 /// A record lists only this many of the latest changes.
 const LISTED_CHANGES_MAX: usize = 64;
 
-/// See the module.
+/// The ring records by version, and the changes that operators requested.
 #[derive(Debug, Default)]
 pub(crate) struct Rings {
     decided: BTreeMap<RingVersion, Arc<Record>>,
-    /// Changes of which an operator was told that they were not made, and never will be.
+    /// Changes that were reported as failed, and so must never be committed.
     unmade: BTreeSet<ChangeId>,
-    /// How many changes were asked for.
+    /// The number of operator requests so far.
     pub asked: u64,
     /// The access changes that operators requested, committed or not.
     pub access_changes: BTreeMap<ChangeId, Change>,
@@ -26,12 +26,12 @@ impl Rings {
         self.decided.values().next_back()
     }
 
-    /// The record that was adopted first at a step, if another node adopts this one now.
+    /// Records an adoption, and returns the first record that any node adopted for that ring version.
     pub fn adopt(&mut self, record: &Arc<Record>) -> Arc<Record> {
         Arc::clone(self.decided.entry(record.step).or_insert_with(|| Arc::clone(record)))
     }
 
-    /// The record of a step.
+    /// The record of a ring version.
     pub fn at(&self, step: RingVersion) -> Option<&Record> {
         self.decided.get(&step).map(|record| &**record)
     }
@@ -42,12 +42,12 @@ impl Rings {
         (record.changes.len() < LISTED_CHANGES_MAX).then(|| history.collect())
     }
 
-    /// An operator was told that nothing changed.
+    /// Records that a change was reported as failed.
     pub fn say_unmade(&mut self, id: ChangeId) {
         self.unmade.insert(id);
     }
 
-    /// A change in some record of which an operator was told that it was not made.
+    /// A change that was committed although it was reported as failed.
     pub fn made_all_the_same(&self) -> Option<ChangeId> {
         let made = self.decided.values().flat_map(|record| &record.changes);
         made.copied().find(|id| self.unmade.contains(id))

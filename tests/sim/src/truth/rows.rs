@@ -1,4 +1,4 @@
-//! Rows of replicas that change as copies move: what was promised of a key then rests on others.
+//! Follows changes of replica sets, and transfers the guarantees of acknowledged writes to the new replicas.
 
 use super::{Fate, Truth};
 use anser_model::ring::{MemberState, Record};
@@ -6,11 +6,11 @@ use anser_model::{Member, PartitionId};
 use std::sync::Arc;
 
 impl Truth {
-    /// A node has adopted a record that is newer than all before. Gives the keys that have other replicas from now on.
+    /// Switches to a newer ring record, and returns the slots whose replica sets have changed.
     pub fn follow(&mut self, record: &Arc<Record>) -> Vec<usize> {
         self.rows = Arc::clone(record);
         for node in 0..self.lost.len() {
-            // What it lacks of others' it owes nobody.
+            // A node need not rebuild a partition that it no longer holds.
             let mut lost = std::mem::take(&mut self.lost[node]);
             lost.retain(|partition, _| self.holds(node, *partition));
             self.lost[node] = lost;
@@ -18,7 +18,7 @@ impl Truth {
         (0..self.slots.len()).filter(|slot| self.follow_row(*slot, record)).collect()
     }
 
-    /// A record, for people: who votes and who moves what, by the nodes' numbers.
+    /// Summarizes a record's voters, member states and moves for the event log.
     pub fn in_short(&self, record: &Record) -> String {
         let number = |member: &Member| self.node(&member.node);
         let voters: Vec<usize> = record.voters.iter().map(number).collect();
@@ -34,7 +34,7 @@ impl Truth {
             format!(" {}:{from}>{to}", one.partition.0)
         });
         let (step, moves) = (record.step.0, moves.collect::<String>());
-        format!("step {step}: of {}, {voters:?} vote, {others:?}; moves{moves}", record.roster.len())
+        format!("ring version {step}: {} members, voters {voters:?}, {others:?}; moves{moves}", record.roster.len())
     }
 
     fn follow_row(&mut self, slot: usize, record: &Record) -> bool {
@@ -53,7 +53,7 @@ impl Truth {
         is_new
     }
 
-    /// What was acknowledged of a key rests on its replicas as they are now, as far as they know it.
+    /// Recomputes the holders and guarantees of a key's acknowledged writes for its new replica set.
     pub fn rest_on_row(&mut self, slot: usize) {
         let row = self.slots[slot].nodes.clone();
         for write in self.slots[slot].writes.clone() {
@@ -71,14 +71,15 @@ impl Truth {
             let written = &mut self.writes[write];
             written.to_come = None;
             if let Fate::Acked { needed, .. } = &mut written.fate {
-                // Past a majority, the copy that went may have been the only one that a lone reader could count on.
+                // The guarantee may fall to a majority: the departed replica may have been the only one on
+                // which a smaller read could rely.
                 *needed = match outlasts {
                     0 => kept_by.len().min(*needed),
                     outlasts if kept_by.len() >= outlasts => outlasts,
                     _ => majority,
                 };
             }
-            // One that has lost it will know it again.
+            // A replica that has lost the write must regain it by its rebuild.
             written
                 .held_by
                 .retain(|node| row.contains(node) && !kept_by.contains(node) && !had_it.contains(node));
@@ -87,7 +88,7 @@ impl Truth {
         }
     }
 
-    /// Whether a node holds a partition of some keyspace that clients use, or comes to.
+    /// Whether a node is a current or pending replica of a partition in a keyspace under test.
     pub fn holds(&self, node: usize, partition: PartitionId) -> bool {
         let id = self.ids[node];
         let keyspaces = self.record.keyspaces.iter();

@@ -1,23 +1,25 @@
-//! What writers had seen, by the tokens that they give.
+//! Decodes context tokens, and determines which writes they cover.
 
 use super::Truth;
 use anser_model::state::{SETTLED_MAX, Seen};
 use anser_model::{Context, Token};
 
 impl Truth {
-    /// What a token has seen.
+    /// Decodes a token into its dots and request ID hashes.
     pub fn open(&self, slot: usize, token: &str) -> Result<(Context, Vec<u64>), String> {
         let slot = &self.slots[slot];
         let token = Token::open(token, &self.record.mac_keys, slot.keyspace, &slot.key);
-        match token.map_err(|error| format!("a token that can't be read: {error}"))?.into_seen() {
+        match token.map_err(|error| format!("invalid context token: {error}"))?.into_seen() {
             Seen::Token { context, rids, .. } => Ok((context, rids)),
-            Seen::Present | Seen::Nothing | Seen::Older => Err("a token that has seen nothing".into()),
+            Seen::Present | Seen::Nothing | Seen::Older => Err("a context token without a context".into()),
         }
     }
 
-    /// The writes that a token has seen: those of its requests; and those of its dots, as long as none may be forgotten,
-    /// whether it names their requests or not. One that was minted twice may have been swept by one dot, which nothing names, and be
-    /// new to the token by the other.
+    /// The writes that a token covers: those whose request IDs it lists and, until the key's history can
+    /// overflow, those whose dots it all contains.
+    ///
+    /// One dot is not enough: a write minted twice may have been superseded by timestamp under one dot, which
+    /// records no request ID, and be new to the token under the other.
     pub fn seen(&self, slot: usize, context: &Context, rids: &[u64]) -> Vec<usize> {
         let mut seen: Vec<usize> = rids.iter().filter_map(|hash| self.by_hash.get(hash)).copied().collect();
         let writes = &self.slots[slot].writes;
@@ -33,7 +35,7 @@ impl Truth {
         seen
     }
 
-    /// Notes which of the writes that a token has seen it names by their ids alone.
+    /// Marks the writes in `seen` that a token covers by request ID only.
     pub fn note_named_by_id(&mut self, seen: &[usize], context: &Context) {
         for write in seen {
             let written = &mut self.writes[*write];

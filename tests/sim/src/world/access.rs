@@ -49,7 +49,7 @@ impl World {
         self.ask_as_operator(n, PATIENCE_MS, AdminRequest::ChangeRing { id, change });
     }
 
-    /// Node `n` enforces a new record.
+    /// Makes node `n` authorize messages by a new ring record.
     pub(super) fn enforce(&mut self, n: usize, record: &Arc<Record>) {
         self.nodes[n].enforced = Some(Arc::clone(record));
         let members = self.nodes.iter().filter(|node| record.entry(&node.id()).is_some());

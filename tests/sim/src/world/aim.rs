@@ -1,10 +1,10 @@
-//! An aimed loss: a copy loses what it holds while a write is under way that counts on it, of which the other replicas hear
-//! late, or too late.
+//! Targeted data loss: a replica loses its data during a write that counts on it, while the other replicas
+//! receive the write late or not at all.
 //!
-//! That is where acknowledgements from before a loss must not count, and where a copy must be refilled from whoever may
-//! hold such a write. It takes three things within milliseconds, so chance alone hardly ever brings it about. This waits for
-//! a write, holds up what its coordinator sends, and strikes as soon as the write is in a table: what is still in memory is
-//! not lost with tables.
+//! This tests that acknowledgements from before a loss are discarded, and that a rebuild reads every replica
+//! that may hold such a write. It takes three events within milliseconds, which random faults almost never
+//! produce. The fault therefore waits for a write, delays its coordinator's messages, and corrupts the data
+//! as soon as the write is in an SSTable; data in a memtable would survive.
 
 use super::World;
 use super::cell::Mail;
@@ -20,34 +20,34 @@ use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Role};
 use anser_storage::group_of;
 
-/// Later than any operation lasts.
+/// A delay longer than any operation.
 const TOO_LATE_US: u64 = 10 * SECOND;
 
-/// What is aimed at: a write of this node's coordinator.
+/// A pending targeted loss, aimed at a write of one coordinator.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Aim {
     coordinator: usize,
-    /// Whether its own copy loses the write; else a replica in another data centre does, which hears of it at once, and may
-    /// be refilled without asking the coordinator's.
+    /// Whether the coordinator's own replica loses the write. Otherwise a replica in another data centre
+    /// does, which receives the write promptly and may be rebuilt without reading the coordinator's replica.
     own: bool,
-    /// How late the others hear of it whose acknowledgements it needs.
+    /// The delay of the messages to the other replicas that the quorum needs.
     late_us: u64,
     shot: Option<Shot>,
 }
 
-/// A write that is under way.
+/// The write in flight that was selected.
 #[derive(Clone, Copy, Debug)]
 struct Shot {
     at: u64,
     slot: usize,
-    /// How many others were sent it, and are late.
+    /// The number of delayed messages so far.
     sent: usize,
-    /// Who is to lose it, and what that held durably before.
+    /// The node that will lose the write, and the log position of its previous durable state.
     loser: Option<(usize, Option<Lsn>)>,
 }
 
 impl World {
-    /// Aims at the next write of a node's coordinator.
+    /// Targets the next write of a node's coordinator.
     pub(crate) fn take_aim(&mut self, coordinator: usize, dice: &mut Dice) {
         let now = self.now();
         let waits = |aim: &Aim| aim.shot.is_some_and(|shot| now <= shot.at + aim.late_us);
@@ -58,7 +58,7 @@ impl World {
         self.faults.aim = Some(Aim { coordinator, own, late_us, shot: None });
     }
 
-    /// What becomes of a message, if it is of the write that is aimed at.
+    /// Delays a message if it belongs to the targeted write; otherwise returns `passage` unchanged.
     pub(super) fn aimed(&mut self, from: usize, to: usize, envelope: &Envelope, passage: Passage) -> Passage {
         let Some(mut aim) = self.faults.aim.filter(|aim| aim.coordinator == from) else { return passage };
         let Body::Replicate(ReplicaRequest::StoreState { place, key, .. }) = &envelope.body else {
@@ -69,7 +69,7 @@ impl World {
         let Some(slot) = slot.filter(|_| envelope.from.role == Role::Coordinator) else { return passage };
         let (at, known) = (self.now(), &self.truth.slots[slot]);
         let shot = aim.shot.get_or_insert(Shot { at, slot, sent: 0, loser: None });
-        // All of them are told at once.
+        // The coordinator sends all messages of one write at the same instant.
         if (shot.at, shot.slot) != (at, slot) || known.interval {
             return passage;
         }
@@ -78,7 +78,7 @@ impl World {
             let loser = if aim.own { from } else { to };
             shot.loser = Some((loser, self.truth.copies[loser].position(slot)));
         }
-        // A majority takes half of all replicas beside the coordinator's own.
+        // A majority needs half of the replicas in addition to the coordinator's own.
         let us =
             if shot.sent + usize::from(!aim.own) < known.nodes.len() / 2 { aim.late_us } else { TOO_LATE_US };
         shot.sent += usize::from(!is_loser);
@@ -86,7 +86,8 @@ impl World {
         if is_loser { passage } else { Passage::Arrives { us, again_us: None, late: true } }
     }
 
-    /// A node's disk has written a table: if the write that is aimed at is in it, its group is found damaged.
+    /// Called after a flush. If the new SSTable holds the targeted write, reports its partition group as
+    /// corrupt.
     pub(super) fn strike(&mut self, n: usize, shard: u32, through: Lsn) {
         let Some(Aim { late_us, shot: Some(shot), .. }) = self.faults.aim else { return };
         let slot = &self.truth.slots[shot.slot];
@@ -101,14 +102,14 @@ impl World {
         }
         let group = group_of(slot.partition());
         self.settle_directories();
-        // Who would hear of it later might lose what another has lost by then.
+        // A delayed node might lose its data only after another replica has lost the same data.
         let hears_late = self.nodes[n].paused || self.nodes[n].grey_us > 0;
         if !hits || is_late || hears_late || self.faults.over || !self.truth.may_lose_any() {
             return;
         }
         self.coverage.inject(Injected::LossAtWrite);
         let at = self.now();
-        self.journal.line(at, || format!("node {n} is to lose key {} at a write", shot.slot));
+        self.journal.line(at, || format!("node {n} will lose key {} during a write", shot.slot));
         let actor = FIRST_SHARD + shard as usize;
         let generation = self.nodes[n].cells[actor].generation;
         self.post(n, actor, Mail::Feedback(generation, Box::new(Feedback::GroupDamaged { group })));

@@ -1,4 +1,5 @@
-//! Builds of two versions in one cluster: who says hello to whom, and what they may say to each other.
+//! Mixed-version clusters: simulates the protocol version handshake, and checks that nodes respect its
+//! result.
 
 use super::World;
 use crate::coverage::Situation;
@@ -8,7 +9,8 @@ use anser_machine::Fact;
 use anser_proto::{Body, Version};
 
 impl World {
-    /// Something of another node arrives. With the first of its process comes its hello, which says what both speak.
+    /// Checks a peer's message against the negotiated version. The first message of each process implies the
+    /// handshake, which publishes that version.
     pub(super) fn meet(&mut self, from: usize, to: usize, body: &Body) {
         let version = self.nodes[from].speaks.min(self.nodes[to].speaks);
         self.judge(Invariant::OnlyWhatIsUnderstood, only_what_is_understood::check(body, version));
@@ -22,10 +24,10 @@ impl World {
         }
     }
 
-    /// A node knows what all members speak: none of them may be of an older build.
+    /// Checks a node's adoption of a cluster protocol version: no member may run an older one.
     pub(super) fn see_conclusion(&mut self, n: usize, version: Version) {
         let at = self.now();
-        self.journal.line(at, || format!("node {n} knows that all members speak version {version}"));
+        self.journal.line(at, || format!("node {n} adopts cluster protocol version {version}"));
         self.coverage.sometimes(Situation::Upgraded);
         let durable = self.nodes[n].disk.left_to() >= version;
         let oldest = self.members().into_iter().map(|n| self.nodes[n].speaks).min().unwrap_or(Version::ONE);
@@ -36,7 +38,7 @@ impl World {
         }
     }
 
-    /// Whether every node knows that all speak the newest version.
+    /// Whether every member has adopted the newest protocol version.
     pub fn all_are_upgraded(&self) -> bool {
         self.all_have_concluded(Version::NEWEST)
     }

@@ -1,5 +1,5 @@
-//! One actor of one node, hosted as the node's own host does it: a machine, its life, the requests it was handed and has
-//! not answered, the newest facts for a rebuilt one.
+//! The simulated host of one actor. Like the real host, it tracks the machine's generation, its unanswered
+//! requests, and the latest facts to replay after a restart.
 
 use crate::twin::Twin;
 use anser_compactor::Compactor;
@@ -14,7 +14,7 @@ use anser_replica::Replica;
 use anser_syncer::Syncer;
 use std::collections::BTreeMap;
 
-/// How often requests past their deadlines are looked for, as the host has it.
+/// Interval between sweeps for expired requests, as in the real host.
 const EXPIRE_EVERY_MS: u64 = 1000;
 
 /// A production machine.
@@ -28,7 +28,7 @@ pub(crate) enum Actor {
 }
 
 impl Actor {
-    /// The machine.
+    /// Borrows the machine as a trait object.
     pub fn machine(&mut self) -> &mut dyn Machine {
         match self {
             Actor::Membership(machine) => machine.as_mut(),
@@ -40,7 +40,7 @@ impl Actor {
         }
     }
 
-    /// The machine alone.
+    /// Converts the machine into a trait object.
     pub fn into_machine(self) -> Box<dyn Machine> {
         match self {
             Actor::Membership(machine) => machine,
@@ -53,16 +53,16 @@ impl Actor {
     }
 }
 
-/// What comes into an actor's mailbox.
+/// An item in an actor's mailbox.
 #[derive(Debug)]
 pub(crate) enum Mail {
     Message(Box<Envelope>),
     Fact(Fact),
-    /// Answers of the disk to this life's requests.
+    /// A disk completion, and the actor generation that requested it.
     Feedback(u32, Box<Feedback>),
 }
 
-/// A request that waits for its answer.
+/// An unanswered request. `copies` counts its duplicates.
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
     to: Address,
@@ -71,24 +71,24 @@ struct Waiting {
     copies: usize,
 }
 
-/// See the module.
+/// One hosted actor.
 #[derive(Default)]
 pub(crate) struct Cell {
-    /// None while it pauses after a panic.
+    /// `None` during the backoff after a panic.
     pub actor: Option<Actor>,
-    /// Its machine's twin, if there are to be some.
+    /// The machine's twin, with `--eager-timers`.
     pub twin: Option<Twin>,
     pub generation: u32,
-    /// When its timer goes off, in virtual time.
+    /// The virtual time at which its timer fires.
     pub wake: Option<u64>,
-    /// How much is in its mailbox.
+    /// The number of items in its mailbox.
     pub queued: usize,
-    /// What came in while there was no machine.
+    /// Mail that arrived while there was no machine.
     pub held: Vec<Mail>,
     /// Whether its next step panics.
     pub panics: bool,
     pub panicked: u32,
-    /// Whether the present machine has heard that its disk has failed.
+    /// Whether the current machine has been told that its disk failed.
     pub disk_failed: bool,
     waiting: BTreeMap<(Address, OpId), Waiting>,
     expire_at: Tick,
@@ -96,23 +96,23 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
-    /// Takes a fact in, in place of the one of its kind before it.
+    /// Stores a fact, replacing the previous one of its kind.
     pub fn learn(&mut self, fact: &Fact) {
         self.facts.learn(fact.clone());
         self.facts.forget_events();
     }
 
-    /// All that a rebuilt machine is told.
+    /// The facts to replay to a restarted machine.
     pub fn facts(&self) -> Vec<Event> {
         self.facts.all().into_iter().map(Event::Fact).collect()
     }
 
-    /// How many requests it was handed and has not answered.
+    /// The number of unanswered requests.
     pub fn requests(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Notes a request that the machine is handed.
+    /// Records a request that is delivered to the machine.
     pub fn note(&mut self, request: &Envelope) {
         let waiting = self.waiting.entry((request.from, request.op)).or_insert(Waiting {
             to: request.to,
@@ -124,7 +124,7 @@ impl Cell {
         waiting.copies += 1;
     }
 
-    /// Notes what the machine sends: the last answer to a request ends it.
+    /// Records an outgoing message. A final reply completes its request.
     pub fn sent(&mut self, answer: &Envelope) {
         if !answer.body.is_last_answer() {
             return;
@@ -146,7 +146,7 @@ impl Cell {
         }
     }
 
-    /// Forgets, now and then, the requests that nobody waits for any more.
+    /// Drops expired requests, at most once per sweep interval.
     pub fn expire_if_due(&mut self, now: Tick) {
         if now >= self.expire_at {
             self.expire_at = now.plus_ms(EXPIRE_EVERY_MS);
@@ -154,12 +154,12 @@ impl Cell {
         }
     }
 
-    /// Forgets the requests that nobody waits for any more.
+    /// Drops the requests whose deadlines have passed.
     pub fn expire(&mut self, now: Tick) {
         self.waiting.retain(|_, waiting| waiting.deadline >= now);
     }
 
-    /// The machine is gone: answers for all that waited.
+    /// Returns a `Crashed` refusal for each unanswered request, and forgets them.
     pub fn crash(&mut self) -> Vec<Envelope> {
         let waiting = std::mem::take(&mut self.waiting);
         let answer = |((from, op), waiting): ((Address, OpId), Waiting)| Envelope {

@@ -1,4 +1,4 @@
-//! Wall clocks, and what the nodes make of them.
+//! Applies and checks the nodes' wall clock corrections.
 
 use super::World;
 use super::node::true_wall_ms;
@@ -7,17 +7,17 @@ use crate::invariants::clocks_are_corrected;
 use anser_machine::Clocks;
 
 impl World {
-    /// A node's machines are told another time from now on.
+    /// Applies the correction that a node has computed from its peers' clocks.
     pub(super) fn correct_clock_of(&mut self, n: usize, clocks: &Clocks) {
         let at = self.now();
-        self.journal.line(at, || format!("node {n} compared the clocks: {clocks:?}"));
+        self.journal.line(at, || format!("node {n} compared clocks: {clocks:?}"));
         if clocks.correction_ms != 0 {
             self.coverage.sometimes(Situation::ClockCorrected);
         }
         self.nodes[n].correction_ms = clocks.correction_ms;
     }
 
-    /// Whether every node's machines are told about the right time.
+    /// Checks that every member's corrected clock is close to the true time.
     pub fn clocks_are_right(&self) -> Result<(), String> {
         let at = self.now();
         let told = self.members().into_iter().map(|n| (n, self.nodes[n].now(at).wall_ms));

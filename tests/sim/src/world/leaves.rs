@@ -1,4 +1,4 @@
-//! The copies' hash trees against what the truth says that the copies hold.
+//! Compares the replicas' Merkle trees with the oracle's model of their data.
 
 use super::World;
 use super::cell::Actor;
@@ -11,7 +11,7 @@ use anser_model::merkle::{Fingerprint, Tally, Tree, TreeId};
 use anser_model::ring::Within;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where a stored key is within its partition.
+/// The position of a store key within its partition.
 fn within(store_key: &[u8]) -> Within {
     let (_, rest) = store_key.split_at(6);
     Within(u32::from_be_bytes(*rest.first_chunk().expect("a store key")))
@@ -32,13 +32,13 @@ impl World {
         }
     }
 
-    /// A shard's copies serve: their trees are those of what they hold. Those that are being refilled are judged later.
+    /// Checks the Merkle trees of a serving shard. Rebuilding partitions are checked later.
     pub(super) fn see_leaves(&mut self, n: usize, shard: u32) {
         if self.truth.directories[n] != Directory::Whole {
             return;
         }
         for id in self.trees().into_iter().filter(|id| u32::from(id.partition.0) % SHARDS == shard) {
-            // Of what is held for others, the truth may know less than the node.
+            // The oracle's model of hints may be incomplete.
             let mut slots = self.truth.slots.iter();
             let is_replica = slots.any(|slot| slot.partition() == id.partition && slot.nodes.contains(&n));
             if self.truth.lost[n].contains_key(&id.partition) || !is_replica {
@@ -57,7 +57,7 @@ impl World {
         }
     }
 
-    /// What a shard had dropped before its process ended is there again, if that was not durable.
+    /// After recovery, restores in the oracle those drops that were not durable at the time of the crash.
     pub(super) fn find_undropped(&mut self, n: usize, shard: u32) {
         let dropping = self.truth.copies[n].dropping.clone();
         for (_, slot) in dropping.into_iter().filter(|(of, _)| *of == shard) {
@@ -71,7 +71,7 @@ impl World {
         self.truth.copies[n].dropped(shard);
     }
 
-    /// The same of all copies that can be.
+    /// Checks the Merkle trees of all serving shards.
     pub fn check_leaves(&mut self) {
         for n in 0..self.nodes.len() {
             let serving: Vec<u32> = self.nodes[n]
@@ -86,7 +86,7 @@ impl World {
         }
     }
 
-    /// All replicas agree by now: those of a partition's keyspace have one root.
+    /// Checks that the converged replicas of each Merkle tree have the same root.
     pub fn check_roots(&mut self) {
         let mut roots: BTreeMap<TreeId, Vec<(usize, Tally)>> = BTreeMap::new();
         for (number, slot) in self.truth.slots.iter().enumerate() {

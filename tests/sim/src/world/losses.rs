@@ -1,4 +1,4 @@
-//! Copies that lose what they held, and are refilled: the truth follows what the machines say of themselves.
+//! Data loss and rebuilds: updates the oracle from the state that the shards publish.
 
 use super::World;
 use super::cell::{Actor, Mail};
@@ -20,13 +20,14 @@ use anser_storage::{StoreKey, group_of};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// In a million, losses of a partition after which the process ends soon.
+/// Probability, per million, that a process crashes shortly after losing a partition.
 const CRASH_AT_LOSS: u64 = 60_000;
-/// How often a node that knows nobody dials its seeds.
+/// Interval at which a node without peers dials its seeds.
 const SEEDS_US: u64 = SECOND;
 
 impl World {
-    /// A node gets an empty folder in place of its own, as of the next start: it takes its seat with it, and is refilled.
+    /// Replaces a node's data directory with an empty one. At its next start the node rejoins, and is
+    /// rebuilt.
     pub fn lose_directory(&mut self, n: usize) {
         self.truth.lose_directory(n);
         self.truth.directories[n] = Directory::Whole;
@@ -36,20 +37,21 @@ impl World {
         node.disk = Disk::create(Dice::new(seed, "disk"), node.disk.health);
         node.put_back = false;
         (node.step_said, node.step, node.said) = (RingVersion(0), RingVersion(0), Said::default());
-        self.journal.line(self.schedule.now(), || format!("node {n} has an empty folder"));
+        self.journal.line(self.schedule.now(), || format!("node {n} has an empty data directory"));
     }
 
-    /// Whether the ring names the folder of each node that may vote. With the majority of votes lost no copy would move any more.
+    /// Whether every voter still has the directory that the ring record lists. Losing a majority of votes
+    /// would stop rebalancing.
     pub fn has_all_votes(&self) -> bool {
         self.lost_votes().next().is_none()
     }
 
-    /// Whether nothing can be decided any more.
+    /// Whether too many votes are lost to commit a ring change.
     pub fn has_lost_most_votes(&self) -> bool {
         2 * self.lost_votes().count() >= self.truth.rows.voters.len()
     }
 
-    /// The nodes that may vote, by the ring, and run with another folder.
+    /// The voters that run with a directory other than the one in the ring record.
     fn lost_votes(&self) -> impl Iterator<Item = usize> + '_ {
         let voters = self.truth.rows.voters.iter();
         voters.filter_map(|voter| {
@@ -57,14 +59,14 @@ impl World {
         })
     }
 
-    /// What moves, and who has no vote, for people.
+    /// Describes the unfinished moves and the lost votes.
     pub fn not_moved(&self) -> String {
         let lost: Vec<usize> = self.lost_votes().collect();
         let (moves, voters) = (&self.truth.rows.moves, self.truth.rows.voters.len());
         format!("{moves:?}; of {voters} voters, nodes {lost:?} have lost their votes")
     }
 
-    /// A node that knows nobody dials the others.
+    /// Tells a node without peers the addresses of all reachable nodes.
     pub(super) fn dial_seeds(&mut self, n: usize) {
         let knows_nobody = self.nodes[n].view.as_ref().is_none_or(|view| view.is_empty());
         if !self.nodes[n].up || !knows_nobody {
@@ -81,7 +83,7 @@ impl World {
         self.schedule.after(SEEDS_US, Job::Seeds { node: n, boot });
     }
 
-    /// A shard tells how its copies are.
+    /// Follows a shard's summary of its lost and rebuilding partitions.
     pub(super) fn follow_copies(&mut self, n: usize, shard: u32, copies: &Arc<CopiesSummary>) {
         let before = self.nodes[n].copies.insert(shard, copies.clone());
         if before.is_none() {
@@ -100,7 +102,8 @@ impl World {
             copies.losses.get(&group_of(partition)).copied().unwrap_or(0)
         };
         for partition in &copies.joining {
-            // Of a keyspace that no client uses: the node may stand in for others there.
+            // The partition belongs to a keyspace that is not under test; in the others the node may be a
+            // fallback.
             if !self.truth.holds(n, *partition) {
                 continue;
             }
@@ -120,8 +123,8 @@ impl World {
         }
     }
 
-    /// A shard's machine is new: losses that were not durable by then are none. (Of those that were, it says that they are not
-    /// over yet.)
+    /// After a shard restarts, undoes the losses that were not durable. The shard reports the durable ones as
+    /// still rebuilding.
     fn undo_losses(&mut self, n: usize, shard: u32, copies: &CopiesSummary) {
         let is_undone = |partition: PartitionId, loss: Loss| {
             let of_shard = u32::from(partition.0) % SHARDS == shard;
@@ -155,7 +158,8 @@ impl World {
         self.crash_soon(n);
     }
 
-    /// What is done about a loss takes several steps, and a crash must be harmless between any two.
+    /// Sometimes crashes the node: handling a loss takes several steps, and a crash between any two must be
+    /// harmless.
     fn crash_soon(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         if node.dice.chance(CRASH_AT_LOSS) {
@@ -166,14 +170,14 @@ impl World {
 
     fn see_rebuilt(&mut self, n: usize, partition: PartitionId) {
         let at = self.now();
-        self.journal.line(at, || format!("node {n} has refilled partition {}", partition.0));
+        self.journal.line(at, || format!("node {n} rebuilt partition {}", partition.0));
         self.coverage.sometimes(Situation::Rebuilt);
         let unknown = self.truth.rebuilt(n, partition);
         let result = rebuilt_copies_know::check(&self.truth, &unknown);
         self.judge(Invariant::RebuiltCopiesKnow, result);
     }
 
-    /// A shard's cell of copies is being saved, or is.
+    /// Records the start or, if `done`, the completion of a save of a shard's rebuild state.
     pub(super) fn see_copies_saved(&mut self, n: usize, shard: usize, done: bool) {
         let saves = &mut self.nodes[n].saves[shard];
         if !done {
@@ -189,7 +193,7 @@ impl World {
         }
     }
 
-    /// A copy says something.
+    /// Checks a message if it comes from a rebuilding replica.
     pub(super) fn see_copy_said(&mut self, n: usize, envelope: &Envelope) {
         let Ok(partition) = u16::try_from(envelope.from.slot).map(PartitionId) else { return };
         if envelope.from.role == Role::Replica && self.truth.lost[n].contains_key(&partition) {
@@ -204,7 +208,8 @@ impl World {
         }
     }
 
-    /// What was damaged may be whole by now: all of it was dropped, and what was lost by that is refilled.
+    /// Marks a corrupt directory as intact again once its corrupt data has been dropped and its disk is
+    /// healthy.
     pub fn settle_directories(&mut self) {
         let now = self.now();
         for n in 0..self.nodes.len() {
@@ -218,21 +223,21 @@ impl World {
         }
     }
 
-    /// Whether a process ends while some of its copies are being refilled.
+    /// Whether a running node has partitions to rebuild.
     pub(super) fn is_rebuilding(&self, n: usize) -> bool {
         self.nodes[n].up && !self.truth.lost[n].is_empty()
     }
 
-    /// The copies that don't answer, for people.
+    /// Describes the partitions that are still rebuilding.
     pub fn not_rebuilt(&self) -> String {
         let said = |n: usize| {
             let joining = self.nodes[n].copies.iter().map(|(shard, copies)| (*shard, &copies.joining));
-            format!("node {n} says {:?}, lost {:?}", joining.collect::<Vec<_>>(), self.truth.lost[n].keys())
+            format!("node {n} is rebuilding {:?}, lost {:?}", joining.collect::<Vec<_>>(), self.truth.lost[n].keys())
         };
         (0..self.nodes.len()).map(said).collect::<Vec<_>>().join("; ")
     }
 
-    /// Whether all copies of all nodes answer.
+    /// Whether all replicas on all members are serving.
     pub fn all_are_rebuilt(&self) -> bool {
         let full = |n: usize| {
             let copies = &self.nodes[n].copies;

@@ -1,4 +1,4 @@
-//! What coordinators ask others to mint, and of which of it they lost sight.
+//! Tracks coordinators' mint requests, and those whose outcome is in doubt.
 
 use super::World;
 use super::node::COORDINATOR;
@@ -10,17 +10,17 @@ use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the module. By the asking coordinator's node.
+/// The mint requests in flight, by the coordinator's node and the request ID.
 #[derive(Debug, Default)]
 pub(super) struct Mints {
-    /// Who was asked, in which operations.
+    /// The operation IDs and recipients of the requests.
     asked: BTreeMap<(usize, RequestId), Vec<(OpId, Address)>>,
-    /// Writes of which nobody can say whether they were minted, until their client is answered.
+    /// Writes that may or may not have been minted, until their client gets a reply.
     open: BTreeSet<(usize, RequestId)>,
 }
 
 impl World {
-    /// A coordinator sends something.
+    /// Observes a message from a coordinator.
     pub(super) fn see_coordinator(&mut self, n: usize, envelope: &Envelope) {
         let rid = match &envelope.body {
             Body::ForwardPut(put) => put.rid,
@@ -33,7 +33,7 @@ impl World {
         self.mints.asked.entry((n, rid)).or_default().push((envelope.op, envelope.to));
     }
 
-    /// A client is answered. Only its first attempt is judged: of a later one's answer an earlier one may be the reason.
+    /// Checks a reply to a client's first attempt. The reply to a retry may be caused by an earlier attempt.
     fn see_client_answered(&mut self, n: usize, envelope: &Envelope, reply: &ClientReply) {
         let operation =
             self.clients.get(envelope.to.slot as usize).and_then(|client| client.current.as_ref());
@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    /// An actor is answered.
+    /// Observes a message to an actor: a crash or disk failure puts a requested mint in doubt.
     pub(super) fn see_answered(&mut self, n: usize, actor: usize, answer: &Envelope) {
         let lost_sight = matches!(answer.body, Body::Refused(Refusal::Crashed | Refusal::DiskFailed));
         if actor == COORDINATOR && lost_sight {
@@ -62,7 +62,7 @@ impl World {
         }
     }
 
-    /// A coordinator is gone, and what it waited for with it.
+    /// Forgets the mint requests of a coordinator that has crashed.
     pub(super) fn forget_mints(&mut self, n: usize) {
         self.mints.asked.retain(|(node, _), _| *node != n);
         self.mints.open.retain(|(node, _)| *node != n);

@@ -1,6 +1,7 @@
-//! The world: nodes, clients and the network between them, driven by what happens next.
+//! The simulated world: nodes, clients and the network, driven by one event queue.
 //!
-//! One seed decides all. Nothing here decides for the machines: they get events, and their effects are carried out.
+//! The seed determines everything. The world makes no decisions for the machines: it delivers their events
+//! and executes their effects.
 
 mod access;
 pub(crate) mod aim;
@@ -46,47 +47,47 @@ use network::Network;
 use node::Node;
 use old_copies::OldCopy;
 
-/// Microseconds that a healthy disk's sync takes on average.
+/// Mean duration of a sync on a healthy disk.
 pub(crate) const SYNC_US: u64 = 600;
 
-/// What can happen.
+/// A scheduled event. One with a `boot` is dropped if the node has restarted since.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// A frame arrives at a node, for one of its boots.
+    /// A frame arrives at a node.
     Frame { from: usize, to: usize, boot: u32, bytes: Bytes },
     /// A frame arrives at a client.
     Reply { client: usize, from: usize, bytes: Bytes },
-    /// Something arrives in an actor's mailbox.
+    /// An item leaves an actor's mailbox.
     Mail { node: usize, boot: u32, actor: usize, mail: Mail },
-    /// An actor's timer goes off.
+    /// An actor's timer fires.
     Wake { node: usize, boot: u32, actor: usize, at: u64 },
-    /// A machine is built again after a panic.
+    /// A machine restarts after a panic.
     Rebuild { node: usize, boot: u32, actor: usize },
-    /// The disk has done something.
+    /// A disk task completes.
     Disk { node: usize, boot: u32, turn: Turn },
     /// A node's process starts.
     Start { node: usize, boot: u32 },
-    /// A node that knows nobody dials its seeds.
+    /// A node without peers dials its seeds.
     Seeds { node: usize, boot: u32 },
-    /// A node's process ends, and starts again so many microseconds later.
+    /// A node's process stops, and restarts `us` microseconds later.
     Stop { node: usize, us: u64 },
-    /// A node's process ends, and starts again so many microseconds later, whatever else happens; another folder may be lost.
+    /// Like `Stop`, but nothing restarts the node earlier. Node `lost`, if any, loses its directory.
     Away { node: usize, us: u64, lost: Option<usize> },
-    /// A node's disk is put back as it was.
+    /// A node's disk is restored from a snapshot.
     PutBack { node: usize, backup: Box<OldCopy>, tries: u32 },
-    /// A node that knows that its folder is old sets it aside.
+    /// A node quarantines its stale directory.
     SetAside { node: usize, boot: u32 },
-    /// A client's pause or patience ends.
+    /// A client's think time, backoff or timeout ends.
     Client { client: usize, generation: u64 },
-    /// A client learns that its request never left.
+    /// A client learns that its request was not sent.
     ClientNotSent { client: usize, generation: u64 },
-    /// The next fault of a kind.
+    /// The next occurrence of the profile's fault with this index.
     Fault(usize),
     /// A fault ends.
     Undo(u64),
 }
 
-/// See the module.
+/// The entire state of one run.
 pub(crate) struct World {
     pub seed: u64,
     pub profile: Profile,
@@ -100,29 +101,31 @@ pub(crate) struct World {
     pub network: Network,
     pub clients: Vec<Client>,
     pub faults: Faults,
-    /// Which nodes have answered the founding.
+    /// Which nodes have completed cluster initialization. Spare nodes count as complete.
     pub founded: Vec<bool>,
-    /// What the actors did, for a stage to tell of; none if nobody watches.
+    /// Events for a scenario's trace; `None` outside scenarios.
     pub seen: Option<Vec<Seen>>,
     mints: Mints,
-    /// Whether the next store is a read repair.
+    /// Whether the next `StoreState` message is a read repair.
     repairing: bool,
-    /// Bytes of the largest state that was appended, and of the largest entry of a log.
+    /// The sizes of the largest appended state and log entry, in bytes.
     largest_state: usize,
     largest_entry: usize,
-    /// Until when faults go on.
+    /// The end of the fault phase.
     pub suffer_until: u64,
     buffer: BytesMut,
     out: Outbox,
 }
 
-/// Where copies move, members that are dead for so long are replaced.
+/// In profiles with spare nodes, a member is replaced after being dead this long.
 const REPLACE_AFTER_MS: u64 = 3_000;
-/// In a million, worlds with upgrades that begin with one under way, and the nodes of these that run the build before.
+/// Probabilities, per million, that a run with upgrade faults starts mid-upgrade, and that a node then runs
+/// the older version.
 const UPGRADES: u64 = 600_000;
 const OLD_NODES: u64 = 600_000;
 
-/// Some worlds begin in the middle of an upgrade. (What joins later is new: builds before can't be told to.)
+/// Sometimes puts initial members on an older protocol version. Spare nodes always run the newest, since
+/// older builds cannot be told to join.
 fn begin_upgrade(nodes: &mut [Node], dice: &mut Dice) {
     if dice.chance(UPGRADES) {
         let released = [Version::ONE, Version::TWO];
@@ -134,7 +137,7 @@ fn begin_upgrade(nodes: &mut [Node], dice: &mut Dice) {
 }
 
 impl World {
-    /// A world in which no process runs yet.
+    /// Creates a world in which no process has started yet.
     pub fn new(seed: u64, profile: Profile, options: Options) -> World {
         let mut dice = Dice::new(seed, "world");
         let dcs = profile.dcs;
@@ -160,7 +163,7 @@ impl World {
             begin_upgrade(&mut nodes[..founders], &mut Dice::new(seed, "builds"));
         }
         let dc_of = |node: &Node| usize::from(node.entry.dc.as_str() != "dc1");
-        // Every second world has a key that nearly everybody works on: more writes than its settled ids are remembered.
+        // Half of all runs have a hot key, which gets enough writes to overflow its request ID history.
         let hot = dice.chance(500_000).then(|| dice.index(profile.keys * record.keyspaces.len()));
         let clients: Vec<Client> = (0..profile.clients)
             .map(|number| {
@@ -193,17 +196,17 @@ impl World {
         }
     }
 
-    /// The numbers of those that are members, by the newest record.
+    /// The indices of the members in the newest ring record.
     pub fn members(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|n| self.truth.is_member(*n)).collect()
     }
 
-    /// Virtual time.
+    /// The virtual time, in microseconds.
     pub fn now(&self) -> u64 {
         self.schedule.now()
     }
 
-    /// Lets things happen until a time, or until a promise is broken.
+    /// Runs jobs until a given time, or until an invariant is violated.
     pub fn run_until(&mut self, until: u64) {
         while self.verdicts.broken().is_none() {
             let Some(job) = self.schedule.next(until) else { return };
@@ -211,16 +214,16 @@ impl World {
         }
     }
 
-    /// Takes in what an evaluation of an invariant came to.
+    /// Records the result of an invariant check.
     pub fn judge(&mut self, invariant: Invariant, result: Result<(), String>) {
         let at = self.now();
         if let Err(what) = &result {
-            self.journal.line(at, || format!("BROKEN {}: {what}", invariant.name()));
+            self.journal.line(at, || format!("VIOLATION {}: {what}", invariant.name()));
         }
         self.verdicts.judge(invariant, at, result);
     }
 
-    /// Lets one thing happen.
+    /// Runs one job, or defers it if its node is paused.
     pub fn happen(&mut self, job: Job) {
         if let Job::Frame { to: node, .. }
         | Job::Mail { node, .. }
@@ -270,7 +273,7 @@ impl World {
         }
     }
 
-    /// Puts a job into the hash of the run.
+    /// Adds a job to the hash of the run.
     fn note(&mut self, job: &Job) {
         let at = self.schedule.now();
         let (kind, place, content): (u64, usize, &[u8]) = match job {
@@ -294,13 +297,13 @@ impl World {
         self.journal.event(at, kind << 32 | place as u64, content);
     }
 
-    /// Ends a fault after a while.
+    /// Schedules the end of a fault.
     pub fn undo_after(&mut self, us: u64, undo: Undo) {
         let number = self.faults.activate(undo);
         self.schedule.after(us, Job::Undo(number));
     }
 
-    /// Counts what a read showed.
+    /// Counts the coverage situations of a read.
     pub(crate) fn cover_read(&mut self, read: &Read<'_>) {
         if read.shown.len() > 1 {
             self.coverage.sometimes(Situation::Siblings);

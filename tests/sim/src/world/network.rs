@@ -1,44 +1,45 @@
-//! The network between nodes and clients: delays with a long tail, distances, loss, doubles, and cuts, each way on its own.
+//! The network between nodes and clients: long-tailed latency, distance between data centres, loss,
+//! duplication, and cuts in either direction.
 
 use crate::dice::Dice;
 use crate::schedule::MS;
 use anser_proto::Class;
 
-/// Microseconds that a message takes in a steady network.
+/// The latency of every message in a steady network.
 const STEADY_US: u64 = 100;
 
-/// What becomes of one message.
+/// The fate of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Passage {
-    /// It arrives after so many microseconds; perhaps again.
+    /// It arrives after `us` microseconds, and a duplicate after `again_us`.
     Arrives { us: u64, again_us: Option<u64>, late: bool },
     /// It never arrives.
     Lost,
 }
 
-/// The way of every pair of ends.
+/// The links between all endpoints. Endpoint indices list the nodes first, then the clients.
 #[derive(Debug)]
 pub(crate) struct Network {
     dice: Dice,
-    /// The data centre of each end.
+    /// The data centre of each endpoint.
     dcs: Vec<usize>,
-    /// Microseconds between two data centres, one way.
+    /// One-way latency between data centres.
     distance_us: u64,
-    /// How many cuts lie on each way.
+    /// The number of active cuts on each directed link.
     cuts: Vec<Vec<u32>>,
-    /// In a million.
+    /// Probabilities, per million, of losing and of delaying a message.
     pub loss: u64,
     pub late: u64,
-    /// In a million: requests that can't be sent, of which their sender is told.
+    /// Probability, per million, that the sender of an undeliverable request is notified.
     pub not_sent: u64,
-    /// Whether every message takes the same time.
+    /// Whether all messages have the same latency.
     pub steady: bool,
     /// Whether the link between the data centres is slow; see [`super::slow_link`].
     pub slow_link: bool,
 }
 
 impl Network {
-    /// A whole one between ends in these data centres.
+    /// Creates a fully connected network of endpoints in the given data centres.
     pub fn new(mut dice: Dice, dcs: Vec<usize>, loss: u64, late: u64) -> Network {
         let distance_us = dice.between(5, 60) * MS;
         let cuts = vec![vec![0; dcs.len()]; dcs.len()];
@@ -55,24 +56,24 @@ impl Network {
         }
     }
 
-    /// Cuts a way, or takes one cut away.
+    /// Adds a cut to a directed link, or removes one.
     pub fn cut(&mut self, from: usize, to: usize, cut: bool) {
         let cuts = &mut self.cuts[from][to];
         *cuts = if cut { *cuts + 1 } else { cuts.saturating_sub(1) };
     }
 
-    /// Whether nothing passes.
+    /// Whether a directed link is cut.
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
         self.cuts[from][to] > 0
     }
 
-    /// Whether two ends are in one data centre.
+    /// Whether two endpoints are in the same data centre.
     pub fn are_near(&self, a: usize, b: usize) -> bool {
         self.dcs[a] == self.dcs[b]
     }
 
-    /// Decides on a message. Streams lose nothing unless their connection ends; they double nothing, but an answer may be
-    /// given twice, and so may a question that does not mint (`doubles`).
+    /// Decides the fate of a message. A stream loses messages only when its connection ends. It never
+    /// duplicates them, but a reply or a request other than a mint may be sent twice, which `doubles` allows.
     pub fn pass(&mut self, from: usize, to: usize, class: Class, doubles: bool) -> Passage {
         let loss = match class {
             Class::Datagram => self.loss,

@@ -1,4 +1,4 @@
-//! One node: its identity, clocks, actors and disk.
+//! A simulated node: its identity, clocks, actors and disk.
 
 use super::Job;
 use super::cell::{Actor, Cell};
@@ -21,127 +21,127 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-/// Shards of a node.
+/// The number of shards per node.
 pub(crate) const SHARDS: u32 = 2;
-/// The actors' places among a node's.
+/// Actor indices within a node.
 pub(crate) const MEMBERSHIP: usize = 0;
 pub(crate) const COORDINATOR: usize = 1;
-/// After the shards.
+/// These actors follow the shards.
 pub(crate) const COMPACTOR: usize = FIRST_SHARD + SHARDS as usize;
 pub(crate) const SYNCER: usize = COMPACTOR + 1;
 pub(crate) const HINTS: usize = SYNCER + 1;
 const ACTORS: usize = HINTS + 1;
-/// In how long a node writes all its tables anew.
+/// The period within which a node rewrites all its SSTables.
 const SCRUB_WITHIN_MS: u64 = 20_000;
-/// The wall clock's reading at the beginning, in milliseconds.
+/// The wall clock at the start of a run.
 const WALL_START_MS: u64 = 1_700_000_000_000;
 
-/// More than this never waits in one mailbox: clients and peers are few, and each waits for its answers.
+/// Bound on a mailbox: there are few clients and peers, and each waits for its replies.
 pub(crate) const MAILBOX_MAX: usize = 1024;
 
-/// What a node's actors are bounded by.
+/// The limits of a node's actors.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     pub replica: Limits,
     pub inflight: usize,
-    /// Requests that one actor is handed at a time.
+    /// Maximum number of unanswered requests per actor.
     pub requests: usize,
-    /// When deletes are forgotten, if they are.
+    /// The tombstone GC settings, if it is enabled.
     pub forgetting: Option<Forgetting>,
     /// How long a member is dead before it is replaced.
     pub replace_after_ms: Option<u64>,
 }
 
 impl Bounds {
-    /// Most bytes of a shard's memtables, where no state was larger than `largest`: what the log keeps for them is read back
-    /// at once.
+    /// Bound on the bytes in a shard's memtables, if no state exceeds `largest` bytes. Recovery replays their
+    /// entire log at once.
     pub fn memtables(&self, largest: usize) -> usize {
         let one = self.replica.engine.memtable_bytes + largest;
         one * LOG_PER_MEMTABLE * (self.replica.engine.frozen_max + 1)
     }
 
-    /// Most bytes of a shard's log that no table holds, of what it appended since it was read back: what its memtables were
-    /// frozen for, and at most an entry more, of no more bytes than `largest`.
+    /// Bound on the unflushed bytes that a shard has appended since recovery: per memtable, the log size that
+    /// freezes it, plus one entry of at most `largest` bytes.
     pub fn unwritten(&self, largest: usize) -> usize {
         let of_memtable = LOG_PER_MEMTABLE * self.replica.engine.memtable_bytes + largest;
         of_memtable * (self.replica.engine.frozen_max + 1)
     }
 
-    /// Most requests that wait for a node's disk: what its shards wait for, in their present lives and the one before.
+    /// Bound on a disk's queue: the requests of each shard's current and previous generation.
     pub fn disk(&self) -> usize {
         let of_shard = self.replica.pending_max + self.replica.engine.frozen_max;
         SHARDS as usize * 2 * (of_shard + COPIES_REQUESTS) + SLOT_REQUESTS
     }
 }
 
-/// Most requests of a shard about its cell of copies, and the tables that it loses.
+/// Bound on a shard's disk requests for its rebuild state and for wiping SSTables.
 const COPIES_REQUESTS: usize = 8;
-/// Most requests of a membership's two lives that wait for the disk.
+/// Bound on the disk requests of two generations of the membership actor.
 const SLOT_REQUESTS: usize = 12;
 
-/// How many saves a shard has begun since its process started, and how many are done.
+/// The number of saves that a shard has started and completed since its process started.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Saves {
     pub begun: u64,
     pub done: u64,
 }
 
-/// See the module.
+/// One simulated node, running or not.
 pub(crate) struct Node {
     pub entry: RosterEntry,
     pub address: SocketAddr,
     pub bounds: Bounds,
     pub dice: Dice,
-    /// What its machines' own chance comes from, if not from the dice.
+    /// A fixed seed for the machines, instead of one drawn from `rng`.
     pub machine_seed: Option<u64>,
-    /// Counts starts and crashes: what was planned for another boot is void.
+    /// Incremented by each start and crash, which invalidates the jobs of earlier boots.
     pub boot: u32,
     pub up: bool,
     pub paused: bool,
     /// The ring record by which this process authorizes messages.
     pub enforced: Option<Arc<Record>>,
-    /// It does not start before this.
+    /// The process does not start before this time.
     pub away_until: u64,
-    /// What came while it was paused.
+    /// Jobs deferred while the process is paused.
     pub held: Vec<Job>,
     pub cells: Vec<Cell>,
     pub lives: Vec<InstanceId>,
     pub disk: Disk,
-    /// Microseconds that each event takes longer.
+    /// Extra latency of every event, during a grey failure.
     pub grey_us: u64,
-    /// When the last event within the node arrives: mailboxes keep their order.
+    /// The delivery time of the last local event, which keeps mailboxes in order.
     pub last_local: u64,
     pub wall_offset_ms: i64,
-    /// What its machines' wall clock is corrected by.
+    /// The correction applied to the wall clock.
     pub correction_ms: i64,
-    /// What it believes of its peers.
+    /// The node's view of its peers.
     pub view: Option<Arc<Peers>>,
-    /// Which shards it says that they answer.
+    /// Whether each shard reports that it is serving.
     pub serving: BTreeMap<u32, bool>,
-    /// How its shards say that their copies are.
+    /// Each shard's last summary of its lost and rebuilding partitions.
     pub copies: BTreeMap<u32, Arc<CopiesSummary>>,
-    /// Saves of each shard's cell of copies.
+    /// The saves of each shard's rebuild state.
     pub saves: Vec<Saves>,
-    /// What each shard's memtables keep of the log.
+    /// Each shard's unflushed log entries.
     pub unwritten: Vec<Unwritten>,
-    /// Until when losses may come of damage that is no more.
+    /// Until this time, a read fault that has ended may still cause data loss.
     pub unsound_until: u64,
-    /// Whether its folder is an old copy.
+    /// Whether its directory was restored from a stale snapshot.
     pub put_back: bool,
     pub step_said: RingVersion,
-    /// The step that it adopted last.
+    /// The ring version that it adopted last.
     pub step: RingVersion,
     pub said: Said,
-    /// The newest version that its build speaks.
+    /// The newest protocol version that its build supports.
     pub speaks: Version,
-    /// Whose hello it heard, of which of their boots.
+    /// For each peer, the boot whose handshake this node has received.
     pub met: BTreeMap<usize, u32>,
     born: u64,
     drift_ppm: i64,
 }
 
 impl Node {
-    /// A node that has never run.
+    /// Creates a node that has never run.
     pub fn new(number: usize, entry: RosterEntry, bounds: Bounds, mut dice: Dice, disk: Disk) -> Node {
         let port = 7400 + u16::try_from(number).expect("few nodes");
         let drift_ppm = i64::try_from(dice.below(401)).unwrap_or(0) - 200;
@@ -181,17 +181,16 @@ impl Node {
         }
     }
 
-    /// Who it is.
     pub fn id(&self) -> NodeId {
         self.entry.member.node
     }
 
-    /// Whether it runs a build before this one.
+    /// Whether it runs an older protocol version.
     pub fn is_old(&self) -> bool {
         self.speaks < Version::NEWEST
     }
 
-    /// A process starts at a virtual time: its monotonic clock begins anew.
+    /// Starts a process at virtual time `at`, which resets its monotonic clock.
     pub fn begin(&mut self, at: u64) {
         self.boot += 1;
         self.up = true;
@@ -212,21 +211,21 @@ impl Node {
         }
     }
 
-    /// Its monotonic clock.
+    /// The node's monotonic clock at virtual time `at`, including drift.
     pub fn tick(&self, at: u64) -> Tick {
         let since = at.saturating_sub(self.born);
         let drift = scaled(since, self.drift_ppm.unsigned_abs(), 1_000_000);
         Tick(1 + if self.drift_ppm < 0 { since - drift } else { since + drift })
     }
 
-    /// When a tick is, in virtual time; not too early.
+    /// The virtual time at which the monotonic clock reaches `tick`, rounded up.
     pub fn when(&self, tick: Tick) -> u64 {
         let us =
             scaled(tick.0.saturating_sub(1), 1_000_000, 1_000_000_u64.saturating_add_signed(self.drift_ppm));
         self.born.saturating_add(us).saturating_add(1)
     }
 
-    /// Both clocks.
+    /// The monotonic and wall clocks at virtual time `at`.
     pub fn now(&self, at: u64) -> Now {
         let offset_ms = self.wall_offset_ms + self.correction_ms;
         let wall_ms = (WALL_START_MS + at / 1000).saturating_add_signed(offset_ms);
@@ -237,7 +236,7 @@ impl Node {
         self.machine_seed.unwrap_or_else(|| self.dice.u64())
     }
 
-    /// Builds the machine of one of its actors.
+    /// Builds the machine of an actor.
     pub fn build(&mut self, actor: usize) -> Actor {
         let (member, generation) = (self.entry.member, self.cells[actor].generation);
         match actor {
@@ -289,22 +288,22 @@ impl Node {
         }
     }
 
-    /// Whether a dot was minted by a shard's present copy.
+    /// Whether a shard's current replica instance minted a dot.
     pub fn minted(&self, shard: usize, dot: &Dot) -> bool {
         dot.actor == Minter { node: self.id(), instance: self.lives[shard] }
     }
 }
 
-/// `value * by / of`, or the greatest number.
+/// Computes `value * by / of`, saturating on overflow.
 fn scaled(value: u64, by: u64, of: u64) -> u64 {
     match value.checked_mul(by) {
         Some(product) => product / of,
-        // A division of 128 bits takes ten times as long.
+        // A 128-bit division takes ten times as long.
         None => u64::try_from(u128::from(value) * u128::from(by) / u128::from(of)).unwrap_or(u64::MAX),
     }
 }
 
-/// A wall clock without fault.
+/// The true wall clock at virtual time `at`.
 pub(crate) fn true_wall_ms(at: u64) -> u64 {
     WALL_START_MS + at / 1000
 }

@@ -1,4 +1,4 @@
-//! What is seen of the machines' effects: the truth follows, and the invariants that hold at every moment are judged.
+//! Observes the machines' effects: updates the oracle, counts coverage, and checks the safety invariants.
 
 use super::World;
 use super::cell::Actor;
@@ -35,7 +35,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl World {
-    /// An actor asks the disk.
+    /// Observes a disk request.
     pub(super) fn see_request(&mut self, n: usize, actor: usize, request: &DiskRequest) {
         self.tell(|| Seen::Asked { node: n, actor, request: request.clone() });
         if let DiskRequest::Save { slot: SlotName::Copies, .. } = request {
@@ -79,7 +79,7 @@ impl World {
         mints.into_iter().for_each(|mint| self.see_mint(n, slot, &before, &mint));
     }
 
-    /// A copy mints a version of a key, of which it had this.
+    /// Checks a mint. `before` is the replica's previous state of the key.
     fn see_mint(&mut self, n: usize, slot: usize, before: &KeyState, mint: &Mint) {
         let result = dots_are_unique::check(&self.truth, mint);
         self.judge(Invariant::DotsAreUnique, result);
@@ -113,10 +113,11 @@ impl World {
         });
     }
 
-    /// A shard has some hash trees dropped: they were held for others. (Clients use no keyspaces that operators drop.)
+    /// Observes a shard dropping Merkle trees. These are hints, since operators never drop a keyspace under
+    /// test.
     fn see_dropped(&mut self, n: usize, shard: usize, trees: &BTreeSet<TreeId>) {
         let at = self.now();
-        self.journal.line(at, || format!("node {n} has {trees:?} dropped"));
+        self.journal.line(at, || format!("node {n} drops {trees:?}"));
         let lacking = self.truth.drop_aside(n, u32::try_from(shard).expect("few shards"), trees);
         self.judge(Invariant::HintsAreDelivered, hints_are_delivered::check(lacking));
         if trees.iter().any(|tree| self.truth.record.keyspace_by_id(tree.keyspace).is_some()) {
@@ -124,7 +125,7 @@ impl World {
         }
     }
 
-    /// A copy forgets a key, of which this was left.
+    /// Observes tombstone GC erasing a key whose last state was `dead`.
     fn see_forgotten(&mut self, n: usize, slot: usize, dead: &KeyState) {
         let result = gc_keeps_live_values::check(n, dead, true_wall_ms(self.now()));
         self.judge(Invariant::GcKeepsLiveValues, result);
@@ -133,20 +134,20 @@ impl World {
         self.judge(Invariant::ForgottenStaysDead, result);
         self.coverage.sometimes(Situation::DeleteForgotten);
         let at = self.now();
-        self.journal.line(at, || format!("node {n} forgets key {slot}, which had settled {settled:?}"));
+        self.journal.line(at, || format!("node {n} collects key {slot}, which had superseded {settled:?}"));
     }
 
-    /// A shard appends an entry to its log: tables must not lag too far behind.
+    /// Observes a log append, and checks that flushes do not lag too far behind.
     fn see_log(&mut self, n: usize, shard: usize, lsn: Lsn, bytes: usize) {
         self.largest_entry = self.largest_entry.max(bytes);
         let node = &mut self.nodes[n];
         let unwritten = node.unwritten[shard].append(lsn, bytes);
         let bound = node.bounds.unwritten(self.largest_entry);
-        let result = queues_are_bounded::check("a shard's log that no table holds", unwritten, bound);
+        let result = queues_are_bounded::check("a shard's unflushed log", unwritten, bound);
         self.judge(Invariant::QueuesAreBounded, result);
     }
 
-    /// The disk answers.
+    /// Observes a disk completion.
     pub(super) fn see_feedback(&mut self, n: usize, actor: usize, feedback: &Feedback) {
         self.tell(|| Seen::Answered { node: n, actor, feedback: feedback.clone() });
         match feedback {
@@ -156,7 +157,7 @@ impl World {
             }
             Feedback::RecoveredLog { records, next } => {
                 for log_record in records {
-                    let record = record::decode(&log_record.bytes).expect("what is read back is a record");
+                    let record = record::decode(&log_record.bytes).expect("a recovered record decodes");
                     if let Some(slot) = self.truth.slot_of(record.key.as_bytes()) {
                         self.truth.read_back(n, log_record.lsn, slot, &record.state);
                     }
@@ -167,7 +168,7 @@ impl World {
                 }
             }
             Feedback::Flushed { through, .. } => {
-                // A table may be on disk before the log is.
+                // An SSTable may be synced before the log is.
                 let shard = u32::try_from(actor - FIRST_SHARD).expect("few shards");
                 self.truth.copies[n].synced(shard, *through);
                 self.nodes[n].unwritten[shard as usize].written(*through);
@@ -208,7 +209,7 @@ impl World {
         }
     }
 
-    /// A shard is read back; its log goes on at `next`.
+    /// Observes the end of a shard's recovery. Its log continues at `next`.
     fn remember(&mut self, n: usize, shard: usize, next: Lsn) {
         let number = u32::try_from(shard).expect("few shards");
         let flushed = self.nodes[n].disk.flushed(number);
@@ -224,7 +225,7 @@ impl World {
         }
     }
 
-    /// An actor that knows that its disk has failed has taken a step.
+    /// Checks an actor after a step that it took knowing that its disk has failed.
     pub(super) fn see_disk_failed(&mut self, n: usize, actor: usize) {
         let node = &self.nodes[n];
         if let Some(Actor::Replica(_)) = &node.cells[actor].actor {
@@ -234,7 +235,7 @@ impl World {
         }
     }
 
-    /// What an actor holds after a step.
+    /// Checks an actor's queues after a step.
     pub(super) fn see_queues(&mut self, n: usize, actor: usize) {
         let node = &self.nodes[n];
         let (cell, bounds) = (&node.cells[actor], &node.bounds);
@@ -246,7 +247,7 @@ impl World {
             Some(Actor::Replica(machine)) => mailbox.and_then(|()| {
                 let memtables = bounds.memtables(self.largest_state);
                 queues_are_bounded::check(
-                    "a shard's waiting",
+                    "a shard's pending requests",
                     machine.waiting(),
                     bounds.replica.pending_max,
                 )?;
@@ -259,16 +260,16 @@ impl World {
         self.judge(Invariant::QueuesAreBounded, result);
     }
 
-    /// What waits for a node's disk.
+    /// Checks the length of a disk's queue.
     pub(super) fn see_disk_queue(&mut self, n: usize) {
         let node = &self.nodes[n];
-        // Whoever reads a range asks each of its tables for a block at once.
+        // A range read requests one block from each SSTable concurrently.
         let bound = node.bounds.disk() + node.disk.tables();
         let result = queues_are_bounded::check("a disk's queue", node.disk.queued(), bound);
         self.judge(Invariant::QueuesAreBounded, result);
     }
 
-    /// A node's actors are told something.
+    /// Observes a published fact.
     pub(super) fn see_fact(&mut self, n: usize, fact: &Fact) {
         self.tell(|| Seen::Learnt { node: n, fact: fact.clone() });
         match fact {
@@ -281,7 +282,7 @@ impl World {
                     let seen = peers.iter().map(|(id, peer)| {
                         format!("{} {} {}", id.short(), peer.state.name(), peer.incarnation)
                     });
-                    format!("node {n} believes {:?}", seen.collect::<Vec<_>>())
+                    format!("node {n} sees peers {:?}", seen.collect::<Vec<_>>())
                 });
                 self.nodes[n].view = Some(peers.clone());
             }
@@ -331,7 +332,7 @@ impl World {
         }
     }
 
-    /// A newer record than all before is in force at some node: copies may have moved.
+    /// Observes the first adoption of a new ring record, which may change replica sets.
     fn follow_rows(&mut self, record: &Arc<Record>) {
         let result = voters_can_vote::check(&self.truth.rows, record, &self.nodes);
         self.judge(Invariant::VotersCanVote, result);
@@ -349,7 +350,7 @@ impl World {
         }
     }
 
-    /// An actor says something.
+    /// Observes a message that an actor sends.
     pub(super) fn see_send(&mut self, n: usize, actor: usize, envelope: &Envelope) {
         if std::mem::take(&mut self.repairing)
             && let Body::Replicate(ReplicaRequest::StoreState { place, key, .. }) = &envelope.body
@@ -425,7 +426,7 @@ impl World {
         }
     }
 
-    /// A machine counts something.
+    /// Observes a metric event.
     pub(super) fn see_count(&mut self, count: &Count) {
         match count {
             Count::RetryKnown => self.coverage.sometimes(Situation::RetryKnown),

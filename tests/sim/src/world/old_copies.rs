@@ -1,4 +1,4 @@
-//! Folders that are put back as they were some time ago, and what their nodes make of them.
+//! Restores data directories from stale snapshots, and checks that their nodes detect this.
 
 use super::cell::Actor;
 use super::node::{MEMBERSHIP, Node};
@@ -14,22 +14,22 @@ use anser_machine::DirectoryTrust;
 use anser_model::RingVersion;
 use anser_proto::{Envelope, Role};
 
-/// How often it is tried to put a copy back: others may not remember yet that the folder went on since.
+/// Maximum number of retries of a restore, which has to wait until the peers have recorded later progress.
 const TRIES_MAX: u32 = 40;
 const TRY_AGAIN_US: u64 = 500 * MS;
 
-/// A copy of a node's folder.
+/// A snapshot of a node's directory, and of the oracle's model of it.
 #[derive(Debug)]
 pub(crate) struct OldCopy {
     pub directory: DirectoryBackup,
     pub backup: Backup,
-    /// So many records were in its logs, synced or not.
+    /// The number of records in its logs, synced or not.
     pub records: u64,
 }
 
 impl World {
-    /// A node's disk is put back as it was, and its process started on it; once all others are in reach, and will remember,
-    /// also after a crash, that it went on since.
+    /// Restores a snapshot, and restarts the node. Waits until all peers are reachable, and durably remember
+    /// progress beyond the snapshot.
     pub(super) fn put_back(&mut self, n: usize, copy: Box<OldCopy>, tries: u32) {
         let at = self.now();
         if at >= self.suffer_until || !self.are_all_in_reach() || !self.all_remember_more(n, copy.records) {
@@ -41,11 +41,11 @@ impl World {
             }
             return;
         }
-        self.journal.line(at, || format!("node {n}: an old copy of its folder is put back"));
+        self.journal.line(at, || format!("node {n}: a stale snapshot of its directory is restored"));
         self.kill(n, true);
         self.nodes[n].disk.put_back(copy.directory);
         self.truth.copies[n].restore(&copy.backup);
-        // That it says an incarnation again is refuted by those who know a higher one.
+        // The node may repeat an incarnation; peers that know a higher one refute it.
         self.nodes[n].said = Said::default();
         self.nodes[n].step_said = RingVersion(0);
         self.nodes[n].put_back = true;
@@ -64,10 +64,10 @@ impl World {
         self.nodes.iter().enumerate().all(|(other, node)| other == n || (node.up && remembers(node)))
     }
 
-    /// A node's verdict on its own folder.
+    /// Observes a node's verdict on its own directory.
     pub(super) fn follow_directory(&mut self, n: usize, trust: DirectoryTrust) {
         let at = self.now();
-        self.journal.line(at, || format!("node {n} judges its folder: {trust:?}"));
+        self.journal.line(at, || format!("node {n} classifies its directory as {trust:?}"));
         let result = old_directories_are_known::check_trust(self.nodes[n].put_back, trust);
         self.judge(Invariant::OldDirectoriesAreKnown, result);
         if trust == DirectoryTrust::Removed {
@@ -80,7 +80,7 @@ impl World {
         }
     }
 
-    /// The process stops, sets its folder aside, and starts anew with an empty one.
+    /// Stops the process, quarantines its directory, and restarts it with an empty one.
     pub(super) fn set_aside(&mut self, n: usize, boot: u32) {
         if !self.nodes[n].up || self.nodes[n].boot != boot {
             return;
@@ -91,7 +91,7 @@ impl World {
         self.start_after(n, 50 * MS);
     }
 
-    /// A copy in an old folder says something.
+    /// Checks a message if it comes from a replica in a stale directory.
     pub(super) fn see_old_said(&mut self, n: usize, envelope: &Envelope) {
         if self.nodes[n].put_back && envelope.from.role == Role::Replica {
             let result = old_directories_are_known::check_said(envelope);

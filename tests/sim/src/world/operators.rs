@@ -1,4 +1,4 @@
-//! Operators, who change their minds: they make, alter and drop keyspaces, each at some node.
+//! Simulated operators, who change keyspaces and members, and intervene after data loss.
 
 use super::World;
 use super::cell::Mail;
@@ -17,25 +17,25 @@ use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
 use anser_proto::sync::TreeName;
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 
-/// How long operators wait for an answer, at least and at most.
+/// The minimum and maximum timeout of an operator's request.
 const PATIENCE_MS: (u64, u64) = (120, 4_000);
-/// One that is gone for good is started all the same after this.
+/// A node that was removed as dead restarts anyway after this time.
 const GONE_US: u64 = 8 * SECOND;
-/// In a million, changes of members after which keys may have fewer replicas.
+/// Probability, per million, that a member change may reduce the number of replicas.
 const FEWER: u64 = 300_000;
-/// So many names are made, altered and dropped again and again.
+/// The number of keyspace names that are repeatedly created, altered and dropped.
 const NAMES: u64 = 4;
-/// Where clients are at work meanwhile: what a quorum is there changes, and with it the epoch of all its keys.
+/// The keyspace under test whose quorum mode operators switch, which changes the epoch of all its keys.
 const MOODY: &str = "forks";
 
 impl World {
-    /// An operator at a node wants something else.
+    /// Requests a random keyspace change at node `n`.
     pub(crate) fn change_ring(&mut self, n: usize, dice: &mut Dice) {
         self.coverage.inject(Injected::RingChange);
         let named = |name: String| KeyspaceName::new(name).expect("a name");
         let name = named(format!("k{}", dice.below(NAMES)));
         let change = match dice.below(8) {
-            // Some have one copy, which nobody can make good.
+            // A keyspace with one replica, whose loss cannot be repaired.
             0 => {
                 let replicas = Some(Replicas::Table(vec![(self.nodes[n].entry.dc.clone(), 1)]));
                 Change::CreateKeyspace { name, properties: Properties { replicas, ..Properties::default() } }
@@ -60,7 +60,7 @@ impl World {
         self.ask_as_operator(n, patience_ms, AdminRequest::ChangeRing { id: ChangeId(id), change });
     }
 
-    /// An operator at a node wants other members to hold more, or less.
+    /// Requests a random member change at node `n`.
     pub(crate) fn change_members(&mut self, n: usize, dice: &mut Dice) {
         self.coverage.inject(Injected::MemberChange);
         let blockers = self.truth.rows.blockers(|node| self.nodes[self.truth.node(node)].up);
@@ -81,13 +81,13 @@ impl World {
             4..7 => MemberChange::Keep,
             _ => MemberChange::Weight(strength.expect("a weight")),
         };
-        // Rows get shorter by this, and longer again. But nobody is to be alone with what a disk may lose.
+        // Replica sets may shrink and grow again, but never to one replica, which a disk fault could destroy.
         let holding = self.truth.rows.roster.iter().filter(|entry| entry.state == MemberState::Member);
         let fewer_replicas = dice.chance(FEWER) && holding.count() > 2;
         let changes = MemberChanges { changes: vec![(name, change)], since: None, fewer_replicas };
         let (id, patience_ms) = (self.truth.rings.asked + 1, dice.between(PATIENCE_MS.0, PATIENCE_MS.1));
         let change = Change::Members(changes);
-        // The one that is gone can't be asked.
+        // Node `n` may be the one that was just killed.
         let n = if self.nodes[n].up { n } else { self.nodes.iter().position(|node| node.up).unwrap_or(n) };
         if !self.nodes[n].up {
             return;
@@ -95,7 +95,7 @@ impl World {
         self.ask_as_operator(n, patience_ms, AdminRequest::ChangeRing { id: ChangeId(id), change });
     }
 
-    /// An operator at a node asks for these changes of others.
+    /// Requests the given member changes at node `at`.
     pub(crate) fn ask_for_members(&mut self, at: usize, changes: Vec<(usize, MemberChange)>) {
         let name = |n: usize| self.nodes[n].entry.name.clone();
         let changes = changes.into_iter().map(|(n, change)| (name(n), change)).collect();
@@ -103,13 +103,14 @@ impl World {
         self.ask_for_change(at, change);
     }
 
-    /// An operator asks a node for a change.
+    /// Requests a ring change at node `at`.
     pub(crate) fn ask_for_change(&mut self, at: usize, change: Change) {
         let id = ChangeId(self.truth.rings.asked + 1);
         self.ask_as_operator(at, PATIENCE_MS.1, AdminRequest::ChangeRing { id, change });
     }
 
-    /// An operator at a node goes on without others, and the votes that are gone with them.
+    /// Asks node `at` to continue without the given nodes and their votes. With none, restores the lost
+    /// votes.
     pub(crate) fn ask_to_give_up(&mut self, at: usize, without: &[usize]) {
         let is_left = |n: &usize| !without.contains(n);
         let members =
@@ -123,7 +124,7 @@ impl World {
         self.ask_as_operator(at, PATIENCE_MS.1, AdminRequest::ChangeRing { id, change });
     }
 
-    /// A node is gone with all that it held. Not if another copy may be needed for what it had.
+    /// Destroys a node and its data, unless that is unsafe at the moment. Returns whether it did.
     fn end_for_good(&mut self, n: usize) -> bool {
         self.settle_directories();
         let may_go = self.truth.may_lose_any() && self.truth.rows.goal.is_none() && self.has_all_votes();
@@ -136,7 +137,7 @@ impl World {
         may_go
     }
 
-    /// An operator tells a node where the members are.
+    /// Sends a node the addresses of all members.
     fn introduce(&mut self, n: usize) {
         let members = self.members().into_iter().map(|other| &self.nodes[other]);
         let addresses = members.map(|node| (node.id(), node.address)).collect();
@@ -145,7 +146,7 @@ impl World {
         }
     }
 
-    /// The same to every member that knows no ring yet.
+    /// Introduces every member that has no ring record yet.
     pub(crate) fn introduce_all(&mut self) {
         for n in self.members() {
             if self.nodes[n].step == RingVersion(0) {
@@ -154,7 +155,7 @@ impl World {
         }
     }
 
-    /// Operators go on without what had one replica and was lost with it.
+    /// Accepts the loss of all data whose only replica is gone.
     pub(crate) fn accept_losses(&mut self) {
         for n in 0..self.nodes.len() {
             let gone = self.nodes[n].copies.values().flat_map(|copies| copies.gone.iter());
@@ -166,7 +167,7 @@ impl World {
         }
     }
 
-    /// Operators give the votes to all members, where most of them are lost.
+    /// Gives the votes to the current members if the majority is lost.
     pub(crate) fn restore_votes(&mut self) {
         let at = self.nodes.iter().position(|node| node.up && self.truth.rows.entry(&node.id()).is_some());
         if let Some(at) = at.filter(|_| self.has_lost_most_votes()) {
@@ -191,7 +192,7 @@ impl World {
         self.post(n, MEMBERSHIP, Mail::Message(Box::new(envelope)));
     }
 
-    /// What an operator is answered.
+    /// Observes the reply to an operator.
     pub(super) fn see_operator_answered(&mut self, n: usize, envelope: &Envelope) {
         match &envelope.body {
             Body::AdminReply(AdminReply::Founded) => self.founded[n] = true,

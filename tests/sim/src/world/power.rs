@@ -1,4 +1,4 @@
-//! Processes start, and end at once.
+//! Starts and kills node processes.
 
 use super::World;
 use super::cell::Mail;
@@ -14,11 +14,11 @@ use anser_proto::admin::AdminRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 use anser_storage::store::StoreError;
 
-/// How soon a supervisor starts a process again that could not start.
+/// The supervisor's delay before it retries a failed start.
 const RETRY_US: u64 = 300 * MS;
 
 impl World {
-    /// A node's process starts: its store is opened, its actors are built.
+    /// Starts a node's process: opens its store, and builds its actors.
     pub(super) fn start(&mut self, n: usize) {
         if self.nodes[n].up {
             return;
@@ -45,11 +45,11 @@ impl World {
         }
     }
 
-    /// A node's store does not open. Where there is no room the supervisor tries again; what is damaged is set aside, and
-    /// the node starts with an empty folder.
+    /// Handles a store that fails to open. On a full disk the supervisor retries; a corrupt directory is
+    /// quarantined, and the node starts with an empty one.
     fn cannot_start(&mut self, n: usize, error: &StoreError) {
         let at = self.schedule.now();
-        self.journal.line(at, || format!("node {n} can't start: {error}"));
+        self.journal.line(at, || format!("node {n} cannot start: {error}"));
         match error {
             StoreError::Failed(_) if !self.nodes[n].disk.has_room() => {
                 self.coverage.sometimes(Situation::StartedFull);
@@ -66,7 +66,7 @@ impl World {
         }
     }
 
-    /// A disk has read: what is damaged must not be taken for good.
+    /// Checks that a disk's recent reads accepted no corrupt data.
     pub(super) fn judge_damage(&mut self, n: usize) {
         let (reads, misread) = self.nodes[n].disk.take_reads_of_damaged();
         if reads > 0 {
@@ -74,23 +74,23 @@ impl World {
         }
     }
 
-    /// Plans the start of a node that is down.
+    /// Schedules the start of a node that is down.
     pub fn start_after(&mut self, n: usize, us: u64) {
         let boot = self.nodes[n].boot;
         self.schedule.after(us, Job::Start { node: n, boot });
     }
 
-    /// A node's process ends at once. Of what was not synced a first part stays, or none, or all.
+    /// Kills a node's process. A random prefix of its unsynced changes survives.
     pub fn kill(&mut self, n: usize, power_loss: bool) {
         if !self.nodes[n].up {
             return;
         }
-        // A process that is killed alone leaves to the system what it has written.
+        // Without a power loss, the operating system may still write everything.
         let all = !power_loss && self.nodes[n].dice.chance(250_000);
         self.kill_leaving(n, if all { Stays::All } else { Stays::Drawn });
     }
 
-    /// A node's process ends at once. Of what was not synced this stays.
+    /// Kills a node's process, keeping the specified unsynced changes.
     pub fn kill_leaving(&mut self, n: usize, stays: Stays) {
         if !self.nodes[n].up {
             return;
@@ -124,11 +124,11 @@ impl World {
         if writing {
             self.coverage.sometimes(Situation::CrashAtTable);
         }
-        self.journal.line(at, || format!("node {n} ends, {kept} of {unsynced} unsynced changes stay"));
+        self.journal.line(at, || format!("node {n} is killed; {kept} of {unsynced} unsynced changes survive"));
         self.clients_lose(n);
     }
 
-    /// The operator founds the cluster at a node; asked again until it is done.
+    /// Asks a node to initialize the cluster. Repeated at each start until it succeeds.
     fn found(&mut self, n: usize) {
         let addresses =
             self.members().into_iter().map(|n| (self.nodes[n].id(), self.nodes[n].address)).collect();
@@ -142,7 +142,8 @@ impl World {
             deadline: node.tick(self.schedule.now() + 10 * SECOND),
             body: Body::Admin(request),
         };
-        // By then the slots are read, unless the disk is very slow: a node that is not founded is asked again at its next start.
+        // The slots have been loaded by then, unless the disk is very slow; the node's next start repeats the
+        // request.
         let at = self.schedule.now() + SECOND;
         self.post_at(n, MEMBERSHIP, at, Mail::Message(Box::new(envelope)));
     }

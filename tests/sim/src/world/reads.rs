@@ -1,4 +1,4 @@
-//! What a client was shown, and the invariants that judge it.
+//! Checks each completed read against the read invariants.
 
 use super::World;
 use crate::clients::owner;
@@ -10,13 +10,13 @@ use crate::invariants::{
 use crate::verdicts::Invariant;
 use anser_model::Level;
 
-/// Whether a level asks one data centre alone.
+/// Whether a level involves only one data centre.
 fn is_local(level: Level) -> bool {
     matches!(level, Level::LocalOne | Level::LocalQuorum)
 }
 
 impl World {
-    /// Judges one read of a client.
+    /// Checks one read of client `c`.
     pub(super) fn judge_read(&mut self, c: usize, read: &Read<'_>, slot: usize, level: Level) {
         let results = [
             (Invariant::ReadsSeeAckedWrites, reads_see_acked_writes::check(&self.truth, read)),

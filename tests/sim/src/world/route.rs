@@ -1,5 +1,5 @@
-//! The way of every message: to an actor of the own node, over the network as a frame, or to a client. Every frame is
-//! encoded and decoded as on the wire.
+//! Routes messages: to a local actor, over the network, or to a client. Every frame is encoded and decoded as
+//! on the wire.
 
 use super::cell::Mail;
 use super::network::Passage;
@@ -14,15 +14,16 @@ use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Refusal, Role, Tick};
 use bytes::Bytes;
 
-/// Nearly all frames are smaller.
+/// Nearly all frames are smaller than this.
 const FRAME_BYTES_MOSTLY: usize = 512;
-/// Memory that frames are cut from: asking for it frame by frame takes longer than to write them.
+/// The size of the buffer from which frames are split. Allocating each frame would take longer than encoding
+/// it.
 const FRAMES_BYTES: usize = 16 * 1024;
 
-/// The session of the operator who founds the cluster.
+/// The session slot of the simulated operator.
 pub(crate) const OPERATOR: u32 = u32::MAX;
 
-/// The actor that a message is for.
+/// The index of the actor that serves an address.
 fn actor_of(role: Role, slot: u32) -> Option<usize> {
     match role {
         Role::Membership => Some(MEMBERSHIP),
@@ -37,7 +38,8 @@ fn actor_of(role: Role, slot: u32) -> Option<usize> {
     }
 }
 
-/// Whether a second copy of a message may arrive: streams double nothing, and these do no harm.
+/// Whether a message may be duplicated. Streams never duplicate, so this is limited to messages for which it
+/// is harmless.
 fn may_double(body: &Body) -> bool {
     match body {
         Body::Gossip(_) | Body::Replicated(_) | Body::Synced(_) => true,
@@ -54,7 +56,7 @@ fn may_double(body: &Body) -> bool {
 }
 
 impl World {
-    /// Sends what an actor of node `n` says.
+    /// Sends a message from an actor of node `n`.
     pub(super) fn send(&mut self, n: usize, envelope: Envelope) {
         self.tell(|| Seen::Said { node: n, envelope: Box::new(envelope.clone()) });
         if envelope.to.role == Role::Session {
@@ -80,7 +82,7 @@ impl World {
         }
     }
 
-    /// Puts a message for this node into its actor's mailbox; what is for nobody here is refused.
+    /// Posts a local message to its actor's mailbox, or refuses it if there is no such actor.
     fn deliver(&mut self, n: usize, envelope: Envelope) {
         match actor_of(envelope.to.role, envelope.to.slot) {
             Some(actor) => self.post(n, actor, Mail::Message(Box::new(envelope))),
@@ -93,12 +95,13 @@ impl World {
         if self.buffer.capacity() < FRAME_BYTES_MOSTLY {
             self.buffer.reserve(FRAMES_BYTES);
         }
-        frame::encode(envelope, now, &mut self.buffer).expect("what machines say can be encoded");
+        frame::encode(envelope, now, &mut self.buffer).expect("a machine's message encodes");
         let frame = self.buffer.split().freeze();
         frame.slice(LENGTH_BYTES..)
     }
 
-    /// Sends a frame from an end to a node. Whether it was sent; it may arrive never, once or twice.
+    /// Sends a frame from an endpoint to a node. Returns `false` if the node is down or the network loses the
+    /// frame; otherwise it may still arrive never, once or twice.
     pub(super) fn transmit(&mut self, from: usize, to: usize, envelope: &Envelope, now: Tick) -> bool {
         if !self.nodes[to].up {
             return false;
@@ -122,14 +125,14 @@ impl World {
         true
     }
 
-    /// A frame arrives at a node.
+    /// Decodes, authorizes and delivers a frame that arrives at a node.
     pub(super) fn arrive(&mut self, from: usize, to: usize, bytes: &[u8]) {
         let at = self.schedule.now();
         let me = self.nodes[to].id();
-        // A client's session is an end at the node that it is connected to.
+        // A client's session has the ID of the node that it is connected to.
         let sender = self.nodes.get(from).map_or(me, |node| node.id());
         let envelope = frame::decode(bytes, sender, me, self.nodes[to].tick(at));
-        let envelope = envelope.expect("what machines say can be decoded");
+        let envelope = envelope.expect("a machine's message decodes");
         self.journal.line(at, || {
             format!(
                 "{} -> node {to}: {}",
@@ -163,12 +166,12 @@ impl World {
     }
 }
 
-/// A message, for people.
+/// Formats a message for the event log.
 fn line(envelope: &Envelope) -> String {
     let what = format!("{:?}", envelope.body);
     let short: String = what.chars().take(160).collect();
     format!("{} op {}:{} {short}", envelope.to.role.name(), envelope.op.generation, envelope.op.seq)
 }
 
-/// How long a client waits before it tries again after a refusal.
+/// The base delay before a client retries a refused request.
 pub(super) const CLIENT_BACKOFF_US: u64 = 10 * MS;

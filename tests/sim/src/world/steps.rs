@@ -1,4 +1,4 @@
-//! Steps of machines, and what follows from them: as the node's host does it, but in virtual time.
+//! Steps the machines and executes their effects, as the real host does, but in virtual time.
 
 use super::cell::{Actor, Mail};
 use super::node::COORDINATOR;
@@ -14,16 +14,16 @@ use crate::verdicts::Invariant;
 use anser_machine::{Effect, Event, Fact, Feedback, Now, Outbox};
 use anser_proto::{Refusal, Tick};
 
-/// The shortest sleep until a timeout, as the host has it.
+/// The minimum timer delay, as in the real host.
 const TIMER_FLOOR_US: u64 = MS;
-/// The first pause after a panic, and the longest.
+/// The base and the maximum of the backoff after a panic.
 const BACKOFF_US: u64 = 50 * MS;
 const BACKOFF_US_MAX: u64 = 2000 * MS;
-/// How often a twin's timeout is called early between two steps.
+/// The number of early timeout calls that a twin gets between two steps.
 const EARLY_CALLS: usize = 4;
 
 impl World {
-    /// Hands something from its mailbox to an actor.
+    /// Delivers an item from an actor's mailbox to its machine.
     pub(super) fn hand(&mut self, n: usize, actor: usize, mail: Mail) {
         let now = self.nodes[n].now(self.schedule.now());
         let requests_max = self.nodes[n].bounds.requests;
@@ -31,7 +31,7 @@ impl World {
         cell.queued -= 1;
         if cell.actor.is_none() {
             match mail {
-                // It was for the machine that is gone.
+                // It was meant for the machine that panicked.
                 Mail::Feedback(..) => {}
                 Mail::Message(_) | Mail::Fact(_) => cell.held.push(mail),
             }
@@ -60,7 +60,7 @@ impl World {
         };
         let hears_of_failure = matches!(event, Event::Own(Feedback::DiskFailed));
         if hears_of_failure && self.faults.over {
-            // Damage that is met late: the process ends with its store, and is started again.
+            // Corruption found after the fault phase stops the store, so the node needs a restart.
             self.undo_after(100 * MS, Undo::Restart(n));
         }
         let cell = &mut self.nodes[n].cells[actor];
@@ -72,7 +72,7 @@ impl World {
         }
     }
 
-    /// An actor's timer goes off.
+    /// Fires an actor's timer, unless it has been reset.
     pub(super) fn wake(&mut self, n: usize, actor: usize, at: u64) {
         let cell = &mut self.nodes[n].cells[actor];
         if cell.wake == Some(at) && cell.actor.is_some() {
@@ -81,12 +81,12 @@ impl World {
         }
     }
 
-    /// Builds a machine, at a start or after a panic, and lets it take its first steps.
+    /// Builds a machine, at startup or after a panic, and replays the facts and pending mail to it.
     pub(super) fn build(&mut self, n: usize, actor: usize) {
         let dice = self.nodes[n].dice.clone();
         let built = self.nodes[n].build(actor);
         if self.options.eager_timers {
-            // Built once more, of the same chance.
+            // Build the twin from the same random numbers.
             self.nodes[n].dice = dice;
             let twin = self.nodes[n].build(actor);
             self.nodes[n].cells[actor].twin = Some(Twin::new(twin.into_machine()));
@@ -108,7 +108,7 @@ impl World {
         }
     }
 
-    /// One step of a machine, then its effects; then its timer is set.
+    /// Steps a machine, executes its effects, and sets its timer.
     fn step(&mut self, n: usize, actor: usize, event: Option<Event>) {
         let at = self.schedule.now();
         let now = self.nodes[n].now(at);
@@ -130,7 +130,7 @@ impl World {
         }
         let cell = &mut self.nodes[n].cells[actor];
         if std::mem::take(&mut cell.panics) {
-            // The effects of a step that panicked are lost, those of the steps before it are not.
+            // The effects of the handler that panics are lost; those of an earlier handler are not.
             out.truncate(if out.len() > done { done } else { 0 });
             self.carry_out(n, actor, &mut out);
             self.out = out;
@@ -153,7 +153,7 @@ impl World {
         }
     }
 
-    /// The twin of a machine takes the step that the machine took.
+    /// Repeats a machine's step on its twin.
     fn step_twin(
         &mut self,
         n: usize,
@@ -164,14 +164,14 @@ impl World {
         next: Option<(Tick, &'static str)>,
     ) {
         let Some(twin) = &mut self.nodes[n].cells[actor].twin else { return };
-        // The last moment before, and some earlier ones.
+        // One tick before this step, and at exponentially earlier times.
         let early = std::array::from_fn(|at| Tick(now.tick.0.saturating_sub(1 << (5 * at))));
         let result = twin.follow(now, event, &early as &[Tick; EARLY_CALLS], out, next);
         let result = result.map_err(|what| format!("actor {actor} of node {n}: {what}"));
         self.judge(Invariant::TimeoutsAreHarmless, result);
     }
 
-    /// A copy that lost something goes on under another Life.
+    /// Tracks a shard's instance ID, which changes when it loses data.
     fn follow_life(&mut self, n: usize, actor: usize) {
         let node = &mut self.nodes[n];
         if let Some(Actor::Replica(machine)) = &node.cells[actor].actor {
@@ -179,7 +179,8 @@ impl World {
         }
     }
 
-    /// A step panicked: the machine is gone, what it was handed is answered, and it is built again after a pause.
+    /// Handles a panic: drops the machine, refuses its unanswered requests, and schedules a restart with
+    /// backoff.
     fn panic(&mut self, n: usize, actor: usize) {
         self.coverage.inject(Injected::Panic);
         self.tell(|| Seen::Panicked { node: n, actor });
@@ -227,7 +228,7 @@ impl World {
         }
     }
 
-    /// All of a node's actors are told.
+    /// Publishes a fact to all actors of a node.
     pub(crate) fn publish(&mut self, n: usize, fact: &Fact) {
         self.see_fact(n, fact);
         if let Fact::RingAdopted(record) = fact {
@@ -238,7 +239,7 @@ impl World {
         }
     }
 
-    /// What follows from something that the disk did.
+    /// Delivers a disk's completions, and schedules its new tasks.
     pub(super) fn follow_disk(&mut self, n: usize, outcome: Outcome) {
         self.judge_damage(n);
         for ((actor, generation), feedback) in outcome.answers {
@@ -258,7 +259,7 @@ impl World {
         }
     }
 
-    /// Puts something into an actor's mailbox: it is taken out in the order that it came.
+    /// Appends an item to an actor's mailbox, preserving order.
     pub(crate) fn post(&mut self, n: usize, actor: usize, mail: Mail) {
         let now = self.schedule.now();
         let node = &mut self.nodes[n];
@@ -267,7 +268,7 @@ impl World {
         self.post_at(n, actor, at, mail);
     }
 
-    /// Something arrives in an actor's mailbox at a time.
+    /// Schedules the delivery of an item to an actor at a given time.
     pub(super) fn post_at(&mut self, n: usize, actor: usize, at: u64, mail: Mail) {
         let node = &mut self.nodes[n];
         let boot = node.boot;
@@ -283,7 +284,7 @@ mod tests {
     use crate::{Options, profile};
 
     #[test]
-    fn a_store_that_stops_after_the_faults_are_over_is_started_again() {
+    fn store_that_fails_after_the_fault_phase_is_restarted() {
         let mut world = World::new(1, profile("calm").expect("it is there"), Options::default());
         world.found_cluster();
         world.heal();
@@ -292,7 +293,7 @@ mod tests {
         (0..world.clients.len()).for_each(|client| world.begin(client));
         world.run_until(world.now() + 5 * SECOND);
         let node = &world.nodes[0];
-        assert!(node.boot > boot, "the disk never failed, or the node was left as it was");
+        assert!(node.boot > boot, "the disk never failed, or the node was not restarted");
         assert!(node.up && node.disk.takes_writes());
     }
 }

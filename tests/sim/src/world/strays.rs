@@ -1,5 +1,5 @@
-//! Requests that go astray: to a copy of another partition than the key's, at a node that does not hold the key, or for a page
-//! of a copy that is being refilled itself.
+//! Injects misrouted requests: for a key of another partition, for a key that the node does not hold, or for
+//! a page of a rebuilding replica.
 
 mod impostors;
 
@@ -14,18 +14,18 @@ use anser_model::{Body as Value, GcGeneration, Hlc, KeyState, PartitionId, Reque
 use anser_proto::replicate::{Place, ReplicaRequest, Want};
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 
-/// The operations of strays are of this life, which no actor has.
+/// Marks misrouted requests. No actor has this generation.
 pub(super) const STRAY_LIFE: u32 = u32::MAX;
-/// The same for requests that are refused only as long as a copy is being refilled.
+/// Marks requests that must be refused only during a rebuild.
 const EARLY_LIFE: u32 = u32::MAX - 1;
 
 impl World {
-    /// A request goes astray, to a node that runs.
+    /// Sends a misrouted request to a running node.
     pub fn stray(&mut self, n: usize, dice: &mut Dice) {
         self.ask_early(n, dice);
         let slot = &self.truth.slots[dice.index(self.truth.slots.len())];
         let own = slot.partition();
-        // Where the node holds the key, or may do so for others, to another of its partitions.
+        // If the node may hold the key, as a replica or as a fallback, address another partition.
         let partition = if slot.nodes.contains(&n) || !slot.strict {
             let other = dice.between(1, u64::from(self.truth.record.partitions) - 1);
             PartitionId((own.0 + u16::try_from(other).expect("few")) % self.truth.record.partitions)
@@ -61,7 +61,7 @@ impl World {
         self.impersonate(n, dice);
     }
 
-    /// Another copy asks for a page of one that is being refilled, as if both had lost what they held.
+    /// Requests a page from a rebuilding replica, as if a second replica were rebuilding too.
     fn ask_early(&mut self, n: usize, dice: &mut Dice) {
         let lost: Vec<PartitionId> = self.truth.lost[n].keys().copied().collect();
         if lost.is_empty() {

@@ -1,5 +1,5 @@
-//! The talk of clients with nodes: operations begin, are tried, are answered, end; the invariants of what clients see are
-//! judged.
+//! Drives client operations through their attempts, replies and completion, and checks the client-visible
+//! invariants.
 
 use super::node::true_wall_ms;
 use super::route::CLIENT_BACKOFF_US;
@@ -18,19 +18,20 @@ use anser_proto::client::{ClientRequest, ContextArg, Failure, GetReply, GetReque
 use anser_proto::frame;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 
-/// How far ahead of their clocks nodes take stamps.
+/// How far ahead of their clocks nodes accept timestamps.
 const NODE_DRIFT_MS: u64 = 1000;
-/// What was taken further ahead a client does not go after.
+/// A client does not order its writes after an earlier one whose timestamp is further ahead than this.
 const TAKEN_AHEAD_MS_MAX: u64 = 1500;
-/// So much longer it waits until nodes take a stamp: others' clocks may be a little behind that of the one that refused.
+/// Extra wait before reissuing a write, since other nodes' clocks may be slightly behind that of the refusing
+/// node.
 const CLOCKS_APART_MS: u64 = 100;
-/// How often a write is issued anew for its stamp, as the SDK does.
+/// How often a write is reissued with a new timestamp, as in the SDK.
 const STAMPS_ANEW_MAX: u32 = 2;
-/// With less time than this left, no attempt is begun.
+/// No attempt starts with less time left.
 const ATTEMPT_US_MIN: u64 = 2 * MS;
 
 impl World {
-    /// A client begins something, if it wants to.
+    /// Starts a client's next operation, if it has one.
     pub(crate) fn begin(&mut self, c: usize) {
         let slots = self.truth.slots.len();
         let turn = (self.now() / MS).checked_div(self.profile.turn_ms);
@@ -126,7 +127,8 @@ impl World {
         (ClientRequest::Put(Box::new(put)), Some(number), rid)
     }
 
-    /// The nodes to ask: replicas in the order of minters, the near ones first; now and then any order.
+    /// The coordinators to try: replicas in minter order with local ones first, then other members. A third
+    /// of the time the order is random.
     fn candidates(&mut self, c: usize, slot: usize, rid: RequestId) -> Vec<usize> {
         let nodes: Vec<NodeId> = self.truth.slots[slot].sites.iter().map(|site| site.node).collect();
         let mut order: Vec<usize> = minter_order(rid, &nodes).iter().map(|id| self.truth.node(id)).collect();
@@ -185,7 +187,7 @@ impl World {
         }
     }
 
-    /// A client's pause or patience ends.
+    /// Handles the end of a client's think time, backoff or timeout.
     pub(super) fn client_wakes(&mut self, c: usize, generation: u64) {
         if self.clients[c].generation != generation {
             return;
@@ -204,14 +206,14 @@ impl World {
         }
     }
 
-    /// A request never left.
+    /// Handles a request that could not be sent.
     pub(super) fn client_not_sent(&mut self, c: usize, generation: u64) {
         if self.clients[c].generation == generation {
             self.after_answer(c, Answer::Nothing(Failure::NotReady));
         }
     }
 
-    /// A node is gone, and its connections with it: some clients notice at once.
+    /// Handles the closed connections of a killed node. Some clients notice immediately.
     pub(super) fn clients_lose(&mut self, n: usize) {
         for c in 0..self.clients.len() {
             let client = &mut self.clients[c];
@@ -223,11 +225,11 @@ impl World {
         }
     }
 
-    /// A frame arrives at a client.
+    /// Handles a frame that arrives at a client.
     pub(super) fn client_hears(&mut self, c: usize, from: usize, bytes: &[u8]) {
         let at = self.schedule.now();
         let id = self.nodes[from].id();
-        let envelope = frame::decode(bytes, id, id, Tick(at)).expect("what machines say can be decoded");
+        let envelope = frame::decode(bytes, id, id, Tick(at)).expect("a machine's message decodes");
         let asked = self.clients[c].current.as_ref().and_then(|operation| operation.asked);
         self.journal.line(at, || {
             format!("node {from} -> client {c}: op {} {:?}", envelope.op.seq, envelope.body)
@@ -279,7 +281,7 @@ impl World {
         }
     }
 
-    /// A write's stamp was refused: the client does the same anew, as another write, with one that is taken.
+    /// Handles a refused timestamp: corrects the client's clock, and reissues the write as a new one.
     fn correct_clock(&mut self, c: usize, node_ms: u64) {
         let wall_ms = true_wall_ms(self.schedule.now());
         let client = &mut self.clients[c];
@@ -300,7 +302,7 @@ impl World {
         self.issue_anew(c);
     }
 
-    /// A client does the same as another write, if this one can't have been taken.
+    /// Reissues the current operation as a new write, unless it may have been applied.
     fn issue_anew(&mut self, c: usize) {
         let client = &mut self.clients[c];
         if let Some(operation) = &mut client.current
@@ -312,17 +314,17 @@ impl World {
         }
     }
 
-    /// A node may have taken a write with its stamp.
+    /// Records that a write's timestamp may have been accepted.
     fn note_taken(&mut self, c: usize, write: usize) {
         self.clients[c].taken = self.clients[c].taken.max(self.truth.writes[write].issued);
     }
 
-    /// An operation ends without success.
+    /// Ends an operation that did not succeed.
     fn give_up(&mut self, c: usize) {
         let Some(operation) = self.clients[c].current.take() else { return };
         if operation.wish.must {
             let what =
-                format!("client {c} could not do {:?} (attempts: {})", operation.wish, operation.attempts);
+                format!("client {c} could not complete {:?} in {} attempts", operation.wish, operation.attempts);
             self.judge(Invariant::HealedClusterAnswers, Err(what));
         }
         if let Some(write) = operation.write {
@@ -336,7 +338,7 @@ impl World {
             let result = failed_leaves_nothing::check(&self.truth, write);
             self.judge(Invariant::FailedLeavesNothing, result);
             let (at, rid) = (self.now(), self.truth.writes[write].rid);
-            self.journal.line(at, || format!("client {c}: write {} ends {fate:?}", shown(&rid)));
+            self.journal.line(at, || format!("client {c}: write {} ends as {fate:?}", shown(&rid)));
         }
         self.rest(c);
     }
@@ -380,7 +382,7 @@ impl World {
         self.succeed(c, &operation);
     }
 
-    /// An acknowledgement is taken as lost: the write is tried again, and must be acknowledged again.
+    /// Treats an acknowledgement as lost: the write is retried, and must be acknowledged again.
     fn forget_answer(&mut self, c: usize, mut operation: Operation) {
         operation.wish.again = false;
         operation.maybe = true;
@@ -399,12 +401,12 @@ impl World {
         if fallbacks > 0 {
             self.coverage.sometimes(Situation::StoodInAtRead);
         }
-        // So many replicas were asked for certain.
+        // The number of replicas that certainly took part.
         let needed = operation.start.needed.saturating_sub(fallbacks);
-        // With less than a majority, it may have been one whose place another has taken by then.
+        // Below a majority, the read may have been served only by a replica that has been replaced since.
         let known = &self.truth.slots[slot];
         let is_lone = reply.receipt.step < known.moved && 2 * needed <= known.nodes.len();
-        // And a row that a copy has left since has fewer than were asked.
+        // The replica set may also have shrunk since the read began.
         let needed = if is_lone { 0 } else { needed.min(known.nodes.len()) };
         let start = ReadStart { needed, ..operation.start.clone() };
         let read = match seen {
@@ -427,7 +429,7 @@ impl World {
         self.rest(c);
     }
 
-    /// A client does nothing for a while.
+    /// Schedules a client's next operation after its think time.
     fn rest(&mut self, c: usize) {
         let client = &mut self.clients[c];
         client.generation += 1;

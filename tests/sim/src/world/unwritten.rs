@@ -1,9 +1,9 @@
-//! What a shard has appended to its log since it was read back, and no table holds yet.
+//! Tracks the log entries that a shard has appended since recovery and not yet flushed.
 
 use anser_machine::Lsn;
 use std::collections::VecDeque;
 
-/// See the module.
+/// The positions and sizes of a shard's unflushed log entries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unwritten {
     entries: VecDeque<(Lsn, usize)>,
@@ -11,14 +11,14 @@ pub(crate) struct Unwritten {
 }
 
 impl Unwritten {
-    /// An entry of so many bytes is appended. How many bytes there are with it.
+    /// Records an entry, and returns the total number of unflushed bytes.
     pub fn append(&mut self, lsn: Lsn, bytes: usize) -> usize {
         self.entries.push_back((lsn, bytes));
         self.bytes += bytes;
         self.bytes
     }
 
-    /// Tables hold all through a position.
+    /// Records that SSTables cover the log through a position.
     pub fn written(&mut self, through: Lsn) {
         while let Some((lsn, bytes)) = self.entries.front().copied()
             && lsn <= through

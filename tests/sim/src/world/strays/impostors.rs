@@ -1,6 +1,4 @@
-//! Membership messages from processes that are no members: a node that never joined, and an empty clone of a member.
-//!
-//! Deliberately absent: the transport's refusal of clones, which has its own tests. Here the clone has reached one member.
+//! Membership messages from non-members: a node that never joined, and an empty clone of a member.
 
 use crate::coverage::Situation;
 use crate::dice::Dice;
