@@ -1,7 +1,8 @@
-//! What a copy or a client has seen of a key: a version vector over actors.
+//! The causal context of a key: a version vector with one counter per dot author.
 //!
-//! Keeps: entries are sorted by actor, none is zero, none is ever truncated. So a key that is written over many restarts has a long
-//! one: an entry for each life that wrote it.
+//! Invariant: entries are sorted by author, no counter is zero, and no entry is ever pruned. A key that is
+//! written across many restarts therefore has a long context, with an entry for each replica instance that
+//! wrote it.
 
 use crate::encoding::{ByteReader, put_length, put_varint};
 use crate::id::{Dot, DotAuthor, InstanceId, NodeId};
@@ -11,14 +12,14 @@ use serde::{Deserialize, Serialize};
 /// Minimum size of an encoded entry: node ID, instance ID and counter.
 pub(crate) const ENTRY_BYTES_MIN: usize = 16 + 8 + 1;
 
-/// `context[a] = n` says that all dots (a, 1..=n) of this key are known.
+/// A version vector: `context[a] = n` covers the dots `(a, 1..=n)` of this key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<(DotAuthor, u64)>")]
 pub struct Context(Vec<(DotAuthor, u64)>);
 
-/// Entries that are not sorted by actor, or have a zero counter.
+/// The entries of a context are not strictly sorted by author, or a counter is zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a context's entries are sorted by actor and start at 1")]
+#[error("context entries must be sorted by author and have non-zero counters")]
 pub struct BadContext;
 
 impl TryFrom<Vec<(DotAuthor, u64)>> for Context {
@@ -35,7 +36,7 @@ impl TryFrom<Vec<(DotAuthor, u64)>> for Context {
 }
 
 impl Context {
-    /// The highest known counter of an actor; 0 if none.
+    /// The highest counter of an author, or 0 if the author has no entry.
     pub fn get(&self, actor: &DotAuthor) -> u64 {
         match self.0.binary_search_by(|(a, _)| a.cmp(actor)) {
             Ok(at) => self.0.get(at).map_or(0, |(_, counter)| *counter),
@@ -43,12 +44,12 @@ impl Context {
         }
     }
 
-    /// Whether a dot is known.
+    /// Whether the context covers a dot.
     pub fn contains(&self, dot: &Dot) -> bool {
         self.get(&dot.actor) >= dot.counter
     }
 
-    /// Adds all dots of an actor up to `dot.counter`.
+    /// Adds a dot, and with it all earlier dots of its author.
     pub fn insert(&mut self, dot: &Dot) {
         match self.0.binary_search_by(|(a, _)| a.cmp(&dot.actor)) {
             Ok(at) => {
@@ -61,7 +62,7 @@ impl Context {
         }
     }
 
-    /// Takes a dot out, and with it all later ones of its actor.
+    /// Removes a dot, and with it all later dots of its author.
     pub(crate) fn forget_from(&mut self, dot: &Dot) {
         self.0.retain_mut(|(actor, counter)| {
             if *actor == dot.actor {
@@ -71,29 +72,29 @@ impl Context {
         });
     }
 
-    /// Adds all that `other` knows.
+    /// Takes the pointwise maximum of both contexts.
     pub fn merge(&mut self, other: &Context) {
         for (actor, counter) in &other.0 {
             self.insert(&Dot { actor: *actor, counter: *counter });
         }
     }
 
-    /// Whether everything `other` knows is known here.
+    /// Whether this context contains every dot that `other` contains.
     pub fn covers(&self, other: &Context) -> bool {
         other.0.iter().all(|(actor, counter)| self.get(actor) >= *counter)
     }
 
-    /// The entries, sorted by actor.
+    /// The entries, sorted by author.
     pub fn entries(&self) -> &[(DotAuthor, u64)] {
         &self.0
     }
 
-    /// How many actors.
+    /// The number of authors.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether nothing is known.
+    /// Whether the context has no entries.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,10 +1,12 @@
-//! Identities: of nodes, folders, copies, writes and places. Newtypes, so that none can stand for another.
+//! Identifiers of nodes, data directories, writes, ring versions, keyspaces and partitions.
+//!
+//! Each is a newtype, so they cannot be confused.
 
 use alloc::string::String;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// Declares a 128-bit identity that is shown as 32 hexadecimal digits.
+/// Declares a 128-bit ID that displays as 32 hexadecimal digits.
 macro_rules! id128 {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -41,57 +43,64 @@ macro_rules! id128 {
     };
 }
 
-/// A text that is not 32 hexadecimal digits.
+/// A string that is not 32 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("an id is 32 hexadecimal digits")]
+#[error("invalid ID: expected 32 hexadecimal digits")]
 pub struct BadId;
 
 id128! {
-    /// A node: the hash of its public key. Never reused.
+    /// Identifies a node: the hash of its public key. Never reused.
     NodeId
 }
 id128! {
-    /// A data folder: drawn when the folder is made.
+    /// Identifies a data directory. Generated randomly when the directory is created.
     DirectoryId
 }
 id128! {
-    /// A cluster: drawn at `init`, part of every handshake, so that two clusters can't merge by accident.
+    /// Identifies a cluster. Generated randomly by `anser init` and checked in every handshake, so that two
+    /// clusters cannot merge by accident.
     ClusterId
 }
 
 impl NodeId {
-    /// The identity that belongs to a public key, given in its DER form (SubjectPublicKeyInfo).
+    /// Derives the ID from a public key in DER form (SubjectPublicKeyInfo).
     pub fn of_public_key(der: &[u8]) -> NodeId {
         let mut id = [0; 16];
         blake3::Hasher::new().update(der).finalize_xof().fill(&mut id);
         NodeId(id)
     }
 
-    /// The first eight digits: enough for a table or a log line.
+    /// The first eight hexadecimal digits, for tables and logs.
     pub fn short(&self) -> String {
         alloc::format!("{self}").chars().take(8).collect()
     }
 }
 
-/// A node together with the data folder it serves. A node that comes with another folder than the ring names takes its seat all the
-/// same, and its copies are refilled.
+/// A node and the data directory that it runs with.
+///
+/// A node that returns with a different directory than the ring record lists still rejoins, and its replicas
+/// are rebuilt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
-    /// Who serves.
+    /// The node's ID.
     pub node: NodeId,
-    /// From which folder.
+    /// The ID of its data directory.
     pub directory: DirectoryId,
 }
 
-/// The life of one copy, random, drawn when the copy begins and never stored as the holder's own: no counter is ever
-/// reused or claimed by a copy that forgot. (Not counters reserved on disk ahead of their use: those cost syncs, and a folder that
-/// is put back from a copy would use them twice.)
+/// Identifies one instance of a replica, which lasts until its shard restarts or loses data.
+///
+/// The ID is random and is never stored as the replica's own, so a replica that has lost state cannot reuse a
+/// dot. Reserving counters on disk instead would cost syncs, and a directory restored from a backup would use
+/// them twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct InstanceId(pub u64);
 
 impl InstanceId {
-    /// The life that follows when the copy forgets while its process goes on. As random as the one before, from which it is
-    /// made: one to one, so that two copies never come to share one that way. Source: Steele et al., SplitMix64 (2014).
+    /// The ID of the next instance, for a replica that loses data while its process keeps running.
+    ///
+    /// The mapping is a bijection, so two distinct IDs never have the same successor. Source: Steele et al.,
+    /// SplitMix64 (2014).
     #[must_use]
     pub fn next(self) -> InstanceId {
         let mut mixed = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -101,21 +110,21 @@ impl InstanceId {
     }
 }
 
-/// Who mints dots: one life of one node's copy.
+/// The author of a dot: one replica instance on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DotAuthor {
-    /// The node.
+    /// The node that minted the dot.
     pub node: NodeId,
-    /// Its copy's life.
+    /// The replica instance on that node.
     pub instance: InstanceId,
 }
 
-/// The identity of one write: the `counter`-th one (from 1) of its actor.
+/// The unique ID of a version: its author and that author's write counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
-    /// Who minted it.
+    /// The replica instance that minted the version.
     pub actor: DotAuthor,
-    /// Which of its writes, from 1.
+    /// The author's write counter, starting at 1.
     pub counter: u64,
 }
 
@@ -125,17 +134,17 @@ impl fmt::Display for Dot {
     }
 }
 
-/// A request's identity, fixed by the client over all retries of one mutation.
+/// Identifies a write request. The client keeps it across all retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestId {
-    /// Drawn at random for each run of a client.
+    /// Identifies the client. Generated randomly each time a client starts.
     pub writer: u128,
-    /// The client's own count.
+    /// The client's sequence number.
     pub seq: u64,
 }
 
 impl RequestId {
-    /// A 64-bit hash, as context tokens carry it. Its value is persisted by clients: it never changes.
+    /// The 64-bit hash used in key states and context tokens. It is persisted, so it must never change.
     pub fn hash64(&self) -> u64 {
         let mut bytes = [0; 24];
         let (writer, seq) = bytes.split_at_mut(16);
@@ -145,36 +154,38 @@ impl RequestId {
     }
 }
 
-/// An index in the ring chain; grows by one with each decided record. Step 0 is "no record yet".
+/// The sequence number of a ring record. Each decided record raises it by one; 0 means "no record yet".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RingVersion(pub u64);
 
 impl RingVersion {
-    /// So many steps are of one reign: a ring that goes on after the majority of its votes was lost begins another, so that whoever still
-    /// knows the former one learns that it is over, however far it got.
+    /// The length of a *reign*, a block of ring versions. Recovery from a lost voting majority starts the
+    /// next reign, so its record outranks every record of the old voters, however many they had decided.
     const REIGN: u64 = 1_000_000_000;
 
-    /// The one after it.
+    /// The following version.
     #[must_use]
     pub fn next(self) -> RingVersion {
         RingVersion(self.0.saturating_add(1))
     }
 
-    /// The first one of the next reign.
+    /// The first version of the next reign (block of 10^9 versions), for recovery from a lost voting
+    /// majority.
     #[must_use]
     pub fn next_reign(self) -> RingVersion {
         RingVersion((self.0 / RingVersion::REIGN).saturating_add(1).saturating_mul(RingVersion::REIGN))
     }
 }
 
-/// A partition's collection round; only grows, apart from the data.
+/// The counter that tombstone GC raises to fence off older messages. It never decreases, and is stored
+/// separately from the data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GcGeneration(pub u64);
 
-/// A keyspace; never reused, even for a name created again.
+/// Identifies a keyspace. Never reused, even if a keyspace of the same name is created again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyspaceId(pub u32);
 
-/// One of the ring's fixed, equal partitions (the virtual nodes), from 0.
+/// The index, from 0, of one of the ring's fixed, equal hash ranges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PartitionId(pub u16);

@@ -1,35 +1,35 @@
-//! Keys and keyspace names, parsed once: a value of these types can't hold a bad one.
+//! Keys and keyspace names. Both are validated on construction and on deserialization.
 
 use alloc::string::String;
 use bytes::Bytes;
 use core::fmt;
 use serde::{Deserialize, Serialize, Serializer};
 
-/// Longest key, in bytes.
+/// Maximum length of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 16 * 1024;
-/// Largest value that any configuration may allow, and the default limit, in bytes.
+/// Maximum size of a value, in bytes: the default limit, and the highest that can be configured.
 pub const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Longest keyspace name, in bytes.
+/// Maximum length of a keyspace name, in bytes.
 pub const KEYSPACE_NAME_BYTES_MAX: usize = 64;
 
-/// A key: 1 byte to 16 KiB of anything.
+/// A key: 1 byte to 16 KiB of arbitrary data.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(try_from = "Bytes")]
 pub struct Key(Bytes);
 
-/// Why some bytes are no key. Nothing was stored.
+/// Why a key is invalid. Nothing was stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadKey {
-    /// No byte at all.
-    #[error("the key is empty; a key has 1 to {KEY_BYTES_MAX} bytes")]
+    /// The key has no bytes.
+    #[error("the key is empty; a key must have 1 to {KEY_BYTES_MAX} bytes")]
     Empty,
-    /// Longer than [`KEY_BYTES_MAX`].
+    /// The key has this number of bytes, which exceeds [`KEY_BYTES_MAX`].
     #[error("the key has {0} bytes; the limit is {KEY_BYTES_MAX}")]
     TooLong(usize),
 }
 
 impl Key {
-    /// Parses a key.
+    /// Creates a key, checking its length.
     pub fn new(bytes: impl Into<Bytes>) -> Result<Key, BadKey> {
         let bytes = bytes.into();
         match bytes.len() {
@@ -39,7 +39,7 @@ impl Key {
         }
     }
 
-    /// Whether a key may have so many bytes.
+    /// Whether `bytes` is a valid key length.
     pub fn is_length(bytes: usize) -> bool {
         (1..=KEY_BYTES_MAX).contains(&bytes)
     }
@@ -86,18 +86,20 @@ impl fmt::Display for Key {
     }
 }
 
-/// A keyspace's name: `[a-z0-9_-]{1,64}`.
+/// The name of a keyspace: `[a-z0-9_-]{1,64}`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(try_from = "String")]
 pub struct KeyspaceName(String);
 
-/// A text that is no keyspace name.
+/// A string that is not a valid keyspace name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no keyspace name: 1 to {KEYSPACE_NAME_BYTES_MAX} of the characters a-z, 0-9, _ and -")]
+#[error(
+    "invalid keyspace name {0:?}: use 1 to {KEYSPACE_NAME_BYTES_MAX} of the characters a-z, 0-9, _ and -"
+)]
 pub struct BadKeyspaceName(pub String);
 
 impl KeyspaceName {
-    /// Parses a name.
+    /// Creates a name, checking its length and characters.
     pub fn new(name: impl Into<String>) -> Result<KeyspaceName, BadKeyspaceName> {
         let name = name.into();
         let fine = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'_' || c == b'-';
@@ -108,14 +110,14 @@ impl KeyspaceName {
         }
     }
 
-    /// The name.
+    /// The name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
 impl Default for KeyspaceName {
-    /// The name of the keyspace that every cluster begins with.
+    /// `default`, the keyspace that every cluster starts with.
     fn default() -> KeyspaceName {
         KeyspaceName(String::from("default"))
     }

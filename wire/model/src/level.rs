@@ -1,7 +1,7 @@
-//! Quorum arithmetic: what a consistency level needs of a key's replicas, and whether it has it.
+//! Consistency levels and quorum arithmetic: the responses that a level requires from a replica set.
 //!
-//! A level counts the key's own replicas. It is taken on each active placement on its own: members of one never stand
-//! in for members of the other.
+//! A level counts the key's own replicas. While a replica moves, the current and the next replica set must
+//! each meet the level separately: a node in only one of them never counts for the other.
 
 use crate::id::NodeId;
 use crate::ring::DcName;
@@ -13,53 +13,54 @@ use serde::{Deserialize, Serialize};
 /// A consistency level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Level {
-    /// That many replicas, at least 1 (`one`, `two`, `three`, or a plain number by `--w` and `--r`).
+    /// A fixed number of replicas, at least 1 (`one`, `two`, `three`, or a number given to `--w` or `--r`).
     Count(u8),
     /// A majority of all replicas.
     Quorum,
     /// Every replica.
     All,
-    /// One replica of the coordinator's data centre.
+    /// One replica in the coordinator's data centre.
     LocalOne,
-    /// A majority of the replicas of the coordinator's data centre.
+    /// A majority of the replicas in the coordinator's data centre.
     LocalQuorum,
     /// A majority in every data centre that has replicas.
     EachQuorum,
 }
 
-/// A text that names no level.
+/// A string that is not the name of a consistency level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "no such consistency level; there are one, two, three, quorum, all, local_one, local_quorum, each_quorum"
+    "unknown consistency level; use one, two, three, quorum, all, local_one, local_quorum or each_quorum"
 )]
 pub struct BadLevel;
 
-/// A level that these replicas can never meet. Nothing was asked.
+/// The replica set cannot meet the level even with all replicas up. No replica was contacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unmeetable {
-    /// More replicas asked for than there are (or zero).
-    #[error("{asked} replicas were asked for; the keyspace has {there}")]
+    /// The level requires more replicas than the key has, or zero.
+    #[error("the consistency level requires {asked} replicas, but the keyspace has {there}")]
     Count {
-        /// Asked for.
+        /// The number of replicas required.
         asked: usize,
-        /// Replicas of the key.
+        /// The number of replicas of the key.
         there: usize,
     },
-    /// A local level in a data centre that holds no replica of the key.
+    /// The level is local, and the coordinator's data centre has no replica of the key.
     #[error("the coordinator's data centre holds no replica of this keyspace")]
     NoneLocal,
 }
 
-/// A replica, as quorums see it.
+/// A replica's node and data centre: all that quorum arithmetic needs to know about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Site {
     /// The replica's node.
     pub node: NodeId,
-    /// Where it is.
+    /// The node's data centre.
     pub dc: DcName,
 }
 
-/// What a level needs of a key's replicas: so many of each group. Who is in two groups counts in both.
+/// The responses that a consistency level requires: a minimum from each of several groups of nodes. A node
+/// that is in two groups counts in both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Need {
     groups: Vec<(Vec<NodeId>, usize)>,
@@ -67,7 +68,7 @@ pub struct Need {
 }
 
 impl Level {
-    /// What the level needs of these replicas, asked from data centre `local`.
+    /// The responses that the level requires from `replicas`, for a coordinator in data centre `local`.
     pub fn need(self, replicas: &[Site], local: &DcName) -> Result<Need, Unmeetable> {
         let all = || nodes(replicas.iter());
         let group = match self {
@@ -95,14 +96,15 @@ impl Level {
         }
     }
 
-    /// What it needs of each of some rows, on its own: while a copy moves, of the row as it is and of the row as it will be.
+    /// The responses that meet the level in each replica set separately. While a replica moves, `rows` has
+    /// the current and the next replica set.
     pub fn need_in_rows(self, rows: &[Vec<Site>], local: &DcName) -> Result<Need, Unmeetable> {
         let needs = rows.iter().map(|row| self.need(row, local));
         Ok(Need::of_all(needs.collect::<Result<Vec<Need>, Unmeetable>>()?))
     }
 }
 
-/// A named level over no replica at all.
+/// The error for a named level on an empty replica set.
 const NONE_THERE: Unmeetable = Unmeetable::Count { asked: 1, there: 0 };
 
 fn each_quorum(replicas: &[Site]) -> Result<Need, Unmeetable> {
@@ -119,7 +121,7 @@ fn of_dc(replicas: &[Site], dc: &DcName) -> Vec<NodeId> {
     nodes(replicas.iter().filter(|site| site.dc == *dc))
 }
 
-/// The nodes of some replicas, each once.
+/// The distinct nodes of `sites`, sorted.
 fn nodes<'a>(sites: impl Iterator<Item = &'a Site>) -> Vec<NodeId> {
     let mut nodes: Vec<NodeId> = sites.map(|site| site.node).collect();
     nodes.sort_unstable();
@@ -138,35 +140,36 @@ impl Need {
         Need { groups, total }
     }
 
-    /// So many replicas of a row.
+    /// Requires `count` responses from a replica set.
     pub fn of_row(row: &[Site], count: usize) -> Need {
         Need::of(alloc::vec![(nodes(row.iter()), count)])
     }
 
-    /// All of these at once. Each may be met by the same answers.
+    /// Requires all of `needs`. One response may count towards several of them.
     pub fn of_all(needs: Vec<Need>) -> Need {
         let total = needs.iter().map(Need::total).max().unwrap_or(0);
         Need { groups: needs.into_iter().flat_map(|need| need.groups).collect(), total }
     }
 
-    /// Whether these nodes' answers are enough. Each counts once, strangers not at all.
+    /// Whether responses from these nodes suffice. Duplicates and nodes that are not replicas are ignored.
     pub fn met_by(&self, answered: &[NodeId]) -> bool {
         self.met_if(|node| answered.contains(node))
     }
 
-    /// The same of those nodes that `answered` tells.
+    /// Whether responses from the nodes selected by `answered` suffice.
     pub fn met_if(&self, answered: impl Fn(&NodeId) -> bool) -> bool {
         self.groups.iter().all(|(group, count)| group.iter().filter(|node| answered(node)).count() >= *count)
     }
 
-    /// Whether it can still be met if these nodes never answer.
+    /// Whether the requirement can still be met if the `silent` nodes never respond.
     pub fn possible_without(&self, silent: &[NodeId]) -> bool {
         self.groups
             .iter()
             .all(|(group, count)| group.iter().filter(|node| !silent.contains(node)).count() >= *count)
     }
 
-    /// Those whose answers it still lacks, or may do without: none once it is met.
+    /// The nodes that have not responded, from every group that is still short. Empty once the requirement is
+    /// met.
     pub fn lacking(&self, answered: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
         let silent = |group: &Vec<NodeId>| group.iter().filter(|node| !answered(node)).copied().collect();
         let is_short = |(group, count): &&(Vec<NodeId>, usize)| {
@@ -175,7 +178,7 @@ impl Need {
         self.groups.iter().filter(is_short).flat_map(|(group, _)| -> Vec<NodeId> { silent(group) }).collect()
     }
 
-    /// How many answers it takes at least.
+    /// A lower bound on the number of responses required.
     pub fn total(&self) -> usize {
         self.total
     }
@@ -227,7 +230,7 @@ mod tests {
         DcName::new(name).unwrap()
     }
 
-    /// Nodes 1, 2, … in the data centres that the letters name.
+    /// Nodes 1, 2, …, with one letter per node naming its data centre.
     fn sites(dcs: &str) -> Vec<Site> {
         let site = |(node, name): (u8, char)| Site { node: NodeId([node; 16]), dc: dc(&name.to_string()) };
         (1..).zip(dcs.chars()).map(site).collect()
@@ -238,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn each_level_is_met_by_just_enough() {
+    fn each_level_is_met_by_exactly_its_quorum() {
         use Level::{All, Count, EachQuorum, LocalOne, LocalQuorum, Quorum};
         let enough: &[(Level, &str, &[u8], &[u8])] = &[
             (Count(1), "aaa", &[2], &[]),
@@ -269,8 +272,8 @@ mod tests {
     }
 
     #[test]
-    fn each_row_is_met_on_its_own() {
-        // Node 4 comes for node 3.
+    fn both_replica_sets_of_a_move_must_meet_the_level() {
+        // Node 4 replaces node 3.
         let rows = [sites("aaa"), [sites("aa"), sites("aaaa").split_off(3)].concat()];
         let need = Level::Quorum.need_in_rows(&rows, &dc("a")).unwrap();
         assert_eq!(need.total(), 2);
@@ -281,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_that_can_never_be_met_is_refused() {
+    fn unsatisfiable_levels_are_rejected() {
         let refused = |level: Level, dcs, local| level.need(&sites(dcs), &dc(local)).unwrap_err();
         assert_eq!(refused(Level::Count(4), "aab", "a"), Unmeetable::Count { asked: 4, there: 3 });
         assert_eq!(refused(Level::Count(0), "aab", "a"), Unmeetable::Count { asked: 0, there: 3 });
@@ -293,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn names_read_back() {
+    fn level_names_round_trip() {
         let names = "one two three quorum all local_one local_quorum each_quorum 4 255";
         for name in names.split(' ') {
             assert_eq!(name.parse::<Level>().unwrap().to_string(), name);

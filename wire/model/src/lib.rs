@@ -1,7 +1,8 @@
-//! The values every layer of Anser speaks: ids, keys, hybrid time, versions, tokens, quorums and the ring.
+//! The data model shared by every layer of Anser: IDs, keys, timestamps, key states, context tokens,
+//! consistency levels, Merkle trees and the ring.
 //!
-//! Nothing in here can reach a clock, a socket, a disk or a thread: time comes in as a value, and every
-//! function is total. Deliberately absent: any notion of a message, an actor or a file.
+//! The crate is `no_std` and performs no I/O. Time is passed in as a value, and decoders return an error for
+//! any invalid input. Deliberately absent: messages, actors and files.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;

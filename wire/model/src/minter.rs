@@ -1,21 +1,21 @@
-//! Who mints a write: the order in which a key's replicas are asked to.
+//! The order in which a key's replicas are asked to mint a write, by rendezvous hashing of the request ID.
 //!
-//! Clients and coordinators use the same order, so that a retry meets first the replica that may have minted already.
-//! Nothing breaks if they differ (two mints of one request join), it only costs. Source: Thaler, Ravishankar, "Using
-//! name-based mappings to increase hit rates" (1998), rendezvous hashing.
+//! Clients and coordinators use the same order, so a retry first reaches the replica that may already have
+//! minted it. This is only an optimization: two mints of one request merge into one version. Source: Thaler
+//! and Ravishankar, "Using name-based mappings to increase hit rates" (1998).
 
 use crate::id::{NodeId, RequestId};
 use alloc::vec::Vec;
 
-/// The replicas in the order in which they are asked to mint `rid`: spread evenly over requests, the same for every
-/// attempt, whatever order they come in.
+/// The replicas in the order in which they are asked to mint `rid`. The order is spread evenly over requests,
+/// is the same for every retry, and does not depend on the order of `replicas`.
 pub fn minter_order(rid: RequestId, replicas: &[NodeId]) -> Vec<NodeId> {
     let mut order = replicas.to_vec();
     order.sort_unstable_by_key(minter_rank(rid));
     order
 }
 
-/// What [`minter_order`] sorts by: the least is asked first.
+/// The sort key of [`minter_order`]: the lowest is asked first.
 pub fn minter_rank(rid: RequestId) -> impl Fn(&NodeId) -> (u64, NodeId) {
     let seed = rid.hash64();
     move |node| (xxhash_rust::xxh3::xxh3_64_with_seed(&node.0, seed), *node)
@@ -30,7 +30,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_is_the_same_whatever_order_the_replicas_come_in() {
+    fn order_is_independent_of_the_input_order() {
         let rid = RequestId { writer: 7, seq: 42 };
         let mut reversed = nodes();
         reversed.reverse();

@@ -1,8 +1,12 @@
-//! The state of one key in one copy: its live versions, what it has seen, and which requests are settled.
+//! The state of one key on one replica: its live versions, its causal context, and the IDs of superseded
+//! requests.
 //!
-//! Source: Preguiça et al., "Dotted Version Vectors" (2010), with versions keyed by request id so that a retry never
-//! makes a sibling. Keeps I-1 (a dot belongs to one request), I-2 (what the context claims was seen), I-4 (no false
-//! siblings), I-5 (merge is commutative, associative and idempotent) and I-28 (one writer without contexts has one version).
+//! Source: Preguiça et al., "Dotted Version Vectors" (2010). Versions are keyed by request ID, so that a
+//! retry does not create a sibling.
+//!
+//! Invariants: I-1 (a dot belongs to one request), I-2 (the context covers only live or superseded writes),
+//! I-4 (no false siblings), I-5 (merging is commutative, associative and idempotent) and I-28 (sequential
+//! blind writes by one client leave one version).
 
 mod codec;
 mod dead;
@@ -22,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use settled::Settled;
 use smallvec::SmallVec;
 
-/// Most live versions of a key; a write that would make one more is refused.
+/// Maximum number of live versions of a key. A write that would exceed it is refused.
 pub const SIBLINGS_MAX: usize = 64;
 /// Largest total of live values that a write may grow a key to. With its metadata, such a state fits one frame of every
 /// protocol version.
@@ -32,32 +36,33 @@ pub const SIBLINGS_MAX: usize = 64;
 pub const SIBLING_BYTES_MAX: usize = 63 << 20;
 pub use settled::SETTLED_MAX;
 pub use sweep::Stamp;
-/// The digest's own version, hashed with the dots.
+/// The format version of a digest's input, hashed with it.
 const DIGEST_VERSION: u8 = 1;
 
-/// What a write wrote.
+/// The content of a version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Body {
-    /// A value, any bytes.
+    /// A value of arbitrary bytes.
     Value(Bytes),
-    /// A delete: a version like any other, not shown.
+    /// A delete. It is replicated like any other version, but reads do not return it.
     Tombstone,
 }
 
-/// One immutable version.
+/// One immutable version of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
-    /// The dots of its write, sorted; nearly always one. More when a retry was minted twice.
+    /// The dots of the write, sorted. There is more than one only if several replicas minted the same
+    /// request.
     pub dots: Vec<Dot>,
-    /// The client's clock at the first attempt.
+    /// The client's timestamp at the first attempt.
     pub issued: Hlc,
-    /// Milliseconds since 1970 from which it is not shown.
+    /// The expiry time, as Unix time in milliseconds.
     pub expires: Option<u64>,
-    /// What was written.
+    /// The value or tombstone.
     pub body: Body,
 }
 
-/// The whole state of one key. Sorted vectors, since both are nearly always of one or a few entries.
+/// The complete state of one key. It uses sorted vectors, since they nearly always have very few entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyState {
     context: Context,
@@ -66,123 +71,130 @@ pub struct KeyState {
     swept: Option<Stamp>,
 }
 
-/// What a write claims to have seen, and so settles.
+/// The versions that a write supersedes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Seen {
-    /// What a token showed: its context, and the 64-bit hashes of its request ids.
+    /// The versions that a context token covers.
     Token {
-        /// The context shown.
+        /// The token's causal context.
         context: Context,
-        /// Hashes of the siblings shown and of the settled request ids.
+        /// The hashes of the request IDs that the token covers, both live and superseded.
         rids: Vec<u64>,
-        /// How old that is. It is not sent: what a write has seen is told to copies of the own node alone.
+        /// The token's timestamps. Not serialized: mint requests never leave the coordinator's node.
         #[serde(skip)]
         ages: Ages,
     },
-    /// All that is older, of what the minting copy holds at that moment: a blind write that supersedes, as long as some node
-    /// speaks protocol version 1. (Such a node's takes off what is younger, too.)
+    /// The older versions that the minting replica holds at that moment. Used for superseding blind writes
+    /// while any member runs protocol 1. (A protocol 1 node also supersedes newer versions.)
     Present,
-    /// Nothing: the write asks to be a sibling.
+    /// No version: the write becomes a sibling.
     Nothing,
-    /// All that is older, wherever the two meet: a blind write that supersedes.
+    /// All older versions, on every replica that the write reaches. Used for superseding blind writes.
     Older,
 }
 
-/// One write, as a copy mints it.
+/// A write to be minted by a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write {
-    /// The request, the same in all retries.
+    /// The request ID, which is the same in all retries.
     pub rid: RequestId,
-    /// The client's clock at the first attempt.
+    /// The client's timestamp at the first attempt.
     pub issued: Hlc,
-    /// When it stops being shown, in milliseconds since 1970.
+    /// The expiry time, as Unix time in milliseconds.
     pub expires: Option<u64>,
-    /// What is written.
+    /// The value or tombstone.
     pub body: Body,
-    /// What it settles.
+    /// The versions that the write supersedes.
     pub seen: Seen,
-    /// Whether an earlier attempt may have been minted. Not sent either.
+    /// Whether an earlier attempt may have been minted. Not serialized: mint requests never leave the node.
     #[serde(skip)]
     pub retry: bool,
 }
 
-/// What `mint` did.
+/// The result of [`KeyState::mint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Minted {
-    /// A new version, with this dot.
+    /// A new version was created with this dot.
     New(Dot),
-    /// The request was minted before (a retry): nothing changed; the present state is to be replicated.
+    /// The request was already minted or superseded. Nothing changed; the current state should be replicated.
     Known,
 }
 
-/// Why nothing was minted. Nothing changed.
+/// Why a write was not minted. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MintError {
-    /// It would make more than [`SIBLINGS_MAX`] live versions, or grow their values past [`SIBLING_BYTES_MAX`].
+    /// The key would have more than [`SIBLINGS_MAX`] live versions, or their values would grow past
+    /// [`SIBLING_BYTES_MAX`].
     #[error("the key's siblings would exceed {SIBLINGS_MAX} versions or {} MiB", SIBLING_BYTES_MAX >> 20)]
     TooManySiblings,
 }
 
-/// What a merge did.
+/// The result of [`KeyState::merge`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Merged {
-    /// Whether this state is another than before.
+    /// Whether the state changed.
     pub changed: bool,
-    /// Requests that came with two different bodies: a client bug. The body of the greater hash stays.
+    /// The number of request IDs that had different content on the two sides, which indicates a client bug.
+    /// The value with the greater hash is kept.
     pub clashes: usize,
 }
 
-/// Bytes that are no key state.
+/// Why a key state could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadState {
-    /// Of a kind (a format version) that this build doesn't know.
-    #[error("a key state of unknown kind {0}")]
+    /// The kind (format version) is unknown to this build.
+    #[error("unsupported key state kind {0}")]
     UnknownKind(u8),
-    /// Not decodable, or against the state's own rules.
-    #[error("a malformed key state")]
+    /// The bytes cannot be decoded, or the state breaks an invariant.
+    #[error("malformed key state")]
     Malformed,
 }
 
 impl KeyState {
-    /// All that was seen.
+    /// The causal context.
     pub fn context(&self) -> &Context {
         &self.context
     }
 
-    /// The live versions (tombstones among them), sorted by request id.
+    /// The live versions, including tombstones, sorted by request ID.
     pub fn live(&self) -> &[(RequestId, Version)] {
         &self.live
     }
 
-    /// Hashes of the settled request ids, sorted, each with a clock no earlier than its first attempt's. (Hashes, since
-    /// that is what tokens carry: a copy must settle what a token shows even if it never met it.)
+    /// The sorted hashes of the superseded request IDs, each with a timestamp no earlier than its first
+    /// attempt's.
+    ///
+    /// These are hashes because tokens carry hashes: a replica must supersede every request in a token, even
+    /// one that it has never received.
     pub fn settled(&self) -> &[(u64, Hlc)] {
         self.settled.entries()
     }
 
-    /// The youngest blind write that is known to supersede what is older: versions older than it go wherever they meet it.
+    /// The blind-write watermark: the newest known blind write that supersedes all older versions. Every
+    /// merge drops the versions below it.
     pub fn swept(&self) -> Option<&Stamp> {
         self.swept.as_ref()
     }
 
-    /// Whether a write has nothing left to do here: it is live, settled, or older than one that superseded all that is older.
+    /// Whether minting a write would change nothing: it is live, superseded, or not above the blind-write
+    /// watermark.
     pub fn has_seen(&self, rid: &RequestId, issued: Hlc) -> bool {
         self.knows(rid) || self.swept.is_some_and(|swept| Stamp { issued, rid: *rid } <= swept)
     }
 
-    /// The greatest clock of all that is known here; 0 if nothing is.
+    /// The greatest timestamp in the state, or 0 if the state is empty.
     pub fn newest(&self) -> Hlc {
         let live = self.live.iter().map(|(_, version)| version.issued);
         let settled = self.settled.entries().iter().map(|(_, issued)| *issued);
         live.chain(settled).chain(self.swept.map(|swept| swept.issued)).max().unwrap_or_default()
     }
 
-    /// Whether a request is live or settled here: a retry.
+    /// Whether a request is live or recorded as superseded, so that receiving it again is a retry.
     pub fn knows(&self, rid: &RequestId) -> bool {
         self.find(rid).is_ok() || (!self.settled.is_empty() && self.settled.contains(rid.hash64()))
     }
 
-    /// The versions a reader is shown: the values not expired at `now_ms`. None of them: not found.
+    /// The versions that a read returns: the values that have not expired at `now_ms`.
     pub fn shown(&self, now_ms: u64) -> impl Iterator<Item = &(RequestId, Version)> {
         self.live.iter().filter(move |(_, version)| {
             let value = match version.body {
@@ -193,13 +205,14 @@ impl KeyState {
         })
     }
 
-    /// A hash of the sorted live dots with their tombstone flags: equal digests mean that a reader is shown the same.
-    /// Persisted in hash trees, so its value never changes.
+    /// A hash of the sorted live dots and their tombstone flags. States with equal digests give readers the
+    /// same result. Replicas of different releases compare digests, so the definition must never change.
     pub fn digest(&self) -> u64 {
         xxhash_rust::xxh3::xxh3_64(&self.live_dots(DIGEST_VERSION))
     }
 
-    /// What digests and fingerprints are hashes of: their version, then the sorted live dots, each with its tombstone flag.
+    /// The input of digests and fingerprints: `hash_version`, then the sorted live dots with their tombstone
+    /// flags.
     pub(crate) fn live_dots(&self, hash_version: u8) -> SmallVec<[u8; 128]> {
         let mut dots: SmallVec<[(Dot, bool); 2]> = SmallVec::new();
         for (_, version) in &self.live {
@@ -218,7 +231,7 @@ impl KeyState {
         bytes
     }
 
-    /// Where a request's live version is, or where it would be.
+    /// Binary search for a request's live version.
     fn find(&self, rid: &RequestId) -> Result<usize, usize> {
         self.live.binary_search_by(|(other, _)| other.cmp(rid))
     }

@@ -1,17 +1,19 @@
-//! The opaque context token that a client gets with an answer and gives back with a write.
+//! The opaque context token that a client receives with a reply and passes to its next write.
 //!
-//! It is bound to one keyspace and key, and carries a MAC, so that no client can claim to have seen what it was not
-//! shown. It holds no ring step: it outlives ring changes.
+//! A MAC binds the token to one cluster, keyspace and key, so a client cannot claim to have seen versions
+//! that it was never sent. The token has no ring version, so it stays valid across ring changes.
 //!
 //! ```text
-//! base64url without padding of:  version 1 | context | rids: count, hash 8 * | MAC 16
-//!                                version 2 | context | rids: count, hash 8 * | newest 8 | newest - swept | MAC 16
-//! MAC = first 16 bytes of BLAKE3 keyed over: version | keyspace 4 | key length 4 | key | all between version and MAC
+//! base64url without padding of:
+//!   version 1 | context | rids: count, hash 8 * | MAC 16
+//!   version 2 | context | rids: count, hash 8 * | newest 8 | newest - watermark | MAC 16
+//! MAC = first 16 bytes of keyed BLAKE3 over:
+//!   version | keyspace 4 | key length 4 | key | everything between version and MAC
 //! ```
 //!
-//! Version 2 tells the greatest clock of what was shown: a write with the token is younger, or it would go with what is older than
-//! some blind write that it has seen. And it tells the clock of the youngest blind write: what is older was superseded, though the
-//! token doesn't name it. Nodes of protocol version 1 read and write version 1.
+//! Version 2 adds two timestamps. A write with the token must be newer than `newest`, or a blind write that
+//! it has seen would supersede it. `watermark` supersedes all older versions, although the token does not
+//! list them. Protocol 1 nodes read and write version 1.
 
 use crate::context::Context;
 use crate::encoding::{ByteReader, put_length, put_varint};
@@ -25,48 +27,49 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
-/// Longest token text that is looked at, in bytes: some thousand actors, where tens are many.
+/// Maximum length of a token's text, in bytes. It allows thousands of dot authors, where tens are already
+/// unusual.
 pub const TOKEN_TEXT_BYTES_MAX: usize = 256 * 1024;
 const VERSION: u8 = 1;
-/// With [`Ages`].
+/// Version 1 followed by [`Ages`].
 const VERSION_AGES: u8 = 2;
 const MAC_BYTES: usize = 16;
 const HASH_BYTES: usize = 8;
 
-/// What a client was shown of a key.
+/// The versions of a key that a client has seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
     context: Context,
     rids: Vec<u64>,
-    /// None in a token of version 1.
+    /// `None` in a version 1 token.
     ages: Option<Ages>,
 }
 
-/// How old what was shown is.
+/// The timestamps of the key state from which a token was made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ages {
-    /// The greatest clock of all that was shown; 0 if that is not known.
+    /// The greatest timestamp in the state; 0 if unknown.
     pub newest: Hlc,
-    /// The clock of the youngest blind write that superseded what is older; 0 if there is none.
+    /// The timestamp of the blind-write watermark; 0 if there is none.
     pub swept: Hlc,
 }
 
-/// Why a text is no token for this key. Nothing was stored.
+/// Why a context token was rejected. Nothing was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadToken {
-    /// Not base64url, too short, too long, or not decodable.
-    #[error("the context is damaged; use one exactly as `get` or `put` printed it")]
+    /// The text is not base64url, has an invalid length, or cannot be decoded.
+    #[error("the context is malformed; pass it exactly as `get` or `put` printed it")]
     Malformed,
-    /// Of a version that this build doesn't know.
-    #[error("the context is damaged, or of version {0}, which this node doesn't know")]
+    /// The token's version is unknown to this build.
+    #[error("the context is malformed, or has version {0}, which this node does not support")]
     UnknownVersion(u8),
-    /// Its MAC doesn't fit: another cluster's, another key's, or altered.
-    #[error("the context is not of this cluster, keyspace and key; read the key again")]
+    /// The MAC does not match: the token was altered, or belongs to another cluster, keyspace or key.
+    #[error("the context does not belong to this cluster, keyspace and key; read the key again")]
     Forged,
 }
 
 impl Token {
-    /// What a reader of `state` was shown: all of its context, so all of its request ids, live or settled.
+    /// The token for a read of `state`: its whole context, and all its live and superseded request IDs.
     pub fn of(state: &KeyState) -> Token {
         let live = state.live().iter().map(|(rid, _)| rid.hash64());
         let settled = state.settled().iter().map(|(hash, _)| *hash);
@@ -77,20 +80,22 @@ impl Token {
         Token { context: state.context().clone(), rids, ages: Some(Ages { newest: state.newest(), swept }) }
     }
 
-    /// The same in version 1, which all nodes read.
+    /// Downgrades the token to version 1, which every release can read.
     pub fn of_version_1(self) -> Token {
         Token { ages: None, ..self }
     }
 
-    /// What the writer of `rid` was shown of the state that its write left: its own version, and all that is settled. Other
-    /// versions that are live beside it were not shown, so a write with this token leaves them: it must not settle what
-    /// nobody looked at.
+    /// The token for the writer of `rid`, given the state after its write.
+    ///
+    /// It covers that write and all superseded requests. It excludes live siblings, which the writer has not
+    /// seen and so must not supersede.
     pub fn of_write(state: &KeyState, rid: &RequestId) -> Token {
         let mut token = Token::of(state);
         for (unseen, version) in state.live().iter().filter(|(live, _)| live != rid) {
             let hash = unseen.hash64();
             token.rids.retain(|known| *known != hash);
-            // The own dot may go with it, if both are of one actor: then the request id stands for it.
+            // This also removes the write's own dot if it is a later one by the same author. The request ID
+            // covers it.
             version.dots.iter().for_each(|dot| token.context.forget_from(dot));
             if state.swept().is_some_and(|swept| swept.rid == *unseen)
                 && let Some(ages) = &mut token.ages
@@ -102,8 +107,8 @@ impl Token {
         token
     }
 
-    /// Keeps no more request ids than a copy remembers, the writer's own among them: one that stands for a dot must not be
-    /// lost where they are taken in.
+    /// Limits the request IDs to the size of a replica's superseded set, so that the receiving replica cannot
+    /// evict the writer's own ID, which may be the only evidence of its write.
     fn fit(&mut self, state: &KeyState, own: &RequestId) {
         if self.rids.len() <= SETTLED_MAX {
             return;
@@ -117,7 +122,7 @@ impl Token {
         self.rids.sort_unstable();
     }
 
-    /// The token's text (base64url without padding), sealed with the newest MAC key.
+    /// Encodes the token as text (base64url without padding), authenticated with `mac_key`.
     pub fn seal(&self, mac_key: &[u8; 32], keyspace: KeyspaceId, key: &Key) -> String {
         let mut bytes = Vec::with_capacity(
             1 + 3 + 34 * self.context.len() + 3 + HASH_BYTES * self.rids.len() + 18 + MAC_BYTES,
@@ -139,7 +144,7 @@ impl Token {
         URL_SAFE_NO_PAD.encode(&bytes)
     }
 
-    /// Reads a token back; any of `mac_keys` may have sealed it.
+    /// Verifies and decodes a token that was sealed with any of `mac_keys`.
     pub fn open(
         text: &str,
         mac_keys: &[[u8; 32]],
@@ -162,7 +167,7 @@ impl Token {
         read(*version, content).ok_or(BadToken::Malformed)
     }
 
-    /// What a write with this token has seen.
+    /// The versions that a write with this token supersedes.
     pub fn into_seen(self) -> Seen {
         Seen::Token { context: self.context, rids: self.rids, ages: self.ages.unwrap_or_default() }
     }
@@ -201,7 +206,7 @@ fn mac(mac_key: &[u8; 32], version: u8, keyspace: KeyspaceId, key: &Key, content
     mac
 }
 
-/// Compares in a time that doesn't tell where the first difference is.
+/// Compares in constant time.
 fn same_mac(a: &[u8; MAC_BYTES], b: &[u8; MAC_BYTES]) -> bool {
     let differences = a.iter().zip(b).fold(0, |seen, (a, b)| core::hint::black_box(seen | (a ^ b)));
     differences == 0
@@ -221,7 +226,7 @@ mod tests {
         Key::new(text).unwrap()
     }
 
-    /// After so many writes, each of which superseded the one before.
+    /// The state after `writes` writes, each superseding the previous one.
     fn state(writes: u64) -> KeyState {
         let mut state = KeyState::default();
         for counter in 1..=writes {
@@ -245,14 +250,14 @@ mod tests {
     }
 
     #[test]
-    fn a_token_shows_live_and_settled_requests() {
+    fn read_token_covers_live_and_superseded_requests() {
         let mut both = [1, 2].map(|seq| RequestId { writer: 9, seq }.hash64());
         both.sort_unstable();
         assert_eq!(token().rids, both);
     }
 
     #[test]
-    fn a_writers_token_settles_its_write_and_no_version_it_was_not_shown() {
+    fn write_token_supersedes_its_write_but_no_unseen_sibling() {
         let actor = |node| DotAuthor { node: NodeId([node; 16]), instance: InstanceId(5) };
         let write = |seq, seen| Write {
             rid: RequestId { writer: 9, seq },
@@ -262,7 +267,7 @@ mod tests {
             seen,
             retry: false,
         };
-        // The sibling is minted before or after the write, by the same copy or another.
+        // The sibling is minted before or after the write, by the same replica or another.
         for (sibling, own) in [((3, 1), (3, 2)), ((3, 2), (3, 1)), ((4, 1), (3, 1)), ((3, 1), (4, 1))] {
             let mut state = KeyState::default();
             let mut minted = [(sibling, 1), (own, 2)];
@@ -277,9 +282,9 @@ mod tests {
         }
     }
 
-    /// A copy that never met them would forget one, and that may be the write which the token is for.
+    /// Otherwise a replica that never received the requests would evict one, possibly the token's own write.
     #[test]
-    fn a_writers_token_names_no_more_requests_than_a_copy_remembers() {
+    fn write_token_fits_the_superseded_set() {
         let writes = SETTLED_MAX as u64 + 1;
         let own = RequestId { writer: 9, seq: writes };
         let token = Token::of_write(&state(writes), &own);
@@ -288,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_has_a_golden_text_and_reads_back_under_an_older_key() {
+    fn token_matches_golden_text_and_opens_with_an_older_mac_key() {
         for (token, golden) in [(token().of_version_1(), GOLDEN), (token(), GOLDEN_NEWEST)] {
             let text = token.seal(&SECRET, KEYSPACE, &key("k"));
             assert_eq!(text, golden);
@@ -301,7 +306,7 @@ mod tests {
     const GOLDEN: &str = "AQEDAwMDAwMDAwMDAwMDAwMDBQAAAAAAAAACAgNgMCXkLt6hlcvK0QFhE7STWVV9A6STtngVhNoQxtzG";
 
     #[test]
-    fn a_token_fits_its_key_keyspace_and_cluster_only() {
+    fn token_is_bound_to_its_key_keyspace_and_cluster() {
         let text = token().seal(&SECRET, KEYSPACE, &key("k"));
         for (keys, keyspace, key) in [
             (vec![SECRET], KEYSPACE, key("kk")),
@@ -321,7 +326,7 @@ mod tests {
             altered[at] = if altered[at] == b'A' { b'B' } else { b'A' };
             let altered = String::from_utf8(altered).unwrap();
             assert!(Token::open(&altered, &[SECRET], KEYSPACE, &key("k")).is_err(), "byte {at}");
-            assert!(Token::open(&text[..at], &[SECRET], KEYSPACE, &key("k")).is_err(), "cut at {at}");
+            assert!(Token::open(&text[..at], &[SECRET], KEYSPACE, &key("k")).is_err(), "truncated at {at}");
         }
         let open = |text: &str| Token::open(text, &[SECRET], KEYSPACE, &key("k"));
         assert_eq!(open(""), Err(BadToken::Malformed));

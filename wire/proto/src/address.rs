@@ -1,30 +1,30 @@
-//! Who a message is from and for.
+//! Actor addresses: the node, role and slot that identify the sender or receiver of a message.
 
 use anser_model::NodeId;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// What an actor does.
+/// The kind of an actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Role {
-    /// Failure detection, gossip, and the ring chain's state.
+    /// Failure detection, gossip and ring consensus.
     Membership,
-    /// Quorums of puts, gets and deletes.
+    /// Executes puts, gets and deletes against the replicas.
     Coordinator,
-    /// A shard's copies. The slot is a partition: the receiving node knows which shard has it.
+    /// The replicas of one shard. The slot is a partition, which the receiving node maps to a shard.
     Replica,
     /// Hinted handoff.
     Hints,
-    /// Anti-entropy.
+    /// Anti-entropy and tombstone GC.
     Syncer,
-    /// Compaction of tables.
+    /// SSTable compaction.
     Compactor,
-    /// A client's or operator's connection; the slot is the session's number.
+    /// A client's or operator's connection. The slot is the session number.
     Session,
 }
 
 impl Role {
-    /// Every role, in order.
+    /// All roles, in declaration order.
     pub const ALL: [Role; 7] = [
         Role::Membership,
         Role::Coordinator,
@@ -35,7 +35,7 @@ impl Role {
         Role::Session,
     ];
 
-    /// The name, as metrics and logs have it.
+    /// The name used in metric labels and logs.
     pub fn name(self) -> &'static str {
         match self {
             Role::Membership => "membership",
@@ -52,11 +52,11 @@ impl Role {
 /// An actor's address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Address {
-    /// The node it runs on.
+    /// The node that the actor runs on.
     pub node: NodeId,
-    /// What it does.
+    /// The kind of actor.
     pub role: Role,
-    /// Which one of its role: 0 where there is one, a partition for replicas, a session's number for sessions.
+    /// The partition for a replica, the session number for a session, and 0 for other roles.
     pub slot: u32,
 }
 

@@ -1,4 +1,5 @@
-//! The conversation of an operator with a node: the founding of a cluster, and its changes.
+//! The administration protocol between an operator and a node: cluster initialization, ring changes and
+//! recovery.
 
 use crate::sync::TreeName;
 use crate::{Capability, Version};
@@ -10,39 +11,41 @@ use bytes::Bytes;
 use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
-/// What an operator asks of a node's membership actor.
+/// A request from an operator to a node's membership actor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminRequest {
-    /// Who are you, and are you in a cluster already?
+    /// Asks for the node's identity, and whether it is in a cluster. Reply: [`AdminReply::Node`].
     DescribeNode,
-    /// Here is the genesis record, which names you, and where the members listen. Made durable before the answer.
+    /// Initializes the node with a genesis record that lists it. The record is durable before the reply.
     FoundCluster {
         /// The encoded genesis record.
         record: Bytes,
-        /// Where the members listen.
+        /// The addresses of the members.
         addresses: Vec<(NodeId, SocketAddr)>,
     },
-    /// Have the voters decide on a change. Since version 2.
+    /// Proposes a ring change to the voters. Reply: `Changed` or `NotChanged`. Since protocol 2.
     ChangeRing {
-        /// The same in all attempts.
+        /// The change's ID, which is the same in all retries.
         id: ChangeId,
-        /// What shall be.
+        /// The requested change.
         change: Change,
     },
-    /// How far are your copies? Since version 2, as what follows.
+    /// Asks which of the node's replicas are lost. Reply: [`AdminReply::Copies`]. Since protocol 2.
     DescribeCopies,
-    /// Too many copies of some partitions were lost at once, and wait for each other: refill yours from these alone.
+    /// Accepts data loss where too many replicas of a partition were lost together, so that their rebuilds
+    /// wait for each other. The node rebuilds from the listed sources alone. Since protocol 2.
     AcceptLoss {
-        /// By partition, who has a whole copy; if nobody does, yours counts as whole.
+        /// For each partition, the nodes with a complete replica. If there are none, the receiver's own
+        /// replica counts as complete.
         whole: Vec<(PartitionId, Vec<NodeId>)>,
-        /// What nobody has a copy of any more: it is empty from now on.
+        /// The trees that have no replica left. They continue empty.
         gone: Vec<TreeName>,
     },
-    /// How many bytes of keys and values do your tables hold? Since version 2.
+    /// Asks for the size of the keys and values in the node's SSTables. Since protocol 2.
     DescribeStored,
-    /// You are a member of a cluster: here are the others. Since version 2.
+    /// Gives a node that was added to a cluster the addresses of the other members. Since protocol 2.
     Meet {
-        /// Where they listen.
+        /// The addresses of the members.
         addresses: Vec<(NodeId, SocketAddr)>,
     },
     /// Asks for the access list that the node enforces. Needs [`Capability::AccessControl`].
@@ -63,33 +66,33 @@ pub fn required_version(change: &Change) -> Version {
     }
 }
 
-/// What the node answers.
+/// A node's reply to an [`AdminRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminReply {
-    /// Itself.
+    /// The reply to [`AdminRequest::DescribeNode`].
     Node(Box<NodeDescription>),
-    /// The genesis is durable here.
+    /// The genesis record is durable on this node.
     Founded,
-    /// This node is in another cluster already; its genesis stays. Nothing changed.
+    /// The node is already in another cluster. Nothing changed.
     AlreadyFounded,
-    /// The record does not name this node with its data folder, or breaks a rule. Nothing changed.
+    /// The genesis record is invalid, or does not list this node with its data directory. Nothing changed.
     BadGenesis,
-    /// The change is decided. All members that seem alive know of it, or were given a quarter of a second.
+    /// The change is decided. Every live member has learned of it, or has had 250 ms to do so.
     Changed {
-        /// The step that this node is at.
+        /// The node's ring version.
         step: RingVersion,
     },
-    /// It is not.
+    /// The change was not decided, or its outcome is unknown.
     NotChanged(NotChanged),
-    /// How far the copies are.
+    /// The reply to [`AdminRequest::DescribeCopies`].
     Copies(CopiesDescription),
-    /// They go on as asked.
+    /// The reply to [`AdminRequest::AcceptLoss`]: the rebuilds continue as requested.
     LossAccepted,
-    /// It greets them.
+    /// The reply to [`AdminRequest::Meet`]: the node contacts the members.
     Met,
-    /// They hold so many.
+    /// The reply to [`AdminRequest::DescribeStored`].
     Stored {
-        /// Bytes.
+        /// The size of the keys and values in the node's SSTables.
         bytes: u64,
     },
     /// The reply to [`AdminRequest::DescribeAccess`].
@@ -107,50 +110,50 @@ pub struct AccessDescription {
     pub members: Vec<(NodeId, NodeName)>,
 }
 
-/// The copies of a node.
+/// The state of a node's replicas after data loss.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiesDescription {
-    /// The node, with the folder that it runs with.
+    /// The node, with its current data directory.
     pub member: Member,
-    /// The partitions of which its copies are not whole.
+    /// The partitions whose replicas on this node are incomplete.
     pub lost: Vec<PartitionId>,
-    /// What it alone had a copy of, and lost.
+    /// The trees whose only replica was on this node, and was lost.
     pub gone: Vec<TreeName>,
 }
 
-/// Why a change of the ring was not decided. Nothing changed, but for `Unknown`.
+/// Why a ring change was not decided. Except for `Unknown`, nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NotChanged {
-    /// It makes no sense.
+    /// The change is invalid.
     Refused(ChangeError),
-    /// Some members speak no newer version than the first: these, as far as is known.
+    /// These members are not known to run the protocol version that the change requires.
     OldMembers(Vec<NodeId>),
-    /// Fewer than a majority of the voters answer; none was asked to vote for it.
+    /// Fewer than a majority of the voters responded. No voter was asked to accept the change.
     NoMajority {
-        /// Voters that seem alive.
+        /// The number of voters that appear to be alive.
         alive: usize,
-        /// All of them.
+        /// The total number of voters.
         voters: usize,
     },
-    /// Some were, and too few answered: it may yet be decided.
+    /// Some voters were asked to accept the change, but too few responded. It may still be decided.
     Unknown,
 }
 
-/// A node, in its own words.
+/// A node's description of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeDescription {
-    /// Its identity.
+    /// The node and its data directory.
     pub member: Member,
-    /// Its name.
+    /// The node's name.
     pub name: NodeName,
-    /// Its data centre.
+    /// The node's data centre.
     pub dc: DcName,
-    /// Its zone.
+    /// The node's zone.
     pub zone: ZoneName,
-    /// Its strength.
+    /// The node's configured weight.
     pub weight: Weight,
-    /// Where it tells others to reach it.
+    /// The address that the node advertises to its peers.
     pub address: SocketAddr,
-    /// Its genesis record, encoded, if it has one.
+    /// The node's ring record, encoded as a genesis; `None` if it is not in a cluster.
     pub genesis: Option<Bytes>,
 }

@@ -1,11 +1,11 @@
-//! Answers, whatever the conversation: that a request was not carried out, and that no more follow.
+//! Reply handling common to all sub-protocols: building a refusal, and recognizing pages and final replies.
 
 use crate::envelope::{Body, Envelope, Refusal};
 use crate::replicate::ReplicaReply;
 use crate::sync::SyncReply;
 
 impl Envelope {
-    /// The answer to this request if it was not carried out.
+    /// The reply that refuses this request.
     pub fn refusal(&self, why: Refusal) -> Envelope {
         Envelope {
             from: self.to,
@@ -24,10 +24,10 @@ impl Body {
         matches!(self, Body::Replicated(ReplicaReply::Page { .. } | ReplicaReply::Range { .. }))
     }
 
-    /// Whether no other answer to the same request follows this message.
+    /// Whether this is the final reply to its request.
     pub fn is_last_answer(&self) -> bool {
         match self {
-            // A mint is answered twice: `Minted`, then `Durable` or `Held`.
+            // A mint gets two replies: `Minted`, then `Durable` or `Held`.
             Body::Replicated(ReplicaReply::Minted { .. }) | Body::Gossip(_) => false,
             Body::Synced(SyncReply::PageInTransit | SyncReply::PageCancelled) => false,
             Body::Replicated(

@@ -1,4 +1,5 @@
-//! The conversation of clients with coordinators (and, for the ring and the status, with membership).
+//! The client protocol: reads and writes to coordinators, topology queries to membership, and repair requests
+//! to the syncer.
 
 use crate::gossip::PeerState;
 use alloc::boxed::Box;
@@ -10,303 +11,310 @@ use bytes::Bytes;
 use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
-/// What a client asks.
+/// A request from a client to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClientRequest {
-    /// Put or delete. To a coordinator.
+    /// Writes or deletes a key. Sent to a coordinator.
     Put(Box<PutRequest>),
-    /// Get. To a coordinator.
+    /// Reads a key. Sent to a coordinator.
     Get(GetRequest),
-    /// The ring record and the members' addresses. To membership.
+    /// Asks for the ring record and the members' addresses, for routing. Sent to membership.
     DescribeRing,
-    /// The cluster as this node sees it. To membership.
+    /// Asks for this node's view of the cluster. Sent to membership.
     DescribeCluster,
-    /// What differs between the members. To membership, of a node that speaks version 2.
+    /// Asks for protocol version differences and clock skew among the members. Sent to membership. Since
+    /// protocol 2.
     DescribeDifferences,
-    /// How it stands with the node's copies: whether they lack what others hold. To its syncer, of a node that speaks version 2.
+    /// Starts an anti-entropy repair of the node's replicas, or polls its progress. Sent to the syncer. Since
+    /// protocol 2.
     Repair {
-        /// Whether all are compared anew, from now on.
+        /// Whether to start comparing all replicas again. If `false`, the node only reports its progress.
         begin: bool,
-        /// Of which keyspace alone; of all if none.
+        /// The keyspace to repair; `None` for all.
         keyspace: Option<KeyspaceName>,
     },
-    /// The keyspaces with their properties. To membership, of a node that speaks version 2.
+    /// Asks for the keyspaces and their properties. Sent to membership. Since protocol 2.
     DescribeKeyspaces,
-    /// The ring record with the copies that move. To membership, of a node that speaks version 2.
+    /// Asks for the ring record, including the moves in flight. Sent to membership. Since protocol 2.
     DescribeRecord,
 }
 
-/// One write.
+/// A request to write or delete a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutRequest {
-    /// Into which keyspace.
+    /// The keyspace of the key.
     pub keyspace: KeyspaceName,
-    /// Which key.
+    /// The key to write.
     pub key: Key,
-    /// The request's identity, the same in all attempts.
+    /// The request ID, which is the same in all retries.
     pub rid: RequestId,
-    /// The client's clock at the first attempt.
+    /// The client's timestamp at the first attempt.
     pub issued: Hlc,
-    /// Milliseconds since 1970 from which it is not shown; computed once.
+    /// The expiry time, as Unix time in milliseconds. It is the same in all retries.
     pub expires: Option<u64>,
-    /// The value, or a tombstone to delete.
+    /// The value, or a tombstone for a delete.
     pub body: Body,
-    /// What it settles.
+    /// The versions that the write supersedes.
     pub context: ContextArg,
-    /// The level; the keyspace's own if none.
+    /// The consistency level; `None` for the keyspace's default.
     pub level: Option<Level>,
-    /// Whether an earlier attempt may have been carried out.
+    /// Whether an earlier attempt may have been applied.
     pub retry: bool,
 }
 
-/// The context that a write comes with.
+/// The causal context of a write, which determines the versions that it supersedes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ContextArg {
-    /// None given: the keyspace says what that means.
+    /// No context. The keyspace's `blind` property decides how the write is handled.
     Blind,
-    /// `none`: the write asks to be a sibling.
+    /// The write supersedes nothing and becomes a sibling (`none` on the command line).
     Sibling,
-    /// A token's text.
+    /// A context token from an earlier reply. The write supersedes the versions that it covers.
     Token(String),
 }
 
-/// One read.
+/// A request to read a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetRequest {
-    /// From which keyspace.
+    /// The keyspace of the key.
     pub keyspace: KeyspaceName,
-    /// Which key.
+    /// The key to read.
     pub key: Key,
-    /// The level; the keyspace's own if none.
+    /// The consistency level; `None` for the keyspace's default.
     pub level: Option<Level>,
 }
 
-/// What a client is answered.
+/// A node's reply to a [`ClientRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientReply {
-    /// The answering node's clock; the client's follows it.
+    /// The replying node's clock. The client advances its own clock to it.
     pub clock: Hlc,
-    /// What came of the request.
+    /// The result of the request.
     pub outcome: Outcome,
 }
 
-/// What came of a request.
+/// The result of a client request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The write met its level.
+    /// The write met its consistency level.
     Put(PutReply),
-    /// The read met its level.
+    /// The read met its consistency level.
     Get(GetReply),
-    /// The ring.
+    /// The reply to [`ClientRequest::DescribeRing`].
     Ring(RingReply),
-    /// The cluster.
+    /// The reply to [`ClientRequest::DescribeCluster`].
     Cluster(ClusterReply),
-    /// It did not succeed; whether anything happened, the failure says.
+    /// The request did not succeed. The [`Failure`] states whether it may have had an effect.
     Failed(Failure),
-    /// What differs between the members.
+    /// The reply to [`ClientRequest::DescribeDifferences`].
     Differences(DifferencesReply),
-    /// How it stands with the node's copies.
+    /// The reply to [`ClientRequest::Repair`].
     Repair(RepairReply),
-    /// The keyspaces.
+    /// The reply to [`ClientRequest::DescribeKeyspaces`].
     Keyspaces(Vec<Keyspace>),
-    /// The newest ring record, encoded, its MAC keys blanked out.
+    /// The reply to [`ClientRequest::DescribeRecord`]: the newest ring record, encoded, without its access
+    /// list and with its MAC keys zeroed.
     Record(Bytes),
 }
 
-/// A write that met its level.
+/// The reply to a write that met its consistency level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutReply {
-    /// A token of the write: writing with it settles this write and what it settled, and no version beside it that the
-    /// writer was not shown.
+    /// A context token for this write. A later write with it supersedes this write and the versions that this
+    /// write superseded, but no sibling that the writer has not seen.
     pub context: String,
-    /// Who holds it.
+    /// The replicas that acknowledged the write.
     pub receipt: PutReceipt,
 }
 
-/// Who holds a write. It claims no replica that did not acknowledge.
+/// The replicas that acknowledged a write. It never counts a replica that has not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutReceipt {
-    /// The key's replicas.
+    /// The number of replicas of the key.
     pub replicas: u8,
-    /// Replicas that hold it durably. In a keyspace of durability `interval` the level may have been met by more, from
-    /// memory.
+    /// The number of replicas that stored the write durably. With durability `interval`, more replicas may
+    /// have counted towards the level from memory.
     pub durable: u8,
-    /// Fallbacks that hold it for a replica, apart from `durable`.
+    /// The number of fallback nodes that stored the write as a hint. Not included in `durable`.
     pub fallbacks: u8,
-    /// The ring step it was done at.
+    /// The ring version at which the write was executed.
     pub step: RingVersion,
-    /// The level it met.
+    /// The consistency level that was met.
     pub level: Level,
 }
 
-/// A read that met its level.
+/// The reply to a read that met its consistency level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetReply {
-    /// The versions shown: none (not found), one, or several that conflict.
+    /// The key's values: none (not found), one, or several siblings.
     pub versions: Vec<ShownVersion>,
-    /// A token of what was shown.
+    /// A context token that covers these versions.
     pub context: String,
-    /// Who answered.
+    /// The replicas that responded.
     pub receipt: GetReceipt,
 }
 
-/// One version, as a reader is shown it.
+/// One version of a key, as a read returns it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShownVersion {
-    /// Its value.
+    /// The value.
     pub value: Bytes,
-    /// The dot of its write.
+    /// The unique ID of the write.
     pub dot: Dot,
-    /// The writer's clock at the first attempt, in milliseconds since 1970.
+    /// The writer's clock at the first attempt, as Unix time in milliseconds.
     pub written_at_ms: u64,
-    /// When it stops being shown, in milliseconds since 1970.
+    /// The expiry time, as Unix time in milliseconds; `None` if the value does not expire.
     pub expires_at_ms: Option<u64>,
 }
 
-/// Who answered a read.
+/// The replicas that responded to a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetReceipt {
-    /// The key's replicas.
+    /// The number of replicas of the key.
     pub replicas: u8,
-    /// Replicas that answered before the reply was made.
+    /// The number of replicas that responded before the reply was sent.
     pub answered: u8,
-    /// Fallbacks that answered, apart from `answered`.
+    /// The number of fallback nodes that responded. Not included in `answered`.
     pub fallbacks: u8,
-    /// The ring step it was done at.
+    /// The ring version at which the read was executed.
     pub step: RingVersion,
-    /// The level it met.
+    /// The consistency level that was met.
     pub level: Level,
 }
 
-/// The ring, for clients that go straight to a replica.
+/// The topology that a client needs to send requests directly to a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingReply {
-    /// The newest ring record, encoded, its MAC keys blanked out: clients are not to have those.
+    /// The newest ring record, encoded in format 1, with its MAC keys zeroed so that clients cannot forge
+    /// tokens.
     pub record: Bytes,
-    /// Where the members listen.
+    /// The addresses of the members.
     pub addresses: Vec<(NodeId, SocketAddr)>,
 }
 
-/// The cluster, as one node sees it.
+/// One node's view of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterReply {
     /// The cluster's name.
     pub name: String,
-    /// Its id, as text.
+    /// The cluster's ID, in hexadecimal.
     pub id: String,
-    /// The answering node.
+    /// The node that replied.
     pub seen_by: NodeId,
-    /// The newest ring step.
+    /// The newest ring version that the node knows.
     pub step: RingVersion,
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: u16,
     /// The members, sorted by name.
     pub members: Vec<MemberView>,
 }
 
-/// What differs between the members, and should not for long.
+/// Protocol version differences and clock skew among the members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DifferencesReply {
-    /// Those that are not known to speak the newest version that the answering node does.
+    /// The members that are not known to run the replying node's newest protocol version.
     pub old: Vec<NodeId>,
-    /// Those whose clocks are off by more than a second, and how many milliseconds they are ahead: of most members' clocks, or of the
-    /// answering node's if no majority agrees.
+    /// The members whose clocks are off by more than a second, with the milliseconds by which they are ahead.
+    /// The reference is the majority's clock, or the replying node's if no majority agrees.
     pub clocks_ahead_ms: Vec<(NodeId, i64)>,
     /// Whether a majority of the members' clocks agrees.
     pub clocks_agreed: bool,
 }
 
-/// How it stands with a node's copies. Numbers count from the start of its syncer: what a repair came to is how much they grew.
+/// The progress of anti-entropy on one node. The counters run from the start of its syncer, so the result of
+/// a repair is their increase.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairReply {
-    /// Members with which they are still compared, or catch up.
+    /// The members with which a comparison or repair is still pending.
     pub left: Vec<NodeId>,
-    /// Members that seem not alive: with these they can't be compared.
+    /// The members that appear to be down, and so cannot be compared.
     pub away: Vec<NodeId>,
-    /// How many copies were compared, with each member.
+    /// The number of replica comparisons, summed over all peers.
     pub compared: u64,
-    /// How many keys they had lacked, or had less of.
+    /// The number of keys that were missing or stale on this node.
     pub keys: u64,
-    /// Bytes that were read for them.
+    /// The number of bytes read to repair those keys.
     pub bytes: u64,
-    /// Its disk takes no more: copies catch up once it has room.
+    /// Whether the node's disk is full. Repair resumes once there is space.
     pub is_full: bool,
 }
 
-/// One member, as another sees it.
+/// One member, as the replying node sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// Its identity.
+    /// The member's ID.
     pub node: NodeId,
-    /// Its name.
+    /// The member's name.
     pub name: NodeName,
-    /// Its data centre.
+    /// The member's data centre.
     pub dc: DcName,
-    /// Its zone.
+    /// The member's zone.
     pub zone: ZoneName,
-    /// Its strength.
+    /// The member's relative capacity.
     pub weight: u16,
-    /// Where it listens, if known.
+    /// The member's address, if known.
     pub address: Option<SocketAddr>,
-    /// Whether it seems alive.
+    /// The member's liveness, according to gossip.
     pub state: PeerState,
-    /// How often it has refuted rumours about itself.
+    /// A counter that the member raises to refute gossip that it is down.
     pub incarnation: u64,
-    /// Partition replicas it holds by the ring.
+    /// The number of partition replicas that the ring assigns to the member.
     pub replicas: u32,
 }
 
-/// Why a request did not succeed.
+/// Why a client request did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
-    /// No such keyspace. Nothing happened.
+    /// The keyspace does not exist. No effect.
     UnknownKeyspace,
-    /// The level can't be met by this keyspace's replicas, whoever is up. Nothing happened.
+    /// The keyspace cannot meet the consistency level, even with all replicas up. No effect.
     UnmeetableLevel {
-        /// Replicas asked for.
+        /// The number of replicas that the level requires.
         asked: u32,
-        /// Replicas of the key.
+        /// The number of replicas of the key.
         there: u32,
     },
-    /// The context token was refused; the text says why. Nothing happened.
+    /// The context token was rejected, for the given reason. No effect.
     BadContext(String),
-    /// The keyspace refuses writes without context. Nothing happened.
+    /// The keyspace rejects writes without a context. No effect.
     ContextNeeded,
-    /// Past the value limit. Nothing happened.
+    /// The value exceeds the size limit. No effect.
     ValueTooLarge {
         /// The limit, in bytes.
         limit: u64,
     },
-    /// As many siblings as a key may have. Nothing happened.
+    /// The key has reached its limit on siblings. No effect.
     TooManySiblings,
-    /// The write's clock is too far off the node's. Nothing happened, unless at a retry.
+    /// The write's timestamp is too far from the node's clock. No effect, but an earlier attempt may have
+    /// applied.
     BadClock {
-        /// The node's clock, in milliseconds since 1970.
+        /// The node's clock, as Unix time in milliseconds.
         node_ms: u64,
     },
-    /// The write is so old that its retries can no longer be told from new writes. At a first attempt nothing happened.
+    /// The write is too old for its retries to be distinguished from new writes. No effect, but an earlier
+    /// attempt may have applied.
     TooOld,
-    /// No room. Nothing happened; trying again later is safe.
+    /// The request queues are full. No effect; it is safe to retry later.
     Overloaded,
-    /// The node does not serve yet, or no more. Nothing happened.
+    /// The node is not serving yet, or has stopped serving. No effect.
     NotReady,
-    /// Too few replicas are up; none was asked. Nothing happened.
+    /// Too few replicas are up, so none was contacted. No effect.
     Unavailable {
-        /// Answers the level needs.
+        /// The number of responses that the level requires.
         needed: u32,
-        /// Replicas that seem alive.
+        /// The number of replicas that appear to be alive.
         alive: u32,
     },
-    /// The certificate does not allow it. Nothing happened.
+    /// The certificate does not permit the request. No effect.
     NotAllowed,
-    /// Some replica was asked, and the level was not met in time. A write may or may not have been applied.
+    /// Replicas were contacted, but the level was not met in time. A write may or may not have been applied.
     Unknown {
-        /// Answers so far.
+        /// The number of responses received.
         acked: u32,
-        /// Answers the level needs.
+        /// The number of responses that the level requires.
         needed: u32,
     },
-    /// The disks of the key's replicas are nearly full. Nothing happened.
+    /// The disks of the key's replicas are nearly full. No effect.
     DiskFull,
 }
 
@@ -319,14 +327,14 @@ pub fn body_bytes(body: &Body) -> usize {
 }
 
 impl PutRequest {
-    /// About how many bytes it holds.
+    /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         self.key.as_bytes().len() + body_bytes(&self.body)
     }
 }
 
 impl ClientRequest {
-    /// About how many bytes it holds.
+    /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match self {
             ClientRequest::Put(put) => put.payload_bytes(),
@@ -342,7 +350,7 @@ impl ClientRequest {
 }
 
 impl ClientReply {
-    /// About how many bytes it holds.
+    /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match &self.outcome {
             Outcome::Put(put) => put.context.len(),

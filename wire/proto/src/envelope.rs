@@ -1,6 +1,7 @@
-//! The envelope: one message between two actors.
+//! The envelope: one message between two actors, with its addresses, operation ID and deadline.
 //!
-//! Keeps: `from` is stamped by the receiver from the sender's certificate, never believed from a frame.
+//! Invariant: the receiver takes the sending node in `from` from the peer's certificate, never from the
+//! frame.
 
 use crate::address::Address;
 use crate::frame::LANE_FRAME_BYTES_MAX;
@@ -9,142 +10,144 @@ use alloc::boxed::Box;
 use anser_model::{GcGeneration, Hlc, RingVersion};
 use serde::{Deserialize, Serialize};
 
-/// Longest ring records that travel on a control lane.
+/// Maximum size of the ring records in a message on the control lane.
 const CONTROL_RECORD_BYTES_MAX: usize = LANE_FRAME_BYTES_MAX / 2;
 
-/// Monotonic time of one process, in microseconds.
+/// A point on one process's monotonic clock, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tick(pub u64);
 
 impl Tick {
-    /// The tick so many microseconds later.
+    /// The tick `us` microseconds later.
     #[must_use]
     pub fn plus_us(self, us: u64) -> Tick {
         Tick(self.0.saturating_add(us))
     }
 
-    /// The tick so many milliseconds later.
+    /// The tick `ms` milliseconds later.
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> Tick {
         self.plus_us(ms.saturating_mul(1000))
     }
 
-    /// Microseconds since `earlier`; 0 if that is later.
+    /// The microseconds since `earlier`; 0 if `earlier` is later.
     pub fn since_us(self, earlier: Tick) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// Which operation of the asking machine a message belongs to; a reply carries the request's.
+/// Identifies an operation of the requesting actor. A reply carries the ID of its request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OpId {
-    /// How often the asking machine was rebuilt: late answers to a predecessor are dropped.
+    /// The actor's generation, raised by each restart, so that late replies to its predecessor are dropped.
     pub generation: u32,
-    /// Its own count.
+    /// The actor's sequence number for the operation.
     pub seq: u64,
 }
 
-/// One message.
+/// One message between two actors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// Who sent it.
+    /// The sender.
     pub from: Address,
-    /// Who it is for.
+    /// The receiver.
     pub to: Address,
-    /// The operation it belongs to.
+    /// The operation that the message belongs to.
     pub op: OpId,
-    /// The sender's step in the ring chain; in what copies are asked, the epoch of the key's data, which changes only with its replicas or
-    /// quorums.
+    /// The sender's ring version. Requests to replicas carry the key's epoch instead, which changes only with
+    /// its replica set, quorum mode or durability.
     pub step: RingVersion,
-    /// When the asker stops waiting.
+    /// The time at which the requester stops waiting.
     pub deadline: Tick,
-    /// What it says.
+    /// The payload.
     pub body: Body,
 }
 
-// Each is moved a dozen times on its way, and is as large as the largest message: so large parts of messages are boxed.
+// An envelope is moved about a dozen times, and is as large as the largest message, so large fields are
+// boxed.
 const _: () = assert!(size_of::<Envelope>() <= 208);
 
-/// What a message says: one variant a conversation and direction.
+/// The payload of a message, with one variant per sub-protocol and direction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Body {
-    /// Failure detection and rumours.
+    /// Failure detection, gossip and ring consensus.
     Gossip(gossip::Gossip),
-    /// Asks a replica.
+    /// A request to a replica.
     Replicate(replicate::ReplicaRequest),
-    /// A replica answers.
+    /// A replica's reply.
     Replicated(replicate::ReplicaReply),
-    /// A coordinator passes a client's write on to the coordinator beside the minting copy.
+    /// A client's write, forwarded to the coordinator on the node of the minting replica.
     ForwardPut(Box<client::PutRequest>),
-    /// Its answer.
+    /// The reply to a forwarded write.
     ForwardPutReply(client::ClientReply),
-    /// A client asks.
+    /// A client's request.
     Client(client::ClientRequest),
-    /// A client is answered.
+    /// The reply to a client.
     ClientReply(client::ClientReply),
-    /// An operator asks.
+    /// An operator's request.
     Admin(admin::AdminRequest),
-    /// An operator is answered.
+    /// The reply to an operator.
     AdminReply(admin::AdminReply),
-    /// The answer to any request that was not carried out.
+    /// The reply to any request that was not executed.
     Refused(Refusal),
-    /// Asks a syncer, or a copy for it. Since version 2.
+    /// A request for anti-entropy, hinted handoff or tombstone GC. Since protocol 2.
     Sync(sync::SyncRequest),
-    /// It is answered.
+    /// The reply to a `Sync` request, or a progress notice for a page.
     Synced(sync::SyncReply),
 }
 
-/// Why a request was not carried out (or, for `Crashed` only, may not have been).
+/// Why a request was not executed. Only after `Crashed` may it have been executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// No room to take it in. Nothing happened.
+    /// The receiver's queue is full. No effect.
     Busy,
-    /// It never left this node. Nothing happened.
+    /// The request never left this node. No effect.
     NotSent,
-    /// Not allowed to this sender. Nothing happened.
+    /// The sender is not authorized. No effect.
     NotAllowed,
-    /// The receiver is at this later step: fetch the records and ask again. Nothing happened.
+    /// The request's epoch is stale. Fetch the receiver's ring version, given here, and retry. No effect.
     StaleStep(RingVersion),
-    /// The receiver has not adopted the sender's step yet; it does so, ask again. Nothing happened.
+    /// The receiver is still at this earlier ring version. Retry once it has caught up. No effect.
     FutureStep(RingVersion),
-    /// The partition is at this later round: reload and ask again. Nothing happened.
+    /// The partition is at this later GC generation. Read the state again and retry. No effect.
     StaleGcGeneration(GcGeneration),
-    /// The copy does not answer yet (it is being read back or refilled), or never was one. Nothing happened.
+    /// The receiver is not a replica, or its replica is still being loaded or rebuilt. No effect.
     NotServing,
-    /// The write's clock is at or below the partition's floor. Nothing happened.
+    /// The write's timestamp is at or below the partition's GC floor. No effect.
     TooOld,
-    /// The write's clock is too far ahead of the receiver's. Nothing happened.
+    /// The write's timestamp is too far ahead of the receiver's clock. No effect.
     BadClock,
-    /// The key has as many siblings as it may. Nothing happened.
+    /// The key has reached its limit on siblings. No effect.
     TooManySiblings,
-    /// The disk failed and the store stopped, or a stored block failed its checksum. Nothing is acknowledged.
+    /// The disk failed and the store has stopped, or a stored block failed its checksum. Nothing is
+    /// acknowledged.
     DiskFailed,
-    /// The actor was rebuilt while it worked on this: it may or may not have happened.
+    /// The actor was restarted while it handled the request, which may or may not have been executed.
     Crashed,
-    /// The copy's disk is nearly full, and takes no more of this. Nothing happened.
+    /// The replica's disk is too full to accept this request. No effect.
     DiskFull,
-    /// The write's clock is behind this one, of a write that superseded all that is older, by more than clocks may be apart.
-    /// Nothing happened. A copy says so to its own node alone.
+    /// The write's timestamp is below the key's blind-write watermark, given here, in a way that only a wrong
+    /// client clock explains. No effect. Sent only within a node.
     ClockBehind(Hlc),
 }
 
-/// How a message travels between nodes.
+/// The transport that carries a message between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
-    /// In a datagram; its loss is a signal.
+    /// A datagram, whose loss is a signal for failure detection.
     Datagram,
-    /// On the control connection's lane.
+    /// The control connection's lane.
     Control,
-    /// On a data lane; over [`crate::frame::LANE_FRAME_BYTES_MAX`], on the bulk endpoint.
+    /// A data lane, or the bulk endpoint for frames over [`crate::frame::LANE_FRAME_BYTES_MAX`].
     Data,
 }
 
 impl Body {
-    /// How it travels.
+    /// The transport for this message.
     pub fn class(&self) -> Class {
         match self {
             Body::Gossip(gossip) if gossip.fits_datagram() => Class::Datagram,
-            // The record of a ring of many partitions is longer than a control lane takes.
+            // The record of a ring with many partitions is too large for the control lane.
             Body::Gossip(gossip) if gossip.record_bytes() > CONTROL_RECORD_BYTES_MAX => Class::Data,
             Body::Gossip(_) | Body::Admin(_) | Body::AdminReply(_) => Class::Control,
             // These must not wait behind a backlog of data.
@@ -161,7 +164,7 @@ impl Body {
         }
     }
 
-    /// Whether it asks for an answer. Requests need admission; everything else is never refused.
+    /// Whether the message expects a reply. Only requests are subject to admission control.
     pub fn is_request(&self) -> bool {
         match self {
             Body::Replicate(_) | Body::ForwardPut(_) | Body::Client(_) | Body::Admin(_) | Body::Sync(_) => {
@@ -177,7 +180,7 @@ impl Body {
         }
     }
 
-    /// Its kind, as metrics have it: a closed set.
+    /// The message's kind, as a metric label value.
     pub fn name(&self) -> &'static str {
         match self {
             Body::Gossip(_) => "gossip",
@@ -195,7 +198,7 @@ impl Body {
         }
     }
 
-    /// About how many bytes it holds in memory beyond its own size: what admission counts.
+    /// The approximate heap size of the message, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match self {
             Body::Replicate(request) => request.payload_bytes(),

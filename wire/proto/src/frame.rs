@@ -1,8 +1,8 @@
-//! The frame: a length, a version, and one envelope in postcard.
+//! Framing: the wire encoding of one envelope.
 //!
-//! Layout: `length: u32 little-endian` (of what follows), `version: u8`, then the postcard of the wire envelope. Nodes are
-//! not named in a frame: the receiver stamps the sender from its certificate, and knows itself. A deadline travels as the
-//! time left, since no two clocks agree.
+//! A frame is `length: u32` (little endian, of the rest of the frame), `version: u8`, then the envelope in
+//! postcard. It contains no node IDs: the receiver knows its own, and takes the sender's from its
+//! certificate. The deadline is sent as the remaining time, since clocks differ between nodes.
 
 use crate::address::{Address, Role};
 use crate::envelope::{Body, Envelope, OpId, Tick};
@@ -12,9 +12,9 @@ use anser_model::{NodeId, RingVersion};
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 
-/// The version that this build writes and reads.
+/// The frame version that this build writes and reads.
 pub const FRAME_VERSION: u8 = 1;
-/// Bytes of the length prefix.
+/// The size of the length prefix.
 pub const LENGTH_BYTES: usize = 4;
 /// Largest frame on a lane, length prefix included; larger ones go to the bulk endpoint.
 pub const LANE_FRAME_BYTES_MAX: usize = 32 * 1024;
@@ -30,24 +30,25 @@ const _: () = assert!(SIBLING_BYTES_MAX + METADATA_BYTES <= FRAME_BYTES_MAX);
 /// Largest frame that fits a datagram.
 pub const DATAGRAM_BYTES_MAX: usize = 1000;
 
-/// Why a frame was not read. The connection that it came on is closed, but for datagrams, which are dropped.
+/// Why a frame could not be encoded or decoded. A bad datagram is dropped; any other bad frame closes its
+/// connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Shorter than its smallest content.
-    #[error("a frame without content")]
+    /// The frame has no content.
+    #[error("empty frame")]
     Empty,
-    /// Of another version.
-    #[error("a frame of version {0}; this build reads version {FRAME_VERSION}")]
+    /// The frame has an unsupported version.
+    #[error("unsupported frame version {0}; this build reads version {FRAME_VERSION}")]
     Version(u8),
-    /// Longer than the limit.
+    /// The frame exceeds the size limit.
     #[error("a frame of {0} bytes exceeds the size limit")]
     TooLong(usize),
-    /// Not decodable, or with bytes left over.
-    #[error("a malformed frame")]
+    /// The frame cannot be decoded, or has trailing bytes.
+    #[error("malformed frame")]
     Malformed,
 }
 
-/// An envelope as it travels.
+/// The serialized form of an envelope.
 #[derive(Serialize, Deserialize)]
 struct WireEnvelope<B> {
     from: (Role, u32),
@@ -63,7 +64,7 @@ pub fn bytes_max(version: Version) -> usize {
     if version.supports(Capability::LargeStates) { MERGED_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX }
 }
 
-/// Appends an envelope's frame, length prefix included, to `out`. On an error `out` is as it was.
+/// Appends an envelope's frame, including the length prefix, to `out`. On error, `out` is unchanged.
 pub fn encode(envelope: &Envelope, now: Tick, out: &mut BytesMut) -> Result<(), FrameError> {
     append(envelope, now, FRAME_BYTES_MAX, out)
 }
@@ -143,7 +144,7 @@ pub fn decode(content: &[u8], from: NodeId, me: NodeId, now: Tick) -> Result<Env
     })
 }
 
-/// The operation of a frame, from the first bytes of its content; `None` if they are too few or malformed.
+/// The operation ID in the first bytes of a frame's content; `None` if they are too few or malformed.
 pub fn peek_op(content: &[u8]) -> Option<OpId> {
     let header = content.strip_prefix(&[FRAME_VERSION])?;
     let ((_from, _to, op), _) = postcard::take_from_bytes::<((Role, u32), (Role, u32), OpId)>(header).ok()?;
@@ -164,7 +165,7 @@ impl postcard::ser_flavors::Flavor for Appender<'_> {
 
     #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        // Most numbers have one byte, which is not worth a call of `memcpy`.
+        // Most integers take one byte, which is not worth a call to `memcpy`.
         if let [byte] = bytes {
             return self.try_push(*byte);
         }

@@ -1,6 +1,7 @@
-//! The conversation of membership actors: probes, rumours, and the spread of ring records.
+//! The protocol between membership actors: SWIM probes and rumours, dissemination of ring records, Paxos for
+//! ring changes, and rebalancing progress.
 //!
-//! Source: Das et al., "SWIM" (2002); Dadgar et al., "Lifeguard" (2017).
+//! Sources: Das et al., "SWIM" (2002); Dadgar et al., "Lifeguard" (2017).
 
 use crate::Version;
 use alloc::vec::Vec;
@@ -9,200 +10,205 @@ use bytes::Bytes;
 use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
-/// Most rumours in one datagram message: with them a datagram stays under 1 kB.
+/// Maximum number of rumours in a datagram, which keeps it under 1 kB.
 pub const RUMOURS_PER_DATAGRAM_MAX: usize = 12;
 
-/// What membership actors say.
+/// A message between membership actors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Gossip {
-    /// Are you there? The envelope's `op` pairs it with its answer.
+    /// A direct probe (SWIM's ping). The envelope's `op` matches it with its acknowledgement.
     Probe {
-        /// Rumours on the way.
+        /// Piggybacked rumours.
         rumours: Vec<Rumour>,
-        /// How far the speaker's own folder is.
+        /// The state of the sender's data directory.
         mark: Mark,
     },
-    /// I am.
+    /// Acknowledges a `Probe`.
     ProbeAck {
-        /// Rumours on the way.
+        /// Piggybacked rumours.
         rumours: Vec<Rumour>,
-        /// How far the speaker's own folder is.
+        /// The state of the sender's data directory.
         mark: Mark,
-        /// What the speaker knows of the folder that it was asked with.
+        /// The sender's record of the data directory named in the probe.
         heard: Heard,
     },
-    /// Please probe another for me.
+    /// An indirect probe (SWIM's ping-req): asks the receiver to probe another node.
     ProbeFor {
-        /// Whom.
+        /// The node to probe.
         target: NodeId,
-        /// Rumours on the way.
+        /// Piggybacked rumours.
         rumours: Vec<Rumour>,
     },
-    /// The other answered.
+    /// Reports that the target of an indirect probe responded.
     ProbeForAck {
-        /// Who.
+        /// The node that responded.
         target: NodeId,
-        /// Rumours on the way.
+        /// Piggybacked rumours.
         rumours: Vec<Rumour>,
     },
-    /// All I believe, for all you believe. On the control lane.
+    /// Starts a full exchange of liveness state. Sent on the control lane.
     PushPull {
-        /// About everybody.
+        /// The sender's view of every member.
         rumours: Vec<Rumour>,
     },
-    /// All I believe.
+    /// The reply to `PushPull`.
     PushPullReply {
-        /// About everybody.
+        /// The sender's view of every member.
         rumours: Vec<Rumour>,
     },
-    /// Please send the ring records after this step.
+    /// Requests the ring records after a version.
     PullRing {
-        /// The newest step I have; 0 for none.
+        /// The sender's newest ring version; 0 if it has no record.
         have: RingVersion,
     },
-    /// Encoded ring records, in order; since version 2 the newest alone.
+    /// Delivers ring records. Since protocol 2, only the newest is sent.
     PushRing {
-        /// The records.
+        /// The encoded records, in ascending order.
         records: Vec<Bytes>,
     },
-    /// What does your clock show, and what does the cluster speak? To peers of version 2.
+    /// Requests the receiver's wall clock and the cluster protocol version. Since protocol 2.
     Compare,
-    /// The answer.
+    /// The reply to `Compare`.
     Compared {
-        /// The speaker's wall clock, uncorrected, in milliseconds since 1970.
+        /// The sender's uncorrected wall clock, as Unix time in milliseconds.
         wall_ms: u64,
-        /// Every member speaks this version, as the speaker knows for good.
+        /// The cluster protocol version: the sender knows that every member supports it. It never decreases.
         cluster: Version,
     },
-    /// Will you vote for no record of this step by an earlier ballot? To voters, as `Accept`; since version 2, as all that follows.
+    /// Paxos phase 1a: asks a voter to reject lower ballots for a ring version. This and all following
+    /// variants need protocol 2.
     Prepare {
-        /// The step to be decided.
+        /// The ring version to decide.
         step: RingVersion,
-        /// The ballot.
+        /// The proposer's ballot.
         ballot: Ballot,
     },
-    /// I will not. Durable before it is said, as every vote.
+    /// Paxos phase 1b. Like every vote, the promise is durable before it is sent.
     Promised {
-        /// The ballot that was asked for.
+        /// The ballot of the `Prepare`.
         ballot: Ballot,
-        /// The encoded record that the speaker voted for last, at this step, and by which ballot.
+        /// The last ballot and encoded record that the sender accepted for this ring version.
         accepted: Option<(Ballot, Bytes)>,
     },
-    /// Please vote for this record.
+    /// Paxos phase 2a: asks a voter to accept a record.
     Accept {
-        /// The ballot.
+        /// The proposer's ballot.
         ballot: Ballot,
         /// The encoded record.
         record: Bytes,
     },
-    /// I did.
+    /// Paxos phase 2b: the sender has accepted the record.
     Accepted {
-        /// The ballot.
+        /// The ballot of the `Accept`.
         ballot: Ballot,
     },
-    /// I promised to heed a later ballot, and do neither.
+    /// Rejects a `Prepare` or `Accept`, because the sender has promised a higher ballot.
     Outvoted {
-        /// That one.
+        /// The higher ballot.
         by: Ballot,
     },
-    /// How far copies are that move, as far as I have a part in it: by their places in the list of the record of this step. To whom proposes the
-    /// next one.
+    /// Reports the progress of the moves in which the sender takes part. Sent to the proposer of the next
+    /// record.
     Moving {
-        /// The step.
+        /// The ring version whose list of moves the indices refer to.
         step: RingVersion,
-        /// Those that hold all that they must.
+        /// The indices of the moves whose transfer is complete.
         filled: Vec<u16>,
-        /// Those that can't be filled any more.
+        /// The indices of the moves that can no longer finish.
         hopeless: Vec<u16>,
     },
-    /// I am to leave, and hold nothing any more, of my own or for others, since I adopted the record of this step. To whom proposes the next one.
+    /// Reports that the sender, which is being decommissioned, holds no more replicas or hints. Sent to the
+    /// proposer of the next record.
     HoldsNothing {
-        /// The step.
+        /// The ring version that the sender had adopted.
         step: RingVersion,
     },
-    /// You were removed from the cluster for good.
+    /// Informs the receiver that it was permanently removed from the cluster.
     Removed,
-    /// The same, from a member that the receiver may not know. Needs [`crate::Capability::RemovalProof`].
+    /// Like `Removed`, from a member that the receiver may not know. Needs
+    /// [`crate::Capability::RemovalProof`].
     RemovedWithProof {
         /// See `Record::removal_proof`.
         proof: [u8; 32],
     },
 }
 
-/// One try to have a record decided. The later one wins.
+/// A Paxos ballot: one attempt to decide a ring record. The higher ballot wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ballot {
-    /// Higher than any that its proposer had heard of.
+    /// Higher than every ballot number that the proposer had seen.
     pub number: u64,
-    /// Its proposer.
+    /// The proposing node.
     pub proposer: NodeId,
-    /// Drawn at random: no other try of this proposer is the same, also after a restart.
+    /// A random nonce, which keeps the proposer's ballots unique across restarts.
     pub draw: u64,
 }
 
-/// How far a node's data folder is, in its own words. It only grows: a folder that says less than others remember is an older
-/// copy of itself.
+/// A node's report on its own data directory, used to detect a stale one. The record count never decreases,
+/// so a directory that reports less than its peers remember has been restored from an older copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// The folder.
+    /// The ID of the data directory.
     pub directory: DirectoryId,
-    /// How many records its logs held durably, in all shards, since it was made; 0 until they are read back.
+    /// The number of durable commit log records, over all shards, since the directory was created. 0 until
+    /// the log has been replayed.
     pub records: u64,
-    /// How far the node may trust it.
+    /// The result of the node's check of the directory so far.
     pub trust: Trust,
 }
 
-/// How far a node may trust its own folder, by what others remember of it.
+/// Whether a node's data directory is current, judged by its peers' record of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Trust {
-    /// The others are being asked.
+    /// The node is querying its peers.
     #[default]
     Asking,
-    /// Nobody is known to remember more of it, but not everybody has answered; or some of its copies are being refilled.
+    /// No peer is known to remember a later state, but some have not responded; or some replicas are being
+    /// rebuilt.
     Unsure,
-    /// Every other member has answered, none remembers it to have been further, and all of its copies are whole.
+    /// Every other member has responded, none remembers a later state, and all replicas are complete.
     Sound,
-    /// Somebody does: it is an old copy.
+    /// A peer remembers a later state, so the directory is stale.
     Old,
 }
 
-/// What one node remembers of another's folder.
+/// One node's record of another node's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Heard {
-    /// Nothing.
+    /// The directory is unknown.
     Nothing,
-    /// That it held so many records.
+    /// The directory has held this number of commit log records.
     Records(u64),
-    /// That another folder took its place.
+    /// Another directory has replaced it.
     Replaced,
 }
 
-/// What one node believes of another.
+/// A gossiped statement about one node's address and liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rumour {
-    /// About whom.
+    /// The node that the rumour is about.
     pub node: NodeId,
-    /// Where it listens.
+    /// The node's address.
     pub address: SocketAddr,
-    /// Its incarnation: only itself raises it.
+    /// The node's incarnation, which only that node raises.
     pub incarnation: u64,
-    /// What is believed.
+    /// The node's liveness.
     pub state: PeerState,
 }
 
-/// Whether a member seems alive. At equal incarnations the later one here wins.
+/// A member's liveness. At equal incarnations, the later variant takes precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum PeerState {
-    /// It answers.
+    /// The member responds to probes.
     Alive,
-    /// It did not answer, and may still say otherwise.
+    /// The member missed a probe, and may still refute the suspicion.
     Suspect,
-    /// It was suspected, and did not say otherwise in time.
+    /// The member did not refute a suspicion in time.
     Dead,
 }
 
 impl PeerState {
-    /// The name, as metrics and users see it.
+    /// The name used in metric labels and in output.
     pub fn name(self) -> &'static str {
         match self {
             PeerState::Alive => "alive",
@@ -213,7 +219,7 @@ impl PeerState {
 }
 
 impl Gossip {
-    /// Whether it is small and fit to be lost; the others need the control lane.
+    /// Whether the message is small and tolerates loss. All other gossip needs a reliable stream.
     pub fn fits_datagram(&self) -> bool {
         match self {
             Gossip::Probe { rumours, .. }
@@ -237,7 +243,7 @@ impl Gossip {
         }
     }
 
-    /// How many bytes of ring records it holds.
+    /// The total size of the ring records in the message.
     pub fn record_bytes(&self) -> usize {
         match self {
             Gossip::PushRing { records } => records.iter().map(Bytes::len).sum(),

@@ -1,6 +1,8 @@
-//! The first words on every connection: who speaks, in which cluster, since which start.
+//! The hello: the first message on every connection, which identifies the sender, its cluster and its
+//! process.
 //!
-//! A peer is up only after its hello: the dialler's handshake ends before the other side has judged its certificate.
+//! A peer counts as connected only after its hello, because the dialler's TLS handshake completes before the
+//! other side has verified its certificate.
 
 use crate::frame::{FRAME_VERSION, FrameError};
 use alloc::string::String;
@@ -8,35 +10,36 @@ use alloc::vec::Vec;
 use anser_model::{ClusterId, Member};
 use serde::{Deserialize, Serialize};
 
-/// Longest encoded hello, in bytes.
+/// Maximum size of an encoded hello.
 pub const HELLO_BYTES_MAX: usize = 512;
 
-/// What both sides say first.
+/// The first message from each side of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// The cluster's name, as the certificates have it.
+    /// The cluster's name, as it appears in certificates.
     pub cluster_name: String,
-    /// The cluster, once founded. Two that differ part at once; one without an id yet may talk to one with.
+    /// The cluster's ID; `None` before initialization. Peers with different IDs disconnect immediately, but a
+    /// peer without an ID may talk to one that has an ID.
     pub cluster: Option<ClusterId>,
-    /// The speaker, if it is a node.
+    /// The sender and its data directory, if it is a node.
     pub member: Option<Member>,
-    /// Random, drawn at the process's start: two live holders of one identity differ in it.
+    /// Generated randomly at process start. It distinguishes two running processes with the same identity.
     pub boot: u64,
-    /// What this connection is for.
+    /// The traffic that the connection carries.
     pub purpose: Purpose,
-    /// The port of the speaker's bulk endpoint, if it is a node.
+    /// The port of the sender's bulk endpoint, if it is a node.
     pub bulk_port: Option<u16>,
 }
 
 impl Hello {
-    /// A version byte, then the hello.
+    /// Encodes the hello: a version byte, then the content in postcard.
     pub fn encode(&self) -> Result<Vec<u8>, FrameError> {
         let mut bytes = alloc::vec![FRAME_VERSION];
         bytes.extend(postcard::to_allocvec(self).map_err(|_| FrameError::Malformed)?);
         if bytes.len() > HELLO_BYTES_MAX { Err(FrameError::TooLong(bytes.len())) } else { Ok(bytes) }
     }
 
-    /// Reads a hello back. Total, in memory bounded by the input's length.
+    /// Decodes a hello. Never panics, and uses memory bounded by the input's length.
     pub fn decode(bytes: &[u8]) -> Result<Hello, FrameError> {
         if bytes.len() > HELLO_BYTES_MAX {
             return Err(FrameError::TooLong(bytes.len()));
@@ -52,15 +55,15 @@ impl Hello {
     }
 }
 
-/// What a connection is for.
+/// The traffic that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Purpose {
-    /// Gossip in datagrams, and the control lane.
+    /// Gossip datagrams and the control lane.
     Control,
     /// Data lanes.
     Data,
     /// Large messages and transfers, on the bulk endpoint.
     Bulk,
-    /// A client or operator.
+    /// The requests of a client or an operator.
     Session,
 }

@@ -1,7 +1,11 @@
-//! What nodes, clients and operators say to each other: addresses, the envelope, one file per conversation, and the frame.
+//! The protocol between nodes, clients and operators: addresses, envelopes, frames, and one module of
+//! messages per sub-protocol.
 //!
-//! Decoding is total: any bytes give a value or an error, in memory bounded by the input's length. Deliberately absent:
-//! sockets, certificates and time (a deadline on the wire is time left).
+//! Messages are encoded with postcard, which is positional: fields and variants must never be reordered, and
+//! new variants are appended under a new [`Version`].
+//!
+//! Invariant: any input decodes to a value or an error, in memory bounded by its length. Deliberately absent:
+//! sockets, certificates and clocks.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;

@@ -1,8 +1,10 @@
-//! The conversation of coordinators with replicas: mint, store, read; and of a copy that is being refilled with the others.
+//! Requests to replicas: minting, storing and reading for coordinators, and paged reads for repair and
+//! rebuild.
 //!
-//! A key's state travels as the encoded bytes of [`anser_model::KeyState`]: it is encoded once, where it is minted. It travels
-//! whole, not as the new version alone, since a copy that missed a write would keep what that one settled. So each write heals its
-//! key's copies.
+//! A key state is encoded once, by the minting replica, and travels as those bytes (see
+//! [`anser_model::KeyState`]). The complete state is sent, not just the new version, because a replica that
+//! missed a write would otherwise keep the versions that it superseded. Every write therefore also repairs
+//! its key.
 
 use crate::sync::KeyRange;
 use alloc::boxed::Box;
@@ -12,96 +14,99 @@ use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Where a key is, and the round its operation began in.
+/// The keyspace and partition of a key, with the GC generation in which the operation started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
     /// The key's keyspace.
     pub keyspace: KeyspaceId,
     /// The key's partition.
     pub partition: PartitionId,
-    /// The partition's round, as the sender's node had it when the operation began.
+    /// The partition's GC generation on the sender's node when the operation started.
     pub gc_generation: GcGeneration,
 }
 
-/// What a coordinator, or another copy, asks of a copy.
+/// A request to a replica, from a coordinator or another replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaRequest {
-    /// Mint a version. Only to a copy on the coordinator's own node: it never leaves that. Two answers: `Minted` at once, then
-    /// `Durable` or `Held`.
+    /// Mints a version. Sent only to a replica on the coordinator's own node. Replies: `Minted` immediately,
+    /// then `Durable` or `Held`.
     MintVersion {
-        /// Where.
+        /// The key's location.
         place: Place,
-        /// Which key.
+        /// The key to write.
         key: Key,
-        /// What to write.
+        /// The write to mint.
         write: Box<Write>,
     },
-    /// Merge a state in and make it durable. Answer: `Durable` or `Held`.
+    /// Merges a state into the replica's and stores the result. Reply: `Durable` or `Held`.
     StoreState {
-        /// Where.
+        /// The key's location.
         place: Place,
-        /// Which key.
+        /// The key to update.
         key: Key,
         /// The encoded state.
         state: Bytes,
     },
-    /// Read the key's state. Answer: `State` or `Digest`, once what it shows is durable at this copy; at once in a
-    /// keyspace of durability `interval`.
+    /// Reads a key's state. Reply: `State` or `Digest`, once that state is durable on this replica, or
+    /// immediately with durability `interval`.
     ReadState {
-        /// Where.
+        /// The key's location.
         place: Place,
-        /// Which key.
+        /// The key to read.
         key: Key,
-        /// All of it, or only its digest.
+        /// Whether to return the state or its digest.
         want: Want,
     },
-    /// Read a part of a partition, in order. Of a copy only that is being refilled. Answer: `Page`, once what it shows is
-    /// durable at this copy.
+    /// Reads the next page of a partition, in key order. Sent only by a replica that is being rebuilt. Reply:
+    /// `Page`, once its states are durable on this replica.
     ReadPage {
-        /// Which partition, of all keyspaces.
+        /// The partition. The pages cover all its keyspaces.
         partition: PartitionId,
-        /// Its round, as the asking copy has it.
+        /// The partition's GC generation on the requester.
         gc_generation: GcGeneration,
-        /// Where the part before it ended; none for the first one.
+        /// The last key of the previous page; `None` for the first page.
         after: Option<PagePlace>,
     },
-    /// The hashes below some nodes of a hash tree. Answer: `Nodes`. Since version 2, as all that follows.
+    /// Reads the hashes of the children of some Merkle tree nodes. Reply: `Nodes`. This and all following
+    /// variants need protocol 2.
     ReadNodes {
         /// The tree's partition.
         partition: PartitionId,
-        /// Its round, as the asking copy has it.
+        /// The partition's GC generation on the requester.
         gc_generation: GcGeneration,
         /// The tree's keyspace.
         keyspace: KeyspaceId,
-        /// Their level; the root's is 0.
+        /// The level of the nodes. The root is at level 0.
         level: u8,
-        /// Their numbers on it; at most [`NODES_MAX`].
+        /// The indices of the nodes on that level; at most [`NODES_MAX`].
         nodes: Vec<u32>,
     },
-    /// What a range has beside some states. Answer: `Range`, once what it shows is durable at this copy.
+    /// Reads the states in a key range that the requester lacks. Reply: `Range`, once its states are durable
+    /// on this replica.
     ReadRange {
         /// The partition.
         partition: PartitionId,
-        /// Its round, as the asking copy has it.
+        /// The partition's GC generation on the requester.
         gc_generation: GcGeneration,
-        /// Which keys.
+        /// The keys to read.
         range: KeyRange,
-        /// 64 bits of what each key counts as that the asking copy has there ([`anser_model::merkle::Fingerprint`]), in order: such
-        /// states are left out. At most [`PRINTS_MAX`].
+        /// The low 64 bits of the requester's [fingerprints](anser_model::merkle::Fingerprint) in the range,
+        /// in key order. States that match one are omitted. At most [`PRINTS_MAX`].
         except: Vec<u64>,
     },
-    /// Forget a deleted key, if the copy has nothing beside this state of it, which all replicas hold. Answer: `Durable`.
+    /// Purges a deleted or expired key for tombstone GC, unless the replica has a version that is not in
+    /// `state`. All replicas are known to hold that state. Reply: `Durable`.
     ForgetState {
-        /// Where.
+        /// The key's location.
         place: Place,
-        /// Which key.
+        /// The key to purge.
         key: Key,
         /// The encoded state. Its values may be empty.
         state: Bytes,
     },
 }
 
-/// A place in a partition's order: by keyspace, then the key's hash, then key.
+/// A key with its keyspace. A partition is ordered by keyspace, then key hash, then key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PagePlace {
     /// The keyspace.
@@ -110,95 +115,99 @@ pub struct PagePlace {
     pub key: Key,
 }
 
-/// A key of a page.
+/// One key and its state in a page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageEntry {
-    /// Which key.
+    /// The key and its keyspace.
     pub place: PagePlace,
-    /// Its encoded state.
+    /// The encoded state.
     pub state: Bytes,
 }
 
-/// How much of a state is asked for.
+/// The form in which a read returns a key state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Want {
-    /// The whole state.
+    /// The complete state.
     Full,
-    /// The hash of its sorted live dots.
+    /// Only the [digest](anser_model::KeyState::digest).
     Digest,
 }
 
-/// Most nodes of a hash tree that are asked about at once.
+/// Maximum number of Merkle tree nodes in one request.
 pub const NODES_MAX: usize = 256;
-/// Most states that a request leaves out.
+/// Maximum number of fingerprints in one request.
 pub const PRINTS_MAX: usize = 1024;
-/// Most operations that one message acknowledges: whoever hears it handles all of them in one step.
+/// Maximum number of operations that one message acknowledges, since the receiver handles them all in one
+/// step.
 pub const DURABLE_ALL_MAX: usize = 256;
 
-/// What a copy answers. Refusals come as [`crate::Refusal`].
+/// A replica's reply. A request that is not executed gets a [`crate::Refusal`] instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaReply {
-    /// The version was minted (or had been, for a retry) in memory; `Durable` or `Held` follows. Not an acknowledgement.
+    /// The version was minted in memory, now or by an earlier attempt. This is not an acknowledgement:
+    /// `Durable` or `Held` follows.
     Minted {
-        /// The key's whole state, to be replicated.
+        /// The key's complete encoded state, to be replicated.
         state: Bytes,
-        /// The partition's round at the copy.
+        /// The partition's GC generation on the replica.
         gc_generation: GcGeneration,
     },
-    /// What was minted or stored is durable.
+    /// The minted or stored state is durable.
     Durable,
-    /// The key's state; that of a key never seen is the empty state.
+    /// The key's state, which is empty for an unknown key.
     State {
         /// The encoded state.
         state: Bytes,
-        /// The partition's round at the copy.
+        /// The partition's GC generation on the replica.
         gc_generation: GcGeneration,
     },
-    /// The state's digest.
+    /// The digest of the key's state.
     Digest {
-        /// As [`anser_model::KeyState::digest`].
+        /// See [`anser_model::KeyState::digest`].
         digest: u64,
-        /// The partition's round at the copy.
+        /// The partition's GC generation on the replica.
         gc_generation: GcGeneration,
     },
-    /// A part of a partition.
+    /// One page of a partition.
     Page {
-        /// Its keys, in order.
+        /// The keys and their states, in order.
         entries: Vec<PageEntry>,
-        /// Whether the partition has more behind the last of them.
+        /// Whether more keys follow.
         more: bool,
     },
-    /// What was minted or stored is in the copy's memory, and its sync has not ended. It acknowledges in a keyspace of
-    /// durability `interval` alone, and nobody says it elsewhere.
+    /// The minted or stored state is in memory, and not yet synced. Sent, and counted as an acknowledgement,
+    /// only with durability `interval`.
     Held,
-    /// `Durable`, for several operations of one asker's life; since version 2. The envelope names one of them, and the copy of one.
+    /// `Durable` for several operations of one actor generation. The envelope names one of these operations,
+    /// and its replica. Since protocol 2.
     DurableAll {
-        /// Their numbers, at most [`DURABLE_ALL_MAX`].
+        /// The operations' sequence numbers; at most [`DURABLE_ALL_MAX`].
         seqs: Vec<u64>,
     },
-    /// The hashes below nodes of a tree; since version 2, as what follows.
+    /// The hashes of the children of Merkle tree nodes. This and all following variants need protocol 2.
     Nodes {
-        /// 64 bits of each child's hash, [`anser_model::merkle::WAY`] for each node, in order; none if they are leaves here.
+        /// The low 64 bits of each child's hash, [`anser_model::merkle::WAY`] per node, in order. Empty if
+        /// the nodes are leaves on this replica.
         children: Vec<u64>,
     },
-    /// What a range has.
+    /// One page of a key range.
     Range {
-        /// Its keys, in order, but for those that were left out.
+        /// The keys and their states, in order, without those that the requester already has.
         entries: Vec<PageEntry>,
-        /// Behind which key it goes on; none if this was all.
+        /// The key after which the range continues; `None` if it is complete.
         more: Option<Key>,
     },
 }
 
 impl PagePlace {
-    /// About how many bytes it holds.
+    /// The approximate payload size.
     fn bytes(&self) -> usize {
         size_of::<KeyspaceId>() + self.key.as_bytes().len()
     }
 }
 
 impl ReplicaRequest {
-    /// The partition that it is about.
+    /// The partition that the request refers to.
     pub fn partition(&self) -> PartitionId {
         match self {
             ReplicaRequest::MintVersion { place, .. }
@@ -211,7 +220,7 @@ impl ReplicaRequest {
         }
     }
 
-    /// About how many bytes it holds.
+    /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match self {
             ReplicaRequest::MintVersion { key, write, .. } => {
@@ -228,7 +237,7 @@ impl ReplicaRequest {
 }
 
 impl ReplicaReply {
-    /// About how many bytes it holds.
+    /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match self {
             ReplicaReply::Minted { state, .. } | ReplicaReply::State { state, .. } => state.len(),

@@ -1,20 +1,22 @@
-//! The conversation by which copies become equal: syncers compare the hash trees of what their nodes hold, and have their own copies
-//! read from the other's what differs. Since version 2.
+//! The protocol for anti-entropy, hinted handoff and tombstone GC. Since protocol 2.
 //!
-//! Keeps: syncers see hashes only. States go from replica to replica ([`crate::replicate`]).
+//! Syncers compare the roots of their nodes' Merkle trees, and instruct their local replicas to fetch the
+//! differences from the peer.
+//!
+//! Invariant: syncers see only hashes. Key states travel from replica to replica ([`crate::replicate`]).
 
 use alloc::vec::Vec;
 use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
 use serde::{Deserialize, Serialize};
 
-/// Most trees that are compared by one message: with more, other partitions wait for the next one.
+/// Maximum number of trees compared in one message. Further partitions wait for the next one.
 pub const ROOTS_MAX: usize = 4096;
-/// Most trees that a shard is asked to drop at once: it answers nobody meanwhile.
+/// Maximum number of trees dropped in one request, since the shard serves nothing else meanwhile.
 pub const DROPS_MAX: usize = 512;
-/// Least interval between two [`SyncReply::PageInTransit`] notices for one page.
+/// Minimum interval between two [`SyncReply::PageInTransit`] notices for one page.
 pub const PAGE_NOTICE_INTERVAL_MS: u64 = 500;
 
-/// A hash tree: that of a keyspace's keys in a partition.
+/// Identifies the Merkle tree of one keyspace in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TreeName {
     /// The partition.
@@ -23,95 +25,100 @@ pub struct TreeName {
     pub keyspace: KeyspaceId,
 }
 
-/// What is asked of a syncer, or by one of its own node's copy.
+/// A request to a syncer, or from a syncer or hint store to a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncRequest {
-    /// Which of these trees are others at your node? Answer: `Differ`.
+    /// Asks which of these trees differ on the receiver. Reply: `Differ`.
     CompareRoots {
-        /// Trees that both nodes hold, with 64 bits of each one's root; at most [`ROOTS_MAX`].
+        /// Trees that both nodes hold, each with the low 64 bits of its root hash; at most [`ROOTS_MAX`].
         roots: Vec<(TreeName, u64)>,
     },
-    /// Read from another node's copy what this one lacks of a tree. A syncer says so to the copies of its own node alone; a hint store
-    /// to others' copies, of its own node's. Answer: `CaughtUp`.
+    /// Instructs a replica to repair one tree from another node's replica. A syncer sends it only to replicas
+    /// on its own node. A hint store sends it to other nodes, naming its own node as the source. Reply:
+    /// `CaughtUp`.
     CatchUp {
-        /// Which tree.
+        /// The tree to repair.
         tree: TreeName,
-        /// Whose copy.
+        /// The node to read from.
         with: NodeId,
     },
-    /// Refuse what is older than this from now on. To a syncer, for all of its node, or to one of its own node's shards. Answer: `Fenced`.
+    /// Raises the tombstone GC fence, below which messages are refused. Sent to a syncer for its whole node,
+    /// or by a syncer to a local shard. Reply: `Fenced`.
     Fence {
-        /// What was read or minted in an earlier round.
+        /// States that were read or minted in an earlier GC generation are refused.
         gc_generation: GcGeneration,
-        /// Writes first tried at or before it; as far as the node's clock allows.
+        /// Writes first attempted at or before this time are refused. The receiver caps it by its own clock
+        /// and retry window.
         floor: Hlc,
     },
-    /// Your folder was empty, and another took its place: begin with this, which a member told. Only to a shard of the syncer's own node.
-    /// Answer: `Fenced`.
+    /// Gives a shard in a new, empty data directory its first fence, learned from another member. Sent only
+    /// by the syncer of the same node. Reply: `Fenced`.
     BeginAnew {
-        /// Well above what was told: the lost folder may have heard of more.
+        /// Well above the member's GC generation, since the lost directory may have seen a later one.
         gc_generation: GcGeneration,
-        /// Writes first tried at or before it are refused.
+        /// Writes first attempted at or before this time are refused.
         floor: Hlc,
     },
-    /// Make sure that all replicas hold what was deleted by then. Only to a shard of the syncer's own node, as what follows. Answer:
-    /// `Held`.
+    /// Instructs a shard to ensure that all replicas store a batch of its tombstones and expired values. This
+    /// and `Forget` are sent only by the syncer of the same node. Reply: `Held`.
     Hold {
-        /// By when.
+        /// Only keys that were deleted or had expired by this time are selected.
         floor: Hlc,
     },
-    /// Have all replicas forget that. Answer: `Forgotten`.
+    /// Instructs a shard to purge that batch from all replicas. Reply: `Forgotten`.
     Forget {
-        /// The round that every member is in by now.
+        /// The GC generation that every member has reached.
         gc_generation: GcGeneration,
     },
-    /// Drop what is held for other nodes, which have all of it. Only to a shard of the hint store's own node. Answer: `Dropped`.
+    /// Drops hints that their target replicas have stored. Sent only by the hint store of the same node.
+    /// Reply: `Dropped`.
     DropHinted {
-        /// Which trees, each with the log position that last changed it when they were read; at most [`DROPS_MAX`]. What was changed since
-        /// stays.
+        /// The trees, each with the log position of its last change when it was handed off; at most
+        /// [`DROPS_MAX`]. Trees that have changed since are kept.
         trees: Vec<(TreeName, u64)>,
     },
 }
 
-/// Its answer.
+/// The reply to a [`SyncRequest`], or a progress notice for a page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncReply {
-    /// These are others.
+    /// The result of a comparison of roots.
     Differ {
-        /// A part of those that were named.
+        /// The requested trees that differ.
         trees: Vec<TreeName>,
     },
-    /// All that differed was read, and is durable here.
+    /// The repair is complete, and durable on this replica.
     CaughtUp {
-        /// How many keys this copy lacked, or had less of.
+        /// The number of keys that were missing or stale.
         keys: u64,
-        /// Bytes of keys and states that were read for them.
+        /// The size of the keys and states that were read.
         bytes: u64,
     },
-    /// So it is, durably.
+    /// The fence is durable.
     Fenced {
-        /// The round.
+        /// The receiver's GC generation.
         gc_generation: GcGeneration,
-        /// The floor.
+        /// The receiver's GC floor.
         floor: Hlc,
-        /// Another number for each start, rebuild and loss of what is fenced.
+        /// Identifies the replica instances that were fenced. It changes with each start, actor restart and
+        /// data loss.
         generation: u64,
-        /// The step of the ring that it is at.
+        /// The receiver's ring version.
         since: RingVersion,
     },
-    /// All replicas hold them.
+    /// All replicas store the batch.
     Held {
-        /// How many keys.
+        /// The number of keys in the batch.
         keys: u64,
-        /// The round that this shard was in then.
+        /// The shard's GC generation at that time.
         gc_generation: GcGeneration,
     },
-    /// They are forgotten.
+    /// The batch was purged.
     Forgotten {
-        /// How many keys.
+        /// The number of keys purged.
         keys: u64,
     },
-    /// What had not changed is gone, durably.
+    /// The unchanged hints were durably dropped.
     Dropped,
     /// The page that answers this operation is queued or in flight on a link that makes progress: keep waiting. Sent by the
     /// source's network, with [`crate::Capability::TransferProgress`].
@@ -120,23 +127,23 @@ pub enum SyncReply {
     PageCancelled,
 }
 
-/// A range of a keyspace's keys in a partition, by place: from one key's hash to another's, within it.
+/// A range of one keyspace's keys in a partition, by key position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRange {
     /// The keyspace.
     pub keyspace: KeyspaceId,
-    /// The first place ([`anser_model::ring::Within`]).
+    /// The first [position](anser_model::ring::Within), inclusive.
     pub from: u32,
-    /// The last one.
+    /// The last position, inclusive.
     pub to: u32,
-    /// Only what comes behind this key, if there is one.
+    /// If set, the range starts after this key.
     pub after: Option<Key>,
-    /// Only up to this key, if there is one.
+    /// If set, the range ends at this key.
     pub until: Option<Key>,
 }
 
 impl KeyRange {
-    /// About how many bytes it holds.
+    /// The approximate payload size.
     pub fn bytes(&self) -> usize {
         let key = |key: &Option<Key>| key.as_ref().map_or(0, |key| key.as_bytes().len());
         size_of::<KeyRange>() + key(&self.after) + key(&self.until)
@@ -144,7 +151,7 @@ impl KeyRange {
 }
 
 impl SyncRequest {
-    /// About how many bytes it holds.
+    /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match self {
             SyncRequest::CompareRoots { roots: trees } | SyncRequest::DropHinted { trees } => {

@@ -1,25 +1,26 @@
-//! The protocol's versions: what a peer understands.
+//! Protocol versions, and the capabilities that each one adds.
 //!
-//! Each connection speaks the newest one that both its ends know. What a version adds are variants at the ends of enums and new
-//! forms of states; whoever speaks an older one is never sent them.
+//! Each connection uses the newest version that both ends support. A version adds enum variants, at the end,
+//! and new encodings of states. Neither is ever sent to a peer with an older version.
 
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// A version of the protocol. Who speaks one speaks all before it.
+/// A protocol version. A peer that supports one also supports all earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version(u8);
 
 impl Version {
-    /// The first.
+    /// The initial protocol.
     pub const ONE: Version = Version(1);
-    /// Nodes compare their clocks, what their cluster speaks, and their copies.
+    /// Adds ring changes, anti-entropy, tombstone GC, and the exchange of clocks and the cluster protocol
+    /// version.
     pub const TWO: Version = Version(2);
     /// Release 0.3.0; [`Capability`] lists its features.
     pub const THREE: Version = Version(3);
-    /// All that this build speaks, the newest first.
+    /// All versions that this build supports, newest first.
     pub const ALL: [Version; 3] = [Version::THREE, Version::TWO, Version::ONE];
-    /// The newest that this build speaks.
+    /// The newest version that this build supports.
     pub const NEWEST: Version = Version::THREE;
 
     /// Whether a connection or a cluster at this version may use the capability.

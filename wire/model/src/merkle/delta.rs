@@ -1,10 +1,11 @@
-//! Changes of a tree, leaf by leaf: what a table adds to its copy.
+//! A sparse set of changes to the leaves of a Merkle tree, such as the contribution of one SSTable.
 
 use super::{DEPTH_MAX, Tally, coarser_leaf, leaf_of, leaves_at};
 use crate::ring::Within;
 use alloc::vec::Vec;
 
-/// Leaves that change, in order, at one depth. It can be made coarser, not finer.
+/// The changed leaves of a tree of some depth, in ascending order. A delta can be made coarser, but not
+/// finer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
     depth: u8,
@@ -12,12 +13,13 @@ pub struct Delta {
 }
 
 impl Delta {
-    /// No change, at a depth of at most [`DEPTH_MAX`].
+    /// An empty delta. The depth is capped at [`DEPTH_MAX`].
     pub fn new(depth: u8) -> Delta {
         Delta { depth: depth.min(DEPTH_MAX), leaves: Vec::new() }
     }
 
-    /// From its parts, if they can be: leaves in order, at this depth.
+    /// Assembles a decoded delta. `None` if the depth is too great, or the leaves are unsorted or out of
+    /// range.
     pub fn from_parts(depth: u8, leaves: Vec<(u32, Tally)>) -> Option<Delta> {
         let inside = |leaf: u32| usize::try_from(leaf).is_ok_and(|leaf| leaf < leaves_at(depth));
         let last_is_inside = leaves.last().is_none_or(|(leaf, _)| inside(*leaf));
@@ -25,22 +27,22 @@ impl Delta {
         (depth <= DEPTH_MAX && last_is_inside && in_order).then_some(Delta { depth, leaves })
     }
 
-    /// Its depth.
+    /// The depth of the tree that the leaf indices refer to.
     pub fn depth(&self) -> u8 {
         self.depth
     }
 
-    /// The leaves that change, in order.
+    /// The index and change of each changed leaf, in ascending order.
     pub fn leaves(&self) -> &[(u32, Tally)] {
         &self.leaves
     }
 
-    /// The change of the whole tree.
+    /// The change of the root.
     pub fn total(&self) -> Tally {
         self.leaves.iter().map(|(_, tally)| *tally).sum()
     }
 
-    /// Adds the change of a key; keys come in the order of their places.
+    /// Adds the change of one key. Keys must be pushed in ascending order of position.
     pub fn push(&mut self, place: Within, by: Tally) {
         self.push_leaf(leaf_of(place, self.depth), by);
     }
@@ -50,11 +52,11 @@ impl Delta {
             Some((last, tally)) if *last == leaf => *tally += by,
             Some(_) | None => self.leaves.push((leaf, by)),
         }
-        // What comes to nothing takes no room.
+        // Changes that cancel out are not stored.
         self.leaves.pop_if(|(_, tally)| tally.is_nothing());
     }
 
-    /// The same change at no finer depth than this.
+    /// The same changes for a tree of at most `depth`.
     #[must_use]
     pub fn coarsened(&self, depth: u8) -> Delta {
         if depth >= self.depth {
@@ -67,7 +69,7 @@ impl Delta {
         coarse
     }
 
-    /// Both changes, at the coarser depth of the two.
+    /// The sum of two deltas, at the smaller of their depths.
     #[must_use]
     pub fn plus(&self, other: &Delta) -> Delta {
         let depth = self.depth.min(other.depth);

@@ -1,14 +1,19 @@
-//! Hash trees by which copies of a partition of a keyspace are compared: what a key counts as ([`Fingerprint`]), what a set
-//! of keys sums up to ([`Tally`]), the tree over a copy ([`Tree`]) and changes of it ([`Delta`]).
+//! Merkle trees for anti-entropy. A replica has one [`Tree`] per partition and keyspace.
 //!
-//! A leaf is a range of places ([`Within`](crate::ring::Within)), and its hash the sum of its keys' fingerprints. Sums make
-//! a commutative group, so a change of a key is added to its leaf, changes can be summed up before they are, and a node's
-//! hash is the sum of its leaves' however deep the tree is: trees of unlike depth are compared as far as both go. That sums
-//! can be steered to collide by whoever chooses the summands is no concern here: fingerprints are over dots, which nodes
-//! draw, not clients. (A hash over the children would need the whole leaf at each change, and fix the depth.)
+//! A leaf covers a range of key positions ([`Within`](crate::ring::Within)). Its hash is the sum ([`Tally`])
+//! of the [`Fingerprint`]s of its keys, and an inner node's hash is the sum of its leaves. Sums form a
+//! commutative group, so:
 //!
-//! Keeps: equal sets of live versions have equal hashes at every node, in whatever order they came. Deliberately absent:
-//! where trees are kept, and the exchange between copies.
+//! - a write updates its leaf without reading the other keys;
+//! - changes can be accumulated in a [`Delta`] before they are applied;
+//! - trees of different depths can be compared down to the smaller depth.
+//!
+//! Hashing the children instead would need the whole leaf on every write, and would fix the depth. An
+//! attacker who chooses the summands can make sums collide, but fingerprints cover dots, which nodes assign,
+//! not clients.
+//!
+//! Invariant: equal sets of live versions give equal hashes at every tree node, in any order of arrival.
+//! Deliberately absent: the storage of trees, and the protocol that compares them.
 
 mod delta;
 mod tree;
@@ -23,18 +28,18 @@ pub use delta::Delta;
 pub use tree::Tree;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The version of what is hashed, hashed with it.
+/// The format version of a fingerprint's input, hashed with it.
 const VERSION: u8 = 1;
-/// Children of a node, as a power of two.
+/// The base-2 logarithm of the fan-out.
 const WAY_BITS: u32 = 4;
-/// Children of a node.
+/// The fan-out: the number of children of an inner node.
 pub const WAY: usize = 1 << WAY_BITS;
-/// Most levels below the root: 16,777,216 leaves.
+/// Maximum number of levels below the root, which gives 16,777,216 leaves.
 pub const DEPTH_MAX: u8 = 6;
-/// About so many keys are in a leaf at most.
+/// The average number of keys per leaf above which a tree should be deeper.
 pub const LEAF_KEYS_MAX: u64 = 64;
 
-/// Which tree of a copy: there is one for each keyspace of a partition. Ordered as stored keys are.
+/// Identifies a Merkle tree by partition and keyspace. Sorts in the same order as stored keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TreeId {
     /// The partition.
@@ -43,67 +48,71 @@ pub struct TreeId {
     pub keyspace: KeyspaceId,
 }
 
-/// The depth that a tree over so many keys should have.
+/// The appropriate depth for a tree over `keys` keys.
 pub fn depth_for(keys: u64) -> u8 {
     let holds = |depth: &u8| keys <= LEAF_KEYS_MAX << (WAY_BITS * u32::from(*depth));
     (0..DEPTH_MAX).find(holds).unwrap_or(DEPTH_MAX)
 }
 
-/// The 64 bits of a hash that copies tell each other: the same at all builds.
+/// The low 64 bits of a hash, which replicas exchange. Part of the protocol, so it must never change.
 pub fn short(hash: u128) -> u64 {
     u64::try_from(hash & u128::from(u64::MAX)).unwrap_or_default()
 }
 
-/// How many leaves a tree of this depth has.
+/// The number of leaves in a tree of this depth.
 pub(crate) fn leaves_at(depth: u8) -> usize {
     1 << (WAY_BITS * u32::from(depth.min(DEPTH_MAX)))
 }
 
-/// What a key with its live versions counts as. Kept in logs and tables: its value never changes.
+/// The hash of a key and its live versions. It is stored in the commit log and in SSTables, so its definition
+/// must never change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Fingerprint(pub u128);
 
 impl Fingerprint {
-    /// Of a key that has no live version: it counts as if it were not there. A reader is shown the same, and as soon as any
-    /// copy shows something that its context has settled, that is a difference of its own.
+    /// The fingerprint of a key without live versions, which counts as absent. Readers cannot tell the two
+    /// apart, and a replica that still has a version superseded by this key's context differs anyway.
     pub const NONE: Fingerprint = Fingerprint(0);
 
-    /// xxh3-128 over the version, the key as it is stored, and the sorted live dots with their tombstone flags. Never over
-    /// values, contexts, clocks or what is settled: copies remember those unlike.
+    /// xxh3-128 over the format version, the sorted live dots with their tombstone flags, and the stored key.
+    ///
+    /// Values, contexts, timestamps and superseded request IDs are excluded: replicas may differ in that
+    /// history.
     pub fn of(store_key: &[u8], state: &KeyState) -> Fingerprint {
         if state.live().is_empty() {
             return Fingerprint::NONE;
         }
         let mut bytes = state.live_dots(VERSION);
-        // Behind the dots, which are all of one length: nothing else reads the same.
+        // The dots have a fixed size, so appending the key is unambiguous.
         bytes.extend_from_slice(store_key);
         Fingerprint(xxh3_128(&bytes))
     }
 }
 
-/// What a set of keys sums up to, or a change of that. Packed, since a node keeps millions of them: with a leaf's number one takes
-/// 28 bytes, not 48.
+/// The fingerprint sum and count of a set of keys, or a change to them.
+///
+/// Packed because a node keeps millions: with a leaf index, one takes 28 bytes instead of 48.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C, packed(4))]
 pub struct Tally {
-    /// The sum of the fingerprints; it wraps.
+    /// The wrapping sum of the fingerprints.
     pub hash: u128,
-    /// How many keys.
+    /// The number of keys; negative in a change that removes keys.
     pub keys: i64,
 }
 
 impl Tally {
-    /// Of one key.
+    /// The contribution of one key.
     pub fn of(fingerprint: Fingerprint) -> Tally {
         Tally { hash: fingerprint.0, keys: i64::from(fingerprint != Fingerprint::NONE) }
     }
 
-    /// What changes when a key counts as `new`, and did as `old`.
+    /// The change when a key's fingerprint goes from `old` to `new`.
     pub fn change(old: Fingerprint, new: Fingerprint) -> Tally {
         Tally::of(new) - Tally::of(old)
     }
 
-    /// Whether it is that of no keys, or no change.
+    /// Whether this is the sum of no keys, or no change.
     pub fn is_nothing(&self) -> bool {
         *self == Tally::default()
     }
@@ -145,13 +154,13 @@ impl core::iter::Sum for Tally {
     }
 }
 
-/// The leaf that a place is in, in a tree of this depth.
+/// The leaf that covers a key position in a tree of this depth.
 pub(crate) fn leaf_of(place: crate::ring::Within, depth: u8) -> u32 {
     let bits = WAY_BITS * u32::from(depth.min(DEPTH_MAX));
     place.0.checked_shr(u32::BITS - bits).unwrap_or(0)
 }
 
-/// The leaf of a coarser tree that a leaf is in.
+/// The ancestor at level `coarser` of a leaf at level `depth`.
 pub(crate) fn coarser_leaf(leaf: u32, depth: u8, coarser: u8) -> u32 {
     leaf >> (WAY_BITS * u32::from(depth.saturating_sub(coarser)))
 }

@@ -1,4 +1,4 @@
-//! Golden fingerprints, and single steps. The laws are in the crate's property tests.
+//! Golden fingerprints and unit tests of Merkle trees. The algebraic laws are in `tests/properties`.
 
 use super::*;
 use crate::Body;
@@ -40,22 +40,22 @@ fn fingerprints_are_golden() {
 const GOLDEN: [&str; 2] = ["41ee634e493fe0ecffd4dc06afc9934f", "883ccc8f2652fb68d15822824b260b45"];
 
 #[test]
-fn a_fingerprint_is_of_key_and_live_dots_only() {
+fn fingerprint_covers_only_the_key_and_live_dots() {
     let of = |text: &'static str| minted(&[Body::Value(Bytes::from_static(text.as_bytes()))]);
-    assert_eq!(Fingerprint::of(b"k", &of("a")), Fingerprint::of(b"k", &of("b")), "not of the value");
+    assert_eq!(Fingerprint::of(b"k", &of("a")), Fingerprint::of(b"k", &of("b")), "the value is excluded");
     assert_ne!(Fingerprint::of(b"k", &of("a")), Fingerprint::of(b"l", &of("a")));
     assert_ne!(Fingerprint::of(b"k", &of("a")), Fingerprint::of(b"k", &minted(&[Body::Tombstone])));
     assert_eq!(Fingerprint::of(b"k", &KeyState::default()), Fingerprint::NONE);
 }
 
 #[test]
-fn a_tree_is_as_deep_as_its_keys_want() {
+fn depth_grows_with_the_key_count() {
     let depths = [0, 64, 65, 1024, 1025, 16 << 10, 1 << 30, u64::MAX].map(depth_for);
     assert_eq!(depths, [0, 0, 1, 1, 2, 2, 6, 6]);
 }
 
 #[test]
-fn leaves_are_ranges_of_places() {
+fn leaves_cover_ranges_of_key_positions() {
     assert_eq!(Tree::places(0, 0), Within(0)..=Within(u32::MAX));
     assert_eq!(Tree::places(1, 15), Within(0xf000_0000)..=Within(u32::MAX));
     assert_eq!(Tree::places(6, 1), Within(0x100)..=Within(0x1ff));
@@ -67,7 +67,7 @@ fn leaves_are_ranges_of_places() {
 }
 
 #[test]
-fn a_delta_has_its_leaves_in_order_and_inside() {
+fn delta_leaves_are_sorted_and_in_range() {
     let one = Tally { hash: 1, keys: 1 };
     assert!(Delta::from_parts(1, alloc::vec![(3, one), (15, one)]).is_some());
     assert_eq!(Delta::from_parts(1, alloc::vec![(3, one), (16, one)]), None);
@@ -76,11 +76,11 @@ fn a_delta_has_its_leaves_in_order_and_inside() {
     let mut delta = Delta::new(1);
     delta.push(Within(0), one);
     delta.push(Within(5), -one);
-    assert!(delta.leaves().is_empty(), "what comes to nothing takes no room");
+    assert!(delta.leaves().is_empty(), "changes that cancel out are not stored");
 }
 
 #[test]
-fn nodes_that_are_not_there_are_nothing() {
+fn nodes_outside_the_tree_are_empty() {
     let mut tree = Tree::new(1);
     tree.change(Within(0), Tally { hash: 9, keys: 1 });
     assert_eq!(tree.node(0, 0), tree.root());
@@ -90,10 +90,10 @@ fn nodes_that_are_not_there_are_nothing() {
             .all(Tally::is_nothing)
     );
     assert_eq!((tree.children(0, 0).len(), tree.children(1, 0).len()), (WAY, 0));
-    assert!(!Tree::new(2).apply(&Delta::new(1)), "it is too coarse");
+    assert!(!Tree::new(2).apply(&Delta::new(1)), "the delta is too coarse");
 }
 
 #[test]
-fn a_leaf_of_a_change_takes_little() {
+fn delta_entry_takes_28_bytes() {
     assert_eq!(size_of::<(u32, Tally)>(), 28);
 }

@@ -1,11 +1,11 @@
-//! The tree over one copy of a partition of a keyspace.
+//! The Merkle tree over one replica's keys in one partition and keyspace.
 
 use super::{DEPTH_MAX, Delta, Tally, WAY, WAY_BITS, coarser_leaf, leaf_of, leaves_at};
 use crate::ring::Within;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-/// All leaves, and their sum. The nodes between are summed up when they are asked for.
+/// A Merkle tree. Only the leaves and the root are stored; inner nodes are summed on demand.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tree {
     depth: u8,
@@ -14,33 +14,33 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// Of no keys, at a depth of at most [`DEPTH_MAX`].
+    /// An empty tree. The depth is capped at [`DEPTH_MAX`].
     pub fn new(depth: u8) -> Tree {
         let depth = depth.min(DEPTH_MAX);
         Tree { depth, leaves: alloc::vec![Tally::default(); leaves_at(depth)], root: Tally::default() }
     }
 
-    /// Its depth: the level of its leaves; the root's is 0.
+    /// The level of the leaves. The root is at level 0.
     pub fn depth(&self) -> u8 {
         self.depth
     }
 
-    /// The sum of all keys: equal for equal sets, whatever the depths.
+    /// The sum over all keys. Equal key sets have equal roots at any depth.
     pub fn root(&self) -> Tally {
         self.root
     }
 
-    /// Its leaves, in the order of their places.
+    /// The leaves, in order of key position.
     pub fn leaves(&self) -> &[Tally] {
         &self.leaves
     }
 
-    /// Bytes that it takes.
+    /// The memory used, in bytes.
     pub fn bytes(&self) -> usize {
         size_of::<Tree>() + self.leaves.len() * size_of::<Tally>()
     }
 
-    /// The `index`-th node of a level, of which there are `16^level`; nothing below the leaves or past the last.
+    /// The node at `index` among the `16^level` nodes of a level. Zero for a node outside the tree.
     pub fn node(&self, level: u8, index: u32) -> Tally {
         let Some(below) = self.depth.checked_sub(level) else { return Tally::default() };
         let width = leaves_at(below);
@@ -50,7 +50,7 @@ impl Tree {
         leaves.unwrap_or_default().iter().copied().sum()
     }
 
-    /// The children of a node, with their indices on the next level; none of a leaf.
+    /// The children of a node, with their indices on the next level. Empty for a leaf.
     pub fn children(&self, level: u8, index: u32) -> Vec<(u32, Tally)> {
         if level >= self.depth {
             return Vec::new();
@@ -59,7 +59,7 @@ impl Tree {
         (first..).take(WAY).map(|child| (child, self.node(level + 1, child))).collect()
     }
 
-    /// A key of this place changes.
+    /// Applies the change of the key at this position.
     pub fn change(&mut self, place: Within, by: Tally) {
         self.change_leaf(leaf_of(place, self.depth), by);
     }
@@ -71,7 +71,7 @@ impl Tree {
         }
     }
 
-    /// Adds a change that is at least as fine. Whether it was; else nothing is done.
+    /// Applies a delta. Returns `false` and changes nothing if the delta is coarser than the tree.
     pub fn apply(&mut self, delta: &Delta) -> bool {
         let fine = delta.depth() >= self.depth;
         for (leaf, by) in delta.leaves().iter().filter(|_| fine) {
@@ -80,7 +80,7 @@ impl Tree {
         fine
     }
 
-    /// The same tree at no finer depth than this.
+    /// The same tree, reduced to at most `depth`.
     #[must_use]
     pub fn coarsened(&self, depth: u8) -> Tree {
         if depth >= self.depth {
@@ -93,7 +93,8 @@ impl Tree {
         coarse
     }
 
-    /// The leaves in which two trees differ, at the coarser depth of the two. Level by level, as two nodes would find out.
+    /// The leaves in which two trees differ, at the smaller of their depths. Descends level by level, as two
+    /// replicas do.
     pub fn diff(&self, other: &Tree) -> Vec<u32> {
         let depth = self.depth.min(other.depth);
         let mut differing = alloc::vec![0];
@@ -111,7 +112,7 @@ impl Tree {
         differing
     }
 
-    /// The places of a leaf of a tree of this depth.
+    /// The key positions that a leaf covers in a tree of this depth.
     pub fn places(depth: u8, leaf: u32) -> RangeInclusive<Within> {
         let bits = u32::BITS - WAY_BITS * u32::from(depth.min(DEPTH_MAX));
         let from = leaf.checked_shl(bits).unwrap_or(0);

@@ -48,7 +48,8 @@ pub enum Blocker {
 }
 
 impl Record {
-    /// Everything that keeps this ring from settling while only the members selected by `is_up` run.
+    /// Everything that keeps this ring from reaching its target placement while only the members selected by
+    /// `is_up` run.
     pub fn blockers(&self, is_up: impl Fn(&NodeId) -> bool) -> Vec<Blocker> {
         let down = self.member_names(|node| !is_up(node));
         if self.voters.iter().filter(|voter| is_up(&voter.node)).count() <= self.voters.len() / 2 {

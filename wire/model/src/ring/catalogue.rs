@@ -1,4 +1,4 @@
-//! The catalogue: keyspaces and their properties, the same at every node because the ring chain decides them.
+//! Keyspaces and their properties. They are part of the ring record, so all nodes agree on them.
 
 use crate::id::{KeyspaceId, RingVersion};
 use crate::key::KeyspaceName;
@@ -7,94 +7,96 @@ use crate::ring::roster::DcName;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// How many replicas, where. A distinct setting is a placement profile of its own.
+/// A keyspace's replication setting. Each distinct setting, also called a *profile*, has its own placement
+/// table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Replicas {
-    /// So many in every data centre, or as many as it has members.
+    /// This replication factor in every data centre, capped at the data centre's number of members.
     PerDc(u8),
-    /// So many in each of these, sorted by name.
+    /// A replication factor for each listed data centre, sorted by name.
     Table(Vec<(DcName, u8)>),
 }
 
-/// Whether a fallback may stand in for a replica.
+/// Whether fallback nodes count towards a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuorumKind {
-    /// It may, and the receipt says so.
+    /// A fallback node may substitute for an unreachable replica. The receipt reports when one did.
     Sloppy,
-    /// It never counts.
+    /// Only the key's own replicas count.
     Strict,
 }
 
-/// What concurrent writes leave.
+/// How concurrent writes are resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Conflicts {
-    /// All of them, for the client to settle.
+    /// All are kept as siblings, for the client to resolve.
     Siblings,
-    /// The one with the greatest stamp.
+    /// The write with the latest timestamp wins.
     LastWriteWins,
 }
 
-/// When a copy acknowledges a write.
+/// When a replica acknowledges a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Durability {
-    /// Once it is on disk. What a reader is shown is on disk too.
+    /// After it is synced to disk. Reads also return only synced data.
     Fsync,
-    /// Once it is in memory; on disk within a second. A crash may take back what was acknowledged or shown since the last
-    /// sync. Not with [`QuorumKind::Strict`].
+    /// Once it is in memory; it is synced within a second. A crash may lose writes that were acknowledged or
+    /// read since the last sync. Incompatible with [`QuorumKind::Strict`].
     Interval,
 }
 
-/// What a write without context means.
+/// How a blind write (one without a context) is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Blind {
-    /// It supersedes by age: what its minting replica holds at that moment and is older than the write. What is younger stays.
+    /// It supersedes the versions with older timestamps. Newer versions remain.
     Supersede,
     /// It becomes a sibling.
     Sibling,
-    /// It is refused.
+    /// It is rejected.
     Reject,
 }
 
-/// How a keyspace's tables are stored.
+/// How a keyspace's SSTable blocks are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compression {
     /// Blocks are compressed with LZ4 if that makes them smaller.
     Lz4,
-    /// As they are: for values that are compressed already.
+    /// No compression, for values that are already compressed.
     Off,
 }
 
-/// One keyspace.
+/// A keyspace and its properties.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keyspace {
-    /// Its identity.
+    /// The ID, which is never reused.
     pub id: KeyspaceId,
-    /// Its name.
+    /// The name, unique within the cluster.
     pub name: KeyspaceName,
-    /// Its replicas.
+    /// The replication setting.
     pub replicas: Replicas,
-    /// The level of reads that name none.
+    /// The default consistency level of reads.
     pub read: Level,
-    /// The level of writes that name none.
+    /// The default consistency level of writes.
     pub write: Level,
-    /// Sloppy or strict.
+    /// Whether quorums are sloppy or strict.
     pub quorum: QuorumKind,
-    /// Siblings or last write wins.
+    /// How concurrent writes are resolved.
     pub conflicts: Conflicts,
-    /// When a write counts.
+    /// When replicas acknowledge a write.
     pub durability: Durability,
-    /// What a write without context means.
+    /// How writes without a context are handled.
     pub blind: Blind,
-    /// How long what is written without an end of its own lasts, in milliseconds; for ever if none.
+    /// The default TTL in milliseconds, for writes that specify none. With `None` they never expire.
     pub ttl_ms: Option<u64>,
-    /// The step that made it, or changed what a quorum of it is: nobody counts by the one before.
+    /// The ring version that created the keyspace, or last changed its quorum mode or durability. It is a
+    /// lower bound on the epoch of its keys, so requests that use the earlier settings are refused.
     pub since: RingVersion,
-    /// How its tables are stored.
+    /// How SSTable blocks are compressed.
     pub compression: Compression,
 }
 
 impl Keyspace {
-    /// The keyspace that a cluster begins with.
+    /// The `default` keyspace of a new cluster. Its properties are also the defaults for new keyspaces.
     pub fn first() -> Keyspace {
         Keyspace {
             id: KeyspaceId(1),

@@ -1,7 +1,7 @@
-//! The next record: a plain function of the newest one and of what is asked for.
+//! Ring changes: computing the next ring record as a pure function of the current record and a [`Change`].
 //!
-//! Keeps: an id of a keyspace is never used twice; a change that was made already, by its id, is not made again. Deliberately absent: how a
-//! record is decided, and how copies come to where they shall be.
+//! Invariant: keyspace IDs are never reused, and a change whose ID is still listed in the record is not
+//! applied again. Deliberately absent: the consensus that decides a record, and the transfer of data.
 
 mod access;
 mod away;
@@ -24,58 +24,60 @@ pub use members::{MemberChange, MemberChanges};
 use serde::{Deserialize, Serialize};
 pub use voters::{Electorate, Franchise};
 
-/// A change's identity, drawn by whoever asks for it and the same in all attempts.
+/// Identifies a change. The requester generates it randomly and keeps it across retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChangeId(pub u64);
 
-/// What may be asked for.
+/// A requested change to the ring record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// A new keyspace; what is not said is as in the first one.
+    /// Creates a keyspace. Unset properties are taken from [`Keyspace::first`].
     CreateKeyspace {
-        /// Its name.
+        /// The name of the new keyspace.
         name: KeyspaceName,
-        /// Its properties.
+        /// The properties that differ from the defaults.
         properties: Properties,
     },
-    /// Other properties for a keyspace; what is not said stays.
+    /// Changes a keyspace's properties. Unset properties keep their values.
     AlterKeyspace {
-        /// Which.
+        /// The keyspace to alter.
         name: KeyspaceName,
-        /// Its properties.
+        /// The properties to change.
         properties: Properties,
     },
-    /// A keyspace and all that is in it goes.
+    /// Drops a keyspace and all its data.
     DropKeyspace {
-        /// Which.
+        /// The keyspace to drop.
         name: KeyspaceName,
     },
-    /// The majority of votes was lost with its data folders. All members are there, with these: from now on they have the votes. Decided by
-    /// all of them, in a reign of its own.
+    /// Recovers after a majority of the voters lost their data directories. Registers every member's current
+    /// directory and elects new voters. All members must accept it, and it starts a new
+    /// [reign](RingVersion::next_reign).
     RestoreVotes {
-        /// Every member, with its folder.
+        /// Every member, with its current data directory.
         members: Vec<Member>,
     },
-    /// A member runs with another data folder, and all its copies are whole: from now on that one has its vote.
+    /// Registers the new data directory of a member whose replicas are complete again, so that it regains its
+    /// vote.
     TakeSeat {
-        /// The member, with the folder.
+        /// The member, with its new directory.
         member: Member,
     },
-    /// Members shall hold other shares than before.
+    /// Adds, removes, drains or reweights members.
     Members(MemberChanges),
-    /// The majority of votes is gone with nodes that never come back. All others are there, and have the votes from now on, as by
-    /// [`Change::RestoreVotes`].
+    /// Recovers after a majority of the voters is permanently gone. Removes those nodes, then proceeds as
+    /// [`Change::RestoreVotes`] with all remaining members.
     GiveUp {
-        /// Those that are members no more.
+        /// The nodes to remove.
         nodes: Vec<NodeId>,
-        /// Every other member, with its folder.
+        /// Every remaining member, with its current data directory.
         members: Vec<Member>,
     },
     /// Revokes a certificate name, or changes its grants. Since protocol 3.
     Access(Box<AccessChange>),
 }
 
-/// Properties of a keyspace, as far as they are said.
+/// Optional keyspace properties, for creating or altering a keyspace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Properties {
     /// See [`Keyspace::replicas`].
@@ -92,100 +94,103 @@ pub struct Properties {
     pub durability: Option<Durability>,
     /// See [`Keyspace::blind`].
     pub blind: Option<Blind>,
-    /// See [`Keyspace::ttl_ms`]; 0 for ever.
+    /// See [`Keyspace::ttl_ms`]. 0 removes the default TTL.
     pub ttl_ms: Option<u64>,
     /// See [`Keyspace::compression`].
     pub compression: Option<Compression>,
 }
 
-/// Why a change can't be made. Nothing was changed.
+/// Why a ring change was refused. Nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ChangeError {
-    /// There is one of that name.
-    #[error("there is a keyspace {0} already")]
+    /// A keyspace with this name already exists.
+    #[error("keyspace {0} already exists")]
     KeyspaceExists(KeyspaceName),
-    /// There is none of that name.
-    #[error("there is no keyspace {0}")]
+    /// No keyspace has this name.
+    #[error("keyspace {0} does not exist")]
     UnknownKeyspace(KeyspaceName),
-    /// As many as there may be.
-    #[error("there are {KEYSPACES_MAX} keyspaces, as many as there may be")]
+    /// The cluster has the maximum number of keyspaces.
+    #[error("the cluster already has the maximum of {KEYSPACES_MAX} keyspaces")]
     TooManyKeyspaces,
-    /// A data centre without members.
-    #[error("there is no data centre {0}")]
+    /// The data centre has no serving members.
+    #[error("data centre {0} does not exist or has no serving nodes")]
     UnknownDc(DcName),
-    /// More replicas than nodes to hold them.
+    /// The replication factor exceeds the number of nodes in a data centre.
     #[error("data centre {dc} has {there} nodes, too few for {asked} replicas")]
     TooFewNodes {
-        /// Where.
+        /// The data centre.
         dc: DcName,
-        /// Its nodes.
+        /// The number of its serving nodes.
         there: usize,
-        /// The replicas that it was to hold.
+        /// The requested replication factor.
         asked: u8,
     },
-    /// Nobody would hold it.
-    #[error("a keyspace has one replica at least")]
+    /// The replication factor is zero in every data centre.
+    #[error("a keyspace needs at least one replica")]
     NoReplicas,
-    /// A default level that can never be met.
-    #[error("the level {asked} can't be met: a key has {there} replicas")]
+    /// A default consistency level can never be met.
+    #[error("consistency level {asked} cannot be met: each key has {there} replicas")]
     UnmeetableLevel {
-        /// The level.
+        /// The requested level.
         asked: Level,
-        /// A key's replicas.
+        /// The number of replicas per key.
         there: usize,
     },
-    /// The two exclude each other.
-    #[error("what a strict quorum has shown must not go back, and memory does: use `durability = fsync`")]
-    StrictFromMemory,
-    /// So do these.
-    #[error("where the last write wins, every write supersedes: leave `blind` out")]
-    BlindByAge,
-    /// It would have to move data.
-    #[error("`replicas` can't be changed yet: create another keyspace, and copy what is in this one")]
-    ReplicasStay,
-    /// It would have to settle what is there.
-    #[error("`conflicts` can't be changed: create another keyspace, and copy what is in this one")]
-    ConflictsStay,
-    /// Commands without a keyspace mean it.
-    #[error("keyspace default stays: it is meant where none is named")]
-    DefaultStays,
-    /// They may know what was decided, and hold what is missing.
-    #[error("not all members are there")]
-    SomeAway,
-    /// No member of the cluster.
-    #[error("that node is no member")]
-    NoMember,
-    /// No member of that name.
-    #[error("there is no node {0}")]
-    UnknownNode(NodeName),
-    /// A name, or a node, that is a member already.
-    #[error("there is a node {0} already")]
-    NodeExists(NodeName),
-    /// It can't come back as who it was.
+    /// Strict quorums were combined with durability `interval`.
     #[error(
-        "node {0} was removed for good: give it a new key and an empty data folder, and it can join as another"
+        "strict quorums require `durability = fsync`: with `interval`, a crash can lose data that was already read"
+    )]
+    StrictFromMemory,
+    /// Last-write-wins was combined with a `blind` setting other than `supersede`.
+    #[error("with last_write_wins every write supersedes older versions; omit `blind`")]
+    BlindByAge,
+    /// The replication setting of an existing keyspace cannot be changed.
+    #[error("`replicas` cannot be changed yet; create a new keyspace and copy the data into it")]
+    ReplicasStay,
+    /// The conflict mode of an existing keyspace cannot be changed, since it may already hold siblings.
+    #[error("`conflicts` cannot be changed; create a new keyspace and copy the data into it")]
+    ConflictsStay,
+    /// The `default` keyspace cannot be dropped.
+    #[error("keyspace default cannot be dropped: commands that name no keyspace use it")]
+    DefaultStays,
+    /// Recovery needs every remaining member: a missing one may know of a later ring record, or hold lost
+    /// data.
+    #[error("not all members are reachable")]
+    SomeAway,
+    /// The node is not a member of the cluster.
+    #[error("the node is not a member of the cluster")]
+    NoMember,
+    /// No member has this name.
+    #[error("node {0} is not a member of the cluster")]
+    UnknownNode(NodeName),
+    /// A member already has this name or this node's key.
+    #[error("node {0} is already a member, or its name is taken")]
+    NodeExists(NodeName),
+    /// A removed node cannot rejoin with the same key.
+    #[error(
+        "node {0} was permanently removed; to join as a new node, it needs a new key and an empty data directory"
     )]
     WasRemoved(NodeName),
-    /// Who asked for it did not know how things are.
-    #[error("members or keyspaces were changed since this was planned: look again")]
+    /// The change was planned against an earlier ring record.
+    #[error("members or keyspaces have changed since this change was planned; plan it again")]
     Outdated,
-    /// Somebody has to hold the data.
+    /// The change would leave no serving member.
     #[error("no node would be left to hold data")]
     NobodyLeft,
-    /// Keys would be less safe than before.
+    /// The change would reduce the number of replicas per key.
     #[error(
         "data centre {dc} would have {left} nodes for {replicas} replicas of each key; `--fewer-replicas` accepts that"
     )]
     FewerReplicas {
-        /// Where.
+        /// The data centre.
         dc: DcName,
-        /// Nodes that would hold data.
+        /// The number of serving nodes after the change.
         left: usize,
-        /// Replicas that there are now.
+        /// The current number of replicas per key in the data centre.
         replicas: usize,
     },
-    /// Against another rule.
+    /// The change breaks another rule, which the text describes.
     #[error("{0}")]
     Other(String),
     /// An access change breaks a rule. Since protocol 3.
@@ -194,7 +199,7 @@ pub enum ChangeError {
 }
 
 impl Record {
-    /// The record after this one, with a change made; none if that is made already.
+    /// The next record, with `change` applied. `None` if the change was already applied or has no effect.
     pub fn next(&self, id: ChangeId, change: &Change) -> Result<Option<Record>, ChangeError> {
         if self.changes.contains(&id) {
             return Ok(None);
@@ -247,7 +252,7 @@ impl Record {
         Ok(Some(next))
     }
 
-    /// Has rows for exactly these profiles.
+    /// Adds and removes placement tables, so that there is one for each of `profiles`.
     fn place(&mut self, profiles: &[Replicas]) -> Result<(), PlacementError> {
         let (step, partitions) = (self.step, self.partitions);
         let placed = |placement: Placement, roster: &[RosterEntry]| {
@@ -259,7 +264,8 @@ impl Record {
         Ok(())
     }
 
-    /// Whether this record may follow another, by its form. Whether it should, its proposer knows.
+    /// Whether this record is a structurally valid successor of `before`. Only the proposer checks the change
+    /// itself.
     pub fn follows(&self, before: &Record) -> bool {
         let is_next = self.step == before.step.next() && self.prev == before.hash();
         (is_next || self.step == before.step.next_reign())
@@ -319,14 +325,14 @@ impl Record {
         if let Some(goal) = &mut self.goal {
             goal.reseat(member);
         }
-        // What it had taken of copies that move is gone with the other folder.
+        // The data that the member had received for its incoming moves was in the old directory.
         for one in self.moves.extract_if(.., |one| one.joins.is_some_and(|joins| joins.node == member.node)) {
             self.placement.touch(&one.profile, one.partition, self.step);
         }
         Ok(())
     }
 
-    /// Whether there are nodes for so many replicas.
+    /// Checks that every data centre has enough serving nodes for the replication setting.
     fn check_replicas(&self, replicas: &Replicas) -> Result<(), ChangeError> {
         let serving = self.roster.iter().filter(|entry| entry.state == MemberState::Member);
         let mut dcs: Vec<&DcName> = serving.clone().map(|entry| &entry.dc).collect();
@@ -350,7 +356,7 @@ impl Record {
         Ok(())
     }
 
-    /// Whether a keyspace's properties go together.
+    /// Checks that a keyspace's properties are compatible with each other and with the cluster.
     fn check_keyspace(&self, keyspace: &Keyspace) -> Result<(), ChangeError> {
         if (keyspace.quorum, keyspace.durability) == (QuorumKind::Strict, Durability::Interval) {
             return Err(ChangeError::StrictFromMemory);
@@ -380,7 +386,7 @@ impl Record {
 }
 
 impl Change {
-    /// The step of the record that makes it.
+    /// The version of the record that applies this change to a ring at version `step`.
     pub fn step_after(&self, step: RingVersion) -> RingVersion {
         match self.electorate() {
             Electorate::Voters => step.next(),
@@ -388,7 +394,7 @@ impl Change {
         }
     }
 
-    /// Who decides on it.
+    /// The members that must accept this change.
     pub fn electorate(&self) -> Electorate {
         match self {
             Change::RestoreVotes { .. } => Electorate::AllBut(Vec::new()),
@@ -404,7 +410,7 @@ impl Change {
 }
 
 impl Properties {
-    /// Sets what is said.
+    /// Overwrites the keyspace's properties with those that are set.
     fn set(&self, keyspace: &mut Keyspace) {
         let Properties { replicas, read, write, quorum, conflicts, durability, blind, ttl_ms, compression } =
             self;

@@ -1,22 +1,28 @@
-//! From a key to its place: its partition, and where it is within that. The values are part of the disk format: they
-//! never change.
+//! Key hashing: maps a key to its partition and to its position within that partition.
+//!
+//! The results are part of the disk format and must never change.
 
 use crate::id::{KeyspaceId, PartitionId};
 use crate::key::Key;
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Keys up to this many bytes are hashed without an allocation.
+/// Keys up to this length are hashed without an allocation.
 const SHORT_KEY_BYTES: usize = 252;
 
-/// Where a key is within its partition: the 32 bits of its hash behind those that chose the partition. Keys are stored in
-/// this order, so any cut of it is a range of keys, and all cuts of one size have about as many. No hash tree
-/// needs more than 24 of the bits. They are stored, since whoever reads tables does not know the ring's seed.
+/// A key's position within its partition: the 32 hash bits after those that select the partition.
+///
+/// Keys are stored in this order, so every range of positions is contiguous on disk, and ranges of equal
+/// width hold about equally many keys. Merkle trees use at most 24 of the bits. The position is stored with
+/// the key, because readers of SSTables do not know the ring's seed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Within(pub u32);
 
-/// The place of a key: xxh3-64 over keyspace id (little endian) and key with the cluster's seed. The highest bits are its
-/// partition, the next ones where it is within. `partitions` is a power of two from 1 to 32,768.
+/// The partition and position of a key.
+///
+/// Both come from xxh3-64, with the cluster's seed, over the keyspace ID (little endian) and the key. The
+/// highest bits select the partition, and the next 32 are the position. `partitions` must be a power of two
+/// from 1 to 32,768.
 pub fn place_of(seed: u64, partitions: u16, keyspace: KeyspaceId, key: &Key) -> (PartitionId, Within) {
     let bits = partitions.checked_ilog2().unwrap_or(0);
     let hash = key_hash(seed, keyspace, key);
@@ -66,7 +72,7 @@ mod tests {
     const GOLDEN: [u16; 6] = [30565, 22682, 4919, 19759, 4870, 249];
 
     #[test]
-    fn fewer_partitions_are_the_higher_bits() {
+    fn partition_is_the_highest_bits_of_the_hash() {
         for key in 0..100_u32 {
             let key = key.to_be_bytes();
             let finest = of(5, 32_768, 1, &key);
@@ -77,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn partition_and_place_within_are_the_hash_in_order() {
+    fn position_is_the_32_bits_after_the_partition() {
         let key = Key::new(&b"user:1"[..]).unwrap();
         let whole = key_hash(9, KeyspaceId(1), &key);
         for bits in 0..=15 {

@@ -1,6 +1,7 @@
-//! The ring: which partition a key is in, and which members hold a partition.
+//! The ring: the agreed cluster metadata that maps keys to partitions, and partitions to replica sets.
 //!
-//! Placement is the ring chain's business, never liveness': rumours move no data.
+//! A [`Record`] holds the members, keyspaces and [`Placement`] at one ring version, and a [`Change`] produces
+//! the next record. Only the record assigns data to nodes; gossip about liveness never moves data.
 
 mod access;
 mod blocker;

@@ -1,7 +1,8 @@
-//! Placement: for each replication profile, the members of every partition.
+//! The placement: one table per replication setting, with one row per partition that lists its replica set.
 //!
-//! Keeps: a row's members are distinct nodes, in distinct zones where there are enough, N in each data centre. It is the
-//! table itself that nodes agree on, not its inputs: another version of this code may compute another.
+//! Invariant: a replica set has distinct nodes, the replication factor's number in each data centre, and
+//! distinct zones where there are enough. Nodes agree on the table itself, not on its inputs, because another
+//! release may compute a different table from the same inputs.
 
 mod assign;
 mod format1;
@@ -18,51 +19,51 @@ use assign::Room;
 pub(crate) use format1::PlacementOfFormat1;
 use serde::{Deserialize, Serialize};
 
-/// How many rows of the table a search for stand-ins walks before it takes any member in turn.
+/// The number of rows that the search for fallback nodes scans before it tries all members in turn.
 const FALLBACK_ROWS_MAX: usize = 64;
-/// What is behind the end of a row that is narrower than others of its table, as long as copies move.
+/// Pads a row that is shorter than the widest row of its table, which happens during rebalancing.
 const NOBODY: u16 = u16::MAX;
 
-/// Who holds what. Compact: a list of members, and rows of places in it.
+/// The replica sets of all partitions, stored compactly as indices into a member list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// All who could be given data, sorted.
+    /// The members that rows may refer to, sorted.
     members: Vec<Member>,
     /// The data centres, sorted by name.
     dcs: Vec<DcName>,
-    /// The place in `dcs` of each member.
+    /// For each member, the index of its data centre in `dcs`.
     dc_of: Vec<u16>,
-    /// One for each profile, sorted by profile.
+    /// One table per replication setting, sorted by setting.
     tables: Vec<Table>,
 }
 
-/// A profile's rows, one after the other; a row holds places in `members`, in preference order.
+/// The concatenated rows of one replication setting. A row holds indices into `members`, in preference order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Table {
     profile: Replicas,
-    /// That of the widest row: narrower ones end with [`NOBODY`].
+    /// The length of the widest row. Shorter rows are padded with [`NOBODY`].
     width: u16,
     rows: Vec<u16>,
-    /// The step that each row is of.
+    /// For each row, the ring version that last changed it.
     epochs: Vec<RingVersion>,
 }
 
-/// Why there is no placement.
+/// Why a placement could not be computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    /// Nobody to place a profile on.
+    /// A replication setting matches no serving member.
     #[error("no member can hold data")]
     NoMembers,
-    /// More than a table can name.
-    #[error("{0} members; a placement takes at most 65535")]
+    /// The number of members exceeds the range of a table's indices.
+    #[error("the cluster has {0} members; a placement supports at most 65535")]
     TooManyMembers(usize),
-    /// Not a power of two from 1 to 32,768.
-    #[error("the number of partitions is a power of two from 1 to 32768, not {0}")]
+    /// The partition count is not a power of two from 1 to 32,768.
+    #[error("the number of partitions must be a power of two from 1 to 32768, not {0}")]
     Partitions(u32),
 }
 
 impl Replicas {
-    /// How many replicas a data centre shall hold, if it has as many members.
+    /// The replication factor in a data centre, before it is capped at the number of members.
     pub fn in_dc(&self, dc: &DcName) -> u8 {
         match self {
             Replicas::PerDc(count) => *count,
@@ -74,8 +75,9 @@ impl Replicas {
 }
 
 impl Placement {
-    /// Places `partitions` partitions of each profile on the roster, moving as little as balance allows from `before`. All
-    /// rows are of `step`. Deterministic: the same arguments give the same table.
+    /// Assigns `partitions` partitions of each replication setting to the serving members, moving as few
+    /// replicas from `before` as balance allows. Every row gets the epoch `step`. The result is
+    /// deterministic.
     pub fn compute(
         step: RingVersion,
         partitions: u16,
@@ -115,25 +117,26 @@ impl Placement {
         Ok(placement)
     }
 
-    /// A node runs with another data folder.
+    /// Updates a member's data directory.
     pub(super) fn reseat(&mut self, member: Member) {
         for known in self.members.iter_mut().filter(|known| known.node == member.node) {
             *known = member;
         }
     }
 
-    /// The step that a partition's row is of; none for an unknown profile.
+    /// The ring version that last changed a partition's replica set. `None` for an unknown replication
+    /// setting.
     pub fn epoch(&self, profile: &Replicas, partition: PartitionId) -> Option<RingVersion> {
         self.table(profile)?.epochs.get(usize::from(partition.0)).copied()
     }
 
-    /// The members that hold a partition of a profile, in preference order; empty for an unknown profile.
+    /// A partition's replica set, in preference order. Empty for an unknown replication setting.
     pub fn replicas(&self, profile: &Replicas, partition: PartitionId) -> impl Iterator<Item = Member> + '_ {
         let row = self.table(profile).and_then(|table| table.row(usize::from(partition.0)));
         row.unwrap_or_default().iter().filter_map(|place| self.members.get(usize::from(*place)).copied())
     }
 
-    /// The same, as quorums see them.
+    /// Like [`Placement::replicas`], with each replica's data centre, for quorum arithmetic.
     pub fn sites(&self, profile: &Replicas, partition: PartitionId) -> Vec<Site> {
         let row = self.table(profile).and_then(|table| table.row(usize::from(partition.0)));
         let site = |place: &u16| {
@@ -144,8 +147,9 @@ impl Placement {
         row.unwrap_or_default().iter().filter_map(site).collect()
     }
 
-    /// The members that stand in, in order, when replicas are away: those of the next rows of the table, as many in
-    /// each data centre as it holds replicas (or as it has left).
+    /// A partition's fallback nodes for sloppy quorums, in order of preference. They come from the following
+    /// rows of the table. Each data centre provides one per replica that it holds, if it has enough other
+    /// members.
     pub fn fallbacks(&self, profile: &Replicas, partition: PartitionId) -> impl Iterator<Item = Member> + '_ {
         let places = self.table(profile).map(|table| self.fallback_order(table, usize::from(partition.0)));
         places
@@ -154,12 +158,12 @@ impl Placement {
             .filter_map(|place| self.members.get(usize::from(place)).copied())
     }
 
-    /// All members of this placement, with data or without, sorted.
+    /// All members of this placement, sorted, including those without replicas.
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// Whether the table has rows for a profile.
+    /// Whether there is a table for a replication setting.
     pub fn has(&self, profile: &Replicas) -> bool {
         self.table(profile).is_some()
     }
@@ -212,13 +216,13 @@ impl Placement {
         self.dc_of.get(usize::from(place)).copied().unwrap_or(0)
     }
 
-    /// Checks what came from outside: that tables are whole, and that their rows name real members, each node once.
+    /// Validates a decoded placement: tables are complete, and each row lists distinct, known members.
     pub(super) fn check(&self, partitions: u16, real: impl Fn(&Member) -> bool) -> Result<(), &'static str> {
         if !self.members.iter().zip(self.members.iter().skip(1)).all(|(a, b)| a.node < b.node) {
             return Err("places data on members that are not sorted and distinct");
         }
         if !self.members.iter().all(real) {
-            return Err("places data on strangers");
+            return Err("places data on unknown nodes");
         }
         let dcs = self.dcs.len();
         if self.dc_of.len() != self.members.len() || self.dc_of.iter().any(|dc| usize::from(*dc) >= dcs) {
@@ -245,7 +249,7 @@ impl Table {
         let width = usize::from(self.width);
         let partitions = usize::from(partitions);
         if width == 0 || self.rows.len() != width * partitions || self.epochs.len() != partitions {
-            return Err("has a placement table that is not whole");
+            return Err("has an incomplete placement table");
         }
         let mut row: Vec<u16> = Vec::with_capacity(width);
         for places in self.rows.chunks(width) {
@@ -256,20 +260,21 @@ impl Table {
                 return Err("places a partition on one node twice");
             }
             if row.last().is_none_or(|place| usize::from(*place) >= members) {
-                return Err("places a partition on nobody");
+                return Err("has a partition without valid replicas");
             }
         }
         Ok(())
     }
 }
 
-/// The places of a row.
+/// A row without its padding.
 fn without_nobody(row: &[u16]) -> &[u16] {
     let padding = row.iter().rev().take_while(|place| **place == NOBODY).count();
     row.get(..row.len() - padding).unwrap_or_default()
 }
 
-/// The rows of the placement before, in places of the members now; none where it doesn't fit.
+/// The rows of the previous placement, as indices into the current `members`. The rows are empty if there is
+/// no previous table with the same number of partitions.
 fn held_before(
     before: Option<&Placement>,
     profile: &Replicas,
@@ -284,7 +289,7 @@ fn held_before(
     if table.rows.len() != width * held.len() {
         return held;
     }
-    // With another data folder a node holds the same.
+    // A node keeps its replicas when its data directory changes.
     let at = |was: &Member| members.binary_search_by_key(&was.node, |member| member.node).ok();
     let now = |was: &Member| at(was).and_then(|at| u16::try_from(at).ok());
     let places: Vec<Option<u16>> = placement.members.iter().map(now).collect();
@@ -294,7 +299,7 @@ fn held_before(
     held
 }
 
-/// A member's own number, which breaks ties differently for each partition.
+/// A per-member seed for breaking ties.
 fn seed(member: &Member) -> u64 {
     let NodeId(node) = member.node;
     xxhash_rust::xxh3::xxh3_64_with_seed(&node, u64::from_le_bytes(first_half(member.directory.0)))

@@ -1,8 +1,10 @@
-//! One record of the ring chain: everything that all nodes must agree on, at one step.
+//! The ring record: all metadata that the nodes must agree on, at one ring version.
 //!
-//! Keeps: a record at hand follows its own rules (the module `rules`), wherever it came from. Epochs are steps: that of a partition's
-//! row, or of a keyspace, is the step that changed it last. So a message has one number to say by which record it was sent, and
-//! copies need not have heard of a record that changed nothing for it.
+//! An epoch is the last ring version that changed a replica set or a keyspace's quorum rules. A request
+//! therefore needs only one number to identify the topology that it assumes, and a replica can serve it
+//! without knowing about records that did not affect the key.
+//!
+//! Invariant: every record, whether computed or decoded, has passed [`Record::check`].
 
 mod formats;
 mod moves;
@@ -24,85 +26,85 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// One decided record.
+/// The cluster metadata at one ring version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// The cluster.
+    /// The cluster's ID.
     pub cluster: ClusterId,
-    /// The cluster's name, as its certificates say it.
+    /// The cluster's name, as it appears in certificates.
     pub cluster_name: String,
-    /// Its place in the chain; the genesis is 1.
+    /// The ring version. The first record, called the *genesis*, has version 1.
     pub step: RingVersion,
-    /// Hash of the record before; zeros at the genesis.
+    /// The hash of the previous record; all zeros in the genesis.
     pub prev: [u8; 32],
-    /// The step that last changed members or keyspaces.
+    /// The ring version that last changed members or keyspaces.
     pub since: RingVersion,
-    /// The members, sorted.
+    /// The members, sorted by node ID.
     pub roster: Vec<RosterEntry>,
-    /// Who decides the next record.
+    /// The members that decide the next record, sorted.
     pub voters: Vec<Member>,
-    /// Nodes that may never come back.
+    /// The permanently removed nodes, sorted.
     pub forgotten: Vec<NodeId>,
-    /// How many partitions: a power of two.
+    /// The number of partitions, a power of two.
     pub partitions: u16,
-    /// Seed of the hash from keys to partitions.
+    /// The seed of the key hash.
     pub seed: u64,
-    /// Who holds a copy of what. Nodes agree on this table, not on the code that made it.
+    /// The current replica sets.
     pub placement: Placement,
-    /// Who shall, if that is not the same.
+    /// The target placement, while rebalancing is in progress.
     pub goal: Option<Placement>,
-    /// Copies that are on their way there, by partition; one at a time of each row.
+    /// The moves in flight, sorted by partition; at most one per replica set.
     pub moves: Vec<Move>,
-    /// The keyspaces, sorted by id.
+    /// The keyspaces, sorted by ID.
     pub keyspaces: Vec<Keyspace>,
-    /// The highest id that a keyspace ever had.
+    /// The highest keyspace ID ever assigned.
     pub last_keyspace: KeyspaceId,
-    /// The latest changes that operators asked for, the oldest first: a retry is the same change.
+    /// The IDs of the most recent changes, oldest first, which make retries idempotent.
     pub changes: Vec<ChangeId>,
-    /// Keys of the context tokens' MACs, the newest first; never empty.
+    /// The MAC keys for context tokens, newest first. Never empty.
     pub mac_keys: Vec<[u8; 32]>,
     /// Revocations and grants. The derived encoding is format 2, which lacks this field; format 3 appends it.
     #[serde(skip)]
     pub access: AccessList,
 }
 
-/// Bytes that are no record, or a record that breaks its own rules.
+/// Why a ring record could not be decoded or created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadRecord {
-    /// Of a format version that this build doesn't know.
-    #[error("a ring record of format {0}, which this build doesn't know")]
+    /// The format version is unknown to this build.
+    #[error("unsupported ring record format {0}")]
     UnknownFormat(u8),
-    /// Not decodable.
-    #[error("a malformed ring record")]
+    /// The bytes cannot be decoded.
+    #[error("malformed ring record")]
     Malformed,
-    /// Decodable, but against a rule.
-    #[error("a ring record that {0}")]
+    /// The record breaks the rule that the text describes.
+    #[error("invalid ring record: it {0}")]
     Rule(&'static str),
-    /// No placement could be made.
+    /// No placement could be computed.
     #[error(transparent)]
     Placement(#[from] PlacementError),
 }
 
-/// What a cluster is created from.
+/// The parameters of a new cluster.
 #[derive(Clone, Debug)]
 pub struct Founding {
-    /// Its id, drawn at random.
+    /// The cluster's ID, generated randomly.
     pub cluster: ClusterId,
-    /// Its name.
+    /// The cluster's name.
     pub cluster_name: String,
-    /// Its first members.
+    /// The initial members.
     pub roster: Vec<RosterEntry>,
-    /// A power of two.
+    /// The number of partitions, a power of two.
     pub partitions: u16,
-    /// Drawn at random.
+    /// The seed of the key hash, generated randomly.
     pub seed: u64,
-    /// Drawn at random.
+    /// The first MAC key for context tokens, generated randomly.
     pub mac_key: [u8; 32],
 }
 
 impl Record {
-    /// The first record: its placement computed, the keyspace `default` (id 1, 3 replicas a data centre) in it. All
-    /// founding members vote.
+    /// The first record of a cluster. It has the keyspace `default` (ID 1, 3 replicas per data centre) with
+    /// its placement, and all initial members are voters.
     pub fn genesis(founding: Founding) -> Result<Record, BadRecord> {
         let mut roster = founding.roster;
         roster.sort_by_key(|entry| entry.member);
@@ -132,7 +134,7 @@ impl Record {
         Ok(record)
     }
 
-    /// Hash of the encoded record: what the next one's `prev` says.
+    /// The BLAKE3 hash of the encoded record, which the next record stores in `prev`.
     pub fn hash(&self) -> [u8; 32] {
         *blake3::hash(&self.encode()).as_bytes()
     }
@@ -142,47 +144,47 @@ impl Record {
         self.place_of(keyspace, key).0
     }
 
-    /// The partition of a key, and where it is within that.
+    /// The partition of a key, and its position within that partition.
     pub fn place_of(&self, keyspace: KeyspaceId, key: &Key) -> (PartitionId, Within) {
         super::place_of(self.seed, self.partitions, keyspace, key)
     }
 
-    /// A keyspace by its name.
+    /// Looks up a keyspace by name.
     pub fn keyspace(&self, name: &KeyspaceName) -> Option<&Keyspace> {
         self.keyspaces.iter().find(|keyspace| keyspace.name == *name)
     }
 
-    /// A keyspace by its id.
+    /// Looks up a keyspace by ID.
     pub fn keyspace_by_id(&self, id: KeyspaceId) -> Option<&Keyspace> {
         self.keyspaces.iter().find(|keyspace| keyspace.id == id)
     }
 
-    /// The keyspaces whose tables are not compressed.
+    /// The keyspaces whose SSTables are not compressed.
     pub fn plain_keyspaces(&self) -> BTreeSet<KeyspaceId> {
         let plain = self.keyspaces.iter().filter(|keyspace| keyspace.compression == Compression::Off);
         plain.map(|keyspace| keyspace.id).collect()
     }
 
-    /// The epoch of a keyspace's keys in a partition: the last step that changed who holds them, or what a quorum of them is. None
-    /// for an unknown keyspace.
+    /// The epoch of a keyspace's keys in a partition: the last ring version that changed their replica set,
+    /// quorum mode or durability. `None` for an unknown keyspace.
     pub fn epoch(&self, keyspace: KeyspaceId, partition: PartitionId) -> Option<RingVersion> {
         let keyspace = self.keyspace_by_id(keyspace)?;
         Some(self.placement.epoch(&keyspace.replicas, partition)?.max(keyspace.since))
     }
 
-    /// The latest epoch of the keys that a row is for.
+    /// The highest epoch in a partition among the keyspaces that have this replication setting.
     pub fn epoch_of_row(&self, profile: &Replicas, partition: PartitionId) -> RingVersion {
         let keyspaces = self.keyspaces.iter().filter(|keyspace| keyspace.replicas == *profile);
         keyspaces.filter_map(|keyspace| self.epoch(keyspace.id, partition)).max().unwrap_or_default()
     }
 
-    /// The epoch of a partition's rows, whatever the keyspace.
+    /// The last ring version that changed any of a partition's replica sets.
     pub fn epoch_of_rows(&self, partition: PartitionId) -> RingVersion {
         let profiles = self.keyspaces.iter().map(|keyspace| &keyspace.replicas);
         profiles.filter_map(|profile| self.placement.epoch(profile, partition)).max().unwrap_or_default()
     }
 
-    /// The roster's entry of a node.
+    /// Looks up a member by node ID.
     pub fn entry(&self, node: &NodeId) -> Option<&RosterEntry> {
         let at = self.roster.binary_search_by(|entry| entry.member.node.cmp(node)).ok()?;
         self.roster.get(at)

@@ -1,11 +1,11 @@
-//! The roster: the cluster's members, where they are and how strong.
+//! The entries of the ring's member list: each member's name, data centre, zone, weight and state.
 
 use crate::id::Member;
 use alloc::string::String;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// Declares a name of 1 to 63 of the characters a-z, 0-9 and -, as in host names.
+/// Declares a name type that, like a host name label, has 1 to 63 of the characters a-z, 0-9 and -.
 macro_rules! place_name {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -14,7 +14,7 @@ macro_rules! place_name {
         pub struct $name(String);
 
         impl $name {
-            /// Parses a name.
+            /// Creates a name, checking its length and characters.
             pub fn new(name: impl Into<String>) -> Result<$name, BadName> {
                 let name = name.into();
                 let fine = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-';
@@ -25,7 +25,7 @@ macro_rules! place_name {
                 }
             }
 
-            /// The name.
+            /// The name as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -53,13 +53,13 @@ macro_rules! place_name {
     };
 }
 
-/// A text that is no name of a node, data centre or zone.
+/// A string that is not a valid name for a node, data centre, zone or certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no name: 1 to 63 of the characters a-z, 0-9 and -")]
+#[error("invalid name {0:?}: use 1 to 63 of the characters a-z, 0-9 and -")]
 pub struct BadName(pub String);
 
 place_name! {
-    /// A node's name, as its certificate says it.
+    /// A node's name, as it appears in its certificate.
     NodeName
 }
 place_name! {
@@ -67,7 +67,7 @@ place_name! {
     DcName
 }
 place_name! {
-    /// A zone's name, within its data centre: what fails together (a rack, a room).
+    /// The name of a failure domain within a data centre, such as a rack.
     ZoneName
 }
 place_name! {
@@ -81,18 +81,19 @@ impl core::borrow::Borrow<str> for CertificateName {
     }
 }
 
-/// How strong a member is beside the others: its share of partitions grows with it. 1 to 1000, usually 100.
+/// A member's relative capacity, from 1 to 1000 (default 100). Its share of the replicas is proportional to
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u16", into = "u16")]
 pub struct Weight(u16);
 
 impl Weight {
-    /// Parses a weight.
+    /// Creates a weight. `None` if it is outside 1 to 1000.
     pub fn new(weight: u16) -> Option<Weight> {
         (1..=1000).contains(&weight).then_some(Weight(weight))
     }
 
-    /// The number.
+    /// The weight as a number.
     pub fn get(self) -> u16 {
         self.0
     }
@@ -108,7 +109,7 @@ impl TryFrom<u16> for Weight {
     type Error = &'static str;
 
     fn try_from(weight: u16) -> Result<Weight, &'static str> {
-        Weight::new(weight).ok_or("a weight is 1 to 1000")
+        Weight::new(weight).ok_or("a weight must be from 1 to 1000")
     }
 }
 
@@ -118,32 +119,32 @@ impl From<Weight> for u16 {
     }
 }
 
-/// What the chain has decided about a member (not whether it seems alive).
+/// A member's state in the ring record. This is separate from its liveness, which gossip tracks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MemberState {
-    /// In service.
+    /// Serving: the member is assigned its share of the replicas.
     Member,
-    /// It gives its copies away, or has none any more, and stays a member.
+    /// Drained, or being drained: the member gives up its replicas and stays in the cluster.
     Absent,
-    /// It gives its copies away, and is no member any more then.
+    /// Being decommissioned: the member gives up its replicas and is then removed.
     Leaving,
-    /// It is dead for long: others take its copies until it is back.
+    /// Dead for a long time: other members take over its replicas until it returns.
     Away,
 }
 
-/// One member.
+/// One member in the ring record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RosterEntry {
-    /// Its identity.
+    /// The node and its data directory.
     pub member: Member,
-    /// Its name.
+    /// The node's name, unique within the cluster.
     pub name: NodeName,
-    /// Its data centre.
+    /// The node's data centre.
     pub dc: DcName,
-    /// Its zone.
+    /// The node's zone within its data centre.
     pub zone: ZoneName,
-    /// Its strength.
+    /// The node's relative capacity.
     pub weight: Weight,
-    /// What the chain says of it.
+    /// Whether the node is assigned replicas.
     pub state: MemberState,
 }

@@ -1,16 +1,18 @@
-//! A key state's bytes, as the disk and the wire hold them.
+//! The encoding of a key state, on disk and on the wire.
 //!
-//! Canonical: a state has one encoding, and `decode` takes no other. A live dot names its actor by its place in the
-//! context, so that a dot outside the context can't be written.
+//! The encoding is canonical: each state has exactly one, and `decode` accepts no other. A live dot refers to
+//! its author by index in the context, so a dot outside the context cannot be encoded. Below, numbers are
+//! sizes in bytes, and fields without one are varints.
 //!
 //! ```text
-//! kind 1 | context: count, (node 16, life 8, counter)*
-//!        | live: count, (writer 16, seq, dots: count, (place, counter)*, issued 8, flags 1, expires?, (length, value)?)*
-//!        | settled: count, (hash 8, issued 8)*
-//! kind 2 | the same | the youngest blind write: 1 + its place among the live ones; or 0, issued 8, writer 16, seq
+//! kind 1 | context: count, (node 16, instance 8, counter)*
+//!        | live: count, (writer 16, seq, dots: count, (index, counter)*,
+//!        |               issued 8, flags 1, expires?, (length, value)?)*
+//!        | superseded: count, (hash 8, issued 8)*
+//! kind 2 | as kind 1 | watermark: 1 + its index among the live versions; or 0, issued 8, writer 16, seq
 //! ```
 //!
-//! A state that knows no blind write of [`Seen::Older`](super::Seen::Older) is of kind 1, which nodes of protocol version 1 read.
+//! A state without a [blind-write watermark](KeyState::swept) uses kind 1, which protocol 1 nodes can read.
 
 use super::settled::Settled;
 use super::{BadState, Body, KeyState, Stamp, Version};
@@ -22,24 +24,24 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 const KIND: u8 = 1;
-/// With the youngest blind write.
+/// Kind 1 followed by the blind-write watermark.
 const KIND_SWEPT: u8 = 2;
 const FLAG_TOMBSTONE: u8 = 1;
 const FLAG_EXPIRES: u8 = 2;
-/// Fewest bytes of a live version: request id, one dot, clock, flags.
+/// Minimum size of a live version: request ID, one dot, timestamp and flags.
 const VERSION_BYTES_MIN: usize = 16 + 1 + 3 + 8 + 1;
 const DOT_BYTES_MIN: usize = 2;
 const SETTLED_BYTES: usize = 16;
 
 impl KeyState {
-    /// The state's bytes: a kind byte, then its content in a canonical order (equal states, equal bytes).
+    /// Encodes the state. Equal states give equal bytes.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.encoded_bytes_about());
         self.encode_into(&mut out);
         Bytes::from(out)
     }
 
-    /// Appends what [`KeyState::encode`] gives.
+    /// Appends the output of [`KeyState::encode`] to `out`.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         out.push(if self.swept.is_some() { KIND_SWEPT } else { KIND });
         self.context.encode_into(out);
@@ -57,12 +59,13 @@ impl KeyState {
         }
     }
 
-    /// Reads a state back. Total, and in memory bounded by the input's length.
+    /// Decodes a state. Never panics, and uses memory bounded by the input's length.
     pub fn decode(bytes: &[u8]) -> Result<KeyState, BadState> {
         KeyState::decode_with(bytes, Bytes::copy_from_slice)
     }
 
-    /// The same without copying values: each keeps all of `bytes` in memory. For a state that is soon dropped.
+    /// Decodes without copying the values. Each value keeps all of `bytes` allocated, so use this for
+    /// short-lived states.
     pub fn decode_shared(bytes: &Bytes) -> Result<KeyState, BadState> {
         KeyState::decode_with(bytes, |value| bytes.slice_ref(value))
     }
@@ -85,7 +88,7 @@ impl KeyState {
         state.filter(|_| reader.rest().is_empty()).ok_or(BadState::Malformed)
     }
 
-    /// About how many bytes [`KeyState::encode`] gives: a little more than it will be.
+    /// A slight overestimate of the encoded size, for sizing buffers.
     pub fn encoded_bytes_about(&self) -> usize {
         let versions: usize = self
             .live
@@ -134,7 +137,8 @@ fn put_swept(out: &mut Vec<u8>, swept: &Stamp, live: &[(RequestId, Version)]) {
     }
 }
 
-/// The end of a state of kind 2. What is live is no older, and a blind write that is live is named by its place.
+/// Reads the watermark of a kind 2 state. No live version may be below it, and if it is live itself, it must
+/// be encoded by index.
 fn read_swept(reader: &mut ByteReader<'_>, mut state: KeyState) -> Option<KeyState> {
     let stamp = |(rid, version): &(RequestId, Version)| Stamp { issued: version.issued, rid: *rid };
     let swept = match usize::try_from(reader.canonical_varint()?).ok()?.checked_sub(1) {
@@ -210,7 +214,7 @@ fn read_version(
     Some((rid, Version { dots, issued, expires, body }))
 }
 
-/// Whether no dot is on two request ids.
+/// Whether no dot belongs to two request IDs.
 fn dots_are_distinct(live: &[(RequestId, Version)]) -> bool {
     if live.len() < 2 {
         return true;

@@ -1,9 +1,9 @@
-//! When nothing is left of a key but that it was deleted: what may be forgotten one day.
+//! The time from which a key holds only tombstones and expired values, and so becomes a candidate for
+//! tombstone GC.
 
 use super::{Body, KeyState};
 use crate::encoding::ByteReader;
 
-/// As the codec has them.
 const KINDS: [u8; 2] = [1, 2];
 const FLAG_TOMBSTONE: u8 = 1;
 const FLAG_EXPIRES: u8 = 2;
@@ -13,8 +13,8 @@ const VERSION_BYTES_MIN: usize = 16 + 1 + 3 + 8 + 1;
 const DOT_BYTES_MIN: usize = 2;
 
 impl KeyState {
-    /// From when on nothing of it is shown, and the youngest write in it is in the past, in milliseconds since 1970. None if it has a
-    /// value for ever, or no version at all.
+    /// The Unix time in milliseconds from which every version is deleted or expired, and no version's
+    /// timestamp is in the future. `None` if the key has a value without expiry, or no version at all.
     pub fn dead_from_ms(&self) -> Option<u64> {
         let dead_from = |version: &super::Version| match (&version.body, version.expires) {
             (Body::Tombstone, _) => Some(version.issued.ms()),
@@ -28,7 +28,7 @@ impl KeyState {
         latest
     }
 
-    /// The same versions with empty values: enough to say which they are.
+    /// The same state with empty values, which is enough to identify its versions.
     #[must_use]
     pub fn without_values(mut self) -> KeyState {
         for (_, version) in &mut self.live {
@@ -39,7 +39,8 @@ impl KeyState {
         self
     }
 
-    /// The same of an encoded state, without reading all of it. None for what is malformed too.
+    /// [`KeyState::dead_from_ms`] of an encoded state, without decoding it fully. Also `None` if the part
+    /// that it reads is malformed.
     pub fn encoded_dead_from_ms(state: &[u8]) -> Option<u64> {
         let mut reader = ByteReader::new(state);
         reader.byte().filter(|kind| KINDS.contains(kind))?;
@@ -78,7 +79,7 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
-    fn what_is_deleted_or_ends_is_dead_from_its_end_on() {
+    fn key_is_dead_once_all_versions_are_deleted_or_expired() {
         let value = |end| (Body::Value(Bytes::from_static(b"v")), end);
         let cases = [
             (vec![], None),

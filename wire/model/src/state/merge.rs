@@ -1,7 +1,8 @@
-//! Merging two copies' states of a key.
+//! Merging two replicas' states of a key.
 //!
-//! Keeps I-4 (what one side settled never comes back from the other) and I-5: it is commutative, associative and
-//! idempotent over reachable states; for what the bound of the settled ids costs, see the module `settled`.
+//! Invariants I-4 (a version that one side superseded never returns from the other) and I-5 (merging is
+//! commutative, associative and idempotent over reachable states). The `superseded` module describes the cost
+//! of bounding the set of superseded request IDs.
 
 use super::{Body, KeyState, Merged, Version};
 use crate::context::Context;
@@ -11,7 +12,7 @@ use core::cmp::Ordering;
 use core::mem;
 
 impl KeyState {
-    /// Takes in all that another copy of the key knows.
+    /// Merges another replica's state of the key into this one.
     pub fn merge(&mut self, other: &KeyState) -> Merged {
         let mut merged = Merged::default();
         let settled_before = self.settled.clone();
@@ -56,7 +57,8 @@ impl KeyState {
         merged
     }
 
-    /// Keeps a version that only this side has, unless the other has settled it. Whether it stayed.
+    /// Keeps a version that only this side has, unless the other side superseded it. Returns whether it was
+    /// kept.
     fn keep(&mut self, rid: RequestId, version: Version, other: &Context) -> bool {
         let seen = version.dots.iter().any(|dot| other.contains(dot));
         let stays = !seen && !self.is_gone(&rid, &version);
@@ -66,7 +68,8 @@ impl KeyState {
         stays
     }
 
-    /// Takes a version that only the other side has, unless this one has settled it. Whether it was taken.
+    /// Adds a version that only the other side has, unless this side superseded it. Returns whether it was
+    /// added.
     fn adopt(&mut self, rid: RequestId, version: &Version) -> bool {
         let seen = version.dots.iter().any(|dot| self.context.contains(dot));
         let taken = !seen && !self.is_gone(&rid, version);
@@ -76,7 +79,8 @@ impl KeyState {
         taken
     }
 
-    /// Joins the two sides' versions of one request, unless it is settled. Whether anything changed.
+    /// Combines both sides' versions of one request, unless it is superseded. Returns whether anything
+    /// changed.
     fn join(&mut self, rid: RequestId, mut mine: Version, theirs: &Version, clashes: &mut usize) -> bool {
         if self.is_gone(&rid, &mine) {
             return true;
@@ -95,13 +99,13 @@ impl KeyState {
         changed
     }
 
-    /// Whether a version is settled, or older than a blind write.
+    /// Whether a version is recorded as superseded, or is below the blind-write watermark.
     fn is_gone(&self, rid: &RequestId, version: &Version) -> bool {
         self.sweeps(rid, version) || (!self.settled.is_empty() && self.settled.contains(rid.hash64()))
     }
 }
 
-/// Adds sorted dots to sorted dots. Whether any was new.
+/// Merges two sorted lists of dots. Returns whether `mine` grew.
 fn add_dots(mine: &mut Vec<Dot>, theirs: &[Dot]) -> bool {
     let mut added = false;
     for dot in theirs {
@@ -113,21 +117,21 @@ fn add_dots(mine: &mut Vec<Dot>, theirs: &[Dot]) -> bool {
     added
 }
 
-/// Whether two versions say the same, apart from their dots.
+/// Whether two versions are equal apart from their dots.
 fn same(a: &Version, b: &Version) -> bool {
     a.issued == b.issued && a.expires == b.expires && same_body(&a.body, &b.body)
 }
 
 fn same_body(a: &Body, b: &Body) -> bool {
     match (a, b) {
-        // Copies of a value in one process mostly share its memory.
+        // Equal values in one process usually share their buffer.
         (Body::Value(a), Body::Value(b)) => (a.as_ptr() == b.as_ptr() && a.len() == b.len()) || a == b,
         (Body::Tombstone, Body::Tombstone) => true,
         (Body::Value(_), Body::Tombstone) | (Body::Tombstone, Body::Value(_)) => false,
     }
 }
 
-/// A total order of what versions say, for the clash of a client that used one request id twice.
+/// A total order on the content of versions, for when a client has used one request ID for two writes.
 fn rank(version: &Version) -> (Option<u64>, Option<&[u8]>, u64, Option<u64>) {
     let value = match &version.body {
         Body::Value(value) => Some(value.as_ref()),

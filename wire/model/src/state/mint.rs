@@ -1,7 +1,7 @@
-//! Minting: one atomic step that settles what the write has seen and adds its version.
+//! Minting: the atomic step that removes the versions a write supersedes and adds its new version.
 //!
-//! Keeps I-1 (a known request is never minted again here) and I-2 (the context grows only by what the write's token
-//! showed and by the write's own dot).
+//! Invariants I-1 (a known request is never minted again on this replica) and I-2 (the context grows only by
+//! the write's token and its own dot).
 
 use super::{KeyState, MintError, Minted, Seen, Stamp, Version, Write};
 use crate::id::{Dot, DotAuthor};
@@ -9,18 +9,26 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 impl KeyState {
-    /// Mints a version for `write` as this copy's `counter`-th write. A write that is older than a blind one known here was under
-    /// way when that one came: it counts as known.
+    /// Mints a version for `write` with the dot `(actor, counter)`.
     ///
-    /// A write that supersedes what is present supersedes what is older instead where another has done so. Elsewhere it becomes a
-    /// sibling if it is a retry: what came after an earlier attempt may have superseded that, and is not to be superseded in turn.
-    /// Merged, each would settle the other, and both would be gone. The same goes for one that is older than all of a full memory
-    /// of settled requests, since it may be a forgotten retry. (Left open: a first attempt that is still in a mailbox when its
-    /// retry was minted and superseded elsewhere. Its deadline has nearly always passed by then.)
+    /// A write below the blind-write watermark was concurrent with the blind write that superseded it, and
+    /// counts as [`Minted::Known`].
+    ///
+    /// [`Seen::Present`] is adjusted in three cases:
+    ///
+    /// - If the state has a watermark, the write acts as [`Seen::Older`].
+    /// - Otherwise a retry becomes a sibling. A later write may have superseded its first attempt; if the
+    ///   retry superseded that write in turn, a merge would drop both.
+    /// - A write that is no newer than any entry of a full superseded set also becomes a sibling, since it
+    ///   may be an evicted retry.
+    ///
+    /// One case is not covered: a first attempt that is still in a mailbox after its retry was minted and
+    /// superseded elsewhere. Its deadline has nearly always passed by then.
     ///
     /// # Panics
-    /// If the dot is known already, or `counter` is 0: its actor is no longer this copy's own, and the version would be
-    /// lost in the next merge. The copy must draw a new Life.
+    /// If the context already contains the dot, or `counter` is 0. The author then no longer belongs to this
+    /// replica alone, and the next merge would lose the version. The replica must switch to a new instance
+    /// ID.
     pub fn mint(&mut self, actor: DotAuthor, counter: u64, write: &Write) -> Result<Minted, MintError> {
         if self.has_seen(&write.rid, write.issued) {
             return Ok(Minted::Known);
@@ -36,7 +44,7 @@ impl KeyState {
         }
         self.settle(seen, stamp);
         let dot = Dot { actor, counter };
-        assert!(!self.context.contains(&dot), "dot {dot} was minted before: this copy's Life is not its own");
+        assert!(!self.context.contains(&dot), "dot {dot} was minted before: the instance ID is not unique");
         self.context.insert(&dot);
         let version = Version {
             dots: vec![dot],
@@ -50,7 +58,8 @@ impl KeyState {
         Ok(Minted::New(dot))
     }
 
-    /// Settles what a write has seen; never its own request, whatever its token says.
+    /// Removes the versions that a write supersedes. A write never supersedes its own request, even if its
+    /// token lists it.
     fn settle(&mut self, seen: &Seen, stamp: Stamp) {
         let (own, issued) = (stamp.rid.hash64(), stamp.issued);
         match seen {
@@ -77,9 +86,11 @@ impl KeyState {
                     }
                     stays
                 });
-                // A request that this copy never met was first tried before it was shown: the writer's clock, which
-                // follows every reply, is no earlier. Counted among the newest, even if the writer's clock went back: a
-                // full memory would forget it at once, and a token may have nothing but the id of what it settles.
+                // Record the requests that this replica has never received. Their first attempts precede the
+                // read that produced the token, and the writer's clock follows every reply, so `issued` is an
+                // upper bound. Rank them among the newest even if the writer's clock went backwards: a full
+                // set would otherwise evict them immediately, and the ID may be the token's only evidence of
+                // a version.
                 let issued = settled.next().max(issued);
                 let unmet: Vec<u64> =
                     rids.iter().copied().filter(|hash| *hash != own && !settled.contains(*hash)).collect();
@@ -94,7 +105,7 @@ impl KeyState {
 }
 
 impl Seen {
-    /// Whether a version was seen.
+    /// Whether the write supersedes this version by causality. Timestamps are not compared.
     pub(super) fn settles(&self, hash: u64, version: &Version) -> bool {
         match self {
             Seen::Present => true,

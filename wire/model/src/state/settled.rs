@@ -1,25 +1,29 @@
-//! The request ids that a key's writes settled, so that a late retry of one never comes back as a sibling.
+//! The bounded set of a key's superseded request IDs, which keeps a late retry from returning as a sibling.
 //!
-//! Keeps I-5 for itself: it is a map with the greater clock winning, cut to the [`SETTLED_MAX`] latest entries by
-//! (clock, hash). The latest k of a union don't change if a part of it was cut to its latest k before, so the cut may
-//! stand in every merge and mint, in any order; cutting at mints only would let a copy that never mints grow without
-//! bound. What the cut loses is the memory of an old request: a late retry of it may be minted again, and then show as a
-//! duplicate sibling, or not, depending on the order of merges; two copies that merge each other still end equal. So
-//! that no version is lost by it, such a write must not supersede what it meets: see [`Settled::may_have_forgotten`].
-//! Two requests with one hash would pass for one: with 64 bits and so few entries, a few chances in 10^18 a write.
+//! Invariant I-5: the set is a map in which the greater timestamp wins, truncated to the [`SETTLED_MAX`]
+//! latest entries by (timestamp, hash). Truncating a subset to its latest k entries does not change the
+//! latest k of a union, so every merge and mint can truncate, in any order. Truncating only when minting
+//! would let the set grow without bound on a replica that never mints.
+//!
+//! A late retry of an evicted request may be minted again. Depending on the order of merges it may then
+//! appear as a duplicate sibling, but two replicas that merge each other's states still converge. To avoid
+//! losing a version, such a write must not supersede anything: see [`Settled::may_have_forgotten`].
+//!
+//! Two requests with the same hash would be treated as one. With 64 bits and so few entries, the probability
+//! is a few in 10^18 per write.
 
 use crate::hlc::Hlc;
 use alloc::vec::Vec;
 
-/// Most settled request ids kept with a key, the oldest out first.
+/// Maximum number of superseded request IDs kept per key. The oldest are evicted first.
 pub const SETTLED_MAX: usize = 64;
 
-/// Hashes of settled request ids, sorted, each with a clock no earlier than its first attempt's.
+/// The sorted hashes of superseded request IDs, each with a timestamp no earlier than its first attempt's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Settled(Vec<(u64, Hlc)>);
 
 impl Settled {
-    /// Takes entries over; `None` if they are not sorted and distinct, or too many.
+    /// Wraps decoded entries. `None` if they are not strictly sorted, or exceed the limit.
     pub fn from_sorted(entries: Vec<(u64, Hlc)>) -> Option<Settled> {
         let sorted = entries.iter().zip(entries.iter().skip(1)).all(|(a, b)| a.0 < b.0);
         (sorted && entries.len() <= SETTLED_MAX).then_some(Settled(entries))
@@ -37,13 +41,13 @@ impl Settled {
         self.find(hash).is_ok()
     }
 
-    /// A clock later than all.
+    /// A timestamp later than that of every entry.
     pub fn next(&self) -> Hlc {
         let newest = self.0.iter().map(|(_, issued)| issued.0).max();
         Hlc(newest.map_or(0, |newest| newest.saturating_add(1)))
     }
 
-    /// Adds one, the greater clock winning. Uncut: [`Settled::cut`] ends each change.
+    /// Inserts an entry; the greater timestamp wins. The caller must finish with [`Settled::cut`].
     pub fn insert(&mut self, hash: u64, issued: Hlc) {
         match self.find(hash) {
             Ok(at) => {
@@ -55,7 +59,7 @@ impl Settled {
         }
     }
 
-    /// Adds another's. Uncut.
+    /// Inserts all entries of `other`. The caller must finish with [`Settled::cut`].
     pub fn merge(&mut self, other: &Settled) {
         if self.0.is_empty() {
             self.0.clone_from(&other.0);
@@ -66,7 +70,7 @@ impl Settled {
         }
     }
 
-    /// Keeps the latest.
+    /// Evicts all but the latest [`SETTLED_MAX`] entries.
     pub fn cut(&mut self) {
         let Some(excess @ 1..) = self.0.len().checked_sub(SETTLED_MAX) else { return };
         let mut order: Vec<(Hlc, u64)> = self.0.iter().map(|(hash, issued)| (*issued, *hash)).collect();
@@ -75,8 +79,9 @@ impl Settled {
         self.0.retain(|(hash, issued)| (*issued, *hash) >= oldest_kept);
     }
 
-    /// Whether a request of this clock may have been settled and forgotten. If it then superseded what is present, that
-    /// and the retry itself, which other copies still know as settled, would be gone both.
+    /// Whether a request with this timestamp may have been superseded and then evicted. If its retry
+    /// superseded the current version, both would be lost, since other replicas may still record the retry as
+    /// superseded.
     pub fn may_have_forgotten(&self, issued: Hlc) -> bool {
         self.0.len() >= SETTLED_MAX && self.0.iter().all(|(_, kept)| issued <= *kept)
     }

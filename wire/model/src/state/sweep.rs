@@ -1,25 +1,28 @@
-//! What a blind write supersedes: all that is older, and not only what the copy that minted it knew.
+//! The blind-write watermark, which makes a blind write supersede all older versions, including those that
+//! its minting replica never received.
 //!
-//! Keeps I-28. A copy may have missed writes when it mints one, so a state remembers the youngest blind write, and versions
-//! older than it go wherever they meet it: at replicas that were away, in reads and in pages. No message more is sent for it.
-//! Each version goes by one that is younger, so the youngest of all always stays. What is swept is not noted as settled: tokens
-//! would carry it to copies that never met what swept it, and a late attempt would count as known there, and be gone.
+//! Invariant I-28. A state records the newest superseding blind write, and every merge drops the versions
+//! below it: on replicas that were down, in reads and in transferred pages. This needs no extra message. A
+//! version is dropped only in favour of a newer one, so the newest always survives.
+//!
+//! Versions dropped this way are not recorded as superseded. Tokens would carry their IDs to replicas that
+//! lack the blind write, where a late attempt would count as known and be lost.
 
 use super::{KeyState, Version};
 use crate::hlc::Hlc;
 use crate::id::RequestId;
 
-/// A write's place in the order of time: of two with the same clock, the greater request id is the younger.
+/// A write's position in time order. The greater request ID breaks a tie between equal timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
-    /// The client's clock at the first attempt.
+    /// The client's timestamp at the first attempt.
     pub issued: Hlc,
-    /// The request.
+    /// The request ID.
     pub rid: RequestId,
 }
 
 impl KeyState {
-    /// Takes off all that is older than a blind write, from now on too.
+    /// Raises the watermark to `stamp`, and drops the versions below it.
     pub(super) fn sweep(&mut self, stamp: Stamp) {
         self.swept = self.swept.max(Some(stamp));
         let mut live = core::mem::take(&mut self.live);
@@ -27,15 +30,14 @@ impl KeyState {
         self.live = live;
     }
 
-    /// The same for what is older than a clock, if that is not known to be gone already: a token tells no more of the blind write
-    /// that its holder was shown the effect of.
+    /// Raises the watermark to a bare timestamp, which is all that a token carries of it.
     pub(super) fn sweep_before(&mut self, clock: Hlc) {
         if self.swept.map_or(Hlc::default(), |swept| swept.issued) < clock {
             self.sweep(Stamp { issued: clock, rid: RequestId { writer: 0, seq: 0 } });
         }
     }
 
-    /// Whether a version goes: a younger blind write is known.
+    /// Whether a version is below the watermark.
     pub(super) fn sweeps(&self, rid: &RequestId, version: &Version) -> bool {
         self.swept.is_some_and(|swept| Stamp { issued: version.issued, rid: *rid } < swept)
     }

@@ -1,4 +1,4 @@
-//! One step each: what minting, merging and the codec do to a state.
+//! Unit tests of minting, merging and encoding key states.
 
 use super::*;
 use crate::id::{DotAuthor, InstanceId, NodeId};
@@ -21,7 +21,7 @@ fn write(seq: u64, value: &str, seen: Seen) -> Write {
 fn values(state: &KeyState) -> Vec<Bytes> {
     let value = |(_, version): &(RequestId, Version)| match &version.body {
         Body::Value(value) => value.clone(),
-        Body::Tombstone => unreachable!("a tombstone is not shown"),
+        Body::Tombstone => unreachable!("reads do not return tombstones"),
     };
     state.shown(0).map(value).collect()
 }
@@ -31,7 +31,7 @@ fn seen(state: &KeyState) -> Seen {
 }
 
 #[test]
-fn a_blind_write_supersedes_what_is_there() {
+fn blind_write_supersedes_the_current_version() {
     let mut state = KeyState::default();
     let first = state.mint(actor(1), 1, &write(1, "a", Seen::Present));
     assert_eq!(first, Ok(Minted::New(Dot { actor: actor(1), counter: 1 })));
@@ -55,7 +55,7 @@ fn a_retry_is_not_minted_again() {
 }
 
 #[test]
-fn same_context_makes_two_siblings_and_the_joint_context_settles_both() {
+fn writes_with_one_context_become_siblings_and_their_joint_context_supersedes_both() {
     let mut state = KeyState::default();
     state.mint(actor(1), 1, &write(1, "base", Seen::Present)).unwrap();
     let context = seen(&state);
@@ -67,7 +67,7 @@ fn same_context_makes_two_siblings_and_the_joint_context_settles_both() {
     state.mint(actor(1), 4, &write(4, "joined", joint)).unwrap();
     assert_eq!(values(&state), ["joined"]);
     state.mint(actor(1), 5, &write(5, "late", stale)).unwrap();
-    assert_eq!(values(&state), ["joined", "late"], "a stale context hides nothing newer");
+    assert_eq!(values(&state), ["joined", "late"], "a stale context supersedes nothing newer");
 }
 
 #[test]
@@ -83,10 +83,10 @@ fn two_mints_of_one_request_are_one_version() {
 }
 
 #[test]
-fn a_token_settles_a_request_that_the_copy_meets_only_later() {
+fn token_supersedes_a_request_that_the_replica_receives_later() {
     let mut a = KeyState::default();
     a.mint(actor(1), 1, &write(1, "old", Seen::Nothing)).unwrap();
-    // The retry at another copy, and a third copy that has met neither.
+    // A second replica mints the retry, and a third has received neither attempt.
     let mut b = KeyState::default();
     b.mint(actor(2), 1, &write(1, "old", Seen::Nothing)).unwrap();
     let mut c = KeyState::default();
@@ -98,7 +98,7 @@ fn a_token_settles_a_request_that_the_copy_meets_only_later() {
 }
 
 #[test]
-fn a_write_is_never_settled_by_its_own_token() {
+fn write_is_not_superseded_by_its_own_token() {
     let mut a = KeyState::default();
     a.mint(actor(1), 1, &write(1, "v", Seen::Nothing)).unwrap();
     let mut b = KeyState::default();
@@ -109,7 +109,7 @@ fn a_write_is_never_settled_by_its_own_token() {
 }
 
 #[test]
-fn a_delete_is_a_version_that_is_not_shown_and_expiry_hides() {
+fn tombstones_and_expired_values_are_not_visible() {
     let mut state = KeyState::default();
     let mut expiring = write(1, "v", Seen::Present);
     expiring.expires = Some(500);
@@ -121,10 +121,10 @@ fn a_delete_is_a_version_that_is_not_shown_and_expiry_hides() {
     assert_eq!((state.live().len(), state.shown(0).count()), (1, 0));
 }
 
-/// A copy that slept brings back deletes that all others have forgotten. What they had deleted is nowhere any more, and what is written since is
-/// younger and has a later dot than they know of.
+/// A replica that was offline returns with tombstones that the other replicas have garbage-collected. The
+/// values that they deleted are gone, and newer writes have later timestamps and dots outside their context.
 #[test]
-fn deletes_that_come_back_delete_nothing() {
+fn returning_tombstones_do_not_delete_newer_writes() {
     let delete = |seq, seen| Write { body: Body::Tombstone, ..write(seq, "", seen) };
     let mut dead = KeyState::default();
     dead.mint(actor(1), 1, &write(1, "v", Seen::Nothing)).unwrap();
@@ -164,7 +164,7 @@ fn a_write_past_the_sibling_limit_changes_nothing() {
 }
 
 #[test]
-fn the_latest_settled_stay() {
+fn superseded_set_keeps_the_latest_requests() {
     let mut a = KeyState::default();
     for seq in 1..=200 {
         a.mint(actor(1), seq, &write(seq, "v", Seen::Present)).unwrap();
@@ -176,10 +176,10 @@ fn the_latest_settled_stay() {
     assert_eq!(a, b);
 }
 
-/// A copy that remembers a settled request meets its retry, minted anew where the request was forgotten. If the retry had
-/// superseded the present version, both would be gone.
+/// One replica has evicted a superseded request and mints its retry; another still records it as superseded.
+/// If the retry had superseded the current version, the merge would lose both.
 #[test]
-fn a_forgotten_retry_supersedes_nothing() {
+fn retry_of_an_evicted_request_supersedes_nothing() {
     let mut behind = KeyState::default();
     behind.mint(actor(1), 1, &write(1, "early", Seen::Present)).unwrap();
     behind.mint(actor(1), 2, &write(2, "later", Seen::Present)).unwrap();
@@ -196,9 +196,9 @@ fn a_forgotten_retry_supersedes_nothing() {
     assert_eq!(ahead, behind);
 }
 
-/// Each goes only by a younger one, so the younger stays.
+/// Only a newer write supersedes a version, so the newer of the two survives.
 #[test]
-fn two_writes_minted_in_both_orders_never_settle_each_other() {
+fn two_writes_minted_in_both_orders_never_supersede_each_other() {
     for (retried, left) in [(Seen::Present, 1), (Seen::Older, 1), (Seen::Nothing, 2)] {
         let mint = |actor, first: &Write, second: &Write| {
             let mut state = KeyState::default();
@@ -214,7 +214,7 @@ fn two_writes_minted_in_both_orders_never_settle_each_other() {
 }
 
 #[test]
-fn a_clash_leaves_one_body_whichever_side_merges() {
+fn reused_request_id_resolves_equally_in_both_merge_orders() {
     let mut a = KeyState::default();
     let mut b = KeyState::default();
     a.mint(actor(1), 1, &write(1, "one", Seen::Nothing)).unwrap();
@@ -226,13 +226,13 @@ fn a_clash_leaves_one_body_whichever_side_merges() {
 
 #[test]
 #[should_panic(expected = "minted before")]
-fn a_known_dot_is_never_minted() {
+fn minting_a_known_dot_panics() {
     let mut state = KeyState::default();
     state.mint(actor(1), 2, &write(1, "a", Seen::Present)).unwrap();
     let _ = state.mint(actor(1), 2, &write(2, "b", Seen::Present));
 }
 
-/// Two siblings, one of two dots, one settled id, an expiry and a tombstone.
+/// A state with two siblings (one with two dots), a superseded request, an expiry and a tombstone.
 fn rich() -> KeyState {
     let mut a = KeyState::default();
     let mut b = KeyState::default();
@@ -268,17 +268,17 @@ const GOLDEN_DIGEST: u64 = 7_827_247_471_054_375_468;
 const GOLDEN_EMPTY_DIGEST: u64 = 16_226_181_191_752_404_715;
 
 #[test]
-fn broken_bytes_are_refused() {
+fn corrupt_bytes_are_rejected() {
     let state = rich();
     let bytes = state.encode();
     assert_eq!(KeyState::decode(&[]), Err(BadState::Malformed));
     assert_eq!(KeyState::decode(&[3, 0, 0, 0]), Err(BadState::UnknownKind(3)));
     for end in 1..bytes.len() {
-        assert_eq!(KeyState::decode(&bytes[..end]), Err(BadState::Malformed), "cut at {end}");
+        assert_eq!(KeyState::decode(&bytes[..end]), Err(BadState::Malformed), "truncated at {end}");
     }
     let longer = [bytes.as_ref(), &[0]].concat();
     assert_eq!(KeyState::decode(&longer), Err(BadState::Malformed));
-    // One altered byte is refused, or gives another state whose one encoding it is.
+    // A changed byte is either rejected or gives the canonical encoding of a different state.
     for at in 1..bytes.len() {
         let mut altered = bytes.to_vec();
         altered[at] ^= 0x41;
@@ -302,15 +302,15 @@ fn a_dot_on_two_requests_is_refused() {
 }
 
 #[test]
-fn what_a_receipt_settles_is_remembered_by_a_copy_that_never_met_it() {
-    // Two versions side by side, minted by one copy with a full memory: the receipt's context can't have the write's dot.
+fn request_superseded_by_a_write_token_is_recorded_by_a_replica_that_never_received_it() {
+    // One replica with a full superseded set mints two siblings, so the write's token cannot include its dot.
     let mut state = KeyState::default();
     for seq in 1..=200 {
         state.mint(actor(1), seq, &write(seq, "old", Seen::Present)).unwrap();
     }
     state.mint(actor(1), 201, &write(201, "mine", Seen::Nothing)).unwrap();
     let seen = crate::Token::of_write(&state, &rid(201)).into_seen();
-    // Another copy, with a full memory of its own; the writer's clock went back.
+    // A second replica also has a full set, and the writer's clock has gone backwards.
     let mut other = KeyState::default();
     for seq in 1001..=1100 {
         other.mint(actor(2), seq - 1000, &write(seq, "other", Seen::Present)).unwrap();
@@ -319,14 +319,14 @@ fn what_a_receipt_settles_is_remembered_by_a_copy_that_never_met_it() {
     other.mint(actor(2), 101, &late).unwrap();
     assert!(other.knows(&rid(201)));
     state.merge(&other);
-    assert!(state.live().iter().all(|(live, _)| *live != rid(201)), "settled, and live again");
+    assert!(state.live().iter().all(|(live, _)| *live != rid(201)), "a superseded version is live again");
 }
 
-/// The price of a bounded memory, and of a context that can't hold a dot without those of the same name before it: what a
-/// receipt's token settled at a copy that never met it comes back, as a sibling, from one that was away for more writes than
-/// are remembered. Nothing is lost by it.
+/// A known limitation. The superseded set is bounded, and a context cannot hold a dot without its author's
+/// earlier dots. A version that a write's token superseded by request ID alone can therefore return as a
+/// sibling, from a replica that missed more writes than the set holds. No data is lost.
 #[test]
-fn what_an_id_alone_settled_may_come_back_after_more_writes_than_are_remembered() {
+fn version_superseded_only_by_id_can_return_after_eviction() {
     let mut away = KeyState::default();
     away.mint(actor(1), 1, &write(1, "unseen", Seen::Nothing)).unwrap();
     away.mint(actor(1), 2, &write(2, "old", Seen::Nothing)).unwrap();
@@ -338,7 +338,7 @@ fn what_an_id_alone_settled_may_come_back_after_more_writes_than_are_remembered(
         merged.merge(&away);
         values(&merged)
     };
-    assert_eq!(early, ["unseen", "new"], "as it should be");
+    assert_eq!(early, ["unseen", "new"], "the ID has not been evicted yet");
     let last = 3 + SETTLED_MAX as u64 + 1;
     for seq in 4..=last {
         let seen = seen(&state);

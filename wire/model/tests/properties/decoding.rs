@@ -1,4 +1,4 @@
-//! Everything that decodes: any bytes give a value or an error, and what was encoded comes back.
+//! Properties of the decoders: arbitrary input gives a value or an error, and encoded values round-trip.
 
 use crate::histories::{History, ops};
 use crate::states::rule;
@@ -18,18 +18,18 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_bytes_are_a_state_or_none(first in 0..3_u8, rest in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_decode_canonically_or_fail(first in 0..3_u8, rest in prop::collection::vec(any::<u8>(), 0..200)) {
         let bytes = [&[first][..], &rest].concat();
         let _ = Record::decode(&bytes);
         if let Ok(state) = KeyState::decode(&bytes) {
-            prop_assert_eq!(state.encode().to_vec(), bytes, "a second encoding");
+            prop_assert_eq!(state.encode().to_vec(), bytes, "the encoding is not canonical");
             let mut merged = state.clone();
             prop_assert!(!merged.merge(&state).changed);
         }
     }
 
     #[test]
-    fn any_text_is_a_token_or_none(text in "[A-Za-z0-9_=-]{0,100}", key in "[a-z]{1,9}") {
+    fn arbitrary_text_is_not_a_valid_token(text in "[A-Za-z0-9_=-]{0,100}", key in "[a-z]{1,9}") {
         prop_assert!(open(&text, 1, &Key::new(key).unwrap()).is_err());
     }
 }
@@ -38,7 +38,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn an_altered_state_is_refused_or_another(
+    fn altered_state_is_rejected_or_decodes_to_a_different_state(
         rule in rule(), ops in ops(1..40), at in any::<prop::sample::Index>(), flip in 1..=255_u8,
     ) {
         let history = History::run(rule, &ops);
@@ -70,7 +70,7 @@ proptest! {
     }
 
     #[test]
-    fn contexts_join(entries in prop::collection::vec((0..6_u8, 1..9_u64), 0..20), split in 0..20_usize) {
+    fn context_merge_is_a_join(entries in prop::collection::vec((0..6_u8, 1..9_u64), 0..20), split in 0..20_usize) {
         use anser_model::{DotAuthor, Dot, InstanceId, NodeId};
         let dot = |(node, counter): &(u8, u64)| {
             Dot { actor: DotAuthor { node: NodeId([*node; 16]), instance: InstanceId(1) }, counter: *counter }

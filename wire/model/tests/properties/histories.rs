@@ -1,7 +1,8 @@
-//! Random histories of one key over several copies, run on real states beside an oracle.
+//! Random histories of one key on several replicas, run on real key states and on an oracle.
 //!
-//! The oracle knows of each mint what its write had seen, as sets of requests: what is live in a copy is then every
-//! request that came there, less all that some mint there had seen, and less all that is older than a blind write there.
+//! For each mint, the oracle records the set of requests that the write had seen. A replica's live versions
+//! must be the requests that reached it, except those that one of its mints had seen, and those older than
+//! one of its superseding blind writes.
 
 use anser_model::id::{Dot, DotAuthor, InstanceId, NodeId, RequestId};
 use anser_model::state::{Body, KeyState, Minted, SETTLED_MAX, Seen, Stamp, Write};
@@ -13,47 +14,49 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const COPIES: usize = 4;
 
-/// What happens next. Indices choose among what there is.
+/// One step of a history. Indices select among the existing replicas, writes or messages.
 #[derive(Clone, Debug)]
 pub enum Op {
-    /// A client reads a copy and keeps the token.
+    /// A client reads from a replica and keeps the token.
     Read(Index),
-    /// A new write at a copy, claiming to have seen this; its client's clock is so far behind.
+    /// A new write: the replica, its context, whether it is a delete, and the client's clock lag in
+    /// milliseconds.
     Put(Index, Claim, bool, u64),
-    /// A former write comes again, at any copy.
+    /// An earlier write is retried at any replica.
     Retry(Index, Index),
-    /// One copy's state reaches another.
+    /// One replica's state is merged into another's.
     Merge(Index, Index),
     /// An old message is delivered, late or once more.
     Replay(Index, Index),
-    /// A copy restarts; it may have lost what it had not synced.
+    /// A replica restarts, and may lose its unsynced changes.
     Restart(Index, Index),
 }
 
-/// What a write claims to have seen.
+/// The context of a write.
 #[derive(Clone, Debug)]
 pub enum Claim {
-    /// What one of the tokens showed, the last ones more likely.
+    /// One of the most recent tokens.
     Token(Index),
-    /// What is present.
+    /// No context: a superseding blind write.
     Present,
-    /// Nothing.
+    /// No context: the write becomes a sibling.
     Nothing,
 }
 
-/// What blind writes supersede.
+/// The semantics of superseding blind writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// What is present.
+    /// They supersede the versions on the minting replica (protocol 1).
     Present,
-    /// What is older.
+    /// They supersede all older versions.
     Older,
-    /// What is present, and from this write on what is older.
+    /// The cluster switches from `Present` to `Older` at this write.
     OlderFrom(usize),
 }
 
 impl Rule {
-    /// What a blind write claims to have seen; of a write from before the change a retry supersedes nothing.
+    /// The versions that a blind write supersedes. A retry of a write from before the switch supersedes
+    /// nothing.
     fn seen(self, write: usize, done: usize, retry: bool) -> Seen {
         match self {
             Rule::Older => Seen::Older,
@@ -84,7 +87,7 @@ pub fn ops(count: std::ops::Range<usize>) -> impl Strategy<Value = Vec<Op>> {
     prop::collection::vec(op, count)
 }
 
-/// A state beside the mints that it came from.
+/// A state and the mints that contributed to it.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
     pub state: KeyState,
@@ -95,7 +98,7 @@ struct Copy {
     now: Snapshot,
     actor: DotAuthor,
     counter: u64,
-    /// What it was after each of its changes: what a restart may fall back to.
+    /// The state after each change. A restart may roll back to any of them.
     past: Vec<Snapshot>,
 }
 
@@ -106,9 +109,9 @@ pub struct History {
     tokens: Vec<(Seen, BTreeSet<RequestId>)>,
     lives: u64,
     minted: BTreeMap<Dot, (RequestId, BTreeSet<RequestId>)>,
-    /// The mints that supersede all that is older, and than what.
+    /// The mints that raise the blind-write watermark, and the value that they raise it to.
     sweeps: BTreeMap<Dot, Stamp>,
-    /// Every state that was ever in a copy.
+    /// Every state that any replica has had.
     pub snapshots: Vec<Snapshot>,
 }
 
@@ -145,7 +148,7 @@ impl History {
         live
     }
 
-    /// The youngest write of these that supersedes what is older.
+    /// The blind-write watermark after these mints.
     fn swept(&self, mints: &BTreeSet<Dot>) -> Option<Stamp> {
         mints.iter().filter_map(|dot| self.sweeps.get(dot)).max().copied()
     }
@@ -160,12 +163,12 @@ impl History {
         self.minted.get(dot).map(|(rid, _)| *rid)
     }
 
-    /// All dots minted.
+    /// All minted dots.
     pub fn dots(&self) -> impl Iterator<Item = &Dot> {
         self.minted.keys()
     }
 
-    /// The requests that were minted here, or that a write had seen that was.
+    /// The requests of these mints, and the requests that they had seen.
     fn known(&self, mints: &BTreeSet<Dot>) -> BTreeSet<RequestId> {
         let mut known = BTreeSet::new();
         for (rid, seen) in mints.iter().map(|dot| &self.minted[dot]) {
@@ -259,7 +262,7 @@ impl History {
         let dot = Dot { actor: copy.actor, counter: copy.counter + 1 };
         match copy.now.state.mint(copy.actor, copy.counter + 1, write) {
             Ok(Minted::Known) => {
-                assert!(older || known.contains(&write.rid), "an unknown request was taken for a retry")
+                assert!(older || known.contains(&write.rid), "an unknown request was treated as a retry")
             }
             Ok(Minted::New(minted)) => {
                 assert_eq!(minted, dot);

@@ -1,6 +1,6 @@
-//! The laws of the model's values, checked over random histories, rosters and bytes.
+//! Property tests of the data model, over random histories, member lists and bytes.
 //!
-//! Golden values and single steps are beside the code.
+//! Golden values and unit tests are next to the code.
 
 #[cfg(test)]
 mod decoding;

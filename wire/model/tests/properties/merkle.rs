@@ -1,18 +1,18 @@
-//! The laws of hash trees: what they say of two sets of keys is what the sets say.
+//! Properties of Merkle trees: comparing two trees agrees with comparing their key sets.
 
 use anser_model::merkle::{DEPTH_MAX, Delta, Fingerprint, Tally, Tree};
 use anser_model::ring::Within;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Few depths are enough, and quick.
+/// Shallow trees are sufficient, and fast.
 const DEPTH: u8 = 3;
 
-/// Keys: where they are, and what they count as.
+/// Maps key positions to fingerprints.
 type Keys = BTreeMap<u32, u128>;
 
 fn keys() -> impl Strategy<Value = Keys> {
-    // Some close together.
+    // Cluster some keys, so that they share leaves.
     let place = prop_oneof![any::<u32>(), (0..40_u32).prop_map(|low| 0x7777_0000 | low << 12)];
     prop::collection::btree_map(place, 1..u128::MAX, 0..60)
 }
@@ -31,7 +31,7 @@ fn leaf(place: u32, depth: u8) -> u32 {
     (u64::from(place) >> (32 - 4 * u32::from(depth))) as u32
 }
 
-/// The changes from one set to the other.
+/// The delta from one key set to another.
 fn delta(depth: u8, old: &Keys, new: &Keys) -> Delta {
     let places: BTreeSet<u32> = old.keys().chain(new.keys()).copied().collect();
     let print = |keys: &Keys, place| keys.get(&place).map_or(Fingerprint::NONE, |print| Fingerprint(*print));
@@ -46,7 +46,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_leaves_that_differ_are_those_of_keys_that_differ(
+    fn diff_finds_exactly_the_leaves_with_differing_keys(
         all in keys(), only in keys(), other in keys(), depths in (0..=DEPTH, 0..=DEPTH),
     ) {
         let ours: Keys = all.iter().chain(&only).map(|(place, print)| (*place, *print)).collect();
@@ -60,7 +60,7 @@ proptest! {
     }
 
     #[test]
-    fn equal_sets_have_equal_trees_in_whatever_order_they_came(
+    fn tree_is_independent_of_insertion_order(
         (ordered, shuffled) in keys().prop_flat_map(|keys| {
             let keys: Vec<(u32, u128)> = keys.into_iter().collect();
             (Just(keys.clone()), Just(keys).prop_shuffle())
@@ -68,7 +68,7 @@ proptest! {
         passing in keys(), depth in 0..=DEPTH, coarse in 0..=DEPTH_MAX,
     ) {
         let mut one = tree(depth, shuffled);
-        // Keys that come and go leave nothing.
+        // Adding and then removing a key leaves no trace.
         passing.iter().for_each(|(place, print)| one.change(Within(*place), tally(*print)));
         passing.iter().for_each(|(place, print)| one.change(Within(*place), -tally(*print)));
         let other = tree(depth, ordered.iter().copied());
@@ -76,7 +76,7 @@ proptest! {
         prop_assert_eq!(one.root().keys, ordered.len() as i64);
         prop_assert_eq!(one.coarsened(coarse), tree(depth.min(coarse), ordered.iter().copied()));
         prop_assert_eq!(one.coarsened(coarse).root(), one.root());
-        // A node is its children, on every level.
+        // On every level, a node is the sum of its children.
         for level in 0..depth {
             for index in 0..1_u32 << (4 * level) {
                 let children = one.children(level, index);
@@ -87,7 +87,7 @@ proptest! {
     }
 
     #[test]
-    fn changes_can_be_summed_before_they_are_applied(
+    fn deltas_can_be_summed_before_they_are_applied(
         sets in prop::collection::vec(keys(), 1..4), depths in prop::collection::vec(0..=DEPTH, 4), depth in 0..=DEPTH,
     ) {
         let mut before = Keys::new();

@@ -1,4 +1,5 @@
-//! Copies on their way to where they shall be, whatever changes meanwhile: one of a row at a time, and no way without an end.
+//! Properties of rebalancing under concurrent membership changes: a replica set changes by one replica at a
+//! time, and rebalancing terminates.
 
 use anser_model::ring::{
     Change, ChangeId, DcName, Founding, MemberChange, MemberChanges, MemberState, NodeName, Progress, Record,
@@ -10,7 +11,7 @@ use proptest::sample::Index;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const PARTITIONS: u16 = 32;
-/// More records than any way takes.
+/// More ring versions than any rebalancing needs.
 pub const STEPS_MAX: usize = 2_000;
 
 pub fn cluster(members: &[(u8, u8)]) -> Record {
@@ -36,7 +37,7 @@ pub fn cluster(members: &[(u8, u8)]) -> Record {
 fn changed(record: &Record, id: u64, at: Index, change: MemberChange) -> Record {
     let name = record.roster[at.index(record.roster.len())].name.clone();
     let changes = MemberChanges { changes: vec![(name, change)], since: None, fewer_replicas: true };
-    // Nobody may be left: then all stays as it is.
+    // A change that would leave no serving member is refused, and the record stays as it is.
     let next = record.next(ChangeId(id), &Change::Members(changes));
     next.ok().flatten().unwrap_or_else(|| record.clone())
 }
@@ -45,7 +46,7 @@ pub fn row(record: &Record, profile: &Replicas, partition: u16) -> BTreeSet<Node
     record.placement.replicas(profile, PartitionId(partition)).map(|member| member.node).collect()
 }
 
-/// What every record must keep of the one before.
+/// Checks the invariants between a record and its successor.
 pub fn check_step(before: &Record, after: &Record, profile: &Replicas) {
     assert!(after.follows(before));
     assert_eq!(Record::decode(&after.encode()).as_ref(), Ok(after));
@@ -54,9 +55,12 @@ pub fn check_step(before: &Record, after: &Record, profile: &Replicas) {
         let (was, is) = (row(before, profile, partition), row(after, profile, partition));
         let moving = [before, after].map(|record| record.moving(profile, PartitionId(partition)).cloned());
         let epochs = [before, after].map(|record| record.placement.epoch(profile, PartitionId(partition)));
-        assert!(was.difference(&is).count() <= 1 && is.difference(&was).count() <= 1, "one copy at a time");
+        assert!(
+            was.difference(&is).count() <= 1 && is.difference(&was).count() <= 1,
+            "one replica at a time"
+        );
         if was != is {
-            let one = moving[0].as_ref().expect("no row changes that did not begin to");
+            let one = moving[0].as_ref().expect("a replica set changes only through a move");
             let next: Vec<BTreeSet<NodeId>> = before
                 .rows(profile, PartitionId(partition))
                 .map(|row| row.iter().map(|site| site.node).collect())
@@ -64,7 +68,11 @@ pub fn check_step(before: &Record, after: &Record, profile: &Replicas) {
             assert_eq!(next, [was.clone(), is.clone()]);
             assert!(one.joins.is_none_or(|joins| is.contains(&joins.node)));
         }
-        assert_eq!(was != is || moving[0] != moving[1], epochs[0] != epochs[1], "an epoch for each step");
+        assert_eq!(
+            was != is || moving[0] != moving[1],
+            epochs[0] != epochs[1],
+            "the epoch changes with each step"
+        );
     }
 }
 
@@ -77,7 +85,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_way_has_an_end(
+    fn rebalancing_terminates(
         members in prop::collection::vec((0..2_u8, 0..3_u8), 1..9),
         changes in prop::collection::vec((any::<Index>(), change(), 0..12_usize), 1..6),
         fates in prop::collection::vec(0..8_u8, 64),
@@ -100,7 +108,7 @@ proptest! {
             let progress = |_: &_| {
                 lot.set(lot.get() + 1);
                 match fates[lot.get() % fates.len()] {
-                    // Nothing stays hopeless for ever.
+                    // Moves eventually stop failing.
                     0 if steps < 200 => Progress::Hopeless,
                     1 | 2 => Progress::UnderWay,
                     _ => Progress::Filled,
@@ -109,7 +117,7 @@ proptest! {
             let next = record.moved(progress, |_| true, |_| true);
             fate = lot.get() + 1;
             steps += 1;
-            prop_assert!(steps < STEPS_MAX, "no end");
+            prop_assert!(steps < STEPS_MAX, "rebalancing does not terminate");
             match next {
                 Some(next) => {
                     check_step(&record, &next, &profile);
@@ -136,7 +144,7 @@ proptest! {
 }
 
 #[test]
-fn another_weight_moves_no_copy_twice() {
+fn weight_change_moves_no_replica_twice() {
     let mut record = cluster(&[(0, 0); 5]);
     let profile = record.keyspaces[0].replicas.clone();
     let before = record.clone();
@@ -156,7 +164,7 @@ fn another_weight_moves_no_copy_twice() {
 }
 
 #[test]
-fn few_of_those_that_are_dead_for_long_are_replaced_and_none_that_others_must_fallback_for() {
+fn long_dead_members_are_replaced_only_within_the_safety_limits() {
     let dcs = |counts: &[u8]| -> Vec<(u8, u8)> {
         (1..).zip(counts).flat_map(|(dc, count)| (0..*count).map(move |zone| (dc, zone))).collect()
     };
@@ -180,7 +188,7 @@ fn few_of_those_that_are_dead_for_long_are_replaced_and_none_that_others_must_fa
     let large = cluster(&dcs(&[12]));
     let first = large.turned(&turns(&large, &[1, 2, 3])).unwrap();
     let second = first.turned(&turns(&first, &[1, 2, 3])).unwrap();
-    assert_eq!(turns(&second, &[1, 2, 3]), [], "a tenth");
+    assert_eq!(turns(&second, &[1, 2, 3]), [], "at most a tenth, rounded up");
     assert!(second.moves_left() > 0 && second.follows(&first));
-    assert_eq!(turns(&second, &[2, 3]), [(node(1), MemberState::Member)], "it is back");
+    assert_eq!(turns(&second, &[2, 3]), [(node(1), MemberState::Member)], "node 1 has returned");
 }

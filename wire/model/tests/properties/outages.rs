@@ -74,7 +74,7 @@ fn run(mut record: Record, down: &BTreeSet<NodeId>, finishes: impl Fn(&Move) -> 
         record.placement.profiles().for_each(|profile| check_step(&record, &next, profile));
         record = next;
     }
-    panic!("the ring does not come to rest");
+    panic!("the ring does not converge");
 }
 
 fn settled(record: Record) -> Record {
@@ -132,7 +132,7 @@ proptest! {
     }
 
     #[test]
-    fn any_nodes_can_be_given_up_and_every_loss_is_announced((record, lost) in outage()) {
+    fn any_nodes_can_be_force_removed_and_every_loss_is_announced((record, lost) in outage()) {
         let members = record.roster.iter().map(|entry| entry.member).filter(|one| !lost.contains(&one.node));
         let change = Change::GiveUp { nodes: lost.iter().copied().collect(), members: members.collect() };
         let next = apply(&record, &change).unwrap();

@@ -1,4 +1,5 @@
-//! Placement over random rosters: distinctness, balance, movement, order and stand-ins.
+//! Properties of placement over random member lists: distinctness, balance, movement, preference order and
+//! fallback nodes.
 
 use anser_model::ring::{
     DcName, MemberState, NodeName, Placement, PlacementError, Replicas, RosterEntry, Weight, ZoneName,
@@ -7,7 +8,7 @@ use anser_model::{DirectoryId, Member, NodeId, PartitionId, RingVersion};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A member `id` in data centre and zone of these numbers.
+/// Member `id`, in the data centre and zone with these numbers.
 fn entry(id: u16, dc: u8, zone: u8, weight: u16) -> RosterEntry {
     let mut node = [0; 16];
     node[..8].copy_from_slice(&u64::from(id).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes());
@@ -45,18 +46,18 @@ fn counts(rows: &[Vec<Member>]) -> BTreeMap<Member, usize> {
     counts
 }
 
-/// How many replicas are where they were not before.
+/// The number of replicas that are on a new node.
 fn moved(before: &[Vec<Member>], after: &[Vec<Member>]) -> usize {
     before.iter().zip(after).map(|(b, a)| a.iter().filter(|member| !b.contains(member)).count()).sum()
 }
 
-/// The rules that no balance may break.
+/// Checks the constraints that take priority over balance.
 fn check_rows(rows: &[Vec<Member>], roster: &[RosterEntry], replicas: u8) {
     let mut dcs: BTreeMap<&DcName, Vec<&RosterEntry>> = BTreeMap::new();
     roster.iter().for_each(|entry| dcs.entry(&entry.dc).or_default().push(entry));
     for row in rows {
         let nodes: BTreeSet<Member> = row.iter().copied().collect();
-        assert_eq!(nodes.len(), row.len(), "a row names a node twice");
+        assert_eq!(nodes.len(), row.len(), "a replica set lists a node twice");
         let mut total = 0;
         for there in dcs.values() {
             let here: Vec<_> = there.iter().filter(|entry| nodes.contains(&entry.member)).collect();
@@ -66,7 +67,7 @@ fn check_rows(rows: &[Vec<Member>], roster: &[RosterEntry], replicas: u8) {
             let zones: BTreeSet<_> = there.iter().map(|entry| &entry.zone).collect();
             let used: BTreeSet<_> = here.iter().map(|entry| &entry.zone).collect();
             if zones.len() >= wanted {
-                assert_eq!(used.len(), wanted, "zones are shared where there are enough");
+                assert_eq!(used.len(), wanted, "replicas share a zone although there are enough zones");
             }
         }
         assert_eq!(row.len(), total);
@@ -81,7 +82,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn rows_are_distinct_and_the_table_is_deterministic(
+    fn replicas_are_distinct_and_placement_is_deterministic(
         mut roster in rosters(), bits in 0..9_u32, replicas in 1..6_u8,
     ) {
         let placement = compute(1 << bits, replicas, &roster, None);
@@ -109,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn joins_and_leaves_move_what_they_must(
+    fn joins_and_leaves_move_close_to_the_minimum(
         roster in rosters(), joins in any::<bool>(), at in any::<prop::sample::Index>(), replicas in 1..4_u8,
     ) {
         let profile = Replicas::PerDc(replicas);
@@ -128,7 +129,7 @@ proptest! {
         let after = compute(256, replicas, &other, Some(&before));
         let (old, new) = (rows(&before, &profile, 256), rows(&after, &profile, 256));
         check_rows(&new, &other, replicas);
-        // No table could move less than what the gainers gain; a few places more buy balance and zones.
+        // The total gain is a lower bound. Balance and zone constraints cost a few more moves.
         let (had, have) = (counts(&old), counts(&new));
         let gains = |(member, count): (&Member, &usize)| count.saturating_sub(had.get(member).copied().unwrap_or(0));
         let least: usize = have.iter().map(gains).sum();
@@ -137,7 +138,7 @@ proptest! {
     }
 
     #[test]
-    fn another_weight_moves_what_gainers_gain(
+    fn weight_change_moves_only_the_gained_replicas(
         weights in prop::collection::vec(50..300_u16, 4..12), at in any::<prop::sample::Index>(),
         weight in 20..600_u16, replicas in 1..4_u8,
     ) {
@@ -150,14 +151,14 @@ proptest! {
         let (old, new) = (rows(&before, &profile, 256), rows(&after, &profile, 256));
         let (had, have) = (counts(&old), counts(&new));
         let gained: usize = have.iter().map(|(member, count)| count.saturating_sub(had[member])).sum();
-        // Where somebody is to hold nearly all, few rows are left to choose from.
+        // A member that must hold nearly every partition leaves few rows to choose from.
         let spare = if have.values().all(|count| *count < 240) { 0 } else { 16 };
         let moves = moved(&old, &new);
         prop_assert!(moves <= gained + spare, "{moves} moved, {gained} gained");
     }
 
     #[test]
-    fn fallbacks_are_no_replicas_and_distinct(roster in rosters(), replicas in 1..4_u8) {
+    fn fallbacks_are_distinct_and_are_not_replicas(roster in rosters(), replicas in 1..4_u8) {
         let profile = Replicas::PerDc(replicas);
         let placement = compute(64, replicas, &roster, None);
         for partition in (0..64).map(PartitionId) {
@@ -177,7 +178,7 @@ proptest! {
     }
 }
 
-/// Equal members, whatever their number and zones: everyone within one partition of the fair share.
+/// Equal members in equal zones are all within two partitions of the fair share.
 #[test]
 fn equal_members_hold_equal_shares_and_lead_equally_often() {
     for (members, zones, partitions) in
@@ -199,7 +200,7 @@ fn equal_members_hold_equal_shares_and_lead_equally_often() {
 }
 
 #[test]
-fn no_more_moves_than_gainers_gain() {
+fn known_changes_move_the_minimum_number_of_replicas() {
     let profile = Replicas::PerDc(3);
     let moves = |from: &[RosterEntry], to: &[RosterEntry]| {
         let before = compute(256, 3, from, None);
@@ -225,7 +226,7 @@ fn no_more_moves_than_gainers_gain() {
     };
     assert!(
         (0..256).all(|partition| nodes(&before, partition) == nodes(&after, partition)),
-        "its data is refilled"
+        "a new data directory moves no replicas"
     );
 }
 
@@ -254,7 +255,7 @@ fn a_cluster_that_grows_and_shrinks_stays_balanced() {
 }
 
 #[test]
-fn two_data_centres_take_turns_to_lead() {
+fn data_centres_alternate_in_first_position() {
     let roster: Vec<_> = (0..8).map(|id| entry(id, u8::try_from(id % 2).unwrap(), 0, 100)).collect();
     let profile = Replicas::Table(vec![
         (DcName::new("dc0").unwrap(), 3),
@@ -268,13 +269,13 @@ fn two_data_centres_take_turns_to_lead() {
     assert_eq!(rows.iter().filter(|row| dc_of(&row[0]) == "dc0").count(), 32);
     assert!(rows.iter().all(|row| row.iter().filter(|m| dc_of(m) == "dc1").count() == 2 && row.len() == 5));
     let leads: BTreeSet<_> = rows.iter().map(|row| row[0]).collect();
-    assert_eq!(leads.len(), 8, "everyone leads");
+    assert_eq!(leads.len(), 8, "every member leads some partition");
     assert_eq!(placement.replicas(&Replicas::PerDc(3), PartitionId(0)).count(), 0);
     assert_eq!(placement.replicas(&profile, PartitionId(64)).count(), 0);
 }
 
 #[test]
-fn what_cannot_be_placed_is_refused() {
+fn impossible_placements_are_rejected() {
     let roster = even(3, 1);
     let refused = |partitions, profile: Replicas, roster: &[RosterEntry]| {
         Placement::compute(RingVersion(1), partitions, &[profile], roster, None).unwrap_err()

@@ -1,4 +1,4 @@
-//! The laws of key states: I-1, I-2, I-4 and I-5, over random histories.
+//! Properties of key states over random histories: invariants I-1, I-2, I-4 and I-5.
 
 use crate::histories::{History, Rule, Snapshot, ops};
 use anser_model::KeyState;
@@ -13,12 +13,12 @@ fn merged(a: &KeyState, b: &KeyState) -> KeyState {
     merged
 }
 
-/// What must hold in each single state, however much was forgotten.
+/// Checks the invariants that hold for every state, even after evictions from the superseded set.
 fn check_state(history: &History, Snapshot { state, mints }: &Snapshot) {
     let mut dots = BTreeSet::new();
     for (rid, version) in state.live() {
         assert!(!version.dots.is_empty());
-        assert!(!state.settled().iter().any(|(hash, _)| *hash == rid.hash64()), "live and settled");
+        assert!(!state.settled().iter().any(|(hash, _)| *hash == rid.hash64()), "both live and superseded");
         for dot in &version.dots {
             assert!(dots.insert(*dot), "a dot is attached to two requests");
             assert!(state.context().contains(dot));
@@ -27,7 +27,7 @@ fn check_state(history: &History, Snapshot { state, mints }: &Snapshot) {
     }
     let live: BTreeSet<_> = state.live().iter().map(|(rid, _)| *rid).collect();
     for rid in history.live(mints) {
-        assert!(live.contains(&rid), "{rid:?} was lost: no write that came here had seen it");
+        assert!(live.contains(&rid), "{rid:?} was lost: no write on this replica had seen it");
     }
     assert!(state.settled().len() <= SETTLED_MAX);
     assert_eq!(KeyState::decode(&state.encode()).as_ref(), Ok(state));
@@ -41,7 +41,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_copy_holds_just_what_nobody_has_settled(rule in rule(), ops in ops(1..60)) {
+    fn live_versions_are_exactly_those_not_superseded(rule in rule(), ops in ops(1..60)) {
         let history = History::run(rule, &ops);
         for snapshot in &history.snapshots {
             check_state(&history, snapshot);
@@ -50,14 +50,14 @@ proptest! {
             prop_assert_eq!(&live, &history.live(mints), "a false sibling");
             for dot in history.dots().filter(|dot| rule == Rule::Present && state.context().contains(dot)) {
                 let rid = history.minted_for(dot).unwrap();
-                prop_assert!(state.knows(&rid), "the context claims {dot}, which was never here");
+                prop_assert!(state.knows(&rid), "the context covers {dot}, which never reached the replica");
             }
         }
     }
 
-    /// The cluster begins to supersede by age while writes and their retries are under way.
+    /// The cluster switches to timestamp-based blind writes while writes and their retries are in flight.
     #[test]
-    fn a_change_of_rule_loses_no_version(from in 1..30_usize, ops in ops(30..90)) {
+    fn switching_blind_write_semantics_loses_no_version(from in 1..30_usize, ops in ops(30..90)) {
         let history = History::run(Rule::OlderFrom(from), &ops);
         for snapshot in &history.snapshots {
             check_state(&history, snapshot);
@@ -85,7 +85,7 @@ proptest! {
     }
 
     #[test]
-    fn the_same_states_in_any_order_give_the_same(
+    fn merge_order_does_not_matter(
         rule in rule(), ops in ops(1..60), order in any::<u64>(),
     ) {
         let history = History::run(rule, &ops);
@@ -100,9 +100,9 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 8, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// With more settled requests than are remembered: duplicates may show, nothing is lost.
+    /// Once superseded requests are evicted, duplicates may appear, but no version is lost.
     #[test]
-    fn a_full_memory_loses_no_version(
+    fn eviction_of_superseded_requests_loses_no_version(
         rule in rule(), ops in ops(400..500), picks in prop::collection::vec(any::<[Index; 2]>(), 20),
     ) {
         let history = History::run(rule, &ops);

@@ -1,7 +1,7 @@
-//! Every kind of message against every kind of identity.
+//! Tests every kind of message against every kind of identity.
 //!
-//! A new request or gossip message does not compile until [`rule`] lists its senders. A new reply is tested against the rule of its
-//! conversation, since the samples cover every variant.
+//! A new request or gossip message does not compile until [`rule`] lists its senders. A new reply is tested
+//! against the rule of its sub-protocol, since the samples cover every variant.
 
 use super::names::name;
 use super::samples::{bodies, envelope, node};

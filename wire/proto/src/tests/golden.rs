@@ -1,6 +1,7 @@
-//! The bytes of every message, as they were first written: a frame that another build wrote is read by this one.
+//! Golden bytes of every message, which keep the frames of different releases compatible.
 //!
-//! `UPDATE=1 cargo test -p anser-proto` writes `golden.txt` anew; a changed line needs another frame version.
+//! `UPDATE=1 cargo test -p anser-proto` regenerates `golden.txt`. Changing an existing line requires a new
+//! frame version.
 
 use super::names::name;
 use super::samples::{bodies, envelope, node};
@@ -45,7 +46,7 @@ fn line(text: &mut String, name: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn every_message_has_the_bytes_it_always_had() {
+fn every_message_encodes_to_its_golden_bytes() {
     let mut text = String::new();
     for (name, hello) in hellos() {
         line(&mut text, &name, &hello.encode().unwrap());
@@ -65,7 +66,7 @@ fn every_message_has_the_bytes_it_always_had() {
 }
 
 #[test]
-fn the_bytes_of_old_are_read_as_what_they_were() {
+fn golden_bytes_decode_to_their_messages() {
     let golden = include_str!("golden.txt");
     let bytes_of = |name: &str| -> Vec<u8> {
         let line = golden.lines().find(|line| line.split_once(": ").is_some_and(|(known, _)| known == name));
@@ -84,10 +85,10 @@ fn the_bytes_of_old_are_read_as_what_they_were() {
 }
 
 #[test]
-fn every_sample_is_of_another_variant() {
+fn samples_cover_every_variant_once() {
     let names: Vec<String> = bodies().iter().map(name).collect();
     let distinct: BTreeSet<&String> = names.iter().collect();
     assert_eq!(distinct.len(), names.len());
-    // As many as there are arms in `name`: a variant without a sample shows here.
+    // The number of names that `name` can return, so a variant without a sample fails here.
     assert_eq!(names.len(), 139);
 }

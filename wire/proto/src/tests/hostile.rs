@@ -1,4 +1,4 @@
-//! Any bytes give a value or an error, in memory bounded by the input's length.
+//! Tests of malformed input: any bytes decode to a value or an error, in memory bounded by their length.
 
 use super::samples::{bodies, envelope, node};
 use crate::frame::{self, FRAME_BYTES_MAX, FRAME_VERSION, FrameError, LENGTH_BYTES};
@@ -20,7 +20,7 @@ fn content(index: usize) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_message_or_an_error(mut bytes in prop::collection::vec(any::<u8>(), 0..600)) {
+    fn arbitrary_bytes_decode_or_fail(mut bytes in prop::collection::vec(any::<u8>(), 0..600)) {
         let _ = decode(&bytes);
         let _ = Hello::decode(&bytes);
         if let Some(first) = bytes.first_mut() {
@@ -31,7 +31,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_message_is_a_message_or_an_error(
+    fn corrupt_messages_decode_or_fail(
         index in 0..bodies().len(),
         damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         cut in any::<prop::sample::Index>(),
@@ -46,9 +46,9 @@ proptest! {
     }
 }
 
-/// Where a content's bytes are replaced by the largest length that its encoding can say, wherever that is.
+/// Inserts the largest possible varint at every offset of every message.
 #[test]
-fn a_hostile_length_inside_costs_nothing() {
+fn huge_length_fields_allocate_nothing() {
     let claim = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
     let begun = Instant::now();
     let mut refused = 0;
@@ -62,13 +62,13 @@ fn a_hostile_length_inside_costs_nothing() {
     assert!(refused > 1000);
     assert!(
         begun.elapsed() < Duration::from_secs(10),
-        "thousands of them take no time: nothing is laid out for a claim"
+        "decoding is slow, so it may allocate for a claimed length"
     );
 }
 
 #[test]
-fn what_is_too_long_is_not_looked_at() {
-    // Zeroed pages take no memory until they are touched.
+fn oversized_input_is_rejected_before_decoding() {
+    // Zeroed pages use no memory until they are touched.
     let long = vec![0; frame::MERGED_FRAME_BYTES_MAX - LENGTH_BYTES + 1];
     assert_eq!(decode(&long), Err(FrameError::TooLong(long.len())));
     let long = vec![FRAME_VERSION; HELLO_BYTES_MAX + 1];
@@ -76,7 +76,7 @@ fn what_is_too_long_is_not_looked_at() {
 }
 
 #[test]
-fn what_is_too_long_is_not_written_and_leaves_the_buffer_alone() {
+fn oversized_envelope_is_rejected_and_leaves_the_buffer_unchanged() {
     let state = bytes::Bytes::from(vec![0; FRAME_BYTES_MAX]);
     let place = crate::replicate::Place {
         keyspace: anser_model::KeyspaceId(1),
@@ -91,7 +91,7 @@ fn what_is_too_long_is_not_written_and_leaves_the_buffer_alone() {
 }
 
 #[test]
-fn the_longest_names_make_a_hello_that_fits() {
+fn hello_with_the_longest_fields_fits_the_limit() {
     let hello = Hello {
         cluster_name: "x".repeat(63),
         cluster: Some(anser_model::ClusterId([255; 16])),

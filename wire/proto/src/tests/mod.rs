@@ -1,4 +1,4 @@
-//! What holds for every message: its bytes never change by accident, it comes back as it went, and no bytes do harm.
+//! Tests that apply to every message: golden bytes, round trips, malformed input and authorization.
 
 mod access;
 mod golden;

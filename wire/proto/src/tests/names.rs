@@ -1,4 +1,4 @@
-//! The name of every variant of a message. A new variant does not compile until it has one.
+//! The name of every message variant in `golden.txt`. A new variant does not compile until it has one.
 
 use crate::admin::{AdminReply, AdminRequest, NotChanged};
 use crate::client::{ClientRequest, ContextArg, Failure, Outcome};
@@ -9,7 +9,7 @@ use crate::{Body, Refusal};
 use anser_model::ring::{AccessAction, Change, ChangeError};
 use anser_model::state::Seen;
 
-/// The variant, down to the last enum that tells one message from another.
+/// Names a message by its innermost distinguishing variant.
 pub(super) fn name(body: &Body) -> String {
     match body {
         Body::Gossip(gossip) => format!("gossip {}", gossip_name(gossip)),

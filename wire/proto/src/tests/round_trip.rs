@@ -1,4 +1,5 @@
-//! Whatever is sent comes back as it went; the sender is whom the certificate names, and a deadline is time left.
+//! Round trips through frames: envelopes are preserved, node IDs come from the connection, and deadlines are
+//! relative.
 
 use super::samples::{bodies, envelope, node};
 use crate::client::{ClientRequest, ContextArg, PutRequest};
@@ -105,7 +106,7 @@ fn any_envelope() -> impl Strategy<Value = Envelope> {
 
 proptest! {
     #[test]
-    fn envelopes_come_back_as_they_went(sent in any_envelope(), now in any::<u64>(), later in any::<u64>()) {
+    fn envelopes_round_trip(sent in any_envelope(), now in any::<u64>(), later in any::<u64>()) {
         let mut out = BytesMut::new();
         frame::encode(&sent, Tick(now), &mut out).unwrap();
         let length = u32::from_le_bytes(out[..LENGTH_BYTES].try_into().unwrap());
@@ -116,7 +117,7 @@ proptest! {
     }
 
     #[test]
-    fn frames_follow_each_other_in_one_buffer(sent in prop::collection::vec(any_envelope(), 1..8)) {
+    fn consecutive_frames_share_a_buffer(sent in prop::collection::vec(any_envelope(), 1..8)) {
         let mut out = BytesMut::new();
         let mut ends = vec![0];
         for envelope in &sent {
@@ -132,7 +133,7 @@ proptest! {
 }
 
 #[test]
-fn the_nodes_are_not_read_from_the_frame() {
+fn node_ids_come_from_the_connection() {
     let mut out = BytesMut::new();
     frame::encode(&envelope(bodies().remove(0)), Tick(0), &mut out).unwrap();
     let read = frame::decode(&out[LENGTH_BYTES..], node(8), node(9), Tick(0)).unwrap();
@@ -140,7 +141,7 @@ fn the_nodes_are_not_read_from_the_frame() {
 }
 
 #[test]
-fn as_many_rumours_as_go_with_a_probe_fit_a_datagram() {
+fn probe_with_the_maximum_rumours_fits_a_datagram() {
     let worst = Rumour {
         node: node(255),
         address: "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff]:65535".parse().unwrap(),
@@ -175,7 +176,7 @@ fn as_many_rumours_as_go_with_a_probe_fit_a_datagram() {
 }
 
 #[test]
-fn other_versions_and_leftovers_are_refused() {
+fn wrong_version_and_wrong_length_are_rejected() {
     let mut out = BytesMut::new();
     frame::encode(&envelope(bodies().remove(0)), Tick(0), &mut out).unwrap();
     let content = &mut out[LENGTH_BYTES..];

@@ -1,5 +1,4 @@
-//! One message of every variant, with its name. A new variant does not compile until it has a name here, and the golden test
-//! fails until it has a sample.
+//! One sample of every message variant. The golden test fails until a new variant has a sample here.
 
 use super::access;
 use crate::admin::{
@@ -463,7 +462,7 @@ fn refusals() -> Vec<Body> {
     all.into_iter().map(Body::Refused).collect()
 }
 
-/// A sample of every variant of everything that a body may hold.
+/// A sample of every variant that a body can hold.
 pub(super) fn bodies() -> Vec<Body> {
     [
         gossip(),

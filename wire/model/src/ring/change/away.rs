@@ -1,7 +1,8 @@
-//! Members that are dead for long: others take their copies until they are back, without an operator.
+//! Automatic re-replication: other nodes take over the replicas of a long-dead member until it returns.
 //!
-//! Keeps: few members at a time, and none while half of its data centre is away, since that is more likely the network's fault, or the
-//! building's; nor where too few would be left for as many replicas.
+//! Invariant: only a few members are replaced at a time. None is replaced while half of its data centre is
+//! down, which suggests a network or site failure, or if too few nodes would remain for the replication
+//! factor.
 
 use super::members::serving;
 use crate::id::NodeId;
@@ -9,12 +10,12 @@ use crate::ring::record::Record;
 use crate::ring::roster::{MemberState, RosterEntry};
 use alloc::vec::Vec;
 
-/// One in so many members is replaced at the same time; in small clusters one.
+/// At most one in this number of members, rounded up, is replaced at a time.
 const REPLACED_SHARE: usize = 10;
 
 impl Record {
-    /// Who is to be replaced, or to hold copies again: members that are dead for long, and those that were replaced and are back. `is_dead`
-    /// is how they seem now.
+    /// The state transitions that are due: replaced members that are no longer dead return to service, and at
+    /// most one long-dead member becomes [`MemberState::Away`].
     pub fn turns(
         &self,
         is_long_dead: impl Fn(&NodeId) -> bool,
@@ -39,7 +40,8 @@ impl Record {
         turns
     }
 
-    /// The record after this one, with these turned. None if there is nothing to change.
+    /// The next record, with these state transitions applied. `None` if nothing changes or no placement is
+    /// possible.
     pub fn turned(&self, turns: &[(NodeId, MemberState)]) -> Option<Record> {
         let step = self.step.next();
         let mut next = Record { step, prev: self.hash(), since: step, ..self.clone() };

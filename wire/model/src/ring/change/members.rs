@@ -1,6 +1,7 @@
-//! Changes of the members: who there is, and who shall hold how much. Copies then move by themselves, with the records that follow.
+//! Membership changes: join, remove, drain and reweight. They set a new target placement, and later ring
+//! records move the replicas.
 //!
-//! Keeps I-17: a node that was removed is no member ever again.
+//! Invariant I-17: a removed node never becomes a member again.
 
 use super::ChangeError;
 use crate::id::{Member, RingVersion};
@@ -10,46 +11,47 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// What may be asked for of a member.
+/// A change to one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum MemberChange {
-    /// It shall hold a share by this strength.
+    /// Sets the member's weight, which determines its share of the replicas.
     Weight(Weight),
-    /// It shall hold nothing, and stays a member.
+    /// Moves all replicas off the node. It remains a member.
     Drain,
-    /// It shall hold its share again, and stay.
+    /// Returns a drained or leaving node to service.
     Keep,
-    /// It becomes one.
+    /// Adds a node to the cluster.
     Join {
-        /// The node, with its folder.
+        /// The node and its data directory.
         member: Member,
-        /// Its data centre.
+        /// The node's data centre.
         dc: DcName,
-        /// Its zone.
+        /// The node's zone.
         zone: ZoneName,
-        /// Its strength.
+        /// The node's weight.
         weight: Weight,
     },
-    /// It shall hold nothing, and is no member any more once that is so.
+    /// Decommissions the node: moves all replicas off it, then removes it.
     Remove,
-    /// It is none any more from now on: what only it holds is lost.
+    /// Removes the node immediately. Data that only this node holds is lost.
     RemoveDead,
 }
 
-/// Changes of members that are made together, or not at all.
+/// Membership changes that are applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberChanges {
-    /// What is asked for of whom.
+    /// The members by name, each with its change.
     pub changes: Vec<(NodeName, MemberChange)>,
-    /// The step that had changed members or keyspaces last when this was planned: with another it is refused. None to have it in any case.
+    /// The [`Record::since`] that the changes were planned against. They are refused if it has changed.
+    /// `None` applies them unconditionally.
     pub since: Option<RingVersion>,
-    /// Whether keys may have fewer replicas than before.
+    /// Allows the changes to reduce the number of replicas per key.
     pub fewer_replicas: bool,
 }
 
 impl Record {
-    /// Makes them; the copies are yet to move.
+    /// Applies the changes to the member list. The placement is not changed yet.
     pub(super) fn change_members(
         &mut self,
         asked: &MemberChanges,
@@ -109,7 +111,7 @@ impl Record {
         Ok(())
     }
 
-    /// These are members no more, for ever.
+    /// Removes these nodes permanently.
     pub(super) fn forget(&mut self, nodes: impl IntoIterator<Item = crate::id::NodeId>) {
         for node in nodes {
             self.roster.retain(|entry| entry.member.node != node);
@@ -120,8 +122,8 @@ impl Record {
         self.forgotten.dedup();
     }
 
-    /// The record after this one, without members who were to leave, and hold nothing any more, of their own or for others. None if there are
-    /// none.
+    /// The next record, without the leaving members that hold neither replicas nor hints. `None` if there are
+    /// no such members, or if rebalancing has not finished.
     pub fn without_leavers(&self, holds_nothing: impl Fn(&Member) -> bool) -> Option<Record> {
         if self.goal.is_some() {
             return None;
@@ -140,7 +142,7 @@ impl Record {
     }
 }
 
-/// How many members of each data centre hold data.
+/// The number of serving members in each data centre that has any.
 pub(super) fn serving(roster: &[RosterEntry]) -> BTreeMap<DcName, usize> {
     let mut serving = BTreeMap::new();
     for entry in roster.iter().filter(|entry| entry.state == MemberState::Member) {

@@ -1,4 +1,4 @@
-//! Changes against each of their rules, and what a record is after them.
+//! Tests of the validation of ring changes, and of the records that they produce.
 
 use super::*;
 use crate::id::{ClusterId, DirectoryId, NodeId, PartitionId};
@@ -16,7 +16,7 @@ fn entry(node: u8, dc: &str) -> RosterEntry {
     }
 }
 
-/// Nodes 1, 2, … in the data centres that the letters name.
+/// Nodes 1, 2, …, with one letter per node naming its data centre.
 fn cluster(dcs: &str) -> Record {
     let roster = (1..).zip(dcs.chars()).map(|(node, dc)| entry(node, &dc.to_string())).collect();
     let founding = Founding {
@@ -56,7 +56,7 @@ fn some(set: impl FnOnce(&mut Properties)) -> Properties {
 }
 
 #[test]
-fn a_keyspace_is_made_and_its_id_never_used_again() {
+fn keyspace_ids_are_not_reused() {
     let properties = some(|p| (p.ttl_ms, p.compression) = (Some(5), Some(Compression::Off)));
     let first = made(&cluster("aaa"), &create("logs", properties));
     let logs = first.keyspace(&named("logs")).unwrap();
@@ -69,13 +69,17 @@ fn a_keyspace_is_made_and_its_id_never_used_again() {
 }
 
 #[test]
-fn a_change_is_made_once_whoever_asks_again() {
+fn retried_change_is_applied_once() {
     let change = create("logs", Properties::default());
     let first = cluster("aaa").next(ChangeId(7), &change).unwrap().unwrap();
     assert_eq!(first.next(ChangeId(7), &change), Ok(None));
     let exists = ChangeError::KeyspaceExists(named("logs"));
     assert_eq!(first.next(ChangeId(8), &change), Err(exists));
-    assert_eq!(first.next(ChangeId(8), &alter("logs", Properties::default())), Ok(None), "nothing new");
+    assert_eq!(
+        first.next(ChangeId(8), &alter("logs", Properties::default())),
+        Ok(None),
+        "the change has no effect"
+    );
     let mut many = first;
     for id in 100..100 + CHANGES_MAX {
         let properties = some(|p| p.ttl_ms = Some(id as u64));
@@ -85,7 +89,7 @@ fn a_change_is_made_once_whoever_asks_again() {
 }
 
 #[test]
-fn rows_of_others_stay_when_a_keyspace_comes_and_goes() {
+fn creating_and_dropping_a_keyspace_keeps_other_placements() {
     let before = cluster("aaaabbb");
     let replicas = Replicas::Table(vec![(DcName::new("a").unwrap(), 2), (DcName::new("b").unwrap(), 1)]);
     let after = made(&before, &create("two", some(|p| p.replicas = Some(replicas.clone()))));
@@ -106,7 +110,7 @@ fn rows_of_others_stay_when_a_keyspace_comes_and_goes() {
 }
 
 #[test]
-fn what_a_quorum_is_belongs_to_an_epoch() {
+fn quorum_mode_and_durability_changes_raise_the_epoch() {
     let record = made(&cluster("aaa"), &create("logs", Properties::default()));
     let since = |properties| {
         let next = made(&record, &alter("logs", properties));
@@ -118,7 +122,7 @@ fn what_a_quorum_is_belongs_to_an_epoch() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_changes_are_refused() {
     let record = cluster("aaab");
     let dc = |name| DcName::new(name).unwrap();
     let table = |name, count| Some(Replicas::Table(vec![(dc(name), count)]));
@@ -163,7 +167,7 @@ fn what_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn another_directory_takes_its_nodes_seat_and_vote() {
+fn rejoin_with_a_new_directory_keeps_replicas_and_vote() {
     let record = cluster("aaa");
     let member = Member { node: NodeId([2; 16]), directory: DirectoryId([77; 16]) };
     let next = made(&record, &Change::TakeSeat { member });
@@ -173,7 +177,7 @@ fn another_directory_takes_its_nodes_seat_and_vote() {
 }
 
 #[test]
-fn votes_that_were_lost_are_restored_in_another_reign() {
+fn restoring_lost_votes_starts_a_new_reign() {
     let record = cluster("aaa");
     let directory = DirectoryId([77; 16]);
     let mut members: Vec<Member> = record.roster.iter().map(|entry| entry.member).collect();
@@ -189,7 +193,10 @@ fn votes_that_were_lost_are_restored_in_another_reign() {
     let next = restore(&members, &[]).unwrap().unwrap();
     assert_eq!((next.step, &next.voters), (RingVersion(1_000_000_000), &members));
     let further = made(&record, &create("x", Properties::default()));
-    assert!(next.follows(&further) && !further.follows(&next), "however far the former one got");
+    assert!(
+        next.follows(&further) && !further.follows(&next),
+        "the new reign outranks later records of the old one"
+    );
     assert_eq!(made(&next, &create("x", Properties::default())).step, RingVersion(1_000_000_001));
     let gone = members.pop().unwrap().node;
     assert_eq!(restore(&members, &[]), Err(ChangeError::SomeAway));
@@ -199,11 +206,11 @@ fn votes_that_were_lost_are_restored_in_another_reign() {
     );
     let next = restore(&members, &[gone]).unwrap().unwrap();
     assert_eq!((next.roster.len(), &next.forgotten, next.voters.len()), (2, &vec![gone], 1));
-    assert!(next.follows(&further) && next.goal.is_some(), "others hold what it had");
+    assert!(next.follows(&further) && next.goal.is_some(), "its replicas are rebalanced");
 }
 
 #[test]
-fn voters_are_odd_in_number_and_spread() {
+fn voters_are_odd_in_number_and_spread_over_data_centres() {
     let elected = |dcs: &str| {
         let record = made(&cluster(dcs), &create("x", Properties::default()));
         let nodes: Vec<u8> = record.voters.iter().map(|voter| voter.node.0[0]).collect();

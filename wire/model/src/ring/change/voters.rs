@@ -1,7 +1,10 @@
-//! Who decides the next record: 1, 3 or 5 members, spread over data centres, then zones. More would cost each change more, and an even
-//! number would stand no further loss.
+//! Voter election: choosing the 1, 3 or 5 members that decide the next ring record.
 //!
-//! Invariant: a majority of the elected voters is known to be able to vote, since only that majority can ever elect other voters.
+//! Voters are spread over data centres, then zones. More voters would make each change more expensive, and an
+//! even number would tolerate no additional failure.
+//!
+//! Invariant: a majority of the elected voters is known to be able to vote, since only that majority can ever
+//! elect other voters.
 
 use super::ChangeError;
 use crate::id::{Member, NodeId};
@@ -9,35 +12,35 @@ use crate::ring::record::Record;
 use crate::ring::roster::{MemberState, RosterEntry};
 use alloc::vec::Vec;
 
-/// Most voters.
+/// Maximum number of voters.
 const VOTERS_MAX: usize = 5;
 
-/// So many ids of keyspaces are passed over where some may have been given that nobody remembers.
+/// The number of keyspace IDs that recovery skips, since lost records may have assigned some.
 const FORGOTTEN_KEYSPACES: u32 = 1 << 16;
 
-/// Whether a member can vote, as far as is known. One that runs with another data folder than its entry names has forgotten what it promised, and
-/// can't before it takes its seat again.
+/// Whether a member is known to be able to vote. A member whose data directory differs from the one in the
+/// ring record has lost its Paxos promises, and cannot vote until it rejoins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Franchise {
-    /// It is alive, runs with that folder and has a ring record.
+    /// The member is alive, runs with the recorded directory and has a ring record.
     Has,
-    /// It seems down, or has not reported a ring record yet.
+    /// The member appears to be down, or has not reported a ring record yet.
     Unheard,
-    /// It runs with another.
+    /// The member runs with a different directory.
     Lost,
 }
 
-/// Who decides on a record.
+/// The members that decide a ring record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Electorate {
-    /// Most of the voters of the one before.
+    /// A majority of the previous record's voters.
     Voters,
-    /// All of its members but these.
+    /// All members of the previous record except these, unanimously.
     AllBut(Vec<NodeId>),
 }
 
 impl Record {
-    /// Who decides on the record after this one, and how many of them it takes.
+    /// The nodes that decide the next record, and the number of them that form a quorum.
     pub fn deciders(&self, electorate: &Electorate) -> (Vec<NodeId>, usize) {
         match electorate {
             Electorate::Voters => {
@@ -52,7 +55,7 @@ impl Record {
         }
     }
 
-    /// These members have the votes from now on, with the folders that they have. The others are none any more.
+    /// Removes the nodes in `without`, and registers the current data directories of all other members.
     pub(super) fn restore_votes(
         &mut self,
         members: &[Member],
@@ -69,12 +72,12 @@ impl Record {
         for member in members {
             self.take_seat(*member)?;
         }
-        // Those who lost their votes may have made keyspaces that nobody else knows of.
+        // The lost voters may have created keyspaces that no remaining member knows of.
         self.last_keyspace.0 = self.last_keyspace.0.saturating_add(FORGOTTEN_KEYSPACES);
         Ok(())
     }
 
-    /// Has those vote who can; best those who did `before`.
+    /// Elects this record's voters among the members that can vote, preferring the voters in `before`.
     pub fn seat_voters(&mut self, before: &[Member], franchise: impl Fn(&Member) -> Franchise) {
         if self.roster.iter().any(|entry| entry.state == MemberState::Member) {
             self.voters = elect_among(before, &self.roster, franchise);
@@ -101,7 +104,7 @@ impl Record {
     }
 }
 
-/// The voters after some others: these, if they may stay.
+/// Elects voters on the assumption that every member can vote, preferring the voters in `before`.
 pub(super) fn elect(before: &[Member], roster: &[RosterEntry]) -> Vec<Member> {
     elect_among(before, roster, |_| Franchise::Has)
 }
@@ -116,7 +119,7 @@ enum Rank {
     /// A drained or leaving member may be stopped at any time, so it gains a vote only as a last resort.
     Outgoing,
     LostVoter,
-    /// It has no vote and is not known to be able to use one.
+    /// Not a voter and not known to be able to vote, or replaced after a long outage.
     Ineligible,
 }
 

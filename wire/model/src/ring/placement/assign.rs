@@ -1,8 +1,12 @@
-//! Giving the partitions of one data centre to its members, by their quotas, moving as little as that allows.
+//! Assigns the replicas of one data centre to its members according to their quotas, with few moves.
 //!
-//! Rows start as they were before, without what may not stay. Open places go to the neediest member that fits; then
-//! whoever holds too much gives to the neediest: directly, or by a chain of members that take turns. Where that is not enough, another
-//! replica moves to make room. The search is bounded: past [`TRIES_MAX`] some balance is given up, never distinctness.
+//! 1. Start from the previous rows, without the replicas that are no longer allowed.
+//! 2. Give each vacancy to the eligible member that is furthest below its quota.
+//! 3. Move replicas from members above their quota to members below it: directly, then through chains of
+//!    reassignments, and finally through swaps that move an additional replica.
+//!
+//! The search is bounded. After [`TRIES_MAX`] it gives up some balance, but never the distinctness of
+//! replicas.
 
 use super::quota::{Candidate, quotas, zone_limit};
 use super::{scatter, seed};
@@ -10,17 +14,18 @@ use crate::ring::roster::{DcName, RosterEntry, ZoneName};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
-/// How many rows are looked at in all to find who takes turns, and again to find who makes room, for one profile in one data centre.
+/// Maximum number of rows examined per replication setting and data centre: once for chains, once for swaps.
 const TRIES_MAX: u32 = 4_000_000;
 
-/// Moves are counted from here while a chain of turns is looked for, so that some can be undone first; and so many are looked at.
+/// The search for a chain counts moves from this offset, so that a step can undo a move, and up to
+/// `MOVES_MAX`.
 const MOVES_BEFORE: u8 = 1;
 const MOVES_MAX: u8 = 3;
 
-/// A member of the data centre. Rows name it by its place in the data centre's list.
+/// A member of the data centre. Working rows refer to it by its index in the data centre's node list.
 #[derive(Clone, Copy, Debug, Default)]
 struct Node {
-    /// Its place in the placement's list of members.
+    /// The index in the placement's member list.
     member: u16,
     weight: u16,
     zone: usize,
@@ -29,7 +34,7 @@ struct Node {
     count: u32,
 }
 
-/// A data centre with members that shall hold replicas.
+/// The members and replication constraints of one data centre.
 pub(super) struct Room {
     partitions: u16,
     replicas: u32,
@@ -38,16 +43,16 @@ pub(super) struct Room {
     nodes: Vec<Node>,
 }
 
-/// A data centre's part of each row.
+/// One data centre's part of every row.
 pub(super) struct Block {
-    /// How many replicas in each row.
+    /// The number of replicas per row.
     pub width: u16,
-    /// For each partition its members, by their places in the placement's list.
+    /// Each partition's replicas, as indices into the placement's member list.
     pub rows: Vec<Vec<u16>>,
 }
 
 impl Room {
-    /// A data centre's room for `replicas` of each partition, or as many as it has members; `None` for no replica.
+    /// Describes `dc`, with `replicas` capped at its number of members. `None` if it gets no replicas.
     pub fn of(dc: &DcName, serving: &[&RosterEntry], replicas: u8, partitions: u16) -> Option<Room> {
         let here = || (0_u16..).zip(serving).filter(|(_, entry)| entry.dc == *dc);
         let mut zones: Vec<&ZoneName> = here().map(|(_, entry)| &entry.zone).collect();
@@ -74,7 +79,8 @@ impl Room {
     }
 }
 
-/// Assigns a data centre's rows. `held` are the rows before, in places of the placement's list.
+/// Assigns a data centre's replicas. `held` has the previous rows, as indices into the placement's member
+/// list.
 pub(super) fn assign(room: Room, held: &[Vec<u16>]) -> Block {
     let width = u16::try_from(room.replicas).unwrap_or(u16::MAX);
     let mut board = Board::new(room, held);
@@ -91,7 +97,7 @@ pub(super) fn assign(room: Room, held: &[Vec<u16>]) -> Block {
     Block { width, rows: board.rows.into_iter().map(outside).collect() }
 }
 
-/// One member takes another's place in a row.
+/// The replacement of one member by another in a row.
 #[derive(Clone, Copy, Debug)]
 struct Turn {
     partition: usize,
@@ -99,18 +105,18 @@ struct Turn {
     joins: u16,
 }
 
-/// The rows while they are worked on.
+/// The working state of an assignment.
 struct Board {
     room: Room,
     rows: Vec<Vec<u16>>,
-    /// Members below their quota, the neediest first: (share of the quota held, tie, member).
+    /// The members below their quota, least loaded first, as (load, tie-breaker, member).
     needy: BTreeSet<(u64, u64, u16)>,
     tries_left: u32,
     turns_left: u32,
 }
 
 impl Board {
-    /// The rows before, less what may not stay.
+    /// Starts from the previous rows, without the replicas that are no longer allowed.
     fn new(room: Room, held: &[Vec<u16>]) -> Board {
         let rows = Vec::with_capacity(held.len());
         let mut board =
@@ -143,7 +149,7 @@ impl Board {
         }
     }
 
-    /// Fills the open places of all rows.
+    /// Fills the vacancies in all rows.
     fn fill(&mut self) {
         for partition in 0..self.rows.len() {
             while !self.is_full(self.row(partition)) {
@@ -157,7 +163,8 @@ impl Board {
         }
     }
 
-    /// Lets one replica elsewhere move into a row that no needy member fits into, and a needy one take its place.
+    /// Fills a vacancy for which no underloaded member is eligible: moves a member from another row into it,
+    /// and gives that member's former replica to an underloaded one.
     fn fill_by_swap(&mut self, partition: usize) -> bool {
         let needy: Vec<u16> = self.needy.iter().map(|(_, _, at)| *at).collect();
         for at in needy {
@@ -171,7 +178,7 @@ impl Board {
         false
     }
 
-    /// Gives an open place to the member that is least over its quota; the zones' limit holds while it can.
+    /// Gives a vacancy to the least loaded member, respecting the zone limit if possible.
     fn fill_beyond_quota(&mut self, partition: usize) -> bool {
         let row = self.row(partition);
         let open = |at: &u16| !row.contains(at);
@@ -181,7 +188,7 @@ impl Board {
         true
     }
 
-    /// Moves replicas from members over their quota to needy ones.
+    /// Moves replicas directly from overloaded to underloaded members.
     fn relieve(&mut self) {
         for (at, partitions) in self.rows_of_overloaded() {
             for partition in partitions {
@@ -196,8 +203,9 @@ impl Board {
         }
     }
 
-    /// The same, without a move more, where nobody needy fits into what a member has too much of: others take turns. One who had given a place
-    /// keeps it and gives another, or one who had taken a place leaves it to the next. The shortest such chain is taken.
+    /// Relieves members whose rows admit no underloaded member, at no extra moves. In a chain of
+    /// reassignments, a member that gave up a replica keeps it and gives up another, or a member that gained
+    /// one passes it on. The shortest chain is used.
     fn relieve_by_turns(&mut self, was: &[Vec<u16>]) {
         for at in self.all() {
             while self.excess(at) > 0
@@ -211,9 +219,9 @@ impl Board {
         }
     }
 
-    /// A chain from a member that has too much to one that has too little, by which one replica more is moved than before.
+    /// Searches breadth-first for a chain from `giver` to an underloaded member that costs one move in total.
     fn find_turns(&mut self, giver: u16, was: &[Vec<u16>]) -> Option<Vec<Turn>> {
-        // How a member is reached, by how many moves: a turn that undoes one counts less.
+        // The last step to each (member, move count). A step that undoes a move lowers the count.
         let mut reached: BTreeMap<(u16, u8), (Turn, u8)> = BTreeMap::new();
         let mut next = VecDeque::from([(giver, MOVES_BEFORE)]);
         while let Some((leaves, moves)) = next.pop_front() {
@@ -248,7 +256,8 @@ impl Board {
         None
     }
 
-    /// The same where a third member must move between, if the balance is off by more than one.
+    /// Relieves members through a third member, which costs an extra move. Used only if the imbalance exceeds
+    /// one.
     fn relieve_by_swaps(&mut self) {
         for (at, partitions) in self.rows_of_overloaded() {
             for partition in partitions {
@@ -265,7 +274,7 @@ impl Board {
         }
     }
 
-    /// Where `taker` could take the place of a member that could then move into `partition`, in place of `leaving`.
+    /// Finds a row in which `taker` can replace a member that can then replace `leaving` in `partition`.
     fn find_swap(&mut self, partition: usize, taker: u16, leaving: Option<u16>) -> Option<(usize, u16)> {
         for step in 1..self.rows.len() {
             let other = (partition + step) % self.rows.len();
@@ -281,7 +290,7 @@ impl Board {
         None
     }
 
-    /// The members over their quota, each with its partitions in an order of its own.
+    /// The overloaded members, each with its partitions in a member-specific pseudo-random order.
     fn rows_of_overloaded(&self) -> Vec<(u16, Vec<usize>)> {
         let mut all: Vec<(u16, Vec<usize>)> = self.all().map(|at| (at, Vec::new())).collect();
         for (partition, row) in self.rows.iter().enumerate() {
@@ -299,12 +308,13 @@ impl Board {
         all
     }
 
-    /// The neediest member of which something holds.
+    /// The least loaded member that is below its quota and satisfies `holds`.
     fn neediest(&self, holds: impl Fn(u16) -> bool) -> Option<u16> {
         self.needy.iter().map(|(_, _, at)| *at).find(|at| holds(*at))
     }
 
-    /// Whether a member can join a row, in place of `leaving`.
+    /// Whether a member can join a row, replacing `leaving`, without a duplicate or a breach of the zone
+    /// limit.
     fn fits(&self, at: u16, row: &[u16], leaving: Option<u16>) -> bool {
         let zone = self.node(at).zone;
         let mut in_zone = 0;
@@ -333,7 +343,7 @@ impl Board {
         self.count(taker, 1);
     }
 
-    /// Counts what a member holds, and keeps `needy`.
+    /// Adjusts a member's replica count and its entry in `underloaded`.
     fn count(&mut self, at: u16, change: i32) {
         if let Some(need) = self.need(at) {
             self.needy.remove(&need);
@@ -344,14 +354,14 @@ impl Board {
         self.needy.extend(self.need(at));
     }
 
-    /// A member's entry among the needy.
+    /// A member's entry in `underloaded`, if it is below its quota.
     fn need(&self, at: u16) -> Option<(u64, u64, u16)> {
         let node = self.node(at);
         let tie = scatter(node.seed ^ u64::from(node.count));
         (node.count < node.quota).then(|| (self.load(at), tie, at))
     }
 
-    /// How full a member is, with its quota as 2 to the 32.
+    /// A member's replica count divided by its quota, with 32 fractional bits.
     fn load(&self, at: u16) -> u64 {
         let node = self.node(at);
         (u64::from(node.count) << 32) / u64::from(node.quota.max(1))

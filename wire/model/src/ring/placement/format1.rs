@@ -1,5 +1,7 @@
-//! The placement as format 1 of the ring's record has it. That knows no rows of several widths: while rows grow or shrink, clients of version
-//! 1 see as much of each as the narrowest one has, which is enough to find a replica.
+//! The placement as encoded in format 1 of the ring record.
+//!
+//! That format needs rows of equal width. While replica sets grow or shrink, every row is truncated to the
+//! shortest one, which still lets a protocol 1 client find a replica.
 
 use super::{Placement, Table, without_nobody};
 use crate::id::{Member, RingVersion};
@@ -8,7 +10,7 @@ use crate::ring::roster::DcName;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// See [`Placement`].
+/// The format 1 encoding of a [`Placement`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PlacementOfFormat1 {
     epoch: u64,

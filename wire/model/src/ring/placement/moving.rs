@@ -1,4 +1,4 @@
-//! A placement whose rows change one by one, while members come and go.
+//! Incremental edits to a placement: adding members and tables, and replacing single rows during rebalancing.
 
 use super::{NOBODY, Placement, PlacementError, Table};
 use crate::id::{Member, NodeId, PartitionId, RingVersion};
@@ -8,9 +8,9 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 impl Placement {
-    /// Names members, and places nothing on them yet.
+    /// A placement with these members and no tables.
     pub(super) fn among(members: BTreeMap<NodeId, (Member, DcName)>) -> Result<Placement, PlacementError> {
-        // One number is nobody's.
+        // The highest index is reserved for padding.
         if members.len() > usize::from(NOBODY) {
             return Err(PlacementError::TooManyMembers(members.len()));
         }
@@ -23,7 +23,7 @@ impl Placement {
         Ok(Placement { members, dcs, dc_of, tables: Vec::new() })
     }
 
-    /// The same rows, where others of the roster can be named too.
+    /// Extends the member list to all of `roster`. The replica sets do not change.
     pub(in crate::ring) fn enlist(self, roster: &[RosterEntry]) -> Result<Placement, PlacementError> {
         if roster.iter().all(|entry| self.place(&entry.member.node).is_some()) {
             return Ok(self);
@@ -40,7 +40,7 @@ impl Placement {
         Ok(enlisted)
     }
 
-    /// Takes rows over from another placement, all of whose members this one can name.
+    /// Copies the tables of another placement, whose members must all be in this one.
     fn take_tables(&mut self, other: &Placement) {
         let places: Vec<u16> =
             other.members.iter().map(|member| self.place(&member.node).unwrap_or(NOBODY)).collect();
@@ -52,7 +52,7 @@ impl Placement {
         self.tables.sort_by(|a, b| a.profile.cmp(&b.profile));
     }
 
-    /// The same, with rows for exactly these profiles: those of new ones are of `step`, no other changes.
+    /// Keeps the tables of `profiles`, drops all others, and computes the missing ones with the epoch `step`.
     pub(in crate::ring) fn with_profiles(
         mut self,
         step: RingVersion,
@@ -72,12 +72,12 @@ impl Placement {
         Ok(all)
     }
 
-    /// The profiles that it has rows for.
+    /// The replication settings that have a table.
     pub fn profiles(&self) -> impl Iterator<Item = &Replicas> {
         self.tables.iter().map(|table| &table.profile)
     }
 
-    /// Puts another row in a row's place, of this step.
+    /// Replaces a partition's replica set, and sets its epoch to `step`.
     pub(in crate::ring) fn set_row(
         &mut self,
         profile: &Replicas,
@@ -97,7 +97,7 @@ impl Placement {
         self.touch(profile, partition, step);
     }
 
-    /// Who counts in a row has changed with this step, though not the row itself.
+    /// Sets a row's epoch to `step`. Needed whenever a move starts or ends, since that changes the quorums.
     pub(in crate::ring) fn touch(&mut self, profile: &Replicas, partition: PartitionId, step: RingVersion) {
         let table = self.tables.iter_mut().find(|table| table.profile == *profile);
         if let Some(epoch) = table.and_then(|table| table.epochs.get_mut(usize::from(partition.0))) {
@@ -105,7 +105,7 @@ impl Placement {
         }
     }
 
-    /// Takes the epochs of another placement, where each row has the same members as here.
+    /// Copies the epochs of another placement that has the same replica sets.
     #[must_use]
     pub(in crate::ring) fn with_epochs_of(mut self, other: &Placement) -> Placement {
         for table in &mut self.tables {
@@ -122,7 +122,7 @@ impl Placement {
         self.dcs.get(usize::from(self.dc(place)))
     }
 
-    /// A node's place in the list of members.
+    /// A node's index in the member list.
     fn place(&self, node: &NodeId) -> Option<u16> {
         let at = self.members.binary_search_by_key(node, |member| member.node).ok()?;
         u16::try_from(at).ok()
@@ -130,7 +130,7 @@ impl Placement {
 }
 
 impl Table {
-    /// Makes room for rows of so many places.
+    /// Pads all rows to at least `width` entries.
     fn widen(&mut self, width: usize) {
         let before = usize::from(self.width).max(1);
         if width <= before {

@@ -1,13 +1,14 @@
-//! The preference order of each row: which replica is asked first.
+//! The preference order within each replica set, which determines the replica that is tried first.
 //!
-//! Data centres take turns by partition; in each, the member that leads least for what it holds leads. Order moves no
-//! data, so it is made anew each time.
+//! Data centres rotate by partition. Within one, the leader is the member that has led least often relative
+//! to its replica count. The order moves no data, so it is recomputed with every placement.
 
 use super::assign::Block;
 use super::scatter;
 use alloc::vec::Vec;
 
-/// How often a member leads its data centre's block: where the block comes first, and elsewhere.
+/// A member's replica count, and how often it leads its data centre's block: in rows where that block comes
+/// first, and in other rows.
 #[derive(Clone, Copy, Default)]
 struct Leads {
     holds: u64,
@@ -15,7 +16,8 @@ struct Leads {
     later: u64,
 }
 
-/// The blocks of all data centres as rows of one width, one after the other, each in preference order.
+/// Combines the blocks of all data centres into rows in preference order. Returns the row width and the
+/// concatenated rows.
 pub(super) fn in_preference(blocks: &[Block], partitions: u16) -> (u16, Vec<u16>) {
     let width: u16 = blocks.iter().map(|block| block.width).sum();
     let places = blocks.iter().flat_map(|block| block.rows.iter().flatten());
@@ -41,7 +43,7 @@ pub(super) fn in_preference(blocks: &[Block], partitions: u16) -> (u16, Vec<u16>
     (width, rows)
 }
 
-/// A block's row with its leader in front, the others in an order of the partition's own.
+/// A block's row with its leader first, and the rest in a partition-specific pseudo-random order.
 fn led(row: &[u16], partition: u16, first: bool, leads: &mut [Leads]) -> Vec<u16> {
     let tie = |place: &u16| scatter(u64::from(*place) << 16 | u64::from(partition));
     let mut row = row.to_vec();

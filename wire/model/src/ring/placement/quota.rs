@@ -1,33 +1,35 @@
-//! How many partitions each member of a data centre shall hold: its weight's share, in whole partitions.
+//! Quotas: the number of partitions that each member of a data centre should hold, in proportion to its
+//! weight.
 //!
-//! Keeps: nobody holds a partition twice, and no zone holds more of a partition than an even spread over the zones asks
-//! for; what these limits take from the heavy goes to the others. No floating point: the same everywhere.
+//! Invariant: no member holds a partition twice, and no zone holds more replicas of a partition than an even
+//! spread requires. The share that these limits take from heavy members goes to the other members. The
+//! arithmetic is fixed-point, so all platforms agree.
 
 use alloc::vec::Vec;
 
-/// Shares are counted in 65,536ths of a partition.
+/// The number of fractional bits in a share of partitions.
 const SHARE_BITS: u32 = 16;
-/// Shares that differ by less than 2 to this many of these are as good as equal.
+/// The number of low bits that are ignored when remainders are compared.
 const SHARE_NOISE_BITS: u32 = 8;
-/// The rate at which the weight 1 alone is worth all 32,768 partitions.
+/// The rate at which a weight of 1 is worth all 32,768 partitions.
 const RATE_MAX: u64 = 1 << (15 + 2 * SHARE_BITS);
 
-/// Who gets a share.
+/// A member that receives a quota.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Candidate {
     pub weight: u16,
     pub zone: usize,
-    /// How many partitions it holds now.
+    /// The number of partitions that it currently holds.
     pub held: u32,
 }
 
-/// The most replicas of a partition in one zone: the least that lets `replicas` fit into zones of these sizes.
+/// The smallest per-zone replica limit that lets `replicas` replicas fit into zones of these sizes.
 pub(super) fn zone_limit(replicas: u32, zone_sizes: &[u32]) -> u32 {
     let fits = |limit: &u32| zone_sizes.iter().map(|size| *size.min(limit)).sum::<u32>() >= replicas;
     (1..=replicas).find(fits).unwrap_or(replicas)
 }
 
-/// Whole shares that add up to `partitions * replicas`. `zone_sizes` are the members in each zone.
+/// Integer quotas that sum to `partitions * replicas`. `zone_sizes` has the number of members in each zone.
 pub(super) fn quotas(
     partitions: u32,
     replicas: u32,
@@ -48,7 +50,7 @@ pub(super) fn quotas(
     }
     let given: u32 = quotas.iter().sum();
     let mut missing = (partitions * replicas).saturating_sub(given);
-    // The greatest remainders first; among equals, who holds more than the quota already.
+    // Largest remainder first. Ties go to members that already hold more than their quota.
     let mut turn: Vec<usize> = (0..candidates.len()).collect();
     turn.sort_by_key(|at| {
         let remainder = shares.get(*at).map_or(0, |share| (share & 0xffff) >> SHARE_NOISE_BITS);
@@ -69,7 +71,7 @@ pub(super) fn quotas(
     quotas
 }
 
-/// Each candidate's share in 65,536ths: in proportion to its weight where the limits allow it.
+/// Each candidate's fixed-point share, proportional to its weight as far as the limits allow.
 fn fair_shares(partitions: u64, replicas: u64, candidates: &[Candidate], zone_caps: &[u64]) -> Vec<u64> {
     let share = |weight: u16, rate: u64| {
         (rate.saturating_mul(u64::from(weight)) >> SHARE_BITS).min(partitions << SHARE_BITS)
@@ -91,7 +93,7 @@ fn fair_shares(partitions: u64, replicas: u64, candidates: &[Candidate], zone_ca
     candidates.iter().map(|c| share(c.weight, rates.get(c.zone).copied().unwrap_or(rate))).collect()
 }
 
-/// The greatest rate for which something holds that holds for 0 and, once it doesn't, not again.
+/// Binary search for the greatest rate that satisfies `holds`, which must be monotonic and true for 0.
 fn greatest(holds: impl Fn(u64) -> bool) -> u64 {
     let (mut low, mut high) = (0, RATE_MAX);
     while low < high {
@@ -120,7 +122,7 @@ mod tests {
         assert_eq!(of(256, 3, &[(100, 0), (100, 0), (100, 0)]), [256, 256, 256]);
         assert_eq!(of(256, 1, &[(100, 0), (300, 0)]), [64, 192]);
         assert_eq!(of(8, 1, &[(1, 0), (1, 0), (1, 0)]), [3, 3, 2]);
-        // 1000 of 1200 would be more than a node can hold: the rest goes to the others.
+        // A weight of 1000 in 1200 exceeds one replica per partition, so the other nodes get the excess.
         assert_eq!(of(256, 2, &[(1000, 0), (100, 0), (100, 0)]), [256, 128, 128]);
         // Three zones, three replicas: each zone holds each partition once, whatever its weight.
         assert_eq!(of(64, 3, &[(100, 0), (100, 0), (100, 1), (100, 2)]), [32, 32, 64, 64]);
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_over_stays_with_who_holds_more_already() {
+    fn remainder_goes_to_the_member_that_already_holds_more() {
         let candidate = |held| Candidate { weight: 100, zone: 0, held };
         for most in 0..3 {
             let candidates = [0, 1, 2].map(|at| candidate(if at == most { 3 } else { 2 }));
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn zones_are_filled_evenly() {
+    fn zone_limit_spreads_replicas_evenly() {
         let limits: &[(u32, &[u32], u32)] = &[
             (3, &[5], 3),
             (3, &[1, 1, 1], 1),

@@ -1,8 +1,12 @@
-//! A record's bytes. The genesis is written in format 1, which nodes and clients of version 1 read; what follows it in format 2.
-//! A record with a non-empty access list uses format 3. The content alone decides the format, so all nodes compute the same hash,
-//! and 0.2.0 nodes can read every record until the first access change.
+//! The encodings of a ring record.
 //!
-//! Format 1 also tells clients of a later record what they need of it, as if it were the first: they know no other.
+//! - Format 1 encodes the genesis. Protocol 1 clients know no other format, so they also receive later
+//!   records in it, presented as a genesis.
+//! - Format 2 encodes later records.
+//! - Format 3 encodes records with a non-empty access list.
+//!
+//! The content alone decides the format, so all nodes compute the same hash, and 0.2.0 nodes can read every
+//! record until the first access change.
 
 use super::{BadRecord, Record};
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, RingVersion};
@@ -18,20 +22,20 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// That of the genesis.
+/// The format of the genesis.
 const FIRST: u8 = 1;
-/// That of all records behind it.
+/// The format of later records without an access list.
 const LATER: u8 = 2;
 /// Format 2 followed by the access list.
 const WITH_ACCESS: u8 = 3;
 
-/// What a record decided; no other kind was ever written.
+/// A reserved field of format 1. No other variant was ever written.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 enum Kind {
     Genesis,
 }
 
-/// Which placement readers ask; no other was ever written.
+/// A reserved field of format 1. No other variant was ever written.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 enum Side {
     Old,
@@ -50,7 +54,7 @@ struct RecordOfFormat1 {
     partitions: u16,
     seed: u64,
     placement: PlacementOfFormat1,
-    /// One that is to come; none was ever written.
+    /// Reserved for a pending placement; always `None`.
     next: Option<()>,
     read: Side,
     intro: RingVersion,
@@ -72,7 +76,7 @@ struct KeyspaceOfFormat1 {
 }
 
 impl Record {
-    /// A format byte, then the record.
+    /// Encodes the record: a format byte, then the content in postcard.
     pub fn encode(&self) -> Bytes {
         if self.step == RingVersion(1) {
             self.encode_as_first()
@@ -83,12 +87,12 @@ impl Record {
         }
     }
 
-    /// As clients of version 1 read it: as a genesis.
+    /// Encodes the record in format 1, as if it were the genesis, for protocol 1 clients.
     pub fn encode_as_first(&self) -> Bytes {
         encode(FIRST, &RecordOfFormat1::from(self))
     }
 
-    /// Reads a record back and checks its rules. Total, in memory bounded by the input's length.
+    /// Decodes and validates a record. Never panics, and uses memory bounded by the input's length.
     pub fn decode(bytes: &[u8]) -> Result<Record, BadRecord> {
         let record = match bytes.split_first() {
             Some((&FIRST, content)) => Record::from(decode::<RecordOfFormat1>(content)?),
@@ -110,7 +114,7 @@ impl Record {
 fn encode(format: u8, content: &impl Serialize) -> Bytes {
     match postcard::to_extend(content, alloc::vec![format]) {
         Ok(bytes) => Bytes::from(bytes),
-        Err(error) => unreachable!("a record of plain values was not encoded: {error}"),
+        Err(error) => unreachable!("failed to encode a ring record: {error}"),
     }
 }
 

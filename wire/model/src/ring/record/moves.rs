@@ -1,8 +1,9 @@
-//! Copies that change hands: from the rows as they are to those that shall be, the goal. A plain function of the record and of what is known
-//! of each copy.
+//! Rebalancing: moving replicas from the current placement to the target placement. Each step is a pure
+//! function of the ring record and the reported progress of the transfers.
 //!
-//! Keeps: a row changes by one copy at a time, in two steps. From the first on, a level must be met in the row as it is and in the row as it
-//! will be; with the second the latter takes its place. Each step gives the row another epoch, and no other row.
+//! Invariant: a replica set changes by one replica at a time, over two ring versions. From the first,
+//! requests must meet their consistency level in both the current and the next replica set. The second makes
+//! the next set current. Each of the two raises the epoch of that replica set only.
 
 use super::Record;
 use crate::id::{Member, NodeId, PartitionId};
@@ -16,34 +17,34 @@ use serde::{Deserialize, Serialize};
 /// Most concurrent incoming moves per member and replication setting. Not per member alone, since a keyspace whose replicas are up but
 /// unreadable would then block all other keyspaces.
 const JOINS_MAX: usize = 8;
-/// Most copies that move at once.
+/// Maximum number of concurrent moves in the cluster.
 const MOVES_MAX: usize = 256;
 
-/// One copy of a partition that changes hands.
+/// The transfer, addition or removal of one replica of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     /// The partition.
     pub partition: PartitionId,
-    /// In which placement.
+    /// The replication setting whose replica set changes.
     pub profile: Replicas,
-    /// Who gives it up, if anybody does.
+    /// The member that gives up its replica, if any.
     pub leaves: Option<Member>,
-    /// Who takes it, if anybody does.
+    /// The member that receives a replica, if any.
     pub joins: Option<Member>,
 }
 
-/// How far a copy that moves is.
+/// The progress of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// Who takes it has not all of it yet.
+    /// The transfer is incomplete.
     UnderWay,
-    /// It has.
+    /// The transfer is complete.
     Filled,
-    /// It can't be had so: who takes it is away, or lost something since it began.
+    /// The move cannot finish: the receiver is down, or has lost data since the move started.
     Hopeless,
 }
 
-/// A row of a placement.
+/// Identifies a replica set.
 type RowName = (PartitionId, Replicas);
 
 impl Move {
@@ -51,7 +52,7 @@ impl Move {
         (self.partition, self.profile.clone())
     }
 
-    /// The row after it.
+    /// The replica set after this move.
     fn after(&self, row: &[Member]) -> Vec<Member> {
         let mut after = row.to_vec();
         let at = self.leaves.and_then(|leaves| after.iter().position(|member| member.node == leaves.node));
@@ -65,8 +66,8 @@ impl Move {
 }
 
 impl Record {
-    /// The replicas of a partition, as quorums see them, in preference order: the row as it is, and behind it, while a copy
-    /// moves, the row as it will be. Both must meet a level, each on its own.
+    /// A partition's current replica set, followed by its next one if a move is in flight. Each is in
+    /// preference order, and each must meet a request's consistency level separately.
     pub fn rows(&self, profile: &Replicas, partition: PartitionId) -> impl Iterator<Item = Vec<Site>> {
         let next = self.moving(profile, partition).map(|one| {
             let row: Vec<Member> = self.placement.replicas(profile, partition).collect();
@@ -77,12 +78,12 @@ impl Record {
         core::iter::once(self.placement.sites(profile, partition)).chain(next)
     }
 
-    /// The copy of a row that moves, if one does.
+    /// The move in flight for a replica set, if any.
     pub fn moving(&self, profile: &Replicas, partition: PartitionId) -> Option<&Move> {
         self.moves.iter().find(|one| one.partition == partition && one.profile == *profile)
     }
 
-    /// How many copies are still to come to where they shall be.
+    /// The number of moves needed to reach the target placement, including those in flight.
     pub fn moves_left(&self) -> usize {
         let Some(goal) = &self.goal else { return 0 };
         let left = |(partition, profile): RowName| {
@@ -94,7 +95,7 @@ impl Record {
         self.unsettled(goal).into_iter().map(left).sum()
     }
 
-    /// Finds out who shall hold what, of the members that there are now. Copies move there with the records after this one.
+    /// Computes the target placement for the current members. Later records move the replicas.
     pub(in crate::ring) fn aim(&mut self) -> Result<(), PlacementError> {
         let profiles: Vec<Replicas> = self.placement.profiles().cloned().collect();
         let before = Some(&self.placement);
@@ -105,10 +106,11 @@ impl Record {
         Ok(())
     }
 
-    /// The record after this one, in which copies that are filled have taken their places, hopeless ones have not, and others begin to
-    /// move: to members that can take some. None if there is nothing to change.
+    /// The next record of a rebalancing: commits the completed moves, cancels the failed and obsolete ones,
+    /// and starts new moves to members selected by `takes`. `None` if nothing changes.
     ///
-    /// A move runs only while `is_up` holds for enough of its sources. Otherwise it would occupy a slot that other partitions need.
+    /// A move runs only while `is_up` holds for enough of its sources. Otherwise it would occupy a slot that
+    /// other partitions need.
     pub fn moved(
         &self,
         progress: impl Fn(&Move) -> Progress,
@@ -143,7 +145,7 @@ impl Record {
         (has_begun || !ended.is_empty() || next.goal.is_none()).then_some(next)
     }
 
-    /// Begins to move copies, as many as may. Whether any does.
+    /// Starts as many moves as the limits allow. Returns whether any started.
     fn begin_moves(
         &mut self,
         goal: &Placement,
@@ -182,8 +184,9 @@ impl Record {
         self.moves.len() > before
     }
 
-    /// The next copy of a row to move: best one that takes another's place in its data centre; and none goes for good before all others
-    /// have come. None if no candidate has both a target and enough live sources.
+    /// The next move for a replica set. An incoming replica replaces an outgoing one in its data centre if
+    /// there is one, and the set shrinks only after all incoming replicas have arrived. `None` if no
+    /// candidate has both an available target and enough live sources.
     pub(in crate::ring) fn next_move(
         &self,
         (partition, profile): &RowName,
@@ -212,7 +215,7 @@ impl Record {
         })
     }
 
-    /// The rows that are not as they shall be.
+    /// The replica sets that differ from the target placement.
     pub(in crate::ring) fn unsettled(&self, goal: &Placement) -> Vec<RowName> {
         let mut unsettled = Vec::new();
         for profile in self.placement.profiles() {
@@ -231,7 +234,7 @@ impl Record {
         unsettled
     }
 
-    /// Ends the moving once all copies are where they shall be.
+    /// Adopts the target placement once all replica sets match it.
     fn settle(&mut self) {
         let Some(goal) = self.goal.take() else { return };
         if self.moves.is_empty() && self.unsettled(&goal).is_empty() {
@@ -241,20 +244,20 @@ impl Record {
         }
     }
 
-    /// What a record must say of copies that move.
+    /// Validates the target placement and the moves.
     pub(super) fn check_moves(&self) -> Result<(), &'static str> {
         let Some(goal) = &self.goal else {
-            return if self.moves.is_empty() { Ok(()) } else { Err("moves copies without a goal") };
+            return if self.moves.is_empty() { Ok(()) } else { Err("has moves but no target placement") };
         };
         if !self.placement.profiles().eq(goal.profiles()) {
-            return Err("has a goal for other keyspaces than there are");
+            return Err("has a target placement for different replication settings");
         }
         if self.moves.len() > MOVES_MAX {
-            return Err("moves too many copies at once");
+            return Err("has too many concurrent moves");
         }
         let rows: Vec<RowName> = self.moves.iter().map(Move::row).collect();
         if !rows.iter().zip(rows.iter().skip(1)).all(|(a, b)| a < b) {
-            return Err("moves copies that are not sorted, or two of a row at once");
+            return Err("has unsorted moves, or two moves for one replica set");
         }
         for one in &self.moves {
             let row: Vec<Member> = self.placement.replicas(&one.profile, one.partition).collect();
@@ -267,14 +270,14 @@ impl Record {
             let is_left = one.leaves.is_none_or(|leaves| names(&row, &leaves));
             let is_joined = one.joins.is_none_or(|joins| !names(&row, &joins));
             if row.is_empty() || !fits || !is_left || !is_joined || one.after(&row).is_empty() {
-                return Err("moves a copy that can't move so");
+                return Err("has a move that does not fit its replica set");
             }
         }
         Ok(())
     }
 }
 
-/// Whether a node is among some members, with whichever folder.
+/// Whether `members` contains the node of `wanted`, with any data directory.
 fn names(members: &[Member], wanted: &Member) -> bool {
     members.iter().any(|member| member.node == wanted.node)
 }

@@ -1,23 +1,23 @@
-//! What a record must be by itself. Checked when one is made and when one is read.
+//! Validation of a single ring record, applied whenever one is computed or decoded.
 //!
-//! Keeps I-17: a forgotten node is in no roster.
+//! Invariant I-17: a removed node is never in the member list.
 
 use super::{BadRecord, Record};
 use crate::id::{Member, RingVersion};
 use crate::ring::catalogue::{Durability, QuorumKind, Replicas};
 use alloc::vec::Vec;
 
-/// Longest name of a cluster, in bytes.
+/// Maximum length of a cluster name, in bytes.
 const CLUSTER_NAME_BYTES_MAX: usize = 63;
-/// Most MAC keys at once: the newest, and those whose tokens may still be about.
+/// Maximum number of MAC keys: the newest, and older ones whose tokens may still be in use.
 const MAC_KEYS_MAX: usize = 16;
-/// Most changes that are remembered.
+/// The number of recent change IDs that a record keeps.
 pub(in crate::ring) const CHANGES_MAX: usize = 64;
-/// Most keyspaces: each has a hash tree for each partition.
+/// Maximum number of keyspaces. Each needs a Merkle tree per partition.
 pub(in crate::ring) const KEYSPACES_MAX: usize = 1000;
 
 impl Record {
-    /// Checks the record's rules; `Err` names the first that it breaks.
+    /// Validates the record. The error names the first rule that it breaks.
     pub fn check(&self) -> Result<(), BadRecord> {
         self.check_place()
             .and_then(|()| self.check_roster())
@@ -29,19 +29,19 @@ impl Record {
 
     fn check_place(&self) -> Result<(), &'static str> {
         if (self.step == RingVersion(1)) != (self.prev == [0; 32]) {
-            return Err("is no step 1 without a step before, and none after it");
+            return Err("has a previous hash that contradicts its version");
         }
         if !(RingVersion(1)..=self.step).contains(&self.since) {
-            return Err("was changed after itself");
+            return Err("has a last-change version that is out of range");
         }
         if self.changes.len() > CHANGES_MAX {
-            return Err("remembers too many changes");
+            return Err("lists too many changes");
         }
         if !(1..=CLUSTER_NAME_BYTES_MAX).contains(&self.cluster_name.len()) {
-            return Err("has a cluster name that is not of 1 to 63 bytes");
+            return Err("has a cluster name that is not 1 to 63 bytes long");
         }
         if !(1..=MAC_KEYS_MAX).contains(&self.mac_keys.len()) {
-            return Err("has not 1 to 16 keys for contexts");
+            return Err("does not have 1 to 16 MAC keys");
         }
         Ok(())
     }
@@ -56,26 +56,26 @@ impl Record {
         let mut names: Vec<&str> = self.roster.iter().map(|entry| entry.name.as_str()).collect();
         names.sort_unstable();
         if !ascending(names) {
-            return Err("has two members of one name");
+            return Err("has two members with the same name");
         }
         if self.voters.is_empty() || !ascending(self.voters.iter()) {
             return Err("has no voters, or voters that are not sorted and distinct");
         }
         if !self.voters.iter().all(|voter| self.lists(voter)) {
-            return Err("has voters outside its roster");
+            return Err("has voters that are not members");
         }
         if !ascending(self.forgotten.iter()) {
-            return Err("has forgotten nodes that are not sorted and distinct");
+            return Err("has removed nodes that are not sorted and distinct");
         }
         if self.forgotten.iter().any(|node| self.entry(node).is_some()) {
-            return Err("has a forgotten node among its members");
+            return Err("has a removed node among its members");
         }
         Ok(())
     }
 
     fn check_placements(&self) -> Result<(), &'static str> {
         if !self.partitions.is_power_of_two() {
-            return Err("has a number of partitions that is no power of two");
+            return Err("has a partition count that is not a power of two");
         }
         let real = |member: &Member| self.lists(member) || self.forgotten.binary_search(&member.node).is_ok();
         self.placement.check(self.partitions, real)?;
@@ -92,17 +92,17 @@ impl Record {
         let mut names: Vec<&str> = self.keyspaces.iter().map(|keyspace| keyspace.name.as_str()).collect();
         names.sort_unstable();
         if !ascending(names) {
-            return Err("has two keyspaces of one name");
+            return Err("has two keyspaces with the same name");
         }
         if self.keyspaces.len() > KEYSPACES_MAX {
             return Err("has too many keyspaces");
         }
         if self.keyspaces.last().is_some_and(|last| last.id > self.last_keyspace) {
-            return Err("has a keyspace above the highest that there ever was");
+            return Err("has a keyspace ID above the highest assigned");
         }
         for keyspace in &self.keyspaces {
             if !(RingVersion(1)..=self.step).contains(&keyspace.since) {
-                return Err("has a keyspace that was made after itself");
+                return Err("has a keyspace whose version is out of range");
             }
             let sorted = match &keyspace.replicas {
                 Replicas::PerDc(_) => true,
@@ -114,21 +114,21 @@ impl Record {
             if !self.placement.has(&keyspace.replicas) {
                 return Err("has a keyspace without a placement");
             }
-            // What a strict read has shown must not go back, and memory does.
+            // Data that a strict read has returned must survive a crash.
             if (keyspace.quorum, keyspace.durability) == (QuorumKind::Strict, Durability::Interval) {
-                return Err("has a strict keyspace that is acknowledged from memory");
+                return Err("has a strict keyspace with interval durability");
             }
         }
         Ok(())
     }
 
-    /// Whether the roster lists this very member, with its folder.
+    /// Whether the member list has this node with this data directory.
     fn lists(&self, member: &Member) -> bool {
         self.entry(&member.node).is_some_and(|entry| entry.member == *member)
     }
 }
 
-/// Whether each is greater than the one before.
+/// Whether the values are strictly ascending.
 fn ascending<T: Ord>(values: impl IntoIterator<Item = T>) -> bool {
     let mut last = None;
     values.into_iter().all(|value| {

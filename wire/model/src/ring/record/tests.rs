@@ -1,4 +1,4 @@
-//! The genesis, its golden bytes, and a record against each of its rules.
+//! Tests of the genesis, the golden encodings of ring records, and each validation rule.
 
 use super::*;
 use crate::id::DirectoryId;
@@ -35,7 +35,7 @@ fn genesis() -> Record {
 }
 
 #[test]
-fn a_genesis_places_the_first_keyspace_on_all_members() {
+fn genesis_places_the_default_keyspace_on_all_members() {
     let record = genesis();
     assert_eq!((record.step, record.since, record.voters.len()), (RingVersion(1), RingVersion(1), 3));
     let keyspace = record.keyspace(&KeyspaceName::default()).unwrap();
@@ -43,7 +43,7 @@ fn a_genesis_places_the_first_keyspace_on_all_members() {
     assert_eq!((keyspace.read, keyspace.write), (Level::Quorum, Level::Quorum));
     let partition = record.partition_of(keyspace.id, &Key::new("k").unwrap());
     let rows: Vec<_> = record.rows(&keyspace.replicas, partition).collect();
-    let [sites] = rows.as_slice() else { panic!("nothing moves") };
+    let [sites] = rows.as_slice() else { panic!("expected one replica set") };
     let mut nodes: Vec<NodeId> = sites.iter().map(|site| site.node).collect();
     nodes.sort_unstable();
     assert_eq!(nodes, [1, 2, 3].map(|node| NodeId([node; 16])));
@@ -54,7 +54,7 @@ fn a_genesis_places_the_first_keyspace_on_all_members() {
 }
 
 #[test]
-fn a_record_has_golden_bytes_and_reads_back() {
+fn genesis_matches_golden_bytes_and_round_trips() {
     let record = genesis();
     let hex: String = record.encode().iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, GOLDEN);
@@ -77,13 +77,13 @@ const GOLDEN: &str = concat!(
 );
 
 #[test]
-fn broken_bytes_are_refused() {
+fn corrupt_bytes_are_rejected() {
     let bytes = genesis().encode();
     assert_eq!(Record::decode(&[]), Err(BadRecord::Malformed));
     assert_eq!(Record::decode(&[4, 1, 1]), Err(BadRecord::UnknownFormat(4)));
     assert_eq!(Record::decode(&[bytes.as_ref(), &[0]].concat()), Err(BadRecord::Malformed));
     for end in 1..bytes.len() {
-        assert!(Record::decode(&bytes[..end]).is_err(), "cut at {end}");
+        assert!(Record::decode(&bytes[..end]).is_err(), "truncated at {end}");
     }
     for at in 0..bytes.len() {
         for flip in [0x01, 0x80, 0xff] {
@@ -96,7 +96,7 @@ fn broken_bytes_are_refused() {
     }
 }
 
-/// A copy of partition 0 that goes from one node to another.
+/// A move of partition 0 from one node to another.
 fn moving(record: &Record, leaves: u8, joins: u8) -> Move {
     let member = |node: u8| entry(node).member;
     let (leaves, joins) = (Some(member(leaves)), Some(member(joins)));
@@ -107,7 +107,7 @@ fn aim(record: &mut Record, moves: &[Move]) {
     (record.goal, record.moves) = (Some(record.placement.clone()), moves.to_vec());
 }
 
-/// The record after one, and something done to it: the format of the first has no room for all that may be wrong.
+/// A modified successor of `record`. Some invalid states cannot be expressed in the format of the genesis.
 fn later(record: &Record, damage: impl Fn(&mut Record)) -> Record {
     let mut later = Record { step: RingVersion(2), prev: record.hash(), ..record.clone() };
     damage(&mut later);
@@ -115,7 +115,7 @@ fn later(record: &Record, damage: impl Fn(&mut Record)) -> Record {
 }
 
 #[test]
-fn a_later_record_has_golden_bytes_and_clients_of_version_1_read_it_as_a_genesis() {
+fn later_record_matches_golden_bytes_and_encodes_as_genesis_for_protocol_1() {
     let later = later(&genesis(), |_| {});
     let hex: String = later.encode().iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, LATER);
@@ -137,61 +137,61 @@ const LATER: &str = concat!(
     "05050505050505050505050505",
 );
 
-/// Something done to a good record.
+/// A modification that makes a valid record invalid.
 type Damage = Box<dyn Fn(&mut Record)>;
 
 #[test]
-fn each_rule_is_kept() {
+fn each_rule_is_enforced() {
     let stranger = Member { node: NodeId([8; 16]), directory: DirectoryId([8; 16]) };
     let other_directory = |record: &mut Record| record.roster[0].member.directory = DirectoryId([0; 16]);
     let breaks: Vec<(&str, Damage)> = vec![
-        ("is no step 1", Box::new(|r| r.step = RingVersion(2))),
+        ("previous hash", Box::new(|r| r.step = RingVersion(2))),
         (
-            "changed after itself",
+            "last-change version",
             Box::new(|r| (r.step, r.prev, r.since) = (RingVersion(2), [1; 32], RingVersion(3))),
         ),
         ("too many changes", Box::new(|r| *r = later(r, |r| r.changes = vec![ChangeId(1); CHANGES_MAX + 1]))),
-        ("is no step 1", Box::new(|r| r.prev = [1; 32])),
+        ("previous hash", Box::new(|r| r.prev = [1; 32])),
         ("cluster name", Box::new(|r| r.cluster_name.clear())),
         ("cluster name", Box::new(|r| r.cluster_name = "x".repeat(64))),
-        ("keys for contexts", Box::new(|r| r.mac_keys.clear())),
+        ("MAC keys", Box::new(|r| r.mac_keys.clear())),
         ("has no members", Box::new(|r| r.roster.clear())),
         ("members that are not sorted", Box::new(|r| r.roster.reverse())),
         ("members that are not sorted", Box::new(|r| r.roster.insert(0, entry(1)))),
-        ("two members of one name", Box::new(|r| r.roster[0].name = r.roster[1].name.clone())),
+        ("two members with the same name", Box::new(|r| r.roster[0].name = r.roster[1].name.clone())),
         ("no voters", Box::new(|r| r.voters.clear())),
         ("no voters", Box::new(|r| r.voters.reverse())),
-        ("voters outside", Box::new(move |r| r.voters = vec![stranger])),
-        ("voters outside", Box::new(other_directory)),
-        ("forgotten nodes that", Box::new(|r| r.forgotten = vec![NodeId([9; 16]), NodeId([8; 16])])),
-        ("forgotten node among", Box::new(|r| r.forgotten = vec![NodeId([2; 16])])),
+        ("voters that are not members", Box::new(move |r| r.voters = vec![stranger])),
+        ("voters that are not members", Box::new(other_directory)),
+        ("removed nodes that", Box::new(|r| r.forgotten = vec![NodeId([9; 16]), NodeId([8; 16])])),
+        ("removed node among", Box::new(|r| r.forgotten = vec![NodeId([2; 16])])),
         ("power of two", Box::new(|r| r.partitions = 3)),
-        ("table that is not whole", Box::new(|r| r.partitions = 4)),
+        ("incomplete placement table", Box::new(|r| r.partitions = 4)),
         (
-            "places data on strangers",
+            "places data on unknown nodes",
             Box::new(|r| {
                 r.voters.remove(0);
                 r.roster.remove(0);
             }),
         ),
-        ("moves copies without a goal", Box::new(|r| *r = later(r, |r| r.moves = vec![moving(r, 1, 9)]))),
-        ("moves a copy that can't", Box::new(|r| *r = later(r, |r| aim(r, &[moving(r, 1, 2)])))),
+        ("no target placement", Box::new(|r| *r = later(r, |r| r.moves = vec![moving(r, 1, 9)]))),
+        ("move that does not fit", Box::new(|r| *r = later(r, |r| aim(r, &[moving(r, 1, 2)])))),
         (
-            "two of a row at once",
+            "two moves for one replica set",
             Box::new(|r| *r = later(r, |r| aim(r, &[moving(r, 1, 9), moving(r, 1, 9)]))),
         ),
         ("above the highest", Box::new(|r| *r = later(r, |r| r.last_keyspace = KeyspaceId(0)))),
-        ("made after itself", Box::new(|r| *r = later(r, |r| r.keyspaces[0].since = RingVersion(3)))),
+        ("keyspace whose version", Box::new(|r| *r = later(r, |r| r.keyspaces[0].since = RingVersion(3)))),
         ("keyspaces that are not", Box::new(|r| r.keyspaces.push(r.keyspaces[0].clone()))),
         (
-            "two keyspaces of one name",
+            "two keyspaces with the same name",
             Box::new(|r| {
                 r.keyspaces.push(Keyspace { id: KeyspaceId(2), ..r.keyspaces[0].clone() });
             }),
         ),
         ("keyspace without a placement", Box::new(|r| r.keyspaces[0].replicas = Replicas::PerDc(2))),
         (
-            "strict keyspace that is acknowledged from memory",
+            "strict keyspace with interval durability",
             Box::new(|r| {
                 (r.keyspaces[0].quorum, r.keyspaces[0].durability) =
                     (QuorumKind::Strict, Durability::Interval);
@@ -209,14 +209,14 @@ fn each_rule_is_kept() {
         let mut record = genesis();
         damage(&mut record);
         let Err(BadRecord::Rule(broken)) = Record::decode(&record.encode()) else {
-            panic!("accepted a record against: {rule}");
+            panic!("accepted a record that breaks the rule: {rule}");
         };
         assert!(broken.contains(rule), "{broken:?} instead of {rule:?}");
     }
 }
 
 #[test]
-fn a_founding_without_sense_is_refused() {
+fn invalid_cluster_parameters_are_rejected() {
     let nobody = Founding { roster: Vec::new(), ..founding() };
     assert_eq!(Record::genesis(nobody), Err(BadRecord::Placement(PlacementError::NoMembers)));
     let odd = Founding { partitions: 100, ..founding() };

@@ -1,4 +1,4 @@
-//! One step each: what a blind write supersedes at the copy that mints it, and at all that meet it.
+//! Tests of the blind-write watermark, on the minting replica and in merges.
 
 use crate::hlc::Hlc;
 use crate::id::{DotAuthor, InstanceId, NodeId, RequestId};
@@ -13,7 +13,7 @@ fn actor(node: u8) -> DotAuthor {
     DotAuthor { node: NodeId([node; 16]), instance: InstanceId(1) }
 }
 
-/// A write whose clock is its number.
+/// A write whose timestamp equals its sequence number.
 fn write(seq: u64, seen: Seen) -> Write {
     let (rid, body) = (RequestId { writer: 7, seq }, Body::Value(Bytes::from(format!("{seq}"))));
     Write { rid, issued: Hlc::from_ms(seq), expires: None, body, seen, retry: false }
@@ -32,20 +32,20 @@ fn live(state: &KeyState) -> Vec<u64> {
 }
 
 #[test]
-fn a_copy_that_missed_writes_supersedes_them_all_the_same() {
+fn blind_write_supersedes_versions_that_its_minter_missed() {
     let away = minted(1, &[(1, Seen::Older)]);
     let mut there = minted(2, &[(1, Seen::Older), (2, Seen::Older)]);
     let mut back = away;
     back.mint(actor(1), 2, &write(3, Seen::Older)).unwrap();
     there.merge(&back);
     assert_eq!(live(&there), [3]);
-    assert!(there.settled().is_empty(), "what is swept is not noted as settled");
+    assert!(there.settled().is_empty(), "versions below the watermark are not recorded by ID");
     back.merge(&there);
     assert_eq!(back, there);
 }
 
 #[test]
-fn a_write_that_is_older_than_a_blind_one_counts_as_known() {
+fn write_below_the_watermark_counts_as_known() {
     let mut state = minted(1, &[(5, Seen::Older)]);
     let before = state.clone();
     for seen in [Seen::Older, Seen::Nothing, Seen::Present] {
@@ -57,7 +57,7 @@ fn a_write_that_is_older_than_a_blind_one_counts_as_known() {
 }
 
 #[test]
-fn a_retry_by_the_old_rule_is_a_sibling_only_where_nothing_was_swept() {
+fn protocol_1_retry_is_a_sibling_only_without_a_watermark() {
     for (first, expected) in [(Seen::Present, &[1, 2][..]), (Seen::Older, &[2])] {
         let mut state = minted(1, &[(1, first)]);
         state.mint(actor(1), 2, &Write { retry: true, ..write(2, Seen::Present) }).unwrap();
@@ -66,17 +66,17 @@ fn a_retry_by_the_old_rule_is_a_sibling_only_where_nothing_was_swept() {
 }
 
 #[test]
-fn younger_versions_stay_beside_a_blind_write() {
+fn newer_versions_survive_a_blind_write() {
     let mut state = minted(1, &[(3, Seen::Nothing), (5, Seen::Nothing), (4, Seen::Older)]);
     assert_eq!(live(&state), [4, 5]);
     assert_eq!(state.newest(), Hlc::from_ms(5));
-    // Where blind writes superseded what was present, they do as the others do once one of these came.
+    // Once the state has a watermark, protocol 1 blind writes raise it too.
     state.mint(actor(1), 4, &write(6, Seen::Present)).unwrap();
     assert_eq!((live(&state), state.swept().unwrap().rid.seq), (Vec::from([6]), 6));
 }
 
 #[test]
-fn a_key_full_of_siblings_takes_a_blind_write_that_leaves_fewer() {
+fn key_at_the_sibling_limit_accepts_a_blind_write_that_supersedes_one() {
     let full = u64::try_from(SIBLINGS_MAX).unwrap();
     let writes: Vec<(u64, Seen)> = (1..=full).map(|seq| (seq * 2, Seen::Nothing)).collect();
     let mut state = minted(1, &writes);
@@ -90,7 +90,7 @@ fn hex(state: &KeyState) -> String {
 }
 
 #[test]
-fn a_swept_state_has_golden_bytes() {
+fn state_with_a_watermark_matches_golden_bytes() {
     let mut state = minted(1, &[(2, Seen::Older)]);
     assert_eq!(hex(&state), GOLDEN_LIVE);
     assert_eq!(KeyState::decode(&state.encode()), Ok(state.clone()));
@@ -111,7 +111,7 @@ const GOLDEN_GONE: &str = concat!(
 );
 
 #[test]
-fn a_live_version_that_should_be_gone_is_refused() {
+fn live_version_below_the_watermark_is_rejected() {
     let mut state = minted(1, &[(1, Seen::Nothing), (2, Seen::Nothing)]);
     state.swept = Some(super::Stamp { issued: Hlc::from_ms(2), rid: RequestId { writer: 7, seq: 2 } });
     assert_eq!(KeyState::decode(&state.encode()), Err(BadState::Malformed));
