@@ -26,7 +26,7 @@ impl TryFrom<Vec<(DotAuthor, u64)>> for Context {
     type Error = BadContext;
 
     fn try_from(entries: Vec<(DotAuthor, u64)>) -> Result<Context, BadContext> {
-        let sorted = entries.iter().zip(entries.iter().skip(1)).all(|(a, b)| a.0 < b.0);
+        let sorted = entries.is_sorted_by(|a, b| a.0 < b.0);
         if sorted && entries.iter().all(|(_, counter)| *counter > 0) {
             Ok(Context(entries))
         } else {
@@ -38,10 +38,8 @@ impl TryFrom<Vec<(DotAuthor, u64)>> for Context {
 impl Context {
     /// The highest counter of an author, or 0 if the author has no entry.
     pub fn get(&self, actor: &DotAuthor) -> u64 {
-        match self.0.binary_search_by(|(a, _)| a.cmp(actor)) {
-            Ok(at) => self.0.get(at).map_or(0, |(_, counter)| *counter),
-            Err(_) => 0,
-        }
+        let at = self.0.binary_search_by(|(a, _)| a.cmp(actor)).ok();
+        at.and_then(|at| self.0.get(at)).map_or(0, |(_, counter)| *counter)
     }
 
     /// Whether the context covers a dot.

@@ -103,11 +103,15 @@ impl InstanceId {
     /// SplitMix64 (2014).
     #[must_use]
     pub fn next(self) -> InstanceId {
-        let mut mixed = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        InstanceId(mixed ^ (mixed >> 31))
+        InstanceId(mix64(self.0.wrapping_add(0x9e37_79b9_7f4a_7c15)))
     }
+}
+
+/// The finalizer of SplitMix64 (Steele et al., 2014): a bijective 64-bit hash.
+pub(crate) fn mix64(number: u64) -> u64 {
+    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    number ^ (number >> 31)
 }
 
 /// The author of a dot: one replica instance on one node.
@@ -189,3 +193,17 @@ pub struct KeyspaceId(pub u32);
 /// The index, from 0, of one of the ring's fixed, equal hash ranges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PartitionId(pub u16);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mix64_matches_splitmix64() {
+        // The published outputs for seed 0. The n-th input is n times the golden gamma.
+        let first = [0xe220_a839_7b1d_cdaf, 0x6e78_9e6a_a1b9_65f4, 0x06c4_5d18_8009_454f];
+        for (n, output) in (1..).zip(first) {
+            assert_eq!(mix64(0x9e37_79b9_7f4a_7c15_u64.wrapping_mul(n)), output, "{n}");
+        }
+    }
+}

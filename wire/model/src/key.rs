@@ -3,7 +3,7 @@
 use alloc::string::String;
 use bytes::Bytes;
 use core::fmt;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 /// Maximum length of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 16 * 1024;
@@ -13,7 +13,7 @@ pub const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const KEYSPACE_NAME_BYTES_MAX: usize = 64;
 
 /// A key: 1 byte to 16 KiB of arbitrary data.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Bytes")]
 pub struct Key(Bytes);
 
@@ -64,13 +64,6 @@ impl From<Key> for Bytes {
     }
 }
 
-// By hand, since `into` would clone it.
-impl Serialize for Key {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize(serializer)
-    }
-}
-
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Key({})", self.0.escape_ascii())
@@ -87,7 +80,7 @@ impl fmt::Display for Key {
 }
 
 /// The name of a keyspace: `[a-z0-9_-]{1,64}`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct KeyspaceName(String);
 
@@ -134,13 +127,6 @@ impl TryFrom<String> for KeyspaceName {
 impl From<KeyspaceName> for String {
     fn from(name: KeyspaceName) -> String {
         name.0
-    }
-}
-
-// By hand, since `into` would clone it.
-impl Serialize for KeyspaceName {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize(serializer)
     }
 }
 

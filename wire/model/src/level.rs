@@ -163,19 +163,16 @@ impl Need {
 
     /// Whether the requirement can still be met if the `silent` nodes never respond.
     pub fn possible_without(&self, silent: &[NodeId]) -> bool {
-        self.groups
-            .iter()
-            .all(|(group, count)| group.iter().filter(|node| !silent.contains(node)).count() >= *count)
+        self.met_if(|node| !silent.contains(node))
     }
 
     /// The nodes that have not responded, from every group that is still short. Empty once the requirement is
     /// met.
     pub fn lacking(&self, answered: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
-        let silent = |group: &Vec<NodeId>| group.iter().filter(|node| !answered(node)).copied().collect();
-        let is_short = |(group, count): &&(Vec<NodeId>, usize)| {
-            group.iter().filter(|node| answered(node)).count() < *count
-        };
-        self.groups.iter().filter(is_short).flat_map(|(group, _)| -> Vec<NodeId> { silent(group) }).collect()
+        let groups = self.groups.iter();
+        let short =
+            groups.filter(|(group, count)| group.iter().filter(|node| answered(node)).count() < *count);
+        short.flat_map(|(group, _)| group).filter(|node| !answered(node)).copied().collect()
     }
 
     /// A lower bound on the number of responses required.

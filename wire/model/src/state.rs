@@ -48,6 +48,15 @@ pub enum Body {
     Tombstone,
 }
 
+/// The size of a body's value; 0 for a tombstone.
+#[inline]
+pub fn body_bytes(body: &Body) -> usize {
+    match body {
+        Body::Value(value) => value.len(),
+        Body::Tombstone => 0,
+    }
+}
+
 /// One immutable version of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
@@ -197,11 +206,7 @@ impl KeyState {
     /// The versions that a read returns: the values that have not expired at `now_ms`.
     pub fn shown(&self, now_ms: u64) -> impl Iterator<Item = &(RequestId, Version)> {
         self.live.iter().filter(move |(_, version)| {
-            let value = match version.body {
-                Body::Value(_) => true,
-                Body::Tombstone => false,
-            };
-            value && version.expires.is_none_or(|expires_ms| now_ms < expires_ms)
+            version.body != Body::Tombstone && version.expires.is_none_or(|expires_ms| now_ms < expires_ms)
         })
     }
 

@@ -6,6 +6,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use anser_model::ring::{DcName, Keyspace, NodeName, ZoneName};
+pub use anser_model::state::body_bytes;
 use anser_model::{Body, Dot, Hlc, Key, KeyspaceName, Level, NodeId, RequestId, RingVersion};
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -318,14 +319,6 @@ pub enum Failure {
     DiskFull,
 }
 
-/// How many bytes a body's value has.
-pub fn body_bytes(body: &Body) -> usize {
-    match body {
-        Body::Value(value) => value.len(),
-        Body::Tombstone => 0,
-    }
-}
-
 impl PutRequest {
     /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
@@ -360,28 +353,6 @@ impl ClientReply {
             Outcome::Ring(RingReply { record, .. }) | Outcome::Record(record) => record.len(),
             Outcome::Keyspaces(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Cluster(_) | Outcome::Differences(_) | Outcome::Repair(_) | Outcome::Failed(_) => 0,
-        }
-    }
-}
-
-impl Failure {
-    /// Whether something may have happened all the same.
-    pub fn is_unknown(&self) -> bool {
-        match self {
-            Failure::Unknown { .. } => true,
-            Failure::UnknownKeyspace
-            | Failure::UnmeetableLevel { .. }
-            | Failure::BadContext(_)
-            | Failure::ContextNeeded
-            | Failure::ValueTooLarge { .. }
-            | Failure::TooManySiblings
-            | Failure::DiskFull
-            | Failure::BadClock { .. }
-            | Failure::TooOld
-            | Failure::Overloaded
-            | Failure::NotReady
-            | Failure::Unavailable { .. }
-            | Failure::NotAllowed => false,
         }
     }
 }

@@ -98,25 +98,16 @@ fn append(envelope: &Envelope, now: Tick, bytes_max: usize, out: &mut BytesMut) 
     };
     let written = postcard::serialize_with_flavor(&wire, Appender(out));
     let length = out.len() - start - LENGTH_BYTES;
-    let fits = if written.is_err() {
-        Err(FrameError::Malformed)
-    } else if length + LENGTH_BYTES > bytes_max {
-        Err(FrameError::TooLong(length))
-    } else {
-        u32::try_from(length).map_err(|_| FrameError::TooLong(length))
+    let checked = match u32::try_from(length) {
+        _ if written.is_err() => Err(FrameError::Malformed),
+        Ok(prefix) if length + LENGTH_BYTES <= bytes_max => Ok(prefix),
+        Ok(_) | Err(_) => Err(FrameError::TooLong(length)),
     };
-    match fits {
-        Ok(length) => {
-            if let Some(prefix) = out.get_mut(start..start + LENGTH_BYTES) {
-                prefix.copy_from_slice(&length.to_le_bytes());
-            }
-            Ok(())
-        }
-        Err(error) => {
-            out.truncate(start);
-            Err(error)
-        }
+    let length = checked.inspect_err(|_| out.truncate(start))?;
+    if let Some(prefix) = out.get_mut(start..start + LENGTH_BYTES) {
+        prefix.copy_from_slice(&length.to_le_bytes());
     }
+    Ok(())
 }
 
 /// Reads a frame's content (what follows the length prefix) that `from` sent to `me`. The stream reader enforces the
@@ -125,15 +116,7 @@ pub fn decode(content: &[u8], from: NodeId, me: NodeId, now: Tick) -> Result<Env
     if content.len() + LENGTH_BYTES > MERGED_FRAME_BYTES_MAX {
         return Err(FrameError::TooLong(content.len()));
     }
-    let (version, rest) = content.split_first().ok_or(FrameError::Empty)?;
-    if *version != FRAME_VERSION {
-        return Err(FrameError::Version(*version));
-    }
-    let (wire, left): (WireEnvelope<Body>, _) =
-        postcard::take_from_bytes(rest).map_err(|_| FrameError::Malformed)?;
-    if !left.is_empty() {
-        return Err(FrameError::Malformed);
-    }
+    let wire: WireEnvelope<Body> = decode_versioned(content)?;
     Ok(Envelope {
         from: Address { node: from, role: wire.from.0, slot: wire.from.1 },
         to: Address { node: me, role: wire.to.0, slot: wire.to.1 },
@@ -142,6 +125,19 @@ pub fn decode(content: &[u8], from: NodeId, me: NodeId, now: Tick) -> Result<Env
         deadline: now.plus_us(wire.left_us),
         body: wire.body,
     })
+}
+
+/// Decodes a version byte followed by exactly one postcard value.
+#[inline]
+pub(crate) fn decode_versioned<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, FrameError> {
+    let (version, rest) = bytes.split_first().ok_or(FrameError::Empty)?;
+    if *version != FRAME_VERSION {
+        return Err(FrameError::Version(*version));
+    }
+    match postcard::take_from_bytes(rest) {
+        Ok((value, [])) => Ok(value),
+        Ok(_) | Err(_) => Err(FrameError::Malformed),
+    }
 }
 
 /// The operation ID in the first bytes of a frame's content; `None` if they are too few or malformed.

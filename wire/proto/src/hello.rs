@@ -4,7 +4,7 @@
 //! A peer counts as connected only after its hello, because the dialler's TLS handshake completes before the
 //! other side has verified its certificate.
 
-use crate::frame::{FRAME_VERSION, FrameError};
+use crate::frame::{FRAME_VERSION, FrameError, decode_versioned};
 use alloc::string::String;
 use alloc::vec::Vec;
 use anser_model::{ClusterId, Member};
@@ -34,8 +34,8 @@ pub struct Hello {
 impl Hello {
     /// Encodes the hello: a version byte, then the content in postcard.
     pub fn encode(&self) -> Result<Vec<u8>, FrameError> {
-        let mut bytes = alloc::vec![FRAME_VERSION];
-        bytes.extend(postcard::to_allocvec(self).map_err(|_| FrameError::Malformed)?);
+        let bytes =
+            postcard::to_extend(self, alloc::vec![FRAME_VERSION]).map_err(|_| FrameError::Malformed)?;
         if bytes.len() > HELLO_BYTES_MAX { Err(FrameError::TooLong(bytes.len())) } else { Ok(bytes) }
     }
 
@@ -44,14 +44,7 @@ impl Hello {
         if bytes.len() > HELLO_BYTES_MAX {
             return Err(FrameError::TooLong(bytes.len()));
         }
-        let (version, rest) = bytes.split_first().ok_or(FrameError::Empty)?;
-        if *version != FRAME_VERSION {
-            return Err(FrameError::Version(*version));
-        }
-        match postcard::take_from_bytes(rest) {
-            Ok((hello, [])) => Ok(hello),
-            Ok(_) | Err(_) => Err(FrameError::Malformed),
-        }
+        decode_versioned(bytes)
     }
 }
 

@@ -13,7 +13,7 @@ use super::access::{AccessChange, AccessError};
 use super::catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 use super::placement::{Placement, PlacementError};
 use super::record::{BadRecord, CHANGES_MAX, KEYSPACES_MAX, Record};
-use super::roster::{DcName, MemberState, NodeName, RosterEntry};
+use super::roster::{DcName, NodeName};
 use crate::id::{KeyspaceId, Member, NodeId, RingVersion};
 use crate::key::KeyspaceName;
 use crate::level::Level;
@@ -254,12 +254,11 @@ impl Record {
 
     /// Adds and removes placement tables, so that there is one for each of `profiles`.
     fn place(&mut self, profiles: &[Replicas]) -> Result<(), PlacementError> {
-        let (step, partitions) = (self.step, self.partitions);
-        let placed = |placement: Placement, roster: &[RosterEntry]| {
-            placement.with_profiles(step, partitions, profiles, roster)
+        let updated = |placement: Placement| {
+            placement.with_profiles(self.step, self.partitions, profiles, &self.roster)
         };
-        self.placement = placed(self.placement.clone(), &self.roster)?;
-        self.goal = self.goal.take().map(|goal| placed(goal, &self.roster)).transpose()?;
+        self.placement = updated(self.placement.clone())?;
+        self.goal = self.goal.take().map(updated).transpose()?;
         self.moves.retain(|one| profiles.contains(&one.profile));
         Ok(())
     }
@@ -310,8 +309,8 @@ impl Record {
             altered.since = self.step;
         }
         self.check_keyspace(&altered)?;
-        let place = self.keyspaces.iter_mut().find(|keyspace| keyspace.name == *name);
-        *place.ok_or_else(unknown)? = altered;
+        let stored = self.keyspaces.iter_mut().find(|keyspace| keyspace.name == *name);
+        *stored.ok_or_else(unknown)? = altered;
         Ok(())
     }
 
@@ -334,23 +333,19 @@ impl Record {
 
     /// Checks that every data centre has enough serving nodes for the replication setting.
     fn check_replicas(&self, replicas: &Replicas) -> Result<(), ChangeError> {
-        let serving = self.roster.iter().filter(|entry| entry.state == MemberState::Member);
-        let mut dcs: Vec<&DcName> = serving.clone().map(|entry| &entry.dc).collect();
-        dcs.sort_unstable();
-        dcs.dedup();
+        let serving = members::serving(&self.roster);
         if let Replicas::Table(counts) = replicas
-            && let Some((stranger, _)) = counts.iter().find(|(dc, _)| !dcs.contains(&dc))
+            && let Some((stranger, _)) = counts.iter().find(|(dc, _)| !serving.contains_key(dc))
         {
             return Err(ChangeError::UnknownDc(stranger.clone()));
         }
-        if dcs.iter().all(|dc| replicas.in_dc(dc) == 0) {
+        if serving.keys().all(|dc| replicas.in_dc(dc) == 0) {
             return Err(ChangeError::NoReplicas);
         }
-        for dc in dcs {
-            let (asked, there) =
-                (replicas.in_dc(dc), serving.clone().filter(|entry| entry.dc == *dc).count());
+        for (dc, there) in serving {
+            let asked = replicas.in_dc(&dc);
             if usize::from(asked) > there {
-                return Err(ChangeError::TooFewNodes { dc: dc.clone(), there, asked });
+                return Err(ChangeError::TooFewNodes { dc, there, asked });
             }
         }
         Ok(())
@@ -364,16 +359,9 @@ impl Record {
         if keyspace.conflicts == Conflicts::LastWriteWins && keyspace.blind != Blind::Supersede {
             return Err(ChangeError::BlindByAge);
         }
-        let serving = self.roster.iter().filter(|entry| entry.state == MemberState::Member);
-        let mut nodes_of: Vec<(&DcName, usize)> = Vec::new();
-        for entry in serving {
-            match nodes_of.iter_mut().find(|(dc, _)| *dc == &entry.dc) {
-                Some((_, nodes)) => *nodes += 1,
-                None => nodes_of.push((&entry.dc, 1)),
-            }
-        }
-        let held = nodes_of.iter().map(|(dc, nodes)| usize::from(keyspace.replicas.in_dc(dc)).min(*nodes));
-        let there: usize = held.sum();
+        let serving = members::serving(&self.roster);
+        let there: usize =
+            serving.iter().map(|(dc, nodes)| usize::from(keyspace.replicas.in_dc(dc)).min(*nodes)).sum();
         for asked in [keyspace.read, keyspace.write] {
             if let Level::Count(count) = asked
                 && !(1..=there).contains(&usize::from(count))

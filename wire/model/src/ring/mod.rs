@@ -16,7 +16,6 @@ mod secret;
 mod sources;
 mod warning;
 
-pub use crate::minter::minter_order;
 pub use access::{AccessAction, AccessChange, AccessError, AccessList, Permission, Rights};
 pub use blocker::Blocker;
 pub use catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};

@@ -10,7 +10,7 @@ mod moving;
 mod order;
 mod quota;
 
-use crate::id::{Member, NodeId, PartitionId, RingVersion};
+use crate::id::{Member, PartitionId, RingVersion};
 use crate::level::Site;
 use crate::ring::catalogue::Replicas;
 use crate::ring::roster::{DcName, MemberState, RosterEntry};
@@ -152,10 +152,7 @@ impl Placement {
     /// members.
     pub fn fallbacks(&self, profile: &Replicas, partition: PartitionId) -> impl Iterator<Item = Member> + '_ {
         let places = self.table(profile).map(|table| self.fallback_order(table, usize::from(partition.0)));
-        places
-            .unwrap_or_default()
-            .into_iter()
-            .filter_map(|place| self.members.get(usize::from(place)).copied())
+        places.into_iter().flatten().filter_map(|place| self.members.get(usize::from(place)).copied())
     }
 
     /// All members of this placement, sorted, including those without replicas.
@@ -218,7 +215,7 @@ impl Placement {
 
     /// Validates a decoded placement: tables are complete, and each row lists distinct, known members.
     pub(super) fn check(&self, partitions: u16, real: impl Fn(&Member) -> bool) -> Result<(), &'static str> {
-        if !self.members.iter().zip(self.members.iter().skip(1)).all(|(a, b)| a.node < b.node) {
+        if !self.members.is_sorted_by(|a, b| a.node < b.node) {
             return Err("places data on members that are not sorted and distinct");
         }
         if !self.members.iter().all(real) {
@@ -228,7 +225,7 @@ impl Placement {
         if self.dc_of.len() != self.members.len() || self.dc_of.iter().any(|dc| usize::from(*dc) >= dcs) {
             return Err("places data on members without a data centre");
         }
-        if !self.tables.iter().zip(self.tables.iter().skip(1)).all(|(a, b)| a.profile < b.profile) {
+        if !self.tables.is_sorted_by(|a, b| a.profile < b.profile) {
             return Err("has placement tables that are not sorted and distinct");
         }
         for table in &self.tables {
@@ -256,7 +253,7 @@ impl Table {
             row.clear();
             row.extend_from_slice(without_nobody(places));
             row.sort_unstable();
-            if row.iter().zip(row.iter().skip(1)).any(|(a, b)| a == b) {
+            if !row.is_sorted_by(|a, b| a < b) {
                 return Err("places a partition on one node twice");
             }
             if row.last().is_none_or(|place| usize::from(*place) >= members) {
@@ -301,31 +298,6 @@ fn held_before(
 
 /// A per-member seed for breaking ties.
 fn seed(member: &Member) -> u64 {
-    let NodeId(node) = member.node;
-    xxhash_rust::xxh3::xxh3_64_with_seed(&node, u64::from_le_bytes(first_half(member.directory.0)))
-}
-
-fn first_half(bytes: [u8; 16]) -> [u8; 8] {
-    bytes.first_chunk().copied().unwrap_or_default()
-}
-
-/// Scatters a number: the finaliser of SplitMix64 (Steele et al., 2014).
-fn scatter(number: u64) -> u64 {
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ (number >> 31)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn it_scatters_as_splitmix64_does() {
-        // Its published outputs for the seed 0: the n-th is of n times the golden gamma.
-        let first = [0xe220_a839_7b1d_cdaf, 0x6e78_9e6a_a1b9_65f4, 0x06c4_5d18_8009_454f];
-        for (n, output) in (1..).zip(first) {
-            assert_eq!(scatter(0x9e37_79b9_7f4a_7c15_u64.wrapping_mul(n)), output, "{n}");
-        }
-    }
+    let directory = member.directory.0.first_chunk().copied().map_or(0, u64::from_le_bytes);
+    xxhash_rust::xxh3::xxh3_64_with_seed(&member.node.0, directory)
 }

@@ -15,34 +15,30 @@
 //! A state without a [blind-write watermark](KeyState::swept) uses kind 1, which protocol 1 nodes can read.
 
 use super::settled::Settled;
-use super::{BadState, Body, KeyState, Stamp, Version};
+use super::{BadState, Body, KeyState, Stamp, Version, body_bytes};
 use crate::context::Context;
-use crate::encoding::{ByteReader, put_length, put_varint};
+use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
 use crate::id::{Dot, RequestId};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-const KIND: u8 = 1;
+pub(super) const KIND: u8 = 1;
 /// Kind 1 followed by the blind-write watermark.
-const KIND_SWEPT: u8 = 2;
-const FLAG_TOMBSTONE: u8 = 1;
-const FLAG_EXPIRES: u8 = 2;
+pub(super) const KIND_SWEPT: u8 = 2;
+pub(super) const FLAG_TOMBSTONE: u8 = 1;
+pub(super) const FLAG_EXPIRES: u8 = 2;
 /// Minimum size of a live version: request ID, one dot, timestamp and flags.
-const VERSION_BYTES_MIN: usize = 16 + 1 + 3 + 8 + 1;
-const DOT_BYTES_MIN: usize = 2;
+pub(super) const VERSION_BYTES_MIN: usize = 16 + 1 + 3 + 8 + 1;
+pub(super) const DOT_BYTES_MIN: usize = 2;
 const SETTLED_BYTES: usize = 16;
 
 impl KeyState {
     /// Encodes the state. Equal states give equal bytes.
     pub fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(self.encoded_bytes_about());
-        self.encode_into(&mut out);
-        Bytes::from(out)
-    }
+        let mut bytes = Vec::with_capacity(self.encoded_bytes_about());
+        let out = &mut bytes;
 
-    /// Appends the output of [`KeyState::encode`] to `out`.
-    pub fn encode_into(&self, out: &mut Vec<u8>) {
         out.push(if self.swept.is_some() { KIND_SWEPT } else { KIND });
         self.context.encode_into(out);
         put_length(out, self.live.len());
@@ -57,6 +53,7 @@ impl KeyState {
         if let Some(swept) = &self.swept {
             put_swept(out, swept, &self.live);
         }
+        Bytes::from(bytes)
     }
 
     /// Decodes a state. Never panics, and uses memory bounded by the input's length.
@@ -89,18 +86,9 @@ impl KeyState {
     }
 
     /// A slight overestimate of the encoded size, for sizing buffers.
-    pub fn encoded_bytes_about(&self) -> usize {
-        let versions: usize = self
-            .live
-            .iter()
-            .map(|(_, version)| {
-                let value = match &version.body {
-                    Body::Value(value) => value.len() + 5,
-                    Body::Tombstone => 0,
-                };
-                44 + 13 * version.dots.len() + value
-            })
-            .sum();
+    fn encoded_bytes_about(&self) -> usize {
+        let version_bytes = |version: &Version| 49 + 13 * version.dots.len() + body_bytes(&version.body);
+        let versions: usize = self.live.iter().map(|(_, version)| version_bytes(version)).sum();
         let swept = if self.swept.is_some() { 34 } else { 0 };
         16 + 34 * self.context.len() + versions + SETTLED_BYTES * self.settled.entries().len() + swept
     }
@@ -122,8 +110,7 @@ fn put_version(out: &mut Vec<u8>, context: &Context, rid: &RequestId, version: &
         put_varint(out, expires_ms);
     }
     if let Body::Value(value) = &version.body {
-        put_length(out, value.len());
-        out.extend_from_slice(value);
+        put_length_prefixed(out, value);
     }
 }
 
@@ -221,5 +208,5 @@ fn dots_are_distinct(live: &[(RequestId, Version)]) -> bool {
     }
     let mut dots: Vec<Dot> = live.iter().flat_map(|(_, version)| version.dots.iter().copied()).collect();
     dots.sort_unstable();
-    dots.iter().zip(dots.iter().skip(1)).all(|(a, b)| a != b)
+    dots.is_sorted_by(|a, b| a < b)
 }

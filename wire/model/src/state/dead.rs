@@ -1,16 +1,13 @@
 //! The time from which a key holds only tombstones and expired values, and so becomes a candidate for
 //! tombstone GC.
 
+use super::codec::{DOT_BYTES_MIN, FLAG_EXPIRES, FLAG_TOMBSTONE, KIND, KIND_SWEPT, VERSION_BYTES_MIN};
 use super::{Body, KeyState};
+use crate::context::ENTRY_BYTES_MIN;
 use crate::encoding::ByteReader;
 
-const KINDS: [u8; 2] = [1, 2];
-const FLAG_TOMBSTONE: u8 = 1;
-const FLAG_EXPIRES: u8 = 2;
-const ACTOR_BYTES: usize = 16 + 8;
-const CONTEXT_ENTRY_BYTES_MIN: usize = ACTOR_BYTES + 1;
-const VERSION_BYTES_MIN: usize = 16 + 1 + 3 + 8 + 1;
-const DOT_BYTES_MIN: usize = 2;
+/// The size of an encoded dot author: node ID and instance ID.
+const AUTHOR_BYTES: usize = 16 + 8;
 
 impl KeyState {
     /// The Unix time in milliseconds from which every version is deleted or expired, and no version's
@@ -43,9 +40,9 @@ impl KeyState {
     /// that it reads is malformed.
     pub fn encoded_dead_from_ms(state: &[u8]) -> Option<u64> {
         let mut reader = ByteReader::new(state);
-        reader.byte().filter(|kind| KINDS.contains(kind))?;
-        for _ in 0..reader.count(CONTEXT_ENTRY_BYTES_MIN)? {
-            reader.take(ACTOR_BYTES)?;
+        reader.byte().filter(|kind| [KIND, KIND_SWEPT].contains(kind))?;
+        for _ in 0..reader.count(ENTRY_BYTES_MIN)? {
+            reader.take(AUTHOR_BYTES)?;
             reader.canonical_varint()?;
         }
         let mut latest = None;

@@ -2,13 +2,13 @@
 //!
 //! Invariant: a write that supersedes all siblings is accepted however far merges have grown the state.
 
-use super::{Body, KeyState, SIBLING_BYTES_MAX, SIBLINGS_MAX, Seen, Stamp, Version};
+use super::{Body, KeyState, SIBLING_BYTES_MAX, SIBLINGS_MAX, Seen, Stamp, Version, body_bytes};
 use crate::id::RequestId;
 
 impl KeyState {
     /// Whether a write respects the limits. Above the size limit, it must not increase the total.
     pub(super) fn has_capacity_for(&self, body: &Body, seen: &Seen, stamp: Stamp) -> bool {
-        let (present, added) = (total_bytes(self.live.iter()), value_bytes(body));
+        let (present, added) = (total_bytes(self.live.iter()), body_bytes(body));
         if self.live.len() < SIBLINGS_MAX && present + added <= SIBLING_BYTES_MAX {
             return true;
         }
@@ -23,14 +23,7 @@ impl KeyState {
 }
 
 fn total_bytes<'a>(versions: impl Iterator<Item = &'a (RequestId, Version)>) -> usize {
-    versions.map(|(_, version)| value_bytes(&version.body)).sum()
-}
-
-fn value_bytes(body: &Body) -> usize {
-    match body {
-        Body::Value(value) => value.len(),
-        Body::Tombstone => 0,
-    }
+    versions.map(|(_, version)| body_bytes(&version.body)).sum()
 }
 
 #[cfg(test)]

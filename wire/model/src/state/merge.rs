@@ -41,9 +41,7 @@ impl KeyState {
                     merged.changed |= self.adopt(*rid, version);
                 }
                 Ordering::Equal => {
-                    let (Some((rid, version)), Some((_, theirs))) = (mine.next(), theirs.next()) else {
-                        break;
-                    };
+                    let Some(((rid, version), (_, theirs))) = mine.next().zip(theirs.next()) else { break };
                     merged.changed |= self.join(rid, version, theirs, &mut merged.clashes);
                 }
             }
@@ -119,16 +117,10 @@ fn add_dots(mine: &mut Vec<Dot>, theirs: &[Dot]) -> bool {
 
 /// Whether two versions are equal apart from their dots.
 fn same(a: &Version, b: &Version) -> bool {
-    a.issued == b.issued && a.expires == b.expires && same_body(&a.body, &b.body)
-}
-
-fn same_body(a: &Body, b: &Body) -> bool {
-    match (a, b) {
-        // Equal values in one process usually share their buffer.
-        (Body::Value(a), Body::Value(b)) => (a.as_ptr() == b.as_ptr() && a.len() == b.len()) || a == b,
-        (Body::Tombstone, Body::Tombstone) => true,
-        (Body::Value(_), Body::Tombstone) | (Body::Tombstone, Body::Value(_)) => false,
-    }
+    // Equal values in one process usually share their buffer.
+    let is_shared =
+        matches!((&a.body, &b.body), (Body::Value(a), Body::Value(b)) if core::ptr::eq(&**a, &**b));
+    a.issued == b.issued && a.expires == b.expires && (is_shared || a.body == b.body)
 }
 
 /// A total order on the content of versions, for when a client has used one request ID for two writes.

@@ -25,7 +25,7 @@ pub(super) struct Settled(Vec<(u64, Hlc)>);
 impl Settled {
     /// Wraps decoded entries. `None` if they are not strictly sorted, or exceed the limit.
     pub fn from_sorted(entries: Vec<(u64, Hlc)>) -> Option<Settled> {
-        let sorted = entries.iter().zip(entries.iter().skip(1)).all(|(a, b)| a.0 < b.0);
+        let sorted = entries.is_sorted_by(|a, b| a.0 < b.0);
         (sorted && entries.len() <= SETTLED_MAX).then_some(Settled(entries))
     }
 

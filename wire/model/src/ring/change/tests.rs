@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::id::{ClusterId, DirectoryId, NodeId, PartitionId};
-use crate::ring::{Founding, NodeName, RosterEntry, Weight, ZoneName};
+use crate::ring::{Founding, MemberState, NodeName, RosterEntry, Weight, ZoneName};
 use std::format;
 
 fn entry(node: u8, dc: &str) -> RosterEntry {

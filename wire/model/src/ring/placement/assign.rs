@@ -9,7 +9,8 @@
 //! replicas.
 
 use super::quota::{Candidate, quotas, zone_limit};
-use super::{scatter, seed};
+use super::seed;
+use crate::id::mix64;
 use crate::ring::roster::{DcName, RosterEntry, ZoneName};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -212,9 +213,9 @@ impl Board {
                 && !self.needy.is_empty()
                 && let Some(turns) = self.find_turns(at, was)
             {
-                turns.into_iter().for_each(|Turn { partition, leaves, joins }| {
+                for Turn { partition, leaves, joins } in turns {
                     self.replace(partition, leaves, joins);
-                });
+                }
             }
         }
     }

@@ -4,7 +4,7 @@
 //! to its replica count. The order moves no data, so it is recomputed with every placement.
 
 use super::assign::Block;
-use super::scatter;
+use crate::id::mix64;
 use alloc::vec::Vec;
 
 /// A member's replica count, and how often it leads its data centre's block: in rows where that block comes

@@ -220,13 +220,13 @@ impl Record {
         let mut unsettled = Vec::new();
         for profile in self.placement.profiles() {
             for partition in (0..self.partitions).map(PartitionId) {
-                let mut there: Vec<_> =
-                    self.placement.replicas(profile, partition).map(|member| member.node).collect();
-                let mut wanted: Vec<_> =
-                    goal.replicas(profile, partition).map(|member| member.node).collect();
-                there.sort_unstable();
-                wanted.sort_unstable();
-                if there != wanted {
+                let nodes = |placement: &Placement| {
+                    let mut nodes: Vec<_> =
+                        placement.replicas(profile, partition).map(|one| one.node).collect();
+                    nodes.sort_unstable();
+                    nodes
+                };
+                if nodes(&self.placement) != nodes(goal) {
                     unsettled.push((partition, profile.clone()));
                 }
             }
@@ -255,8 +255,7 @@ impl Record {
         if self.moves.len() > MOVES_MAX {
             return Err("has too many concurrent moves");
         }
-        let rows: Vec<RowName> = self.moves.iter().map(Move::row).collect();
-        if !rows.iter().zip(rows.iter().skip(1)).all(|(a, b)| a < b) {
+        if !self.moves.iter().map(Move::row).is_sorted_by(|a, b| a < b) {
             return Err("has unsorted moves, or two moves for one replica set");
         }
         for one in &self.moves {

@@ -130,10 +130,5 @@ impl Record {
 
 /// Whether the values are strictly ascending.
 fn ascending<T: Ord>(values: impl IntoIterator<Item = T>) -> bool {
-    let mut last = None;
-    values.into_iter().all(|value| {
-        let ascends = last.as_ref().is_none_or(|last| *last < value);
-        last = Some(value);
-        ascends
-    })
+    values.into_iter().is_sorted_by(|a, b| a < b)
 }
