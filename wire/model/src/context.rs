@@ -61,7 +61,7 @@ impl Context {
     }
 
     /// Removes a dot, and with it all later dots of its author.
-    pub(crate) fn forget_from(&mut self, dot: &Dot) {
+    pub(crate) fn remove_from(&mut self, dot: &Dot) {
         self.0.retain_mut(|(actor, counter)| {
             if *actor == dot.actor {
                 *counter = (*counter).min(dot.counter.saturating_sub(1));

@@ -95,8 +95,8 @@ impl KeyspaceName {
     /// Creates a name, checking its length and characters.
     pub fn new(name: impl Into<String>) -> Result<KeyspaceName, BadKeyspaceName> {
         let name = name.into();
-        let fine = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'_' || c == b'-';
-        if (1..=KEYSPACE_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(fine) {
+        let is_allowed = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'_' || c == b'-';
+        if (1..=KEYSPACE_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
             Ok(KeyspaceName(name))
         } else {
             Err(BadKeyspaceName(name))

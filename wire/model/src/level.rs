@@ -92,7 +92,7 @@ impl Level {
         match (self, group.0.is_empty()) {
             (_, false) => Ok(Need::of(alloc::vec![group])),
             (Level::LocalOne | Level::LocalQuorum, true) => Err(Unmeetable::NoneLocal),
-            (Level::Count(_) | Level::Quorum | Level::All | Level::EachQuorum, true) => Err(NONE_THERE),
+            (Level::Count(_) | Level::Quorum | Level::All | Level::EachQuorum, true) => Err(NO_REPLICAS),
         }
     }
 
@@ -105,14 +105,14 @@ impl Level {
 }
 
 /// The error for a named level on an empty replica set.
-const NONE_THERE: Unmeetable = Unmeetable::Count { asked: 1, there: 0 };
+const NO_REPLICAS: Unmeetable = Unmeetable::Count { asked: 1, there: 0 };
 
 fn each_quorum(replicas: &[Site]) -> Result<Need, Unmeetable> {
     let mut dcs: Vec<&DcName> = replicas.iter().map(|site| &site.dc).collect();
     dcs.sort_unstable();
     dcs.dedup();
     match dcs.is_empty() {
-        true => Err(NONE_THERE),
+        true => Err(NO_REPLICAS),
         false => Ok(Need::of(dcs.into_iter().map(|dc| majority(of_dc(replicas, dc))).collect())),
     }
 }
@@ -288,7 +288,7 @@ mod tests {
         assert_eq!(refused(Level::LocalOne, "aab", "c"), Unmeetable::NoneLocal);
         assert_eq!(refused(Level::LocalQuorum, "", "a"), Unmeetable::NoneLocal);
         for level in [Level::Count(1), Level::Quorum, Level::All, Level::EachQuorum] {
-            assert_eq!(refused(level, "", "a"), NONE_THERE);
+            assert_eq!(refused(level, "", "a"), NO_REPLICAS);
         }
     }
 

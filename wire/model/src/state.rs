@@ -19,11 +19,11 @@ mod sweep;
 use crate::context::Context;
 use crate::hlc::Hlc;
 use crate::id::{Dot, RequestId};
-use crate::token::Ages;
+use crate::token::TokenClocks;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use settled::Settled;
+use settled::SupersededSet;
 use smallvec::SmallVec;
 
 /// Maximum number of live versions of a key. A write that would exceed it is refused.
@@ -76,7 +76,7 @@ pub struct Version {
 pub struct KeyState {
     context: Context,
     live: Vec<(RequestId, Version)>,
-    settled: Settled,
+    settled: SupersededSet,
     swept: Option<Stamp>,
 }
 
@@ -91,7 +91,7 @@ pub enum Seen {
         rids: Vec<u64>,
         /// The token's timestamps. Not serialized: mint requests never leave the coordinator's node.
         #[serde(skip)]
-        ages: Ages,
+        clocks: TokenClocks,
     },
     /// The older versions that the minting replica holds at that moment. Used for superseding blind writes
     /// while any member runs protocol 1. (A protocol 1 node also supersedes newer versions.)

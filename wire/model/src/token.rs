@@ -31,8 +31,8 @@ use serde::{Deserialize, Serialize};
 /// unusual.
 pub const TOKEN_TEXT_BYTES_MAX: usize = 256 * 1024;
 const VERSION: u8 = 1;
-/// Version 1 followed by [`Ages`].
-const VERSION_AGES: u8 = 2;
+/// Version 1 followed by [`TokenClocks`].
+const VERSION_WITH_CLOCKS: u8 = 2;
 const MAC_BYTES: usize = 16;
 const HASH_BYTES: usize = 8;
 
@@ -42,12 +42,12 @@ pub struct Token {
     context: Context,
     rids: Vec<u64>,
     /// `None` in a version 1 token.
-    ages: Option<Ages>,
+    clocks: Option<TokenClocks>,
 }
 
 /// The timestamps of the key state from which a token was made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ages {
+pub struct TokenClocks {
     /// The greatest timestamp in the state; 0 if unknown.
     pub newest: Hlc,
     /// The timestamp of the blind-write watermark; 0 if there is none.
@@ -77,12 +77,16 @@ impl Token {
         rids.sort_unstable();
         rids.dedup();
         let swept = state.swept().map_or(Hlc::default(), |swept| swept.issued);
-        Token { context: state.context().clone(), rids, ages: Some(Ages { newest: state.newest(), swept }) }
+        Token {
+            context: state.context().clone(),
+            rids,
+            clocks: Some(TokenClocks { newest: state.newest(), swept }),
+        }
     }
 
     /// Downgrades the token to version 1, which every release can read.
     pub fn of_version_1(self) -> Token {
-        Token { ages: None, ..self }
+        Token { clocks: None, ..self }
     }
 
     /// The token for the writer of `rid`, given the state after its write.
@@ -96,20 +100,20 @@ impl Token {
             token.rids.retain(|known| *known != hash);
             // This also removes the write's own dot if it is a later one by the same author. The request ID
             // covers it.
-            version.dots.iter().for_each(|dot| token.context.forget_from(dot));
+            version.dots.iter().for_each(|dot| token.context.remove_from(dot));
             if state.swept().is_some_and(|swept| swept.rid == *unseen)
-                && let Some(ages) = &mut token.ages
+                && let Some(clocks) = &mut token.clocks
             {
-                ages.swept = Hlc::default();
+                clocks.swept = Hlc::default();
             }
         }
-        token.fit(state, rid);
+        token.limit_request_ids(state, rid);
         token
     }
 
     /// Limits the request IDs to the size of a replica's superseded set, so that the receiving replica cannot
     /// evict the writer's own ID, which may be the only evidence of its write.
-    fn fit(&mut self, state: &KeyState, own: &RequestId) {
+    fn limit_request_ids(&mut self, state: &KeyState, own: &RequestId) {
         if self.rids.len() <= SETTLED_MAX {
             return;
         }
@@ -127,14 +131,14 @@ impl Token {
         let mut bytes = Vec::with_capacity(
             1 + 3 + 34 * self.context.len() + 3 + HASH_BYTES * self.rids.len() + 18 + MAC_BYTES,
         );
-        let version = if self.ages.is_some() { VERSION_AGES } else { VERSION };
+        let version = if self.clocks.is_some() { VERSION_WITH_CLOCKS } else { VERSION };
         bytes.push(version);
         self.context.encode_into(&mut bytes);
         put_length(&mut bytes, self.rids.len());
         for hash in &self.rids {
             bytes.extend_from_slice(&hash.to_le_bytes());
         }
-        if let Some(Ages { newest, swept }) = self.ages {
+        if let Some(TokenClocks { newest, swept }) = self.clocks {
             bytes.extend_from_slice(&newest.0.to_le_bytes());
             put_varint(&mut bytes, newest.0.saturating_sub(swept.0));
         }
@@ -156,7 +160,7 @@ impl Token {
         }
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| BadToken::Malformed)?;
         let (version, rest) = bytes.split_first().ok_or(BadToken::Malformed)?;
-        if ![VERSION, VERSION_AGES].contains(version) {
+        if ![VERSION, VERSION_WITH_CLOCKS].contains(version) {
             return Err(BadToken::UnknownVersion(*version));
         }
         let (content, sealed) = rest.split_last_chunk::<MAC_BYTES>().ok_or(BadToken::Malformed)?;
@@ -169,7 +173,7 @@ impl Token {
 
     /// The versions that a write with this token supersedes.
     pub fn into_seen(self) -> Seen {
-        Seen::Token { context: self.context, rids: self.rids, ages: self.ages.unwrap_or_default() }
+        Seen::Token { context: self.context, rids: self.rids, clocks: self.clocks.unwrap_or_default() }
     }
 }
 
@@ -181,14 +185,14 @@ fn read(version: u8, content: &[u8]) -> Option<Token> {
     for _ in 0..count {
         rids.push(reader.u64()?);
     }
-    let ages = if version == VERSION_AGES { Some(read_ages(&mut reader)?) } else { None };
-    reader.rest().is_empty().then_some(Token { context, rids, ages })
+    let clocks = if version == VERSION_WITH_CLOCKS { Some(read_clocks(&mut reader)?) } else { None };
+    reader.rest().is_empty().then_some(Token { context, rids, clocks })
 }
 
-fn read_ages(reader: &mut ByteReader<'_>) -> Option<Ages> {
+fn read_clocks(reader: &mut ByteReader<'_>) -> Option<TokenClocks> {
     let newest = reader.u64()?;
     let swept = newest.checked_sub(reader.canonical_varint()?)?;
-    Some(Ages { newest: Hlc(newest), swept: Hlc(swept) })
+    Some(TokenClocks { newest: Hlc(newest), swept: Hlc(swept) })
 }
 
 fn mac(mac_key: &[u8; 32], version: u8, keyspace: KeyspaceId, key: &Key, content: &[u8]) -> [u8; MAC_BYTES] {

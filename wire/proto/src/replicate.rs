@@ -91,7 +91,7 @@ pub enum ReplicaRequest {
         /// The keys to read.
         range: KeyRange,
         /// The low 64 bits of the requester's [fingerprints](anser_model::merkle::Fingerprint) in the range,
-        /// in key order. States that match one are omitted. At most [`PRINTS_MAX`].
+        /// in key order. States that match one are omitted. At most [`FINGERPRINTS_MAX`].
         except: Vec<u64>,
     },
     /// Purges a deleted or expired key for tombstone GC, unless the replica has a version that is not in
@@ -136,7 +136,7 @@ pub enum Want {
 /// Maximum number of Merkle tree nodes in one request.
 pub const NODES_MAX: usize = 256;
 /// Maximum number of fingerprints in one request.
-pub const PRINTS_MAX: usize = 1024;
+pub const FINGERPRINTS_MAX: usize = 1024;
 /// Maximum number of operations that one message acknowledges, since the receiver handles them all in one
 /// step.
 pub const DURABLE_ALL_MAX: usize = 256;

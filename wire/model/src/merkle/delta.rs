@@ -43,8 +43,8 @@ impl Delta {
     }
 
     /// Adds the change of one key. Keys must be pushed in ascending order of position.
-    pub fn push(&mut self, place: Within, by: Tally) {
-        self.push_leaf(leaf_of(place, self.depth), by);
+    pub fn push(&mut self, position: Within, by: Tally) {
+        self.push_leaf(leaf_of(position, self.depth), by);
     }
 
     fn push_leaf(&mut self, leaf: u32, by: Tally) {
@@ -53,7 +53,7 @@ impl Delta {
             Some(_) | None => self.leaves.push((leaf, by)),
         }
         // Changes that cancel out are not stored.
-        self.leaves.pop_if(|(_, tally)| tally.is_nothing());
+        self.leaves.pop_if(|(_, tally)| tally.is_zero());
     }
 
     /// The same changes for a tree of at most `depth`.

@@ -31,9 +31,9 @@ use xxhash_rust::xxh3::xxh3_128;
 /// The format version of a fingerprint's input, hashed with it.
 const VERSION: u8 = 1;
 /// The base-2 logarithm of the fan-out.
-const WAY_BITS: u32 = 4;
+const FAN_OUT_BITS: u32 = 4;
 /// The fan-out: the number of children of an inner node.
-pub const WAY: usize = 1 << WAY_BITS;
+pub const WAY: usize = 1 << FAN_OUT_BITS;
 /// Maximum number of levels below the root, which gives 16,777,216 leaves.
 pub const DEPTH_MAX: u8 = 6;
 /// The average number of keys per leaf above which a tree should be deeper.
@@ -50,7 +50,7 @@ pub struct TreeId {
 
 /// The appropriate depth for a tree over `keys` keys.
 pub fn depth_for(keys: u64) -> u8 {
-    let holds = |depth: &u8| keys <= LEAF_KEYS_MAX << (WAY_BITS * u32::from(*depth));
+    let holds = |depth: &u8| keys <= LEAF_KEYS_MAX << (FAN_OUT_BITS * u32::from(*depth));
     (0..DEPTH_MAX).find(holds).unwrap_or(DEPTH_MAX)
 }
 
@@ -61,7 +61,7 @@ pub fn short(hash: u128) -> u64 {
 
 /// The number of leaves in a tree of this depth.
 pub(crate) fn leaves_at(depth: u8) -> usize {
-    1 << (WAY_BITS * u32::from(depth.min(DEPTH_MAX)))
+    1 << (FAN_OUT_BITS * u32::from(depth.min(DEPTH_MAX)))
 }
 
 /// The hash of a key and its live versions. It is stored in the commit log and in SSTables, so its definition
@@ -113,7 +113,7 @@ impl Tally {
     }
 
     /// Whether this is the sum of no keys, or no change.
-    pub fn is_nothing(&self) -> bool {
+    pub fn is_zero(&self) -> bool {
         *self == Tally::default()
     }
 }
@@ -155,12 +155,12 @@ impl core::iter::Sum for Tally {
 }
 
 /// The leaf that covers a key position in a tree of this depth.
-pub(crate) fn leaf_of(place: crate::ring::Within, depth: u8) -> u32 {
-    let bits = WAY_BITS * u32::from(depth.min(DEPTH_MAX));
-    place.0.checked_shr(u32::BITS - bits).unwrap_or(0)
+pub(crate) fn leaf_of(position: crate::ring::Within, depth: u8) -> u32 {
+    let bits = FAN_OUT_BITS * u32::from(depth.min(DEPTH_MAX));
+    position.0.checked_shr(u32::BITS - bits).unwrap_or(0)
 }
 
 /// The ancestor at level `coarser` of a leaf at level `depth`.
 pub(crate) fn coarser_leaf(leaf: u32, depth: u8, coarser: u8) -> u32 {
-    leaf >> (WAY_BITS * u32::from(depth.saturating_sub(coarser)))
+    leaf >> (FAN_OUT_BITS * u32::from(depth.saturating_sub(coarser)))
 }

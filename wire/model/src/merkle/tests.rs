@@ -32,9 +32,12 @@ fn fingerprints_are_golden() {
     let value = Body::Value(Bytes::from_static(b"v"));
     let one = minted(std::slice::from_ref(&value));
     let two = minted(&[value, Body::Tombstone]);
-    let prints = [Fingerprint::of(b"key", &one), Fingerprint::of(b"key", &two)];
-    assert_eq!(prints.map(|print| format!("{:032x}", print.0)), GOLDEN);
-    assert_eq!(prints.map(|print| format!("{:016x}", short(print.0))), GOLDEN.map(|golden| &golden[16..]));
+    let fingerprints = [Fingerprint::of(b"key", &one), Fingerprint::of(b"key", &two)];
+    assert_eq!(fingerprints.map(|fingerprint| format!("{:032x}", fingerprint.0)), GOLDEN);
+    assert_eq!(
+        fingerprints.map(|fingerprint| format!("{:016x}", short(fingerprint.0))),
+        GOLDEN.map(|golden| &golden[16..])
+    );
 }
 
 const GOLDEN: [&str; 2] = ["41ee634e493fe0ecffd4dc06afc9934f", "883ccc8f2652fb68d15822824b260b45"];
@@ -60,8 +63,11 @@ fn leaves_cover_ranges_of_key_positions() {
     assert_eq!(Tree::places(1, 15), Within(0xf000_0000)..=Within(u32::MAX));
     assert_eq!(Tree::places(6, 1), Within(0x100)..=Within(0x1ff));
     for depth in 0..=DEPTH_MAX {
-        for place in [0, 1, 0x1234_5678, u32::MAX].map(Within) {
-            assert!(Tree::places(depth, leaf_of(place, depth)).contains(&place), "{depth} {place:?}");
+        for position in [0, 1, 0x1234_5678, u32::MAX].map(Within) {
+            assert!(
+                Tree::places(depth, leaf_of(position, depth)).contains(&position),
+                "{depth} {position:?}"
+            );
         }
     }
 }
@@ -87,7 +93,7 @@ fn nodes_outside_the_tree_are_empty() {
     assert!(
         [tree.node(2, 0), tree.node(1, 16), tree.node(0, 1), tree.node(1, u32::MAX)]
             .iter()
-            .all(Tally::is_nothing)
+            .all(Tally::is_zero)
     );
     assert_eq!((tree.children(0, 0).len(), tree.children(1, 0).len()), (WAY, 0));
     assert!(!Tree::new(2).apply(&Delta::new(1)), "the delta is too coarse");

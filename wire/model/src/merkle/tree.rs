@@ -1,6 +1,6 @@
 //! The Merkle tree over one replica's keys in one partition and keyspace.
 
-use super::{DEPTH_MAX, Delta, Tally, WAY, WAY_BITS, coarser_leaf, leaf_of, leaves_at};
+use super::{DEPTH_MAX, Delta, FAN_OUT_BITS, Tally, WAY, coarser_leaf, leaf_of, leaves_at};
 use crate::ring::Within;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -55,13 +55,13 @@ impl Tree {
         if level >= self.depth {
             return Vec::new();
         }
-        let first = index << WAY_BITS;
+        let first = index << FAN_OUT_BITS;
         (first..).take(WAY).map(|child| (child, self.node(level + 1, child))).collect()
     }
 
     /// Applies the change of the key at this position.
-    pub fn change(&mut self, place: Within, by: Tally) {
-        self.change_leaf(leaf_of(place, self.depth), by);
+    pub fn change(&mut self, position: Within, by: Tally) {
+        self.change_leaf(leaf_of(position, self.depth), by);
     }
 
     fn change_leaf(&mut self, leaf: u32, by: Tally) {
@@ -103,7 +103,7 @@ impl Tree {
         }
         for level in 1..=depth {
             let children = differing.iter().flat_map(|index| {
-                let first = index << WAY_BITS;
+                let first = index << FAN_OUT_BITS;
                 (first..).take(WAY)
             });
             differing =
@@ -114,7 +114,7 @@ impl Tree {
 
     /// The key positions that a leaf covers in a tree of this depth.
     pub fn places(depth: u8, leaf: u32) -> RangeInclusive<Within> {
-        let bits = u32::BITS - WAY_BITS * u32::from(depth.min(DEPTH_MAX));
+        let bits = u32::BITS - FAN_OUT_BITS * u32::from(depth.min(DEPTH_MAX));
         let from = leaf.checked_shl(bits).unwrap_or(0);
         Within(from)..=Within(from | u32::MAX.checked_shr(u32::BITS - bits).unwrap_or(0))
     }

@@ -67,7 +67,7 @@ impl Record {
     fn blocked_moves(&self, is_up: impl Fn(&NodeId) -> bool) -> Vec<Blocker> {
         let Some(goal) = &self.goal else { return Vec::new() };
         let mut blocked: BTreeMap<Replicas, (usize, BTreeSet<NodeId>)> = BTreeMap::new();
-        for row in self.unsettled(goal) {
+        for row in self.pending_rows(goal) {
             if self.next_move(&row, goal, |member| is_up(&member.node), &is_up).is_some() {
                 continue;
             }

@@ -216,7 +216,7 @@ impl Record {
                 next.keyspace(name).ok_or_else(|| ChangeError::UnknownKeyspace(name.clone()))?;
                 next.keyspaces.retain(|keyspace| keyspace.name != *name);
             }
-            Change::TakeSeat { member } => next.take_seat(*member)?,
+            Change::TakeSeat { member } => next.register_directory(*member)?,
             Change::Members(changes) => next.change_members(changes, self.since)?,
             Change::RestoreVotes { members } => next.restore_votes(members, &[])?,
             Change::GiveUp { nodes, members } => {
@@ -240,9 +240,9 @@ impl Record {
         let mut profiles: Vec<Replicas> = next.keyspaces.iter().map(|one| one.replicas.clone()).collect();
         profiles.sort_unstable();
         profiles.dedup();
-        next.place(&profiles)?;
+        next.update_tables(&profiles)?;
         if matches!(change, Change::Members(_) | Change::GiveUp { .. }) {
-            next.aim()?;
+            next.compute_target()?;
         }
         next.voters = voters::elect(&next.voters, &next.roster);
         next.changes.push(id);
@@ -253,7 +253,7 @@ impl Record {
     }
 
     /// Adds and removes placement tables, so that there is one for each of `profiles`.
-    fn place(&mut self, profiles: &[Replicas]) -> Result<(), PlacementError> {
+    fn update_tables(&mut self, profiles: &[Replicas]) -> Result<(), PlacementError> {
         let updated = |placement: Placement| {
             placement.with_profiles(self.step, self.partitions, profiles, &self.roster)
         };
@@ -314,19 +314,19 @@ impl Record {
         Ok(())
     }
 
-    fn take_seat(&mut self, member: Member) -> Result<(), ChangeError> {
+    fn register_directory(&mut self, member: Member) -> Result<(), ChangeError> {
         let entry = self.roster.iter_mut().find(|entry| entry.member.node == member.node);
         entry.ok_or(ChangeError::NoMember)?.member = member;
         for voter in self.voters.iter_mut().filter(|voter| voter.node == member.node) {
             *voter = member;
         }
-        self.placement.reseat(member);
+        self.placement.update_directory(member);
         if let Some(goal) = &mut self.goal {
-            goal.reseat(member);
+            goal.update_directory(member);
         }
         // The data that the member had received for its incoming moves was in the old directory.
         for one in self.moves.extract_if(.., |one| one.joins.is_some_and(|joins| joins.node == member.node)) {
-            self.placement.touch(&one.profile, one.partition, self.step);
+            self.placement.set_epoch(&one.profile, one.partition, self.step);
         }
         Ok(())
     }
@@ -335,9 +335,9 @@ impl Record {
     fn check_replicas(&self, replicas: &Replicas) -> Result<(), ChangeError> {
         let serving = members::serving(&self.roster);
         if let Replicas::Table(counts) = replicas
-            && let Some((stranger, _)) = counts.iter().find(|(dc, _)| !serving.contains_key(dc))
+            && let Some((unknown, _)) = counts.iter().find(|(dc, _)| !serving.contains_key(dc))
         {
-            return Err(ChangeError::UnknownDc(stranger.clone()));
+            return Err(ChangeError::UnknownDc(unknown.clone()));
         }
         if serving.keys().all(|dc| replicas.in_dc(dc) == 0) {
             return Err(ChangeError::NoReplicas);

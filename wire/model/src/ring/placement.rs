@@ -15,14 +15,14 @@ use crate::level::Site;
 use crate::ring::catalogue::Replicas;
 use crate::ring::roster::{DcName, MemberState, RosterEntry};
 use alloc::vec::Vec;
-use assign::Room;
+use assign::DataCentre;
 pub(crate) use format1::PlacementOfFormat1;
 use serde::{Deserialize, Serialize};
 
 /// The number of rows that the search for fallback nodes scans before it tries all members in turn.
 const FALLBACK_ROWS_MAX: usize = 64;
 /// Pads a row that is shorter than the widest row of its table, which happens during rebalancing.
-const NOBODY: u16 = u16::MAX;
+const PADDING: u16 = u16::MAX;
 
 /// The replica sets of all partitions, stored compactly as indices into a member list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ pub struct Placement {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Table {
     profile: Replicas,
-    /// The length of the widest row. Shorter rows are padded with [`NOBODY`].
+    /// The length of the widest row. Shorter rows are padded with [`PADDING`].
     width: u16,
     rows: Vec<u16>,
     /// For each row, the ring version that last changed it.
@@ -93,18 +93,18 @@ impl Placement {
         serving.sort_by_key(|entry| entry.member);
         serving.dedup_by_key(|entry| entry.member.node);
         let members = serving.iter().map(|entry| (entry.member.node, (entry.member, entry.dc.clone())));
-        let mut placement = Placement::among(members.collect())?;
+        let mut placement = Placement::without_tables(members.collect())?;
         let mut profiles: Vec<&Replicas> = profiles.iter().collect();
         profiles.sort_unstable();
         profiles.dedup();
         let mut tables = Vec::with_capacity(profiles.len());
         for profile in profiles {
-            let held = held_before(before, profile, &placement.members, partitions);
+            let held = previous_rows(before, profile, &placement.members, partitions);
             let blocks: Vec<assign::Block> = placement
                 .dcs
                 .iter()
-                .filter_map(|dc| Room::of(dc, &serving, profile.in_dc(dc), partitions))
-                .map(|room| assign::assign(room, &held))
+                .filter_map(|dc| DataCentre::of(dc, &serving, profile.in_dc(dc), partitions))
+                .map(|data_centre| assign::assign(data_centre, &held))
                 .collect();
             let (width, rows) = order::in_preference(&blocks, partitions);
             if width == 0 {
@@ -118,7 +118,7 @@ impl Placement {
     }
 
     /// Updates a member's data directory.
-    pub(super) fn reseat(&mut self, member: Member) {
+    pub(super) fn update_directory(&mut self, member: Member) {
         for known in self.members.iter_mut().filter(|known| known.node == member.node) {
             *known = member;
         }
@@ -133,15 +133,15 @@ impl Placement {
     /// A partition's replica set, in preference order. Empty for an unknown replication setting.
     pub fn replicas(&self, profile: &Replicas, partition: PartitionId) -> impl Iterator<Item = Member> + '_ {
         let row = self.table(profile).and_then(|table| table.row(usize::from(partition.0)));
-        row.unwrap_or_default().iter().filter_map(|place| self.members.get(usize::from(*place)).copied())
+        row.unwrap_or_default().iter().filter_map(|index| self.members.get(usize::from(*index)).copied())
     }
 
     /// Like [`Placement::replicas`], with each replica's data centre, for quorum arithmetic.
     pub fn sites(&self, profile: &Replicas, partition: PartitionId) -> Vec<Site> {
         let row = self.table(profile).and_then(|table| table.row(usize::from(partition.0)));
-        let site = |place: &u16| {
-            let member = self.members.get(usize::from(*place))?;
-            let dc = self.dcs.get(usize::from(self.dc(*place)))?;
+        let site = |index: &u16| {
+            let member = self.members.get(usize::from(*index))?;
+            let dc = self.dcs.get(usize::from(self.dc(*index)))?;
             Some(Site { node: member.node, dc: dc.clone() })
         };
         row.unwrap_or_default().iter().filter_map(site).collect()
@@ -151,8 +151,8 @@ impl Placement {
     /// rows of the table. Each data centre provides one per replica that it holds, if it has enough other
     /// members.
     pub fn fallbacks(&self, profile: &Replicas, partition: PartitionId) -> impl Iterator<Item = Member> + '_ {
-        let places = self.table(profile).map(|table| self.fallback_order(table, usize::from(partition.0)));
-        places.into_iter().flatten().filter_map(|place| self.members.get(usize::from(place)).copied())
+        let indices = self.table(profile).map(|table| self.fallback_order(table, usize::from(partition.0)));
+        indices.into_iter().flatten().filter_map(|index| self.members.get(usize::from(index)).copied())
     }
 
     /// All members of this placement, sorted, including those without replicas.
@@ -168,7 +168,7 @@ impl Placement {
     fn fallback_order(&self, table: &Table, partition: usize) -> Vec<u16> {
         let own = table.row(partition).unwrap_or_default();
         let mut wanted: Vec<(u16, usize)> = Vec::new();
-        for dc in own.iter().map(|place| self.dc(*place)) {
+        for dc in own.iter().map(|index| self.dc(*index)) {
             match wanted.iter_mut().find(|(known, _)| *known == dc) {
                 Some((_, count)) => *count += 1,
                 None => wanted.push((dc, 1)),
@@ -187,19 +187,19 @@ impl Placement {
             .copied();
         let any = u16::try_from(self.members.len()).unwrap_or(u16::MAX);
         let rest = (0..any).cycle().skip(partition).take(usize::from(any));
-        for place in next_rows.chain(rest) {
+        for index in next_rows.chain(rest) {
             if total == 0 {
                 break;
             }
-            let dc = self.dc(place);
+            let dc = self.dc(index);
             let open = wanted.iter_mut().find(|(wanted, count)| *wanted == dc && *count > 0);
             if let Some((_, count)) = open
-                && !own.contains(&place)
-                && !found.contains(&place)
+                && !own.contains(&index)
+                && !found.contains(&index)
             {
                 *count -= 1;
                 total -= 1;
-                found.push(place);
+                found.push(index);
             }
         }
         found
@@ -209,16 +209,20 @@ impl Placement {
         self.tables.iter().find(|table| table.profile == *profile)
     }
 
-    fn dc(&self, place: u16) -> u16 {
-        self.dc_of.get(usize::from(place)).copied().unwrap_or(0)
+    fn dc(&self, index: u16) -> u16 {
+        self.dc_of.get(usize::from(index)).copied().unwrap_or(0)
     }
 
     /// Validates a decoded placement: tables are complete, and each row lists distinct, known members.
-    pub(super) fn check(&self, partitions: u16, real: impl Fn(&Member) -> bool) -> Result<(), &'static str> {
+    pub(super) fn check(
+        &self,
+        partitions: u16,
+        is_known: impl Fn(&Member) -> bool,
+    ) -> Result<(), &'static str> {
         if !self.members.is_sorted_by(|a, b| a.node < b.node) {
             return Err("places data on members that are not sorted and distinct");
         }
-        if !self.members.iter().all(real) {
+        if !self.members.iter().all(is_known) {
             return Err("places data on unknown nodes");
         }
         let dcs = self.dcs.len();
@@ -239,7 +243,7 @@ impl Table {
     fn row(&self, partition: usize) -> Option<&[u16]> {
         let width = usize::from(self.width);
         let start = partition.checked_mul(width)?;
-        self.rows.get(start..start.checked_add(width)?).map(without_nobody)
+        self.rows.get(start..start.checked_add(width)?).map(without_padding)
     }
 
     fn check(&self, partitions: u16, members: usize) -> Result<(), &'static str> {
@@ -249,14 +253,14 @@ impl Table {
             return Err("has an incomplete placement table");
         }
         let mut row: Vec<u16> = Vec::with_capacity(width);
-        for places in self.rows.chunks(width) {
+        for indices in self.rows.chunks(width) {
             row.clear();
-            row.extend_from_slice(without_nobody(places));
+            row.extend_from_slice(without_padding(indices));
             row.sort_unstable();
             if !row.is_sorted_by(|a, b| a < b) {
                 return Err("places a partition on one node twice");
             }
-            if row.last().is_none_or(|place| usize::from(*place) >= members) {
+            if row.last().is_none_or(|index| usize::from(*index) >= members) {
                 return Err("has a partition without valid replicas");
             }
         }
@@ -265,14 +269,14 @@ impl Table {
 }
 
 /// A row without its padding.
-fn without_nobody(row: &[u16]) -> &[u16] {
-    let padding = row.iter().rev().take_while(|place| **place == NOBODY).count();
+fn without_padding(row: &[u16]) -> &[u16] {
+    let padding = row.iter().rev().take_while(|index| **index == PADDING).count();
     row.get(..row.len() - padding).unwrap_or_default()
 }
 
 /// The rows of the previous placement, as indices into the current `members`. The rows are empty if there is
 /// no previous table with the same number of partitions.
-fn held_before(
+fn previous_rows(
     before: Option<&Placement>,
     profile: &Replicas,
     members: &[Member],
@@ -289,9 +293,9 @@ fn held_before(
     // A node keeps its replicas when its data directory changes.
     let at = |was: &Member| members.binary_search_by_key(&was.node, |member| member.node).ok();
     let now = |was: &Member| at(was).and_then(|at| u16::try_from(at).ok());
-    let places: Vec<Option<u16>> = placement.members.iter().map(now).collect();
+    let indices: Vec<Option<u16>> = placement.members.iter().map(now).collect();
     for (row, was) in held.iter_mut().zip(table.rows.chunks(width)) {
-        row.extend(was.iter().filter_map(|place| places.get(usize::from(*place)).copied().flatten()));
+        row.extend(was.iter().filter_map(|index| indices.get(usize::from(*index)).copied().flatten()));
     }
     held
 }

@@ -6,7 +6,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 /// Declares a name type that, like a host name label, has 1 to 63 of the characters a-z, 0-9 and -.
-macro_rules! place_name {
+macro_rules! label_name {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -17,8 +17,8 @@ macro_rules! place_name {
             /// Creates a name, checking its length and characters.
             pub fn new(name: impl Into<String>) -> Result<$name, BadName> {
                 let name = name.into();
-                let fine = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-';
-                if (1..=63).contains(&name.len()) && name.bytes().all(fine) {
+                let is_allowed = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-';
+                if (1..=63).contains(&name.len()) && name.bytes().all(is_allowed) {
                     Ok($name(name))
                 } else {
                     Err(BadName(name))
@@ -58,19 +58,19 @@ macro_rules! place_name {
 #[error("invalid name {0:?}: use 1 to 63 of the characters a-z, 0-9 and -")]
 pub struct BadName(pub String);
 
-place_name! {
+label_name! {
     /// A node's name, as it appears in its certificate.
     NodeName
 }
-place_name! {
+label_name! {
     /// A data centre's name.
     DcName
 }
-place_name! {
+label_name! {
     /// The name of a failure domain within a data centre, such as a rack.
     ZoneName
 }
-place_name! {
+label_name! {
     /// The holder's name in the certificate of a client, an operator or a node.
     CertificateName
 }

@@ -14,7 +14,7 @@
 //!
 //! A state without a [blind-write watermark](KeyState::swept) uses kind 1, which protocol 1 nodes can read.
 
-use super::settled::Settled;
+use super::settled::SupersededSet;
 use super::{BadState, Body, KeyState, Stamp, Version, body_bytes};
 use crate::context::Context;
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
@@ -25,7 +25,7 @@ use bytes::Bytes;
 
 pub(super) const KIND: u8 = 1;
 /// Kind 1 followed by the blind-write watermark.
-pub(super) const KIND_SWEPT: u8 = 2;
+pub(super) const KIND_WITH_WATERMARK: u8 = 2;
 pub(super) const FLAG_TOMBSTONE: u8 = 1;
 pub(super) const FLAG_EXPIRES: u8 = 2;
 /// Minimum size of a live version: request ID, one dot, timestamp and flags.
@@ -36,10 +36,10 @@ const SETTLED_BYTES: usize = 16;
 impl KeyState {
     /// Encodes the state. Equal states give equal bytes.
     pub fn encode(&self) -> Bytes {
-        let mut bytes = Vec::with_capacity(self.encoded_bytes_about());
+        let mut bytes = Vec::with_capacity(self.encoded_size_hint());
         let out = &mut bytes;
 
-        out.push(if self.swept.is_some() { KIND_SWEPT } else { KIND });
+        out.push(if self.swept.is_some() { KIND_WITH_WATERMARK } else { KIND });
         self.context.encode_into(out);
         put_length(out, self.live.len());
         for (rid, version) in &self.live {
@@ -51,7 +51,7 @@ impl KeyState {
             out.extend_from_slice(&issued.0.to_le_bytes());
         }
         if let Some(swept) = &self.swept {
-            put_swept(out, swept, &self.live);
+            put_watermark(out, swept, &self.live);
         }
         Bytes::from(bytes)
     }
@@ -76,8 +76,8 @@ impl KeyState {
         let mut reader = ByteReader::new(bytes);
         let state = match reader.byte() {
             Some(KIND) => read_state(&mut reader, keep),
-            Some(KIND_SWEPT) => {
-                read_state(&mut reader, keep).and_then(|state| read_swept(&mut reader, state))
+            Some(KIND_WITH_WATERMARK) => {
+                read_state(&mut reader, keep).and_then(|state| read_watermark(&mut reader, state))
             }
             Some(kind) => return Err(BadState::UnknownKind(kind)),
             None => None,
@@ -86,7 +86,7 @@ impl KeyState {
     }
 
     /// A slight overestimate of the encoded size, for sizing buffers.
-    fn encoded_bytes_about(&self) -> usize {
+    fn encoded_size_hint(&self) -> usize {
         let version_bytes = |version: &Version| 49 + 13 * version.dots.len() + body_bytes(&version.body);
         let versions: usize = self.live.iter().map(|(_, version)| version_bytes(version)).sum();
         let swept = if self.swept.is_some() { 34 } else { 0 };
@@ -99,8 +99,8 @@ fn put_version(out: &mut Vec<u8>, context: &Context, rid: &RequestId, version: &
     put_varint(out, rid.seq);
     put_length(out, version.dots.len());
     for dot in &version.dots {
-        let place = context.entries().binary_search_by(|(actor, _)| actor.cmp(&dot.actor));
-        put_length(out, place.unwrap_or_else(|_| unreachable!("live dot {dot} is not in its context")));
+        let index = context.entries().binary_search_by(|(actor, _)| actor.cmp(&dot.actor));
+        put_length(out, index.unwrap_or_else(|_| unreachable!("live dot {dot} is not in its context")));
         put_varint(out, dot.counter);
     }
     out.extend_from_slice(&version.issued.0.to_le_bytes());
@@ -114,10 +114,10 @@ fn put_version(out: &mut Vec<u8>, context: &Context, rid: &RequestId, version: &
     }
 }
 
-fn put_swept(out: &mut Vec<u8>, swept: &Stamp, live: &[(RequestId, Version)]) {
-    let place = live.iter().position(|(rid, version)| *rid == swept.rid && version.issued == swept.issued);
-    put_length(out, place.map_or(0, |place| place + 1));
-    if place.is_none() {
+fn put_watermark(out: &mut Vec<u8>, swept: &Stamp, live: &[(RequestId, Version)]) {
+    let index = live.iter().position(|(rid, version)| *rid == swept.rid && version.issued == swept.issued);
+    put_length(out, index.map_or(0, |index| index + 1));
+    if index.is_none() {
         out.extend_from_slice(&swept.issued.0.to_le_bytes());
         out.extend_from_slice(&swept.rid.writer.to_le_bytes());
         put_varint(out, swept.rid.seq);
@@ -126,10 +126,10 @@ fn put_swept(out: &mut Vec<u8>, swept: &Stamp, live: &[(RequestId, Version)]) {
 
 /// Reads the watermark of a kind 2 state. No live version may be below it, and if it is live itself, it must
 /// be encoded by index.
-fn read_swept(reader: &mut ByteReader<'_>, mut state: KeyState) -> Option<KeyState> {
+fn read_watermark(reader: &mut ByteReader<'_>, mut state: KeyState) -> Option<KeyState> {
     let stamp = |(rid, version): &(RequestId, Version)| Stamp { issued: version.issued, rid: *rid };
     let swept = match usize::try_from(reader.canonical_varint()?).ok()?.checked_sub(1) {
-        Some(place) => stamp(state.live.get(place)?),
+        Some(index) => stamp(state.live.get(index)?),
         None => {
             let issued = Hlc(reader.u64()?);
             let rid =
@@ -163,7 +163,7 @@ fn read_state(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Opt
     while let (Some(hash), Some(issued)) = (numbers.next(), numbers.next()) {
         entries.push((hash, Hlc(issued)));
     }
-    let settled = Settled::from_sorted(entries)?;
+    let settled = SupersededSet::from_sorted(entries)?;
     let apart = live.iter().all(|(rid, _)| settled.is_empty() || !settled.contains(rid.hash64()));
     (apart && dots_are_distinct(&live)).then_some(KeyState { context, live, settled, swept: None })
 }
@@ -177,8 +177,8 @@ fn read_version(
     let count = reader.count(DOT_BYTES_MIN)?;
     let mut dots: Vec<Dot> = Vec::with_capacity(count);
     for _ in 0..count {
-        let place = usize::try_from(reader.canonical_varint()?).ok()?;
-        let (actor, seen) = *context.entries().get(place)?;
+        let index = usize::try_from(reader.canonical_varint()?).ok()?;
+        let (actor, seen) = *context.entries().get(index)?;
         let dot = Dot { actor, counter: reader.canonical_varint()? };
         let ascends = dots.last().is_none_or(|last| *last < dot);
         if !ascends || dot.counter == 0 || dot.counter > seen {

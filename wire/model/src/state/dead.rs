@@ -1,7 +1,9 @@
 //! The time from which a key holds only tombstones and expired values, and so becomes a candidate for
 //! tombstone GC.
 
-use super::codec::{DOT_BYTES_MIN, FLAG_EXPIRES, FLAG_TOMBSTONE, KIND, KIND_SWEPT, VERSION_BYTES_MIN};
+use super::codec::{
+    DOT_BYTES_MIN, FLAG_EXPIRES, FLAG_TOMBSTONE, KIND, KIND_WITH_WATERMARK, VERSION_BYTES_MIN,
+};
 use super::{Body, KeyState};
 use crate::context::ENTRY_BYTES_MIN;
 use crate::encoding::ByteReader;
@@ -40,7 +42,7 @@ impl KeyState {
     /// that it reads is malformed.
     pub fn encoded_dead_from_ms(state: &[u8]) -> Option<u64> {
         let mut reader = ByteReader::new(state);
-        reader.byte().filter(|kind| [KIND, KIND_SWEPT].contains(kind))?;
+        reader.byte().filter(|kind| [KIND, KIND_WITH_WATERMARK].contains(kind))?;
         for _ in 0..reader.count(ENTRY_BYTES_MIN)? {
             reader.take(AUTHOR_BYTES)?;
             reader.canonical_varint()?;

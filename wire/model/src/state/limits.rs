@@ -15,7 +15,7 @@ impl KeyState {
         let remaining = self.live.iter().filter(|(rid, version)| match seen {
             Seen::Nothing => true,
             Seen::Present | Seen::Older => stamp < Stamp { issued: version.issued, rid: *rid },
-            Seen::Token { .. } => !seen.settles(rid.hash64(), version),
+            Seen::Token { .. } => !seen.covers(rid.hash64(), version),
         });
         remaining.clone().count() < SIBLINGS_MAX
             && total_bytes(remaining) + added <= SIBLING_BYTES_MAX.max(present)

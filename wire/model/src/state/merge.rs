@@ -15,7 +15,7 @@ impl KeyState {
     /// Merges another replica's state of the key into this one.
     pub fn merge(&mut self, other: &KeyState) -> Merged {
         let mut merged = Merged::default();
-        let settled_before = self.settled.clone();
+        let superseded_before = self.settled.clone();
         self.settled.merge(&other.settled);
         merged.changed |= self.swept < other.swept;
         self.swept = self.swept.max(other.swept);
@@ -46,8 +46,8 @@ impl KeyState {
                 }
             }
         }
-        self.settled.cut();
-        merged.changed |= self.settled != settled_before;
+        self.settled.truncate();
+        merged.changed |= self.settled != superseded_before;
         if !self.context.covers(&other.context) {
             self.context.merge(&other.context);
             merged.changed = true;
@@ -59,7 +59,7 @@ impl KeyState {
     /// kept.
     fn keep(&mut self, rid: RequestId, version: Version, other: &Context) -> bool {
         let seen = version.dots.iter().any(|dot| other.contains(dot));
-        let stays = !seen && !self.is_gone(&rid, &version);
+        let stays = !seen && !self.is_superseded(&rid, &version);
         if stays {
             self.live.push((rid, version));
         }
@@ -70,7 +70,7 @@ impl KeyState {
     /// added.
     fn adopt(&mut self, rid: RequestId, version: &Version) -> bool {
         let seen = version.dots.iter().any(|dot| self.context.contains(dot));
-        let taken = !seen && !self.is_gone(&rid, version);
+        let taken = !seen && !self.is_superseded(&rid, version);
         if taken {
             self.live.push((rid, version.clone()));
         }
@@ -80,7 +80,7 @@ impl KeyState {
     /// Combines both sides' versions of one request, unless it is superseded. Returns whether anything
     /// changed.
     fn join(&mut self, rid: RequestId, mut mine: Version, theirs: &Version, clashes: &mut usize) -> bool {
-        if self.is_gone(&rid, &mine) {
+        if self.is_superseded(&rid, &mine) {
             return true;
         }
         let mut changed = add_dots(&mut mine.dots, &theirs.dots);
@@ -98,8 +98,9 @@ impl KeyState {
     }
 
     /// Whether a version is recorded as superseded, or is below the blind-write watermark.
-    fn is_gone(&self, rid: &RequestId, version: &Version) -> bool {
-        self.sweeps(rid, version) || (!self.settled.is_empty() && self.settled.contains(rid.hash64()))
+    fn is_superseded(&self, rid: &RequestId, version: &Version) -> bool {
+        self.is_below_watermark(rid, version)
+            || (!self.settled.is_empty() && self.settled.contains(rid.hash64()))
     }
 }
 

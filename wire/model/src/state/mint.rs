@@ -35,14 +35,14 @@ impl KeyState {
         }
         let seen = match &write.seen {
             Seen::Present if self.swept.is_some() => &Seen::Older,
-            Seen::Present if write.retry || self.settled.may_have_forgotten(write.issued) => &Seen::Nothing,
+            Seen::Present if write.retry || self.settled.may_have_evicted(write.issued) => &Seen::Nothing,
             seen => seen,
         };
         let stamp = Stamp { issued: write.issued, rid: write.rid };
         if !self.has_capacity_for(&write.body, seen, stamp) {
             return Err(MintError::TooManySiblings);
         }
-        self.settle(seen, stamp);
+        self.supersede(seen, stamp);
         let dot = Dot { actor, counter };
         assert!(!self.context.contains(&dot), "dot {dot} was minted before: the instance ID is not unique");
         self.context.insert(&dot);
@@ -60,11 +60,11 @@ impl KeyState {
 
     /// Removes the versions that a write supersedes. A write never supersedes its own request, even if its
     /// token lists it.
-    fn settle(&mut self, seen: &Seen, stamp: Stamp) {
+    fn supersede(&mut self, seen: &Seen, stamp: Stamp) {
         let (own, issued) = (stamp.rid.hash64(), stamp.issued);
         match seen {
             Seen::Nothing => return,
-            Seen::Older => return self.sweep(stamp),
+            Seen::Older => return self.raise_watermark(stamp),
             Seen::Present => {
                 let settled = &mut self.settled;
                 self.live.retain(|(rid, version)| {
@@ -75,12 +75,12 @@ impl KeyState {
                     stays
                 });
             }
-            Seen::Token { context, rids, ages } => {
-                self.sweep_before(ages.swept);
+            Seen::Token { context, rids, clocks } => {
+                self.raise_watermark_to(clocks.swept);
                 let settled = &mut self.settled;
                 self.live.retain(|(rid, version)| {
                     let hash = rid.hash64();
-                    let stays = hash == own || !seen.settles(hash, version);
+                    let stays = hash == own || !seen.covers(hash, version);
                     if !stays {
                         settled.insert(hash, version.issued);
                     }
@@ -100,13 +100,13 @@ impl KeyState {
                 self.context.merge(context);
             }
         }
-        self.settled.cut();
+        self.settled.truncate();
     }
 }
 
 impl Seen {
     /// Whether the write supersedes this version by causality. Timestamps are not compared.
-    pub(super) fn settles(&self, hash: u64, version: &Version) -> bool {
+    pub(super) fn covers(&self, hash: u64, version: &Version) -> bool {
         match self {
             Seen::Present => true,
             Seen::Nothing | Seen::Older => false,

@@ -7,7 +7,7 @@
 //!
 //! A late retry of an evicted request may be minted again. Depending on the order of merges it may then
 //! appear as a duplicate sibling, but two replicas that merge each other's states still converge. To avoid
-//! losing a version, such a write must not supersede anything: see [`Settled::may_have_forgotten`].
+//! losing a version, such a write must not supersede anything: see [`SupersededSet::may_have_evicted`].
 //!
 //! Two requests with the same hash would be treated as one. With 64 bits and so few entries, the probability
 //! is a few in 10^18 per write.
@@ -20,13 +20,13 @@ pub const SETTLED_MAX: usize = 64;
 
 /// The sorted hashes of superseded request IDs, each with a timestamp no earlier than its first attempt's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Settled(Vec<(u64, Hlc)>);
+pub(super) struct SupersededSet(Vec<(u64, Hlc)>);
 
-impl Settled {
+impl SupersededSet {
     /// Wraps decoded entries. `None` if they are not strictly sorted, or exceed the limit.
-    pub fn from_sorted(entries: Vec<(u64, Hlc)>) -> Option<Settled> {
+    pub fn from_sorted(entries: Vec<(u64, Hlc)>) -> Option<SupersededSet> {
         let sorted = entries.is_sorted_by(|a, b| a.0 < b.0);
-        (sorted && entries.len() <= SETTLED_MAX).then_some(Settled(entries))
+        (sorted && entries.len() <= SETTLED_MAX).then_some(SupersededSet(entries))
     }
 
     pub fn entries(&self) -> &[(u64, Hlc)] {
@@ -47,7 +47,7 @@ impl Settled {
         Hlc(newest.map_or(0, |newest| newest.saturating_add(1)))
     }
 
-    /// Inserts an entry; the greater timestamp wins. The caller must finish with [`Settled::cut`].
+    /// Inserts an entry; the greater timestamp wins. The caller must finish with [`SupersededSet::truncate`].
     pub fn insert(&mut self, hash: u64, issued: Hlc) {
         match self.find(hash) {
             Ok(at) => {
@@ -59,8 +59,8 @@ impl Settled {
         }
     }
 
-    /// Inserts all entries of `other`. The caller must finish with [`Settled::cut`].
-    pub fn merge(&mut self, other: &Settled) {
+    /// Inserts all entries of `other`. The caller must finish with [`SupersededSet::truncate`].
+    pub fn merge(&mut self, other: &SupersededSet) {
         if self.0.is_empty() {
             self.0.clone_from(&other.0);
         } else if self.0 != other.0 {
@@ -71,7 +71,7 @@ impl Settled {
     }
 
     /// Evicts all but the latest [`SETTLED_MAX`] entries.
-    pub fn cut(&mut self) {
+    pub fn truncate(&mut self) {
         let Some(excess @ 1..) = self.0.len().checked_sub(SETTLED_MAX) else { return };
         let mut order: Vec<(Hlc, u64)> = self.0.iter().map(|(hash, issued)| (*issued, *hash)).collect();
         let (_, oldest_kept, _) = order.select_nth_unstable(excess);
@@ -82,7 +82,7 @@ impl Settled {
     /// Whether a request with this timestamp may have been superseded and then evicted. If its retry
     /// superseded the current version, both would be lost, since other replicas may still record the retry as
     /// superseded.
-    pub fn may_have_forgotten(&self, issued: Hlc) -> bool {
+    pub fn may_have_evicted(&self, issued: Hlc) -> bool {
         self.0.len() >= SETTLED_MAX && self.0.iter().all(|(_, kept)| issued <= *kept)
     }
 

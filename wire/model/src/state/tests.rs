@@ -137,12 +137,12 @@ fn returning_tombstones_do_not_delete_newer_writes() {
     assert_eq!((two.live().len(), blind.live().len()), (2, 1));
     for returning in [dead, two, blind] {
         for written in [Seen::Nothing, Seen::Older, Seen::Present] {
-            let mut copy = KeyState::default();
-            copy.mint(actor(1), 3, &write(4, "new", written)).unwrap();
+            let mut replica = KeyState::default();
+            replica.mint(actor(1), 3, &write(4, "new", written)).unwrap();
             let mut back = returning.clone();
-            back.merge(&copy);
-            copy.merge(&returning);
-            assert_eq!((&values(&copy), &copy), (&vec![Bytes::from("new")], &back));
+            back.merge(&replica);
+            replica.merge(&returning);
+            assert_eq!((&values(&replica), &replica), (&vec![Bytes::from("new")], &back));
         }
     }
 }

@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use std::collections::{BTreeMap, BTreeSet};
 
-const COPIES: usize = 4;
+const REPLICAS: usize = 4;
 
 /// One step of a history. Indices select among the existing replicas, writes or messages.
 #[derive(Clone, Debug)]
@@ -78,11 +78,11 @@ pub fn ops(count: std::ops::Range<usize>) -> impl Strategy<Value = Vec<Op>> {
     let op = prop_oneof![
         3 => index().prop_map(Op::Read),
         5 => (index(), claim, any::<bool>(), 0..4_u64)
-            .prop_map(|(copy, claim, delete, behind)| Op::Put(copy, claim, delete, behind)),
-        3 => (index(), index()).prop_map(|(copy, write)| Op::Retry(copy, write)),
+            .prop_map(|(replica, claim, delete, behind)| Op::Put(replica, claim, delete, behind)),
+        3 => (index(), index()).prop_map(|(replica, write)| Op::Retry(replica, write)),
         4 => (index(), index()).prop_map(|(from, to)| Op::Merge(from, to)),
         2 => (index(), index()).prop_map(|(message, to)| Op::Replay(message, to)),
-        1 => (index(), index()).prop_map(|(copy, back)| Op::Restart(copy, back)),
+        1 => (index(), index()).prop_map(|(replica, back)| Op::Restart(replica, back)),
     ];
     prop::collection::vec(op, count)
 }
@@ -94,7 +94,7 @@ pub struct Snapshot {
     pub mints: BTreeSet<Dot>,
 }
 
-struct Copy {
+struct Replica {
     now: Snapshot,
     actor: DotAuthor,
     counter: u64,
@@ -104,13 +104,13 @@ struct Copy {
 
 pub struct History {
     rule: Rule,
-    copies: Vec<Copy>,
+    replicas: Vec<Replica>,
     writes: Vec<(Write, Option<BTreeSet<RequestId>>)>,
     tokens: Vec<(Seen, BTreeSet<RequestId>)>,
-    lives: u64,
+    instances: u64,
     minted: BTreeMap<Dot, (RequestId, BTreeSet<RequestId>)>,
     /// The mints that raise the blind-write watermark, and the value that they raise it to.
-    sweeps: BTreeMap<Dot, Stamp>,
+    watermarks: BTreeMap<Dot, Stamp>,
     /// Every state that any replica has had.
     pub snapshots: Vec<Snapshot>,
 }
@@ -119,17 +119,17 @@ impl History {
     pub fn run(rule: Rule, ops: &[Op]) -> History {
         let mut history = History {
             rule,
-            copies: Vec::new(),
+            replicas: Vec::new(),
             writes: Vec::new(),
             tokens: Vec::new(),
-            lives: 0,
+            instances: 0,
             minted: BTreeMap::new(),
-            sweeps: BTreeMap::new(),
+            watermarks: BTreeMap::new(),
             snapshots: Vec::new(),
         };
-        for copy in 0..COPIES {
-            let actor = history.actor(copy);
-            history.copies.push(Copy { now: Snapshot::default(), actor, counter: 0, past: Vec::new() });
+        for replica in 0..REPLICAS {
+            let actor = history.actor(replica);
+            history.replicas.push(Replica { now: Snapshot::default(), actor, counter: 0, past: Vec::new() });
         }
         history.snapshots.push(Snapshot::default());
         ops.iter().for_each(|op| history.step(op));
@@ -150,7 +150,7 @@ impl History {
 
     /// The blind-write watermark after these mints.
     fn swept(&self, mints: &BTreeSet<Dot>) -> Option<Stamp> {
-        mints.iter().filter_map(|dot| self.sweeps.get(dot)).max().copied()
+        mints.iter().filter_map(|dot| self.watermarks.get(dot)).max().copied()
     }
 
     fn stamp(&self, rid: &RequestId) -> Stamp {
@@ -178,19 +178,19 @@ impl History {
         known
     }
 
-    fn actor(&mut self, copy: usize) -> DotAuthor {
-        self.lives += 1;
-        DotAuthor { node: NodeId([u8::try_from(copy).unwrap(); 16]), instance: InstanceId(self.lives) }
+    fn actor(&mut self, replica: usize) -> DotAuthor {
+        self.instances += 1;
+        DotAuthor { node: NodeId([u8::try_from(replica).unwrap(); 16]), instance: InstanceId(self.instances) }
     }
 
     fn step(&mut self, op: &Op) {
         match op {
-            Op::Read(copy) => {
-                let now = &self.copies[copy.index(COPIES)].now;
+            Op::Read(replica) => {
+                let now = &self.replicas[replica.index(REPLICAS)].now;
                 let shown = (Token::of(&now.state).into_seen(), self.known(&now.mints));
                 self.tokens.push(shown);
             }
-            Op::Put(copy, claim, delete, behind) => {
+            Op::Put(replica, claim, delete, behind) => {
                 let seq = u64::try_from(self.writes.len()).unwrap();
                 let (seen, shown) = match claim {
                     Claim::Token(_) if self.tokens.is_empty() => (Seen::Nothing, Some(BTreeSet::new())),
@@ -205,7 +205,7 @@ impl History {
                 let value = Body::Value(Bytes::from(seq.to_string()));
                 let behind = if self.rule == Rule::Present { 0 } else { *behind };
                 let newest = match &seen {
-                    Seen::Token { ages, .. } => ages.newest,
+                    Seen::Token { clocks, .. } => clocks.newest,
                     Seen::Present | Seen::Nothing | Seen::Older => Hlc::default(),
                 };
                 let write = Write {
@@ -217,9 +217,9 @@ impl History {
                     retry: false,
                 };
                 self.writes.push((write.clone(), shown.clone()));
-                self.mint(copy.index(COPIES), &write, shown);
+                self.mint(replica.index(REPLICAS), &write, shown);
             }
-            Op::Retry(copy, write) => {
+            Op::Retry(replica, write) => {
                 if !self.writes.is_empty() {
                     let (mut write, mut shown) = write.get(&self.writes).clone();
                     if shown.is_none() {
@@ -227,58 +227,59 @@ impl History {
                         write.seen = self.rule.seen(number, self.writes.len(), true);
                         shown = (write.seen == Seen::Nothing).then(BTreeSet::new);
                     }
-                    self.mint(copy.index(COPIES), &write, shown);
+                    self.mint(replica.index(REPLICAS), &write, shown);
                 }
             }
             Op::Merge(from, to) => {
-                let message = self.copies[from.index(COPIES)].now.clone();
-                self.deliver(&message, to.index(COPIES));
+                let message = self.replicas[from.index(REPLICAS)].now.clone();
+                self.deliver(&message, to.index(REPLICAS));
             }
             Op::Replay(message, to) => {
                 let message = message.get(&self.snapshots).clone();
-                self.deliver(&message, to.index(COPIES));
+                self.deliver(&message, to.index(REPLICAS));
             }
-            Op::Restart(copy, back) => {
-                let at = copy.index(COPIES);
+            Op::Restart(replica, back) => {
+                let at = replica.index(REPLICAS);
                 let actor = self.actor(at);
-                let copy = &mut self.copies[at];
-                if !copy.past.is_empty() {
-                    copy.now = back.get(&copy.past).clone();
+                let replica = &mut self.replicas[at];
+                if !replica.past.is_empty() {
+                    replica.now = back.get(&replica.past).clone();
                 }
-                (copy.actor, copy.counter) = (actor, 0);
+                (replica.actor, replica.counter) = (actor, 0);
             }
         }
     }
 
     fn mint(&mut self, at: usize, write: &Write, shown: Option<BTreeSet<RequestId>>) {
-        let mints = &self.copies[at].now.mints;
+        let mints = &self.replicas[at].now.mints;
         let known = self.known(mints);
         let swept = self.swept(mints);
         let older = Some(Stamp { issued: write.issued, rid: write.rid }) <= swept;
-        let copy = &mut self.copies[at];
-        let settled = copy.now.state.settled();
-        let maybe_forgotten =
+        let replica = &mut self.replicas[at];
+        let settled = replica.now.state.settled();
+        let maybe_evicted =
             settled.len() == SETTLED_MAX && settled.iter().all(|(_, kept)| write.issued <= *kept);
-        let dot = Dot { actor: copy.actor, counter: copy.counter + 1 };
-        match copy.now.state.mint(copy.actor, copy.counter + 1, write) {
+        let dot = Dot { actor: replica.actor, counter: replica.counter + 1 };
+        match replica.now.state.mint(replica.actor, replica.counter + 1, write) {
             Ok(Minted::Known) => {
                 assert!(older || known.contains(&write.rid), "an unknown request was treated as a retry")
             }
             Ok(Minted::New(minted)) => {
                 assert_eq!(minted, dot);
-                copy.counter += 1;
-                copy.now.mints.insert(dot);
-                let sweeps = write.seen == Seen::Older || (write.seen == Seen::Present && swept.is_some());
-                if sweeps {
-                    self.sweeps.insert(dot, Stamp { issued: write.issued, rid: write.rid });
+                replica.counter += 1;
+                replica.now.mints.insert(dot);
+                let watermarks =
+                    write.seen == Seen::Older || (write.seen == Seen::Present && swept.is_some());
+                if watermarks {
+                    self.watermarks.insert(dot, Stamp { issued: write.issued, rid: write.rid });
                 }
-                if let Seen::Token { ages, .. } = &write.seen
-                    && ages.swept > Hlc::default()
+                if let Seen::Token { clocks, .. } = &write.seen
+                    && clocks.swept > Hlc::default()
                 {
-                    let stamp = Stamp { issued: ages.swept, rid: RequestId { writer: 0, seq: 0 } };
-                    self.sweeps.insert(dot, stamp);
+                    let stamp = Stamp { issued: clocks.swept, rid: RequestId { writer: 0, seq: 0 } };
+                    self.watermarks.insert(dot, stamp);
                 }
-                let mut present = if maybe_forgotten || sweeps { BTreeSet::new() } else { known };
+                let mut present = if maybe_evicted || watermarks { BTreeSet::new() } else { known };
                 present.retain(|rid| self.stamp(rid) < self.stamp(&write.rid));
                 self.minted.insert(dot, (write.rid, shown.unwrap_or(present)));
             }
@@ -288,18 +289,18 @@ impl History {
     }
 
     fn deliver(&mut self, message: &Snapshot, to: usize) {
-        let copy = &mut self.copies[to];
-        let before = copy.now.state.clone();
-        let merged = copy.now.state.merge(&message.state);
-        assert_eq!(merged.changed, before != copy.now.state);
+        let replica = &mut self.replicas[to];
+        let before = replica.now.state.clone();
+        let merged = replica.now.state.merge(&message.state);
+        assert_eq!(merged.changed, before != replica.now.state);
         assert_eq!(merged.clashes, 0);
-        copy.now.mints.extend(&message.mints);
+        replica.now.mints.extend(&message.mints);
         self.keep(to);
     }
 
     fn keep(&mut self, at: usize) {
-        let copy = &mut self.copies[at];
-        copy.past.push(copy.now.clone());
-        self.snapshots.push(copy.now.clone());
+        let replica = &mut self.replicas[at];
+        replica.past.push(replica.now.clone());
+        self.snapshots.push(replica.now.clone());
     }
 }

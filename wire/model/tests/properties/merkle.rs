@@ -13,31 +13,33 @@ type Keys = BTreeMap<u32, u128>;
 
 fn keys() -> impl Strategy<Value = Keys> {
     // Cluster some keys, so that they share leaves.
-    let place = prop_oneof![any::<u32>(), (0..40_u32).prop_map(|low| 0x7777_0000 | low << 12)];
-    prop::collection::btree_map(place, 1..u128::MAX, 0..60)
+    let position = prop_oneof![any::<u32>(), (0..40_u32).prop_map(|low| 0x7777_0000 | low << 12)];
+    prop::collection::btree_map(position, 1..u128::MAX, 0..60)
 }
 
-fn tally(print: u128) -> Tally {
-    Tally::of(Fingerprint(print))
+fn tally(fingerprint: u128) -> Tally {
+    Tally::of(Fingerprint(fingerprint))
 }
 
 fn tree(depth: u8, keys: impl IntoIterator<Item = (u32, u128)>) -> Tree {
     let mut tree = Tree::new(depth);
-    keys.into_iter().for_each(|(place, print)| tree.change(Within(place), tally(print)));
+    keys.into_iter().for_each(|(position, fingerprint)| tree.change(Within(position), tally(fingerprint)));
     tree
 }
 
-fn leaf(place: u32, depth: u8) -> u32 {
-    (u64::from(place) >> (32 - 4 * u32::from(depth))) as u32
+fn leaf(position: u32, depth: u8) -> u32 {
+    (u64::from(position) >> (32 - 4 * u32::from(depth))) as u32
 }
 
 /// The delta from one key set to another.
 fn delta(depth: u8, old: &Keys, new: &Keys) -> Delta {
     let places: BTreeSet<u32> = old.keys().chain(new.keys()).copied().collect();
-    let print = |keys: &Keys, place| keys.get(&place).map_or(Fingerprint::NONE, |print| Fingerprint(*print));
+    let fingerprint = |keys: &Keys, position| {
+        keys.get(&position).map_or(Fingerprint::NONE, |fingerprint| Fingerprint(*fingerprint))
+    };
     let mut delta = Delta::new(depth);
-    for place in places {
-        delta.push(Within(place), Tally::change(print(old, place), print(new, place)));
+    for position in places {
+        delta.push(Within(position), Tally::change(fingerprint(old, position), fingerprint(new, position)));
     }
     delta
 }
@@ -49,12 +51,12 @@ proptest! {
     fn diff_finds_exactly_the_leaves_with_differing_keys(
         all in keys(), only in keys(), other in keys(), depths in (0..=DEPTH, 0..=DEPTH),
     ) {
-        let ours: Keys = all.iter().chain(&only).map(|(place, print)| (*place, *print)).collect();
-        let theirs: Keys = all.iter().chain(&other).map(|(place, print)| (*place, *print)).collect();
+        let ours: Keys = all.iter().chain(&only).map(|(position, fingerprint)| (*position, *fingerprint)).collect();
+        let theirs: Keys = all.iter().chain(&other).map(|(position, fingerprint)| (*position, *fingerprint)).collect();
         let depth = depths.0.min(depths.1);
         let places = ours.keys().chain(theirs.keys());
-        let differ = places.filter(|place| ours.get(place) != theirs.get(place));
-        let expected: BTreeSet<u32> = differ.map(|place| leaf(*place, depth)).collect();
+        let differ = places.filter(|position| ours.get(position) != theirs.get(position));
+        let expected: BTreeSet<u32> = differ.map(|position| leaf(*position, depth)).collect();
         let found = tree(depths.0, ours.clone()).diff(&tree(depths.1, theirs.clone()));
         prop_assert_eq!(found, expected.into_iter().collect::<Vec<_>>());
     }
@@ -69,8 +71,8 @@ proptest! {
     ) {
         let mut one = tree(depth, shuffled);
         // Adding and then removing a key leaves no trace.
-        passing.iter().for_each(|(place, print)| one.change(Within(*place), tally(*print)));
-        passing.iter().for_each(|(place, print)| one.change(Within(*place), -tally(*print)));
+        passing.iter().for_each(|(position, fingerprint)| one.change(Within(*position), tally(*fingerprint)));
+        passing.iter().for_each(|(position, fingerprint)| one.change(Within(*position), -tally(*fingerprint)));
         let other = tree(depth, ordered.iter().copied());
         prop_assert_eq!(&one, &other);
         prop_assert_eq!(one.root().keys, ordered.len() as i64);

@@ -88,12 +88,12 @@ proptest! {
     fn rebalancing_terminates(
         members in prop::collection::vec((0..2_u8, 0..3_u8), 1..9),
         changes in prop::collection::vec((any::<Index>(), change(), 0..12_usize), 1..6),
-        fates in prop::collection::vec(0..8_u8, 64),
+        outcomes in prop::collection::vec(0..8_u8, 64),
     ) {
         let mut record = cluster(&members);
         let profile = record.keyspaces[0].replicas.clone();
         let mut changes = changes.into_iter().enumerate();
-        let (mut steps, mut fate, mut due) = (0, 0, 0);
+        let (mut steps, mut next_outcome, mut due) = (0, 0, 0);
         loop {
             if due == 0 && let Some((nth, (at, change, pause))) = changes.next() {
                 let next = changed(&record, nth as u64 + 1, at, change);
@@ -104,10 +104,10 @@ proptest! {
                 continue;
             }
             due = due.saturating_sub(1);
-            let lot = std::cell::Cell::new(fate);
+            let lot = std::cell::Cell::new(next_outcome);
             let progress = |_: &_| {
                 lot.set(lot.get() + 1);
-                match fates[lot.get() % fates.len()] {
+                match outcomes[lot.get() % outcomes.len()] {
                     // Moves eventually stop failing.
                     0 if steps < 200 => Progress::Hopeless,
                     1 | 2 => Progress::UnderWay,
@@ -115,7 +115,7 @@ proptest! {
                 }
             };
             let next = record.moved(progress, |_| true, |_| true);
-            fate = lot.get() + 1;
+            next_outcome = lot.get() + 1;
             steps += 1;
             prop_assert!(steps < STEPS_MAX, "rebalancing does not terminate");
             match next {

@@ -77,7 +77,7 @@ fn run(mut record: Record, down: &BTreeSet<NodeId>, finishes: impl Fn(&Move) -> 
     panic!("the ring does not converge");
 }
 
-fn settled(record: Record) -> Record {
+fn converged(record: Record) -> Record {
     let record = run(record, &BTreeSet::new(), |_| true);
     assert_eq!(record.goal, None);
     record
@@ -148,7 +148,7 @@ proptest! {
             }
         }
         prop_assert_eq!(record.warnings(&next), expected);
-        prop_assert!(settled(next).placement.members().iter().all(|member| !lost.contains(&member.node)));
+        prop_assert!(converged(next).placement.members().iter().all(|member| !lost.contains(&member.node)));
     }
 }
 
@@ -176,7 +176,7 @@ fn only_data_centre_of_a_keyspace_can_be_removed_only_when_dead() {
     }
     let next = apply(&record, &change_all(&[1, 2], &MemberChange::RemoveDead)).unwrap();
     assert_eq!(record.warnings(&next), [Warning::KeyspaceDropped { keyspace: keyspace("local") }]);
-    assert_eq!(settled(next).keyspaces.len(), 1);
+    assert_eq!(converged(next).keyspaces.len(), 1);
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn second_of_two_removals_warns_if_rebalancing_has_not_finished() {
     let partitions = usize::from(PARTITIONS) - held_by(&record, &Replicas::PerDc(2), 1);
     let lost = Warning::PartitionsLost { keyspace: keyspace("pair"), partitions, total: PARTITIONS };
     assert_eq!(first.warnings(&remove(&first, 2)), [lost]);
-    let rebalanced = settled(first);
+    let rebalanced = converged(first);
     assert_eq!(rebalanced.warnings(&remove(&rebalanced, 2)), []);
 }
 
@@ -215,7 +215,7 @@ fn join_warns_only_if_it_creates_a_data_centre() {
 
 #[test]
 fn decommission_reports_the_down_node_that_it_waits_for() {
-    let record = settled(apply(&cluster(&[(0, 0); 4]), &change_all(&[4], &MemberChange::Remove)).unwrap());
+    let record = converged(apply(&cluster(&[(0, 0); 4]), &change_all(&[4], &MemberChange::Remove)).unwrap());
     assert_eq!(record.blockers(|_| true), []);
     for id in [1, 4] {
         let expected = Blocker::HandoffPending { leaving: vec![name(4)], down: vec![name(id)] };

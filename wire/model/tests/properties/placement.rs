@@ -214,10 +214,10 @@ fn known_changes_move_the_minimum_number_of_replicas() {
     heavier[0].weight = Weight::new(200).unwrap();
     assert_eq!(moves(&five, &heavier), 102);
     assert_eq!(moves(&five, &even(6, 1)), 128);
-    let mut refolded = five.clone();
-    refolded[1].member.directory = DirectoryId([2; 16]);
+    let mut new_directory = five.clone();
+    new_directory[1].member.directory = DirectoryId([2; 16]);
     let before = compute(256, 3, &five, None);
-    let after = compute(256, 3, &refolded, Some(&before));
+    let after = compute(256, 3, &new_directory, Some(&before));
     let nodes = |placement: &Placement, partition| {
         placement
             .replicas(&profile, PartitionId(partition))

@@ -18,7 +18,7 @@ use anser_model::ring::{
     Replicas, Weight, ZoneName,
 };
 use anser_model::state::{Seen, Write};
-use anser_model::token::Ages;
+use anser_model::token::TokenClocks;
 use anser_model::{
     Context, DirectoryId, Dot, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyspaceId, KeyspaceName,
     Level, Member, NodeId, PartitionId, RequestId, RingVersion,
@@ -188,7 +188,7 @@ fn replicate() -> Vec<Body> {
         write: Box::new(write(body, seen)),
     };
     let requests = [
-        mint(value(), Seen::Token { context, rids: vec![1, u64::MAX], ages: Ages::default() }),
+        mint(value(), Seen::Token { context, rids: vec![1, u64::MAX], clocks: TokenClocks::default() }),
         mint(anser_model::Body::Tombstone, Seen::Present),
         mint(value(), Seen::Nothing),
         mint(value(), Seen::Older),

@@ -11,7 +11,7 @@ use crate::ring::roster::{MemberState, RosterEntry};
 use alloc::vec::Vec;
 
 /// At most one in this number of members, rounded up, is replaced at a time.
-const REPLACED_SHARE: usize = 10;
+const MEMBERS_PER_REPLACEMENT: usize = 10;
 
 impl Record {
     /// The state transitions that are due: replaced members that are no longer dead return to service, and at
@@ -24,7 +24,7 @@ impl Record {
         let is_away = |entry: &&RosterEntry| entry.state == MemberState::Away;
         let back = self.roster.iter().filter(is_away).filter(|entry| !is_dead(&entry.member.node));
         let mut turns: Vec<_> = back.map(|entry| (entry.member.node, MemberState::Member)).collect();
-        let may_go = |entry: &&RosterEntry| {
+        let may_replace = |entry: &&RosterEntry| {
             let of_dc = || self.roster.iter().filter(|other| other.dc == entry.dc);
             let left = serving(&self.roster).get(&entry.dc).copied().unwrap_or(0).saturating_sub(1);
             let replicas = |replicas: &crate::ring::Replicas| usize::from(replicas.in_dc(&entry.dc));
@@ -33,9 +33,9 @@ impl Record {
                 && 2 * of_dc().filter(|other| is_dead(&other.member.node)).count() < of_dc().count()
                 && self.keyspaces.iter().all(|keyspace| replicas(&keyspace.replicas) <= left)
         };
-        let places = self.roster.len().div_ceil(REPLACED_SHARE);
-        let places = places.saturating_sub(self.roster.iter().filter(is_away).count());
-        let go = self.roster.iter().filter(may_go).take(places.min(1));
+        let slots = self.roster.len().div_ceil(MEMBERS_PER_REPLACEMENT);
+        let slots = slots.saturating_sub(self.roster.iter().filter(is_away).count());
+        let go = self.roster.iter().filter(may_replace).take(slots.min(1));
         turns.extend(go.map(|entry| (entry.member.node, MemberState::Away)));
         turns
     }
@@ -52,7 +52,7 @@ impl Record {
         if next.roster == self.roster {
             return None;
         }
-        next.aim().ok()?;
+        next.compute_target().ok()?;
         next.voters = super::voters::elect(&next.voters, &next.roster);
         Some(next)
     }

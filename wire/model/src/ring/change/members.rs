@@ -104,7 +104,7 @@ impl Record {
             MemberChange::Remove => entry.state = MemberState::Leaving,
             MemberChange::RemoveDead => {
                 let node = entry.member.node;
-                self.forget([node]);
+                self.remove_permanently([node]);
             }
             MemberChange::Join { .. } => {}
         }
@@ -112,7 +112,7 @@ impl Record {
     }
 
     /// Removes these nodes permanently.
-    pub(super) fn forget(&mut self, nodes: impl IntoIterator<Item = crate::id::NodeId>) {
+    pub(super) fn remove_permanently(&mut self, nodes: impl IntoIterator<Item = crate::id::NodeId>) {
         for node in nodes {
             self.roster.retain(|entry| entry.member.node != node);
             self.voters.retain(|voter| voter.node != node);
@@ -136,7 +136,7 @@ impl Record {
         }
         let step = self.step.next();
         let mut next = Record { step, prev: self.hash(), since: step, ..self.clone() };
-        next.forget(gone);
+        next.remove_permanently(gone);
         next.voters = super::voters::elect(&next.voters, &next.roster);
         Some(next)
     }

@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 const VOTERS_MAX: usize = 5;
 
 /// The number of keyspace IDs that recovery skips, since lost records may have assigned some.
-const FORGOTTEN_KEYSPACES: u32 = 1 << 16;
+const SKIPPED_KEYSPACE_IDS: u32 = 1 << 16;
 
 /// Whether a member is known to be able to vote. A member whose data directory differs from the one in the
 /// ring record has lost its Paxos promises, and cannot vote until it rejoins.
@@ -61,7 +61,7 @@ impl Record {
         members: &[Member],
         without: &[NodeId],
     ) -> Result<(), ChangeError> {
-        self.forget(without.iter().copied());
+        self.remove_permanently(without.iter().copied());
         if self.roster.is_empty() {
             return Err(ChangeError::NobodyLeft);
         }
@@ -70,10 +70,10 @@ impl Record {
             return Err(ChangeError::SomeAway);
         }
         for member in members {
-            self.take_seat(*member)?;
+            self.register_directory(*member)?;
         }
         // The lost voters may have created keyspaces that no remaining member knows of.
-        self.last_keyspace.0 = self.last_keyspace.0.saturating_add(FORGOTTEN_KEYSPACES);
+        self.last_keyspace.0 = self.last_keyspace.0.saturating_add(SKIPPED_KEYSPACE_IDS);
         Ok(())
     }
 
@@ -115,7 +115,7 @@ enum Rank {
     Serving,
     /// A drained or leaving voter keeps its vote until a serving member can take it.
     OutgoingVoter,
-    UnheardVoter,
+    UnreachableVoter,
     /// A drained or leaving member may be stopped at any time, so it gains a vote only as a last resort.
     Outgoing,
     LostVoter,
@@ -130,7 +130,7 @@ impl Rank {
             (MemberState::Member, Franchise::Has, _) => Rank::Serving,
             (MemberState::Absent | MemberState::Leaving, Franchise::Has, true) => Rank::OutgoingVoter,
             (MemberState::Absent | MemberState::Leaving, Franchise::Has, false) => Rank::Outgoing,
-            (_, Franchise::Unheard, true) => Rank::UnheardVoter,
+            (_, Franchise::Unheard, true) => Rank::UnreachableVoter,
             (_, Franchise::Lost, true) => Rank::LostVoter,
         }
     }

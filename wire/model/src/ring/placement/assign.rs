@@ -36,7 +36,7 @@ struct Node {
 }
 
 /// The members and replication constraints of one data centre.
-pub(super) struct Room {
+pub(super) struct DataCentre {
     partitions: u16,
     replicas: u32,
     zone_limit: u32,
@@ -52,9 +52,9 @@ pub(super) struct Block {
     pub rows: Vec<Vec<u16>>,
 }
 
-impl Room {
+impl DataCentre {
     /// Describes `dc`, with `replicas` capped at its number of members. `None` if it gets no replicas.
-    pub fn of(dc: &DcName, serving: &[&RosterEntry], replicas: u8, partitions: u16) -> Option<Room> {
+    pub fn of(dc: &DcName, serving: &[&RosterEntry], replicas: u8, partitions: u16) -> Option<DataCentre> {
         let here = || (0_u16..).zip(serving).filter(|(_, entry)| entry.dc == *dc);
         let mut zones: Vec<&ZoneName> = here().map(|(_, entry)| &entry.zone).collect();
         zones.sort_unstable();
@@ -76,77 +76,83 @@ impl Room {
         }
         let replicas = u32::from(replicas).min(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
         let zone_limit = zone_limit(replicas, &zone_sizes);
-        (replicas > 0).then_some(Room { partitions, replicas, zone_limit, zone_sizes, nodes })
+        (replicas > 0).then_some(DataCentre { partitions, replicas, zone_limit, zone_sizes, nodes })
     }
 }
 
 /// Assigns a data centre's replicas. `held` has the previous rows, as indices into the placement's member
 /// list.
-pub(super) fn assign(room: Room, held: &[Vec<u16>]) -> Block {
-    let width = u16::try_from(room.replicas).unwrap_or(u16::MAX);
-    let mut board = Board::new(room, held);
-    board.set_quotas();
-    let was = board.rows.clone();
-    board.fill();
-    board.relieve();
-    board.relieve_by_turns(&was);
-    board.relieve_by_swaps();
-    let members: Vec<u16> = board.room.nodes.iter().map(|node| node.member).collect();
+pub(super) fn assign(data_centre: DataCentre, held: &[Vec<u16>]) -> Block {
+    let width = u16::try_from(data_centre.replicas).unwrap_or(u16::MAX);
+    let mut assignment = Assignment::new(data_centre, held);
+    assignment.set_quotas();
+    let was = assignment.rows.clone();
+    assignment.fill();
+    assignment.relieve();
+    assignment.relieve_by_chains(&was);
+    assignment.relieve_by_swaps();
+    let members: Vec<u16> = assignment.data_centre.nodes.iter().map(|node| node.member).collect();
     let outside = |row: Vec<u16>| -> Vec<u16> {
         row.iter().filter_map(|at| members.get(usize::from(*at)).copied()).collect()
     };
-    Block { width, rows: board.rows.into_iter().map(outside).collect() }
+    Block { width, rows: assignment.rows.into_iter().map(outside).collect() }
 }
 
 /// The replacement of one member by another in a row.
 #[derive(Clone, Copy, Debug)]
-struct Turn {
+struct Replacement {
     partition: usize,
     leaves: u16,
     joins: u16,
 }
 
 /// The working state of an assignment.
-struct Board {
-    room: Room,
+struct Assignment {
+    data_centre: DataCentre,
     rows: Vec<Vec<u16>>,
     /// The members below their quota, least loaded first, as (load, tie-breaker, member).
-    needy: BTreeSet<(u64, u64, u16)>,
-    tries_left: u32,
-    turns_left: u32,
+    underloaded: BTreeSet<(u64, u64, u16)>,
+    swap_tries_left: u32,
+    chain_tries_left: u32,
 }
 
-impl Board {
+impl Assignment {
     /// Starts from the previous rows, without the replicas that are no longer allowed.
-    fn new(room: Room, held: &[Vec<u16>]) -> Board {
+    fn new(data_centre: DataCentre, held: &[Vec<u16>]) -> Assignment {
         let rows = Vec::with_capacity(held.len());
-        let mut board =
-            Board { room, rows, needy: BTreeSet::new(), tries_left: TRIES_MAX, turns_left: TRIES_MAX };
+        let mut assignment = Assignment {
+            data_centre,
+            rows,
+            underloaded: BTreeSet::new(),
+            swap_tries_left: TRIES_MAX,
+            chain_tries_left: TRIES_MAX,
+        };
         for was in held {
-            let mut row: Vec<u16> = Vec::with_capacity(usize::try_from(board.room.replicas).unwrap_or(0));
+            let mut row: Vec<u16> =
+                Vec::with_capacity(usize::try_from(assignment.data_centre.replicas).unwrap_or(0));
             for member in was {
-                let at = board.room.nodes.binary_search_by_key(member, |node| node.member);
+                let at = assignment.data_centre.nodes.binary_search_by_key(member, |node| node.member);
                 let Some(at) = at.ok().and_then(|at| u16::try_from(at).ok()) else { continue };
-                if !board.is_full(&row) && board.fits(at, &row, None) {
+                if !assignment.is_full(&row) && assignment.fits(at, &row, None) {
                     row.push(at);
-                    board.count(at, 1);
+                    assignment.count(at, 1);
                 }
             }
-            board.rows.push(row);
+            assignment.rows.push(row);
         }
-        board
+        assignment
     }
 
     fn set_quotas(&mut self) {
         let candidate = |node: &Node| Candidate { weight: node.weight, zone: node.zone, held: node.count };
-        let candidates: Vec<Candidate> = self.room.nodes.iter().map(candidate).collect();
-        let partitions = u32::from(self.room.partitions);
-        let quotas = quotas(partitions, self.room.replicas, &candidates, &self.room.zone_sizes);
-        for (node, quota) in self.room.nodes.iter_mut().zip(quotas) {
+        let candidates: Vec<Candidate> = self.data_centre.nodes.iter().map(candidate).collect();
+        let partitions = u32::from(self.data_centre.partitions);
+        let quotas = quotas(partitions, self.data_centre.replicas, &candidates, &self.data_centre.zone_sizes);
+        for (node, quota) in self.data_centre.nodes.iter_mut().zip(quotas) {
             node.quota = quota;
         }
         for at in self.all() {
-            self.needy.extend(self.need(at));
+            self.underloaded.extend(self.underloaded_entry(at));
         }
     }
 
@@ -154,8 +160,8 @@ impl Board {
     fn fill(&mut self) {
         for partition in 0..self.rows.len() {
             while !self.is_full(self.row(partition)) {
-                let neediest = self.neediest(|at| self.fits(at, self.row(partition), None));
-                if let Some(at) = neediest {
+                let least_loaded = self.least_loaded(|at| self.fits(at, self.row(partition), None));
+                if let Some(at) = least_loaded {
                     self.add(partition, at);
                 } else if !self.fill_by_swap(partition) && !self.fill_beyond_quota(partition) {
                     break;
@@ -167,8 +173,8 @@ impl Board {
     /// Fills a vacancy for which no underloaded member is eligible: moves a member from another row into it,
     /// and gives that member's former replica to an underloaded one.
     fn fill_by_swap(&mut self, partition: usize) -> bool {
-        let needy: Vec<u16> = self.needy.iter().map(|(_, _, at)| *at).collect();
-        for at in needy {
+        let underloaded: Vec<u16> = self.underloaded.iter().map(|(_, _, at)| *at).collect();
+        for at in underloaded {
             let found = self.find_swap(partition, at, None);
             if let Some((other, moving)) = found {
                 self.replace(other, moving, at);
@@ -193,10 +199,10 @@ impl Board {
     fn relieve(&mut self) {
         for (at, partitions) in self.rows_of_overloaded() {
             for partition in partitions {
-                if self.needy.is_empty() || self.excess(at) == 0 {
+                if self.underloaded.is_empty() || self.excess(at) == 0 {
                     break;
                 }
-                let taker = self.neediest(|taker| self.fits(taker, self.row(partition), Some(at)));
+                let taker = self.least_loaded(|taker| self.fits(taker, self.row(partition), Some(at)));
                 if let Some(taker) = taker {
                     self.replace(partition, at, taker);
                 }
@@ -207,13 +213,13 @@ impl Board {
     /// Relieves members whose rows admit no underloaded member, at no extra moves. In a chain of
     /// reassignments, a member that gave up a replica keeps it and gives up another, or a member that gained
     /// one passes it on. The shortest chain is used.
-    fn relieve_by_turns(&mut self, was: &[Vec<u16>]) {
+    fn relieve_by_chains(&mut self, was: &[Vec<u16>]) {
         for at in self.all() {
             while self.excess(at) > 0
-                && !self.needy.is_empty()
-                && let Some(turns) = self.find_turns(at, was)
+                && !self.underloaded.is_empty()
+                && let Some(chain) = self.find_chain(at, was)
             {
-                for Turn { partition, leaves, joins } in turns {
+                for Replacement { partition, leaves, joins } in chain {
                     self.replace(partition, leaves, joins);
                 }
             }
@@ -221,24 +227,24 @@ impl Board {
     }
 
     /// Searches breadth-first for a chain from `giver` to an underloaded member that costs one move in total.
-    fn find_turns(&mut self, giver: u16, was: &[Vec<u16>]) -> Option<Vec<Turn>> {
+    fn find_chain(&mut self, giver: u16, was: &[Vec<u16>]) -> Option<Vec<Replacement>> {
         // The last step to each (member, move count). A step that undoes a move lowers the count.
-        let mut reached: BTreeMap<(u16, u8), (Turn, u8)> = BTreeMap::new();
+        let mut reached: BTreeMap<(u16, u8), (Replacement, u8)> = BTreeMap::new();
         let mut next = VecDeque::from([(giver, MOVES_BEFORE)]);
         while let Some((leaves, moves)) = next.pop_front() {
-            let mut turns: Vec<Turn> = Vec::new();
+            let mut chain: Vec<Replacement> = Vec::new();
             let mut last = (leaves, moves);
-            while let Some((turn, before)) = reached.get(&last) {
-                turns.push(*turn);
-                last = (turn.leaves, *before);
+            while let Some((link, before)) = reached.get(&last) {
+                chain.push(*link);
+                last = (link.leaves, *before);
             }
             if moves == MOVES_BEFORE + 1 && self.deficit(leaves) > 0 {
-                return Some(turns);
+                return Some(chain);
             }
             let looks = u32::try_from(self.rows.len()).unwrap_or(u32::MAX);
-            self.turns_left = self.turns_left.checked_sub(looks)?;
+            self.chain_tries_left = self.chain_tries_left.checked_sub(looks)?;
             for (partition, (row, was)) in self.rows.iter().zip(was).enumerate() {
-                if !row.contains(&leaves) || turns.iter().any(|turn| turn.partition == partition) {
+                if !row.contains(&leaves) || chain.iter().any(|link| link.partition == partition) {
                     continue;
                 }
                 let undone = u8::from(!was.contains(&leaves));
@@ -248,7 +254,7 @@ impl Board {
                         continue;
                     };
                     if !reached.contains_key(&(joins, then)) && self.fits(joins, row, Some(leaves)) {
-                        reached.insert((joins, then), (Turn { partition, leaves, joins }, moves));
+                        reached.insert((joins, then), (Replacement { partition, leaves, joins }, moves));
                         next.push_back((joins, then));
                     }
                 }
@@ -262,8 +268,8 @@ impl Board {
     fn relieve_by_swaps(&mut self) {
         for (at, partitions) in self.rows_of_overloaded() {
             for partition in partitions {
-                let neediest = self.neediest(|_| true);
-                let Some(taker) = neediest.filter(|_| self.tries_left > 0) else { return };
+                let least_loaded = self.least_loaded(|_| true);
+                let Some(taker) = least_loaded.filter(|_| self.swap_tries_left > 0) else { return };
                 if self.excess(at) == 0 || (self.excess(at) == 1 && self.deficit(taker) == 1) {
                     break;
                 }
@@ -280,7 +286,7 @@ impl Board {
         for step in 1..self.rows.len() {
             let other = (partition + step) % self.rows.len();
             let row = self.rows.get(other)?;
-            self.tries_left = self.tries_left.checked_sub(1)?;
+            self.swap_tries_left = self.swap_tries_left.checked_sub(1)?;
             for moving in row {
                 let goes = Some(*moving) != leaving && self.fits(taker, row, Some(*moving));
                 if goes && self.fits(*moving, self.row(partition), leaving) {
@@ -304,14 +310,14 @@ impl Board {
         all.retain(|(_, partitions)| !partitions.is_empty());
         for (at, partitions) in &mut all {
             let seed = self.node(*at).seed;
-            partitions.sort_by_key(|partition| scatter(seed ^ number(*partition)));
+            partitions.sort_by_key(|partition| mix64(seed ^ number(*partition)));
         }
         all
     }
 
     /// The least loaded member that is below its quota and satisfies `holds`.
-    fn neediest(&self, holds: impl Fn(u16) -> bool) -> Option<u16> {
-        self.needy.iter().map(|(_, _, at)| *at).find(|at| holds(*at))
+    fn least_loaded(&self, holds: impl Fn(u16) -> bool) -> Option<u16> {
+        self.underloaded.iter().map(|(_, _, at)| *at).find(|at| holds(*at))
     }
 
     /// Whether a member can join a row, replacing `leaving`, without a duplicate or a breach of the zone
@@ -325,7 +331,7 @@ impl Board {
             }
             in_zone += u32::from(self.node(*other).zone == zone);
         }
-        in_zone < self.room.zone_limit
+        in_zone < self.data_centre.zone_limit
     }
 
     fn add(&mut self, partition: usize, at: u16) {
@@ -346,19 +352,19 @@ impl Board {
 
     /// Adjusts a member's replica count and its entry in `underloaded`.
     fn count(&mut self, at: u16, change: i32) {
-        if let Some(need) = self.need(at) {
-            self.needy.remove(&need);
+        if let Some(underloaded_entry) = self.underloaded_entry(at) {
+            self.underloaded.remove(&underloaded_entry);
         }
-        if let Some(node) = self.room.nodes.get_mut(usize::from(at)) {
+        if let Some(node) = self.data_centre.nodes.get_mut(usize::from(at)) {
             node.count = node.count.saturating_add_signed(change);
         }
-        self.needy.extend(self.need(at));
+        self.underloaded.extend(self.underloaded_entry(at));
     }
 
     /// A member's entry in `underloaded`, if it is below its quota.
-    fn need(&self, at: u16) -> Option<(u64, u64, u16)> {
+    fn underloaded_entry(&self, at: u16) -> Option<(u64, u64, u16)> {
         let node = self.node(at);
-        let tie = scatter(node.seed ^ u64::from(node.count));
+        let tie = mix64(node.seed ^ u64::from(node.count));
         (node.count < node.quota).then(|| (self.load(at), tie, at))
     }
 
@@ -379,7 +385,7 @@ impl Board {
     }
 
     fn is_full(&self, row: &[u16]) -> bool {
-        number(row.len()) >= u64::from(self.room.replicas)
+        number(row.len()) >= u64::from(self.data_centre.replicas)
     }
 
     fn row(&self, partition: usize) -> &[u16] {
@@ -387,11 +393,11 @@ impl Board {
     }
 
     fn node(&self, at: u16) -> Node {
-        self.room.nodes.get(usize::from(at)).copied().unwrap_or_default()
+        self.data_centre.nodes.get(usize::from(at)).copied().unwrap_or_default()
     }
 
     fn all(&self) -> impl Iterator<Item = u16> + use<> {
-        0..u16::try_from(self.room.nodes.len()).unwrap_or(u16::MAX)
+        0..u16::try_from(self.data_centre.nodes.len()).unwrap_or(u16::MAX)
     }
 }
 

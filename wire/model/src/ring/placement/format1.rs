@@ -3,7 +3,7 @@
 //! That format needs rows of equal width. While replica sets grow or shrink, every row is truncated to the
 //! shortest one, which still lets a protocol 1 client find a replica.
 
-use super::{Placement, Table, without_nobody};
+use super::{Placement, Table, without_padding};
 use crate::id::{Member, RingVersion};
 use crate::ring::catalogue::Replicas;
 use crate::ring::roster::DcName;
@@ -31,7 +31,7 @@ impl From<&Placement> for PlacementOfFormat1 {
     fn from(placement: &Placement) -> PlacementOfFormat1 {
         let table = |Table { profile, width, rows, .. }: &Table| {
             let rows = || rows.chunks(usize::from(*width).max(1));
-            let narrowest = rows().map(|row| without_nobody(row).len()).min().unwrap_or(0);
+            let narrowest = rows().map(|row| without_padding(row).len()).min().unwrap_or(0);
             TableOfFormat1 {
                 profile: profile.clone(),
                 width: u16::try_from(narrowest).unwrap_or(0),

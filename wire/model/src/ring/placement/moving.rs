@@ -1,6 +1,6 @@
 //! Incremental edits to a placement: adding members and tables, and replacing single rows during rebalancing.
 
-use super::{NOBODY, Placement, PlacementError, Table};
+use super::{PADDING, Placement, PlacementError, Table};
 use crate::id::{Member, NodeId, PartitionId, RingVersion};
 use crate::ring::catalogue::Replicas;
 use crate::ring::roster::{DcName, MemberState, RosterEntry};
@@ -9,23 +9,25 @@ use alloc::vec::Vec;
 
 impl Placement {
     /// A placement with these members and no tables.
-    pub(super) fn among(members: BTreeMap<NodeId, (Member, DcName)>) -> Result<Placement, PlacementError> {
+    pub(super) fn without_tables(
+        members: BTreeMap<NodeId, (Member, DcName)>,
+    ) -> Result<Placement, PlacementError> {
         // The highest index is reserved for padding.
-        if members.len() > usize::from(NOBODY) {
+        if members.len() > usize::from(PADDING) {
             return Err(PlacementError::TooManyMembers(members.len()));
         }
         let mut dcs: Vec<DcName> = members.values().map(|(_, dc)| dc.clone()).collect();
         dcs.sort_unstable();
         dcs.dedup();
-        let place = |dc| dcs.binary_search(dc).ok().and_then(|at| u16::try_from(at).ok()).unwrap_or(0);
-        let dc_of = members.values().map(|(_, dc)| place(dc)).collect();
+        let index = |dc| dcs.binary_search(dc).ok().and_then(|at| u16::try_from(at).ok()).unwrap_or(0);
+        let dc_of = members.values().map(|(_, dc)| index(dc)).collect();
         let members = members.into_values().map(|(member, _)| member).collect();
         Ok(Placement { members, dcs, dc_of, tables: Vec::new() })
     }
 
     /// Extends the member list to all of `roster`. The replica sets do not change.
-    pub(in crate::ring) fn enlist(self, roster: &[RosterEntry]) -> Result<Placement, PlacementError> {
-        if roster.iter().all(|entry| self.place(&entry.member.node).is_some()) {
+    pub(in crate::ring) fn with_members(self, roster: &[RosterEntry]) -> Result<Placement, PlacementError> {
+        if roster.iter().all(|entry| self.index(&entry.member.node).is_some()) {
             return Ok(self);
         }
         let mut all: BTreeMap<NodeId, (Member, DcName)> =
@@ -35,16 +37,16 @@ impl Placement {
                 all.insert(member.node, (*member, dc.clone()));
             }
         }
-        let mut enlisted = Placement::among(all)?;
-        enlisted.take_tables(&self);
-        Ok(enlisted)
+        let mut extended = Placement::without_tables(all)?;
+        extended.take_tables(&self);
+        Ok(extended)
     }
 
     /// Copies the tables of another placement, whose members must all be in this one.
     fn take_tables(&mut self, other: &Placement) {
-        let places: Vec<u16> =
-            other.members.iter().map(|member| self.place(&member.node).unwrap_or(NOBODY)).collect();
-        let here = |place: &u16| places.get(usize::from(*place)).copied().unwrap_or(NOBODY);
+        let indices: Vec<u16> =
+            other.members.iter().map(|member| self.index(&member.node).unwrap_or(PADDING)).collect();
+        let here = |index: &u16| indices.get(usize::from(*index)).copied().unwrap_or(PADDING);
         let tables = other.tables.iter();
         let tables =
             tables.map(|table| Table { rows: table.rows.iter().map(here).collect(), ..table.clone() });
@@ -67,7 +69,7 @@ impl Placement {
         }
         let theirs = Placement::compute(step, partitions, &unplaced, roster, None)?;
         let serving = roster.iter().filter(|entry| entry.state == MemberState::Member).cloned();
-        let mut all = self.enlist(&serving.collect::<Vec<_>>())?;
+        let mut all = self.with_members(&serving.collect::<Vec<_>>())?;
         all.take_tables(&theirs);
         Ok(all)
     }
@@ -85,20 +87,25 @@ impl Placement {
         row: &[Member],
         step: RingVersion,
     ) {
-        let mut places: Vec<u16> = row.iter().filter_map(|member| self.place(&member.node)).collect();
+        let mut indices: Vec<u16> = row.iter().filter_map(|member| self.index(&member.node)).collect();
         let at = usize::from(partition.0);
         let Some(table) = self.tables.iter_mut().find(|table| table.profile == *profile) else { return };
-        table.widen(places.len());
+        table.widen(indices.len());
         let width = usize::from(table.width);
-        places.resize(width, NOBODY);
+        indices.resize(width, PADDING);
         if let Some(row) = table.rows.get_mut(at * width..(at + 1) * width) {
-            row.copy_from_slice(&places);
+            row.copy_from_slice(&indices);
         }
-        self.touch(profile, partition, step);
+        self.set_epoch(profile, partition, step);
     }
 
     /// Sets a row's epoch to `step`. Needed whenever a move starts or ends, since that changes the quorums.
-    pub(in crate::ring) fn touch(&mut self, profile: &Replicas, partition: PartitionId, step: RingVersion) {
+    pub(in crate::ring) fn set_epoch(
+        &mut self,
+        profile: &Replicas,
+        partition: PartitionId,
+        step: RingVersion,
+    ) {
         let table = self.tables.iter_mut().find(|table| table.profile == *profile);
         if let Some(epoch) = table.and_then(|table| table.epochs.get_mut(usize::from(partition.0))) {
             *epoch = step;
@@ -118,12 +125,12 @@ impl Placement {
 
     /// The data centre of a member.
     pub fn dc_of(&self, member: &Member) -> Option<&DcName> {
-        let place = self.place(&member.node)?;
-        self.dcs.get(usize::from(self.dc(place)))
+        let index = self.index(&member.node)?;
+        self.dcs.get(usize::from(self.dc(index)))
     }
 
     /// A node's index in the member list.
-    fn place(&self, node: &NodeId) -> Option<u16> {
+    fn index(&self, node: &NodeId) -> Option<u16> {
         let at = self.members.binary_search_by_key(node, |member| member.node).ok()?;
         u16::try_from(at).ok()
     }
@@ -137,7 +144,7 @@ impl Table {
             return;
         }
         let wider = self.rows.chunks(before).flat_map(|row| {
-            let padding = core::iter::repeat_n(NOBODY, width - row.len());
+            let padding = core::iter::repeat_n(PADDING, width - row.len());
             row.iter().copied().chain(padding)
         });
         self.rows = wider.collect();

@@ -20,10 +20,10 @@ struct Leads {
 /// concatenated rows.
 pub(super) fn in_preference(blocks: &[Block], partitions: u16) -> (u16, Vec<u16>) {
     let width: u16 = blocks.iter().map(|block| block.width).sum();
-    let places = blocks.iter().flat_map(|block| block.rows.iter().flatten());
+    let indices = blocks.iter().flat_map(|block| block.rows.iter().flatten());
     let mut leads: Vec<Leads> = Vec::new();
-    for place in places {
-        let at = usize::from(*place);
+    for index in indices {
+        let at = usize::from(*index);
         if leads.len() <= at {
             leads.resize(at + 1, Leads::default());
         }
@@ -33,31 +33,31 @@ pub(super) fn in_preference(blocks: &[Block], partitions: u16) -> (u16, Vec<u16>
     }
     let mut rows = Vec::with_capacity(usize::from(width) * usize::from(partitions));
     for partition in 0..partitions {
-        let turn = usize::from(partition) % blocks.len().max(1);
-        let (later, first) = blocks.split_at_checked(turn).unwrap_or((blocks, &[]));
+        let rotation = usize::from(partition) % blocks.len().max(1);
+        let (later, first) = blocks.split_at_checked(rotation).unwrap_or((blocks, &[]));
         for (nth, block) in first.iter().chain(later).enumerate() {
             let Some(row) = block.rows.get(usize::from(partition)) else { continue };
-            rows.extend(led(row, partition, nth == 0, &mut leads));
+            rows.extend(leader_first(row, partition, nth == 0, &mut leads));
         }
     }
     (width, rows)
 }
 
 /// A block's row with its leader first, and the rest in a partition-specific pseudo-random order.
-fn led(row: &[u16], partition: u16, first: bool, leads: &mut [Leads]) -> Vec<u16> {
-    let tie = |place: &u16| scatter(u64::from(*place) << 16 | u64::from(partition));
+fn leader_first(row: &[u16], partition: u16, first: bool, leads: &mut [Leads]) -> Vec<u16> {
+    let tie = |index: &u16| mix64(u64::from(*index) << 16 | u64::from(partition));
     let mut row = row.to_vec();
     row.sort_by_key(tie);
-    let load = |place: u16| {
-        let lead = leads.get(usize::from(place)).copied().unwrap_or_default();
+    let load = |index: u16| {
+        let lead = leads.get(usize::from(index)).copied().unwrap_or_default();
         ((if first { lead.first } else { lead.later }) << 32) / lead.holds.max(1)
     };
-    let leader = row.iter().enumerate().min_by_key(|(_, place)| load(**place)).map(|(at, _)| at);
+    let leader = row.iter().enumerate().min_by_key(|(_, index)| load(**index)).map(|(at, _)| at);
     if let Some(at) = leader {
         if let Some(front) = row.get_mut(..=at) {
             front.rotate_right(1);
         }
-        let lead = row.first().and_then(|place| leads.get_mut(usize::from(*place)));
+        let lead = row.first().and_then(|index| leads.get_mut(usize::from(*index)));
         if let Some(lead) = lead {
             *(if first { &mut lead.first } else { &mut lead.later }) += 1;
         }

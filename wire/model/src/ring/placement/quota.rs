@@ -51,8 +51,8 @@ pub(super) fn quotas(
     let given: u32 = quotas.iter().sum();
     let mut missing = (partitions * replicas).saturating_sub(given);
     // Largest remainder first. Ties go to members that already hold more than their quota.
-    let mut turn: Vec<usize> = (0..candidates.len()).collect();
-    turn.sort_by_key(|at| {
+    let mut order: Vec<usize> = (0..candidates.len()).collect();
+    order.sort_by_key(|at| {
         let remainder = shares.get(*at).map_or(0, |share| (share & 0xffff) >> SHARE_NOISE_BITS);
         let holds_more = candidates.get(*at).zip(quotas.get(*at)).is_some_and(|(c, quota)| c.held > *quota);
         (core::cmp::Reverse((remainder, holds_more)), *at)
@@ -60,7 +60,7 @@ pub(super) fn quotas(
     let mut progress = true;
     while missing > 0 && progress {
         progress = false;
-        for at in &turn {
+        for at in &order {
             let Some((candidate, quota)) = candidates.get(*at).zip(quotas.get_mut(*at)) else { continue };
             let Some(left) = zone_left.get_mut(candidate.zone) else { continue };
             if missing > 0 && *left > 0 && *quota < partitions {

@@ -23,11 +23,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The format of the genesis.
-const FIRST: u8 = 1;
+const FORMAT_GENESIS: u8 = 1;
 /// The format of later records without an access list.
-const LATER: u8 = 2;
+const FORMAT_PLAIN: u8 = 2;
 /// Format 2 followed by the access list.
-const WITH_ACCESS: u8 = 3;
+const FORMAT_WITH_ACCESS: u8 = 3;
 
 /// A reserved field of format 1. No other variant was ever written.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -81,23 +81,23 @@ impl Record {
         if self.step == RingVersion(1) {
             self.encode_as_first()
         } else if self.access.is_empty() {
-            encode(LATER, self)
+            encode(FORMAT_PLAIN, self)
         } else {
-            encode(WITH_ACCESS, &(self, &self.access))
+            encode(FORMAT_WITH_ACCESS, &(self, &self.access))
         }
     }
 
     /// Encodes the record in format 1, as if it were the genesis, for protocol 1 clients.
     pub fn encode_as_first(&self) -> Bytes {
-        encode(FIRST, &RecordOfFormat1::from(self))
+        encode(FORMAT_GENESIS, &RecordOfFormat1::from(self))
     }
 
     /// Decodes and validates a record. Never panics, and uses memory bounded by the input's length.
     pub fn decode(bytes: &[u8]) -> Result<Record, BadRecord> {
         let record = match bytes.split_first() {
-            Some((&FIRST, content)) => Record::from(decode::<RecordOfFormat1>(content)?),
-            Some((&LATER, content)) => decode(content)?,
-            Some((&WITH_ACCESS, content)) => match decode::<(Record, AccessList)>(content)? {
+            Some((&FORMAT_GENESIS, content)) => Record::from(decode::<RecordOfFormat1>(content)?),
+            Some((&FORMAT_PLAIN, content)) => decode(content)?,
+            Some((&FORMAT_WITH_ACCESS, content)) => match decode::<(Record, AccessList)>(content)? {
                 (record, access) if access.is_empty() || record.step == RingVersion(1) => {
                     return Err(BadRecord::Malformed);
                 }

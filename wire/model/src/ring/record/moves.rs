@@ -45,10 +45,10 @@ pub enum Progress {
 }
 
 /// Identifies a replica set.
-type RowName = (PartitionId, Replicas);
+type ReplicaSetId = (PartitionId, Replicas);
 
 impl Move {
-    fn row(&self) -> RowName {
+    fn row(&self) -> ReplicaSetId {
         (self.partition, self.profile.clone())
     }
 
@@ -86,23 +86,23 @@ impl Record {
     /// The number of moves needed to reach the target placement, including those in flight.
     pub fn moves_left(&self) -> usize {
         let Some(goal) = &self.goal else { return 0 };
-        let left = |(partition, profile): RowName| {
-            let there: Vec<Member> = self.placement.replicas(&profile, partition).collect();
+        let left = |(partition, profile): ReplicaSetId| {
+            let current: Vec<Member> = self.placement.replicas(&profile, partition).collect();
             let wanted: Vec<Member> = goal.replicas(&profile, partition).collect();
-            let lacks = wanted.iter().filter(|member| !names(&there, member)).count();
-            lacks.max(there.iter().filter(|member| !names(&wanted, member)).count())
+            let lacks = wanted.iter().filter(|member| !has_node(&current, member)).count();
+            lacks.max(current.iter().filter(|member| !has_node(&wanted, member)).count())
         };
-        self.unsettled(goal).into_iter().map(left).sum()
+        self.pending_rows(goal).into_iter().map(left).sum()
     }
 
     /// Computes the target placement for the current members. Later records move the replicas.
-    pub(in crate::ring) fn aim(&mut self) -> Result<(), PlacementError> {
+    pub(in crate::ring) fn compute_target(&mut self) -> Result<(), PlacementError> {
         let profiles: Vec<Replicas> = self.placement.profiles().cloned().collect();
         let before = Some(&self.placement);
         let goal = Placement::compute(self.step, self.partitions, &profiles, &self.roster, before)?;
-        self.placement = self.placement.clone().enlist(&self.roster)?;
+        self.placement = self.placement.clone().with_members(&self.roster)?;
         self.goal = Some(goal);
-        self.settle();
+        self.adopt_target_if_reached();
         Ok(())
     }
 
@@ -120,11 +120,11 @@ impl Record {
         let goal = self.goal.as_ref()?;
         let step = self.step.next();
         let mut next = Record { step, prev: self.hash(), moves: Vec::new(), ..self.clone() };
-        let mut ended: BTreeSet<RowName> = BTreeSet::new();
+        let mut ended: BTreeSet<ReplicaSetId> = BTreeSet::new();
         for one in &self.moves {
             let wanted: Vec<Member> = goal.replicas(&one.profile, one.partition).collect();
-            let is_wanted = one.joins.is_none_or(|joins| names(&wanted, &joins))
-                && one.leaves.is_none_or(|leaves| !names(&wanted, &leaves));
+            let is_wanted = one.joins.is_none_or(|joins| has_node(&wanted, &joins))
+                && one.leaves.is_none_or(|leaves| !has_node(&wanted, &leaves));
             match progress(one) {
                 Progress::UnderWay if is_wanted && self.has_sources(one, &is_up) => {
                     next.moves.push(one.clone())
@@ -135,21 +135,21 @@ impl Record {
                     ended.insert(one.row());
                 }
                 Progress::UnderWay | Progress::Filled | Progress::Hopeless => {
-                    next.placement.touch(&one.profile, one.partition, step);
+                    next.placement.set_epoch(&one.profile, one.partition, step);
                     ended.insert(one.row());
                 }
             }
         }
-        let has_begun = next.begin_moves(goal, &ended, takes, is_up);
-        next.settle();
-        (has_begun || !ended.is_empty() || next.goal.is_none()).then_some(next)
+        let has_started = next.start_moves(goal, &ended, takes, is_up);
+        next.adopt_target_if_reached();
+        (has_started || !ended.is_empty() || next.goal.is_none()).then_some(next)
     }
 
     /// Starts as many moves as the limits allow. Returns whether any started.
-    fn begin_moves(
+    fn start_moves(
         &mut self,
         goal: &Placement,
-        ended: &BTreeSet<RowName>,
+        ended: &BTreeSet<ReplicaSetId>,
         takes: impl Fn(&Member) -> bool,
         is_up: impl Fn(&NodeId) -> bool,
     ) -> bool {
@@ -159,25 +159,25 @@ impl Record {
                 *incoming.entry(one.profile.clone()).or_default().entry(joins).or_default() += 1;
             }
         }
-        let under_way: BTreeSet<RowName> = self.moves.iter().map(Move::row).collect();
+        let in_flight: BTreeSet<ReplicaSetId> = self.moves.iter().map(Move::row).collect();
         let before = self.moves.len();
-        for row in self.unsettled(goal) {
+        for row in self.pending_rows(goal) {
             if self.moves.len() >= MOVES_MAX {
                 break;
             }
-            if under_way.contains(&row) || ended.contains(&row) {
+            if in_flight.contains(&row) || ended.contains(&row) {
                 continue;
             }
             let taking = incoming.entry(row.1.clone()).or_default();
-            let has_room = |member: &Member| taking.get(member).copied().unwrap_or(0) < JOINS_MAX;
-            let Some(one) = self.next_move(&row, goal, |member| has_room(member) && takes(member), &is_up)
+            let has_slot = |member: &Member| taking.get(member).copied().unwrap_or(0) < JOINS_MAX;
+            let Some(one) = self.next_move(&row, goal, |member| has_slot(member) && takes(member), &is_up)
             else {
                 continue;
             };
             if let Some(joins) = one.joins {
                 *taking.entry(joins).or_default() += 1;
             }
-            self.placement.touch(&one.profile, one.partition, self.step);
+            self.placement.set_epoch(&one.profile, one.partition, self.step);
             self.moves.push(one);
         }
         self.moves.sort_by_key(Move::row);
@@ -189,15 +189,15 @@ impl Record {
     /// candidate has both an available target and enough live sources.
     pub(in crate::ring) fn next_move(
         &self,
-        (partition, profile): &RowName,
+        (partition, profile): &ReplicaSetId,
         goal: &Placement,
         takes: impl Fn(&Member) -> bool,
         is_up: impl Fn(&NodeId) -> bool,
     ) -> Option<Move> {
-        let there: Vec<Member> = self.placement.replicas(profile, *partition).collect();
+        let current: Vec<Member> = self.placement.replicas(profile, *partition).collect();
         let wanted: Vec<Member> = goal.replicas(profile, *partition).collect();
-        let mut joining = wanted.iter().copied().filter(|member| !names(&there, member)).peekable();
-        let leaving = || there.iter().copied().filter(|member| !names(&wanted, member));
+        let mut joining = wanted.iter().copied().filter(|member| !has_node(&current, member)).peekable();
+        let leaving = || current.iter().copied().filter(|member| !has_node(&wanted, member));
         let feasible = |leaves, joins| {
             let one = Move { partition: *partition, profile: profile.clone(), leaves, joins };
             self.has_sources(&one, &is_up).then_some(one)
@@ -216,8 +216,8 @@ impl Record {
     }
 
     /// The replica sets that differ from the target placement.
-    pub(in crate::ring) fn unsettled(&self, goal: &Placement) -> Vec<RowName> {
-        let mut unsettled = Vec::new();
+    pub(in crate::ring) fn pending_rows(&self, goal: &Placement) -> Vec<ReplicaSetId> {
+        let mut pending_rows = Vec::new();
         for profile in self.placement.profiles() {
             for partition in (0..self.partitions).map(PartitionId) {
                 let nodes = |placement: &Placement| {
@@ -227,17 +227,17 @@ impl Record {
                     nodes
                 };
                 if nodes(&self.placement) != nodes(goal) {
-                    unsettled.push((partition, profile.clone()));
+                    pending_rows.push((partition, profile.clone()));
                 }
             }
         }
-        unsettled
+        pending_rows
     }
 
     /// Adopts the target placement once all replica sets match it.
-    fn settle(&mut self) {
+    fn adopt_target_if_reached(&mut self) {
         let Some(goal) = self.goal.take() else { return };
-        if self.moves.is_empty() && self.unsettled(&goal).is_empty() {
+        if self.moves.is_empty() && self.pending_rows(&goal).is_empty() {
             self.placement = goal.with_epochs_of(&self.placement);
         } else {
             self.goal = Some(goal);
@@ -266,8 +266,8 @@ impl Record {
                 [Some(dc), None] | [None, Some(dc)] => dc.is_some(),
                 [None, None] => false,
             };
-            let is_left = one.leaves.is_none_or(|leaves| names(&row, &leaves));
-            let is_joined = one.joins.is_none_or(|joins| !names(&row, &joins));
+            let is_left = one.leaves.is_none_or(|leaves| has_node(&row, &leaves));
+            let is_joined = one.joins.is_none_or(|joins| !has_node(&row, &joins));
             if row.is_empty() || !fits || !is_left || !is_joined || one.after(&row).is_empty() {
                 return Err("has a move that does not fit its replica set");
             }
@@ -277,6 +277,6 @@ impl Record {
 }
 
 /// Whether `members` contains the node of `wanted`, with any data directory.
-fn names(members: &[Member], wanted: &Member) -> bool {
+fn has_node(members: &[Member], wanted: &Member) -> bool {
     members.iter().any(|member| member.node == wanted.node)
 }

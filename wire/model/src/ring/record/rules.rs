@@ -19,7 +19,7 @@ pub(in crate::ring) const KEYSPACES_MAX: usize = 1000;
 impl Record {
     /// Validates the record. The error names the first rule that it breaks.
     pub fn check(&self) -> Result<(), BadRecord> {
-        self.check_place()
+        self.check_header()
             .and_then(|()| self.check_roster())
             .and_then(|()| self.check_placements())
             .and_then(|()| self.check_keyspaces())
@@ -27,7 +27,7 @@ impl Record {
             .map_err(BadRecord::Rule)
     }
 
-    fn check_place(&self) -> Result<(), &'static str> {
+    fn check_header(&self) -> Result<(), &'static str> {
         if (self.step == RingVersion(1)) != (self.prev == [0; 32]) {
             return Err("has a previous hash that contradicts its version");
         }
@@ -77,10 +77,11 @@ impl Record {
         if !self.partitions.is_power_of_two() {
             return Err("has a partition count that is not a power of two");
         }
-        let real = |member: &Member| self.lists(member) || self.forgotten.binary_search(&member.node).is_ok();
-        self.placement.check(self.partitions, real)?;
+        let is_known =
+            |member: &Member| self.lists(member) || self.forgotten.binary_search(&member.node).is_ok();
+        self.placement.check(self.partitions, is_known)?;
         if let Some(goal) = &self.goal {
-            goal.check(self.partitions, real)?;
+            goal.check(self.partitions, is_known)?;
         }
         self.check_moves()
     }

@@ -103,14 +103,14 @@ fn moving(record: &Record, leaves: u8, joins: u8) -> Move {
     Move { partition: PartitionId(0), profile: record.keyspaces[0].replicas.clone(), leaves, joins }
 }
 
-fn aim(record: &mut Record, moves: &[Move]) {
+fn set_moves(record: &mut Record, moves: &[Move]) {
     (record.goal, record.moves) = (Some(record.placement.clone()), moves.to_vec());
 }
 
 /// A modified successor of `record`. Some invalid states cannot be expressed in the format of the genesis.
-fn later(record: &Record, damage: impl Fn(&mut Record)) -> Record {
+fn later(record: &Record, invalidate: impl Fn(&mut Record)) -> Record {
     let mut later = Record { step: RingVersion(2), prev: record.hash(), ..record.clone() };
-    damage(&mut later);
+    invalidate(&mut later);
     later
 }
 
@@ -138,13 +138,13 @@ const LATER: &str = concat!(
 );
 
 /// A modification that makes a valid record invalid.
-type Damage = Box<dyn Fn(&mut Record)>;
+type Violation = Box<dyn Fn(&mut Record)>;
 
 #[test]
 fn each_rule_is_enforced() {
-    let stranger = Member { node: NodeId([8; 16]), directory: DirectoryId([8; 16]) };
+    let unknown = Member { node: NodeId([8; 16]), directory: DirectoryId([8; 16]) };
     let other_directory = |record: &mut Record| record.roster[0].member.directory = DirectoryId([0; 16]);
-    let breaks: Vec<(&str, Damage)> = vec![
+    let breaks: Vec<(&str, Violation)> = vec![
         ("previous hash", Box::new(|r| r.step = RingVersion(2))),
         (
             "last-change version",
@@ -161,7 +161,7 @@ fn each_rule_is_enforced() {
         ("two members with the same name", Box::new(|r| r.roster[0].name = r.roster[1].name.clone())),
         ("no voters", Box::new(|r| r.voters.clear())),
         ("no voters", Box::new(|r| r.voters.reverse())),
-        ("voters that are not members", Box::new(move |r| r.voters = vec![stranger])),
+        ("voters that are not members", Box::new(move |r| r.voters = vec![unknown])),
         ("voters that are not members", Box::new(other_directory)),
         ("removed nodes that", Box::new(|r| r.forgotten = vec![NodeId([9; 16]), NodeId([8; 16])])),
         ("removed node among", Box::new(|r| r.forgotten = vec![NodeId([2; 16])])),
@@ -175,10 +175,10 @@ fn each_rule_is_enforced() {
             }),
         ),
         ("no target placement", Box::new(|r| *r = later(r, |r| r.moves = vec![moving(r, 1, 9)]))),
-        ("move that does not fit", Box::new(|r| *r = later(r, |r| aim(r, &[moving(r, 1, 2)])))),
+        ("move that does not fit", Box::new(|r| *r = later(r, |r| set_moves(r, &[moving(r, 1, 2)])))),
         (
             "two moves for one replica set",
-            Box::new(|r| *r = later(r, |r| aim(r, &[moving(r, 1, 9), moving(r, 1, 9)]))),
+            Box::new(|r| *r = later(r, |r| set_moves(r, &[moving(r, 1, 9), moving(r, 1, 9)]))),
         ),
         ("above the highest", Box::new(|r| *r = later(r, |r| r.last_keyspace = KeyspaceId(0)))),
         ("keyspace whose version", Box::new(|r| *r = later(r, |r| r.keyspaces[0].since = RingVersion(3)))),
@@ -205,9 +205,9 @@ fn each_rule_is_enforced() {
             }),
         ),
     ];
-    for (rule, damage) in breaks {
+    for (rule, invalidate) in breaks {
         let mut record = genesis();
-        damage(&mut record);
+        invalidate(&mut record);
         let Err(BadRecord::Rule(broken)) = Record::decode(&record.encode()) else {
             panic!("accepted a record that breaks the rule: {rule}");
         };

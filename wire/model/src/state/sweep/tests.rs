@@ -3,7 +3,7 @@
 use crate::hlc::Hlc;
 use crate::id::{DotAuthor, InstanceId, NodeId, RequestId};
 use crate::state::{BadState, Body, KeyState, Minted, SIBLINGS_MAX, Seen, Write};
-use crate::token::Ages;
+use crate::token::TokenClocks;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use std::format;
@@ -95,7 +95,9 @@ fn state_with_a_watermark_matches_golden_bytes() {
     assert_eq!(hex(&state), GOLDEN_LIVE);
     assert_eq!(KeyState::decode(&state.encode()), Ok(state.clone()));
     let (context, rids) = (state.context().clone(), Vec::from([RequestId { writer: 7, seq: 2 }.hash64()]));
-    state.mint(actor(1), 2, &write(3, Seen::Token { context, rids, ages: Ages::default() })).unwrap();
+    state
+        .mint(actor(1), 2, &write(3, Seen::Token { context, rids, clocks: TokenClocks::default() }))
+        .unwrap();
     assert_eq!(hex(&state), GOLDEN_GONE);
     assert_eq!(KeyState::decode(&state.encode()), Ok(state));
 }
