@@ -9,12 +9,12 @@
 //! blind writes by one client leave one version).
 
 mod codec;
-mod dead;
 mod limits;
 mod merge;
 mod mint;
-mod settled;
-mod sweep;
+mod superseded;
+mod tombstones;
+mod watermark;
 
 use crate::context::Context;
 use crate::hlc::Hlc;
@@ -23,8 +23,8 @@ use crate::token::TokenClocks;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use settled::SupersededSet;
 use smallvec::SmallVec;
+use superseded::SupersededSet;
 
 /// Maximum number of live versions of a key. A write that would exceed it is refused.
 pub const SIBLINGS_MAX: usize = 64;
@@ -34,8 +34,8 @@ pub const SIBLINGS_MAX: usize = 64;
 /// A merge is never refused, since both sides may have been acknowledged. It can exceed this limit and [`SIBLINGS_MAX`] by a
 /// factor of the number of nodes that minted without seeing each other's writes.
 pub const SIBLING_BYTES_MAX: usize = 63 << 20;
-pub use settled::SETTLED_MAX;
-pub use sweep::Stamp;
+pub use superseded::SETTLED_MAX;
+pub use watermark::Stamp;
 /// The format version of a digest's input, hashed with it.
 const DIGEST_VERSION: u8 = 1;
 

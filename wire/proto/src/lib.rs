@@ -13,13 +13,13 @@ extern crate alloc;
 pub mod access;
 pub mod address;
 pub mod admin;
-mod answer;
 pub mod client;
 pub mod envelope;
 pub mod frame;
 pub mod gossip;
 pub mod hello;
 pub mod replicate;
+mod reply;
 pub mod sync;
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@
 //! applied again. Deliberately absent: the consensus that decides a record, and the transfer of data.
 
 mod access;
-mod away;
+mod dead_members;
 mod members;
 mod stranded;
 mod voters;

@@ -5,8 +5,8 @@
 //! release may compute a different table from the same inputs.
 
 mod assign;
+mod edit;
 mod format1;
-mod moving;
 mod order;
 mod quota;
 

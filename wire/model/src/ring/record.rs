@@ -8,10 +8,10 @@
 
 mod formats;
 mod moves;
-mod rules;
+mod validation;
 
 pub use moves::{Move, Progress};
-pub(super) use rules::{CHANGES_MAX, KEYSPACES_MAX};
+pub(super) use validation::{CHANGES_MAX, KEYSPACES_MAX};
 
 use super::access::AccessList;
 use super::change::ChangeId;

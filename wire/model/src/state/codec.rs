@@ -14,7 +14,7 @@
 //!
 //! A state without a [blind-write watermark](KeyState::swept) uses kind 1, which protocol 1 nodes can read.
 
-use super::settled::SupersededSet;
+use super::superseded::SupersededSet;
 use super::{BadState, Body, KeyState, Stamp, Version, body_bytes};
 use crate::context::Context;
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};

@@ -2,7 +2,7 @@
 
 mod access;
 mod golden;
-mod hostile;
+mod malformed;
 mod names;
 mod round_trip;
 mod samples;
