@@ -80,19 +80,6 @@ impl Tree {
         fine
     }
 
-    /// The same tree, reduced to at most `depth`.
-    #[must_use]
-    pub fn coarsened(&self, depth: u8) -> Tree {
-        if depth >= self.depth {
-            return self.clone();
-        }
-        let mut coarse = Tree::new(depth);
-        for (leaf, tally) in (0..).zip(&self.leaves) {
-            coarse.change_leaf(coarser_leaf(leaf, self.depth, depth), *tally);
-        }
-        coarse
-    }
-
     /// The leaves in which two trees differ, at the smaller of their depths. Descends level by level, as two
     /// replicas do.
     pub fn diff(&self, other: &Tree) -> Vec<u32> {

@@ -4,7 +4,7 @@
 
 use crate::id::{KeyspaceId, PartitionId};
 use crate::key::Key;
-use alloc::vec::Vec;
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Keys up to this length are hashed without an allocation.
@@ -32,18 +32,9 @@ pub fn place_of(seed: u64, partitions: u16, keyspace: KeyspaceId, key: &Key) -> 
 }
 
 fn key_hash(seed: u64, keyspace: KeyspaceId, key: &Key) -> u64 {
-    let (id, key) = (keyspace.0.to_le_bytes(), key.as_bytes());
-    let mut buffer = [0; 4 + SHORT_KEY_BYTES];
-    let Some(input) = buffer.get_mut(..id.len() + key.len()) else {
-        let mut input = Vec::with_capacity(id.len() + key.len());
-        input.extend_from_slice(&id);
-        input.extend_from_slice(key);
-        return xxh3_64_with_seed(&input, seed);
-    };
-    let (front, back) = input.split_at_mut(id.len());
-    front.copy_from_slice(&id);
-    back.copy_from_slice(key);
-    xxh3_64_with_seed(input, seed)
+    let mut input = SmallVec::<[u8; 4 + SHORT_KEY_BYTES]>::from_slice(&keyspace.0.to_le_bytes());
+    input.extend_from_slice(key.as_bytes());
+    xxh3_64_with_seed(&input, seed)
 }
 
 #[cfg(test)]

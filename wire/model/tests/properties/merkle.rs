@@ -31,6 +31,15 @@ fn leaf(position: u32, depth: u8) -> u32 {
     (u64::from(position) >> (32 - 4 * u32::from(depth))) as u32
 }
 
+/// The same tree, reduced to at most `depth`.
+fn coarsened(tree: &Tree, depth: u8) -> Tree {
+    let mut coarse = Tree::new(depth.min(tree.depth()));
+    for (leaf, tally) in (0..).zip(tree.leaves()) {
+        coarse.change(*Tree::places(tree.depth(), leaf).start(), *tally);
+    }
+    coarse
+}
+
 /// The delta from one key set to another.
 fn delta(depth: u8, old: &Keys, new: &Keys) -> Delta {
     let places: BTreeSet<u32> = old.keys().chain(new.keys()).copied().collect();
@@ -76,8 +85,8 @@ proptest! {
         let other = tree(depth, ordered.iter().copied());
         prop_assert_eq!(&one, &other);
         prop_assert_eq!(one.root().keys, ordered.len() as i64);
-        prop_assert_eq!(one.coarsened(coarse), tree(depth.min(coarse), ordered.iter().copied()));
-        prop_assert_eq!(one.coarsened(coarse).root(), one.root());
+        prop_assert_eq!(coarsened(&one, coarse), tree(depth.min(coarse), ordered.iter().copied()));
+        prop_assert_eq!(coarsened(&one, coarse).root(), one.root());
         // On every level, a node is the sum of its children.
         for level in 0..depth {
             for index in 0..1_u32 << (4 * level) {
