@@ -28,11 +28,11 @@ use superseded::SupersededSet;
 
 /// Maximum number of live versions of a key. A write that would exceed it is refused.
 pub const SIBLINGS_MAX: usize = 64;
-/// Largest total of live values that a write may grow a key to. With its metadata, such a state fits one frame of every
-/// protocol version.
+/// Largest total of live values that a write may grow a key to. With its metadata, such a state fits one
+/// frame of every protocol version.
 ///
-/// A merge is never refused, since both sides may have been acknowledged. It can exceed this limit and [`SIBLINGS_MAX`] by a
-/// factor of the number of nodes that minted without seeing each other's writes.
+/// A merge is never refused, since both sides may have been acknowledged. It can exceed this limit and
+/// [`SIBLINGS_MAX`] by a factor of the number of nodes that minted without seeing each other's writes.
 pub const SIBLING_BYTES_MAX: usize = 63 << 20;
 pub use superseded::SETTLED_MAX;
 pub use watermark::Stamp;

@@ -1,7 +1,8 @@
 //! Authorization: which sender may send which message.
 //!
-//! Invariant: every message from a connection passes [`authorize`] before an actor receives it, in a node and in the simulator.
-//! Deliberately absent: authentication (TLS provides the [`Sender`]), and the gossip that membership accepts from non-members.
+//! Invariant: every message from a connection passes [`authorize`] before an actor receives it, in a node and
+//! in the simulator. Deliberately absent: authentication (TLS provides the [`Sender`]), and the gossip that
+//! membership accepts from non-members.
 
 use crate::admin::AdminRequest;
 use crate::client::ClientRequest;
@@ -32,7 +33,8 @@ pub enum Denial {
     NoGrant,
     /// The node was removed, or never joined.
     NotMember,
-    /// The node is no member at the receiver's ring version, given here, but claims a later one: it may just have joined.
+    /// The node is no member at the receiver's ring version, given here, but claims a later one: it may just
+    /// have joined.
     RingBehind(RingVersion),
     /// The receiver has no ring record yet, so it cannot decide.
     NoRing,
@@ -43,7 +45,8 @@ impl Denial {
     pub const PERMANENT: [Denial; 4] =
         [Denial::WrongKind, Denial::Revoked, Denial::NoGrant, Denial::NotMember];
 
-    /// The reason in logs and metric labels. `None` for a node that is starting, which is no fault of the sender.
+    /// The reason in logs and metric labels. `None` for a node that is starting, which is no fault of the
+    /// sender.
     pub fn reason(self) -> Option<&'static str> {
         match self {
             Denial::WrongKind => Some("wrong_kind"),
@@ -74,7 +77,8 @@ pub fn authorize(sender: Sender<'_>, envelope: &Envelope, record: Option<&Record
     match (sender, &envelope.body) {
         (Sender::Node(_, node), _) if record.entry(&node).is_some() => Ok(()),
         _ if is_revoked(sender, record) => Err(Denial::Revoked),
-        // Gossip tells a node that it was removed, and brings the ring to a member that missed the sender's join.
+        // Gossip tells a node that it was removed, and brings the ring to a member that missed the sender's
+        // join.
         (Sender::Node(..), Body::Gossip(_)) if envelope.to.role == Role::Membership => Ok(()),
         (Sender::Node(_, node), _) if envelope.step > record.step && !record.forgotten.contains(&node) => {
             Err(Denial::RingBehind(record.step))
@@ -90,7 +94,8 @@ pub fn authorize(sender: Sender<'_>, envelope: &Envelope, record: Option<&Record
 
 /// Whether the sender's connections are refused.
 ///
-/// A removed node may connect even with a revoked name: it must learn of its removal to stop serving, and can do nothing else.
+/// A removed node may connect even with a revoked name: it must learn of its removal to stop serving, and can
+/// do nothing else.
 pub fn is_revoked(sender: Sender<'_>, record: &Record) -> bool {
     match sender {
         Sender::Client(name) | Sender::Operator(name) => record.access.is_revoked(name),
@@ -138,7 +143,8 @@ pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial>
     if is_allowed && to != Role::Session { Ok(()) } else { Err(Denial::WrongKind) }
 }
 
-/// Whether a message must wait until the receiver has a ring record. Gossip and administration are how it obtains one.
+/// Whether a message must wait until the receiver has a ring record. Gossip and administration are how it
+/// obtains one.
 fn needs_ring(body: &Body) -> bool {
     !matches!(body, Body::Gossip(_) | Body::Admin(_))
         || matches!(body, Body::Admin(AdminRequest::ChangeRing { .. }))

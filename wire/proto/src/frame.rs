@@ -20,9 +20,9 @@ pub const LENGTH_BYTES: usize = 4;
 pub const LANE_FRAME_BYTES_MAX: usize = 32 * 1024;
 /// Largest frame that every protocol version accepts, and the largest that a client may send.
 pub const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Largest frame that a node sends with [`Capability::LargeStates`]: the merged siblings of 32 nodes that each filled a key to
-/// [`SIBLING_BYTES_MAX`] in isolation. A state is not sent as several smaller states, since the context of each would supersede
-/// the siblings left out of it.
+/// Largest frame that a node sends with [`Capability::LargeStates`]: the merged siblings of 32 nodes that
+/// each filled a key to [`SIBLING_BYTES_MAX`] in isolation. A state is not sent as several smaller states,
+/// since the context of each would supersede the siblings left out of it.
 pub const MERGED_FRAME_BYTES_MAX: usize = 32 * FRAME_BYTES_MAX;
 /// Reserved in a frame for the key, the state's metadata and the other entries of a page.
 const METADATA_BYTES: usize = 1024 * 1024;
@@ -110,8 +110,8 @@ fn append(envelope: &Envelope, now: Tick, bytes_max: usize, out: &mut BytesMut) 
     Ok(())
 }
 
-/// Reads a frame's content (what follows the length prefix) that `from` sent to `me`. The stream reader enforces the
-/// connection's own limit, before it buffers the content.
+/// Reads a frame's content (the bytes after the length prefix) that `from` sent to `me`. The stream reader
+/// enforces the connection's own limit, before it buffers the content.
 pub fn decode(content: &[u8], from: NodeId, me: NodeId, now: Tick) -> Result<Envelope, FrameError> {
     if content.len() + LENGTH_BYTES > MERGED_FRAME_BYTES_MAX {
         return Err(FrameError::TooLong(content.len()));

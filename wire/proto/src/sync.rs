@@ -120,10 +120,11 @@ pub enum SyncReply {
     },
     /// The unchanged hints were durably dropped.
     Dropped,
-    /// The page that answers this operation is queued or in flight on a link that makes progress: keep waiting. Sent by the
-    /// source's network, with [`crate::Capability::TransferProgress`].
+    /// The page that answers this operation is queued or in flight on a link that makes progress: keep
+    /// waiting. Sent by the source's network, with [`crate::Capability::TransferProgress`].
     PageInTransit,
-    /// Answers `PageInTransit` if the requester has abandoned the page. The source's network stops sending it.
+    /// Answers `PageInTransit` if the requester has abandoned the page. The source's network stops sending
+    /// it.
     PageCancelled,
 }
 

@@ -29,7 +29,8 @@ impl Version {
     }
 }
 
-/// A protocol feature that older peers cannot decode. Capabilities are derived from the version and never sent.
+/// A protocol feature that older peers cannot decode. Capabilities are derived from the version and never
+/// sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Capability {
@@ -39,7 +40,8 @@ pub enum Capability {
     RemovalProof,
     /// Progress notices for slow pages, and cancellation of large messages by their receiver.
     TransferProgress,
-    /// Frames up to [`crate::frame::MERGED_FRAME_BYTES_MAX`], for key states that merges have grown past the write limit.
+    /// Frames up to [`crate::frame::MERGED_FRAME_BYTES_MAX`], for key states that merges have grown past the
+    /// write limit.
     LargeStates,
 }
 

@@ -1,7 +1,8 @@
 //! The access list: revocations and per-keyspace grants, by certificate name.
 //!
-//! Invariant: the operator who made the latest access change is not revoked, so the cluster always has an administrator. No
-//! member's name is revoked. Deliberately absent: the permission that each message needs (`anser_proto::access`).
+//! Invariant: the operator who made the latest access change is not revoked, so the cluster always has an
+//! administrator. No member's name is revoked. Deliberately absent: the permission that each message needs
+//! (`anser_proto::access`).
 
 use super::catalogue::Keyspace;
 use super::roster::{CertificateName, RosterEntry};
@@ -166,8 +167,8 @@ impl AccessList {
         if list.is_within_limits() { Ok(list) } else { Err(AccessError::Full) }
     }
 
-    /// Discards the grants of dropped keyspaces, so that a new keyspace with the same name inherits none. A name that loses its
-    /// last grant stays restricted.
+    /// Discards the grants of dropped keyspaces, so that a new keyspace with the same name inherits none. A
+    /// name that loses its last grant stays restricted.
     pub(super) fn retain_keyspaces(&mut self, keyspaces: &[Keyspace]) {
         for rights in self.0.values_mut() {
             if let Rights::Granted(grants) = rights {

@@ -1,7 +1,8 @@
 //! Why a topology change cannot finish, and how to proceed.
 //!
-//! Invariant: a partition is reported as blocked by the same rule that keeps its move from starting. Deliberately absent: finding conditions
-//! that only the affected node knows, such as a full disk or a lost replica.
+//! Invariant: a partition is reported as blocked by the same rule that keeps its move from starting.
+//! Deliberately absent: finding conditions that only the affected node knows, such as a full disk or a lost
+//! replica.
 
 use super::catalogue::Replicas;
 use super::names::joined;
@@ -40,7 +41,8 @@ pub enum Blocker {
         /// The members that are down.
         down: Vec<NodeName>,
     },
-    /// A member refuses writes for lack of disk space. The member itself reports this; the ring record does not.
+    /// A member refuses writes for lack of disk space. The member itself reports this; the ring record does
+    /// not.
     DiskFull {
         /// The member.
         node: NodeName,

@@ -1,6 +1,7 @@
 //! The MAC keys of a record as proof of membership: nodes send them to members and operators only.
 //!
-//! Invariant: secrets are compared in constant time. Deliberately absent: signed records; members trust each other.
+//! Invariant: secrets are compared in constant time. Deliberately absent: signed records; members trust each
+//! other.
 
 use super::Record;
 use crate::id::NodeId;

@@ -1,14 +1,15 @@
 //! The replicas that a move needs in order to finish.
 //!
-//! Invariant: the rules that declare a move complete also decide whether it can start, so no move starts that cannot finish. Removed nodes are
-//! never waited for: the operator accepted the loss of their replicas.
+//! Invariant: the rules that declare a move complete also decide whether it can start, so no move starts that
+//! cannot finish. Removed nodes are never waited for: the operator accepted the loss of their replicas.
 
 use super::record::{Move, Record};
 use super::roster::DcName;
 use crate::id::NodeId;
 use crate::level::Site;
 
-/// Whether the replicas selected by `is_read` intersect every majority of a replica set, both overall and within `dc`.
+/// Whether the replicas selected by `is_read` intersect every majority of a replica set, both overall and
+/// within `dc`.
 pub fn intersects_majorities(
     replicas: &[Site],
     dc: &DcName,
@@ -18,7 +19,8 @@ pub fn intersects_majorities(
     reaches(replicas, dc, |size| size - size / 2, is_removed, is_read)
 }
 
-/// Whether `counts` selects `needed(size)` replicas, or all that were not removed, both overall and within `dc`.
+/// Whether `counts` selects `needed(size)` replicas, or all that were not removed, both overall and within
+/// `dc`.
 fn reaches(
     replicas: &[Site],
     dc: &DcName,
@@ -35,8 +37,8 @@ fn reaches(
 }
 
 impl Record {
-    /// For a move that only removes a replica: whether `counts` selects a majority of the replicas that stay, both overall and in the data
-    /// centre of the outgoing replica.
+    /// For a move that only removes a replica: whether `counts` selects a majority of the replicas that stay,
+    /// both overall and in the data centre of the outgoing replica.
     pub fn is_majority_after(&self, one: &Move, counts: impl Fn(&NodeId) -> bool) -> bool {
         let Some(dc) = self.dc_of_move(one) else { return false };
         let mut staying = self.placement.sites(&one.profile, one.partition);

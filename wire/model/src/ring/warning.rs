@@ -1,6 +1,7 @@
 //! Consequences of a ring change that an operator must know beforehand.
 //!
-//! Invariant: warnings come from comparing the records before and after the change, so they cannot disagree with the rules that apply it.
+//! Invariant: warnings come from comparing the records before and after the change, so they cannot disagree
+//! with the rules that apply it.
 
 use super::catalogue::Keyspace;
 use super::names::joined;

@@ -1,4 +1,5 @@
-//! Topology changes while members are down or permanently lost: each finishes or names its blocker, and no data is lost without a warning.
+//! Topology changes while members are down or permanently lost: each finishes or names its blocker, and no
+//! data is lost without a warning.
 
 use crate::moves::{PARTITIONS, STEPS_MAX, check_step, cluster, row};
 use anser_model::ring::{
@@ -39,7 +40,8 @@ fn change_all(ids: &[u8], change: &MemberChange) -> Change {
     Change::Members(MemberChanges { changes, since: None, fewer_replicas: true })
 }
 
-/// Whether a move can finish, stated independently of the production rule: no majority of the replicas that matter may be entirely out of reach.
+/// Whether a move can finish, stated independently of the production rule: no majority of the replicas that
+/// matter may be entirely out of reach.
 fn can_finish(record: &Record, one: &Move, down: &BTreeSet<NodeId>) -> bool {
     let all = record.placement.sites(&one.profile, one.partition);
     let dc = record.placement.dc_of(&one.joins.or(one.leaves).unwrap()).unwrap();
@@ -87,7 +89,8 @@ fn held_by(record: &Record, profile: &Replicas, id: u8) -> usize {
     (0..PARTITIONS).filter(|partition| row(record, profile, *partition).contains(&node(id))).count()
 }
 
-/// A cluster with several replication settings and drained nodes, with moves in flight; and some of its members, never all.
+/// A cluster with several replication settings and drained nodes, with moves in flight; and some of its
+/// members, never all.
 fn outage() -> impl Strategy<Value = (Record, BTreeSet<NodeId>)> {
     let members = prop::collection::vec(
         ((0..2_u8, 0..3_u8), prop::bool::weighted(0.3), prop::bool::weighted(0.4)),

@@ -1,7 +1,9 @@
-//! Stranded keyspaces: a membership change leaves no serving node in any data centre that they are replicated to.
+//! Stranded keyspaces: a membership change leaves no serving node in any data centre that they are replicated
+//! to.
 //!
-//! Invariant: such a keyspace is dropped only when every node of those data centres has been removed, so no replica of it is left. It is not
-//! moved to another data centre, since the operator chose where its data may be stored.
+//! Invariant: such a keyspace is dropped only when every node of those data centres has been removed, so no
+//! replica of it is left. It is not moved to another data centre, since the operator chose where its data may
+//! be stored.
 
 use super::ChangeError;
 use crate::ring::catalogue::Keyspace;
@@ -28,9 +30,11 @@ impl Record {
         )))
     }
 
-    /// Drops the stranded keyspaces whose nodes were all removed, and returns drained nodes to service for the rest.
+    /// Drops the stranded keyspaces whose nodes were all removed, and returns drained nodes to service for
+    /// the rest.
     ///
-    /// For recovery from a lost voting majority, which must not be refused: no other change could remove the obstacle first.
+    /// For recovery from a lost voting majority, which must not be refused: no other change could remove the
+    /// obstacle first.
     pub(super) fn drop_or_rescue_stranded(&mut self) {
         self.drop_keyspaces_without_nodes();
         let stranded: Vec<Keyspace> = self.stranded().cloned().collect();

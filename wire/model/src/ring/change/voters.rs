@@ -84,7 +84,8 @@ impl Record {
         }
     }
 
-    /// The next record, if an election would give more serving members a vote: members that could not vote at the last election.
+    /// The next record, if an election would give more serving members a vote: members that could not vote at
+    /// the last election.
     pub fn with_more_voters(&self, franchise: impl Fn(&Member) -> Franchise) -> Option<Record> {
         let serving_voters = |voters: &[Member]| {
             let entries = voters.iter().filter_map(|voter| self.entry(&voter.node));
@@ -186,7 +187,8 @@ fn elect_among(
     voters
 }
 
-/// An odd number of candidates, at most `wanted`: by rank, then spread over data centres and zones, then the current voters.
+/// An odd number of candidates, at most `wanted`: by rank, then spread over data centres and zones, then the
+/// current voters.
 fn spread(mut candidates: Vec<Candidate<'_>>, wanted: usize) -> Vec<Candidate<'_>> {
     let mut elected: Vec<Candidate<'_>> = Vec::with_capacity(wanted);
     for _ in 0..round_down_to_odd(wanted.min(candidates.len())) {

@@ -14,8 +14,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Most concurrent incoming moves per member and replication setting. Not per member alone, since a keyspace whose replicas are up but
-/// unreadable would then block all other keyspaces.
+/// Most concurrent incoming moves per member and replication setting. Not per member alone, since a keyspace
+/// whose replicas are up but unreadable would then block all other keyspaces.
 const JOINS_MAX: usize = 8;
 /// Maximum number of concurrent moves in the cluster.
 const MOVES_MAX: usize = 256;
