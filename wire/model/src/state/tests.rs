@@ -327,15 +327,15 @@ fn request_superseded_by_a_write_token_is_recorded_by_a_replica_that_never_recei
 /// sibling, from a replica that missed more writes than the set holds. No data is lost.
 #[test]
 fn version_superseded_only_by_id_can_return_after_eviction() {
-    let mut away = KeyState::default();
-    away.mint(actor(1), 1, &write(1, "unseen", Seen::Nothing)).unwrap();
-    away.mint(actor(1), 2, &write(2, "old", Seen::Nothing)).unwrap();
-    let receipt = crate::Token::of_write(&away, &rid(2)).into_seen();
+    let mut offline = KeyState::default();
+    offline.mint(actor(1), 1, &write(1, "unseen", Seen::Nothing)).unwrap();
+    offline.mint(actor(1), 2, &write(2, "old", Seen::Nothing)).unwrap();
+    let receipt = crate::Token::of_write(&offline, &rid(2)).into_seen();
     let mut state = KeyState::default();
     state.mint(actor(2), 1, &write(3, "new", receipt)).unwrap();
     let early = {
         let mut merged = state.clone();
-        merged.merge(&away);
+        merged.merge(&offline);
         values(&merged)
     };
     assert_eq!(early, ["unseen", "new"], "the ID has not been evicted yet");
@@ -344,6 +344,6 @@ fn version_superseded_only_by_id_can_return_after_eviction() {
         let seen = seen(&state);
         state.mint(actor(2), seq - 2, &write(seq, "newest", seen)).unwrap();
     }
-    state.merge(&away);
+    state.merge(&offline);
     assert_eq!(values(&state), ["unseen", "old", "newest"]);
 }

@@ -82,20 +82,20 @@ impl DataCentre {
 
 /// Assigns a data centre's replicas. `held` has the previous rows, as indices into the placement's member
 /// list.
-pub(super) fn assign(data_centre: DataCentre, held: &[Vec<u16>]) -> Block {
-    let width = u16::try_from(data_centre.replicas).unwrap_or(u16::MAX);
-    let mut assignment = Assignment::new(data_centre, held);
-    assignment.set_quotas();
-    let was = assignment.rows.clone();
-    assignment.fill();
-    assignment.relieve();
-    assignment.relieve_by_chains(&was);
-    assignment.relieve_by_swaps();
-    let members: Vec<u16> = assignment.data_centre.nodes.iter().map(|node| node.member).collect();
+pub(super) fn assign(dc: DataCentre, held: &[Vec<u16>]) -> Block {
+    let width = u16::try_from(dc.replicas).unwrap_or(u16::MAX);
+    let mut state = Assignment::new(dc, held);
+    state.set_quotas();
+    let was = state.rows.clone();
+    state.fill();
+    state.relieve();
+    state.relieve_by_chains(&was);
+    state.relieve_by_swaps();
+    let members: Vec<u16> = state.dc.nodes.iter().map(|node| node.member).collect();
     let outside = |row: Vec<u16>| -> Vec<u16> {
         row.iter().filter_map(|at| members.get(usize::from(*at)).copied()).collect()
     };
-    Block { width, rows: assignment.rows.into_iter().map(outside).collect() }
+    Block { width, rows: state.rows.into_iter().map(outside).collect() }
 }
 
 /// The replacement of one member by another in a row.
@@ -108,7 +108,7 @@ struct Replacement {
 
 /// The working state of an assignment.
 struct Assignment {
-    data_centre: DataCentre,
+    dc: DataCentre,
     rows: Vec<Vec<u16>>,
     /// The members below their quota, least loaded first, as (load, tie-breaker, member).
     underloaded: BTreeSet<(u64, u64, u16)>,
@@ -118,37 +118,36 @@ struct Assignment {
 
 impl Assignment {
     /// Starts from the previous rows, without the replicas that are no longer allowed.
-    fn new(data_centre: DataCentre, held: &[Vec<u16>]) -> Assignment {
+    fn new(dc: DataCentre, held: &[Vec<u16>]) -> Assignment {
         let rows = Vec::with_capacity(held.len());
-        let mut assignment = Assignment {
-            data_centre,
+        let mut state = Assignment {
+            dc,
             rows,
             underloaded: BTreeSet::new(),
             swap_tries_left: TRIES_MAX,
             chain_tries_left: TRIES_MAX,
         };
         for was in held {
-            let mut row: Vec<u16> =
-                Vec::with_capacity(usize::try_from(assignment.data_centre.replicas).unwrap_or(0));
+            let mut row: Vec<u16> = Vec::with_capacity(usize::try_from(state.dc.replicas).unwrap_or(0));
             for member in was {
-                let at = assignment.data_centre.nodes.binary_search_by_key(member, |node| node.member);
+                let at = state.dc.nodes.binary_search_by_key(member, |node| node.member);
                 let Some(at) = at.ok().and_then(|at| u16::try_from(at).ok()) else { continue };
-                if !assignment.is_full(&row) && assignment.fits(at, &row, None) {
+                if !state.is_full(&row) && state.fits(at, &row, None) {
                     row.push(at);
-                    assignment.count(at, 1);
+                    state.count(at, 1);
                 }
             }
-            assignment.rows.push(row);
+            state.rows.push(row);
         }
-        assignment
+        state
     }
 
     fn set_quotas(&mut self) {
         let candidate = |node: &Node| Candidate { weight: node.weight, zone: node.zone, held: node.count };
-        let candidates: Vec<Candidate> = self.data_centre.nodes.iter().map(candidate).collect();
-        let partitions = u32::from(self.data_centre.partitions);
-        let quotas = quotas(partitions, self.data_centre.replicas, &candidates, &self.data_centre.zone_sizes);
-        for (node, quota) in self.data_centre.nodes.iter_mut().zip(quotas) {
+        let candidates: Vec<Candidate> = self.dc.nodes.iter().map(candidate).collect();
+        let partitions = u32::from(self.dc.partitions);
+        let quotas = quotas(partitions, self.dc.replicas, &candidates, &self.dc.zone_sizes);
+        for (node, quota) in self.dc.nodes.iter_mut().zip(quotas) {
             node.quota = quota;
         }
         for at in self.all() {
@@ -331,7 +330,7 @@ impl Assignment {
             }
             in_zone += u32::from(self.node(*other).zone == zone);
         }
-        in_zone < self.data_centre.zone_limit
+        in_zone < self.dc.zone_limit
     }
 
     fn add(&mut self, partition: usize, at: u16) {
@@ -352,10 +351,10 @@ impl Assignment {
 
     /// Adjusts a member's replica count and its entry in `underloaded`.
     fn count(&mut self, at: u16, change: i32) {
-        if let Some(underloaded_entry) = self.underloaded_entry(at) {
-            self.underloaded.remove(&underloaded_entry);
+        if let Some(entry) = self.underloaded_entry(at) {
+            self.underloaded.remove(&entry);
         }
-        if let Some(node) = self.data_centre.nodes.get_mut(usize::from(at)) {
+        if let Some(node) = self.dc.nodes.get_mut(usize::from(at)) {
             node.count = node.count.saturating_add_signed(change);
         }
         self.underloaded.extend(self.underloaded_entry(at));
@@ -385,7 +384,7 @@ impl Assignment {
     }
 
     fn is_full(&self, row: &[u16]) -> bool {
-        number(row.len()) >= u64::from(self.data_centre.replicas)
+        number(row.len()) >= u64::from(self.dc.replicas)
     }
 
     fn row(&self, partition: usize) -> &[u16] {
@@ -393,11 +392,11 @@ impl Assignment {
     }
 
     fn node(&self, at: u16) -> Node {
-        self.data_centre.nodes.get(usize::from(at)).copied().unwrap_or_default()
+        self.dc.nodes.get(usize::from(at)).copied().unwrap_or_default()
     }
 
     fn all(&self) -> impl Iterator<Item = u16> + use<> {
-        0..u16::try_from(self.data_centre.nodes.len()).unwrap_or(u16::MAX)
+        0..u16::try_from(self.dc.nodes.len()).unwrap_or(u16::MAX)
     }
 }
 

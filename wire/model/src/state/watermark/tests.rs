@@ -33,9 +33,9 @@ fn live(state: &KeyState) -> Vec<u64> {
 
 #[test]
 fn blind_write_supersedes_versions_that_its_minter_missed() {
-    let away = minted(1, &[(1, Seen::Older)]);
+    let offline = minted(1, &[(1, Seen::Older)]);
     let mut there = minted(2, &[(1, Seen::Older), (2, Seen::Older)]);
-    let mut back = away;
+    let mut back = offline;
     back.mint(actor(1), 2, &write(3, Seen::Older)).unwrap();
     there.merge(&back);
     assert_eq!(live(&there), [3]);
