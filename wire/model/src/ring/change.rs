@@ -108,7 +108,7 @@ pub enum ChangeError {
     #[error("keyspace {0} already exists")]
     KeyspaceExists(KeyspaceName),
     /// No keyspace has this name.
-    #[error("keyspace {0} does not exist")]
+    #[error("there is no keyspace {0}")]
     UnknownKeyspace(KeyspaceName),
     /// The cluster has the maximum number of keyspaces.
     #[error("the cluster already has the maximum of {KEYSPACES_MAX} keyspaces")]
