@@ -1,61 +1,61 @@
-//! What a coordinator is told at its start, and the bounds and pauses that hold for all of them.
+//! The coordinator's settings, and its bounds on time, retries and hedged reads.
 
 use anser_model::NodeId;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::ring::DcName;
 
-/// Longest life of an operation: later deadlines are cut to it.
+/// Longest duration of an operation; later deadlines are shortened to it.
 pub(crate) const OPERATION_MS_MAX: u64 = 60_000;
-/// Most time before the asker's deadline that an answer is sent, so that it still arrives.
+/// Upper bound on how long before the requester's deadline the reply is sent, so that it arrives in time.
 pub(crate) const MARGIN_US_MAX: u64 = 5_000;
-/// Most attempts of one operation to have a version minted.
+/// Most mint attempts per put.
 pub(crate) const MINT_ATTEMPTS_MAX: usize = 12;
-/// Least patience with a minter, and the part of an operation's time that is given to one.
+/// Shortest wait for a minter before the next one is tried.
 pub(crate) const MINT_PATIENCE_MS_MIN: u64 = 50;
-/// See [`MINT_PATIENCE_MS_MIN`].
+/// A put waits for one minter for its timeout divided by this number.
 pub(crate) const MINT_PATIENCE_PARTS: u64 = 4;
-/// Most times that one replica is asked the same again within an operation.
+/// Most retries of one request to one replica.
 pub(crate) const TRIES_MAX: u8 = 5;
-/// Most times that a put reloads its state because a partition's round moved on.
+/// Most reloads of a put's state after a replica reported a newer GC generation.
 pub(crate) const RELOADS_MAX: u8 = 4;
-/// Most times that a get starts over.
+/// Most restarts of a get.
 pub(crate) const RESTARTS_MAX: u8 = 8;
-/// First pause before asking again; it doubles with each try.
+/// Delay before the first retry.
 pub(crate) const PAUSE_US_MIN: u64 = 4_000;
-/// Longest pause before asking again.
+/// Longest delay between retries.
 pub(crate) const PAUSE_US_MAX: u64 = 200_000;
-/// Least time before a silent replica is hedged.
+/// Shortest wait for a replica before a hedged read is sent.
 pub(crate) const HEDGE_US_MIN: u64 = 3_000;
-/// After this part of its time a get hedges whatever the budget says.
+/// After its timeout divided by this number, a get hedges regardless of the budget.
 pub(crate) const HEDGE_FREE_PARTS: u64 = 4;
-/// Most hedges saved up.
+/// Capacity of the hedge budget.
 pub(crate) const HEDGE_BURST: u32 = 16;
 
-/// What a coordinator is told at its start.
+/// Settings of a coordinator.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The node it runs on.
+    /// The local node.
     pub me: NodeId,
     /// The data centre for local consistency levels while the ring has no entry for this node.
     pub dc: DcName,
-    /// How often it was rebuilt: answers to a predecessor are dropped.
+    /// The actor generation. Replies addressed to an earlier generation are dropped.
     pub generation: u32,
-    /// Largest value taken.
+    /// Largest accepted value, in bytes.
     pub value_bytes_max: usize,
-    /// Most operations at a time; their bytes are the host's admission's business.
+    /// Most concurrent operations. The host's admission control bounds their bytes.
     pub inflight_max: usize,
-    /// Hedged reads among a thousand.
+    /// Hedged reads allowed per thousand gets.
     pub hedge_per_mille: u32,
-    /// At most one get among so many asks a replica that is not among the fastest, to learn whether it still is not; 0 for none.
+    /// At most one get in this many probes the latency of a replica outside its quorum; 0 disables probes.
     pub explore_one_in: u32,
     /// How far a client's clock may be ahead, in milliseconds.
     pub max_drift_ms: u64,
-    /// Of its randomness.
+    /// Seed of the random generator.
     pub seed: u64,
 }
 
 impl Config {
-    /// The usual settings.
+    /// Returns the default settings.
     pub fn new(me: NodeId, dc: DcName, generation: u32, seed: u64) -> Config {
         Config {
             me,
@@ -71,7 +71,7 @@ impl Config {
     }
 }
 
-/// The pause before the next try.
+/// The delay before a retry, after `tries` earlier retries.
 pub(crate) fn pause_us(tries: u8) -> u64 {
     PAUSE_US_MIN.saturating_mul(1 << tries.min(16)).min(PAUSE_US_MAX)
 }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_their_bound() {
+    fn retry_delay_doubles_up_to_its_bound() {
         let pauses: [u64; 7] = core::array::from_fn(|tries| pause_us(tries as u8));
         assert_eq!(pauses, [4_000, 8_000, 16_000, 32_000, 64_000, 128_000, 200_000]);
         assert_eq!(pause_us(u8::MAX), PAUSE_US_MAX);

@@ -1,7 +1,8 @@
-//! The machine: takes requests, hands answers to their operations, wakes them in time, and answers the askers.
+//! The coordinator state machine: admits requests, dispatches replies and timeouts to the operations in
+//! flight, and answers the requesters.
 //!
-//! Keeps: every request is answered once, a little before its asker stops waiting; operations are bounded in number, and
-//! none outlives its deadline.
+//! Invariant: every request is answered once, shortly before its deadline at the latest. The number of
+//! operations is bounded.
 
 use crate::config::Config;
 use crate::failure::outcome_kind;
@@ -23,18 +24,18 @@ use anser_proto::client::{ClientReply, ClientRequest, Failure, GetRequest, Outco
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 
-/// Quorums of puts, gets and deletes. See the crate's documentation.
+/// Runs puts, gets and deletes against a quorum of the key's replicas.
 #[derive(Debug)]
 pub struct Coordinator {
     view: View,
     operations: BTreeMap<OpNumber, Operation>,
     timers: Timers,
     last: OpNumber,
-    /// How this node's copies are, by shard.
+    /// The state of the local replicas, by shard.
     copies: BTreeMap<u32, Arc<CopiesSummary>>,
 }
 
-/// Whom to answer, and what is counted of it.
+/// The client or forwarding coordinator that awaits an operation, and the labels for its metrics.
 #[derive(Clone, Copy, Debug)]
 struct Asker {
     address: Address,
@@ -54,7 +55,7 @@ enum Work {
 #[derive(Debug)]
 struct Operation {
     asker: Asker,
-    /// Its entry among the timers.
+    /// The time under which the operation is registered in [`Timers`].
     wakes_at: Tick,
     work: Work,
 }
@@ -110,7 +111,7 @@ impl Work {
 }
 
 impl Operation {
-    /// When it is to be woken: past now, so that waking all that is due ends, whatever an operation asks for.
+    /// The next wake-up. It is always after `now`, so that the loop over due timers terminates.
     fn wakes_after(&self, now: Now) -> Tick {
         self.work.wakes_at().max(now.tick.plus_us(1))
     }
@@ -161,7 +162,7 @@ impl Machine for Coordinator {
 }
 
 impl Coordinator {
-    /// One that knows nothing yet: facts tell it the ring and the peers.
+    /// Creates a coordinator. It refuses requests until a fact supplies the ring record.
     pub fn new(config: Config) -> Coordinator {
         Coordinator {
             view: View::new(config),
@@ -172,7 +173,7 @@ impl Coordinator {
         }
     }
 
-    /// How many operations are under way.
+    /// The number of operations in flight.
     pub fn inflight(&self) -> usize {
         self.operations.len()
     }
@@ -260,7 +261,7 @@ impl Coordinator {
         }
     }
 
-    /// Lets every operation act on what changed. Rare, so a pass over all of them is affordable.
+    /// Applies `act` to every operation. Only rare events need this full scan.
     fn each(&mut self, now: Now, out: &mut Outbox, act: impl Fn(&mut Work, &mut Turn<'_>) -> Verdict) {
         let operations: Vec<OpNumber> = self.operations.keys().copied().collect();
         for op in operations {
@@ -314,7 +315,7 @@ impl Coordinator {
         self.add(op, asker, Work::Get(get), verdict, now, out);
     }
 
-    /// Whether there is room and time for another operation; if so, when it is to be answered.
+    /// Checks that there is capacity and time for another operation, and returns the time by which to reply.
     fn admit(&self, asker: &Asker, now: Now) -> Result<Tick, Failure> {
         if self.view.ring.is_none() {
             return Err(Failure::NotReady);
@@ -340,13 +341,13 @@ impl Coordinator {
         }
     }
 
-    /// After a step of an operation: it is answered and gone, or its timer moved up if need be.
+    /// Applies the result of an operation's step: replies and removes it, or advances its timer.
     fn settle(&mut self, op: OpNumber, verdict: Verdict, now: Now, out: &mut Outbox) {
         match verdict {
             Verdict::Wait => {
                 let Some(operation) = self.operations.get_mut(&op) else { return };
                 let wakes_at = operation.wakes_after(now);
-                // A later time is not worth the move: it is woken in vain, and then moved.
+                // Postponing a timer costs more than one spurious wake-up.
                 if wakes_at < operation.wakes_at {
                     self.timers.remove(operation.wakes_at, op);
                     self.timers.add(wakes_at, op);
@@ -361,7 +362,7 @@ impl Coordinator {
         }
     }
 
-    /// Answers, and counts what clients asked (once, where they asked it).
+    /// Sends the reply. A forwarded put is counted only by the coordinator that the client contacted.
     fn answer(&self, asker: Asker, outcome: Outcome, now: Now, out: &mut Outbox) {
         let is_client = asker.address.role == Role::Session;
         if is_client {

@@ -1,7 +1,7 @@
-//! The copies of a minted state: who acknowledged it, who is to be asked again, whether the level can still be met.
+//! Tracks the replication of one key state: acknowledgements, retries and reloads. Sends nothing itself.
 //!
-//! Plain decisions; nothing is sent here. Keeps I-10 and I-11: only a replica's own word counts, and only that it is durable where the keyspace asks
-//! for that.
+//! Invariant (I-10, I-11): only a replica's own acknowledgement counts, and only a durable one unless the
+//! keyspace's durability is `interval`.
 
 use crate::config::{RELOADS_MAX, TRIES_MAX, pause_us};
 use crate::failure::{CopyAnswer, of_copy};
@@ -12,13 +12,13 @@ use anser_model::{GcGeneration, Need, NodeId};
 use anser_proto::{Refusal, Tick};
 use bytes::Bytes;
 
-/// A replica that holds the state.
+/// A replica's acknowledgement.
 #[derive(Clone, Copy, Debug)]
 struct Ack {
     node: NodeId,
-    /// The last requests that it said so to.
+    /// The latest attempt that it acknowledged.
     generation: Generation,
-    /// Whether it holds it durably: all do, but in keyspaces of durability `interval`.
+    /// False only for acknowledgements from memory, in keyspaces with durability `interval`.
     durable: bool,
 }
 
@@ -26,15 +26,15 @@ struct Ack {
 #[derive(Debug, Default)]
 pub(crate) struct Acks {
     acks: Vec<Ack>,
-    /// The first requests of the key's present epoch. Answers to earlier ones don't count: a replica may have left the row since, and
-    /// come back empty.
+    /// The first attempt of the key's current epoch. Earlier acknowledgements do not count: the replica may
+    /// have left the replica set and returned empty.
     floor: Generation,
-    /// A replica that lost what it held, and the first requests since.
+    /// A replica that lost its data, and the first attempt after the loss.
     lost: Option<(NodeId, Generation)>,
 }
 
 impl Acks {
-    /// A replica says that it holds it, durably or in memory.
+    /// Records an acknowledgement, unless it predates the current epoch or the replica's data loss.
     pub fn add(&mut self, node: NodeId, generation: Generation, durable: bool) {
         let is_void = self.lost.is_some_and(|(lost, since)| lost == node && generation < since);
         if generation < self.floor || is_void {
@@ -49,28 +49,26 @@ impl Acks {
         }
     }
 
-    /// How many hold it.
     pub fn count(&self) -> usize {
         self.acks.len()
     }
 
-    /// Whether a replica holds it.
     pub fn has(&self, node: &NodeId) -> bool {
         self.acks.iter().any(|ack| ack.node == *node)
     }
 
-    /// Who holds it durably.
+    /// The replicas that have synced the state.
     pub fn durable(&self) -> impl Iterator<Item = &NodeId> {
         self.acks.iter().filter(|ack| ack.durable).map(|ack| &ack.node)
     }
 
-    /// Whether a need is met, with those who stand in.
+    /// Whether the acknowledgements meet `need`, counting fallback nodes for their replicas.
     pub fn meet(&self, need: &Need, fallbacks: &Fallbacks) -> bool {
         fallbacks.meet(need, |node| self.has(node))
     }
 
-    /// A replica lost what it held: what it said to requests before `since` is void, heard already or not. Whether it had
-    /// been heard.
+    /// Invalidates `node`'s acknowledgements of attempts before `since`, including those still in flight.
+    /// Returns whether one had arrived.
     pub fn lose(&mut self, node: NodeId, since: Generation) -> bool {
         self.lost = Some((node, since));
         let before = self.acks.len();
@@ -78,21 +76,21 @@ impl Acks {
         self.acks.len() < before
     }
 
-    /// The key is of another epoch now; requests from `began` on are of it.
+    /// Discards all acknowledgements, because the key's epoch changed before attempt `began`.
     pub fn begin_epoch(&mut self, began: Generation) {
         self.floor = began;
         self.acks.clear();
     }
 }
 
-/// How it stands with a replica that did not take the state at once.
+/// The retry state of a replica that refused the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
-    /// Asked again.
+    /// The retry was sent.
     Asked,
-    /// To be asked again.
+    /// The retry is due at this time.
     Again(Tick),
-    /// Asked no more.
+    /// The refusal is permanent, or the retries are exhausted.
     GivenUp,
 }
 
@@ -103,7 +101,7 @@ struct Laggard {
     standing: Standing,
 }
 
-/// Whether the state is being reloaded from the own copy.
+/// Progress of reloading the state from the local replica, which a newer GC generation requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reload {
     No,
@@ -111,7 +109,7 @@ enum Reload {
     At(Tick),
 }
 
-/// A minted state on its way to the replicas.
+/// A key state that is being sent to the replicas.
 #[derive(Debug)]
 pub(crate) struct Copying {
     state: Bytes,
@@ -119,12 +117,12 @@ pub(crate) struct Copying {
     laggards: Vec<Laggard>,
     reload: Reload,
     reloads: u8,
-    /// Whether the own copy must hold it again, at another epoch, before others are sent it.
+    /// After an epoch change, the local replica must acknowledge the state before it is sent to the other
+    /// replicas.
     to_be_held: bool,
 }
 
 impl Copying {
-    /// A state, just minted in a round.
     pub fn new(state: Bytes, gc_generation: GcGeneration) -> Copying {
         Copying {
             state,
@@ -136,17 +134,17 @@ impl Copying {
         }
     }
 
-    /// The state, encoded.
+    /// The encoded key state.
     pub fn state(&self) -> &Bytes {
         &self.state
     }
 
-    /// The round that it was minted or reloaded in.
+    /// The GC generation in which the state was minted or last reloaded.
     pub fn gc_generation(&self) -> GcGeneration {
         self.gc_generation
     }
 
-    /// A replica refused it. Gives the round in which the state is to be reloaded, if it is.
+    /// Records a refusal. Returns a GC generation if the state must be reloaded in it.
     pub fn refused(&mut self, node: NodeId, refusal: Refusal, now: Tick) -> Option<GcGeneration> {
         match of_copy(refusal) {
             CopyAnswer::Later | CopyAnswer::RingVersion => self.lag(node, Some(now)),
@@ -155,17 +153,18 @@ impl Copying {
                 match self.reload {
                     Reload::No if self.reloads < RELOADS_MAX => return Some(gc_generation),
                     Reload::No => self.lag(node, None),
-                    // It gets the reloaded state with the others.
+                    // The replica will receive the state when the pending reload completes.
                     Reload::Asked(_) | Reload::At(_) => {}
                 }
             }
-            // An answer to what was sent before the reload.
+            // A reply to a request from before the reload.
             CopyAnswer::GcGeneration(_) => {}
         }
         None
     }
 
-    /// Notes a refusal; with a time, it is asked again after a pause, unless that was tried often enough.
+    /// Schedules a retry after `again_from` plus backoff. Gives up if that is `None`, or the retries are
+    /// exhausted.
     fn lag(&mut self, node: NodeId, again_from: Option<Tick>) {
         let at = match self.laggards.iter().position(|laggard| laggard.node == node) {
             Some(at) => at,
@@ -185,30 +184,29 @@ impl Copying {
         }
     }
 
-    /// The replicas that are asked no more.
     pub fn given_up(&self) -> impl Iterator<Item = NodeId> + '_ {
         let given_up = self.laggards.iter().filter(|laggard| laggard.standing == Standing::GivenUp);
         given_up.map(|laggard| laggard.node)
     }
 
-    /// The own copy was asked for its state.
+    /// Records that the reload request was sent.
     pub fn reloading(&mut self, generation: Generation) {
         self.reload = Reload::Asked(generation);
         self.reloads = self.reloads.saturating_add(1);
     }
 
-    /// Whether an answer is the one to the reload.
+    /// Whether a reply to this attempt answers the reload request.
     pub fn is_reload(&self, generation: Generation) -> bool {
         self.reload == Reload::Asked(generation)
     }
 
-    /// The own copy did not give its state: it is asked again after a pause, a bounded number of times.
+    /// Schedules another reload, up to `RELOADS_MAX` times.
     pub fn reload_failed(&mut self, now: Tick) {
         let again = self.reloads < RELOADS_MAX;
         self.reload = if again { Reload::At(now.plus_us(pause_us(self.reloads))) } else { Reload::No };
     }
 
-    /// The own copy's state now, for all who don't hold it yet.
+    /// Replaces the state with the reloaded one, and resets all retries.
     pub fn reloaded(&mut self, state: Bytes, gc_generation: GcGeneration) {
         self.state = state;
         self.gc_generation = self.gc_generation.max(gc_generation);
@@ -216,23 +214,22 @@ impl Copying {
         self.laggards.clear();
     }
 
-    /// The key is of another epoch: whoever lagged is asked anew, and the own copy first.
+    /// Resets all retries after an epoch change, and requires a local acknowledgement first.
     pub fn rerouted(&mut self) {
         self.laggards.clear();
         self.to_be_held = true;
     }
 
-    /// Whether the own copy has not said at this epoch yet that it holds it.
+    /// Whether the local replica has yet to acknowledge the state in the current epoch.
     pub fn is_to_be_held(&self) -> bool {
         self.to_be_held
     }
 
-    /// It has. Whether that was waited for.
+    /// Records the local acknowledgement. Returns whether it was awaited.
     pub fn held_again(&mut self) -> bool {
         core::mem::take(&mut self.to_be_held)
     }
 
-    /// Whether the reload is due now.
     pub fn reload_is_due(&self, now: Tick) -> bool {
         match self.reload {
             Reload::No | Reload::Asked(_) => false,
@@ -240,7 +237,7 @@ impl Copying {
         }
     }
 
-    /// The replicas that are due to be asked again; they count as asked from now on.
+    /// Returns the replicas whose retry is due, and marks those retries as sent.
     pub fn due(&mut self, now: Tick) -> Vec<NodeId> {
         let mut due = Vec::new();
         for laggard in &mut self.laggards {
@@ -254,7 +251,7 @@ impl Copying {
         due
     }
 
-    /// When it wants to be woken.
+    /// The time of the next retry or reload.
     pub fn wakes_at(&self) -> Option<Tick> {
         let reload = match self.reload {
             Reload::No | Reload::Asked(_) => None,
@@ -291,14 +288,14 @@ mod tests {
     }
 
     #[test]
-    fn each_row_is_met_on_its_own() {
+    fn quorum_is_required_in_both_replica_sets() {
         let d = NodeId([4; 16]);
         let e = NodeId([5; 16]);
         let need = need(&[&[A, B, C], &[A, d, e]]);
         let mut acks = Acks::default();
         acks.add(A, Generation(1), true);
         acks.add(B, Generation(1), true);
-        assert!(!acks.meet(&need, &Fallbacks::default()), "the row to come has one");
+        assert!(!acks.meet(&need, &Fallbacks::default()), "the new replica set has only one acknowledgement");
         acks.add(B, Generation(1), true);
         assert_eq!(nodes(&acks), [A, B]);
         acks.add(e, Generation(1), true);
@@ -306,23 +303,23 @@ mod tests {
     }
 
     #[test]
-    fn acks_end_with_their_epoch() {
+    fn epoch_change_discards_acks() {
         let mut acks = Acks::default();
         acks.add(A, Generation(1), true);
         acks.begin_epoch(Generation(2));
         acks.add(B, Generation(2), true);
         acks.add(C, Generation(1), true);
-        assert_eq!(nodes(&acks), [B], "the others spoke of the epoch before");
+        assert_eq!(nodes(&acks), [B], "the other acknowledgements belong to the previous epoch");
     }
 
     #[test]
-    fn what_a_replica_said_before_it_lost_it_is_void() {
+    fn data_loss_invalidates_earlier_acks() {
         let mut acks = Acks::default();
         acks.add(A, Generation(1), true);
         acks.add(B, Generation(1), true);
         assert!(acks.lose(A, Generation(2)));
         acks.add(A, Generation(1), true);
-        assert_eq!(nodes(&acks), [B], "on its way when it was lost");
+        assert_eq!(nodes(&acks), [B], "this acknowledgement was in flight during the loss");
         acks.add(A, Generation(2), true);
         assert_eq!(nodes(&acks), [B, A]);
         assert!(!acks.lose(C, Generation(3)));
@@ -348,11 +345,11 @@ mod tests {
         copying.refused(C, Refusal::DiskFailed, now);
         assert_eq!(copying.given_up().collect::<Vec<_>>(), [B, C]);
         copying.refused(C, Refusal::StaleStep(RingVersion(2)), now);
-        assert_eq!(copying.given_up().collect::<Vec<_>>(), [B], "it knew a newer step");
+        assert_eq!(copying.given_up().collect::<Vec<_>>(), [B], "a stale ring version is retried");
     }
 
     #[test]
-    fn a_newer_round_reloads_once_for_all() {
+    fn newer_gc_generation_triggers_one_reload() {
         let mut copying = Copying::new(Bytes::new(), GcGeneration(0));
         assert_eq!(
             copying.refused(B, Refusal::StaleGcGeneration(GcGeneration(3)), Tick(0)),

@@ -1,6 +1,7 @@
-//! What refusals and failures mean: for the client, and for the write behind them. Plain decisions.
+//! Classifies refusals and failures: whether to retry, and whether the write may have been applied.
 //!
-//! Keeps I-7 at its root: an answer either says that nothing was minted by the request it answers, or counts as open.
+//! Invariant (I-7): a mint attempt counts as possibly applied unless its reply proves that nothing was
+//! minted.
 
 use anser_machine::OutcomeKind;
 use anser_model::Hlc;
@@ -8,20 +9,20 @@ use anser_model::level::Unmeetable;
 use anser_proto::Refusal;
 use anser_proto::client::{Failure, Outcome};
 
-/// What an answer other than success says of a minter.
+/// The meaning of a minter's negative reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MintAnswer {
-    /// Nothing was minted there; another minter may. If none does, this is why.
+    /// Nothing was minted, and another minter may succeed. The failure is reported if none does.
     Elsewhere(Failure),
-    /// Nothing was minted there yet; the same may be asked again once step or round are learned.
+    /// Nothing was minted. The same minter may succeed once the ring version or GC generation has caught up.
     Again,
-    /// It may have been minted there.
+    /// The write may have been minted.
     Open,
-    /// Nothing was minted there, nor would it be elsewhere.
+    /// Nothing was minted, and every other minter would refuse too.
     Final(Failure),
 }
 
-/// What a refusal says of a minter. `unavailable` is the failure that stands for one that can't be reached.
+/// Classifies a minter's refusal. `unavailable` is the failure to report for an unreachable minter.
 pub(crate) fn of_refusal(refusal: Refusal, unavailable: &Failure, node_ms: u64) -> MintAnswer {
     match refusal {
         Refusal::Busy => MintAnswer::Elsewhere(Failure::Overloaded),
@@ -33,17 +34,17 @@ pub(crate) fn of_refusal(refusal: Refusal, unavailable: &Failure, node_ms: u64) 
         Refusal::BadClock => MintAnswer::Final(Failure::BadClock { node_ms }),
         Refusal::ClockBehind(than) => MintAnswer::Final(behind(than)),
         Refusal::TooManySiblings => MintAnswer::Final(Failure::TooManySiblings),
-        // The copy may have minted, and others may have been told, before its disk or its actor failed.
+        // The replica may have minted and replicated the write before its disk or actor failed.
         Refusal::DiskFailed | Refusal::Crashed => MintAnswer::Open,
     }
 }
 
-/// A write's clock is behind that of what it must supersede: issued anew from this time on, it is taken.
+/// The failure for a write whose timestamp is not after `than`. The client reissues it with a later one.
 pub(crate) fn behind(than: Hlc) -> Failure {
     Failure::BadClock { node_ms: than.ms().saturating_add(1) }
 }
 
-/// What another coordinator's failure says of its copy.
+/// Classifies the failure of a forwarded put.
 pub(crate) fn of_failure(failure: Failure) -> MintAnswer {
     match failure {
         Failure::Unknown { .. } => MintAnswer::Open,
@@ -62,8 +63,8 @@ pub(crate) fn of_failure(failure: Failure) -> MintAnswer {
     }
 }
 
-/// Whether a failure answers a retry too. These are what a copy found when asked to mint: at a retry, an earlier attempt may
-/// have been carried out before it became so.
+/// Whether a failure is definite for a retry too. Conditions found while minting are not: an earlier attempt
+/// may have been applied before they arose.
 pub(crate) fn answers_retries(failure: &Failure) -> bool {
     match failure {
         Failure::TooOld | Failure::BadClock { .. } | Failure::TooManySiblings => false,
@@ -81,20 +82,20 @@ pub(crate) fn answers_retries(failure: &Failure) -> bool {
     }
 }
 
-/// What becomes of a replica that refused to store or to read.
+/// The meaning of a replica's refusal to store or read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CopyAnswer {
-    /// It may take it after a pause.
+    /// A retry may succeed.
     Later,
-    /// It is ahead in the ring chain.
+    /// The replica has a newer ring version.
     RingVersion,
-    /// It is ahead in the partition's rounds.
+    /// The replica has this newer GC generation.
     GcGeneration(anser_model::GcGeneration),
-    /// It will not.
+    /// A retry would fail too.
     Never,
 }
 
-/// What a refusal says of a replica that was asked to store or to read: both may be asked again without harm.
+/// Classifies the refusal of a store or read. Both are idempotent, so retries are safe.
 pub(crate) fn of_copy(refusal: Refusal) -> CopyAnswer {
     match refusal {
         Refusal::Busy
@@ -114,7 +115,7 @@ pub(crate) fn of_copy(refusal: Refusal) -> CopyAnswer {
     }
 }
 
-/// The failure for a level that can't be met.
+/// The failure for a consistency level that the replica set is too small for.
 pub(crate) fn unmeetable(why: Unmeetable) -> Failure {
     let (asked, there) = match why {
         Unmeetable::Count { asked, there } => (asked, there),
@@ -123,7 +124,7 @@ pub(crate) fn unmeetable(why: Unmeetable) -> Failure {
     Failure::UnmeetableLevel { asked: small(asked), there: small(there) }
 }
 
-/// How a request ended, as it is counted.
+/// The metric label for an outcome.
 pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
     match outcome {
         Outcome::Put(_)
@@ -152,12 +153,10 @@ pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
     }
 }
 
-/// A count of replicas as failures carry it.
 pub(crate) fn small(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-/// A count of replicas as receipts carry it.
 pub(crate) fn tiny(count: usize) -> u8 {
     u8::try_from(count).unwrap_or(u8::MAX)
 }

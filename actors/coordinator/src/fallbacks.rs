@@ -1,42 +1,41 @@
-//! Who stands in for whom in one operation: where too few of a key's replicas answer, members that hold no copy are asked too. Plain
-//! decisions; nothing is sent here.
+//! Sloppy quorum: assigns fallback nodes to the unreachable replicas of one operation. Sends nothing itself.
 //!
-//! Keeps: each stands in for one replica, of its own data centre, and what it says counts as that one's. As many are asked as the level
-//! lacks, no more: each leaves a copy that must be handed over later.
+//! Invariant: each fallback node substitutes for one replica in its own data centre. Only as many are used as
+//! the consistency level requires, because each stores a hint that must be handed off later.
 
 use crate::route::Plan;
 use alloc::vec::Vec;
 use anser_model::{Need, NodeId};
 
-/// One of them, and the replica that it stands in for.
+/// A fallback node and the replica that it substitutes for.
 #[derive(Clone, Copy, Debug)]
 struct Fallback {
     node: NodeId,
     replica: NodeId,
 }
 
-/// See the module.
+/// The fallback nodes of one operation.
 #[derive(Debug, Default)]
 pub(crate) struct Fallbacks(Vec<Fallback>);
 
 impl Fallbacks {
-    /// Whether a level's need is met by those who answered.
+    /// Whether the nodes that answered meet `need`.
     pub fn meet(&self, need: &Need, answered: impl Fn(&NodeId) -> bool) -> bool {
         need.met_if(|replica| self.counts(replica, &answered))
     }
 
-    /// Whether a replica answered, or somebody for it.
+    /// Whether `replica` or one of its fallback nodes answered.
     fn counts(&self, replica: &NodeId, answered: impl Fn(&NodeId) -> bool) -> bool {
         answered(replica) || self.0.iter().any(|one| one.replica == *replica && answered(&one.node))
     }
 
-    /// How many answered whose replicas did not.
+    /// The number of fallback nodes that answered for replicas that did not.
     pub fn count(&self, answered: impl Fn(&NodeId) -> bool) -> usize {
         self.0.iter().filter(|one| answered(&one.node) && !answered(&one.replica)).count()
     }
 
-    /// Has as many more stand in as a need lacks, where `hoped` tells of whom something has come or may yet. Who they are, and whether it can
-    /// be met so.
+    /// Assigns fallback nodes until `need` can be met. `expected` is true for nodes that have answered or
+    /// still may. Returns the new fallback nodes, and whether they suffice.
     pub fn call(
         &mut self,
         need: &Need,
@@ -63,7 +62,7 @@ impl Fallbacks {
         }
     }
 
-    /// A node that is no replica has minted: it stands in for one, best for one that is away.
+    /// Assigns a fallback node that has minted the write to a replica, preferably one that is down.
     pub fn join(&mut self, node: NodeId, plan: &Plan, is_away: impl Fn(&NodeId) -> bool) {
         let is_free = |replica: &&NodeId| self.0.iter().all(|one| one.replica != **replica);
         let own = plan.reserves.iter().find(|reserve| reserve.node == node);
@@ -88,7 +87,7 @@ mod tests {
         NodeId([n; 16])
     }
 
-    /// Replicas 1 to 3 in one data centre and 4 in another; 5 and 6 stand in for the former, 7 for the latter.
+    /// Replicas 1 to 3 are in dc1, with fallback nodes 5 and 6. Replica 4 is in dc2, with fallback node 7.
     fn plan() -> (Plan, Vec<Site>) {
         let near: Vec<NodeId> = (1..=3).map(node).collect();
         let reserve = |n, near: &[NodeId]| Reserve { node: node(n), near: near.to_vec() };
@@ -99,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_fallback_as_are_lacking_and_near() {
+    fn assigns_only_the_needed_fallbacks_from_the_same_data_centre() {
         let (plan, sites) = plan();
         let need = |level: Level| level.need(&sites, &sites[0].dc).unwrap();
         let alive = |up: &'static [u8]| move |node: &NodeId| up.contains(&node.0[0]);
@@ -108,19 +107,19 @@ mod tests {
         assert_eq!(call(Level::Quorum, &[1, 2, 4]), (vec![], true));
         assert_eq!(call(Level::Quorum, &[1, 4]), (vec![node(5)], true));
         assert_eq!(call(Level::LocalQuorum, &[4]), (vec![node(5), node(6)], true));
-        assert_eq!(call(Level::EachQuorum, &[1, 2]), (vec![node(7)], true), "of its own data centre");
-        assert_eq!(call(Level::All, &[]), (vec![node(5), node(6), node(7)], false), "one replica has nobody");
+        assert_eq!(call(Level::EachQuorum, &[1, 2]), (vec![node(7)], true), "the fallback node is in dc2");
+        assert_eq!(call(Level::All, &[]), (vec![node(5), node(6), node(7)], false), "one replica has no fallback node");
     }
 
     #[test]
-    fn one_answer_for_a_replica_counts_beside_none_of_its_own() {
+    fn fallback_and_its_replica_count_once() {
         let (plan, sites) = plan();
         let need = Level::Count(2).need(&sites, &sites[0].dc).unwrap();
         let mut fallbacks = Fallbacks::default();
         fallbacks.join(node(5), &plan, |replica| *replica == node(2));
         let answered = |all: &'static [u8]| move |node: &NodeId| all.contains(&node.0[0]);
         assert!(fallbacks.meet(&need, answered(&[1, 5])) && !fallbacks.meet(&need, answered(&[2, 5])));
-        assert!(!fallbacks.meet(&need, answered(&[1, 6])), "it was not asked");
+        assert!(!fallbacks.meet(&need, answered(&[1, 6])), "node 6 was not assigned");
         assert_eq!((fallbacks.count(answered(&[1, 5])), fallbacks.count(answered(&[2, 5]))), (1, 0));
     }
 }

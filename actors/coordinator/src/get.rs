@@ -1,7 +1,9 @@
-//! One get from its plan to its answer.
+//! The state machine of one quorum read.
 //!
-//! Keeps I-8 by [`Answers`], and I-11: a receipt counts answers alone. Replicas that are silent are hedged, those that
-//! refuse are replaced. Where too few are left, members stand in that may hold what was written meanwhile ([`lacking`]).
+//! A slow replica triggers a hedged read, and one that refuses is replaced. If too few replicas remain, a
+//! sloppy quorum asks fallback nodes ([`sloppy`]).
+//!
+//! Invariant: [`Answers`] ensures I-8, and the receipt counts only replicas that answered (I-11).
 
 mod answers;
 mod asks;
@@ -28,7 +30,7 @@ use asks::Asks;
 use readers::{arrange, beside, candidates};
 use repair::Repair;
 
-/// A get under way.
+/// A get in flight.
 #[derive(Debug)]
 pub(crate) struct Get {
     op: OpNumber,
@@ -38,24 +40,23 @@ pub(crate) struct Get {
     request: GetRequest,
     plan: Plan,
     candidates: Vec<NodeId>,
-    /// The place in `candidates` of the next to ask.
+    /// Index of the next candidate to ask.
     next: usize,
     asks: Asks,
     answers: Answers,
     hedge_at: Option<Tick>,
-    /// From then on the hedging budget is not asked.
+    /// From this time on, hedged reads ignore the budget.
     hedge_free_at: Tick,
-    /// When others stand in for replicas that are silent.
+    /// When fallback nodes are asked in place of silent replicas.
     patient_until: Option<Tick>,
     fallbacks: Fallbacks,
     restart_at: Option<Tick>,
     restarts: u8,
-    /// Once enough is known, while a strict read waits.
+    /// The blocking read repair of a strict read.
     repair: Option<Repair>,
 }
 
 impl Get {
-    /// One that has asked nobody yet.
     pub fn new(
         op: OpNumber,
         answer_by: Tick,
@@ -85,13 +86,12 @@ impl Get {
         }
     }
 
-    /// Begins: asks as many replicas as the level needs.
+    /// Sends the first requests: as many as the consistency level needs.
     pub fn begin(&mut self, turn: &mut Turn<'_>) -> Verdict {
         turn.view.hedges.earn();
         self.ask_first(turn)
     }
 
-    /// When it wants to be woken.
     pub fn wakes_at(&self) -> Tick {
         let repair = self.repair.as_ref().and_then(|repair| repair.copying.wakes_at());
         let asked = earlier(earlier(self.asks.wakes_at(), self.hedge_at), self.patient_until);
@@ -99,7 +99,7 @@ impl Get {
         at.map_or(self.answer_by, |at| at.min(self.answer_by))
     }
 
-    /// An answer to one of its requests; those to requests before it started over don't count.
+    /// Handles a reply. Replies to requests from before a restart are ignored.
     pub fn on_answer(
         &mut self,
         from: Address,
@@ -126,7 +126,6 @@ impl Get {
         }
     }
 
-    /// Time has passed.
     pub fn on_time(&mut self, turn: &mut Turn<'_>) -> Verdict {
         let now = turn.now.tick;
         if now >= self.answer_by {
@@ -148,7 +147,7 @@ impl Get {
         Verdict::Wait
     }
 
-    /// Some peers seem dead now: they are replaced at once.
+    /// Immediately replaces the replicas that are now considered dead.
     pub fn on_deaths(&mut self, turn: &mut Turn<'_>) -> Verdict {
         if self.repair.is_some() {
             return self.judge_repair(turn);
@@ -160,7 +159,7 @@ impl Get {
         self.judge(turn)
     }
 
-    /// The node adopted another ring record: if the key is of another epoch now, the read starts over.
+    /// Restarts the read if the new ring record changed the key's epoch.
     pub fn on_ring(&mut self, turn: &mut Turn<'_>) -> Verdict {
         let epoch = self.served.epoch(&self.plan);
         match self.route(turn.view) {
@@ -169,14 +168,15 @@ impl Get {
         }
     }
 
-    /// Where the key is now; none if its keyspace is gone.
+    /// The key's current route, or `None` if its keyspace was dropped.
     fn route(&self, view: &mut View) -> Option<(Served, Plan)> {
         let ring = view.ring.as_mut()?;
         let served = ring.keyspace(&self.request.keyspace).filter(|served| served.id == self.served.id)?;
         Some((served, ring.plan(&served, &self.request.key, self.plan.level)))
     }
 
-    /// This node's copies of these partitions lost what they held: what they showed may be nowhere else.
+    /// Restarts the read if the local replica lost its data: the state that it returned may exist nowhere
+    /// else.
     pub fn on_loss(&mut self, lost: &BTreeSet<PartitionId>, turn: &mut Turn<'_>) -> Verdict {
         if lost.contains(&self.plan.partition) { self.restart(turn) } else { Verdict::Wait }
     }
@@ -193,7 +193,7 @@ impl Get {
         }
         let mut count = arrange(need, &self.fallbacks, &mut self.candidates);
         if self.is_strict() {
-            // These are waited for in any case, so they are asked at once.
+            // A strict read needs these replicas in any case, so asking them now saves a round trip.
             count = count.max(plan.durable.as_ref().map_or(0, Need::total)).min(self.candidates.len());
         }
         self.next = count;
@@ -231,7 +231,7 @@ impl Get {
         turn.view.ask(node, self.asking(), request, turn.out);
     }
 
-    /// Asks a replica whose answer is nothing to this get.
+    /// Sends a latency probe. The get does not use or await the reply.
     fn ask_beside(&self, node: NodeId, turn: &mut Turn<'_>) {
         if let Some(us) = turn.view.paces.ask(node, self.op, turn.now.tick) {
             turn.view.latency.sample(node, us);
@@ -248,7 +248,7 @@ impl Get {
             ReplicaReply::State { gc_generation, .. } => (Want::Full, *gc_generation),
             ReplicaReply::Digest { gc_generation, .. } => (Want::Digest, *gc_generation),
             ReplicaReply::Durable => return self.on_durable(node, turn),
-            // A strict keyspace has no copies that say so, and no other waits for a repair.
+            // Only strict keyspaces await read repair, and they never acknowledge from memory.
             ReplicaReply::Held
             | ReplicaReply::DurableAll { .. }
             | ReplicaReply::Minted { .. }
@@ -308,7 +308,7 @@ impl Get {
         let now = turn.now.tick;
         match of_copy(refusal) {
             CopyAnswer::RingVersion => {
-                // Without the record there is nothing to start over with; it may come with the next gossip.
+                // A restart needs the newer ring record, which gossip should deliver soon.
                 let pause = now.plus_us(pause_us(self.restarts));
                 self.restart_at = earlier(self.restart_at, Some(pause));
                 return Verdict::Wait;
@@ -325,7 +325,7 @@ impl Get {
         if self.repair.is_some() {
             return self.on_store_refused(node, refusal, turn);
         }
-        // Another one is asked; or it again after a pause, if there is no other.
+        // Ask another replica. If there is none, `judge` schedules a retry.
         if !self.asks.refused(node, refusal) {
             return Verdict::Wait;
         }
@@ -334,7 +334,7 @@ impl Get {
         self.judge(turn)
     }
 
-    /// Asks the next candidate, if there is one.
+    /// Asks the next live candidate, if any.
     fn replace(&mut self, turn: &mut Turn<'_>) {
         let rest = self.candidates.get(self.next..).unwrap_or(&[]);
         let Some(at) = rest.iter().position(|node| !turn.view.is_dead(node)) else {
@@ -344,7 +344,7 @@ impl Get {
         let Some(node) = rest.get(at).copied() else { return };
         self.next += at + 1;
         let now = turn.now.tick;
-        // A silent one that was to send its state may never do so.
+        // A replica that is late with the full state may never send it.
         let late = |node: &NodeId, sent: Tick| {
             now.since_us(sent) >= turn.view.latency.p95_us(node).max(HEDGE_US_MIN)
         };
@@ -353,7 +353,7 @@ impl Get {
         self.expect(turn);
     }
 
-    /// Asks one more beside those that are silent, if the budget or the time allows it.
+    /// Sends a hedged read, if the budget allows it or the deadline is near.
     fn hedge(&mut self, turn: &mut Turn<'_>) {
         let now = turn.now.tick;
         if self.next >= self.candidates.len() || self.repair.is_some() {
@@ -371,7 +371,8 @@ impl Get {
         }
     }
 
-    /// Sets when silence is hedged: when nearly all answers would have come, or when the budget is not asked any more.
+    /// Schedules the hedged read for the pending replicas' p95 latency, or `hedge_free_at` if that is
+    /// earlier.
     fn expect(&mut self, turn: &Turn<'_>) {
         let now = turn.now.tick;
         let more = self.next < self.candidates.len();
@@ -380,7 +381,7 @@ impl Get {
         self.hedge_at = more.then(|| now.plus_us(wait_us).min(latest));
     }
 
-    /// Whether the level can still be met; if not by those who are left, those who refused are asked again.
+    /// Fails the get if the consistency level cannot be met, even with retries and fallback nodes.
     fn judge(&mut self, turn: &mut Turn<'_>) -> Verdict {
         if self.is_possible(turn.view) {
             return Verdict::Wait;
@@ -407,7 +408,7 @@ impl Get {
             return self.unavailable(view);
         }
         let counted = (self.answers.len(), self.needed());
-        // What a strict read would show is not yet where it must be.
+        // For a strict read that awaits read repair, report the progress of the repair.
         let (acked, needed) = self.repair.as_ref().map_or(counted, Repair::progress);
         Failure::Unknown { acked: small(acked), needed }
     }

@@ -1,20 +1,21 @@
-//! How long replicas take to answer reads, and how many reads may be hedged.
+//! Read latency estimates per replica, and the budget for hedged reads.
 //!
-//! Source of the estimate: Jacobson, "Congestion Avoidance and Control" (1988): a mean and a mean deviation, both moving.
+//! The estimator is a moving mean and mean deviation, from Jacobson, "Congestion Avoidance and Control"
+//! (1988).
 
 use crate::config::HEDGE_BURST;
 use alloc::collections::BTreeMap;
 use anser_model::NodeId;
 
-/// What is assumed of a replica that was never measured.
+/// The estimate for a replica without samples.
 const UNMEASURED: Estimate = Estimate { mean_us: 500, deviation_us: 500 };
-/// Weight of a new sample in the mean: one part of so many.
+/// Inverse weight of a new sample in the mean.
 const MEAN_PARTS: i64 = 8;
-/// Weight of a new sample in the deviation.
+/// Inverse weight of a new sample in the deviation.
 const DEVIATION_PARTS: i64 = 4;
-/// Mean deviations above the mean that about one answer in twenty takes.
+/// The p95 latency is estimated as this many deviations above the mean.
 const P95_DEVIATIONS: i64 = 3;
-/// Longest time that a sample counts as.
+/// Longer samples are clamped to this.
 const SAMPLE_US_MAX: u64 = 10_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,12 +24,12 @@ struct Estimate {
     deviation_us: i64,
 }
 
-/// How long each replica takes. Holds no more than the roster's nodes.
+/// Latency estimates, at most one per ring member.
 #[derive(Debug, Default)]
 pub(crate) struct Latency(BTreeMap<NodeId, Estimate>);
 
 impl Latency {
-    /// Takes a sample: an answer's time, or how long one was waited for in vain.
+    /// Adds a sample: the latency of an answer, or the time waited for one that did not come.
     pub fn sample(&mut self, node: NodeId, us: u64) {
         let us = i64::try_from(us.min(SAMPLE_US_MAX)).unwrap_or(i64::MAX);
         let first = Estimate { mean_us: us, deviation_us: us / 2 };
@@ -42,18 +43,15 @@ impl Latency {
             .or_insert(first);
     }
 
-    /// What a replica takes on average, in microseconds.
     pub fn mean_us(&self, node: &NodeId) -> u64 {
         u64::try_from(self.estimate(node).mean_us).unwrap_or(0)
     }
 
-    /// What nearly all its answers take at most, in microseconds.
     pub fn p95_us(&self, node: &NodeId) -> u64 {
         let Estimate { mean_us, deviation_us } = self.estimate(node);
         u64::try_from(mean_us + P95_DEVIATIONS * deviation_us).unwrap_or(0)
     }
 
-    /// Forgets all nodes but these.
     pub fn retain(&mut self, keep: impl Fn(&NodeId) -> bool) {
         self.0.retain(|node, _| keep(node));
     }
@@ -63,10 +61,11 @@ impl Latency {
     }
 }
 
-/// What one hedge costs, in the budget's own units.
+/// The cost of one hedged read, in budget units.
 const HEDGE_COST: u32 = 1000;
 
-/// How many reads may be hedged: a share of all, saved up to a bound, so that hedging never doubles an overload.
+/// A token bucket that limits hedged reads to a share of all reads, so that hedging cannot double an
+/// overload.
 #[derive(Debug)]
 pub(crate) struct HedgeBudget {
     per_mille: u32,
@@ -74,17 +73,17 @@ pub(crate) struct HedgeBudget {
 }
 
 impl HedgeBudget {
-    /// A full one.
+    /// Creates a full budget.
     pub fn new(per_mille: u32) -> HedgeBudget {
         HedgeBudget { per_mille, saved: HEDGE_BURST * HEDGE_COST }
     }
 
-    /// A read began.
+    /// Credits the share that one read earns.
     pub fn earn(&mut self) {
         self.saved = self.saved.saturating_add(self.per_mille).min(HEDGE_BURST * HEDGE_COST);
     }
 
-    /// Takes one hedge, if there is one.
+    /// Takes one hedged read from the budget. Returns false if the budget is exhausted.
     pub fn spend(&mut self) -> bool {
         match self.saved.checked_sub(HEDGE_COST) {
             Some(left) => {

@@ -1,10 +1,17 @@
-//! The coordinator: quorums of puts, gets and deletes over the replicas of a key.
+//! The coordinator: runs puts, gets and deletes against a quorum of the key's replicas.
 //!
-//! One pure machine, [`Coordinator`]. Any node's coordinator takes any request of a client. Keeps I-7 ("failed" is never
-//! answered for a write that any copy holds or will hold), I-8 (a read meets every write acknowledged before it), I-10 (an
-//! acknowledged write is durable on as many copies as its level says) and I-11 (a receipt claims no replica that did not
-//! acknowledge). Where too few of a key's replicas answer, other members stand in (`fallbacks`). Deliberately absent: minting and
-//! merging on disk (the replica's), who is alive (membership's), and how what stand-ins took reaches the replicas (the hint store's).
+//! [`Coordinator`] is a sans-I/O state machine. Any node's coordinator accepts any request. It implements
+//! consistency levels, sloppy quorums, hedged reads and read repair.
+//!
+//! Invariants:
+//!
+//! - I-7: a write that any replica holds or will hold is never reported as *failed*.
+//! - I-8: a strict quorum read sees every write that was acknowledged before it.
+//! - I-10: an acknowledged write is durable on as many nodes as its consistency level requires.
+//! - I-11: a receipt counts only replicas that acknowledged.
+//!
+//! Minting and storage belong to the replica actor, failure detection to membership, and hinted handoff to
+//! the hint store.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;

@@ -1,7 +1,8 @@
-//! One put (or delete) from its validation to its answer.
+//! The state machine of one put or delete.
 //!
-//! A replica mints it, and all others are sent what comes of that; where too few of them answer, members stand in that hold no copy of
-//! the key, and where none does, one of these mints. Whether that is enough is told in [`judge`].
+//! One replica mints the version ([`mint`]), and the resulting key state is sent to the other replicas. In a
+//! sloppy quorum, fallback nodes substitute for unreachable replicas, and one of them mints if no replica
+//! answers. [`judge`] decides the outcome.
 
 mod judge;
 mod mint;
@@ -25,16 +26,16 @@ use anser_proto::{Address, Body, Refusal, Role, Tick};
 use bytes::Bytes;
 use mint::{Minting, Next, seen_now};
 
-/// Who may mint.
+/// The nodes that may mint a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Minters {
-    /// Any replica: the request is a client's.
+    /// Any replica, for a client's request.
     Any,
-    /// This node's copy: another coordinator chose it.
+    /// Only this node, for a put that another coordinator forwarded.
     Own,
 }
 
-/// A put under way.
+/// A put in flight.
 #[derive(Debug)]
 pub(crate) struct Put {
     op: OpNumber,
@@ -49,19 +50,19 @@ pub(crate) struct Put {
     minters: Minters,
     minting: Minting,
     acks: Acks,
-    /// Most acknowledgements that another coordinator told of.
+    /// The most acknowledgements that a remote coordinator reported.
     heard: u32,
-    /// Once minted here.
+    /// Set once the local replica has minted.
     copying: Option<Copying>,
-    /// Whether others may stand in for replicas, and who does.
+    /// Whether fallback nodes may substitute for replicas.
     is_sloppy: bool,
     fallbacks: Fallbacks,
-    /// When replicas that are silent by then are taken for away; none once they are, or before there is anything to acknowledge.
+    /// When silent replicas start to count as unreachable. `None` before minting and after that time.
     patient_until: Option<Tick>,
     is_patient: bool,
 }
 
-/// What a put starts from: a request found good.
+/// A validated put request with its route.
 pub(crate) struct Order {
     pub op: OpNumber,
     pub answer_by: Tick,
@@ -73,7 +74,7 @@ pub(crate) struct Order {
 }
 
 impl Put {
-    /// Begins: has it minted, if the level can be met by those who seem alive.
+    /// Starts minting, unless the live nodes cannot meet the consistency level.
     pub fn start(order: Order, turn: &mut Turn<'_>) -> (Put, Verdict) {
         let Order { op, answer_by, served, request, seen, plan, minters } = order;
         let mut put = Put {
@@ -105,7 +106,6 @@ impl Put {
         (put, verdict)
     }
 
-    /// When it wants to be woken.
     pub fn wakes_at(&self) -> Tick {
         let minting = if self.copying.is_none() { self.minting.wakes_at() } else { None };
         let copying = self.copying.as_ref().and_then(Copying::wakes_at);
@@ -113,7 +113,6 @@ impl Put {
             .map_or(self.answer_by, |at| at.min(self.answer_by))
     }
 
-    /// An answer to one of its requests.
     pub fn on_answer(
         &mut self,
         from: Address,
@@ -137,7 +136,6 @@ impl Put {
         }
     }
 
-    /// Time has passed.
     pub fn on_time(&mut self, turn: &mut Turn<'_>) -> Verdict {
         if turn.now.tick >= self.answer_by {
             return Verdict::failed(self.failure(turn.view));
@@ -161,7 +159,7 @@ impl Put {
         Verdict::Wait
     }
 
-    /// Some peers seem dead now: they count as silent.
+    /// Stops waiting for the nodes that are now considered dead.
     pub fn on_deaths(&mut self, turn: &mut Turn<'_>) -> Verdict {
         if self.copying.is_some() {
             return self.judge(turn);
@@ -173,7 +171,7 @@ impl Put {
         }
     }
 
-    /// The node adopted another ring record: if the key is of another epoch now, the same write begins anew there.
+    /// Restarts replication if the new ring record changed the key's epoch.
     pub fn on_ring(&mut self, turn: &mut Turn<'_>) -> Verdict {
         let level = self.plan.level;
         let Some(ring) = &mut turn.view.ring else { return Verdict::Wait };
@@ -200,15 +198,15 @@ impl Put {
             self.spread(None, turn);
             return self.judge(turn);
         }
-        // What this node's copy holds counts no more. A replica mints it anew, and the two are one there.
+        // This node is no longer a replica. A replica mints the write again; the request ID joins both dots
+        // into one version.
         self.copying = None;
         self.minting.lose_sight();
         self.advance(turn)
     }
 
-    /// This node's copies of these partitions lost what they held. Its word of before is void: it is sent the state again, as
-    /// to one that is refilled. (Other nodes' copies are not: a replica that lost something reads it from the one that minted
-    /// it, which held it before it was sent to any other.)
+    /// Handles data loss in local replicas: discards the local acknowledgement and stores the state again.
+    /// Remote losses need no handling, because the rebuild reads from the minter, which held the state first.
     pub fn on_loss(&mut self, lost: &BTreeSet<PartitionId>, turn: &mut Turn<'_>) -> Verdict {
         if !lost.contains(&self.plan.partition) {
             return Verdict::Wait;
@@ -289,7 +287,8 @@ impl Put {
             return Verdict::Wait;
         };
         turn.view.learn_round(gc_generation);
-        // A copy that was rebuilt meanwhile may have lost what it minted: what it holds now would stand for another write.
+        // If the replica was rebuilt meanwhile, its state may lack this write, and must not be acknowledged
+        // for it.
         let knows = KeyState::decode_without_values(&state)
             .is_ok_and(|state| state.has_seen(&self.request.rid, self.request.issued));
         if !knows {
@@ -354,7 +353,7 @@ impl Put {
         self.judge(turn)
     }
 
-    /// An attempt to mint came to nothing, or to nothing certain.
+    /// Handles a mint attempt that failed or has an unknown outcome.
     fn on_not_minted(
         &mut self,
         node: NodeId,
@@ -368,9 +367,9 @@ impl Put {
         self.advance(turn)
     }
 
-    /// Has the next minter asked, if there is one to ask now.
+    /// Asks the next minter, or waits or fails if there is none.
     fn advance(&mut self, turn: &mut Turn<'_>) -> Verdict {
-        // Too late for another: the one asked now could not answer in time, and the answer is known.
+        // Another minter could not answer in time, and the outcome is already *unknown*.
         if self.minting.may_have_minted() && self.answer_by.since_us(turn.now.tick) < MARGIN_US_MAX {
             return Verdict::Wait;
         }
@@ -407,15 +406,15 @@ impl Put {
             turn.view.ask(node, self.asking(), request, turn.out);
         } else {
             let to = Address { node, role: Role::Coordinator, slot: 0 };
-            // Explicit, so that the other coordinator's default can't differ.
+            // Explicit, so that the other coordinator cannot apply a different default.
             let level = Some(self.plan.level);
             let request = PutRequest { retry, level, ..self.request.clone() };
             turn.out.send(turn.view.envelope(to, self.asking(), Body::ForwardPut(Box::new(request))));
         }
     }
 
-    /// Sends the state to all who don't hold it; `minter` is about to. At another epoch to this node's copy alone, until that holds it again: a
-    /// replica that loses it reads it there.
+    /// Sends the state to every live replica that lacks it, except `minter`. After an epoch change the local
+    /// replica must store it first, because a replica that loses the state rebuilds it from there.
     fn spread(&self, minter: Option<NodeId>, turn: &mut Turn<'_>) {
         if self.copying.as_ref().is_some_and(Copying::is_to_be_held) {
             return self.store(turn.view.config.me, turn);
@@ -437,7 +436,7 @@ impl Put {
         turn.view.ask(node, self.asking(), request, turn.out);
     }
 
-    /// Asks the own copy for its state in a round, which all are then sent.
+    /// Reads the state again from the local replica, in a newer GC generation, in order to resend it.
     fn reload(&mut self, gc_generation: GcGeneration, turn: &mut Turn<'_>) {
         self.generation = self.generation.next();
         let asking = self.asking();

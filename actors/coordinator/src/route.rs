@@ -1,6 +1,8 @@
-//! Where a key's requests go: per keyspace, partition and level, worked out once and kept until the ring changes.
+//! Routing: the replicas and quorum of each keyspace, partition and consistency level, cached until the ring
+//! changes.
 //!
-//! Keeps: while a copy moves, a level is to be met in the row as it is and in the row as it will be, each on its own, by writes and reads.
+//! Invariant: during a move, reads and writes must meet their level in both the current and the next replica
+//! set.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -9,10 +11,10 @@ use anser_model::level::{Site, Unmeetable};
 use anser_model::ring::{Blind, Conflicts, DcName, Durability, QuorumKind, Record, Replicas};
 use anser_model::{Key, KeyspaceId, KeyspaceName, Level, Need, NodeId, PartitionId, RingVersion};
 
-/// Most quorums that partitions share. Small clusters have few different ones, and these stay in the processor's cache.
+/// Most distinct quorums that partitions share. Small clusters have few, which then stay in the CPU cache.
 const SHARED_QUORUMS_MAX: usize = 128;
 
-/// A keyspace, as requests need it.
+/// The properties of a keyspace that requests need.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Served {
     pub id: KeyspaceId,
@@ -28,7 +30,7 @@ pub(crate) struct Served {
 }
 
 impl Served {
-    /// Whether others may stand in for replicas.
+    /// Whether fallback nodes may substitute for replicas.
     pub fn is_sloppy(&self) -> bool {
         match self.quorum {
             QuorumKind::Sloppy => true,
@@ -36,51 +38,52 @@ impl Served {
         }
     }
 
-    /// The epoch of its keys that a plan is for.
+    /// The epoch of this keyspace's keys in the plan's partition.
     pub fn epoch(&self, plan: &Plan) -> RingVersion {
         plan.epoch.max(self.since)
     }
 }
 
-/// A replica.
+/// A replica of the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seat {
     pub node: NodeId,
     /// Whether it is in the coordinator's data centre.
     pub local: bool,
-    /// Whether it is of the row to come only: it has not all of the partition yet.
+    /// Whether it belongs only to the next replica set, and so may lack data.
     pub joins: bool,
 }
 
-/// A member that holds no copy of a partition, and stands in for replicas that are away.
+/// A node that can substitute for unreachable replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reserve {
     pub node: NodeId,
-    /// The replicas of its data centre.
+    /// The replicas in its data centre.
     pub near: Vec<NodeId>,
 }
 
-/// Whom a request of one level on one partition goes to, and how many answers it takes.
+/// The route of a request: its partition, replicas and required acknowledgements.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub partition: PartitionId,
     quorum: Arc<Quorum>,
 }
 
-/// All of a plan that partitions with the same replicas have in common.
+/// The part of a plan that partitions with the same replicas share.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Quorum {
     pub step: RingVersion,
-    /// That of the row.
+    /// The epoch of the replica set.
     epoch: RingVersion,
     pub level: Level,
-    /// The replicas in preference order, each once; behind those of the row as it is who comes to it.
+    /// The current replicas in preference order, followed by the incoming one.
     pub seats: Vec<Seat>,
-    /// What a write or a read of the level needs.
+    /// The replies that the consistency level requires.
     pub need: Result<Need, Unmeetable>,
-    /// On whom that must be durable which a strict read shows: on so many that every later read of the level meets it.
+    /// The replicas on which a strict read's result must be durable, so that every later read at this level
+    /// sees it.
     pub durable: Option<Need>,
-    /// Who stands in, in order.
+    /// The fallback nodes, in preference order.
     pub reserves: Vec<Reserve>,
 }
 
@@ -93,49 +96,49 @@ impl core::ops::Deref for Plan {
 }
 
 impl Plan {
-    /// These seats and reserves, and no needs: for tests of whom to ask.
+    /// A plan without a quorum, for tests of replica selection.
     #[cfg(test)]
     pub fn of_seats(level: Level, seats: Vec<Seat>, reserves: Vec<Reserve>) -> Plan {
         let quorum = Quorum { seats, reserves, ..Quorum::nowhere(RingVersion(1), level) };
         Plan { partition: PartitionId(0), quorum: Arc::new(quorum) }
     }
 
-    /// The replicas of the row as it is.
+    /// The current replica set.
     pub fn row(&self) -> impl Iterator<Item = &NodeId> {
         self.seats.iter().filter(|seat| !seat.joins).map(|seat| &seat.node)
     }
 
-    /// Whether a node is one of these.
+    /// Whether a node is in the current replica set.
     pub fn is_in_row(&self, node: &NodeId) -> bool {
         self.row().any(|replica| replica == node)
     }
 
-    /// Whether a node is a replica, or will be.
+    /// Whether a node is a current or incoming replica.
     pub fn has_seat(&self, node: &NodeId) -> bool {
         self.seats.iter().any(|seat| seat.node == *node)
     }
 
-    /// Whether a node stands in for replicas.
+    /// Whether a node is a fallback node of the partition.
     pub fn has_reserve(&self, node: &NodeId) -> bool {
         self.reserves.iter().any(|reserve| reserve.node == *node)
     }
 
-    /// Whether a node is such a replica in the coordinator's data centre.
+    /// Whether a node is a current or incoming replica in the coordinator's data centre.
     pub fn is_local(&self, node: &NodeId) -> bool {
         self.seats.iter().any(|seat| seat.local && seat.node == *node)
     }
 }
 
-/// A distinct setting of replicas.
+/// The cached quorums of one replication factor.
 #[derive(Debug)]
 struct Profile {
     replicas: Replicas,
-    /// By level, then by partition. Only levels that can be met, so no more than those with a name and one for each replica.
+    /// By level, then by partition. Bounded, because only levels that can be met are cached.
     quorums: Vec<(Level, Vec<Option<Arc<Quorum>>>)>,
     shared: Vec<Arc<Quorum>>,
 }
 
-/// The adopted ring record, ready for requests.
+/// The adopted ring record with its routing caches.
 #[derive(Debug)]
 pub(crate) struct Ring {
     record: Arc<Record>,
@@ -145,7 +148,7 @@ pub(crate) struct Ring {
 }
 
 impl Ring {
-    /// Makes a record ready, for a coordinator of data centre `dc`.
+    /// `dc` is the coordinator's data centre.
     pub fn new(record: Arc<Record>, dc: DcName) -> Ring {
         let mut profiles: Vec<Profile> = Vec::new();
         let mut keyspaces = BTreeMap::new();
@@ -176,17 +179,15 @@ impl Ring {
         Ring { record, dc, keyspaces, profiles }
     }
 
-    /// The record.
     pub fn record(&self) -> &Record {
         &self.record
     }
 
-    /// A keyspace by its name.
     pub fn keyspace(&self, name: &KeyspaceName) -> Option<Served> {
         self.keyspaces.get(name).copied()
     }
 
-    /// Where a key's requests of a level go.
+    /// The route of a key at a consistency level.
     pub fn plan(&mut self, served: &Served, key: &Key, level: Level) -> Plan {
         let partition = self.record.partition_of(served.id, key);
         let quorum = match self.profiles.get_mut(served.profile) {
@@ -258,7 +259,7 @@ impl Quorum {
         }
     }
 
-    /// That of a partition without replicas.
+    /// The quorum of a partition without replicas.
     fn nowhere(step: RingVersion, level: Level) -> Quorum {
         let none = Unmeetable::Count { asked: 1, there: 0 };
         Quorum {
@@ -273,12 +274,12 @@ impl Quorum {
     }
 }
 
-/// On how many replicas a strict read's state must be durable: so many that every later read of the level meets it.
+/// The number of replicas on which a strict read's result must be durable to intersect every later read.
 fn strict_copies(replicas: usize, read: usize) -> usize {
     read.max((replicas + 1).saturating_sub(read))
 }
 
-/// Who stands in for whom. Not one that comes to the row itself.
+/// The fallback nodes of a partition, except an incoming replica.
 fn reserves(
     record: &Record,
     replicas: &Replicas,
@@ -329,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kept_plan_is_what_would_be_worked_out_anew_and_few_are_kept() {
+    fn cached_plans_match_fresh_ones_and_the_cache_is_bounded() {
         // Three replicas have six orders.
         for (members, shared_max) in [(3, 3 * 6), (20, SHARED_QUORUMS_MAX)] {
             let mut ring = ring_of(members);
@@ -347,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn strict_reads_meet_each_other() {
+    fn strict_read_repair_intersects_later_reads() {
         let table = [(3, 1, 3), (3, 2, 2), (3, 3, 3), (5, 2, 4), (1, 1, 1)];
         for (replicas, read, copies) in table {
             assert_eq!(strict_copies(replicas, read), copies, "N={replicas} R={read}");

@@ -1,34 +1,32 @@
-//! When which operation wants to be woken: one entry each, so that the next is found without a scan.
+//! The wake-up times of all operations, ordered so that the next one is found without a scan.
 //!
-//! An entry may be earlier than its operation needs by now: it is woken in vain, and enters its next time.
+//! An entry may be earlier than necessary. Its operation then wakes spuriously, and registers its next time.
 
 use alloc::collections::BTreeSet;
 use anser_proto::Tick;
 
-/// An operation of this coordinator.
+/// Identifies an operation within this coordinator.
 pub(crate) type OpNumber = u64;
 
-/// The wake-ups of all operations.
+/// One entry per operation.
 #[derive(Debug, Default)]
 pub(crate) struct Timers(BTreeSet<(Tick, OpNumber)>);
 
 impl Timers {
-    /// Adds an operation's wake-up.
     pub fn add(&mut self, at: Tick, op: OpNumber) {
         self.0.insert((at, op));
     }
 
-    /// Takes it out.
     pub fn remove(&mut self, at: Tick, op: OpNumber) {
         self.0.remove(&(at, op));
     }
 
-    /// The first of all.
+    /// The earliest wake-up.
     pub fn next(&self) -> Option<Tick> {
         self.0.first().map(|(at, _)| *at)
     }
 
-    /// Takes out the first one that is due.
+    /// Removes and returns the earliest operation that is due.
     pub fn pop_due(&mut self, now: Tick) -> Option<OpNumber> {
         let (at, _) = self.0.first()?;
         if *at > now {
@@ -37,14 +35,13 @@ impl Timers {
         self.0.pop_first().map(|(_, op)| op)
     }
 
-    /// How many.
     #[cfg(test)]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 }
 
-/// The earlier of two times that may be none.
+/// The earlier of two optional times.
 pub(crate) fn earlier(a: Option<Tick>, b: Option<Tick>) -> Option<Tick> {
     match (a, b) {
         (Some(a), Some(b)) => Some(a.min(b)),
@@ -52,7 +49,7 @@ pub(crate) fn earlier(a: Option<Tick>, b: Option<Tick>) -> Option<Tick> {
     }
 }
 
-/// Whether a time is set and has come; if so, it is unset.
+/// Clears `at` and returns true if it is due.
 pub(crate) fn take_due(at: &mut Option<Tick>, now: Tick) -> bool {
     at.take_if(|at| *at <= now).is_some()
 }
@@ -62,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn due_ones_come_out_in_order_and_once() {
+    fn due_timers_fire_in_order_and_once() {
         let mut timers = Timers::default();
         timers.add(Tick(20), 1);
         timers.add(Tick(10), 2);

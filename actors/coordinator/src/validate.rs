@@ -1,4 +1,4 @@
-//! Whether a request is good, before anybody is asked: keyspace, size, level, context. Plain decisions.
+//! Validates a request's keyspace, value size, consistency level and context before any replica is asked.
 
 use crate::failure::{behind, unmeetable};
 use crate::route::{Plan, Ring, Served};
@@ -10,7 +10,7 @@ use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::Seen;
 use anser_proto::client::{ContextArg, Failure, GetRequest, PutRequest, body_bytes};
 
-/// Where a put goes and what it has seen, or why it goes nowhere.
+/// Validates a put, and returns its route and the versions that it supersedes.
 pub(crate) fn put_order(view: &mut View, request: &PutRequest) -> Result<(Served, Plan, Seen), Failure> {
     let limit = view.config.value_bytes_max;
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
@@ -26,7 +26,8 @@ pub(crate) fn put_order(view: &mut View, request: &PutRequest) -> Result<(Served
     Ok((served, plan, seen))
 }
 
-/// When a write ends: as it says itself, or by its keyspace. From the stamp of its first attempt, so that all attempts say the same.
+/// The expiry time of a write: its own, or else by the keyspace's TTL. The TTL counts from the first
+/// attempt's timestamp, so that all retries agree.
 pub(crate) fn expiry(served: &Served, request: &PutRequest) -> Option<u64> {
     match request.body {
         Body::Value(_) => {
@@ -36,7 +37,7 @@ pub(crate) fn expiry(served: &Served, request: &PutRequest) -> Option<u64> {
     }
 }
 
-/// Where a get goes, or why it goes nowhere.
+/// Validates a get, and returns its route.
 pub(crate) fn get_order(view: &mut View, request: &GetRequest) -> Result<(Served, Plan), Failure> {
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let served = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
@@ -47,10 +48,10 @@ pub(crate) fn get_order(view: &mut View, request: &GetRequest) -> Result<(Served
     }
 }
 
-/// What a write has seen, by its context or by what the keyspace takes a missing one for.
+/// The versions that a write supersedes, from its context or the keyspace's rule for blind writes.
 fn seen(ring: &Ring, served: &Served, request: &PutRequest) -> Result<Seen, Failure> {
     match &request.context {
-        // Whatever the writer was shown: the later one wins.
+        // The context is irrelevant: the later write wins.
         _ if served.conflicts == Conflicts::LastWriteWins => Ok(Seen::Present),
         ContextArg::Sibling => Ok(Seen::Nothing),
         ContextArg::Blind => match served.blind {

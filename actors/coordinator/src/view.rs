@@ -1,4 +1,4 @@
-//! What the coordinator knows of the world beyond its operations: ring, peers, rounds, latencies, time.
+//! State shared by all operations of a coordinator: ring, peers, GC generation, latencies and clock.
 
 use crate::config::{Config, MARGIN_US_MAX, OPERATION_MS_MAX};
 use crate::latency::{HedgeBudget, Latency};
@@ -13,37 +13,35 @@ use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{Place, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, Version};
 
-/// Bits of an operation's wire number that tell its requests' generation.
+/// The low bits of a request's sequence number, which hold its attempt.
 const GENERATION_BITS: u32 = 8;
 
-/// Whether an operation goes on.
+/// The result of one step of an operation.
 #[derive(Debug)]
 pub(crate) enum Verdict {
-    /// It waits for answers or time.
+    /// The operation awaits replies or a timer.
     Wait,
-    /// It is over.
     Done(Outcome),
 }
 
 impl Verdict {
-    /// It is over, without success.
     pub fn failed(failure: Failure) -> Verdict {
         Verdict::Done(Outcome::Failed(failure))
     }
 }
 
-/// One step of the machine, as operations see it.
+/// The environment of one step of an operation.
 pub(crate) struct Turn<'a> {
     pub view: &'a mut View,
     pub now: Now,
     pub out: &'a mut Outbox,
 }
 
-/// Which requests of an operation an answer belongs to.
+/// Numbers the attempts of an operation, so that replies to earlier ones can be recognized.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Generation(pub u8);
 
-/// What the coordinator knows.
+/// The coordinator's view of the cluster.
 #[derive(Debug)]
 pub(crate) struct View {
     pub config: Config,
@@ -53,17 +51,16 @@ pub(crate) struct View {
     pub hedges: HedgeBudget,
     pub paces: Paces,
     pub random: Random,
-    /// The highest that a copy told: all follow it.
+    /// The highest GC generation that a replica has reported.
     gc_generation: GcGeneration,
     clock: Hlc,
-    /// The wall clock, in milliseconds since 1970, as the present step has it.
+    /// The wall clock at the current step, in milliseconds since 1970.
     wall_ms: u64,
-    /// What all members speak.
+    /// The cluster protocol version.
     version: Version,
 }
 
 impl View {
-    /// Before anything is known.
     pub fn new(config: Config) -> View {
         View {
             ring: None,
@@ -80,17 +77,16 @@ impl View {
         }
     }
 
-    /// This coordinator's address.
     pub fn address(&self) -> Address {
         Address { node: self.config.me, role: Role::Coordinator, slot: 0 }
     }
 
-    /// The adopted step; 0 before the first.
+    /// The adopted ring version, or 0 without a record.
     pub fn step(&self) -> RingVersion {
         self.ring.as_ref().map_or(RingVersion(0), |ring| ring.record().step)
     }
 
-    /// How a node seems. One that membership has not told of may yet be there.
+    /// A node's gossip state. A member that gossip has not reported yet counts as suspect.
     pub fn standing(&self, node: &NodeId) -> PeerState {
         if *node == self.config.me {
             return PeerState::Alive;
@@ -98,12 +94,11 @@ impl View {
         if let Some(peer) = self.peers.get(node) {
             return peer.state;
         }
-        // One that was removed may hold copies by the ring until others have them.
+        // A removed node stays in replica sets until its replicas have been moved.
         let is_member = |ring: &Ring| ring.record().entry(node).is_some();
         if self.ring.as_ref().is_none_or(is_member) { PeerState::Suspect } else { PeerState::Dead }
     }
 
-    /// Whether a node seems dead.
     pub fn is_dead(&self, node: &NodeId) -> bool {
         match self.standing(node) {
             PeerState::Alive | PeerState::Suspect => false,
@@ -111,71 +106,69 @@ impl View {
         }
     }
 
-    /// Where a key is, in the round that copies are known to be in.
+    /// Addresses a partition in the highest known GC generation.
     pub fn place(&self, keyspace: KeyspaceId, plan: &Plan) -> Place {
         Place { keyspace, partition: plan.partition, gc_generation: self.gc_generation }
     }
 
-    /// A copy told its round.
     pub fn learn_round(&mut self, gc_generation: GcGeneration) {
         self.gc_generation = self.gc_generation.max(gc_generation);
     }
 
-    /// The clock's answer for replies.
+    /// The hybrid logical clock, which replies carry.
     pub fn clock(&self) -> Hlc {
         self.clock
     }
 
-    /// Follows the wall clock.
+    /// Advances the hybrid logical clock to the wall clock.
     pub fn follow(&mut self, wall_ms: u64) {
         self.wall_ms = wall_ms;
         if self.clock.ms() > self.latest_ms() {
-            // No stamp that was followed took it there: the wall clock was wrong, and is right now.
+            // No accepted timestamp is that far ahead, so the wall clock was wrong and has been corrected.
             self.clock = Hlc::default();
         }
         self.clock = self.clock.max(Hlc::from_ms(wall_ms));
     }
 
-    /// Follows a stamp that is not too far ahead of the wall clock: a client that is answered issues its next write after it.
+    /// Advances the clock to `stamp`, unless that is too far ahead. The client's next write is then issued
+    /// after it.
     pub fn learn_stamp(&mut self, stamp: Hlc) {
         if stamp.ms() <= self.latest_ms() {
             self.clock = self.clock.max(stamp);
         }
     }
 
-    /// How far stamps may be ahead.
+    /// The latest acceptable timestamp.
     fn latest_ms(&self) -> u64 {
         self.wall_ms.saturating_add(self.config.max_drift_ms)
     }
 
-    /// All members speak this version.
     pub fn learn_version(&mut self, version: Version) {
         self.version = self.version.max(version);
     }
 
-    /// Whether a blind write supersedes what is older, and not what is present: every member knows that rule.
+    /// Whether every member supports blind writes that supersede all older versions.
     pub fn supersedes_by_age(&self) -> bool {
         self.version >= Version::TWO
     }
 
-    /// Whether members take copies for replicas that are away: every one knows how to hand them over.
+    /// Whether every member supports hinted handoff.
     pub fn knows_fallbacks(&self) -> bool {
         self.version >= Version::TWO
     }
 
-    /// A token, in the form that all members read.
+    /// Converts a token to the format that all members can read.
     pub fn token(&self, token: Token) -> Token {
         if self.version >= Version::TWO { token } else { token.of_version_1() }
     }
 
-    /// Asks a node's copy of a partition.
+    /// Sends a request to a node's replica actor.
     pub fn ask(&self, node: NodeId, asking: Asking, request: ReplicaRequest, out: &mut Outbox) {
         let slot = u32::from(request.partition().0);
         let to = Address { node, role: Role::Replica, slot };
         out.send(self.envelope(to, asking, Body::Replicate(request)));
     }
 
-    /// An envelope to another actor for one of its operations.
     pub fn envelope(&self, to: Address, asking: Asking, body: Body) -> Envelope {
         Envelope {
             from: self.address(),
@@ -188,21 +181,21 @@ impl View {
     }
 }
 
-/// As what an operation asks.
+/// The header of an operation's requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Asking {
     pub op: OpNumber,
     pub generation: Generation,
-    /// That of the key: copies refuse any other.
+    /// The key's epoch. Replicas refuse any other.
     pub epoch: RingVersion,
     pub deadline: Tick,
 }
 
 impl Generation {
-    /// That of questions beside a get, whose answers it does not wait for. No operation gets so far.
+    /// Marks latency probes. No operation makes this many attempts.
     pub const BESIDE: Generation = Generation(u8::MAX);
 
-    /// The one after it. The bounds on attempts, tries and restarts keep it far from the end.
+    /// Never saturates in practice, since mint attempts, retries and restarts are bounded.
     pub fn next(self) -> Generation {
         Generation(self.0.saturating_add(1))
     }
@@ -214,13 +207,13 @@ impl Asking {
     }
 }
 
-/// The operation and generation of an answer.
+/// Splits a reply's sequence number into operation and attempt.
 pub(crate) fn addressed(seq: u64) -> (OpNumber, Generation) {
     let [low, ..] = seq.to_le_bytes();
     (seq >> GENERATION_BITS, Generation(low))
 }
 
-/// When an operation ends, and when its asker is answered: a little before the asker stops waiting.
+/// The time by which to reply: shortly before the requester's deadline.
 pub(crate) fn answer_by(now: Tick, deadline: Tick) -> Tick {
     let deadline = deadline.min(now.plus_ms(OPERATION_MS_MAX));
     let left_us = deadline.since_us(now);
@@ -242,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_follows_near_stamps_and_a_wall_clock_that_is_set_right() {
+    fn clock_follows_near_timestamps_and_a_corrected_wall_clock() {
         let mut view = View::new(Config::new(NodeId([1; 16]), DcName::new("dc1").unwrap(), 0, 0));
         let hour_ms = 3_600_000;
         view.follow(2 * hour_ms - 10);
@@ -252,14 +245,14 @@ mod tests {
         assert_eq!(
             view.clock().ms(),
             2 * hour_ms + 500,
-            "a stamp that is far ahead is somebody's wrong clock"
+            "a timestamp far ahead comes from a wrong clock"
         );
         view.follow(hour_ms);
         assert_eq!(view.clock().ms(), hour_ms);
     }
 
     #[test]
-    fn a_wire_number_holds_operation_and_generation() {
+    fn sequence_number_encodes_operation_and_attempt() {
         let asking = Asking { op: 7, generation: Generation(9), epoch: RingVersion(1), deadline: Tick(0) };
         assert_eq!(addressed(asking.seq()), (7, Generation(9)));
     }

@@ -1,47 +1,44 @@
-//! How far one copy is handed over: which replicas have read it, and as of when.
+//! The handoff progress of one hint: which replicas have fetched it, and up to which log position.
 
 use alloc::collections::BTreeMap;
 use anser_model::NodeId;
 
-/// See the module.
+/// Handoff progress of one hinted keyspace partition.
 #[derive(Debug, Default)]
 pub(crate) struct Handover {
-    /// The log position that changed it last.
+    /// The log position of the hint's latest change.
     mark: u64,
-    /// Up to which one each replica has read it.
+    /// The log position up to which each replica has fetched it.
     read: BTreeMap<NodeId, u64>,
-    /// How often each did not do so in time.
+    /// The number of timeouts per replica, for backoff.
     late: BTreeMap<NodeId, u32>,
 }
 
 impl Handover {
-    /// The copy is as it is since this position.
+    /// Records a write to the hint. Every replica must fetch it again.
     pub fn changed(&mut self, mark: u64) {
         self.mark = mark;
     }
 
-    /// Since which position it is as it is.
     pub fn mark(&self) -> u64 {
         self.mark
     }
 
-    /// A replica has read all that it lacked, as of a position at least.
+    /// Records that a replica holds everything up to at least `mark`.
     pub fn read_by(&mut self, replica: NodeId, mark: u64) {
         self.read.insert(replica, mark);
     }
 
-    /// A replica has not read it in time.
     pub fn was_late(&mut self, replica: NodeId) {
         let times = self.late.entry(replica).or_default();
         *times = times.saturating_add(1);
     }
 
-    /// How often that was so.
     pub fn times_late(&self, replica: &NodeId) -> u32 {
         self.late.get(replica).copied().unwrap_or(0)
     }
 
-    /// Whether a replica lacks nothing of it.
+    /// Whether a replica holds all of the hint.
     pub fn is_read_by(&self, replica: &NodeId) -> bool {
         self.read.get(replica) == Some(&self.mark)
     }

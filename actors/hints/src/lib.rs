@@ -1,9 +1,12 @@
-//! Hinted handoff: hands over what this node took for others while they were away. A pure state machine.
+//! Hinted handoff: delivers the writes that this node accepted as a fallback node.
 //!
-//! A hint is an ordinary copy of a partition's keyspace, in the store of a node that is no replica of it. So nothing is sent from here: each
-//! replica is told to catch up with that copy, as copies do with each other. Once all have, and nothing was written to it since, it is
-//! dropped. Keeps I-18 by that, with the shards. Nothing of it is stored: a hint store that is rebuilt has all read anew. Deliberately absent:
-//! which requests may use such copies (the coordinator's business), and states.
+//! A hint is an ordinary keyspace partition in the store of a node that is not one of its replicas. This
+//! state machine therefore moves no data. It asks each replica to repair itself from the hint, as in
+//! anti-entropy, and has the hint dropped once all have done so. Its progress is not stored: after a restart,
+//! the replicas compare again.
+//!
+//! Invariant (I-18): a hint is dropped only if every replica fetched it after its last write. The shard
+//! rechecks the log position.
 //!
 //! Source: DeCandia et al., "Dynamo" (2007), 4.6.
 #![cfg_attr(not(test), no_std)]
@@ -26,26 +29,27 @@ use anser_proto::sync::{DROPS_MAX, SyncReply, SyncRequest, TreeName};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use handover::Handover;
 
-/// Most copies of other nodes that catch up at once: requests come first.
+/// Most concurrent handoffs, so that they do not crowd out client requests.
 const ACTIVE_MAX: usize = 16;
-/// How long one may take: at first, since its answer may be lost, and at most after it was late. What it has merged by then stays.
+/// First and longest timeout of a handoff. It starts short because the reply may be lost, and doubles after
+/// each timeout. Data merged before a timeout is kept.
 const CATCH_UP_MS: u64 = 4_000;
 const CATCH_UP_MS_MAX: u64 = 64_000;
-/// How long a shard may take to drop something.
+/// Timeout for a shard to drop hints.
 const DROP_MS: u64 = 10_000;
-/// Between two rounds through all that is held.
+/// Interval between passes over all hints.
 const PAUSE_MS: u64 = 500;
 
-/// What was asked.
+/// A request that awaits its reply.
 #[derive(Clone, Copy, Debug)]
 enum Asked {
-    /// A replica catches up with a tree, as it was at this position.
+    /// A replica fetches a hint whose latest change was at log position `mark`.
     CatchUp { tree: TreeId, replica: NodeId, mark: u64 },
-    /// A shard drops some.
+    /// A local shard drops delivered hints.
     Drop,
 }
 
-/// See the module.
+/// The state machine that schedules hinted handoff.
 #[derive(Debug)]
 pub struct HintStore {
     me: NodeId,
@@ -55,17 +59,17 @@ pub struct HintStore {
     alive: BTreeSet<NodeId>,
     shards: BTreeMap<u32, Arc<HintedTrees>>,
     handovers: BTreeMap<TreeId, Handover>,
-    /// What is still to be read in this round, and when the next one begins.
+    /// The handoffs that remain in the current pass.
     gc_generation: Vec<(TreeId, NodeId)>,
     next_round: Tick,
     asked: BTreeMap<u64, (Asked, Tick)>,
     last: u64,
-    /// By node, how many copies were told to wait for it.
+    /// The pending hints per replica, as last reported to the metrics.
     told: BTreeMap<NodeId, u64>,
 }
 
 impl HintStore {
-    /// One of a node, that knows nothing yet. `life` counts how often it was rebuilt.
+    /// Creates the hint store of node `me`, for the given actor generation.
     pub fn new(me: NodeId, generation: u32) -> HintStore {
         HintStore {
             me,
@@ -83,7 +87,7 @@ impl HintStore {
         }
     }
 
-    /// The replicas that a tree is held for: also one that comes, while a copy moves.
+    /// The replicas that a hint is for, including an incoming one during a move.
     fn replicas(&self, tree: TreeId) -> BTreeSet<NodeId> {
         let Some(record) = &self.record else { return BTreeSet::new() };
         let keyspace = record.keyspace_by_id(tree.keyspace);
@@ -91,7 +95,7 @@ impl HintStore {
         rows.flatten().map(|site| site.node).collect()
     }
 
-    /// Follows what the shards hold.
+    /// Updates the handoffs to match the hints that the shards hold.
     fn follow(&mut self) {
         let held: BTreeMap<TreeId, u64> =
             self.shards.values().flat_map(|trees| trees.iter()).map(|(tree, lsn)| (*tree, lsn.0)).collect();
@@ -105,10 +109,10 @@ impl HintStore {
         let alive = peers.iter().filter(|(_, peer)| peer.state == PeerState::Alive).map(|(node, _)| *node);
         let before = core::mem::replace(&mut self.alive, alive.collect());
         if self.alive.iter().any(|node| !before.contains(node)) {
-            // Who is back is next.
+            // Serve a returning node immediately.
             self.next_round = self.next_round.min(now.tick);
         }
-        // Others take the places of those that are gone.
+        // Free the slots of replicas that went down.
         let alive = &self.alive;
         self.asked.retain(|_, (asked, _)| match asked {
             Asked::CatchUp { replica, .. } => alive.contains(replica),
@@ -119,7 +123,7 @@ impl HintStore {
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
         let Envelope { from, to, op, deadline, body, .. } = envelope;
         if body.is_request() {
-            // Nobody asks anything of it.
+            // The hint store serves no requests.
             let body = Body::Refused(Refusal::NotAllowed);
             out.send(Envelope { from: to, to: from, op, step: self.step(), deadline, body });
             return;
@@ -153,7 +157,7 @@ impl HintStore {
         self.cluster_speaks < Version::TWO || self.record.is_none() || self.handovers.is_empty()
     }
 
-    /// Has replicas read what they lack, and drops what all have read. All that is held is gone through in rounds.
+    /// Starts a pass if one is due, and as many of its handoffs as there are free slots.
     fn go_on(&mut self, now: Now, out: &mut Outbox) {
         if self.is_idle() {
             return;
@@ -171,7 +175,7 @@ impl HintStore {
         }
     }
 
-    /// Who lacks something of what, of those that seem alive and are not reading it.
+    /// The handoffs to live replicas that are needed and not in flight.
     fn unread(&self) -> Vec<(TreeId, NodeId)> {
         let reads = |(asked, _): &(Asked, Tick)| match asked {
             Asked::CatchUp { tree, replica, .. } => Some((*tree, *replica)),
@@ -196,7 +200,7 @@ impl HintStore {
         self.ask(now, to, ms, (request, Asked::CatchUp { tree, replica, mark }), out);
     }
 
-    /// Has shards drop what all replicas have read.
+    /// Asks the shards to drop the hints that all replicas have fetched.
     fn drop_read(&mut self, now: Now, out: &mut Outbox) {
         for (shard, trees) in self.shards.clone() {
             let is_read = |tree: &TreeId| {
@@ -206,7 +210,7 @@ impl HintStore {
             };
             let trees: Vec<(TreeName, u64)> = trees.keys().filter_map(is_read).take(DROPS_MAX).collect();
             if !trees.is_empty() {
-                // A shard has the partitions that leave its number.
+                // Slots are partition numbers, and partition `n` belongs to shard `n`.
                 let to = Address { node: self.me, role: Role::Replica, slot: shard };
                 self.ask(now, to, DROP_MS, (SyncRequest::DropHinted { trees }, Asked::Drop), out);
             }
@@ -234,7 +238,7 @@ impl HintStore {
         self.asked.insert(self.last, (asked, until));
     }
 
-    /// Tells how much waits for whom, where that has changed.
+    /// Reports the pending hints of each replica whose count has changed.
     fn tell_pending(&mut self, out: &mut Outbox) {
         let mut pending: BTreeMap<NodeId, u64> = self.told.keys().map(|node| (*node, 0)).collect();
         for (tree, handover) in &self.handovers {
@@ -267,7 +271,6 @@ impl Machine for HintStore {
                 self.follow();
                 self.tell_pending(out);
             }
-            // It asks the disk for nothing, and the rest of the node is nothing to it.
             Event::Fact(_) | Event::Own(_) => return,
         }
         self.go_on(now, out);

@@ -1,4 +1,4 @@
-//! What the hint store does, step by step: four members, of which three hold each partition.
+//! Single-step tests of hinted handoff, on a ring of four members with three replicas.
 
 use super::*;
 use anser_machine::{Effect, Lsn, PeerView};
@@ -41,7 +41,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// Node 1, which holds something for the other three, as it is since log position 5. Nobody seems alive.
+    /// Node 1 holds a hint for the other three, last changed at log position 5. All of them are down.
     fn new() -> Bench {
         let ring = ring();
         let held = |partition: &u16| {
@@ -70,7 +70,7 @@ impl Bench {
             match effect {
                 Effect::Send(envelope) => said.push(envelope),
                 Effect::Count(count) => self.counts.push(count),
-                Effect::Disk(_) | Effect::Publish(_) => panic!("it has no disk and no facts"),
+                Effect::Disk(_) | Effect::Publish(_) => panic!("a hint store has no disk and publishes no facts"),
             }
         }
         said
@@ -103,7 +103,7 @@ impl Bench {
         self.step(Some(Event::Message(answer)))
     }
 
-    /// Those asked have read all of it; what is said after the last one.
+    /// Completes the given handoffs, and returns the resulting messages.
     fn all_read(&mut self, asked: &[Envelope]) -> Vec<Envelope> {
         let read = Body::Synced(SyncReply::CaughtUp { keys: 2, bytes: 9 });
         asked.iter().flat_map(|asked| self.answer(asked, read.clone())).collect()
@@ -117,14 +117,14 @@ fn whom(said: &[Envelope]) -> Vec<u8> {
 }
 
 #[test]
-fn who_is_back_reads_what_is_held_and_it_is_dropped_once_all_have() {
+fn hint_is_dropped_once_every_replica_has_fetched_it() {
     let mut bench = Bench::new();
     assert_eq!(bench.pass(600), []);
     let asked = bench.alive(&[2, 3]);
     assert_eq!(whom(&asked), [2, 3]);
     let catch_up = SyncRequest::CatchUp { tree: name_of(bench.tree), with: node(1) };
     assert_eq!(asked[0].body, Body::Sync(catch_up));
-    assert_eq!(bench.all_read(&asked), [], "one is still away");
+    assert_eq!(bench.all_read(&asked), [], "one replica is still down");
     assert_eq!(bench.pass(600), []);
     let asked = bench.alive(&[2, 3, 4]);
     assert_eq!(whom(&asked), [4]);
@@ -140,26 +140,26 @@ fn who_is_back_reads_what_is_held_and_it_is_dropped_once_all_have() {
 }
 
 #[test]
-fn what_is_written_meanwhile_is_read_anew() {
+fn write_during_handoff_is_handed_off_again() {
     let mut bench = Bench::new();
     let asked = bench.alive(&[2, 3, 4]);
     assert_eq!(bench.holds(Some(6)), []);
-    assert_eq!(bench.all_read(&asked), [], "not all of it was there when they began");
+    assert_eq!(bench.all_read(&asked), [], "the hint changed after the handoff began");
     let asked = bench.pass(600);
     assert_eq!(whom(&asked), [2, 3, 4]);
     assert_eq!(bench.answer(&asked[0], Body::Refused(Refusal::Busy)), []);
     assert_eq!(bench.all_read(&asked[1..]), []);
     let again = bench.pass(600);
-    assert_eq!(whom(&again), [asked[0].to.node.0[0]], "who could not is asked again");
+    assert_eq!(whom(&again), [asked[0].to.node.0[0]], "the refused handoff is retried");
     assert_eq!(bench.all_read(&again), []);
-    assert_eq!(bench.pass(600).len(), 1, "it is dropped");
+    assert_eq!(bench.pass(600).len(), 1, "the hint is dropped");
 }
 
 #[test]
-fn who_goes_or_never_answers_holds_up_no_other() {
+fn dead_or_silent_replica_does_not_block_other_handoffs() {
     let mut bench = Bench::new();
     assert_eq!(whom(&bench.alive(&[2, 3, 4])), [2, 3, 4]);
     assert_eq!(bench.alive(&[2, 3]), []);
-    assert_eq!(bench.pass(600), [], "they may be at it");
+    assert_eq!(bench.pass(600), [], "the handoffs have not timed out yet");
     assert_eq!(whom(&bench.pass(CATCH_UP_MS)), [2, 3]);
 }

@@ -1,7 +1,7 @@
-//! What replicas answered to a read, and whether it is enough. Plain decisions.
+//! Collects the replicas' answers to a read, and decides whether they suffice.
 //!
-//! Keeps I-8: what is shown is merged from answers that meet the level on their own, each a whole state or a digest equal to
-//! that of one.
+//! Invariant (I-8): the result is merged from answers that meet the consistency level, each of which is a
+//! full state or a digest that matches one.
 
 use crate::fallbacks::Fallbacks;
 use alloc::vec::Vec;
@@ -9,7 +9,6 @@ use anser_model::state::BadState;
 use anser_model::{GcGeneration, KeyState, Need, NodeId};
 use bytes::Bytes;
 
-/// One replica's answer.
 #[derive(Debug)]
 struct Answer {
     node: NodeId,
@@ -18,32 +17,32 @@ struct Answer {
     gc_generation: GcGeneration,
 }
 
-/// What to do about the answers so far.
+/// The next action of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ReadChoice {
-    /// Wait for more.
+    /// Wait for more answers.
     Wait,
-    /// Enough answered, but their states differ or none is known: these are to send theirs whole.
+    /// Enough replicas answered, but these sent digests that match no known state. Fetch their full states.
     FetchFull(Vec<NodeId>),
-    /// Enough is known.
+    /// The answers meet the consistency level.
     Finish,
 }
 
-/// The answers of one read; one a replica.
+/// The answers to one read, at most one per replica.
 #[derive(Debug, Default)]
 pub(crate) struct Answers(Vec<Answer>);
 
-/// All that the answers know of the key.
+/// The merge of all full states.
 #[derive(Debug)]
 pub(crate) struct Merged {
     pub state: KeyState,
     pub digest: u64,
-    /// The lowest round that any of it was read in: what is written back must not claim a later one.
+    /// The lowest GC generation in which a state was read. Read repair must not claim a later one.
     pub gc_generation: GcGeneration,
 }
 
 impl Answers {
-    /// Takes a digest; it does not replace a whole state.
+    /// Records a digest, unless the replica has already sent its full state.
     pub fn add_digest(&mut self, node: NodeId, digest: u64, gc_generation: GcGeneration) {
         match self.find(&node) {
             Some(answer) if answer.full.is_none() => {
@@ -54,7 +53,7 @@ impl Answers {
         }
     }
 
-    /// Takes a whole state, encoded.
+    /// Records an encoded full state.
     pub fn add_full(
         &mut self,
         node: NodeId,
@@ -70,27 +69,23 @@ impl Answers {
         Ok(())
     }
 
-    /// A replica's answer counts no more.
     pub fn remove(&mut self, node: &NodeId) {
         self.0.retain(|answer| answer.node != *node);
     }
 
-    /// How many answered.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether any state is known.
     pub fn has_full(&self) -> bool {
         self.0.iter().any(|answer| answer.full.is_some())
     }
 
-    /// Who answered.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.0.iter().map(|answer| answer.node)
     }
 
-    /// Whether they are enough, with those who stand in.
+    /// Decides whether the answers meet `need`, counting fallback nodes for their replicas.
     pub fn choose(&self, need: &Need, fallbacks: &Fallbacks) -> ReadChoice {
         let known =
             |digest: u64| self.0.iter().any(|answer| answer.full.is_some() && answer.digest == digest);
@@ -107,7 +102,7 @@ impl Answers {
         )
     }
 
-    /// Merges what they know. None if no state is known.
+    /// Takes and merges the full states. Returns `None` if there are none.
     pub fn merge(&mut self) -> Option<Merged> {
         let gc_generation =
             self.0.iter().filter(|answer| answer.full.is_some()).map(|answer| answer.gc_generation).min()?;
@@ -121,7 +116,7 @@ impl Answers {
         Some(Merged { state, digest, gc_generation })
     }
 
-    /// Those whose state has this digest, or (`false`) another.
+    /// The replicas whose digest equals `digest`, or with `equal` false, differs from it.
     pub fn with_digest(&self, digest: u64, equal: bool) -> impl Iterator<Item = NodeId> + '_ {
         self.0.iter().filter(move |answer| (answer.digest == digest) == equal).map(|answer| answer.node)
     }
@@ -174,7 +169,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn equal_digests_finish_and_others_are_fetched() {
+    fn matching_digests_finish_and_mismatches_fetch_full_states() {
         let (old, new) = (state(1, "old"), state(2, "new"));
         let mut answers = Answers::default();
         answers.add_digest(node(2), old.digest(), GcGeneration(0));

@@ -1,4 +1,4 @@
-//! The replicas that a read has asked, and how it stands with each. Plain state; nothing is sent here.
+//! Tracks the request that a read has sent to each replica, including its retries. Sends nothing itself.
 
 use crate::config::{TRIES_MAX, pause_us};
 use crate::failure::{CopyAnswer, of_copy};
@@ -8,18 +8,15 @@ use anser_model::NodeId;
 use anser_proto::replicate::Want;
 use anser_proto::{Refusal, Tick};
 
-/// How it stands with a replica that was asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
-    /// It has not answered yet.
     Waiting,
-    /// It answered.
     Answered,
-    /// It refused, and is asked again.
+    /// Refused, with a retry due at this time.
     Again(Tick),
-    /// It refused, but might not another time.
+    /// Refused temporarily. It is retried only if the other replicas do not suffice.
     Refused,
-    /// It will not answer.
+    /// No usable answer is expected.
     Lost,
 }
 
@@ -30,16 +27,16 @@ struct Ask {
     want: Want,
     tries: u8,
     standing: Standing,
-    /// Whether its last word was that it can't be reached; the dead say so too.
+    /// Whether the last request could not be sent, or the replica is considered dead.
     unreached: bool,
 }
 
-/// The replicas asked; each once.
+/// At most one request per replica.
 #[derive(Debug, Default)]
 pub(super) struct Asks(Vec<Ask>);
 
 impl Asks {
-    /// A replica is asked, perhaps once more.
+    /// Records a request or a retry.
     pub fn asked(&mut self, node: NodeId, want: Want, now: Tick) {
         match self.0.iter_mut().find(|ask| ask.node == node) {
             Some(ask) => {
@@ -53,7 +50,7 @@ impl Asks {
         }
     }
 
-    /// A replica answered. When it was asked; none if it was not asked for that, or has answered.
+    /// Records an answer, and returns when its request was sent. Returns `None` for an unexpected answer.
     pub fn answered(&mut self, node: NodeId, want: Want) -> Option<Tick> {
         let ask = self.waiting_mut(node).filter(|ask| ask.want == want)?;
         ask.standing = Standing::Answered;
@@ -61,7 +58,7 @@ impl Asks {
         Some(ask.sent)
     }
 
-    /// A replica refused. Whether it was waited for.
+    /// Records a refusal. Returns whether a reply was awaited.
     pub fn refused(&mut self, node: NodeId, refusal: Refusal) -> bool {
         let Some(ask) = self.waiting_mut(node) else { return false };
         ask.standing = match of_copy(refusal) {
@@ -72,14 +69,14 @@ impl Asks {
         true
     }
 
-    /// A replica's answer can't be used.
+    /// Gives up on a replica whose answer could not be decoded.
     pub fn spoilt(&mut self, node: NodeId) {
         if let Some(ask) = self.0.iter_mut().find(|ask| ask.node == node) {
             ask.standing = Standing::Lost;
         }
     }
 
-    /// Those waited for, or to be asked again, that seem dead: nothing is expected of them any more.
+    /// Gives up on the dead replicas that have not answered, and returns them.
     pub fn bury(&mut self, is_dead: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
         let mut dead = Vec::new();
         for ask in &mut self.0 {
@@ -96,13 +93,13 @@ impl Asks {
         dead
     }
 
-    /// What a replica that is waited for is asked once more, if it may be.
+    /// The request to repeat for a pending replica, unless its retries are exhausted.
     pub fn once_more(&self, node: NodeId) -> Option<Want> {
         let ask = self.0.iter().find(|ask| ask.node == node && ask.standing == Standing::Waiting)?;
         (ask.tries < TRIES_MAX).then_some(ask.want)
     }
 
-    /// Those who refused are to be asked again, or are lost if that was tried often enough.
+    /// Schedules retries for the replicas that refused, up to `TRIES_MAX` each.
     pub fn revive(&mut self, now: Tick) {
         for ask in &mut self.0 {
             if ask.standing == Standing::Refused {
@@ -114,7 +111,7 @@ impl Asks {
         }
     }
 
-    /// Those who are due to be asked again, and what.
+    /// The retries that are due.
     pub fn due(&self, now: Tick) -> Vec<(NodeId, Want)> {
         let due = self.0.iter().filter(|ask| match ask.standing {
             Standing::Again(at) => at <= now,
@@ -123,7 +120,7 @@ impl Asks {
         due.map(|ask| (ask.node, ask.want)).collect()
     }
 
-    /// When the first of those is due.
+    /// The time of the next retry.
     pub fn wakes_at(&self) -> Option<Tick> {
         let again = self.0.iter().filter_map(|ask| match ask.standing {
             Standing::Again(at) => Some(at),
@@ -132,29 +129,29 @@ impl Asks {
         again.min()
     }
 
-    /// Whether a replica was asked for its whole state.
+    /// Whether a replica was asked for its full state.
     pub fn wants_full(&self, node: &NodeId) -> bool {
         self.0.iter().any(|ask| ask.node == *node && ask.want == Want::Full)
     }
 
-    /// Whether a whole state may be about to come: from one that was asked after `late`.
+    /// Whether a request for a full state is pending and not `late`.
     pub fn full_comes(&self, late: impl Fn(&NodeId, Tick) -> bool) -> bool {
         let comes = |ask: &Ask| ask.want == Want::Full && ask.standing == Standing::Waiting;
         self.0.iter().any(|ask| comes(ask) && !late(&ask.node, ask.sent))
     }
 
-    /// The replicas waited for, and since when.
+    /// The pending replicas, and when each was asked.
     pub fn waiting(&self) -> impl Iterator<Item = (NodeId, Tick)> + '_ {
         let waiting = self.0.iter().filter(|ask| ask.standing == Standing::Waiting);
         waiting.map(|ask| (ask.node, ask.sent))
     }
 
-    /// How long nearly all answers of those waited for take at most.
+    /// The highest p95 latency among the pending replicas.
     pub fn p95_us(&self, latency: &Latency) -> u64 {
         self.waiting().map(|(node, _)| latency.p95_us(&node)).max().unwrap_or(0)
     }
 
-    /// Whether something has come of a replica or may yet; none if it was not asked.
+    /// Whether a replica has answered or still may. `None` if it was not asked.
     pub fn hopes_for(&self, node: &NodeId) -> Option<bool> {
         let ask = self.0.iter().find(|ask| ask.node == *node)?;
         Some(match ask.standing {
@@ -163,7 +160,7 @@ impl Asks {
         })
     }
 
-    /// Whether, as far as is known, nobody was reached.
+    /// Whether no request is known to have reached a replica.
     pub fn reached_nobody(&self) -> bool {
         self.0.iter().all(|ask| ask.unreached)
     }
@@ -194,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn who_refused_is_revived_a_bounded_number_of_times() {
+    fn refused_read_is_retried_a_bounded_number_of_times() {
         let mut asks = Asks::default();
         asks.asked(A, Want::Full, Tick(0));
         let mut tries = 1;
@@ -213,12 +210,12 @@ mod tests {
     }
 
     #[test]
-    fn the_dead_are_buried_once() {
+    fn dead_replica_is_given_up_once() {
         let mut asks = Asks::default();
         asks.asked(A, Want::Full, Tick(0));
         asks.asked(B, Want::Digest, Tick(0));
         assert_eq!(asks.answered(B, Want::Digest), Some(Tick(0)));
-        assert_eq!(asks.bury(|_| true), [A], "who answered, answered");
+        assert_eq!(asks.bury(|_| true), [A], "B has already answered");
         assert_eq!(asks.bury(|_| true), []);
         assert!(!asks.reached_nobody());
     }

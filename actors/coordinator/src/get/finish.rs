@@ -1,4 +1,4 @@
-//! The end of a get: merge, repair, answer; and, in strict keyspaces, the wait until what is shown is durable.
+//! The last phase of a get: merges the answers, sends read repairs and builds the reply.
 
 use super::Get;
 use super::repair::Repair;
@@ -12,12 +12,12 @@ use anser_proto::client::{Failure, GetReceipt, GetReply, Outcome, ShownVersion};
 use anser_proto::replicate::{Place, ReplicaRequest};
 
 impl Get {
-    /// Enough is known: merges, repairs, and answers; or, if strict, waits until what it shows is durable.
+    /// Merges the answers and repairs stale replicas. A strict read replies only once the result is durable.
     pub(super) fn finish(&mut self, turn: &mut Turn<'_>) -> Verdict {
         let Some(merged) = self.answers.merge() else { return Verdict::Wait };
         let is_in_row = |node: NodeId| self.plan.is_in_row(&node);
         if !self.answers.nodes().any(is_in_row) && merged.state.shown(turn.now.wall_ms).next().is_none() {
-            // Who stands in holds what was written meanwhile. What was there before, only replicas know.
+            // Fallback nodes hold only recent writes, so they cannot prove that the key does not exist.
             return Verdict::failed(self.unavailable(turn.view));
         }
         let lacking: Vec<NodeId> = self.answers.with_digest(merged.digest, false).collect();
@@ -57,7 +57,7 @@ impl Get {
         turn.view.ask(node, self.asking(), request, turn.out);
     }
 
-    /// Sends the repair again to those who are due for it.
+    /// Sends the read repair retries that are due.
     pub(super) fn store_again(&mut self, turn: &mut Turn<'_>) {
         let Some(mut repair) = self.repair.take() else { return };
         for node in repair.copying.due(turn.now.tick) {
@@ -80,7 +80,7 @@ impl Get {
     ) -> Verdict {
         let Some(repair) = &mut self.repair else { return Verdict::Wait };
         match repair.copying.refused(node, refusal, turn.now.tick) {
-            // What was read may have been forgotten since.
+            // Tombstone GC may have run since the read, so its result must not be written back.
             Some(_) => self.restart(turn),
             None => self.judge_repair(turn),
         }

@@ -1,7 +1,7 @@
-//! Gets of keys too few of whose replicas answer: other members are asked for the rest, which hold what was written meanwhile, or nothing.
+//! Sloppy quorum reads: asks fallback nodes when too few replicas answer.
 //!
-//! Those that seem dead are replaced at once. Who is silent may still answer, and knows more than one that never held the key: it is
-//! waited for half the time first.
+//! Dead replicas are replaced immediately. A silent replica is awaited for half of the timeout first, because
+//! a fallback node holds only the writes that it took during the outage.
 
 use super::Get;
 use crate::view::{Turn, View};
@@ -10,7 +10,7 @@ use anser_model::{Need, NodeId};
 use anser_proto::Tick;
 use anser_proto::replicate::Want;
 
-/// The part of a get's time after which somebody stands in for who is silent.
+/// Fallback nodes replace silent replicas after the remaining time divided by this number.
 const PATIENCE_PARTS: u64 = 2;
 
 impl Get {
@@ -22,7 +22,7 @@ impl Get {
         now.plus_us(self.answer_by.since_us(now) / PATIENCE_PARTS)
     }
 
-    /// Adds as many to the candidates as the level lacks. Whether that is enough.
+    /// Adds the fallback nodes that `need` requires to the candidates. Returns whether they suffice.
     pub(super) fn add_fallbacks(&mut self, need: &Need, view: &View) -> bool {
         if !self.is_sloppy(view) {
             return false;
@@ -34,7 +34,7 @@ impl Get {
         is_enough
     }
 
-    /// Half the time has passed: others are asked for those that have not answered.
+    /// Asks fallback nodes in place of the replicas that have not answered.
     pub(super) fn replace_silent(&mut self, turn: &mut Turn<'_>) {
         if self.repair.is_none() {
             let answered: Vec<NodeId> = self.answers.nodes().collect();
@@ -42,7 +42,7 @@ impl Get {
         }
     }
 
-    /// The same for those that refuse to answer, or seem dead. Whether the level can be met with them.
+    /// Asks fallback nodes in place of dead and refusing replicas. Returns whether the level can then be met.
     pub(super) fn replace_lost(&mut self, turn: &mut Turn<'_>) -> bool {
         let seats = self.plan.seats.iter().map(|seat| seat.node);
         let hoped: Vec<NodeId> = seats.filter(|node| self.asks.hopes_for(node) == Some(true)).collect();
@@ -56,7 +56,7 @@ impl Get {
         let may_come = |node: &NodeId| hoped(node) || (plan.has_reserve(node) && is_there(node));
         let (called, is_enough) = self.fallbacks.call(need, &plan, may_come, is_there);
         for node in called {
-            // None of the others may ever send its state.
+            // No other node may ever send a full state.
             self.ask(node, Want::Full, turn);
         }
         is_enough

@@ -1,4 +1,4 @@
-//! Which replicas a read asks, and in which order. Plain decisions.
+//! Chooses the replicas that a read asks, and their order.
 
 use crate::fallbacks::Fallbacks;
 use crate::route::Plan;
@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use anser_model::{Need, NodeId};
 use anser_proto::Tick;
 
-/// The replicas that may be asked, the best first: the own copy, then by how they seem, where they are, how fast they are.
+/// The live replicas, best first: the local one, then by gossip state, data centre and latency.
 pub(crate) fn candidates(view: &View, plan: &Plan) -> Vec<NodeId> {
     let me = view.config.me;
     let mut ranked: Vec<_> = plan
@@ -23,7 +23,7 @@ pub(crate) fn candidates(view: &View, plan: &Plan) -> Vec<NodeId> {
     ranked.into_iter().map(|(.., node)| node).collect()
 }
 
-/// Now and then, one of those that are not asked, to learn how fast it is by now.
+/// Occasionally picks a candidate beyond the first `count` for a latency probe.
 pub(crate) fn beside(count: usize, candidates: &[NodeId], now: Tick, view: &mut View) -> Option<NodeId> {
     let others = candidates.get(count..).unwrap_or_default();
     let one_in = u64::from(view.config.explore_one_in);
@@ -35,7 +35,7 @@ pub(crate) fn beside(count: usize, candidates: &[NodeId], now: Tick, view: &mut 
     others.get(usize::try_from(other).ok()?).copied()
 }
 
-/// Puts those that are asked first to the front, as few as meet the need, and says how many.
+/// Moves a minimal set of candidates that meets `need` to the front, and returns its size.
 pub(crate) fn arrange(need: &Need, fallbacks: &Fallbacks, candidates: &mut Vec<NodeId>) -> usize {
     let meets = |nodes: &[NodeId]| fallbacks.meet(need, |node| nodes.contains(node));
     let Some(mut count) =
@@ -43,7 +43,7 @@ pub(crate) fn arrange(need: &Need, fallbacks: &Fallbacks, candidates: &mut Vec<N
     else {
         return candidates.len();
     };
-    // With a need in several groups, not all of the first ones help.
+    // With a quorum per data centre or replica set, some of the first candidates may be redundant.
     for at in (0..count.saturating_sub(1)).rev() {
         if count <= need.total() {
             break;
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn the_own_copy_comes_first_then_the_living_the_near_and_the_fast() {
+    fn candidates_are_ordered_by_locality_liveness_and_latency() {
         let mut view = view();
         let peer = |state| PeerView { address: "127.0.0.1:1".parse().unwrap(), state, incarnation: 1 };
         let states = (2..=6).map(|n| match n {
@@ -94,11 +94,11 @@ mod tests {
     }
 
     #[test]
-    fn now_and_then_one_more_is_asked_within_the_budget() {
+    fn latency_probes_respect_interval_and_budget() {
         let mut view = view();
         let candidates = [1, 2, 3].map(node);
         assert_eq!(beside(2, &candidates, Tick(0), &mut view), Some(node(3)));
-        assert_eq!(beside(3, &candidates, Tick(0), &mut view), None, "nobody is left");
+        assert_eq!(beside(3, &candidates, Tick(0), &mut view), None, "every candidate is already asked");
         view.paces.ask(node(3), 1, Tick(0));
         assert_eq!(beside(2, &candidates, Tick(49_999), &mut view), None, "too soon");
         assert_eq!(beside(2, &candidates, Tick(50_000), &mut view), Some(node(3)));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn as_few_as_meet_the_need_are_asked() {
+    fn asks_the_fewest_replicas_that_meet_the_level() {
         let nobody = Fallbacks::default();
         let mut candidates: Vec<NodeId> = (1..=3).map(node).collect();
         assert_eq!(arrange(&need(Level::Count(1)), &nobody, &mut candidates), 1);
@@ -119,7 +119,7 @@ mod tests {
         let mut candidates: Vec<NodeId> = (1..=6).map(node).collect();
         let count = arrange(&each, &nobody, &mut candidates);
         assert!(count == 4 && each.met_by(&candidates[..count]), "{candidates:?}");
-        assert_eq!(candidates, [1, 2, 4, 5, 3, 6].map(node), "who is superfluous is the next");
+        assert_eq!(candidates, [1, 2, 4, 5, 3, 6].map(node), "the redundant candidate is the first spare");
         let mut too_few: Vec<NodeId> = (1..=4).map(node).collect();
         assert_eq!(arrange(&each, &nobody, &mut too_few), 4);
     }

@@ -1,7 +1,7 @@
-//! Whether a put is done, may yet be, or has failed; and what is said of it.
+//! Decides the outcome of a put, and builds its receipt or failure.
 //!
-//! Keeps I-7, I-10 and I-11: "failed" only while no attempt is open, success only when every placement's need is met by
-//! acknowledgements (in a keyspace of durability `interval` from memory too), and a receipt that calls durable what is.
+//! Invariant (I-7, I-10, I-11): a put is *failed* only if no attempt may have minted. It succeeds only when
+//! the consistency level is met in every replica set, and its receipt calls only synced replicas durable.
 
 use super::mint::minters;
 use super::{Minters, Put};
@@ -14,11 +14,11 @@ use anser_model::{KeyState, Need, NodeId, Token};
 use anser_proto::Tick;
 use anser_proto::client::{Failure, Outcome, PutReceipt, PutReply};
 
-/// After this part of the time that is left replicas that are silent are taken for away.
+/// Silent replicas count as unreachable after the remaining time divided by this number.
 const PATIENCE_PARTS: u64 = 4;
 
 impl Put {
-    /// After minting: done, hopeless, or waiting, perhaps for others than before.
+    /// After minting: completes or fails the put, or keeps waiting, with more fallback nodes if necessary.
     pub(super) fn judge(&mut self, turn: &mut Turn<'_>) -> Verdict {
         if self.copying.as_ref().is_some_and(Copying::is_to_be_held) {
             let own = turn.view.config.me;
@@ -35,7 +35,7 @@ impl Put {
         if is_possible { Verdict::Wait } else { Verdict::failed(self.failure(turn.view)) }
     }
 
-    /// Has as many stand in as the level lacks. Whether it can still be met, if those who seem dead never answer.
+    /// Sends the state to the fallback nodes that the level requires. Returns whether it can still be met.
     fn call_fallbacks(&mut self, turn: &mut Turn<'_>) -> bool {
         let given_up: Vec<NodeId> = self.copying.iter().flat_map(Copying::given_up).collect();
         let view = &*turn.view;
@@ -51,14 +51,14 @@ impl Put {
             true => fallbacks.call(need, &self.plan, hoped, is_there),
             false => fallbacks.call(need, &self.plan, heard, is_there),
         };
-        // Who is silent may yet answer.
+        // A silent replica may still answer.
         is_possible = is_possible || fallbacks.meet(need, hoped);
         self.fallbacks = fallbacks;
         called.into_iter().for_each(|node| self.store(node, turn));
         is_possible
     }
 
-    /// Whether the level can be met by those who seem alive.
+    /// Whether the live nodes can meet the consistency level.
     pub(super) fn can_begin(&self, view: &View) -> bool {
         let is_there = |node: &NodeId| !view.is_dead(node);
         self.need().is_some_and(|need| match self.is_sloppy {
@@ -92,7 +92,7 @@ impl Put {
         })
     }
 
-    /// Why it failed, or that nobody can say: the only place where a put's failure is made.
+    /// The failure to report. Every failure of a put passes through `failure_or`, which enforces I-7.
     pub(super) fn failure(&self, view: &View) -> Failure {
         let failure = self.minting.failure().unwrap_or_else(|| self.unavailable(view));
         self.failure_or(failure)
@@ -105,7 +105,7 @@ impl Put {
         let is_forwarded_refusal = self.minters == Minters::Own && failure == Failure::TooManySiblings;
         if open || (self.request.retry && !answers_retries(&failure) && !is_forwarded_refusal) {
             let needed = self.needed();
-            // While a copy moves there may be enough of one row, and not of the other.
+            // During a move, all acknowledgements may come from one of the two replica sets.
             let acked = small(self.acks.count()).max(self.heard).min(needed.saturating_sub(1));
             return Failure::Unknown { acked, needed };
         }
@@ -125,7 +125,7 @@ impl Put {
         self.plan.need.as_ref().ok()
     }
 
-    /// Who may mint, in order: replicas, and behind them who stands in.
+    /// The replicas and the fallback nodes that may mint, each in the order to try.
     pub(super) fn minters(&self, view: &View) -> (Vec<NodeId>, Vec<NodeId>) {
         let me = view.config.me;
         match self.minters {

@@ -1,7 +1,9 @@
-//! Which replica mints a write, and what is known of the attempts. Plain decisions; nothing is sent here.
+//! Chooses the node that mints a write, and tracks the attempts. Sends nothing itself.
 //!
-//! Keeps I-7: an attempt counts as open from when it is sent until an answer says that it minted nothing. Who stands in for replicas mints
-//! where none of them answers, and not where they have no room for more.
+//! A fallback node mints if no replica answers, but not if the replicas are overloaded or full.
+//!
+//! Invariant (I-7): an attempt counts as possibly applied from when it is sent until a reply proves
+//! otherwise.
 
 use crate::config::{MINT_ATTEMPTS_MAX, MINT_PATIENCE_MS_MIN, MINT_PATIENCE_PARTS, pause_us};
 use crate::failure::MintAnswer;
@@ -14,18 +16,16 @@ use anser_model::{Level, NodeId, RequestId, minter_order};
 use anser_proto::Tick;
 use anser_proto::client::Failure;
 
-/// What is known of one attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// No answer yet: it may mint.
+    /// No reply yet.
     Waiting,
-    /// It minted nothing, and won't.
+    /// The reply proves that nothing was minted.
     Nothing,
-    /// It was answered, and may have minted.
+    /// The reply leaves open whether the write was minted.
     Open,
 }
 
-/// One request that could mint.
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
     node: NodeId,
@@ -33,32 +33,32 @@ struct Attempt {
     fate: Fate,
 }
 
-/// What to do about minting.
+/// The next action in minting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Wait for an answer, or for the deadline.
+    /// Wait for a reply or the deadline.
     Wait,
-    /// Ask this replica.
+    /// Ask this node to mint.
     Ask(NodeId),
-    /// Ask again from the first one, after a pause.
+    /// Back off, then start again with the first node.
     Pause,
-    /// Nobody is left to ask, and nobody will answer.
+    /// No node is left to ask, and no reply is pending.
     GiveUp,
 }
 
-/// The attempts to have a write minted.
+/// The mint attempts of one write.
 #[derive(Debug)]
 pub(crate) struct Minting {
-    /// Replicas, and behind them so many who stand in.
+    /// The replicas, followed by `fallbacks` fallback nodes.
     order: Vec<NodeId>,
     fallbacks: usize,
-    /// The place in `order` of the next to ask.
+    /// Index in `order` of the next node to ask.
     next: usize,
     attempts: Vec<Attempt>,
     patience_us: u64,
-    /// When to lose patience with the last one asked.
+    /// When to stop waiting for the latest attempt.
     move_on_at: Option<Tick>,
-    /// When a pause ends.
+    /// When the backoff ends.
     again_at: Option<Tick>,
     pauses: u8,
     rests: bool,
@@ -66,15 +66,14 @@ pub(crate) struct Minting {
     failure: Option<Failure>,
 }
 
-/// The replicas that may mint, in the order they are asked: those that seem alive, the nearer data centre first. And who stands in for them:
-/// this node itself first.
+/// The live replicas in the order to try, local data centre first; and the fallback nodes, this node first.
 pub(crate) fn minters(
     view: &View,
     plan: &Plan,
     rid: RequestId,
     is_sloppy: bool,
 ) -> (Vec<NodeId>, Vec<NodeId>) {
-    // Another data centre's coordinator would take a local level for its own.
+    // A coordinator in another data centre would apply a local level to its own replicas.
     let near_only = match plan.level {
         Level::LocalOne | Level::LocalQuorum => true,
         Level::Count(_) | Level::Quorum | Level::All | Level::EachQuorum => false,
@@ -91,7 +90,7 @@ pub(crate) fn minters(
 }
 
 impl Minting {
-    /// Before the first attempt, with so much time left.
+    /// `left_us` is the time until the put's deadline.
     pub fn new(order: Vec<NodeId>, left_us: u64) -> Minting {
         Minting {
             order,
@@ -108,7 +107,6 @@ impl Minting {
         }
     }
 
-    /// What to do now.
     pub fn next(&mut self, is_dead: impl Fn(&NodeId) -> bool) -> Next {
         let room = self.attempts.len() < MINT_ATTEMPTS_MAX && !self.settled;
         let rests = core::mem::take(&mut self.rests);
@@ -132,18 +130,17 @@ impl Minting {
         }
     }
 
-    /// Whether a replica answered that it has no room for this.
+    /// Whether the last refusal was for lack of queue capacity or disk space.
     fn lacks_room(&self) -> bool {
         matches!(self.failure, Some(Failure::Overloaded | Failure::DiskFull))
     }
 
-    /// A replica was asked.
     pub fn asked(&mut self, node: NodeId, generation: Generation, now: Tick) {
         self.attempts.push(Attempt { node, generation, fate: Fate::Waiting });
         self.move_on_at = Some(now.plus_us(self.patience_us));
     }
 
-    /// A pause begins, after which the first is asked again.
+    /// Starts a backoff, after which the first node is asked again.
     pub fn pause(&mut self, now: Tick) {
         self.next = 0;
         self.move_on_at = None;
@@ -151,7 +148,7 @@ impl Minting {
         self.pauses = self.pauses.saturating_add(1);
     }
 
-    /// An attempt was answered, but for success. Whether it was one that waited: anything else is a late or double answer.
+    /// Records a negative reply. Returns false for a late or duplicate one.
     pub fn answered(&mut self, node: NodeId, generation: Generation, answer: MintAnswer) -> bool {
         let waited = |attempt: &&mut Attempt| {
             attempt.node == node && attempt.generation == generation && attempt.fate == Fate::Waiting
@@ -173,33 +170,33 @@ impl Minting {
         true
     }
 
-    /// What was minted counts no more: others may be asked, from the first on.
+    /// Abandons the minted state and starts again with the first node. All attempts remain possibly applied.
     pub fn lose_sight(&mut self) {
         self.attempts.iter_mut().for_each(|attempt| attempt.fate = Fate::Open);
         self.next = 0;
     }
 
-    /// Whether any copy may have minted, or may do so yet.
+    /// Whether any node may have minted, or still may.
     pub fn may_have_minted(&self) -> bool {
         self.attempts.iter().any(|attempt| attempt.fate != Fate::Nothing)
     }
 
-    /// Whether the last one asked has not answered.
+    /// Whether the latest attempt is pending at a dead node.
     pub fn waits_for(&self, is_dead: impl Fn(&NodeId) -> bool) -> bool {
         self.attempts.last().is_some_and(|last| last.fate == Fate::Waiting && is_dead(&last.node))
     }
 
-    /// Whether this is one of the attempts.
+    /// Whether the attempt belongs to this write.
     pub fn has(&self, node: NodeId, generation: Generation) -> bool {
         self.attempts.iter().any(|attempt| attempt.node == node && attempt.generation == generation)
     }
 
-    /// Why nothing was minted, as the last refusal has it.
+    /// The failure implied by the last refusal.
     pub fn failure(&self) -> Option<Failure> {
         self.failure.clone()
     }
 
-    /// The ring changed: other replicas are to be asked, and what waited for it need not.
+    /// Replaces the order after a ring change, and ends any backoff.
     pub fn reroute(&mut self, (replicas, fallbacks): (Vec<NodeId>, Vec<NodeId>), now: Tick) {
         (self.order, self.fallbacks) = (replicas, fallbacks.len());
         self.order.extend(fallbacks);
@@ -209,20 +206,19 @@ impl Minting {
         }
     }
 
-    /// When it wants to be woken.
     pub fn wakes_at(&self) -> Option<Tick> {
         crate::timers::earlier(self.move_on_at, self.again_at)
     }
 
-    /// Whether the next is to be asked now: patience or a pause has ended.
+    /// Whether the wait for a minter or the backoff has ended. Clears that timer.
     pub fn is_due(&mut self, now: Tick) -> bool {
         let impatient = take_due(&mut self.move_on_at, now);
         take_due(&mut self.again_at, now) || (impatient && self.again_at.is_none())
     }
 }
 
-/// What a write has seen, where blind writes supersede by age (`by_age`) or, as long as nodes of protocol version 1 are there,
-/// what is present.
+/// Chooses the rule for a blind write: it supersedes older versions (`by_age`), or, while nodes of protocol 1
+/// remain, the versions present at the minter.
 pub(super) fn seen_now(seen: &Seen, by_age: bool) -> Seen {
     match seen {
         Seen::Present if by_age => Seen::Older,
@@ -246,13 +242,13 @@ mod tests {
 
     fn asked(order: &[NodeId]) -> Minting {
         let mut minting = Minting::new(order.to_vec(), 300_000);
-        let Next::Ask(first) = minting.next(alive) else { panic!("asks nobody") };
+        let Next::Ask(first) = minting.next(alive) else { panic!("no minter was asked") };
         minting.asked(first, Generation(1), Tick(0));
         minting
     }
 
     #[test]
-    fn the_near_mint_first_and_for_a_local_level_only_they() {
+    fn local_replicas_mint_first_and_alone_for_local_levels() {
         let view = View::new(Config::new(NodeId([9; 16]), DcName::new("dc1").unwrap(), 1, 1));
         let node = |n: u8| NodeId([n; 16]);
         let seat = |n| Seat { node: node(n), local: n % 2 == 0, joins: false };
@@ -290,7 +286,7 @@ mod tests {
         assert!(minting.answered(B, Generation(2), MintAnswer::Final(Failure::TooManySiblings)));
         assert_eq!((minting.next(alive), minting.may_have_minted()), (Next::Wait, true));
         assert!(minting.answered(A, Generation(1), MintAnswer::Elsewhere(Failure::Overloaded)));
-        assert!(!minting.answered(A, Generation(1), MintAnswer::Open), "a double answer");
+        assert!(!minting.answered(A, Generation(1), MintAnswer::Open), "a duplicate reply");
         assert_eq!((minting.next(alive), minting.may_have_minted()), (Next::GiveUp, false));
     }
 
@@ -304,7 +300,7 @@ mod tests {
                 Next::GiveUp => break,
                 Next::Wait | Next::Ask(_) => panic!("no pause"),
             }
-            let Next::Ask(node) = minting.next(alive) else { panic!("asks nobody") };
+            let Next::Ask(node) = minting.next(alive) else { panic!("no minter was asked") };
             generation += 1;
             minting.asked(node, Generation(generation), Tick(0));
         }
@@ -312,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dead_are_skipped_and_a_newer_step_is_waited_for() {
+    fn dead_minters_are_skipped_and_a_newer_ring_ends_the_backoff() {
         let mut minting = Minting::new(vec![A, B], 0);
         assert_eq!(minting.next(|node| *node == A), Next::Ask(B));
         minting.asked(B, Generation(1), Tick(0));

@@ -1,4 +1,4 @@
-//! Gets, step by step.
+//! Single-step tests of quorum reads, hedging and read repair.
 
 use crate::rig::*;
 use anser_machine::{Count, Machine, Op};
@@ -11,7 +11,7 @@ use anser_proto::{Body, Envelope, Refusal};
 fn got(outcome: Outcome) -> GetReply {
     match outcome {
         Outcome::Get(reply) => reply,
-        other => panic!("not got: {other:?}"),
+        other => panic!("the get failed: {other:?}"),
     }
 }
 
@@ -19,7 +19,7 @@ fn values(reply: &GetReply) -> Vec<&[u8]> {
     reply.versions.iter().map(|version| version.value.as_ref()).collect()
 }
 
-/// A get under way: node 1 was asked for all, another one for a digest.
+/// Starts a get, and returns its requests: one to node 1 for the full state, and one for a digest.
 fn asked(rig: &mut Rig, request: GetRequest) -> (Envelope, Envelope) {
     let mut sent = rig.get(request);
     assert_eq!(brief(&sent)[0], (1, "full"));
@@ -29,12 +29,12 @@ fn asked(rig: &mut Rig, request: GetRequest) -> (Envelope, Envelope) {
 }
 
 #[test]
-fn equal_answers_are_shown_at_once() {
+fn matching_answers_complete_the_get() {
     let mut rig = Rig::new();
     let (full, digest) = asked(&mut rig, get());
     let state = state(&[(1, "v")]);
     assert!(rig.digest(&digest, &state).is_empty());
-    assert!(rig.digest(&digest, &state).is_empty(), "a double");
+    assert!(rig.digest(&digest, &state).is_empty(), "a duplicate");
     let reply = got(outcome(&rig.full(&full, &state)));
     assert_eq!(values(&reply), [b"v"]);
     assert_eq!((reply.versions[0].written_at_ms, reply.versions[0].expires_at_ms), (WALL_MS, None));
@@ -48,7 +48,7 @@ fn equal_answers_are_shown_at_once() {
 }
 
 #[test]
-fn a_key_never_seen_is_not_found_with_a_token() {
+fn missing_key_returns_a_context() {
     for keyspace in ["default", "strict"] {
         let mut rig = Rig::new();
         let (full, digest) = asked(&mut rig, GetRequest { keyspace: name_of(keyspace), ..get() });
@@ -67,7 +67,7 @@ fn different_answers_are_merged_and_repaired() {
     let fetch = rig.digest(&digest, &new);
     assert_eq!(brief(&fetch), [(digest.to.node.0[0], "full")]);
     let sent = rig.full(&fetch[0], &new);
-    assert_eq!(brief(&sent), [(1, "store"), (1, "client_reply")], "only who lacks it");
+    assert_eq!(brief(&sent), [(1, "store"), (1, "client_reply")], "only the stale replica is repaired");
     let Body::Replicate(ReplicaRequest::StoreState { state: repair, .. }) = &sent[0].body else { panic!() };
     assert_eq!(*repair, new.encode());
     assert_eq!(values(&got(outcome(&sent))), [b"a", b"b"]);
@@ -76,7 +76,7 @@ fn different_answers_are_merged_and_repaired() {
 }
 
 #[test]
-fn a_strict_read_waits_until_what_it_shows_is_durable() {
+fn strict_read_waits_for_read_repair() {
     let mut rig = Rig::new();
     let (full, digest) = asked(&mut rig, GetRequest { keyspace: name_of("strict"), ..get() });
     let (a, b) = (state(&[(1, "a")]), state(&[(2, "b")]));
@@ -92,20 +92,20 @@ fn a_strict_read_waits_until_what_it_shows_is_durable() {
 }
 
 #[test]
-fn a_strict_read_of_one_asks_all_copies() {
+fn strict_read_at_level_one_asks_all_replicas() {
     let mut rig = Rig::new();
     let request = GetRequest { keyspace: name_of("strict"), level: Some(Level::Count(1)), ..get() };
     let sent = rig.get(request);
     assert_eq!(sent.len(), 3);
     let state = state(&[(1, "v")]);
     let stores = rig.full(&sent[0], &state);
-    assert_eq!(stores.len(), 2, "not known to hold it");
+    assert_eq!(stores.len(), 2, "the other replicas have not confirmed the state");
     rig.durable(&stores[0]);
     assert_eq!(values(&got(outcome(&rig.durable(&stores[1])))), [b"v"]);
 }
 
 #[test]
-fn a_strict_read_that_cannot_make_durable_what_it_shows_says_where_it_is() {
+fn failed_strict_read_repair_reports_its_progress() {
     let mut rig = Rig::new();
     let request = GetRequest { keyspace: name_of("strict"), level: Some(Level::Count(1)), ..get() };
     let sent = rig.get(request);
@@ -115,12 +115,13 @@ fn a_strict_read_that_cannot_make_durable_what_it_shows_says_where_it_is() {
 }
 
 #[test]
-fn a_slow_replica_is_asked_beside_and_holds_nobody_up_until_it_is_fast_again() {
+fn slow_replica_is_only_probed_until_it_recovers() {
     let mut rig = Rig::curious();
     let state = state(&[(1, "v")]);
-    // Whom a get asks in its quorum and beside it; that one answers at once, or after the get has ended.
+    // Runs a get, and returns the replica in its quorum and the probed one. The probe is answered immediately
+    // if `fast`, else after the get.
     let mut next = |fast: bool| {
-        // No sooner is another one asked beside.
+        // The shortest interval between probes.
         rig.tick = rig.tick.plus_ms(50);
         let sent = rig.get(get());
         let [(1, "full"), (second, "digest"), (beside, "digest")] = brief(&sent)[..] else {
@@ -132,7 +133,7 @@ fn a_slow_replica_is_asked_beside_and_holds_nobody_up_until_it_is_fast_again() {
         }
         assert!(rig.full(&sent[0], &state).is_empty());
         rig.tick = rig.tick.plus_us(100);
-        assert_eq!(values(&got(outcome(&rig.digest(&sent[1], &state)))), [b"v"], "it waits for two");
+        assert_eq!(values(&got(outcome(&rig.digest(&sent[1], &state)))), [b"v"], "the get waits for two replicas");
         if !fast {
             rig.tick = rig.tick.plus_us(900_000);
             answer_beside(&mut rig);
@@ -141,11 +142,11 @@ fn a_slow_replica_is_asked_beside_and_holds_nobody_up_until_it_is_fast_again() {
     };
     let (second, beside) = next(false);
     assert!((0..3).all(|_| next(false) == (second, beside)));
-    assert!((0..200).any(|_| next(true) == (beside, second)), "it is fast again, and asked first");
+    assert!((0..200).any(|_| next(true) == (beside, second)), "the recovered replica rejoins the quorum");
 }
 
 #[test]
-fn silence_is_hedged_with_a_whole_state() {
+fn hedged_read_asks_for_the_full_state() {
     let mut rig = Rig::new();
     let (_, digest) = asked(&mut rig, get());
     let state = state(&[(1, "v")]);
@@ -154,7 +155,7 @@ fn silence_is_hedged_with_a_whole_state() {
     assert_eq!(hedge.len(), 1);
     assert_eq!(brief(&hedge)[0].1, "full");
     assert_ne!(hedge[0].to.node, digest.to.node);
-    assert!(rig.pass(400_000).is_empty(), "nobody is left");
+    assert!(rig.pass(400_000).is_empty(), "no replica is left to ask");
     assert_eq!(values(&got(outcome(&rig.full(&hedge[0], &state)))), [b"v"]);
 }
 
@@ -178,13 +179,13 @@ fn without_budget_a_hedge_waits_for_a_quarter_of_the_time() {
         rig.full(&full, &state);
     }
     let early = waits_us.iter().filter(|us| **us < 100_000).count();
-    // 16 saved up, and one for each 50 gets.
+    // The initial budget of 16, plus one per 50 gets.
     assert!((16..=24).contains(&early), "{waits_us:?}");
     assert_eq!(waits_us.iter().max(), Some(&(ANSWER_US / 4).next_multiple_of(1_000)), "{waits_us:?}");
 }
 
 #[test]
-fn a_refusal_or_a_death_is_replaced_at_once() {
+fn refusing_or_dead_replica_is_replaced_immediately() {
     for dies in [false, true] {
         let mut rig = Rig::new();
         let (full, digest) = asked(&mut rig, get());
@@ -202,21 +203,21 @@ fn a_refusal_or_a_death_is_replaced_at_once() {
 }
 
 #[test]
-fn who_was_silent_is_not_asked_first_the_next_time() {
+fn silent_replica_is_avoided_by_the_next_get() {
     let mut rig = Rig::new();
     let state = state(&[(1, "v")]);
     let (full, silent) = asked(&mut rig, get());
     rig.full(&full, &state);
     let hedge = rig.pass(3_000);
-    assert_eq!(brief(&hedge), [(5 - silent.to.node.0[0], "digest")], "a whole state is there");
-    // Slower than what is assumed of who was never measured, and quicker than the silence.
+    assert_eq!(brief(&hedge), [(5 - silent.to.node.0[0], "digest")], "a full state has already arrived");
+    // Slower than the default estimate, but faster than the silent replica.
     assert!(rig.pass(1_000).is_empty());
     got(outcome(&rig.digest(&hedge[0], &state)));
     assert_eq!(asked(&mut rig, get()).1.to.node, hedge[0].to.node);
 }
 
 #[test]
-fn an_answer_that_cannot_be_read_is_replaced_by_another_copys() {
+fn undecodable_answer_is_replaced_by_another_replica() {
     let mut rig = Rig::new();
     let (full, digest) = asked(&mut rig, get());
     let garbage = ReplicaReply::State { state: b"?".as_slice().into(), gc_generation: GcGeneration(0) };
@@ -228,7 +229,7 @@ fn an_answer_that_cannot_be_read_is_replaced_by_another_copys() {
 }
 
 #[test]
-fn the_dead_are_not_asked_and_too_few_are_unavailable() {
+fn dead_replicas_are_skipped_and_too_few_are_unavailable() {
     let mut rig = Rig::new();
     rig.peers(&[(2, PeerState::Dead)]);
     let (_, digest) = asked(&mut rig, get());
@@ -245,7 +246,7 @@ fn unavailable(needed: u32, alive: u32) -> Outcome {
 }
 
 #[test]
-fn refusals_of_all_are_asked_again_before_they_are_a_failure() {
+fn refusals_are_retried_before_the_get_fails() {
     let mut rig = Rig::new();
     let mut sent = rig.get(get());
     let mut asked = 0;
@@ -267,7 +268,7 @@ fn refusals_of_all_are_asked_again_before_they_are_a_failure() {
 }
 
 #[test]
-fn a_newer_round_is_asked_for_again_in_that_round() {
+fn read_is_repeated_in_a_newer_gc_generation() {
     let mut rig = Rig::new();
     let (full, _) = asked(&mut rig, get());
     let again = rig.refuse(&full, Refusal::StaleGcGeneration(GcGeneration(2)));
@@ -276,7 +277,7 @@ fn a_newer_round_is_asked_for_again_in_that_round() {
 }
 
 #[test]
-fn what_is_written_back_claims_no_later_round_than_was_read() {
+fn read_repair_uses_the_lowest_gc_generation_read() {
     let mut rig = Rig::new();
     let (full, digest) = asked(&mut rig, get());
     let (old, new) = (state(&[(1, "a")]), state(&[(1, "a"), (2, "b")]));
@@ -290,7 +291,7 @@ fn what_is_written_back_claims_no_later_round_than_was_read() {
 }
 
 #[test]
-fn a_newer_epoch_starts_it_over_and_a_newer_step_alone_does_not() {
+fn new_epoch_restarts_a_get_but_a_new_ring_version_does_not() {
     let mut rig = Rig::new();
     let (full, digest) = asked(&mut rig, get());
     let old = state(&[(1, "old")]);
@@ -306,13 +307,13 @@ fn a_newer_epoch_starts_it_over_and_a_newer_step_alone_does_not() {
     next.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = RingVersion(3));
     let sent = rig.handle(adopted(&next));
     assert_eq!(sent.len(), 2);
-    assert!(rig.digest(&digest, &old).is_empty(), "of the epoch before");
+    assert!(rig.digest(&digest, &old).is_empty(), "an answer from the previous epoch");
     rig.full(&sent[0], &old);
     assert_eq!(got(outcome(&rig.digest(&sent[1], &old))).receipt.step, RingVersion(3));
 }
 
 #[test]
-fn a_step_that_never_comes_ends_as_unknown() {
+fn get_is_unknown_if_the_newer_ring_never_arrives() {
     let mut rig = Rig::new();
     let mut sent = rig.get(get());
     let mut rounds = 0;

@@ -1,4 +1,5 @@
-//! Puts in a keyspace that is acknowledged from memory: what counts, and what the receipt calls durable.
+//! Puts with durability `interval`: acknowledgements from memory count, but the receipt does not call them
+//! durable.
 
 use crate::rig::*;
 use anser_machine::{Event, Fact};
@@ -10,11 +11,11 @@ use anser_proto::client::{Outcome, PutReceipt, PutRequest};
 fn receipt(outcome: Outcome) -> PutReceipt {
     match outcome {
         Outcome::Put(reply) => reply.receipt,
-        other => panic!("not put: {other:?}"),
+        other => panic!("the put failed: {other:?}"),
     }
 }
 
-/// A put of a keyspace, minted at node 1, and the requests that followed.
+/// Mints a put at node 1, and returns the mint request and the store requests.
 fn minted_in(rig: &mut Rig, keyspace: &str) -> (Envelope, Vec<Envelope>) {
     let request = PutRequest { keyspace: name_of(keyspace), ..put_minted_by(true) };
     let mint = rig.put(request.clone()).remove(0);
@@ -24,7 +25,7 @@ fn minted_in(rig: &mut Rig, keyspace: &str) -> (Envelope, Vec<Envelope>) {
 }
 
 #[test]
-fn copies_that_hold_it_in_memory_count_and_are_not_called_durable() {
+fn memory_acks_count_but_are_not_reported_as_durable() {
     let mut rig = Rig::new();
     let (mint, stores) = minted_in(&mut rig, "quick");
     assert!(rig.held(&mint).is_empty());
@@ -37,7 +38,7 @@ fn copies_that_hold_it_in_memory_count_and_are_not_called_durable() {
 }
 
 #[test]
-fn they_count_in_no_other_keyspace() {
+fn memory_acks_are_ignored_with_fsync_durability() {
     let mut rig = Rig::new();
     for keyspace in ["default", "strict"] {
         let (mint, stores) = minted_in(&mut rig, keyspace);
@@ -49,7 +50,7 @@ fn they_count_in_no_other_keyspace() {
 }
 
 #[test]
-fn a_keyspace_that_asks_for_the_disk_from_now_on_counts_memory_no_more() {
+fn switching_to_fsync_discards_memory_acks() {
     let mut rig = Rig::new();
     let (mint, stores) = minted_in(&mut rig, "quick");
     rig.held(&mint);
@@ -59,8 +60,8 @@ fn a_keyspace_that_asks_for_the_disk_from_now_on_counts_memory_no_more() {
         (keyspace.durability, keyspace.since) = (Durability::Fsync, RingVersion(2));
     }
     let again = rig.handle(Event::Fact(Fact::RingAdopted(next.into())));
-    assert_eq!(again.len(), 1, "the own copy first");
-    assert!(rig.durable(&stores[0]).is_empty(), "what was said before counts no more");
+    assert_eq!(again.len(), 1, "the local replica stores the state first");
+    assert!(rig.durable(&stores[0]).is_empty(), "an acknowledgement from the previous epoch");
     let again = rig.durable(&again[0]);
     assert_eq!(receipt(outcome(&rig.durable(&again[1]))).durable, 2);
 }

@@ -1,5 +1,5 @@
-//! The coordinator as others meet it: exact effects of single steps, and whole clusters of coordinators over fake replicas
-//! in bad weather.
+//! Tests of the coordinator's public interface: the exact effects of single steps, and randomized clusters of
+//! coordinators with fake replicas and injected faults.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "tests")]
 
 mod gets;

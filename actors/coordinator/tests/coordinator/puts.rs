@@ -1,4 +1,4 @@
-//! Puts, step by step.
+//! Single-step tests of minting, replication and the outcome of puts.
 
 use crate::rig::*;
 use anser_machine::{CopiesSummary, Count, Event, Fact, Machine, Op, OutcomeKind};
@@ -23,11 +23,11 @@ fn forward_reply(outcome: Outcome) -> Body {
 fn done(outcome: Outcome) -> PutReply {
     match outcome {
         Outcome::Put(reply) => reply,
-        other => panic!("not put: {other:?}"),
+        other => panic!("the put failed: {other:?}"),
     }
 }
 
-/// A put minted at node 1, and the requests that followed.
+/// Mints a put at node 1, and returns the mint request and the store requests.
 fn minted_put(rig: &mut Rig) -> (Envelope, Vec<Envelope>) {
     let request = put_minted_by(true);
     let mint = rig.put(request.clone()).remove(0);
@@ -36,7 +36,7 @@ fn minted_put(rig: &mut Rig) -> (Envelope, Vec<Envelope>) {
 }
 
 #[test]
-fn it_is_acknowledged_once_enough_copies_are_durable() {
+fn put_succeeds_once_a_quorum_is_durable() {
     let mut rig = Rig::new();
     let request = put_minted_by(true);
     let sent = rig.put(request.clone());
@@ -51,7 +51,7 @@ fn it_is_acknowledged_once_enough_copies_are_durable() {
     nodes.sort_unstable();
     assert_eq!(nodes, [(2, "store"), (3, "store")]);
     assert!(rig.durable(&stores[0]).is_empty(), "one is not enough");
-    assert!(rig.durable(&stores[0]).is_empty(), "nor is the same one twice");
+    assert!(rig.durable(&stores[0]).is_empty(), "a duplicate does not count");
     rig.tick = rig.tick.plus_us(200);
     let reply = done(outcome(&rig.durable(&sent[0])));
     let receipt =
@@ -66,7 +66,7 @@ fn it_is_acknowledged_once_enough_copies_are_durable() {
 }
 
 #[test]
-fn a_receipts_context_settles_no_version_that_the_writer_was_not_shown() {
+fn returned_context_does_not_cover_unseen_siblings() {
     let mut rig = Rig::new();
     let request = PutRequest { context: ContextArg::Sibling, ..put_minted_by(true) };
     let mint = rig.put(request.clone()).remove(0);
@@ -76,7 +76,7 @@ fn a_receipts_context_settles_no_version_that_the_writer_was_not_shown() {
     rig.durable(&mint);
     let reply = done(outcome(&rig.durable(&stores[0])));
     let token = Token::open(&reply.context, &[MAC_KEY], KeyspaceId(1), &request.key).unwrap();
-    assert_eq!(token, Token::of(&minted(&request)), "as if the other were not there");
+    assert_eq!(token, Token::of(&minted(&request)), "the context omits the sibling");
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn one_message_acknowledges_several_puts() {
     let [(mint, _), (other, _)] = [(); 2].map(|()| minted_put(&mut rig));
     let seqs = vec![mint.op.seq, other.op.seq, u64::MAX];
     let all = Body::Replicated(ReplicaReply::DurableAll { seqs });
-    assert!(rig.answer(&mint, all.clone()).is_empty(), "one copy is not enough");
+    assert!(rig.answer(&mint, all.clone()).is_empty(), "one replica is not enough");
     let second = Envelope { to: Address { node: node(2), ..mint.to }, ..mint.clone() };
     let answers = rig.answer(&second, all);
     assert_eq!(answers.len(), 2);
@@ -94,7 +94,7 @@ fn one_message_acknowledges_several_puts() {
 }
 
 #[test]
-fn a_durable_that_overtakes_minted_counts() {
+fn ack_that_overtakes_the_mint_reply_counts() {
     let mut rig = Rig::new();
     let request = put_minted_by(true);
     let mint = rig.put(request.clone()).remove(0);
@@ -104,7 +104,7 @@ fn a_durable_that_overtakes_minted_counts() {
 }
 
 #[test]
-fn what_is_wrong_is_refused_before_anybody_is_asked() {
+fn invalid_put_is_refused_before_any_replica_is_asked() {
     let asks = |request| {
         let mut rig = Rig::new();
         let sent = rig.put(request);
@@ -135,7 +135,7 @@ fn what_is_wrong_is_refused_before_anybody_is_asked() {
 }
 
 #[test]
-fn the_table_is_bounded_and_late_requests_are_turned_away() {
+fn operations_in_flight_are_bounded() {
     let mut rig = Rig::new();
     for _ in 0..4 {
         assert_eq!(rig.put(put_minted_by(true)).len(), 1);
@@ -147,7 +147,7 @@ fn the_table_is_bounded_and_late_requests_are_turned_away() {
 }
 
 #[test]
-fn an_impossible_level_asks_nobody_and_a_suspect_still_counts() {
+fn unavailable_level_sends_nothing_and_suspects_still_count() {
     let mut rig = Rig::new();
     rig.peers(&[(2, PeerState::Dead), (3, PeerState::Dead)]);
     let sent = rig.put(put_minted_by(true));
@@ -155,13 +155,13 @@ fn an_impossible_level_asks_nobody_and_a_suspect_still_counts() {
     assert_eq!(rig.counts[0], Count::QuorumShortfall(Op::Put));
     rig.peers(&[(3, PeerState::Suspect)]);
     let (mint, stores) = minted_put(&mut rig);
-    assert_eq!(brief(&stores), [(3, "store")], "the dead are not asked");
+    assert_eq!(brief(&stores), [(3, "store")], "dead replicas are skipped");
     rig.durable(&mint);
     assert_eq!(done(outcome(&rig.durable(&stores[0]))).receipt.durable, 2);
 }
 
 #[test]
-fn deaths_under_way_make_it_unknown_at_once_but_only_after_minting() {
+fn losing_the_quorum_after_minting_is_immediately_unknown() {
     let mut rig = Rig::new();
     let (mint, stores) = minted_put(&mut rig);
     let dead = stores[0].to.node.0[0];
@@ -193,7 +193,7 @@ fn a_busy_replica_is_asked_again_and_a_failed_one_is_not() {
 }
 
 #[test]
-fn a_newer_round_reloads_the_state_and_sends_it_in_that_round() {
+fn newer_gc_generation_reloads_and_resends_the_state() {
     let mut rig = Rig::new();
     let request = put_minted_by(true);
     let mint = rig.put(request.clone()).remove(0);
@@ -214,7 +214,7 @@ fn a_newer_round_reloads_the_state_and_sends_it_in_that_round() {
 }
 
 #[test]
-fn what_is_sent_on_claims_no_later_round_than_it_was_minted_in() {
+fn state_is_replicated_in_the_gc_generation_of_its_mint() {
     let mut rig = Rig::new();
     let request = put_minted_by(true);
     let mint = rig.put(request.clone()).remove(0);
@@ -231,16 +231,16 @@ fn what_is_sent_on_claims_no_later_round_than_it_was_minted_in() {
 }
 
 #[test]
-fn a_copy_that_lost_what_it_minted_does_not_stand_for_it() {
+fn reloaded_state_without_the_write_makes_the_put_unknown() {
     let mut rig = Rig::new();
     let (_, stores) = minted_put(&mut rig);
     let reload = rig.refuse(&stores[0], Refusal::StaleGcGeneration(GcGeneration(1)));
     assert_eq!(outcome(&rig.full(&reload[0], &state(&[(2, "other")]))), UNKNOWN(0));
 }
 
-/// What it said before is void: a majority would rest on a copy that has it no more.
+/// Otherwise the quorum would include a replica that no longer has the write.
 #[test]
-fn an_own_copy_that_lost_what_it_held_counts_once_it_holds_it_again() {
+fn local_data_loss_requires_a_new_local_ack() {
     let mut rig = Rig::new();
     let (mint, stores) = minted_put(&mut rig);
     assert!(rig.durable(&mint).is_empty());
@@ -249,8 +249,8 @@ fn an_own_copy_that_lost_what_it_held_counts_once_it_holds_it_again() {
     let copies = Arc::new(CopiesSummary { joining, losses, ..CopiesSummary::default() });
     let again = rig.handle(Event::Fact(Fact::CopiesChanged { shard: 0, copies }));
     assert_eq!(brief(&again), [(1, "store")]);
-    assert!(rig.durable(&mint).is_empty(), "its word of before");
-    assert!(rig.durable(&stores[0]).is_empty(), "one other alone");
+    assert!(rig.durable(&mint).is_empty(), "an acknowledgement from before the loss");
+    assert!(rig.durable(&stores[0]).is_empty(), "one remote replica is not enough");
     assert_eq!(done(outcome(&rig.durable(&again[0]))).receipt.durable, 2);
 }
 
@@ -266,7 +266,7 @@ fn another_minter_takes_over_with_the_same_request_id() {
     let Body::ForwardPut(first) = &forward[0].body else { panic!() };
     assert!(!first.retry && first.level == Some(Level::Quorum));
 
-    // Its silence leaves it open, so the next is told that it is a retry.
+    // The first attempt may still mint, so the second is marked as a retry.
     let next = rig.pass(ANSWER_US / 3);
     assert_eq!(next[0].to.node, order[1]);
     match &next[0].body {
@@ -274,7 +274,7 @@ fn another_minter_takes_over_with_the_same_request_id() {
         Body::Replicate(ReplicaRequest::MintVersion { write, .. }) => assert_eq!(write.rid, request.rid),
         other => panic!("{other:?}"),
     }
-    // A late success of the first is a success all the same.
+    // A late success of the first attempt still completes the put.
     let receipt =
         PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
     let reply = PutReply { context: "c".into(), receipt };
@@ -283,7 +283,7 @@ fn another_minter_takes_over_with_the_same_request_id() {
 }
 
 #[test]
-fn who_was_not_asked_to_mint_is_not_heard() {
+fn mint_reply_from_an_unasked_node_is_ignored() {
     let mut rig = Rig::new();
     let request = put_minted_by(false);
     let forward = rig.put(request.clone()).remove(0);
@@ -298,7 +298,7 @@ fn who_was_not_asked_to_mint_is_not_heard() {
 }
 
 #[test]
-fn a_write_without_a_context_supersedes_what_is_older_once_all_know_the_rule() {
+fn blind_write_supersedes_by_age_from_protocol_2() {
     let table = [
         (Version::ONE, false, Seen::Present),
         (Version::ONE, true, Seen::Present),
@@ -314,7 +314,7 @@ fn a_write_without_a_context_supersedes_what_is_older_once_all_know_the_rule() {
 }
 
 #[test]
-fn a_write_is_younger_than_what_its_context_shows() {
+fn write_must_be_newer_than_its_context() {
     let shown = state(&[(1, "a")]);
     let context = ContextArg::Token(Token::of(&shown).seal(&MAC_KEY, KeyspaceId(1), &key("k")));
     let node_ms = shown.newest().ms() + 1;
@@ -357,7 +357,7 @@ fn definite_refusals_end_as_failed_and_an_open_attempt_as_unknown() {
 }
 
 #[test]
-fn what_the_copy_finds_wrong_fails_a_first_attempt_and_leaves_a_retry_unknown() {
+fn replica_refusal_fails_a_first_attempt_and_leaves_a_retry_unknown() {
     let table = [
         (Refusal::TooOld, Failure::TooOld),
         (Refusal::BadClock, Failure::BadClock { node_ms: WALL_MS }),
@@ -385,14 +385,14 @@ fn a_forwarded_put_is_minted_here_or_nowhere() {
     rig.durable(&stores[0]);
     let reply = rig.durable(&stores[1]);
     assert_eq!((reply[0].to, done(outcome(&reply)).receipt.durable), (coordinator_of(2), 2));
-    assert!(rig.counts.is_empty(), "the entry counts");
+    assert!(rig.counts.is_empty(), "only the client's coordinator counts the request");
 
     let sent = rig.forwarded(put(99, "v"));
     assert_eq!(outcome(&rig.refuse(&sent[0], Refusal::NotServing)), Outcome::Failed(Failure::NotReady));
 }
 
 #[test]
-fn what_is_not_for_a_coordinator_is_not_allowed() {
+fn requests_for_other_actors_are_refused() {
     let mut rig = Rig::new();
     for request in [ClientRequest::DescribeRing, ClientRequest::DescribeCluster] {
         let sent = rig.client(request);
@@ -401,7 +401,7 @@ fn what_is_not_for_a_coordinator_is_not_allowed() {
 }
 
 #[test]
-fn a_record_that_changes_nothing_for_the_key_disturbs_no_put() {
+fn ring_change_with_the_same_epoch_keeps_acks() {
     let mut rig = Rig::new();
     let (mint, stores) = minted_put(&mut rig);
     rig.durable(&mint);
@@ -420,8 +420,8 @@ fn another_epoch_drops_acks() {
     later.step = RingVersion(3);
     later.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = RingVersion(3));
     let sent = rig.handle(anser_machine::Event::Fact(anser_machine::Fact::RingAdopted(later.into())));
-    assert_eq!((sent.len(), sent[0].to.node), (1, sent[0].from.node), "the own copy first");
-    assert!(rig.durable(&stores[0]).is_empty(), "said at an epoch that was left");
+    assert_eq!((sent.len(), sent[0].to.node), (1, sent[0].from.node), "the local replica stores the state first");
+    assert!(rig.durable(&stores[0]).is_empty(), "an acknowledgement from the previous epoch");
     let sent = rig.durable(&sent[0]);
     assert_eq!(sent.len(), 2);
     assert!(sent.iter().all(|envelope| envelope.step == RingVersion(3)));

@@ -1,4 +1,4 @@
-//! One coordinator on a bench: events in, effects out; and the values the tests speak of.
+//! Test harness that drives one coordinator by hand, and fixtures for requests, states and the ring.
 
 use anser_coordinator::{Config, Coordinator};
 use anser_machine::{Count, Effect, Event, Fact, Machine, Now, Outbox, PeerView, Peers};
@@ -30,8 +30,8 @@ pub fn dc() -> DcName {
     DcName::new("dc1").unwrap()
 }
 
-/// A ring of `members` nodes; beside the default keyspace a strict one, one that refuses blind writes, and one that is
-/// acknowledged from memory.
+/// A ring of `members` nodes. Its keyspaces are `default`, `strict`, `careful` (rejects blind writes) and
+/// `quick` (acknowledges from memory).
 pub fn record(members: u8) -> Record {
     let entry = |n: u8| RosterEntry {
         member: Member { node: node(n), directory: DirectoryId([n; 16]) },
@@ -109,7 +109,7 @@ pub fn state(writes: &[(u8, &'static str)]) -> KeyState {
     state
 }
 
-/// What a put leaves at a copy that had nothing.
+/// The state that a put creates on an empty replica.
 pub fn minted(request: &PutRequest) -> KeyState {
     let mut state = KeyState::default();
     let write = Write {
@@ -132,7 +132,7 @@ pub fn coordinator_of(n: u8) -> Address {
     Address { node: node(n), role: Role::Coordinator, slot: 0 }
 }
 
-/// Coordinator of node 1 of three.
+/// The coordinator of node 1 in a three-node cluster.
 pub struct Rig {
     pub machine: Coordinator,
     pub record: Arc<Record>,
@@ -142,9 +142,9 @@ pub struct Rig {
     peers: BTreeMap<u8, PeerState>,
 }
 
-/// When the tests' askers stop waiting, after they asked.
+/// The timeout of every request.
 pub const PATIENCE_US: u64 = 900_000;
-/// When they are answered at the latest.
+/// The latest time at which a request is answered.
 pub const ANSWER_US: u64 = PATIENCE_US - 5_000;
 
 impl Rig {
@@ -156,7 +156,7 @@ impl Rig {
         Rig::without_ring().introduced(version)
     }
 
-    /// One that asks a replica beside each get.
+    /// A coordinator that sends a latency probe with every get.
     pub fn curious() -> Rig {
         Rig::exploring(1).introduced(Version::TWO)
     }
@@ -194,18 +194,18 @@ impl Rig {
         Now { tick: self.tick, wall_ms: WALL_MS }
     }
 
-    /// Hands in an event; gives what was sent.
+    /// Delivers an event, and returns the messages sent.
     pub fn handle(&mut self, event: Event) -> Vec<Envelope> {
         self.machine.handle(self.now(), event, &mut self.out);
         self.sent()
     }
 
-    /// Lets time pass, with wake-ups whenever asked for; gives what was sent.
+    /// Advances time, firing every timer, and returns the messages sent.
     pub fn pass(&mut self, us: u64) -> Vec<Envelope> {
         let end = self.tick.plus_us(us);
         while let Some((at, _)) = self.machine.next_timeout().filter(|(at, _)| *at <= end) {
             self.tick = self.tick.max(at);
-            // Early and double calls are harmless.
+            // Early and repeated calls must be harmless.
             let early = Now { tick: Tick(self.tick.0 - 1), wall_ms: WALL_MS };
             self.machine.handle_timeout(early, &mut self.out);
             self.machine.handle_timeout(self.now(), &mut self.out);
@@ -298,13 +298,13 @@ impl Rig {
     }
 }
 
-/// All peers of node 1, as membership tells of them.
+/// The gossip view with these peer states.
 pub fn peers(states: &BTreeMap<u8, PeerState>) -> Peers {
     let view = |state| PeerView { address: "127.0.0.1:1".parse().unwrap(), state, incarnation: 1 };
     states.iter().map(|(n, state)| (node(*n), view(*state))).collect()
 }
 
-/// What was sent, in short: the node, and what it was asked.
+/// The destination and kind of each message.
 pub fn brief(sent: &[Envelope]) -> Vec<(u8, &'static str)> {
     let what = |body: &Body| match body {
         Body::Replicate(ReplicaRequest::MintVersion { .. }) => "mint",
@@ -318,7 +318,7 @@ pub fn brief(sent: &[Envelope]) -> Vec<(u8, &'static str)> {
     sent.iter().map(|envelope| (envelope.to.node.0[0], what(&envelope.body))).collect()
 }
 
-/// The answer to the client: the last of what was sent.
+/// The outcome in the last message, which must be the reply to the requester.
 pub fn outcome(sent: &[Envelope]) -> Outcome {
     let last = sent.last().expect("nothing was sent");
     assert_eq!((last.op, last.from), (OpId { generation: 0, seq: 77 }, coordinator_of(1)));
@@ -327,7 +327,7 @@ pub fn outcome(sent: &[Envelope]) -> Outcome {
             assert!(reply.clock >= Hlc::from_ms(WALL_MS));
             reply.outcome.clone()
         }
-        other => panic!("no answer to the asker: {other:?}"),
+        other => panic!("expected a reply to the requester: {other:?}"),
     }
 }
 

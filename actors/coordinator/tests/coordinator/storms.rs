@@ -1,5 +1,7 @@
-//! No promise is broken in any weather: acknowledged writes are durable and read, receipts are true, what failed never
-//! happened, a retry makes no second version, strict reads don't go back, everything is answered once and in time.
+//! Runs randomized clusters under several fault profiles, and checks the coordinator's guarantees.
+//!
+//! Acknowledged writes are durable and readable, receipts are accurate, failed writes never apply, retries
+//! create no siblings, strict reads are monotonic, and every request is answered once and in time.
 
 use crate::weather::{OPERATIONS, Weather, World};
 use std::collections::BTreeMap;
@@ -7,7 +9,7 @@ use std::collections::BTreeMap;
 const FINE: Weather = Weather { lost: 0, doubled: 0, busy: 0, crash: 0, death: 0 };
 const STORM: Weather = Weather { lost: 20, doubled: 30, busy: 30, crash: 4, death: 6 };
 
-/// Copies that crash and refuse, so that attempts end in every way.
+/// Frequent crashes and refusals, so that mint attempts end in every possible way.
 const ERUPTION: Weather = Weather { lost: 0, doubled: 0, busy: 400, crash: 60, death: 0 };
 
 fn weather(seed: u64, weather: Weather) -> BTreeMap<&'static str, u32> {
@@ -18,7 +20,7 @@ fn weather(seed: u64, weather: Weather) -> BTreeMap<&'static str, u32> {
 }
 
 #[test]
-fn in_fine_weather_everything_is_answered_well() {
+fn every_request_succeeds_without_faults() {
     for seed in 0..5 {
         let tally = weather(seed, FINE);
         let well = tally["put"] + tally["got"];
@@ -26,7 +28,7 @@ fn in_fine_weather_everything_is_answered_well() {
     }
 }
 
-/// Runs many seeds and adds up what happened.
+/// Runs `count` seeds, and sums their outcomes.
 fn seeds(count: u64, conditions: Weather) -> BTreeMap<&'static str, u32> {
     let mut all: BTreeMap<&'static str, u32> = BTreeMap::new();
     for seed in 0..count {
@@ -43,12 +45,12 @@ fn seeds(count: u64, conditions: Weather) -> BTreeMap<&'static str, u32> {
 }
 
 #[test]
-fn in_a_storm_no_promise_is_broken() {
+fn guarantees_hold_under_mixed_faults() {
     let all = seeds(40, STORM);
-    assert!(all["put"] + all["got"] > 40 * 300, "most went well all the same: {all:?}");
+    assert!(all["put"] + all["got"] > 40 * 300, "most requests should still succeed: {all:?}");
 }
 
 #[test]
-fn what_failed_never_happened_though_copies_crash_and_refuse() {
+fn failed_writes_never_apply_despite_crashes_and_refusals() {
     seeds(40, ERUPTION);
 }

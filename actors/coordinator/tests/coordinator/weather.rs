@@ -1,5 +1,7 @@
-//! Clusters of coordinators over fake replicas: messages are late, lost, doubled and refused, copies crash and lose what was
-//! not synced, peers seem dead or are, timers go off early and twice. By seed.
+//! A seeded simulation of several coordinators with fake replicas.
+//!
+//! Messages are delayed, lost, duplicated and refused. Replicas crash and lose unsynced data, gossip is
+//! wrong, and timers fire early and repeatedly.
 
 use crate::rig::*;
 use anser_coordinator::{Config, Coordinator};
@@ -22,7 +24,7 @@ pub const OPERATIONS: u64 = 400;
 const DEADLINE_US: u64 = 400_000;
 const KEYS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
 
-/// What can go wrong, in per mille.
+/// Fault rates, per thousand.
 #[derive(Clone, Copy)]
 pub struct Weather {
     pub lost: u64,
@@ -32,7 +34,7 @@ pub struct Weather {
     pub death: u64,
 }
 
-/// One node's copies: what is in memory, and what would survive a crash.
+/// A node's data: in memory, and the part that would survive a crash.
 #[derive(Default)]
 struct Copies {
     memory: BTreeMap<Key, KeyState>,
@@ -43,7 +45,7 @@ struct Copies {
 
 enum Job {
     Deliver(Envelope),
-    /// A key's state at the time of the append is synced, and its request answered; unless the copy crashed since.
+    /// Makes an appended state durable and acknowledges it, unless the replica has crashed since.
     Synced {
         node: u8,
         generation: u64,
@@ -65,7 +67,7 @@ struct Asked {
 }
 
 pub struct World {
-    /// All of a world's operations are in one keyspace, at this place of the record's.
+    /// Index in the ring record of the keyspace that all operations use.
     keyspace: usize,
     random: Random,
     weather: Weather,
@@ -79,12 +81,12 @@ pub struct World {
     asked: BTreeMap<u64, Asked>,
     acked: BTreeMap<Key, BTreeSet<RequestId>>,
     failed: BTreeSet<RequestId>,
-    /// Which requests the mints of a request settled.
+    /// For each write, the writes that its mints superseded.
     settles: BTreeMap<RequestId, BTreeSet<RequestId>>,
     pub tally: BTreeMap<&'static str, u32>,
 }
 
-/// A value is its request's number.
+/// Each value encodes its request's sequence number.
 fn rid_of_value(value: &Bytes) -> RequestId {
     put(u64::from_be_bytes(value.as_ref().try_into().unwrap()), "").rid
 }
@@ -161,7 +163,8 @@ impl World {
 
     fn send(&mut self, envelope: Envelope) {
         let remote = envelope.from.node != envelope.to.node;
-        // Lanes deliver a request at most once, so what could mint is never doubled; the rest is told to bear it.
+        // Lanes deliver at most once, so a forwarded put is never duplicated. Other messages must tolerate
+        // it.
         let doubles = remote && !matches!(envelope.body, Body::ForwardPut(_));
         if remote && self.chance(self.weather.lost) {
             let told = envelope.body.is_request() && self.random.below(2) == 0;
@@ -181,7 +184,7 @@ impl World {
             self.later(us, Job::Deliver(envelope.clone()));
         }
         let slow = self.random.below(50) == 0;
-        // Within a node, too, one answer may overtake another: a crash its mint, say.
+        // Local replies can be reordered too: a crash notice may overtake the mint reply.
         let overtaken = envelope.from.role == Role::Replica && self.random.below(8) == 0;
         let us = match remote {
             true => 50 + self.random.below(if slow { 100_000 } else { 2_000 }),
@@ -200,7 +203,7 @@ impl World {
             Role::Coordinator => self.hand(envelope.to.node.0[0], Event::Message(envelope)),
             Role::Replica => self.at_copy(envelope),
             Role::Session => self.at_client(envelope),
-            other => panic!("nobody is {other:?}"),
+            other => panic!("unexpected recipient {other:?}"),
         }
     }
 
@@ -242,7 +245,7 @@ impl World {
             ReplicaRequest::ForgetState { .. }
             | ReplicaRequest::ReadPage { .. }
             | ReplicaRequest::ReadNodes { .. }
-            | ReplicaRequest::ReadRange { .. } => panic!("no coordinator asks for that"),
+            | ReplicaRequest::ReadRange { .. } => panic!("a coordinator never sends this request"),
             ReplicaRequest::ReadState { key, want, .. } => {
                 let state = copies.memory.get(key).cloned().unwrap_or_default();
                 let gc_generation = GcGeneration(0);
@@ -331,7 +334,7 @@ impl World {
         assert_eq!(
             envelope.op.generation,
             u32::from(asked.attempts),
-            "an answer to an attempt that was answered"
+            "a reply to an attempt that was already answered"
         );
         assert!(self.now.since_us(asked.began) <= DEADLINE_US, "answered late");
         match (asked.request.clone(), reply.outcome) {
@@ -361,7 +364,7 @@ impl World {
                 let shown: Vec<RequestId> =
                     reply.versions.iter().map(|shown| rid_of_value(&shown.value)).collect();
                 if self.keyspace == 1 {
-                    // Read once, read always.
+                    // Strict reads are monotonic, so later reads must see these versions too.
                     self.acked.entry(get.key).or_default().extend(&shown);
                 }
                 let mut told = shown;
@@ -374,7 +377,7 @@ impl World {
                 let before = &self.asked[&number].before;
                 assert!(
                     before.is_subset(&known),
-                    "{number} shows neither them nor what settled them: {before:?}"
+                    "get {number} returned neither these writes nor their successors: {before:?}"
                 );
             }
             (ClientRequest::Get(_), Outcome::Failed(_)) => *self.tally.entry("not got").or_default() += 1,
@@ -383,7 +386,7 @@ impl World {
         self.asked.get_mut(&number).unwrap().done = true;
     }
 
-    /// Acknowledged: as many replicas as the level and the receipt say would bring it back after a crash of all.
+    /// Checks that the write would survive a crash of all nodes on as many replicas as its receipt claims.
     fn check_durable(&self, put: &PutRequest, claimed: u8) {
         let partition = self.record.partition_of(self.record.keyspaces[self.keyspace].id, &put.key);
         let sites = self.record.placement.sites(&self.record.keyspaces[self.keyspace].replicas, partition);
@@ -395,7 +398,7 @@ impl World {
         assert!(held >= usize::from(claimed) && claimed >= 2, "{held} hold it, the receipt says {claimed}");
     }
 
-    /// Peers come to seem dead, or alive again.
+    /// Randomly changes one node's view of a peer.
     fn rumour(&mut self) {
         if !self.chance(self.weather.death) {
             return;
@@ -458,14 +461,14 @@ impl World {
                 for state in
                     [copies.memory.get(&key(name)), copies.durable.get(&key(name))].into_iter().flatten()
                 {
-                    assert!(!self.failed.iter().any(|rid| state.knows(rid)), "failed, and yet minted");
+                    assert!(!self.failed.iter().any(|rid| state.knows(rid)), "a failed write was minted");
                     all.merge(state);
                 }
             }
             for rid in self.acked.get(&key(name)).into_iter().flatten() {
                 assert!(all.knows(rid), "{rid:?} was acknowledged and is lost");
             }
-            // One version a request, however often it was tried.
+            // Each request has at most one version, however often it was retried.
             let shown = all.shown(0).map(|(_, version)| version.body.clone());
             let values: Vec<anser_model::Body> = shown.collect();
             assert!((1..values.len()).all(|at| !values[at..].contains(&values[at - 1])), "{values:?}");
