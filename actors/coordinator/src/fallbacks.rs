@@ -108,7 +108,11 @@ mod tests {
         assert_eq!(call(Level::Quorum, &[1, 4]), (vec![node(5)], true));
         assert_eq!(call(Level::LocalQuorum, &[4]), (vec![node(5), node(6)], true));
         assert_eq!(call(Level::EachQuorum, &[1, 2]), (vec![node(7)], true), "the fallback node is in dc2");
-        assert_eq!(call(Level::All, &[]), (vec![node(5), node(6), node(7)], false), "one replica has no fallback node");
+        assert_eq!(
+            call(Level::All, &[]),
+            (vec![node(5), node(6), node(7)], false),
+            "one replica has no fallback node"
+        );
     }
 
     #[test]

@@ -6,11 +6,11 @@
 //! Invariant: [`Answers`] ensures I-8, and the receipt counts only replicas that answered (I-11).
 
 mod answers;
-mod asks;
 mod finish;
-mod lacking;
-mod readers;
 mod repair;
+mod requests;
+mod selection;
+mod sloppy;
 
 use crate::config::{HEDGE_FREE_PARTS, HEDGE_US_MIN, RESTARTS_MAX, pause_us};
 use crate::failure::{CopyAnswer, of_copy, small, unmeetable};
@@ -26,9 +26,9 @@ use anser_proto::client::{Failure, GetRequest};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest, Want};
 use anser_proto::{Address, Body, Refusal, Role, Tick};
 use answers::{Answers, ReadChoice};
-use asks::Asks;
-use readers::{arrange, beside, candidates};
 use repair::Repair;
+use requests::Asks;
+use selection::{arrange, beside, candidates};
 
 /// A get in flight.
 #[derive(Debug)]

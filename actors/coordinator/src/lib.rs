@@ -18,13 +18,13 @@ extern crate alloc;
 
 mod config;
 mod coordinator;
-mod copies;
 mod failure;
 mod fallbacks;
 mod get;
 mod latency;
-mod pace;
+mod probes;
 mod put;
+mod replication;
 mod route;
 mod timers;
 mod validate;

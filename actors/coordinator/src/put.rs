@@ -2,15 +2,15 @@
 //!
 //! One replica mints the version ([`mint`]), and the resulting key state is sent to the other replicas. In a
 //! sloppy quorum, fallback nodes substitute for unreachable replicas, and one of them mints if no replica
-//! answers. [`judge`] decides the outcome.
+//! answers. [`outcome`] decides the outcome.
 
-mod judge;
 mod mint;
+mod outcome;
 
 use crate::config::MARGIN_US_MAX;
-use crate::copies::{Acks, Copying};
 use crate::failure::{MintAnswer, of_failure, of_refusal};
 use crate::fallbacks::Fallbacks;
+use crate::replication::{Acks, Copying};
 use crate::route::{Plan, Seat, Served};
 use crate::timers::{OpNumber, earlier, take_due};
 use crate::view::{Asking, Generation, Turn, Verdict};

@@ -2,7 +2,7 @@
 
 use crate::config::{Config, MARGIN_US_MAX, OPERATION_MS_MAX};
 use crate::latency::{HedgeBudget, Latency};
-use crate::pace::Paces;
+use crate::probes::Paces;
 use crate::route::{Plan, Ring};
 use crate::timers::OpNumber;
 use alloc::sync::Arc;
@@ -242,11 +242,7 @@ mod tests {
         view.learn_stamp(Hlc::from_ms(2 * hour_ms + 500));
         assert_eq!(view.clock().ms(), 2 * hour_ms + 500);
         view.learn_stamp(Hlc::from_ms(3 * hour_ms));
-        assert_eq!(
-            view.clock().ms(),
-            2 * hour_ms + 500,
-            "a timestamp far ahead comes from a wrong clock"
-        );
+        assert_eq!(view.clock().ms(), 2 * hour_ms + 500, "a timestamp far ahead comes from a wrong clock");
         view.follow(hour_ms);
         assert_eq!(view.clock().ms(), hour_ms);
     }

@@ -13,7 +13,7 @@
 
 extern crate alloc;
 
-mod handover;
+mod handoff;
 #[cfg(test)]
 mod tests;
 
@@ -27,7 +27,7 @@ use anser_model::{NodeId, RingVersion};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{DROPS_MAX, SyncReply, SyncRequest, TreeName};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
-use handover::Handover;
+use handoff::Handover;
 
 /// Most concurrent handoffs, so that they do not crowd out client requests.
 const ACTIVE_MAX: usize = 16;

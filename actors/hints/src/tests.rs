@@ -70,7 +70,9 @@ impl Bench {
             match effect {
                 Effect::Send(envelope) => said.push(envelope),
                 Effect::Count(count) => self.counts.push(count),
-                Effect::Disk(_) | Effect::Publish(_) => panic!("a hint store has no disk and publishes no facts"),
+                Effect::Disk(_) | Effect::Publish(_) => {
+                    panic!("a hint store has no disk and publishes no facts")
+                }
             }
         }
         said

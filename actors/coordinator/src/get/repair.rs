@@ -4,8 +4,8 @@
 //! next read or anti-entropy covers a lost one.
 
 use super::answers::Merged;
-use crate::copies::Copying;
 use crate::failure::small;
+use crate::replication::Copying;
 use alloc::vec::Vec;
 use anser_model::{KeyState, Need, NodeId};
 

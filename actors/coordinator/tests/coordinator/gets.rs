@@ -133,7 +133,11 @@ fn slow_replica_is_only_probed_until_it_recovers() {
         }
         assert!(rig.full(&sent[0], &state).is_empty());
         rig.tick = rig.tick.plus_us(100);
-        assert_eq!(values(&got(outcome(&rig.digest(&sent[1], &state)))), [b"v"], "the get waits for two replicas");
+        assert_eq!(
+            values(&got(outcome(&rig.digest(&sent[1], &state)))),
+            [b"v"],
+            "the get waits for two replicas"
+        );
         if !fast {
             rig.tick = rig.tick.plus_us(900_000);
             answer_beside(&mut rig);

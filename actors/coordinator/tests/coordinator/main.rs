@@ -2,9 +2,9 @@
 //! coordinators with fake replicas and injected faults.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "tests")]
 
+mod cluster;
+mod faults;
 mod gets;
 mod interval;
 mod puts;
 mod rig;
-mod storms;
-mod weather;

@@ -420,7 +420,11 @@ fn another_epoch_drops_acks() {
     later.step = RingVersion(3);
     later.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = RingVersion(3));
     let sent = rig.handle(anser_machine::Event::Fact(anser_machine::Fact::RingAdopted(later.into())));
-    assert_eq!((sent.len(), sent[0].to.node), (1, sent[0].from.node), "the local replica stores the state first");
+    assert_eq!(
+        (sent.len(), sent[0].to.node),
+        (1, sent[0].from.node),
+        "the local replica stores the state first"
+    );
     assert!(rig.durable(&stores[0]).is_empty(), "an acknowledgement from the previous epoch");
     let sent = rig.durable(&sent[0]);
     assert_eq!(sent.len(), 2);

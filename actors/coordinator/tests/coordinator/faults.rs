@@ -3,7 +3,7 @@
 //! Acknowledged writes are durable and readable, receipts are accurate, failed writes never apply, retries
 //! create no siblings, strict reads are monotonic, and every request is answered once and in time.
 
-use crate::weather::{OPERATIONS, Weather, World};
+use crate::cluster::{OPERATIONS, Weather, World};
 use std::collections::BTreeMap;
 
 const FINE: Weather = Weather { lost: 0, doubled: 0, busy: 0, crash: 0, death: 0 };

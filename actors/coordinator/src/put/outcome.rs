@@ -5,9 +5,9 @@
 
 use super::mint::minters;
 use super::{Minters, Put};
-use crate::copies::Copying;
 use crate::failure::{answers_retries, small, tiny};
 use crate::fallbacks::Fallbacks;
+use crate::replication::Copying;
 use crate::view::{Turn, Verdict, View};
 use alloc::vec::Vec;
 use anser_model::{KeyState, Need, NodeId, Token};
