@@ -21,9 +21,9 @@ pub(crate) const RELOADS_MAX: u8 = 4;
 /// Most restarts of a get.
 pub(crate) const RESTARTS_MAX: u8 = 8;
 /// Delay before the first retry.
-pub(crate) const PAUSE_US_MIN: u64 = 4_000;
+pub(crate) const RETRY_US_MIN: u64 = 4_000;
 /// Longest delay between retries.
-pub(crate) const PAUSE_US_MAX: u64 = 200_000;
+pub(crate) const RETRY_US_MAX: u64 = 200_000;
 /// Shortest wait for a replica before a hedged read is sent.
 pub(crate) const HEDGE_US_MIN: u64 = 3_000;
 /// After its timeout divided by this number, a get hedges regardless of the budget.
@@ -72,8 +72,8 @@ impl Config {
 }
 
 /// The delay before a retry, after `tries` earlier retries.
-pub(crate) fn pause_us(tries: u8) -> u64 {
-    PAUSE_US_MIN.saturating_mul(1 << tries.min(16)).min(PAUSE_US_MAX)
+pub(crate) fn retry_delay_us(tries: u8) -> u64 {
+    anser_model::backoff(RETRY_US_MIN, RETRY_US_MAX, tries.into())
 }
 
 #[cfg(test)]
@@ -82,8 +82,8 @@ mod tests {
 
     #[test]
     fn retry_delay_doubles_up_to_its_bound() {
-        let pauses: [u64; 7] = core::array::from_fn(|tries| pause_us(tries as u8));
+        let pauses: [u64; 7] = core::array::from_fn(|tries| retry_delay_us(tries as u8));
         assert_eq!(pauses, [4_000, 8_000, 16_000, 32_000, 64_000, 128_000, 200_000]);
-        assert_eq!(pause_us(u8::MAX), PAUSE_US_MAX);
+        assert_eq!(retry_delay_us(u8::MAX), RETRY_US_MAX);
     }
 }

@@ -23,7 +23,7 @@ pub(crate) enum MintAnswer {
 }
 
 /// Classifies a minter's refusal. `unavailable` is the failure to report for an unreachable minter.
-pub(crate) fn of_refusal(refusal: Refusal, unavailable: &Failure, node_ms: u64) -> MintAnswer {
+pub(crate) fn classify_mint_refusal(refusal: Refusal, unavailable: &Failure, node_ms: u64) -> MintAnswer {
     match refusal {
         Refusal::Busy => MintAnswer::Elsewhere(Failure::Overloaded),
         Refusal::DiskFull => MintAnswer::Elsewhere(Failure::DiskFull),
@@ -45,7 +45,7 @@ pub(crate) fn behind(than: Hlc) -> Failure {
 }
 
 /// Classifies the failure of a forwarded put.
-pub(crate) fn of_failure(failure: Failure) -> MintAnswer {
+pub(crate) fn classify_forward_failure(failure: Failure) -> MintAnswer {
     match failure {
         Failure::Unknown { .. } => MintAnswer::Open,
         Failure::Overloaded | Failure::DiskFull | Failure::NotReady | Failure::Unavailable { .. } => {
@@ -65,7 +65,7 @@ pub(crate) fn of_failure(failure: Failure) -> MintAnswer {
 
 /// Whether a failure is definite for a retry too. Conditions found while minting are not: an earlier attempt
 /// may have been applied before they arose.
-pub(crate) fn answers_retries(failure: &Failure) -> bool {
+pub(crate) fn is_definite_for_retries(failure: &Failure) -> bool {
     match failure {
         Failure::TooOld | Failure::BadClock { .. } | Failure::TooManySiblings => false,
         Failure::UnknownKeyspace
@@ -84,7 +84,7 @@ pub(crate) fn answers_retries(failure: &Failure) -> bool {
 
 /// The meaning of a replica's refusal to store or read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CopyAnswer {
+pub(crate) enum ReplicaRefusal {
     /// A retry may succeed.
     Later,
     /// The replica has a newer ring version.
@@ -96,22 +96,22 @@ pub(crate) enum CopyAnswer {
 }
 
 /// Classifies the refusal of a store or read. Both are idempotent, so retries are safe.
-pub(crate) fn of_copy(refusal: Refusal) -> CopyAnswer {
+pub(crate) fn classify_refusal(refusal: Refusal) -> ReplicaRefusal {
     match refusal {
         Refusal::Busy
         | Refusal::DiskFull
         | Refusal::NotSent
         | Refusal::NotServing
         | Refusal::Crashed
-        | Refusal::FutureStep(_) => CopyAnswer::Later,
-        Refusal::StaleStep(_) => CopyAnswer::RingVersion,
-        Refusal::StaleGcGeneration(gc_generation) => CopyAnswer::GcGeneration(gc_generation),
+        | Refusal::FutureStep(_) => ReplicaRefusal::Later,
+        Refusal::StaleStep(_) => ReplicaRefusal::RingVersion,
+        Refusal::StaleGcGeneration(gc_generation) => ReplicaRefusal::GcGeneration(gc_generation),
         Refusal::NotAllowed
         | Refusal::TooOld
         | Refusal::BadClock
         | Refusal::ClockBehind(_)
         | Refusal::TooManySiblings
-        | Refusal::DiskFailed => CopyAnswer::Never,
+        | Refusal::DiskFailed => ReplicaRefusal::Never,
     }
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn unmeetable(why: Unmeetable) -> Failure {
         Unmeetable::Count { asked, there } => (asked, there),
         Unmeetable::NoneLocal => (1, 0),
     };
-    Failure::UnmeetableLevel { asked: small(asked), there: small(there) }
+    Failure::UnmeetableLevel { asked: count_u32(asked), there: count_u32(there) }
 }
 
 /// The metric label for an outcome.
@@ -153,11 +153,11 @@ pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
     }
 }
 
-pub(crate) fn small(count: usize) -> u32 {
+pub(crate) fn count_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-pub(crate) fn tiny(count: usize) -> u8 {
+pub(crate) fn count_u8(count: usize) -> u8 {
     u8::try_from(count).unwrap_or(u8::MAX)
 }
 
@@ -187,15 +187,18 @@ mod tests {
             (Refusal::Crashed, MintAnswer::Open),
         ];
         for (refusal, answer) in table {
-            assert_eq!(of_refusal(refusal, &UNAVAILABLE, 9), answer, "{refusal:?}");
+            assert_eq!(classify_mint_refusal(refusal, &UNAVAILABLE, 9), answer, "{refusal:?}");
         }
     }
 
     #[test]
     fn only_unknown_leaves_a_forward_open() {
-        assert_eq!(of_failure(Failure::Unknown { acked: 1, needed: 2 }), MintAnswer::Open);
-        assert_eq!(of_failure(Failure::Overloaded), MintAnswer::Elsewhere(Failure::Overloaded));
-        assert_eq!(of_failure(UNAVAILABLE), MintAnswer::Elsewhere(UNAVAILABLE));
-        assert_eq!(of_failure(Failure::TooManySiblings), MintAnswer::Final(Failure::TooManySiblings));
+        assert_eq!(classify_forward_failure(Failure::Unknown { acked: 1, needed: 2 }), MintAnswer::Open);
+        assert_eq!(classify_forward_failure(Failure::Overloaded), MintAnswer::Elsewhere(Failure::Overloaded));
+        assert_eq!(classify_forward_failure(UNAVAILABLE), MintAnswer::Elsewhere(UNAVAILABLE));
+        assert_eq!(
+            classify_forward_failure(Failure::TooManySiblings),
+            MintAnswer::Final(Failure::TooManySiblings)
+        );
     }
 }

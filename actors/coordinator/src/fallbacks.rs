@@ -36,38 +36,38 @@ impl Fallbacks {
 
     /// Assigns fallback nodes until `need` can be met. `expected` is true for nodes that have answered or
     /// still may. Returns the new fallback nodes, and whether they suffice.
-    pub fn call(
+    pub fn assign(
         &mut self,
         need: &Need,
         plan: &Plan,
-        hoped: impl Fn(&NodeId) -> bool,
-        is_there: impl Fn(&NodeId) -> bool,
+        expected: impl Fn(&NodeId) -> bool,
+        is_up: impl Fn(&NodeId) -> bool,
     ) -> (Vec<NodeId>, bool) {
-        let mut called: Vec<NodeId> = Vec::new();
+        let mut assigned: Vec<NodeId> = Vec::new();
         loop {
-            let may_come = |node: &NodeId| hoped(node) || called.contains(node);
+            let may_come = |node: &NodeId| expected(node) || assigned.contains(node);
             let lacking = need.lacking(|replica| self.counts(replica, may_come));
             if lacking.is_empty() {
-                return (called, true);
+                return (assigned, true);
             }
-            let is_free = |node: &NodeId| is_there(node) && self.0.iter().all(|one| one.node != *node);
-            let mut free = plan.reserves.iter().filter(|reserve| is_free(&reserve.node));
-            let next = free.find_map(|reserve| {
-                let replica = reserve.near.iter().find(|near| lacking.contains(near))?;
-                Some(Fallback { node: reserve.node, replica: *replica })
+            let is_free = |node: &NodeId| is_up(node) && self.0.iter().all(|one| one.node != *node);
+            let mut free = plan.fallbacks.iter().filter(|fallback| is_free(&fallback.node));
+            let next = free.find_map(|fallback| {
+                let replica = fallback.replicas.iter().find(|near| lacking.contains(near))?;
+                Some(Fallback { node: fallback.node, replica: *replica })
             });
-            let Some(next) = next else { return (called, false) };
-            called.push(next.node);
+            let Some(next) = next else { return (assigned, false) };
+            assigned.push(next.node);
             self.0.push(next);
         }
     }
 
     /// Assigns a fallback node that has minted the write to a replica, preferably one that is down.
-    pub fn join(&mut self, node: NodeId, plan: &Plan, is_away: impl Fn(&NodeId) -> bool) {
+    pub fn join(&mut self, node: NodeId, plan: &Plan, is_down: impl Fn(&NodeId) -> bool) {
         let is_free = |replica: &&NodeId| self.0.iter().all(|one| one.replica != **replica);
-        let own = plan.reserves.iter().find(|reserve| reserve.node == node);
-        let near = || own.into_iter().flat_map(|reserve| &reserve.near).filter(is_free);
-        if let Some(replica) = near().find(|replica| is_away(replica)).or_else(|| near().next()).copied()
+        let own = plan.fallbacks.iter().find(|fallback| fallback.node == node);
+        let near = || own.into_iter().flat_map(|fallback| &fallback.replicas).filter(is_free);
+        if let Some(replica) = near().find(|replica| is_down(replica)).or_else(|| near().next()).copied()
             && self.0.iter().all(|one| one.node != node)
         {
             self.0.push(Fallback { node, replica });
@@ -78,7 +78,7 @@ impl Fallbacks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::route::Reserve;
+    use crate::route::FallbackNode;
     use anser_model::Level;
     use anser_model::level::Site;
     use anser_model::ring::DcName;
@@ -90,11 +90,11 @@ mod tests {
     /// Replicas 1 to 3 are in dc1, with fallback nodes 5 and 6. Replica 4 is in dc2, with fallback node 7.
     fn plan() -> (Plan, Vec<Site>) {
         let near: Vec<NodeId> = (1..=3).map(node).collect();
-        let reserve = |n, near: &[NodeId]| Reserve { node: node(n), near: near.to_vec() };
-        let reserves = vec![reserve(5, &near), reserve(6, &near), reserve(7, &[node(4)])];
+        let fallback = |n, near: &[NodeId]| FallbackNode { node: node(n), replicas: near.to_vec() };
+        let fallbacks = vec![fallback(5, &near), fallback(6, &near), fallback(7, &[node(4)])];
         let dc = |name| DcName::new(name).unwrap();
         let sites = (1..=4).map(|n| Site { node: node(n), dc: dc(if n < 4 { "dc1" } else { "dc2" }) });
-        (Plan::of_seats(Level::Quorum, Vec::new(), reserves), sites.collect())
+        (Plan::of_replicas(Level::Quorum, Vec::new(), fallbacks), sites.collect())
     }
 
     #[test]
@@ -102,14 +102,14 @@ mod tests {
         let (plan, sites) = plan();
         let need = |level: Level| level.need(&sites, &sites[0].dc).unwrap();
         let alive = |up: &'static [u8]| move |node: &NodeId| up.contains(&node.0[0]);
-        let call =
-            |level, up: &'static [u8]| Fallbacks::default().call(&need(level), &plan, alive(up), |_| true);
-        assert_eq!(call(Level::Quorum, &[1, 2, 4]), (vec![], true));
-        assert_eq!(call(Level::Quorum, &[1, 4]), (vec![node(5)], true));
-        assert_eq!(call(Level::LocalQuorum, &[4]), (vec![node(5), node(6)], true));
-        assert_eq!(call(Level::EachQuorum, &[1, 2]), (vec![node(7)], true), "the fallback node is in dc2");
+        let assign =
+            |level, up: &'static [u8]| Fallbacks::default().assign(&need(level), &plan, alive(up), |_| true);
+        assert_eq!(assign(Level::Quorum, &[1, 2, 4]), (vec![], true));
+        assert_eq!(assign(Level::Quorum, &[1, 4]), (vec![node(5)], true));
+        assert_eq!(assign(Level::LocalQuorum, &[4]), (vec![node(5), node(6)], true));
+        assert_eq!(assign(Level::EachQuorum, &[1, 2]), (vec![node(7)], true), "the fallback node is in dc2");
         assert_eq!(
-            call(Level::All, &[]),
+            assign(Level::All, &[]),
             (vec![node(5), node(6), node(7)], false),
             "one replica has no fallback node"
         );

@@ -85,13 +85,9 @@ impl HedgeBudget {
 
     /// Takes one hedged read from the budget. Returns false if the budget is exhausted.
     pub fn spend(&mut self) -> bool {
-        match self.saved.checked_sub(HEDGE_COST) {
-            Some(left) => {
-                self.saved = left;
-                true
-            }
-            None => false,
-        }
+        let Some(left) = self.saved.checked_sub(HEDGE_COST) else { return false };
+        self.saved = left;
+        true
     }
 }
 

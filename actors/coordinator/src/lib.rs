@@ -22,6 +22,7 @@ mod failure;
 mod fallbacks;
 mod get;
 mod latency;
+mod operation;
 mod probes;
 mod put;
 mod replication;

@@ -10,24 +10,24 @@ use anser_proto::Tick;
 
 /// Shortest interval between probes. A probe needs its own packet and wakes a node, which under load costs as
 /// much as several gets.
-const PAUSE_MS: u64 = 50;
+const INTERVAL_MS: u64 = 50;
 
 /// The probes in flight.
 #[derive(Debug, Default)]
-pub(crate) struct Paces {
+pub(crate) struct Probes {
     /// The operation and send time of each replica's probe.
     out: BTreeMap<NodeId, (OpNumber, Tick)>,
     pauses_until: Tick,
 }
 
-impl Paces {
+impl Probes {
     pub fn may_ask(&self, now: Tick) -> bool {
         self.pauses_until <= now
     }
 
     /// Records a probe. If the previous one is unanswered, returns its age as a lower bound of the latency.
     pub fn ask(&mut self, node: NodeId, op: OpNumber, now: Tick) -> Option<u64> {
-        self.pauses_until = now.plus_ms(PAUSE_MS);
+        self.pauses_until = now.plus_ms(INTERVAL_MS);
         self.out.insert(node, (op, now)).map(|(_, since)| now.since_us(since))
     }
 
@@ -49,11 +49,11 @@ mod tests {
 
     #[test]
     fn late_answer_does_not_complete_the_newer_probe() {
-        let (mut paces, node) = (Paces::default(), NodeId([1; 16]));
-        assert_eq!(paces.ask(node, 1, Tick(10)), None);
-        assert_eq!(paces.ask(node, 2, Tick(50)), Some(40), "the age of the unanswered probe");
-        assert_eq!(paces.answered(node, 1, Tick(60)), None);
-        assert_eq!(paces.answered(node, 2, Tick(80)), Some(30));
-        assert_eq!(paces.answered(node, 2, Tick(90)), None, "a duplicate");
+        let (mut probes, node) = (Probes::default(), NodeId([1; 16]));
+        assert_eq!(probes.ask(node, 1, Tick(10)), None);
+        assert_eq!(probes.ask(node, 2, Tick(50)), Some(40), "the age of the unanswered probe");
+        assert_eq!(probes.answered(node, 1, Tick(60)), None);
+        assert_eq!(probes.answered(node, 2, Tick(80)), Some(30));
+        assert_eq!(probes.answered(node, 2, Tick(90)), None, "a duplicate");
     }
 }

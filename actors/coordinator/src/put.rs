@@ -8,12 +8,13 @@ mod mint;
 mod outcome;
 
 use crate::config::MARGIN_US_MAX;
-use crate::failure::{MintAnswer, of_failure, of_refusal};
+use crate::failure::{MintAnswer, classify_forward_failure, classify_mint_refusal};
 use crate::fallbacks::Fallbacks;
-use crate::replication::{Acks, Copying};
-use crate::route::{Plan, Seat, Served};
+use crate::operation::{Cx, Operation, Progress};
+use crate::replication::{Acks, Replication};
+use crate::route::{KeyspaceInfo, Plan, Replica};
 use crate::timers::{OpNumber, earlier, take_due};
-use crate::view::{Asking, Generation, Turn, Verdict};
+use crate::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -40,7 +41,7 @@ pub(crate) enum Minters {
 pub(crate) struct Put {
     op: OpNumber,
     answer_by: Tick,
-    generation: Generation,
+    attempt: Attempt,
     keyspace: KeyspaceId,
     durability: Durability,
     request: PutRequest,
@@ -51,22 +52,22 @@ pub(crate) struct Put {
     minting: Minting,
     acks: Acks,
     /// The most acknowledgements that a remote coordinator reported.
-    heard: u32,
+    remote_acks: u32,
     /// Set once the local replica has minted.
-    copying: Option<Copying>,
+    replication: Option<Replication>,
     /// Whether fallback nodes may substitute for replicas.
     is_sloppy: bool,
     fallbacks: Fallbacks,
     /// When silent replicas start to count as unreachable. `None` before minting and after that time.
-    patient_until: Option<Tick>,
-    is_patient: bool,
+    fallback_at: Option<Tick>,
+    awaits_silent: bool,
 }
 
 /// A validated put request with its route.
-pub(crate) struct Order {
+pub(crate) struct ValidatedPut {
     pub op: OpNumber,
     pub answer_by: Tick,
-    pub served: Served,
+    pub served: KeyspaceInfo,
     pub request: PutRequest,
     pub seen: Seen,
     pub plan: Plan,
@@ -75,55 +76,51 @@ pub(crate) struct Order {
 
 impl Put {
     /// Starts minting, unless the live nodes cannot meet the consistency level.
-    pub fn start(order: Order, turn: &mut Turn<'_>) -> (Put, Verdict) {
-        let Order { op, answer_by, served, request, seen, plan, minters } = order;
+    pub fn start(order: ValidatedPut, cx: &mut Cx<'_>) -> (Put, Progress) {
+        let ValidatedPut { op, answer_by, served, request, seen, plan, minters } = order;
         let mut put = Put {
             op,
             answer_by,
-            generation: Generation::default(),
+            attempt: Attempt::default(),
             keyspace: served.id,
             durability: served.durability,
-            minting: Minting::new(Vec::new(), answer_by.since_us(turn.now.tick)),
+            minting: Minting::new(Vec::new(), answer_by.since_us(cx.now.tick)),
             request,
             seen,
             epoch: served.epoch(&plan),
             plan,
             minters,
             acks: Acks::default(),
-            heard: 0,
-            copying: None,
-            is_sloppy: served.is_sloppy() && turn.view.knows_fallbacks(),
+            remote_acks: 0,
+            replication: None,
+            is_sloppy: served.is_sloppy() && cx.view.supports_hints(),
             fallbacks: Fallbacks::default(),
-            patient_until: None,
-            is_patient: true,
+            fallback_at: None,
+            awaits_silent: true,
         };
-        if !put.can_begin(turn.view) {
-            let unavailable = put.unavailable(turn.view);
-            return (put, Verdict::failed(unavailable));
+        if !put.can_begin(cx.view) {
+            let unavailable = cx.view.unavailable(&put.plan);
+            return (put, Progress::failed(unavailable));
         }
-        put.minting.reroute(put.minters(turn.view), turn.now.tick);
-        let verdict = put.advance(turn);
-        (put, verdict)
+        put.minting.reroute(put.minters(cx.view), cx.now.tick);
+        let progress = put.advance(cx);
+        (put, progress)
     }
+}
 
-    pub fn wakes_at(&self) -> Tick {
-        let minting = if self.copying.is_none() { self.minting.wakes_at() } else { None };
-        let copying = self.copying.as_ref().and_then(Copying::wakes_at);
-        earlier(earlier(minting, copying), self.patient_until)
+impl Operation for Put {
+    fn wakes_at(&self) -> Tick {
+        let minting = if self.replication.is_none() { self.minting.wakes_at() } else { None };
+        let replication = self.replication.as_ref().and_then(Replication::wakes_at);
+        earlier(earlier(minting, replication), self.fallback_at)
             .map_or(self.answer_by, |at| at.min(self.answer_by))
     }
 
-    pub fn on_answer(
-        &mut self,
-        from: Address,
-        generation: Generation,
-        body: Body,
-        turn: &mut Turn<'_>,
-    ) -> Verdict {
+    fn on_answer(&mut self, from: Address, attempt: Attempt, body: Body, cx: &mut Cx<'_>) -> Progress {
         match body {
-            Body::Replicated(reply) => self.on_replica(from, generation, reply, turn),
-            Body::ForwardPutReply(reply) => self.on_forwarded(from, generation, reply, turn),
-            Body::Refused(refusal) => self.on_refused(from, generation, refusal, turn),
+            Body::Replicated(reply) => self.on_replica(from, attempt, reply, cx),
+            Body::ForwardPutReply(reply) => self.on_forwarded(from, attempt, reply, cx),
+            Body::Refused(refusal) => self.on_refused(from, attempt, refusal, cx),
             Body::Gossip(_)
             | Body::Replicate(_)
             | Body::ForwardPut(_)
@@ -132,124 +129,120 @@ impl Put {
             | Body::Admin(_)
             | Body::AdminReply(_)
             | Body::Sync(_)
-            | Body::Synced(_) => Verdict::Wait,
+            | Body::Synced(_) => Progress::Wait,
         }
     }
 
-    pub fn on_time(&mut self, turn: &mut Turn<'_>) -> Verdict {
-        if turn.now.tick >= self.answer_by {
-            return Verdict::failed(self.failure(turn.view));
+    fn on_timeout(&mut self, cx: &mut Cx<'_>) -> Progress {
+        if cx.now.tick >= self.answer_by {
+            return Progress::failed(self.failure(cx.view));
         }
-        if self.copying.is_none() {
-            return if self.minting.is_due(turn.now.tick) { self.advance(turn) } else { Verdict::Wait };
+        if self.replication.is_none() {
+            return if self.minting.is_due(cx.now.tick) { self.advance(cx) } else { Progress::Wait };
         }
-        let Some(copying) = &mut self.copying else { return Verdict::Wait };
-        let due = copying.due(turn.now.tick);
-        let reload = copying.reload_is_due(turn.now.tick).then(|| copying.gc_generation());
+        let Some(replication) = &mut self.replication else { return Progress::Wait };
+        let due = replication.due(cx.now.tick);
+        let reload = replication.reload_is_due(cx.now.tick).then(|| replication.gc_generation());
         for node in due {
-            self.store(node, turn);
+            self.store(node, cx);
         }
         if let Some(gc_generation) = reload {
-            self.reload(gc_generation, turn);
+            self.reload(gc_generation, cx);
         }
-        if take_due(&mut self.patient_until, turn.now.tick) {
-            self.is_patient = false;
-            return self.judge(turn);
+        if take_due(&mut self.fallback_at, cx.now.tick) {
+            self.awaits_silent = false;
+            return self.judge(cx);
         }
-        Verdict::Wait
+        Progress::Wait
     }
 
     /// Stops waiting for the nodes that are now considered dead.
-    pub fn on_deaths(&mut self, turn: &mut Turn<'_>) -> Verdict {
-        if self.copying.is_some() {
-            return self.judge(turn);
+    fn on_deaths(&mut self, cx: &mut Cx<'_>) -> Progress {
+        if self.replication.is_some() {
+            return self.judge(cx);
         }
-        if self.minting.waits_for(|node| turn.view.is_dead(node)) {
-            self.advance(turn)
-        } else {
-            Verdict::Wait
-        }
+        if self.minting.waits_for(|node| cx.view.is_dead(node)) { self.advance(cx) } else { Progress::Wait }
     }
 
     /// Restarts replication if the new ring record changed the key's epoch.
-    pub fn on_ring(&mut self, turn: &mut Turn<'_>) -> Verdict {
+    fn on_ring(&mut self, cx: &mut Cx<'_>) -> Progress {
         let level = self.plan.level;
-        let Some(ring) = &mut turn.view.ring else { return Verdict::Wait };
+        let Some(ring) = &mut cx.view.ring else { return Progress::Wait };
         let served = ring.keyspace(&self.request.keyspace).filter(|served| served.id == self.keyspace);
-        let Some(served) = served else { return Verdict::failed(self.failure_or(Failure::UnknownKeyspace)) };
+        let Some(served) = served else { return Progress::failed(self.failure_or(Failure::UnknownKeyspace)) };
         let plan = ring.plan(&served, &self.request.key, level);
         let epoch = served.epoch(&plan);
         if epoch == self.epoch {
-            return Verdict::Wait;
+            return Progress::Wait;
         }
         (self.plan, self.epoch) = (plan, epoch);
         if let Err(why) = &self.plan.need {
-            return Verdict::failed(self.failure_or(crate::failure::unmeetable(*why)));
+            return Progress::failed(self.failure_or(crate::failure::unmeetable(*why)));
         }
-        self.generation = self.generation.next();
-        self.acks.begin_epoch(self.generation);
+        self.attempt = self.attempt.next();
+        self.acks.begin_epoch(self.attempt);
         self.fallbacks = Fallbacks::default();
-        self.is_sloppy = served.is_sloppy() && turn.view.knows_fallbacks();
+        self.is_sloppy = served.is_sloppy() && cx.view.supports_hints();
         self.durability = served.durability;
-        self.minting.reroute(self.minters(turn.view), turn.now.tick);
-        let Some(copying) = &mut self.copying else { return self.on_time(turn) };
-        if self.plan.is_in_row(&turn.view.config.me) {
-            copying.rerouted();
-            self.spread(None, turn);
-            return self.judge(turn);
+        self.minting.reroute(self.minters(cx.view), cx.now.tick);
+        let Some(replication) = &mut self.replication else { return self.on_timeout(cx) };
+        if self.plan.is_current_replica(&cx.view.config.me) {
+            replication.rerouted();
+            self.replicate(None, cx);
+            return self.judge(cx);
         }
         // This node is no longer a replica. A replica mints the write again; the request ID joins both dots
         // into one version.
-        self.copying = None;
-        self.minting.lose_sight();
-        self.advance(turn)
+        self.replication = None;
+        self.minting.abandon();
+        self.advance(cx)
     }
 
     /// Handles data loss in local replicas: discards the local acknowledgement and stores the state again.
     /// Remote losses need no handling, because the rebuild reads from the minter, which held the state first.
-    pub fn on_loss(&mut self, lost: &BTreeSet<PartitionId>, turn: &mut Turn<'_>) -> Verdict {
+    fn on_loss(&mut self, lost: &BTreeSet<PartitionId>, cx: &mut Cx<'_>) -> Progress {
         if !lost.contains(&self.plan.partition) {
-            return Verdict::Wait;
+            return Progress::Wait;
         }
-        self.generation = self.generation.next();
-        let me = turn.view.config.me;
-        if self.acks.lose(me, self.generation) {
-            self.store(me, turn);
+        self.attempt = self.attempt.next();
+        let me = cx.view.config.me;
+        if self.acks.lose(me, self.attempt) {
+            self.store(me, cx);
         }
-        Verdict::Wait
+        Progress::Wait
     }
+}
 
+impl Put {
     fn on_replica(
         &mut self,
         from: Address,
-        generation: Generation,
+        attempt: Attempt,
         reply: ReplicaReply,
-        turn: &mut Turn<'_>,
-    ) -> Verdict {
-        let own = from.node == turn.view.config.me;
+        cx: &mut Cx<'_>,
+    ) -> Progress {
+        let own = from.node == cx.view.config.me;
         match reply {
-            ReplicaReply::Minted { state, gc_generation }
-                if own && self.minting.has(from.node, generation) =>
-            {
-                turn.view.learn_round(gc_generation);
-                if self.copying.is_some() {
-                    return Verdict::Wait;
+            ReplicaReply::Minted { state, gc_generation } if own && self.minting.has(from.node, attempt) => {
+                cx.view.learn_gc_generation(gc_generation);
+                if self.replication.is_some() {
+                    return Progress::Wait;
                 }
-                self.copying = Some(Copying::new(state, gc_generation));
-                self.patient_until = self.is_sloppy.then(|| self.patience_ends(turn.now.tick));
-                self.spread(Some(from.node), turn);
-                if !self.plan.has_seat(&from.node) {
-                    self.fallbacks.join(from.node, &self.plan, |node| turn.view.is_dead(node));
+                self.replication = Some(Replication::new(state, gc_generation));
+                self.fallback_at = self.is_sloppy.then(|| self.fallback_time(cx.now.tick));
+                self.replicate(Some(from.node), cx);
+                if !self.plan.is_replica(&from.node) {
+                    self.fallbacks.join(from.node, &self.plan, |node| cx.view.is_dead(node));
                 }
-                self.judge(turn)
+                self.judge(cx)
             }
-            ReplicaReply::Durable => self.on_ack(from.node, generation, true, turn),
+            ReplicaReply::Durable => self.on_ack(from.node, attempt, true, cx),
             ReplicaReply::Held => match self.durability {
-                Durability::Interval => self.on_ack(from.node, generation, false, turn),
-                Durability::Fsync => Verdict::Wait,
+                Durability::Interval => self.on_ack(from.node, attempt, false, cx),
+                Durability::Fsync => Progress::Wait,
             },
             ReplicaReply::State { state, gc_generation } if own => {
-                self.on_reloaded(generation, state, gc_generation, turn)
+                self.on_reloaded(attempt, state, gc_generation, cx)
             }
             ReplicaReply::Minted { .. }
             | ReplicaReply::DurableAll { .. }
@@ -257,66 +250,62 @@ impl Put {
             | ReplicaReply::Digest { .. }
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
-            | ReplicaReply::Range { .. } => Verdict::Wait,
+            | ReplicaReply::Range { .. } => Progress::Wait,
         }
     }
 
-    fn on_ack(
-        &mut self,
-        node: NodeId,
-        generation: Generation,
-        durable: bool,
-        turn: &mut Turn<'_>,
-    ) -> Verdict {
-        self.acks.add(node, generation, durable);
-        let Some(copying) = &mut self.copying else { return Verdict::Wait };
-        if node == turn.view.config.me && self.acks.has(&node) && copying.held_again() {
-            self.spread(None, turn);
+    fn on_ack(&mut self, node: NodeId, attempt: Attempt, durable: bool, cx: &mut Cx<'_>) -> Progress {
+        self.acks.add(node, attempt, durable);
+        let Some(replication) = &mut self.replication else { return Progress::Wait };
+        if node == cx.view.config.me && self.acks.has(&node) && replication.take_local_ack() {
+            self.replicate(None, cx);
         }
-        self.judge(turn)
+        self.judge(cx)
     }
 
     fn on_reloaded(
         &mut self,
-        generation: Generation,
+        attempt: Attempt,
         state: Bytes,
         gc_generation: GcGeneration,
-        turn: &mut Turn<'_>,
-    ) -> Verdict {
-        let Some(copying) = self.copying.as_mut().filter(|copying| copying.is_reload(generation)) else {
-            return Verdict::Wait;
+        cx: &mut Cx<'_>,
+    ) -> Progress {
+        let Some(replication) =
+            self.replication.as_mut().filter(|replication| replication.is_reload(attempt))
+        else {
+            return Progress::Wait;
         };
-        turn.view.learn_round(gc_generation);
+        cx.view.learn_gc_generation(gc_generation);
         // If the replica was rebuilt meanwhile, its state may lack this write, and must not be acknowledged
         // for it.
         let knows = KeyState::decode_without_values(&state)
             .is_ok_and(|state| state.has_seen(&self.request.rid, self.request.issued));
         if !knows {
-            copying.reload_failed(turn.now.tick);
-            return Verdict::failed(self.failure(turn.view));
+            replication.reload_failed(cx.now.tick);
+            return Progress::failed(self.failure(cx.view));
         }
-        copying.reloaded(state, gc_generation);
-        self.spread(None, turn);
-        Verdict::Wait
+        replication.reloaded(state, gc_generation);
+        self.replicate(None, cx);
+        Progress::Wait
     }
 
     fn on_forwarded(
         &mut self,
         from: Address,
-        generation: Generation,
+        attempt: Attempt,
         reply: ClientReply,
-        turn: &mut Turn<'_>,
-    ) -> Verdict {
-        if !self.minting.has(from.node, generation) {
-            return Verdict::Wait;
+        cx: &mut Cx<'_>,
+    ) -> Progress {
+        if !self.minting.has(from.node, attempt) {
+            return Progress::Wait;
         }
         match reply.outcome {
-            Outcome::Put(put) => Verdict::Done(Outcome::Put(put)),
+            Outcome::Put(put) => Progress::Done(Outcome::Put(put)),
             Outcome::Failed(failure) => {
                 if let Failure::Unknown { acked, .. } = failure {
-                    self.heard = self.heard.max(acked);
+                    self.remote_acks = self.remote_acks.max(acked);
                 }
-                self.on_not_minted(from.node, generation, of_failure(failure), turn)
+                self.on_not_minted(from.node, attempt, classify_forward_failure(failure), cx)
             }
             Outcome::Get(_)
             | Outcome::Ring(_)
@@ -324,131 +313,125 @@ impl Put {
             | Outcome::Differences(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)
-            | Outcome::Repair(_) => Verdict::Wait,
+            | Outcome::Repair(_) => Progress::Wait,
         }
     }
 
-    fn on_refused(
-        &mut self,
-        from: Address,
-        generation: Generation,
-        refusal: Refusal,
-        turn: &mut Turn<'_>,
-    ) -> Verdict {
+    fn on_refused(&mut self, from: Address, attempt: Attempt, refusal: Refusal, cx: &mut Cx<'_>) -> Progress {
         if let Refusal::StaleGcGeneration(gc_generation) = refusal {
-            turn.view.learn_round(gc_generation);
+            cx.view.learn_gc_generation(gc_generation);
         }
-        let Some(copying) = &mut self.copying else {
-            let answer = of_refusal(refusal, &self.unavailable(turn.view), turn.now.wall_ms);
-            return self.on_not_minted(from.node, generation, answer, turn);
+        let Some(replication) = &mut self.replication else {
+            let answer = classify_mint_refusal(refusal, &cx.view.unavailable(&self.plan), cx.now.wall_ms);
+            return self.on_not_minted(from.node, attempt, answer, cx);
         };
         if from.role != Role::Replica {
-            return Verdict::Wait;
+            return Progress::Wait;
         }
-        if from.node == turn.view.config.me && copying.is_reload(generation) {
-            copying.reload_failed(turn.now.tick);
-        } else if let Some(gc_generation) = copying.refused(from.node, refusal, turn.now.tick) {
-            self.reload(gc_generation, turn);
+        if from.node == cx.view.config.me && replication.is_reload(attempt) {
+            replication.reload_failed(cx.now.tick);
+        } else if let Some(gc_generation) = replication.refused(from.node, refusal, cx.now.tick) {
+            self.reload(gc_generation, cx);
         }
-        self.judge(turn)
+        self.judge(cx)
     }
 
     /// Handles a mint attempt that failed or has an unknown outcome.
     fn on_not_minted(
         &mut self,
         node: NodeId,
-        generation: Generation,
+        attempt: Attempt,
         answer: MintAnswer,
-        turn: &mut Turn<'_>,
-    ) -> Verdict {
-        if !self.minting.answered(node, generation, answer) || self.copying.is_some() {
-            return Verdict::Wait;
+        cx: &mut Cx<'_>,
+    ) -> Progress {
+        if !self.minting.answered(node, attempt, answer) || self.replication.is_some() {
+            return Progress::Wait;
         }
-        self.advance(turn)
+        self.advance(cx)
     }
 
     /// Asks the next minter, or waits or fails if there is none.
-    fn advance(&mut self, turn: &mut Turn<'_>) -> Verdict {
+    fn advance(&mut self, cx: &mut Cx<'_>) -> Progress {
         // Another minter could not answer in time, and the outcome is already *unknown*.
-        if self.minting.may_have_minted() && self.answer_by.since_us(turn.now.tick) < MARGIN_US_MAX {
-            return Verdict::Wait;
+        if self.minting.may_have_minted() && self.answer_by.since_us(cx.now.tick) < MARGIN_US_MAX {
+            return Progress::Wait;
         }
-        match self.minting.next(|node| turn.view.is_dead(node)) {
-            Next::Wait => Verdict::Wait,
+        match self.minting.next(|node| cx.view.is_dead(node)) {
+            Next::Wait => Progress::Wait,
             Next::Ask(node) => {
-                self.ask_minter(node, turn);
-                Verdict::Wait
+                self.ask_minter(node, cx);
+                Progress::Wait
             }
             Next::Pause => {
-                self.minting.pause(turn.now.tick);
-                Verdict::Wait
+                self.minting.pause(cx.now.tick);
+                Progress::Wait
             }
-            Next::GiveUp => Verdict::failed(self.failure(turn.view)),
+            Next::GiveUp => Progress::failed(self.failure(cx.view)),
         }
     }
 
-    fn ask_minter(&mut self, node: NodeId, turn: &mut Turn<'_>) {
+    fn ask_minter(&mut self, node: NodeId, cx: &mut Cx<'_>) {
         let retry = self.request.retry || self.minting.may_have_minted();
-        self.generation = self.generation.next();
-        self.minting.asked(node, self.generation, turn.now.tick);
-        if node == turn.view.config.me {
+        self.attempt = self.attempt.next();
+        self.minting.asked(node, self.attempt, cx.now.tick);
+        if node == cx.view.config.me {
             let write = Write {
                 rid: self.request.rid,
                 issued: self.request.issued,
                 expires: self.request.expires,
                 body: self.request.body.clone(),
-                seen: seen_now(&self.seen, turn.view.supersedes_by_age()),
+                seen: seen_now(&self.seen, cx.view.supersedes_by_age()),
                 retry,
             };
-            let place = turn.view.place(self.keyspace, &self.plan);
+            let place = cx.view.place(self.keyspace, &self.plan);
             let request =
                 ReplicaRequest::MintVersion { place, key: self.request.key.clone(), write: Box::new(write) };
-            turn.view.ask(node, self.asking(), request, turn.out);
+            cx.view.ask(node, self.header(), request, cx.out);
         } else {
             let to = Address { node, role: Role::Coordinator, slot: 0 };
             // Explicit, so that the other coordinator cannot apply a different default.
             let level = Some(self.plan.level);
             let request = PutRequest { retry, level, ..self.request.clone() };
-            turn.out.send(turn.view.envelope(to, self.asking(), Body::ForwardPut(Box::new(request))));
+            cx.out.send(cx.view.envelope(to, self.header(), Body::ForwardPut(Box::new(request))));
         }
     }
 
     /// Sends the state to every live replica that lacks it, except `minter`. After an epoch change the local
     /// replica must store it first, because a replica that loses the state rebuilds it from there.
-    fn spread(&self, minter: Option<NodeId>, turn: &mut Turn<'_>) {
-        if self.copying.as_ref().is_some_and(Copying::is_to_be_held) {
-            return self.store(turn.view.config.me, turn);
+    fn replicate(&self, minter: Option<NodeId>, cx: &mut Cx<'_>) {
+        if self.replication.as_ref().is_some_and(Replication::awaits_local_ack) {
+            return self.store(cx.view.config.me, cx);
         }
-        for Seat { node, .. } in &self.plan.seats {
+        for Replica { node, .. } in &self.plan.replicas {
             let holds = Some(*node) == minter || self.acks.has(node);
-            if !holds && !turn.view.is_dead(node) {
-                self.store(*node, turn);
+            if !holds && !cx.view.is_dead(node) {
+                self.store(*node, cx);
             }
         }
     }
 
-    fn store(&self, node: NodeId, turn: &mut Turn<'_>) {
-        let Some(copying) = &self.copying else { return };
+    fn store(&self, node: NodeId, cx: &mut Cx<'_>) {
+        let Some(replication) = &self.replication else { return };
         let place =
-            Place { gc_generation: copying.gc_generation(), ..turn.view.place(self.keyspace, &self.plan) };
-        let state = copying.state().clone();
+            Place { gc_generation: replication.gc_generation(), ..cx.view.place(self.keyspace, &self.plan) };
+        let state = replication.state().clone();
         let request = ReplicaRequest::StoreState { place, key: self.request.key.clone(), state };
-        turn.view.ask(node, self.asking(), request, turn.out);
+        cx.view.ask(node, self.header(), request, cx.out);
     }
 
     /// Reads the state again from the local replica, in a newer GC generation, in order to resend it.
-    fn reload(&mut self, gc_generation: GcGeneration, turn: &mut Turn<'_>) {
-        self.generation = self.generation.next();
-        let asking = self.asking();
-        let Some(copying) = &mut self.copying else { return };
-        copying.reloading(asking.generation);
-        turn.view.learn_round(gc_generation);
-        let place = turn.view.place(self.keyspace, &self.plan);
+    fn reload(&mut self, gc_generation: GcGeneration, cx: &mut Cx<'_>) {
+        self.attempt = self.attempt.next();
+        let header = self.header();
+        let Some(replication) = &mut self.replication else { return };
+        replication.reloading(header.attempt);
+        cx.view.learn_gc_generation(gc_generation);
+        let place = cx.view.place(self.keyspace, &self.plan);
         let request = ReplicaRequest::ReadState { place, key: self.request.key.clone(), want: Want::Full };
-        turn.view.ask(turn.view.config.me, asking, request, turn.out);
+        cx.view.ask(cx.view.config.me, header, request, cx.out);
     }
 
-    fn asking(&self) -> Asking {
-        Asking { op: self.op, generation: self.generation, epoch: self.epoch, deadline: self.answer_by }
+    fn header(&self) -> RequestHeader {
+        RequestHeader { op: self.op, attempt: self.attempt, epoch: self.epoch, deadline: self.answer_by }
     }
 }

@@ -3,10 +3,10 @@
 //! Invariant (I-10, I-11): only a replica's own acknowledgement counts, and only a durable one unless the
 //! keyspace's durability is `interval`.
 
-use crate::config::{RELOADS_MAX, TRIES_MAX, pause_us};
-use crate::failure::{CopyAnswer, of_copy};
+use crate::config::{RELOADS_MAX, TRIES_MAX, retry_delay_us};
+use crate::failure::{ReplicaRefusal, classify_refusal};
 use crate::fallbacks::Fallbacks;
-use crate::view::Generation;
+use crate::view::Attempt;
 use alloc::vec::Vec;
 use anser_model::{GcGeneration, Need, NodeId};
 use anser_proto::{Refusal, Tick};
@@ -17,7 +17,7 @@ use bytes::Bytes;
 struct Ack {
     node: NodeId,
     /// The latest attempt that it acknowledged.
-    generation: Generation,
+    attempt: Attempt,
     /// False only for acknowledgements from memory, in keyspaces with durability `interval`.
     durable: bool,
 }
@@ -28,24 +28,24 @@ pub(crate) struct Acks {
     acks: Vec<Ack>,
     /// The first attempt of the key's current epoch. Earlier acknowledgements do not count: the replica may
     /// have left the replica set and returned empty.
-    floor: Generation,
+    floor: Attempt,
     /// A replica that lost its data, and the first attempt after the loss.
-    lost: Option<(NodeId, Generation)>,
+    lost: Option<(NodeId, Attempt)>,
 }
 
 impl Acks {
     /// Records an acknowledgement, unless it predates the current epoch or the replica's data loss.
-    pub fn add(&mut self, node: NodeId, generation: Generation, durable: bool) {
-        let is_void = self.lost.is_some_and(|(lost, since)| lost == node && generation < since);
-        if generation < self.floor || is_void {
+    pub fn add(&mut self, node: NodeId, attempt: Attempt, durable: bool) {
+        let is_invalid = self.lost.is_some_and(|(lost, since)| lost == node && attempt < since);
+        if attempt < self.floor || is_invalid {
             return;
         }
         match self.acks.iter_mut().find(|ack| ack.node == node) {
             Some(ack) => {
-                ack.generation = ack.generation.max(generation);
+                ack.attempt = ack.attempt.max(attempt);
                 ack.durable |= durable;
             }
-            None => self.acks.push(Ack { node, generation, durable }),
+            None => self.acks.push(Ack { node, attempt, durable }),
         }
     }
 
@@ -69,7 +69,7 @@ impl Acks {
 
     /// Invalidates `node`'s acknowledgements of attempts before `since`, including those still in flight.
     /// Returns whether one had arrived.
-    pub fn lose(&mut self, node: NodeId, since: Generation) -> bool {
+    pub fn lose(&mut self, node: NodeId, since: Attempt) -> bool {
         self.lost = Some((node, since));
         let before = self.acks.len();
         self.acks.retain(|ack| ack.node != node);
@@ -77,7 +77,7 @@ impl Acks {
     }
 
     /// Discards all acknowledgements, because the key's epoch changed before attempt `began`.
-    pub fn begin_epoch(&mut self, began: Generation) {
+    pub fn begin_epoch(&mut self, began: Attempt) {
         self.floor = began;
         self.acks.clear();
     }
@@ -85,7 +85,7 @@ impl Acks {
 
 /// The retry state of a replica that refused the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum RetryState {
     /// The retry was sent.
     Asked,
     /// The retry is due at this time.
@@ -95,42 +95,42 @@ enum Standing {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Laggard {
+struct Retry {
     node: NodeId,
     tries: u8,
-    standing: Standing,
+    state: RetryState,
 }
 
 /// Progress of reloading the state from the local replica, which a newer GC generation requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reload {
     No,
-    Asked(Generation),
+    Asked(Attempt),
     At(Tick),
 }
 
 /// A key state that is being sent to the replicas.
 #[derive(Debug)]
-pub(crate) struct Copying {
+pub(crate) struct Replication {
     state: Bytes,
     gc_generation: GcGeneration,
-    laggards: Vec<Laggard>,
+    retries: Vec<Retry>,
     reload: Reload,
     reloads: u8,
     /// After an epoch change, the local replica must acknowledge the state before it is sent to the other
     /// replicas.
-    to_be_held: bool,
+    awaits_local_ack: bool,
 }
 
-impl Copying {
-    pub fn new(state: Bytes, gc_generation: GcGeneration) -> Copying {
-        Copying {
+impl Replication {
+    pub fn new(state: Bytes, gc_generation: GcGeneration) -> Replication {
+        Replication {
             state,
             gc_generation,
-            laggards: Vec::new(),
+            retries: Vec::new(),
             reload: Reload::No,
             reloads: 0,
-            to_be_held: false,
+            awaits_local_ack: false,
         }
     }
 
@@ -146,64 +146,64 @@ impl Copying {
 
     /// Records a refusal. Returns a GC generation if the state must be reloaded in it.
     pub fn refused(&mut self, node: NodeId, refusal: Refusal, now: Tick) -> Option<GcGeneration> {
-        match of_copy(refusal) {
-            CopyAnswer::Later | CopyAnswer::RingVersion => self.lag(node, Some(now)),
-            CopyAnswer::Never => self.lag(node, None),
-            CopyAnswer::GcGeneration(gc_generation) if gc_generation > self.gc_generation => {
+        match classify_refusal(refusal) {
+            ReplicaRefusal::Later | ReplicaRefusal::RingVersion => self.schedule_retry(node, Some(now)),
+            ReplicaRefusal::Never => self.schedule_retry(node, None),
+            ReplicaRefusal::GcGeneration(gc_generation) if gc_generation > self.gc_generation => {
                 match self.reload {
                     Reload::No if self.reloads < RELOADS_MAX => return Some(gc_generation),
-                    Reload::No => self.lag(node, None),
+                    Reload::No => self.schedule_retry(node, None),
                     // The replica will receive the state when the pending reload completes.
                     Reload::Asked(_) | Reload::At(_) => {}
                 }
             }
             // A reply to a request from before the reload.
-            CopyAnswer::GcGeneration(_) => {}
+            ReplicaRefusal::GcGeneration(_) => {}
         }
         None
     }
 
     /// Schedules a retry after `again_from` plus backoff. Gives up if that is `None`, or the retries are
     /// exhausted.
-    fn lag(&mut self, node: NodeId, again_from: Option<Tick>) {
-        let at = match self.laggards.iter().position(|laggard| laggard.node == node) {
+    fn schedule_retry(&mut self, node: NodeId, again_from: Option<Tick>) {
+        let at = match self.retries.iter().position(|retry| retry.node == node) {
             Some(at) => at,
             None => {
-                self.laggards.push(Laggard { node, tries: 0, standing: Standing::Asked });
-                self.laggards.len() - 1
+                self.retries.push(Retry { node, tries: 0, state: RetryState::Asked });
+                self.retries.len() - 1
             }
         };
-        if let Some(laggard) = self.laggards.get_mut(at) {
-            laggard.standing = match again_from {
-                Some(now) if laggard.tries < TRIES_MAX => {
-                    Standing::Again(now.plus_us(pause_us(laggard.tries)))
+        if let Some(retry) = self.retries.get_mut(at) {
+            retry.state = match again_from {
+                Some(now) if retry.tries < TRIES_MAX => {
+                    RetryState::Again(now.plus_us(retry_delay_us(retry.tries)))
                 }
-                Some(_) | None => Standing::GivenUp,
+                Some(_) | None => RetryState::GivenUp,
             };
-            laggard.tries = laggard.tries.saturating_add(1);
+            retry.tries = retry.tries.saturating_add(1);
         }
     }
 
     pub fn given_up(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let given_up = self.laggards.iter().filter(|laggard| laggard.standing == Standing::GivenUp);
-        given_up.map(|laggard| laggard.node)
+        let given_up = self.retries.iter().filter(|retry| retry.state == RetryState::GivenUp);
+        given_up.map(|retry| retry.node)
     }
 
     /// Records that the reload request was sent.
-    pub fn reloading(&mut self, generation: Generation) {
-        self.reload = Reload::Asked(generation);
+    pub fn reloading(&mut self, attempt: Attempt) {
+        self.reload = Reload::Asked(attempt);
         self.reloads = self.reloads.saturating_add(1);
     }
 
     /// Whether a reply to this attempt answers the reload request.
-    pub fn is_reload(&self, generation: Generation) -> bool {
-        self.reload == Reload::Asked(generation)
+    pub fn is_reload(&self, attempt: Attempt) -> bool {
+        self.reload == Reload::Asked(attempt)
     }
 
     /// Schedules another reload, up to `RELOADS_MAX` times.
     pub fn reload_failed(&mut self, now: Tick) {
         let again = self.reloads < RELOADS_MAX;
-        self.reload = if again { Reload::At(now.plus_us(pause_us(self.reloads))) } else { Reload::No };
+        self.reload = if again { Reload::At(now.plus_us(retry_delay_us(self.reloads))) } else { Reload::No };
     }
 
     /// Replaces the state with the reloaded one, and resets all retries.
@@ -211,23 +211,23 @@ impl Copying {
         self.state = state;
         self.gc_generation = self.gc_generation.max(gc_generation);
         self.reload = Reload::No;
-        self.laggards.clear();
+        self.retries.clear();
     }
 
     /// Resets all retries after an epoch change, and requires a local acknowledgement first.
     pub fn rerouted(&mut self) {
-        self.laggards.clear();
-        self.to_be_held = true;
+        self.retries.clear();
+        self.awaits_local_ack = true;
     }
 
     /// Whether the local replica has yet to acknowledge the state in the current epoch.
-    pub fn is_to_be_held(&self) -> bool {
-        self.to_be_held
+    pub fn awaits_local_ack(&self) -> bool {
+        self.awaits_local_ack
     }
 
     /// Records the local acknowledgement. Returns whether it was awaited.
-    pub fn held_again(&mut self) -> bool {
-        core::mem::take(&mut self.to_be_held)
+    pub fn take_local_ack(&mut self) -> bool {
+        core::mem::take(&mut self.awaits_local_ack)
     }
 
     pub fn reload_is_due(&self, now: Tick) -> bool {
@@ -240,12 +240,12 @@ impl Copying {
     /// Returns the replicas whose retry is due, and marks those retries as sent.
     pub fn due(&mut self, now: Tick) -> Vec<NodeId> {
         let mut due = Vec::new();
-        for laggard in &mut self.laggards {
-            if let Standing::Again(at) = laggard.standing
+        for retry in &mut self.retries {
+            if let RetryState::Again(at) = retry.state
                 && at <= now
             {
-                laggard.standing = Standing::Asked;
-                due.push(laggard.node);
+                retry.state = RetryState::Asked;
+                due.push(retry.node);
             }
         }
         due
@@ -257,9 +257,9 @@ impl Copying {
             Reload::No | Reload::Asked(_) => None,
             Reload::At(at) => Some(at),
         };
-        let again = self.laggards.iter().filter_map(|laggard| match laggard.standing {
-            Standing::Again(at) => Some(at),
-            Standing::Asked | Standing::GivenUp => None,
+        let again = self.retries.iter().filter_map(|retry| match retry.state {
+            RetryState::Again(at) => Some(at),
+            RetryState::Asked | RetryState::GivenUp => None,
         });
         again.chain(reload).min()
     }
@@ -293,76 +293,82 @@ mod tests {
         let e = NodeId([5; 16]);
         let need = need(&[&[A, B, C], &[A, d, e]]);
         let mut acks = Acks::default();
-        acks.add(A, Generation(1), true);
-        acks.add(B, Generation(1), true);
+        acks.add(A, Attempt(1), true);
+        acks.add(B, Attempt(1), true);
         assert!(!acks.meet(&need, &Fallbacks::default()), "the new replica set has only one acknowledgement");
-        acks.add(B, Generation(1), true);
+        acks.add(B, Attempt(1), true);
         assert_eq!(nodes(&acks), [A, B]);
-        acks.add(e, Generation(1), true);
+        acks.add(e, Attempt(1), true);
         assert!(acks.meet(&need, &Fallbacks::default()));
     }
 
     #[test]
     fn epoch_change_discards_acks() {
         let mut acks = Acks::default();
-        acks.add(A, Generation(1), true);
-        acks.begin_epoch(Generation(2));
-        acks.add(B, Generation(2), true);
-        acks.add(C, Generation(1), true);
+        acks.add(A, Attempt(1), true);
+        acks.begin_epoch(Attempt(2));
+        acks.add(B, Attempt(2), true);
+        acks.add(C, Attempt(1), true);
         assert_eq!(nodes(&acks), [B], "the other acknowledgements belong to the previous epoch");
     }
 
     #[test]
     fn data_loss_invalidates_earlier_acks() {
         let mut acks = Acks::default();
-        acks.add(A, Generation(1), true);
-        acks.add(B, Generation(1), true);
-        assert!(acks.lose(A, Generation(2)));
-        acks.add(A, Generation(1), true);
+        acks.add(A, Attempt(1), true);
+        acks.add(B, Attempt(1), true);
+        assert!(acks.lose(A, Attempt(2)));
+        acks.add(A, Attempt(1), true);
         assert_eq!(nodes(&acks), [B], "this acknowledgement was in flight during the loss");
-        acks.add(A, Generation(2), true);
+        acks.add(A, Attempt(2), true);
         assert_eq!(nodes(&acks), [B, A]);
-        assert!(!acks.lose(C, Generation(3)));
-        acks.add(C, Generation(2), true);
+        assert!(!acks.lose(C, Attempt(3)));
+        acks.add(C, Attempt(2), true);
         assert_eq!(nodes(&acks), [B, A]);
     }
 
     #[test]
     fn refused_stores_are_tried_again_a_bounded_number_of_times() {
-        let mut copying = Copying::new(Bytes::new(), GcGeneration(0));
+        let mut replication = Replication::new(Bytes::new(), GcGeneration(0));
         let mut tries = 0;
         let mut now = Tick(0);
-        while copying.given_up().next().is_none() {
-            assert_eq!(copying.refused(B, Refusal::Busy, now), None);
-            if let Some(at) = copying.wakes_at() {
-                assert!(copying.due(Tick(at.0 - 1)).is_empty());
-                assert_eq!(copying.due(at), [B]);
-                assert!(copying.due(at).is_empty(), "once");
+        while replication.given_up().next().is_none() {
+            assert_eq!(replication.refused(B, Refusal::Busy, now), None);
+            if let Some(at) = replication.wakes_at() {
+                assert!(replication.due(Tick(at.0 - 1)).is_empty());
+                assert_eq!(replication.due(at), [B]);
+                assert!(replication.due(at).is_empty(), "once");
                 (now, tries) = (at, tries + 1);
             }
         }
         assert_eq!(tries, TRIES_MAX);
-        copying.refused(C, Refusal::DiskFailed, now);
-        assert_eq!(copying.given_up().collect::<Vec<_>>(), [B, C]);
-        copying.refused(C, Refusal::StaleStep(RingVersion(2)), now);
-        assert_eq!(copying.given_up().collect::<Vec<_>>(), [B], "a stale ring version is retried");
+        replication.refused(C, Refusal::DiskFailed, now);
+        assert_eq!(replication.given_up().collect::<Vec<_>>(), [B, C]);
+        replication.refused(C, Refusal::StaleStep(RingVersion(2)), now);
+        assert_eq!(replication.given_up().collect::<Vec<_>>(), [B], "a stale ring version is retried");
     }
 
     #[test]
     fn newer_gc_generation_triggers_one_reload() {
-        let mut copying = Copying::new(Bytes::new(), GcGeneration(0));
+        let mut replication = Replication::new(Bytes::new(), GcGeneration(0));
         assert_eq!(
-            copying.refused(B, Refusal::StaleGcGeneration(GcGeneration(3)), Tick(0)),
+            replication.refused(B, Refusal::StaleGcGeneration(GcGeneration(3)), Tick(0)),
             Some(GcGeneration(3))
         );
-        copying.reloading(Generation(2));
-        assert_eq!(copying.refused(C, Refusal::StaleGcGeneration(GcGeneration(3)), Tick(0)), None);
-        assert!(copying.is_reload(Generation(2)) && !copying.is_reload(Generation(1)));
-        copying.reload_failed(Tick(0));
-        assert!(!copying.reload_is_due(Tick(0)) && copying.reload_is_due(copying.wakes_at().unwrap()));
-        copying.reloading(Generation(3));
-        copying.reloaded(Bytes::from_static(b"new"), GcGeneration(3));
-        assert_eq!((copying.gc_generation(), copying.wakes_at()), (GcGeneration(3), None));
-        assert_eq!(copying.refused(C, Refusal::StaleGcGeneration(GcGeneration(3)), Tick(0)), None, "late");
+        replication.reloading(Attempt(2));
+        assert_eq!(replication.refused(C, Refusal::StaleGcGeneration(GcGeneration(3)), Tick(0)), None);
+        assert!(replication.is_reload(Attempt(2)) && !replication.is_reload(Attempt(1)));
+        replication.reload_failed(Tick(0));
+        assert!(
+            !replication.reload_is_due(Tick(0)) && replication.reload_is_due(replication.wakes_at().unwrap())
+        );
+        replication.reloading(Attempt(3));
+        replication.reloaded(Bytes::from_static(b"new"), GcGeneration(3));
+        assert_eq!((replication.gc_generation(), replication.wakes_at()), (GcGeneration(3), None));
+        assert_eq!(
+            replication.refused(C, Refusal::StaleGcGeneration(GcGeneration(3)), Tick(0)),
+            None,
+            "late"
+        );
     }
 }

@@ -4,6 +4,7 @@
 //! Invariant: during a move, reads and writes must meet their level in both the current and the next replica
 //! set.
 
+use crate::failure::count_u32;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,7 +17,7 @@ const SHARED_QUORUMS_MAX: usize = 128;
 
 /// The properties of a keyspace that requests need.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Served {
+pub(crate) struct KeyspaceInfo {
     pub id: KeyspaceId,
     profile: usize,
     pub read: Level,
@@ -29,13 +30,10 @@ pub(crate) struct Served {
     since: RingVersion,
 }
 
-impl Served {
+impl KeyspaceInfo {
     /// Whether fallback nodes may substitute for replicas.
     pub fn is_sloppy(&self) -> bool {
-        match self.quorum {
-            QuorumKind::Sloppy => true,
-            QuorumKind::Strict => false,
-        }
+        self.quorum == QuorumKind::Sloppy
     }
 
     /// The epoch of this keyspace's keys in the plan's partition.
@@ -46,20 +44,20 @@ impl Served {
 
 /// A replica of the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Seat {
+pub(crate) struct Replica {
     pub node: NodeId,
     /// Whether it is in the coordinator's data centre.
     pub local: bool,
     /// Whether it belongs only to the next replica set, and so may lack data.
-    pub joins: bool,
+    pub is_incoming: bool,
 }
 
 /// A node that can substitute for unreachable replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Reserve {
+pub(crate) struct FallbackNode {
     pub node: NodeId,
     /// The replicas in its data centre.
-    pub near: Vec<NodeId>,
+    pub replicas: Vec<NodeId>,
 }
 
 /// The route of a request: its partition, replicas and required acknowledgements.
@@ -77,14 +75,14 @@ pub(crate) struct Quorum {
     epoch: RingVersion,
     pub level: Level,
     /// The current replicas in preference order, followed by the incoming one.
-    pub seats: Vec<Seat>,
+    pub replicas: Vec<Replica>,
     /// The replies that the consistency level requires.
     pub need: Result<Need, Unmeetable>,
     /// The replicas on which a strict read's result must be durable, so that every later read at this level
     /// sees it.
     pub durable: Option<Need>,
     /// The fallback nodes, in preference order.
-    pub reserves: Vec<Reserve>,
+    pub fallbacks: Vec<FallbackNode>,
 }
 
 impl core::ops::Deref for Plan {
@@ -98,41 +96,46 @@ impl core::ops::Deref for Plan {
 impl Plan {
     /// A plan without a quorum, for tests of replica selection.
     #[cfg(test)]
-    pub fn of_seats(level: Level, seats: Vec<Seat>, reserves: Vec<Reserve>) -> Plan {
-        let quorum = Quorum { seats, reserves, ..Quorum::nowhere(RingVersion(1), level) };
+    pub fn of_replicas(level: Level, replicas: Vec<Replica>, fallbacks: Vec<FallbackNode>) -> Plan {
+        let quorum = Quorum { replicas, fallbacks, ..Quorum::nowhere(RingVersion(1), level) };
         Plan { partition: PartitionId(0), quorum: Arc::new(quorum) }
     }
 
     /// The current replica set.
-    pub fn row(&self) -> impl Iterator<Item = &NodeId> {
-        self.seats.iter().filter(|seat| !seat.joins).map(|seat| &seat.node)
+    pub fn current_replicas(&self) -> impl Iterator<Item = &NodeId> {
+        self.replicas.iter().filter(|replica| !replica.is_incoming).map(|replica| &replica.node)
+    }
+
+    /// The number of replies that the consistency level requires.
+    pub fn needed(&self) -> u32 {
+        count_u32(self.need.as_ref().map_or(0, Need::total))
     }
 
     /// Whether a node is in the current replica set.
-    pub fn is_in_row(&self, node: &NodeId) -> bool {
-        self.row().any(|replica| replica == node)
+    pub fn is_current_replica(&self, node: &NodeId) -> bool {
+        self.current_replicas().any(|replica| replica == node)
     }
 
     /// Whether a node is a current or incoming replica.
-    pub fn has_seat(&self, node: &NodeId) -> bool {
-        self.seats.iter().any(|seat| seat.node == *node)
+    pub fn is_replica(&self, node: &NodeId) -> bool {
+        self.replicas.iter().any(|replica| replica.node == *node)
     }
 
     /// Whether a node is a fallback node of the partition.
-    pub fn has_reserve(&self, node: &NodeId) -> bool {
-        self.reserves.iter().any(|reserve| reserve.node == *node)
+    pub fn is_fallback(&self, node: &NodeId) -> bool {
+        self.fallbacks.iter().any(|fallback| fallback.node == *node)
     }
 
     /// Whether a node is a current or incoming replica in the coordinator's data centre.
     pub fn is_local(&self, node: &NodeId) -> bool {
-        self.seats.iter().any(|seat| seat.local && seat.node == *node)
+        self.replicas.iter().any(|replica| replica.local && replica.node == *node)
     }
 }
 
 /// The cached quorums of one replication factor.
 #[derive(Debug)]
 struct Profile {
-    replicas: Replicas,
+    factor: Replicas,
     /// By level, then by partition. Bounded, because only levels that can be met are cached.
     quorums: Vec<(Level, Vec<Option<Arc<Quorum>>>)>,
     shared: Vec<Arc<Quorum>>,
@@ -143,7 +146,7 @@ struct Profile {
 pub(crate) struct Ring {
     record: Arc<Record>,
     dc: DcName,
-    keyspaces: BTreeMap<KeyspaceName, Served>,
+    keyspaces: BTreeMap<KeyspaceName, KeyspaceInfo>,
     profiles: Vec<Profile>,
 }
 
@@ -153,16 +156,16 @@ impl Ring {
         let mut profiles: Vec<Profile> = Vec::new();
         let mut keyspaces = BTreeMap::new();
         for keyspace in &record.keyspaces {
-            let known = profiles.iter().position(|profile| profile.replicas == keyspace.replicas);
+            let known = profiles.iter().position(|profile| profile.factor == keyspace.replicas);
             let profile = known.unwrap_or_else(|| {
                 profiles.push(Profile {
-                    replicas: keyspace.replicas.clone(),
+                    factor: keyspace.replicas.clone(),
                     quorums: Vec::new(),
                     shared: Vec::new(),
                 });
                 profiles.len() - 1
             });
-            let served = Served {
+            let served = KeyspaceInfo {
                 id: keyspace.id,
                 profile,
                 read: keyspace.read,
@@ -183,12 +186,12 @@ impl Ring {
         &self.record
     }
 
-    pub fn keyspace(&self, name: &KeyspaceName) -> Option<Served> {
+    pub fn keyspace(&self, name: &KeyspaceName) -> Option<KeyspaceInfo> {
         self.keyspaces.get(name).copied()
     }
 
     /// The route of a key at a consistency level.
-    pub fn plan(&mut self, served: &Served, key: &Key, level: Level) -> Plan {
+    pub fn plan(&mut self, served: &KeyspaceInfo, key: &Key, level: Level) -> Plan {
         let partition = self.record.partition_of(served.id, key);
         let quorum = match self.profiles.get_mut(served.profile) {
             Some(profile) => profile.quorum(&self.record, &self.dc, partition, level),
@@ -203,7 +206,7 @@ impl Profile {
         if let Some(Some(kept)) = self.place(partition, level) {
             return Arc::clone(kept);
         }
-        let mut quorum = Arc::new(Quorum::make(record, &self.replicas, dc, partition, level));
+        let mut quorum = Arc::new(Quorum::make(record, &self.factor, dc, partition, level));
         if quorum.need.is_err() {
             return quorum;
         }
@@ -230,32 +233,32 @@ impl Profile {
 impl Quorum {
     fn make(
         record: &Record,
-        replicas: &Replicas,
+        profile: &Replicas,
         dc: &DcName,
         partition: PartitionId,
         level: Level,
     ) -> Quorum {
-        let rows: Vec<Vec<Site>> = record.rows(replicas, partition).collect();
-        let mut seats: Vec<Seat> = Vec::new();
+        let rows: Vec<Vec<Site>> = record.rows(profile, partition).collect();
+        let mut replicas: Vec<Replica> = Vec::new();
         for (nth, site) in
             rows.iter().enumerate().flat_map(|(nth, row)| row.iter().map(move |site| (nth, site)))
         {
-            if seats.iter().all(|seat| seat.node != site.node) {
-                seats.push(Seat { node: site.node, local: site.dc == *dc, joins: nth > 0 });
+            if replicas.iter().all(|replica| replica.node != site.node) {
+                replicas.push(Replica { node: site.node, local: site.dc == *dc, is_incoming: nth > 0 });
             }
         }
         let durable = |row: &Vec<Site>| {
             let read = level.need(row, dc).ok()?.total();
-            Some(Need::of_row(row, strict_copies(row.len(), read)))
+            Some(Need::of_row(row, strict_replicas(row.len(), read)))
         };
         Quorum {
             step: record.step,
-            epoch: record.placement.epoch(replicas, partition).unwrap_or_default(),
+            epoch: record.placement.epoch(profile, partition).unwrap_or_default(),
             level,
             need: level.need_in_rows(&rows, dc),
             durable: rows.iter().map(durable).collect::<Option<Vec<Need>>>().map(Need::of_all),
-            reserves: reserves(record, replicas, partition, &rows, &seats),
-            seats,
+            fallbacks: fallbacks(record, profile, partition, &rows, &replicas),
+            replicas,
         }
     }
 
@@ -266,39 +269,41 @@ impl Quorum {
             step,
             epoch: step,
             level,
-            seats: Vec::new(),
+            replicas: Vec::new(),
             need: Err(none),
             durable: None,
-            reserves: Vec::new(),
+            fallbacks: Vec::new(),
         }
     }
 }
 
 /// The number of replicas on which a strict read's result must be durable to intersect every later read.
-fn strict_copies(replicas: usize, read: usize) -> usize {
+fn strict_replicas(replicas: usize, read: usize) -> usize {
     read.max((replicas + 1).saturating_sub(read))
 }
 
 /// The fallback nodes of a partition, except an incoming replica.
-fn reserves(
+fn fallbacks(
     record: &Record,
-    replicas: &Replicas,
+    profile: &Replicas,
     partition: PartitionId,
     rows: &[Vec<Site>],
-    seats: &[Seat],
-) -> Vec<Reserve> {
-    let reserve = |node: NodeId| {
+    replicas: &[Replica],
+) -> Vec<FallbackNode> {
+    let fallback = |node: NodeId| {
         let dc = &record.entry(&node)?.dc;
-        let mut near: Vec<NodeId> = Vec::new();
-        for site in rows.iter().flatten().filter(|site| site.dc == *dc) {
-            if !near.contains(&site.node) {
-                near.push(site.node);
-            }
-        }
-        Some(Reserve { node, near })
+        let is_near =
+            |replica: &NodeId| rows.iter().flatten().any(|site| site.node == *replica && site.dc == *dc);
+        Some(FallbackNode {
+            node,
+            replicas: replicas.iter().map(|replica| replica.node).filter(is_near).collect(),
+        })
     };
-    let fallbacks = record.placement.fallbacks(replicas, partition).map(|member| member.node);
-    fallbacks.filter(|node| seats.iter().all(|seat| seat.node != *node)).filter_map(reserve).collect()
+    let fallbacks = record.placement.fallbacks(profile, partition).map(|member| member.node);
+    fallbacks
+        .filter(|node| replicas.iter().all(|replica| replica.node != *node))
+        .filter_map(fallback)
+        .collect()
 }
 
 #[cfg(test)]
@@ -339,8 +344,8 @@ mod tests {
                 let key = Key::new(format!("{n}")).unwrap();
                 let plan = ring.plan(&served, &key, level);
                 let partition = ring.record.partition_of(served.id, &key);
-                let anew = Quorum::make(&ring.record, &ring.profiles[0].replicas, &ring.dc, partition, level);
-                assert_eq!((plan.partition, &*plan), (partition, &anew));
+                let fresh = Quorum::make(&ring.record, &ring.profiles[0].factor, &ring.dc, partition, level);
+                assert_eq!((plan.partition, &*plan), (partition, &fresh));
             }
             assert_eq!(ring.profiles[0].quorums.len(), 3, "levels that can be met");
             assert!(ring.profiles[0].shared.len() <= shared_max);
@@ -351,7 +356,7 @@ mod tests {
     fn strict_read_repair_intersects_later_reads() {
         let table = [(3, 1, 3), (3, 2, 2), (3, 3, 3), (5, 2, 4), (1, 1, 1)];
         for (replicas, read, copies) in table {
-            assert_eq!(strict_copies(replicas, read), copies, "N={replicas} R={read}");
+            assert_eq!(strict_replicas(replicas, read), copies, "N={replicas} R={read}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Validates a request's keyspace, value size, consistency level and context before any replica is asked.
 
 use crate::failure::{behind, unmeetable};
-use crate::route::{Plan, Ring, Served};
+use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::view::View;
 use alloc::string::ToString;
 use anser_model::Body;
@@ -11,7 +11,10 @@ use anser_model::state::Seen;
 use anser_proto::client::{ContextArg, Failure, GetRequest, PutRequest, body_bytes};
 
 /// Validates a put, and returns its route and the versions that it supersedes.
-pub(crate) fn put_order(view: &mut View, request: &PutRequest) -> Result<(Served, Plan, Seen), Failure> {
+pub(crate) fn validate_put(
+    view: &mut View,
+    request: &PutRequest,
+) -> Result<(KeyspaceInfo, Plan, Seen), Failure> {
     let limit = view.config.value_bytes_max;
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let served = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
@@ -28,7 +31,7 @@ pub(crate) fn put_order(view: &mut View, request: &PutRequest) -> Result<(Served
 
 /// The expiry time of a write: its own, or else by the keyspace's TTL. The TTL counts from the first
 /// attempt's timestamp, so that all retries agree.
-pub(crate) fn expiry(served: &Served, request: &PutRequest) -> Option<u64> {
+pub(crate) fn expiry(served: &KeyspaceInfo, request: &PutRequest) -> Option<u64> {
     match request.body {
         Body::Value(_) => {
             request.expires.or_else(|| Some(request.issued.ms().saturating_add(served.ttl_ms?)))
@@ -38,7 +41,7 @@ pub(crate) fn expiry(served: &Served, request: &PutRequest) -> Option<u64> {
 }
 
 /// Validates a get, and returns its route.
-pub(crate) fn get_order(view: &mut View, request: &GetRequest) -> Result<(Served, Plan), Failure> {
+pub(crate) fn validate_get(view: &mut View, request: &GetRequest) -> Result<(KeyspaceInfo, Plan), Failure> {
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let served = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
     let plan = ring.plan(&served, &request.key, request.level.unwrap_or(served.read));
@@ -49,7 +52,7 @@ pub(crate) fn get_order(view: &mut View, request: &GetRequest) -> Result<(Served
 }
 
 /// The versions that a write supersedes, from its context or the keyspace's rule for blind writes.
-fn seen(ring: &Ring, served: &Served, request: &PutRequest) -> Result<Seen, Failure> {
+fn seen(ring: &Ring, served: &KeyspaceInfo, request: &PutRequest) -> Result<Seen, Failure> {
     match &request.context {
         // The context is irrelevant: the later write wins.
         _ if served.conflicts == Conflicts::LastWriteWins => Ok(Seen::Present),

@@ -1,45 +1,25 @@
 //! State shared by all operations of a coordinator: ring, peers, GC generation, latencies and clock.
 
 use crate::config::{Config, MARGIN_US_MAX, OPERATION_MS_MAX};
+use crate::failure::count_u32;
 use crate::latency::{HedgeBudget, Latency};
-use crate::probes::Paces;
+use crate::probes::Probes;
 use crate::route::{Plan, Ring};
 use crate::timers::OpNumber;
 use alloc::sync::Arc;
-use anser_machine::{Now, Outbox, Peers, Random};
+use anser_machine::{Outbox, Peers, Random};
 use anser_model::{GcGeneration, Hlc, KeyspaceId, NodeId, RingVersion, Token};
-use anser_proto::client::{Failure, Outcome};
+use anser_proto::client::Failure;
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{Place, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, Version};
 
 /// The low bits of a request's sequence number, which hold its attempt.
-const GENERATION_BITS: u32 = 8;
-
-/// The result of one step of an operation.
-#[derive(Debug)]
-pub(crate) enum Verdict {
-    /// The operation awaits replies or a timer.
-    Wait,
-    Done(Outcome),
-}
-
-impl Verdict {
-    pub fn failed(failure: Failure) -> Verdict {
-        Verdict::Done(Outcome::Failed(failure))
-    }
-}
-
-/// The environment of one step of an operation.
-pub(crate) struct Turn<'a> {
-    pub view: &'a mut View,
-    pub now: Now,
-    pub out: &'a mut Outbox,
-}
+const ATTEMPT_BITS: u32 = 8;
 
 /// Numbers the attempts of an operation, so that replies to earlier ones can be recognized.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Generation(pub u8);
+pub(crate) struct Attempt(pub u8);
 
 /// The coordinator's view of the cluster.
 #[derive(Debug)]
@@ -49,7 +29,7 @@ pub(crate) struct View {
     pub peers: Arc<Peers>,
     pub latency: Latency,
     pub hedges: HedgeBudget,
-    pub paces: Paces,
+    pub probes: Probes,
     pub random: Random,
     /// The highest GC generation that a replica has reported.
     gc_generation: GcGeneration,
@@ -67,7 +47,7 @@ impl View {
             peers: Arc::new(Peers::new()),
             latency: Latency::default(),
             hedges: HedgeBudget::new(config.hedge_per_mille),
-            paces: Paces::default(),
+            probes: Probes::default(),
             random: Random::new(config.seed),
             gc_generation: GcGeneration(0),
             clock: Hlc::default(),
@@ -87,7 +67,7 @@ impl View {
     }
 
     /// A node's gossip state. A member that gossip has not reported yet counts as suspect.
-    pub fn standing(&self, node: &NodeId) -> PeerState {
+    pub fn peer_state(&self, node: &NodeId) -> PeerState {
         if *node == self.config.me {
             return PeerState::Alive;
         }
@@ -100,10 +80,13 @@ impl View {
     }
 
     pub fn is_dead(&self, node: &NodeId) -> bool {
-        match self.standing(node) {
-            PeerState::Alive | PeerState::Suspect => false,
-            PeerState::Dead => true,
-        }
+        self.peer_state(node) == PeerState::Dead
+    }
+
+    /// The failure for a request whose level the live replicas cannot meet.
+    pub fn unavailable(&self, plan: &Plan) -> Failure {
+        let alive = plan.current_replicas().filter(|node| !self.is_dead(node)).count();
+        Failure::Unavailable { needed: plan.needed(), alive: count_u32(alive) }
     }
 
     /// Addresses a partition in the highest known GC generation.
@@ -111,7 +94,7 @@ impl View {
         Place { keyspace, partition: plan.partition, gc_generation: self.gc_generation }
     }
 
-    pub fn learn_round(&mut self, gc_generation: GcGeneration) {
+    pub fn learn_gc_generation(&mut self, gc_generation: GcGeneration) {
         self.gc_generation = self.gc_generation.max(gc_generation);
     }
 
@@ -121,7 +104,7 @@ impl View {
     }
 
     /// Advances the hybrid logical clock to the wall clock.
-    pub fn follow(&mut self, wall_ms: u64) {
+    pub fn advance_clock(&mut self, wall_ms: u64) {
         self.wall_ms = wall_ms;
         if self.clock.ms() > self.latest_ms() {
             // No accepted timestamp is that far ahead, so the wall clock was wrong and has been corrected.
@@ -153,7 +136,7 @@ impl View {
     }
 
     /// Whether every member supports hinted handoff.
-    pub fn knows_fallbacks(&self) -> bool {
+    pub fn supports_hints(&self) -> bool {
         self.version >= Version::TWO
     }
 
@@ -163,19 +146,19 @@ impl View {
     }
 
     /// Sends a request to a node's replica actor.
-    pub fn ask(&self, node: NodeId, asking: Asking, request: ReplicaRequest, out: &mut Outbox) {
+    pub fn ask(&self, node: NodeId, header: RequestHeader, request: ReplicaRequest, out: &mut Outbox) {
         let slot = u32::from(request.partition().0);
         let to = Address { node, role: Role::Replica, slot };
-        out.send(self.envelope(to, asking, Body::Replicate(request)));
+        out.send(self.envelope(to, header, Body::Replicate(request)));
     }
 
-    pub fn envelope(&self, to: Address, asking: Asking, body: Body) -> Envelope {
+    pub fn envelope(&self, to: Address, header: RequestHeader, body: Body) -> Envelope {
         Envelope {
             from: self.address(),
             to,
-            op: OpId { generation: self.config.generation, seq: asking.seq() },
-            step: asking.epoch,
-            deadline: asking.deadline,
+            op: OpId { generation: self.config.generation, seq: header.seq() },
+            step: header.epoch,
+            deadline: header.deadline,
             body,
         }
     }
@@ -183,34 +166,34 @@ impl View {
 
 /// The header of an operation's requests.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asking {
+pub(crate) struct RequestHeader {
     pub op: OpNumber,
-    pub generation: Generation,
+    pub attempt: Attempt,
     /// The key's epoch. Replicas refuse any other.
     pub epoch: RingVersion,
     pub deadline: Tick,
 }
 
-impl Generation {
+impl Attempt {
     /// Marks latency probes. No operation makes this many attempts.
-    pub const BESIDE: Generation = Generation(u8::MAX);
+    pub const PROBE: Attempt = Attempt(u8::MAX);
 
     /// Never saturates in practice, since mint attempts, retries and restarts are bounded.
-    pub fn next(self) -> Generation {
-        Generation(self.0.saturating_add(1))
+    pub fn next(self) -> Attempt {
+        Attempt(self.0.saturating_add(1))
     }
 }
 
-impl Asking {
+impl RequestHeader {
     fn seq(self) -> u64 {
-        self.op << GENERATION_BITS | u64::from(self.generation.0)
+        self.op << ATTEMPT_BITS | u64::from(self.attempt.0)
     }
 }
 
 /// Splits a reply's sequence number into operation and attempt.
-pub(crate) fn addressed(seq: u64) -> (OpNumber, Generation) {
+pub(crate) fn split_seq(seq: u64) -> (OpNumber, Attempt) {
     let [low, ..] = seq.to_le_bytes();
-    (seq >> GENERATION_BITS, Generation(low))
+    (seq >> ATTEMPT_BITS, Attempt(low))
 }
 
 /// The time by which to reply: shortly before the requester's deadline.
@@ -238,18 +221,18 @@ mod tests {
     fn clock_follows_near_timestamps_and_a_corrected_wall_clock() {
         let mut view = View::new(Config::new(NodeId([1; 16]), DcName::new("dc1").unwrap(), 0, 0));
         let hour_ms = 3_600_000;
-        view.follow(2 * hour_ms - 10);
+        view.advance_clock(2 * hour_ms - 10);
         view.learn_stamp(Hlc::from_ms(2 * hour_ms + 500));
         assert_eq!(view.clock().ms(), 2 * hour_ms + 500);
         view.learn_stamp(Hlc::from_ms(3 * hour_ms));
         assert_eq!(view.clock().ms(), 2 * hour_ms + 500, "a timestamp far ahead comes from a wrong clock");
-        view.follow(hour_ms);
+        view.advance_clock(hour_ms);
         assert_eq!(view.clock().ms(), hour_ms);
     }
 
     #[test]
     fn sequence_number_encodes_operation_and_attempt() {
-        let asking = Asking { op: 7, generation: Generation(9), epoch: RingVersion(1), deadline: Tick(0) };
-        assert_eq!(addressed(asking.seq()), (7, Generation(9)));
+        let header = RequestHeader { op: 7, attempt: Attempt(9), epoch: RingVersion(1), deadline: Tick(0) };
+        assert_eq!(split_seq(header.seq()), (7, Attempt(9)));
     }
 }

@@ -5,16 +5,16 @@ use anser_model::NodeId;
 
 /// Handoff progress of one hinted keyspace partition.
 #[derive(Debug, Default)]
-pub(crate) struct Handover {
+pub(crate) struct Handoff {
     /// The log position of the hint's latest change.
     mark: u64,
     /// The log position up to which each replica has fetched it.
     read: BTreeMap<NodeId, u64>,
     /// The number of timeouts per replica, for backoff.
-    late: BTreeMap<NodeId, u32>,
+    timeouts: BTreeMap<NodeId, u32>,
 }
 
-impl Handover {
+impl Handoff {
     /// Records a write to the hint. Every replica must fetch it again.
     pub fn changed(&mut self, mark: u64) {
         self.mark = mark;
@@ -29,13 +29,13 @@ impl Handover {
         self.read.insert(replica, mark);
     }
 
-    pub fn was_late(&mut self, replica: NodeId) {
-        let times = self.late.entry(replica).or_default();
+    pub fn timed_out(&mut self, replica: NodeId) {
+        let times = self.timeouts.entry(replica).or_default();
         *times = times.saturating_add(1);
     }
 
-    pub fn times_late(&self, replica: &NodeId) -> u32 {
-        self.late.get(replica).copied().unwrap_or(0)
+    pub fn timeouts(&self, replica: &NodeId) -> u32 {
+        self.timeouts.get(replica).copied().unwrap_or(0)
     }
 
     /// Whether a replica holds all of the hint.

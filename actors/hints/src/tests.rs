@@ -33,16 +33,16 @@ fn ring() -> Arc<Record> {
     Arc::new(Record::genesis(founding).unwrap())
 }
 
-struct Bench {
+struct Rig {
     store: HintStore,
     ms: u64,
     tree: TreeId,
     counts: Vec<Count>,
 }
 
-impl Bench {
+impl Rig {
     /// Node 1 holds a hint for the other three, last changed at log position 5. All of them are down.
-    fn new() -> Bench {
+    fn new() -> Rig {
         let ring = ring();
         let held = |partition: &u16| {
             let mut replicas = ring.placement.replicas(&ring.keyspaces[0].replicas, PartitionId(*partition));
@@ -50,11 +50,11 @@ impl Bench {
         };
         let partition = PartitionId((0..8).find(held).unwrap());
         let tree = TreeId { partition, keyspace: KeyspaceId(1) };
-        let mut bench = Bench { store: HintStore::new(node(1), 3), ms: 0, tree, counts: Vec::new() };
-        assert_eq!(bench.step(Some(Event::Fact(Fact::ClusterSpeaks(Version::TWO)))), []);
-        assert_eq!(bench.step(Some(Event::Fact(Fact::RingAdopted(ring.clone())))), []);
-        assert_eq!(bench.holds(Some(5)), []);
-        bench
+        let mut rig = Rig { store: HintStore::new(node(1), 3), ms: 0, tree, counts: Vec::new() };
+        assert_eq!(rig.step(Some(Event::Fact(Fact::ClusterSpeaks(Version::TWO)))), []);
+        assert_eq!(rig.step(Some(Event::Fact(Fact::RingAdopted(ring.clone())))), []);
+        assert_eq!(rig.holds(Some(5)), []);
+        rig
     }
 
     fn step(&mut self, event: Option<Event>) -> Vec<Envelope> {
@@ -65,17 +65,17 @@ impl Bench {
         if self.store.next_timeout().is_some_and(|(due, _)| due <= now.tick) {
             self.store.handle_timeout(now, &mut out);
         }
-        let mut said = Vec::new();
+        let mut sent = Vec::new();
         for effect in out.drain() {
             match effect {
-                Effect::Send(envelope) => said.push(envelope),
+                Effect::Send(envelope) => sent.push(envelope),
                 Effect::Count(count) => self.counts.push(count),
                 Effect::Disk(_) | Effect::Publish(_) => {
                     panic!("a hint store has no disk and publishes no facts")
                 }
             }
         }
-        said
+        sent
     }
 
     fn pass(&mut self, ms: u64) -> Vec<Envelope> {
@@ -112,56 +112,56 @@ impl Bench {
     }
 }
 
-fn whom(said: &[Envelope]) -> Vec<u8> {
-    let mut nodes: Vec<u8> = said.iter().map(|envelope| envelope.to.node.0[0]).collect();
+fn recipients(sent: &[Envelope]) -> Vec<u8> {
+    let mut nodes: Vec<u8> = sent.iter().map(|envelope| envelope.to.node.0[0]).collect();
     nodes.sort_unstable();
     nodes
 }
 
 #[test]
 fn hint_is_dropped_once_every_replica_has_fetched_it() {
-    let mut bench = Bench::new();
-    assert_eq!(bench.pass(600), []);
-    let asked = bench.alive(&[2, 3]);
-    assert_eq!(whom(&asked), [2, 3]);
-    let catch_up = SyncRequest::CatchUp { tree: name_of(bench.tree), with: node(1) };
+    let mut rig = Rig::new();
+    assert_eq!(rig.pass(600), []);
+    let asked = rig.alive(&[2, 3]);
+    assert_eq!(recipients(&asked), [2, 3]);
+    let catch_up = SyncRequest::CatchUp { tree: name_of(rig.tree), with: node(1) };
     assert_eq!(asked[0].body, Body::Sync(catch_up));
-    assert_eq!(bench.all_read(&asked), [], "one replica is still down");
-    assert_eq!(bench.pass(600), []);
-    let asked = bench.alive(&[2, 3, 4]);
-    assert_eq!(whom(&asked), [4]);
-    assert_eq!(bench.all_read(&asked), []);
-    let dropped = bench.pass(600);
-    let drop = SyncRequest::DropHinted { trees: vec![(name_of(bench.tree), 5)] };
-    assert_eq!(dropped.iter().map(|said| &said.body).collect::<Vec<_>>(), [&Body::Sync(drop)]);
-    assert_eq!(bench.answer(&dropped[0], Body::Synced(SyncReply::Dropped)), []);
-    assert_eq!(bench.holds(None), []);
-    assert_eq!(bench.store.next_timeout(), None, "nothing is left to do");
+    assert_eq!(rig.all_read(&asked), [], "one replica is still down");
+    assert_eq!(rig.pass(600), []);
+    let asked = rig.alive(&[2, 3, 4]);
+    assert_eq!(recipients(&asked), [4]);
+    assert_eq!(rig.all_read(&asked), []);
+    let dropped = rig.pass(600);
+    let drop = SyncRequest::DropHinted { trees: vec![(name_of(rig.tree), 5)] };
+    assert_eq!(dropped.iter().map(|sent| &sent.body).collect::<Vec<_>>(), [&Body::Sync(drop)]);
+    assert_eq!(rig.answer(&dropped[0], Body::Synced(SyncReply::Dropped)), []);
+    assert_eq!(rig.holds(None), []);
+    assert_eq!(rig.store.next_timeout(), None, "nothing is left to do");
     let pending = |count: &Count| matches!(count, Count::HintsPending { copies: 0, .. });
-    assert_eq!(bench.counts.iter().filter(|count| pending(count)).count(), 3);
+    assert_eq!(rig.counts.iter().filter(|count| pending(count)).count(), 3);
 }
 
 #[test]
 fn write_during_handoff_is_handed_off_again() {
-    let mut bench = Bench::new();
-    let asked = bench.alive(&[2, 3, 4]);
-    assert_eq!(bench.holds(Some(6)), []);
-    assert_eq!(bench.all_read(&asked), [], "the hint changed after the handoff began");
-    let asked = bench.pass(600);
-    assert_eq!(whom(&asked), [2, 3, 4]);
-    assert_eq!(bench.answer(&asked[0], Body::Refused(Refusal::Busy)), []);
-    assert_eq!(bench.all_read(&asked[1..]), []);
-    let again = bench.pass(600);
-    assert_eq!(whom(&again), [asked[0].to.node.0[0]], "the refused handoff is retried");
-    assert_eq!(bench.all_read(&again), []);
-    assert_eq!(bench.pass(600).len(), 1, "the hint is dropped");
+    let mut rig = Rig::new();
+    let asked = rig.alive(&[2, 3, 4]);
+    assert_eq!(rig.holds(Some(6)), []);
+    assert_eq!(rig.all_read(&asked), [], "the hint changed after the handoff began");
+    let asked = rig.pass(600);
+    assert_eq!(recipients(&asked), [2, 3, 4]);
+    assert_eq!(rig.answer(&asked[0], Body::Refused(Refusal::Busy)), []);
+    assert_eq!(rig.all_read(&asked[1..]), []);
+    let again = rig.pass(600);
+    assert_eq!(recipients(&again), [asked[0].to.node.0[0]], "the refused handoff is retried");
+    assert_eq!(rig.all_read(&again), []);
+    assert_eq!(rig.pass(600).len(), 1, "the hint is dropped");
 }
 
 #[test]
 fn dead_or_silent_replica_does_not_block_other_handoffs() {
-    let mut bench = Bench::new();
-    assert_eq!(whom(&bench.alive(&[2, 3, 4])), [2, 3, 4]);
-    assert_eq!(bench.alive(&[2, 3]), []);
-    assert_eq!(bench.pass(600), [], "the handoffs have not timed out yet");
-    assert_eq!(whom(&bench.pass(CATCH_UP_MS)), [2, 3]);
+    let mut rig = Rig::new();
+    assert_eq!(recipients(&rig.alive(&[2, 3, 4])), [2, 3, 4]);
+    assert_eq!(rig.alive(&[2, 3]), []);
+    assert_eq!(rig.pass(600), [], "the handoffs have not timed out yet");
+    assert_eq!(recipients(&rig.pass(HANDOFF_MS)), [2, 3]);
 }

@@ -4,8 +4,8 @@
 //! next read or anti-entropy covers a lost one.
 
 use super::answers::Merged;
-use crate::failure::small;
-use crate::replication::Copying;
+use crate::failure::count_u32;
+use crate::replication::Replication;
 use alloc::vec::Vec;
 use anser_model::{KeyState, Need, NodeId};
 
@@ -13,7 +13,7 @@ use anser_model::{KeyState, Need, NodeId};
 #[derive(Debug)]
 pub(crate) struct Repair {
     pub state: KeyState,
-    pub copying: Copying,
+    pub replication: Replication,
     holders: Vec<NodeId>,
     /// The replicas on which the state must be durable.
     need: Need,
@@ -22,8 +22,8 @@ pub(crate) struct Repair {
 impl Repair {
     /// `holders` are the replicas that already store the merged state.
     pub fn new(merged: Merged, holders: Vec<NodeId>, need: Need) -> Repair {
-        let copying = Copying::new(merged.state.encode(), merged.gc_generation);
-        Repair { state: merged.state, copying, holders, need }
+        let replication = Replication::new(merged.state.encode(), merged.gc_generation);
+        Repair { state: merged.state, replication, holders, need }
     }
 
     pub fn is_durable(&self) -> bool {
@@ -34,14 +34,14 @@ impl Repair {
     /// because during a move all may come from one replica set.
     pub fn progress(&self) -> (usize, u32) {
         let needed = self.need.total();
-        (self.holders.len().min(needed.saturating_sub(1)), small(needed))
+        (self.holders.len().min(needed.saturating_sub(1)), count_u32(needed))
     }
 
     /// Whether the repair can complete without the `silent` replicas.
     pub fn is_possible(&self, silent: &[NodeId]) -> bool {
-        let silent = silent.iter().copied().chain(self.copying.given_up());
-        let away: Vec<NodeId> = silent.filter(|node| !self.is_held_by(node)).collect();
-        self.need.possible_without(&away)
+        let silent = silent.iter().copied().chain(self.replication.given_up());
+        let unreachable: Vec<NodeId> = silent.filter(|node| !self.is_held_by(node)).collect();
+        self.need.possible_without(&unreachable)
     }
 
     pub fn acked(&mut self, node: NodeId) {
@@ -70,7 +70,7 @@ mod tests {
         assert!(!repair.is_durable() && repair.is_possible(&[node(2)]));
         assert!(!repair.is_possible(&[node(2), node(3)]));
         assert!(repair.is_possible(&[node(1), node(2)]), "node 1 already holds the state");
-        repair.copying.refused(node(2), Refusal::DiskFailed, Tick(0));
+        repair.replication.refused(node(2), Refusal::DiskFailed, Tick(0));
         assert!(!repair.is_possible(&[node(3)]));
         repair.acked(node(9));
         assert!(!repair.is_durable(), "node 9 is not a replica");

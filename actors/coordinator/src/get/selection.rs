@@ -11,24 +11,37 @@ use anser_proto::Tick;
 pub(crate) fn candidates(view: &View, plan: &Plan) -> Vec<NodeId> {
     let me = view.config.me;
     let mut ranked: Vec<_> = plan
-        .seats
+        .replicas
         .iter()
-        .filter(|seat| !view.is_dead(&seat.node))
-        .map(|seat| {
-            let away = seat.node != me;
-            (away, view.standing(&seat.node), !seat.local, view.latency.mean_us(&seat.node), seat.node)
+        .filter(|replica| !view.is_dead(&replica.node))
+        .map(|replica| {
+            let is_other = replica.node != me;
+            (
+                is_other,
+                view.peer_state(&replica.node),
+                !replica.local,
+                view.latency.mean_us(&replica.node),
+                replica.node,
+            )
         })
         .collect();
-    ranked.sort_by_key(|(away, standing, remote, mean_us, _)| (*away, *standing, *remote, *mean_us));
+    ranked.sort_by_key(|(is_other, peer_state, remote, mean_us, _)| {
+        (*is_other, *peer_state, *remote, *mean_us)
+    });
     ranked.into_iter().map(|(.., node)| node).collect()
 }
 
 /// Occasionally picks a candidate beyond the first `count` for a latency probe.
-pub(crate) fn beside(count: usize, candidates: &[NodeId], now: Tick, view: &mut View) -> Option<NodeId> {
+pub(crate) fn probe_target(
+    count: usize,
+    candidates: &[NodeId],
+    now: Tick,
+    view: &mut View,
+) -> Option<NodeId> {
     let others = candidates.get(count..).unwrap_or_default();
     let one_in = u64::from(view.config.explore_one_in);
     let is_drawn = !others.is_empty() && one_in > 0 && view.random.below(one_in) == 0;
-    if !is_drawn || !view.paces.may_ask(now) || !view.hedges.spend() {
+    if !is_drawn || !view.probes.may_ask(now) || !view.hedges.spend() {
         return None;
     }
     let other = view.random.below(u64::try_from(others.len()).ok()?);
@@ -65,7 +78,7 @@ mod tests {
     use super::*;
     use crate::config::Config;
     use crate::get::answers::tests::{need, node, sites};
-    use crate::route::Seat;
+    use crate::route::Replica;
     use anser_machine::PeerView;
     use anser_model::Level;
     use anser_model::ring::DcName;
@@ -88,8 +101,9 @@ mod tests {
         for (n, us) in [(2, 10), (3, 900), (4, 20), (6, 100)] {
             view.latency.sample(node(n), us);
         }
-        let seats = (1..=6).rev().map(|n| Seat { node: node(n), local: n != 2, joins: false }).collect();
-        let plan = Plan::of_seats(Level::Quorum, seats, Vec::new());
+        let replicas =
+            (1..=6).rev().map(|n| Replica { node: node(n), local: n != 2, is_incoming: false }).collect();
+        let plan = Plan::of_replicas(Level::Quorum, replicas, Vec::new());
         assert_eq!(candidates(&view, &plan), [1, 6, 3, 2, 4].map(node));
     }
 
@@ -97,30 +111,35 @@ mod tests {
     fn latency_probes_respect_interval_and_budget() {
         let mut view = view();
         let candidates = [1, 2, 3].map(node);
-        assert_eq!(beside(2, &candidates, Tick(0), &mut view), Some(node(3)));
-        assert_eq!(beside(3, &candidates, Tick(0), &mut view), None, "every candidate is already asked");
-        view.paces.ask(node(3), 1, Tick(0));
-        assert_eq!(beside(2, &candidates, Tick(49_999), &mut view), None, "too soon");
-        assert_eq!(beside(2, &candidates, Tick(50_000), &mut view), Some(node(3)));
+        assert_eq!(probe_target(2, &candidates, Tick(0), &mut view), Some(node(3)));
+        assert_eq!(
+            probe_target(3, &candidates, Tick(0), &mut view),
+            None,
+            "every candidate is already asked"
+        );
+        view.probes.ask(node(3), 1, Tick(0));
+        assert_eq!(probe_target(2, &candidates, Tick(49_999), &mut view), None, "too soon");
+        assert_eq!(probe_target(2, &candidates, Tick(50_000), &mut view), Some(node(3)));
         while view.hedges.spend() {}
-        assert_eq!(beside(2, &candidates, Tick(50_000), &mut view), None);
+        assert_eq!(probe_target(2, &candidates, Tick(50_000), &mut view), None);
     }
 
     #[test]
     fn asks_the_fewest_replicas_that_meet_the_level() {
-        let nobody = Fallbacks::default();
+        let no_fallbacks = Fallbacks::default();
         let mut candidates: Vec<NodeId> = (1..=3).map(node).collect();
-        assert_eq!(arrange(&need(Level::Count(1)), &nobody, &mut candidates), 1);
-        assert_eq!(arrange(&need(Level::Quorum), &nobody, &mut candidates), 2);
-        assert_eq!(arrange(&need(Level::All), &nobody, &mut candidates), 3);
+        assert_eq!(arrange(&need(Level::Count(1)), &no_fallbacks, &mut candidates), 1);
+        assert_eq!(arrange(&need(Level::Quorum), &no_fallbacks, &mut candidates), 2);
+        assert_eq!(arrange(&need(Level::All), &no_fallbacks, &mut candidates), 3);
 
         let dc1 = DcName::new("dc1").unwrap();
-        let each = Level::EachQuorum.need(&sites(&[("dc1", &[1, 2, 3]), ("dc2", &[4, 5, 6])]), &dc1).unwrap();
+        let each_quorum =
+            Level::EachQuorum.need(&sites(&[("dc1", &[1, 2, 3]), ("dc2", &[4, 5, 6])]), &dc1).unwrap();
         let mut candidates: Vec<NodeId> = (1..=6).map(node).collect();
-        let count = arrange(&each, &nobody, &mut candidates);
-        assert!(count == 4 && each.met_by(&candidates[..count]), "{candidates:?}");
+        let count = arrange(&each_quorum, &no_fallbacks, &mut candidates);
+        assert!(count == 4 && each_quorum.met_by(&candidates[..count]), "{candidates:?}");
         assert_eq!(candidates, [1, 2, 4, 5, 3, 6].map(node), "the redundant candidate is the first spare");
         let mut too_few: Vec<NodeId> = (1..=4).map(node).collect();
-        assert_eq!(arrange(&each, &nobody, &mut too_few), 4);
+        assert_eq!(arrange(&each_quorum, &no_fallbacks, &mut too_few), 4);
     }
 }

@@ -4,7 +4,8 @@
 //! a fallback node holds only the writes that it took during the outage.
 
 use super::Get;
-use crate::view::{Turn, View};
+use crate::operation::Cx;
+use crate::view::View;
 use alloc::vec::Vec;
 use anser_model::{Need, NodeId};
 use anser_proto::Tick;
@@ -15,10 +16,10 @@ const PATIENCE_PARTS: u64 = 2;
 
 impl Get {
     pub(super) fn is_sloppy(&self, view: &View) -> bool {
-        self.served.is_sloppy() && view.knows_fallbacks()
+        self.served.is_sloppy() && view.supports_hints()
     }
 
-    pub(super) fn patience_ends(&self, now: Tick) -> Tick {
+    pub(super) fn fallback_time(&self, now: Tick) -> Tick {
         now.plus_us(self.answer_by.since_us(now) / PATIENCE_PARTS)
     }
 
@@ -27,37 +28,38 @@ impl Get {
         if !self.is_sloppy(view) {
             return false;
         }
-        let is_there = |node: &NodeId| !view.is_dead(node);
-        let hoped = |node: &NodeId| self.candidates.contains(node);
-        let (called, is_enough) = self.fallbacks.call(need, &self.plan, hoped, is_there);
-        self.candidates.extend(called);
+        let is_up = |node: &NodeId| !view.is_dead(node);
+        let expected = |node: &NodeId| self.candidates.contains(node);
+        let (assigned, is_enough) = self.fallbacks.assign(need, &self.plan, expected, is_up);
+        self.candidates.extend(assigned);
         is_enough
     }
 
     /// Asks fallback nodes in place of the replicas that have not answered.
-    pub(super) fn replace_silent(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn replace_silent(&mut self, cx: &mut Cx<'_>) {
         if self.repair.is_none() {
             let answered: Vec<NodeId> = self.answers.nodes().collect();
-            self.ask_fallbacks(|node| answered.contains(node), turn);
+            self.ask_fallbacks(|node| answered.contains(node), cx);
         }
     }
 
     /// Asks fallback nodes in place of dead and refusing replicas. Returns whether the level can then be met.
-    pub(super) fn replace_lost(&mut self, turn: &mut Turn<'_>) -> bool {
-        let seats = self.plan.seats.iter().map(|seat| seat.node);
-        let hoped: Vec<NodeId> = seats.filter(|node| self.asks.hopes_for(node) == Some(true)).collect();
-        self.ask_fallbacks(|node| hoped.contains(node), turn)
+    pub(super) fn replace_lost(&mut self, cx: &mut Cx<'_>) -> bool {
+        let replicas = self.plan.replicas.iter().map(|replica| replica.node);
+        let expected: Vec<NodeId> =
+            replicas.filter(|node| self.requests.expects(node) == Some(true)).collect();
+        self.ask_fallbacks(|node| expected.contains(node), cx)
     }
 
-    fn ask_fallbacks(&mut self, hoped: impl Fn(&NodeId) -> bool, turn: &mut Turn<'_>) -> bool {
+    fn ask_fallbacks(&mut self, expected: impl Fn(&NodeId) -> bool, cx: &mut Cx<'_>) -> bool {
         let plan = self.plan.clone();
-        let Some(need) = plan.need.as_ref().ok().filter(|_| self.is_sloppy(turn.view)) else { return false };
-        let is_there = |node: &NodeId| !turn.view.is_dead(node) && self.asks.hopes_for(node) != Some(false);
-        let may_come = |node: &NodeId| hoped(node) || (plan.has_reserve(node) && is_there(node));
-        let (called, is_enough) = self.fallbacks.call(need, &plan, may_come, is_there);
-        for node in called {
+        let Some(need) = plan.need.as_ref().ok().filter(|_| self.is_sloppy(cx.view)) else { return false };
+        let is_up = |node: &NodeId| !cx.view.is_dead(node) && self.requests.expects(node) != Some(false);
+        let may_come = |node: &NodeId| expected(node) || (plan.is_fallback(node) && is_up(node));
+        let (assigned, is_enough) = self.fallbacks.assign(need, &plan, may_come, is_up);
+        for node in assigned {
             // No other node may ever send a full state.
-            self.ask(node, Want::Full, turn);
+            self.ask(node, Want::Full, cx);
         }
         is_enough
     }

@@ -5,11 +5,11 @@
 //! Invariant (I-7): an attempt counts as possibly applied from when it is sent until a reply proves
 //! otherwise.
 
-use crate::config::{MINT_ATTEMPTS_MAX, MINT_PATIENCE_MS_MIN, MINT_PATIENCE_PARTS, pause_us};
+use crate::config::{MINT_ATTEMPTS_MAX, MINT_PATIENCE_MS_MIN, MINT_PATIENCE_PARTS, retry_delay_us};
 use crate::failure::MintAnswer;
-use crate::route::{Plan, Reserve};
+use crate::route::{FallbackNode, Plan};
 use crate::timers::take_due;
-use crate::view::{Generation, View};
+use crate::view::{Attempt, View};
 use alloc::vec::Vec;
 use anser_model::state::Seen;
 use anser_model::{Level, NodeId, RequestId, minter_order};
@@ -17,7 +17,7 @@ use anser_proto::Tick;
 use anser_proto::client::Failure;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum MintStatus {
     /// No reply yet.
     Waiting,
     /// The reply proves that nothing was minted.
@@ -27,10 +27,10 @@ enum Fate {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Attempt {
+struct MintAttempt {
     node: NodeId,
-    generation: Generation,
-    fate: Fate,
+    attempt: Attempt,
+    status: MintStatus,
 }
 
 /// The next action in minting.
@@ -54,15 +54,15 @@ pub(crate) struct Minting {
     fallbacks: usize,
     /// Index in `order` of the next node to ask.
     next: usize,
-    attempts: Vec<Attempt>,
+    attempts: Vec<MintAttempt>,
     patience_us: u64,
     /// When to stop waiting for the latest attempt.
     move_on_at: Option<Tick>,
     /// When the backoff ends.
     again_at: Option<Tick>,
     pauses: u8,
-    rests: bool,
-    settled: bool,
+    needs_backoff: bool,
+    is_final: bool,
     failure: Option<Failure>,
 }
 
@@ -78,14 +78,17 @@ pub(crate) fn minters(
         Level::LocalOne | Level::LocalQuorum => true,
         Level::Count(_) | Level::Quorum | Level::All | Level::EachQuorum => false,
     };
-    let seats = plan.seats.iter().filter(|seat| !seat.joins && (seat.local || !near_only));
-    let nodes: Vec<NodeId> = seats.map(|seat| seat.node).filter(|node| !view.is_dead(node)).collect();
+    let replicas =
+        plan.replicas.iter().filter(|replica| !replica.is_incoming && (replica.local || !near_only));
+    let nodes: Vec<NodeId> =
+        replicas.map(|replica| replica.node).filter(|node| !view.is_dead(node)).collect();
     let mut order = minter_order(rid, &nodes);
-    order.sort_by_key(|node| (view.standing(node), !plan.is_local(node)));
-    let is_near = |reserve: &&Reserve| !near_only || reserve.near.iter().any(|near| plan.is_local(near));
-    let reserves = plan.reserves.iter().filter(|reserve| is_sloppy && !view.is_dead(&reserve.node));
-    let mut fallbacks: Vec<NodeId> = reserves.filter(is_near).map(|reserve| reserve.node).collect();
-    fallbacks.sort_by_key(|node| (*node != view.config.me, view.standing(node)));
+    order.sort_by_key(|node| (view.peer_state(node), !plan.is_local(node)));
+    let is_near =
+        |fallback: &&FallbackNode| !near_only || fallback.replicas.iter().any(|near| plan.is_local(near));
+    let fallbacks = plan.fallbacks.iter().filter(|fallback| is_sloppy && !view.is_dead(&fallback.node));
+    let mut fallbacks: Vec<NodeId> = fallbacks.filter(is_near).map(|fallback| fallback.node).collect();
+    fallbacks.sort_by_key(|node| (*node != view.config.me, view.peer_state(node)));
     (order, fallbacks)
 }
 
@@ -101,29 +104,29 @@ impl Minting {
             move_on_at: None,
             again_at: None,
             pauses: 0,
-            rests: false,
-            settled: false,
+            needs_backoff: false,
+            is_final: false,
             failure: None,
         }
     }
 
     pub fn next(&mut self, is_dead: impl Fn(&NodeId) -> bool) -> Next {
-        let room = self.attempts.len() < MINT_ATTEMPTS_MAX && !self.settled;
-        let rests = core::mem::take(&mut self.rests);
-        if room && rests {
+        let may_retry = self.attempts.len() < MINT_ATTEMPTS_MAX && !self.is_final;
+        let needs_backoff = core::mem::take(&mut self.needs_backoff);
+        if may_retry && needs_backoff {
             return Next::Pause;
         }
         let replicas = self.order.len() - self.fallbacks;
-        let last = if self.lacks_room() { replicas } else { self.order.len() };
-        while let Some(node) = self.order.get(self.next).filter(|_| room && self.next < last) {
+        let last = if self.is_overloaded() { replicas } else { self.order.len() };
+        while let Some(node) = self.order.get(self.next).filter(|_| may_retry && self.next < last) {
             self.next += 1;
             if !is_dead(node) {
                 return Next::Ask(*node);
             }
         }
-        if self.attempts.iter().any(|attempt| attempt.fate == Fate::Waiting) {
+        if self.attempts.iter().any(|attempt| attempt.status == MintStatus::Waiting) {
             Next::Wait
-        } else if room && self.may_have_minted() {
+        } else if may_retry && self.may_have_minted() {
             Next::Pause
         } else {
             Next::GiveUp
@@ -131,12 +134,12 @@ impl Minting {
     }
 
     /// Whether the last refusal was for lack of queue capacity or disk space.
-    fn lacks_room(&self) -> bool {
+    fn is_overloaded(&self) -> bool {
         matches!(self.failure, Some(Failure::Overloaded | Failure::DiskFull))
     }
 
-    pub fn asked(&mut self, node: NodeId, generation: Generation, now: Tick) {
-        self.attempts.push(Attempt { node, generation, fate: Fate::Waiting });
+    pub fn asked(&mut self, node: NodeId, attempt: Attempt, now: Tick) {
+        self.attempts.push(MintAttempt { node, attempt, status: MintStatus::Waiting });
         self.move_on_at = Some(now.plus_us(self.patience_us));
     }
 
@@ -144,51 +147,51 @@ impl Minting {
     pub fn pause(&mut self, now: Tick) {
         self.next = 0;
         self.move_on_at = None;
-        self.again_at = Some(now.plus_us(pause_us(self.pauses)));
+        self.again_at = Some(now.plus_us(retry_delay_us(self.pauses)));
         self.pauses = self.pauses.saturating_add(1);
     }
 
     /// Records a negative reply. Returns false for a late or duplicate one.
-    pub fn answered(&mut self, node: NodeId, generation: Generation, answer: MintAnswer) -> bool {
-        let waited = |attempt: &&mut Attempt| {
-            attempt.node == node && attempt.generation == generation && attempt.fate == Fate::Waiting
+    pub fn answered(&mut self, node: NodeId, attempt: Attempt, answer: MintAnswer) -> bool {
+        let waited = |sent: &&mut MintAttempt| {
+            sent.node == node && sent.attempt == attempt && sent.status == MintStatus::Waiting
         };
         let Some(attempt) = self.attempts.iter_mut().find(waited) else { return false };
-        attempt.fate = Fate::Nothing;
+        attempt.status = MintStatus::Nothing;
         match answer {
             MintAnswer::Elsewhere(failure) => self.failure = Some(failure),
             MintAnswer::Again => {
                 self.failure = Some(Failure::NotReady);
-                self.rests = true;
+                self.needs_backoff = true;
             }
-            MintAnswer::Open => attempt.fate = Fate::Open,
+            MintAnswer::Open => attempt.status = MintStatus::Open,
             MintAnswer::Final(failure) => {
                 self.failure = Some(failure);
-                self.settled = true;
+                self.is_final = true;
             }
         }
         true
     }
 
     /// Abandons the minted state and starts again with the first node. All attempts remain possibly applied.
-    pub fn lose_sight(&mut self) {
-        self.attempts.iter_mut().for_each(|attempt| attempt.fate = Fate::Open);
+    pub fn abandon(&mut self) {
+        self.attempts.iter_mut().for_each(|attempt| attempt.status = MintStatus::Open);
         self.next = 0;
     }
 
     /// Whether any node may have minted, or still may.
     pub fn may_have_minted(&self) -> bool {
-        self.attempts.iter().any(|attempt| attempt.fate != Fate::Nothing)
+        self.attempts.iter().any(|attempt| attempt.status != MintStatus::Nothing)
     }
 
     /// Whether the latest attempt is pending at a dead node.
     pub fn waits_for(&self, is_dead: impl Fn(&NodeId) -> bool) -> bool {
-        self.attempts.last().is_some_and(|last| last.fate == Fate::Waiting && is_dead(&last.node))
+        self.attempts.last().is_some_and(|last| last.status == MintStatus::Waiting && is_dead(&last.node))
     }
 
     /// Whether the attempt belongs to this write.
-    pub fn has(&self, node: NodeId, generation: Generation) -> bool {
-        self.attempts.iter().any(|attempt| attempt.node == node && attempt.generation == generation)
+    pub fn has(&self, node: NodeId, attempt: Attempt) -> bool {
+        self.attempts.iter().any(|sent| sent.node == node && sent.attempt == attempt)
     }
 
     /// The failure implied by the last refusal.
@@ -230,7 +233,7 @@ pub(super) fn seen_now(seen: &Seen, by_age: bool) -> Seen {
 mod tests {
     use super::*;
     use crate::config::Config;
-    use crate::route::Seat;
+    use crate::route::Replica;
     use anser_model::ring::DcName;
 
     const A: NodeId = NodeId([1; 16]);
@@ -243,7 +246,7 @@ mod tests {
     fn asked(order: &[NodeId]) -> Minting {
         let mut minting = Minting::new(order.to_vec(), 300_000);
         let Next::Ask(first) = minting.next(alive) else { panic!("no minter was asked") };
-        minting.asked(first, Generation(1), Tick(0));
+        minting.asked(first, Attempt(1), Tick(0));
         minting
     }
 
@@ -251,10 +254,10 @@ mod tests {
     fn local_replicas_mint_first_and_alone_for_local_levels() {
         let view = View::new(Config::new(NodeId([9; 16]), DcName::new("dc1").unwrap(), 1, 1));
         let node = |n: u8| NodeId([n; 16]);
-        let seat = |n| Seat { node: node(n), local: n % 2 == 0, joins: false };
-        let seats: Vec<Seat> = (1..=6).map(seat).collect();
+        let replica = |n| Replica { node: node(n), local: n % 2 == 0, is_incoming: false };
+        let replicas: Vec<Replica> = (1..=6).map(replica).collect();
         for seq in 0..50 {
-            let plan = |level| Plan::of_seats(level, seats.clone(), Vec::new());
+            let plan = |level| Plan::of_replicas(level, replicas.clone(), Vec::new());
             let order = |level| minters(&view, &plan(level), RequestId { writer: 1, seq }, true).0;
             let local = order(Level::LocalQuorum);
             assert!(local.len() == 3 && local.iter().all(|near| near.0[0] % 2 == 0), "{local:?}");
@@ -266,10 +269,10 @@ mod tests {
     #[test]
     fn refusals_lead_to_the_next_minter_and_then_to_the_failure() {
         let mut minting = asked(&[A, B]);
-        assert!(minting.answered(A, Generation(1), MintAnswer::Elsewhere(Failure::Overloaded)));
+        assert!(minting.answered(A, Attempt(1), MintAnswer::Elsewhere(Failure::Overloaded)));
         assert_eq!(minting.next(alive), Next::Ask(B));
-        minting.asked(B, Generation(2), Tick(0));
-        assert!(minting.answered(B, Generation(2), MintAnswer::Elsewhere(Failure::NotReady)));
+        minting.asked(B, Attempt(2), Tick(0));
+        assert!(minting.answered(B, Attempt(2), MintAnswer::Elsewhere(Failure::NotReady)));
         assert_eq!(minting.next(alive), Next::GiveUp);
         assert_eq!((minting.may_have_minted(), minting.failure()), (false, Some(Failure::NotReady)));
     }
@@ -282,38 +285,38 @@ mod tests {
             !minting.is_due(Tick(74_999)) && minting.is_due(Tick(75_000)) && !minting.is_due(Tick(75_000))
         );
         assert_eq!(minting.next(alive), Next::Ask(B));
-        minting.asked(B, Generation(2), Tick(100_000));
-        assert!(minting.answered(B, Generation(2), MintAnswer::Final(Failure::TooManySiblings)));
+        minting.asked(B, Attempt(2), Tick(100_000));
+        assert!(minting.answered(B, Attempt(2), MintAnswer::Final(Failure::TooManySiblings)));
         assert_eq!((minting.next(alive), minting.may_have_minted()), (Next::Wait, true));
-        assert!(minting.answered(A, Generation(1), MintAnswer::Elsewhere(Failure::Overloaded)));
-        assert!(!minting.answered(A, Generation(1), MintAnswer::Open), "a duplicate reply");
+        assert!(minting.answered(A, Attempt(1), MintAnswer::Elsewhere(Failure::Overloaded)));
+        assert!(!minting.answered(A, Attempt(1), MintAnswer::Open), "a duplicate reply");
         assert_eq!((minting.next(alive), minting.may_have_minted()), (Next::GiveUp, false));
     }
 
     #[test]
     fn a_crash_stays_open_and_is_asked_again_a_bounded_number_of_times() {
         let mut minting = asked(&[A]);
-        let mut generation = 1;
-        while minting.answered(A, Generation(generation), MintAnswer::Open) {
+        let mut attempt = 1;
+        while minting.answered(A, Attempt(attempt), MintAnswer::Open) {
             match minting.next(alive) {
                 Next::Pause => minting.pause(Tick(0)),
                 Next::GiveUp => break,
                 Next::Wait | Next::Ask(_) => panic!("no pause"),
             }
             let Next::Ask(node) = minting.next(alive) else { panic!("no minter was asked") };
-            generation += 1;
-            minting.asked(node, Generation(generation), Tick(0));
+            attempt += 1;
+            minting.asked(node, Attempt(attempt), Tick(0));
         }
-        assert_eq!((usize::from(generation), minting.may_have_minted()), (MINT_ATTEMPTS_MAX, true));
+        assert_eq!((usize::from(attempt), minting.may_have_minted()), (MINT_ATTEMPTS_MAX, true));
     }
 
     #[test]
     fn dead_minters_are_skipped_and_a_newer_ring_ends_the_backoff() {
         let mut minting = Minting::new(vec![A, B], 0);
         assert_eq!(minting.next(|node| *node == A), Next::Ask(B));
-        minting.asked(B, Generation(1), Tick(0));
+        minting.asked(B, Attempt(1), Tick(0));
         assert!(minting.waits_for(|node| *node == B));
-        minting.answered(B, Generation(1), MintAnswer::Again);
+        minting.answered(B, Attempt(1), MintAnswer::Again);
         assert_eq!(minting.next(alive), Next::Pause);
         minting.pause(Tick(0));
         assert_eq!(minting.wakes_at(), Some(Tick(4_000)));

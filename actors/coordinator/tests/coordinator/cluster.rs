@@ -26,7 +26,7 @@ const KEYS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k",
 
 /// Fault rates, per thousand.
 #[derive(Clone, Copy)]
-pub struct Weather {
+pub struct FaultRates {
     pub lost: u64,
     pub doubled: u64,
     pub busy: u64,
@@ -36,10 +36,10 @@ pub struct Weather {
 
 /// A node's data: in memory, and the part that would survive a crash.
 #[derive(Default)]
-struct Copies {
+struct FakeReplica {
     memory: BTreeMap<Key, KeyState>,
     durable: BTreeMap<Key, KeyState>,
-    generation: u64,
+    instance: u64,
     counter: u64,
 }
 
@@ -48,7 +48,7 @@ enum Job {
     /// Makes an appended state durable and acknowledges it, unless the replica has crashed since.
     Synced {
         node: u8,
-        generation: u64,
+        instance: u64,
         key: Key,
         state: Box<KeyState>,
         answer: Envelope,
@@ -56,7 +56,7 @@ enum Job {
     Ask(u64),
 }
 
-struct Asked {
+struct ClientOp {
     request: ClientRequest,
     began: Tick,
     /// Puts on the key acknowledged before it began.
@@ -70,19 +70,19 @@ pub struct World {
     /// Index in the ring record of the keyspace that all operations use.
     keyspace: usize,
     random: Random,
-    weather: Weather,
+    faults: FaultRates,
     record: Arc<Record>,
     now: Tick,
     jobs: BTreeMap<(Tick, u64), Job>,
     scheduled: u64,
     coordinators: Vec<Coordinator>,
-    copies: Vec<Copies>,
+    replicas: Vec<FakeReplica>,
     peers: Vec<BTreeMap<u8, PeerState>>,
-    asked: BTreeMap<u64, Asked>,
+    asked: BTreeMap<u64, ClientOp>,
     acked: BTreeMap<Key, BTreeSet<RequestId>>,
     failed: BTreeSet<RequestId>,
     /// For each write, the writes that its mints superseded.
-    settles: BTreeMap<RequestId, BTreeSet<RequestId>>,
+    supersedes: BTreeMap<RequestId, BTreeSet<RequestId>>,
     pub tally: BTreeMap<&'static str, u32>,
 }
 
@@ -92,26 +92,26 @@ fn rid_of_value(value: &Bytes) -> RequestId {
 }
 
 impl World {
-    pub fn new(seed: u64, weather: Weather) -> World {
+    pub fn new(seed: u64, faults: FaultRates) -> World {
         let record = Arc::new(record(NODES));
         let mut world = World {
             // The default one, or the strict one.
             keyspace: usize::from(seed % 2 == 1),
             random: Random::new(seed),
-            weather,
+            faults,
             record: Arc::clone(&record),
             now: Tick(1_000),
             jobs: BTreeMap::new(),
             scheduled: 0,
             coordinators: Vec::new(),
-            copies: (0..NODES)
-                .map(|n| Copies { generation: u64::from(n) + 1, ..Copies::default() })
+            replicas: (0..NODES)
+                .map(|n| FakeReplica { instance: u64::from(n) + 1, ..FakeReplica::default() })
                 .collect(),
             peers: Vec::new(),
             asked: BTreeMap::new(),
             acked: BTreeMap::new(),
             failed: BTreeSet::new(),
-            settles: BTreeMap::new(),
+            supersedes: BTreeMap::new(),
             tally: BTreeMap::new(),
         };
         for n in 1..=NODES {
@@ -120,7 +120,7 @@ impl World {
             let others = (1..=NODES).filter(|other| *other != n);
             world.peers.push(others.map(|other| (other, PeerState::Alive)).collect());
             world.hand(n, Event::Fact(Fact::RingAdopted(Arc::clone(&record))));
-            world.tell_peers(n);
+            world.publish_peers(n);
         }
         world
     }
@@ -166,7 +166,7 @@ impl World {
         // Lanes deliver at most once, so a forwarded put is never duplicated. Other messages must tolerate
         // it.
         let doubles = remote && !matches!(envelope.body, Body::ForwardPut(_));
-        if remote && self.chance(self.weather.lost) {
+        if remote && self.chance(self.faults.lost) {
             let told = envelope.body.is_request() && self.random.below(2) == 0;
             if told {
                 let refused = Envelope {
@@ -179,7 +179,7 @@ impl World {
             }
             return;
         }
-        if doubles && self.chance(self.weather.doubled) {
+        if doubles && self.chance(self.faults.doubled) {
             let us = self.random.below(50_000);
             self.later(us, Job::Deliver(envelope.clone()));
         }
@@ -193,7 +193,7 @@ impl World {
         self.later(us, Job::Deliver(envelope));
     }
 
-    fn tell_peers(&mut self, n: u8) {
+    fn publish_peers(&mut self, n: u8) {
         let peers = peers(&self.peers[usize::from(n) - 1]);
         self.hand(n, Event::Fact(Fact::PeersChanged(Arc::new(peers))));
     }
@@ -201,32 +201,32 @@ impl World {
     fn deliver(&mut self, envelope: Envelope) {
         match envelope.to.role {
             Role::Coordinator => self.hand(envelope.to.node.0[0], Event::Message(envelope)),
-            Role::Replica => self.at_copy(envelope),
+            Role::Replica => self.at_replica(envelope),
             Role::Session => self.at_client(envelope),
             other => panic!("unexpected recipient {other:?}"),
         }
     }
 
-    fn at_copy(&mut self, envelope: Envelope) {
+    fn at_replica(&mut self, envelope: Envelope) {
         let n = envelope.to.node.0[0];
         let answer = |body| Envelope { from: envelope.to, to: envelope.from, body, ..envelope.clone() };
         let Body::Replicate(request) = &envelope.body else { return };
-        if self.chance(self.weather.busy) {
+        if self.chance(self.faults.busy) {
             let refusal = if self.random.below(2) == 0 { Refusal::Busy } else { Refusal::NotServing };
             return self.send(answer(Body::Refused(refusal)));
         }
-        let copies = &mut self.copies[usize::from(n) - 1];
+        let replica = &mut self.replicas[usize::from(n) - 1];
         match request {
             ReplicaRequest::MintVersion { key, write, .. } => {
-                let state = copies.memory.entry(key.clone()).or_default();
+                let state = replica.memory.entry(key.clone()).or_default();
                 let before: Vec<RequestId> = state.live().iter().map(|(rid, _)| *rid).collect();
-                let actor = DotAuthor { node: node(n), instance: InstanceId(copies.generation) };
-                match state.mint(actor, copies.counter + 1, write) {
+                let actor = DotAuthor { node: node(n), instance: InstanceId(replica.instance) };
+                match state.mint(actor, replica.counter + 1, write) {
                     Ok(Minted::New(_)) => {
-                        copies.counter += 1;
+                        replica.counter += 1;
                         let gone =
                             before.iter().filter(|rid| !state.live().iter().any(|(live, _)| live == *rid));
-                        self.settles.entry(write.rid).or_default().extend(gone);
+                        self.supersedes.entry(write.rid).or_default().extend(gone);
                     }
                     Ok(Minted::Known) => {}
                     Err(MintError::TooManySiblings) => {
@@ -239,7 +239,7 @@ impl World {
             }
             ReplicaRequest::StoreState { key, state, .. } => {
                 let state = KeyState::decode(state).unwrap();
-                copies.memory.entry(key.clone()).or_default().merge(&state);
+                replica.memory.entry(key.clone()).or_default().merge(&state);
                 self.sync(n, key.clone(), answer(Body::Replicated(ReplicaReply::Durable)));
             }
             ReplicaRequest::ForgetState { .. }
@@ -247,13 +247,13 @@ impl World {
             | ReplicaRequest::ReadNodes { .. }
             | ReplicaRequest::ReadRange { .. } => panic!("a coordinator never sends this request"),
             ReplicaRequest::ReadState { key, want, .. } => {
-                let state = copies.memory.get(key).cloned().unwrap_or_default();
+                let state = replica.memory.get(key).cloned().unwrap_or_default();
                 let gc_generation = GcGeneration(0);
                 let reply = match want {
                     Want::Full => ReplicaReply::State { state: state.encode(), gc_generation },
                     Want::Digest => ReplicaReply::Digest { digest: state.digest(), gc_generation },
                 };
-                let synced = copies.durable.get(key).cloned().unwrap_or_default() == state;
+                let synced = replica.durable.get(key).cloned().unwrap_or_default() == state;
                 let answer = answer(Body::Replicated(reply));
                 if synced { self.send(answer) } else { self.sync(n, key.clone(), answer) }
             }
@@ -262,25 +262,25 @@ impl World {
 
     fn sync(&mut self, n: u8, key: Key, answer: Envelope) {
         let us = 500 + self.random.below(5_000);
-        let copies = &self.copies[usize::from(n) - 1];
-        let state = Box::new(copies.memory.get(&key).cloned().unwrap_or_default());
-        self.later(us, Job::Synced { node: n, generation: copies.generation, key, state, answer });
+        let replica = &self.replicas[usize::from(n) - 1];
+        let state = Box::new(replica.memory.get(&key).cloned().unwrap_or_default());
+        self.later(us, Job::Synced { node: n, instance: replica.instance, key, state, answer });
     }
 
-    fn synced(&mut self, n: u8, generation: u64, key: Key, state: KeyState, answer: Envelope) {
-        let crash = self.chance(self.weather.crash);
-        let copies = &mut self.copies[usize::from(n) - 1];
-        if copies.generation != generation {
+    fn synced(&mut self, n: u8, instance: u64, key: Key, state: KeyState, answer: Envelope) {
+        let crash = self.chance(self.faults.crash);
+        let replica = &mut self.replicas[usize::from(n) - 1];
+        if replica.instance != instance {
             let refused = Envelope { body: Body::Refused(Refusal::Crashed), ..answer };
             return self.send(refused);
         }
-        copies.durable.entry(key).or_default().merge(&state);
+        replica.durable.entry(key).or_default().merge(&state);
         self.send(answer);
         if crash {
-            let copies = &mut self.copies[usize::from(n) - 1];
-            copies.memory = copies.durable.clone();
-            copies.generation += 1_000;
-            copies.counter = 0;
+            let replica = &mut self.replicas[usize::from(n) - 1];
+            replica.memory = replica.durable.clone();
+            replica.instance += 1_000;
+            replica.counter = 0;
             *self.tally.entry("crashes").or_default() += 1;
         }
     }
@@ -301,7 +301,7 @@ impl World {
             }))
         };
         let before = self.acked.get(&key).cloned().unwrap_or_default();
-        let asked = Asked { request, began: self.now, before, attempts: 0, unknown: false, done: false };
+        let asked = ClientOp { request, began: self.now, before, attempts: 0, unknown: false, done: false };
         self.asked.insert(number, asked);
         self.attempt(number);
     }
@@ -371,7 +371,7 @@ impl World {
                 let mut known: BTreeSet<RequestId> = BTreeSet::new();
                 while let Some(rid) = told.pop() {
                     if known.insert(rid) {
-                        told.extend(self.settles.get(&rid).into_iter().flatten());
+                        told.extend(self.supersedes.get(&rid).into_iter().flatten());
                     }
                 }
                 let before = &self.asked[&number].before;
@@ -391,16 +391,16 @@ impl World {
         let partition = self.record.partition_of(self.record.keyspaces[self.keyspace].id, &put.key);
         let sites = self.record.placement.sites(&self.record.keyspaces[self.keyspace].replicas, partition);
         let holds = |node: &NodeId| {
-            let copies = &self.copies[usize::from(node.0[0]) - 1];
-            copies.durable.get(&put.key).is_some_and(|state| state.knows(&put.rid))
+            let replica = &self.replicas[usize::from(node.0[0]) - 1];
+            replica.durable.get(&put.key).is_some_and(|state| state.knows(&put.rid))
         };
         let held = sites.iter().filter(|site| holds(&site.node)).count();
         assert!(held >= usize::from(claimed) && claimed >= 2, "{held} hold it, the receipt says {claimed}");
     }
 
     /// Randomly changes one node's view of a peer.
-    fn rumour(&mut self) {
-        if !self.chance(self.weather.death) {
+    fn change_gossip(&mut self) {
+        if !self.chance(self.faults.death) {
             return;
         }
         let n = 1 + self.random.below(u64::from(NODES)) as u8;
@@ -409,7 +409,7 @@ impl World {
         if n != about {
             let state = states[self.random.below(3) as usize];
             self.peers[usize::from(n) - 1].insert(about, state);
-            self.tell_peers(n);
+            self.publish_peers(n);
         }
     }
 
@@ -436,12 +436,12 @@ impl World {
                     self.now = self.now.max(at);
                     match job {
                         Job::Deliver(envelope) => self.deliver(envelope),
-                        Job::Synced { node, generation, key, state, answer } => {
-                            self.synced(node, generation, key, *state, answer);
+                        Job::Synced { node, instance, key, state, answer } => {
+                            self.synced(node, instance, key, *state, answer);
                         }
                         Job::Ask(number) => self.ask(number),
                     }
-                    self.rumour();
+                    self.change_gossip();
                 }
             }
         }
@@ -457,9 +457,9 @@ impl World {
         }
         for name in KEYS {
             let mut all = KeyState::default();
-            for copies in &self.copies {
+            for replica in &self.replicas {
                 for state in
-                    [copies.memory.get(&key(name)), copies.durable.get(&key(name))].into_iter().flatten()
+                    [replica.memory.get(&key(name)), replica.durable.get(&key(name))].into_iter().flatten()
                 {
                     assert!(!self.failed.iter().any(|rid| state.knows(rid)), "a failed write was minted");
                     all.merge(state);

@@ -116,7 +116,7 @@ fn failed_strict_read_repair_reports_its_progress() {
 
 #[test]
 fn slow_replica_is_only_probed_until_it_recovers() {
-    let mut rig = Rig::curious();
+    let mut rig = Rig::probing();
     let state = state(&[(1, "v")]);
     // Runs a get, and returns the replica in its quorum and the probed one. The probe is answered immediately
     // if `fast`, else after the get.

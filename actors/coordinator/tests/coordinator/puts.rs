@@ -60,7 +60,7 @@ fn put_succeeds_once_a_quorum_is_durable() {
     let token = Token::open(&reply.context, &[MAC_KEY], KeyspaceId(1), &request.key).unwrap();
     assert_eq!(token, Token::of(&state));
     assert!(rig.durable(&stores[1]).is_empty(), "late");
-    assert_eq!((rig.machine.inflight(), rig.pass(PATIENCE_US).len()), (0, 0));
+    assert_eq!((rig.machine.inflight(), rig.pass(TIMEOUT_US).len()), (0, 0));
     let keyspace = Some(KeyspaceId(1));
     assert_eq!(rig.counts, [Count::Request { op: Op::Put, keyspace, outcome: OutcomeKind::Ok, us: 200 }]);
 }
@@ -142,7 +142,7 @@ fn operations_in_flight_are_bounded() {
     }
     assert_eq!(outcome(&rig.put(put_minted_by(true))), Outcome::Failed(Failure::Overloaded));
     assert_eq!(outcome(&rig.get(get())), Outcome::Failed(Failure::Overloaded));
-    assert_eq!(brief(&rig.pass(PATIENCE_US)).iter().filter(|(_, what)| *what == "client_reply").count(), 4);
+    assert_eq!(brief(&rig.pass(TIMEOUT_US)).iter().filter(|(_, what)| *what == "client_reply").count(), 4);
     assert_eq!((rig.machine.inflight(), rig.machine.next_timeout()), (0, None));
 }
 
@@ -306,7 +306,7 @@ fn blind_write_supersedes_by_age_from_protocol_2() {
         (Version::TWO, true, Seen::Older),
     ];
     for (version, retry, expected) in table {
-        let mut rig = Rig::where_all_speak(version);
+        let mut rig = Rig::with_protocol(version);
         let sent = rig.put(PutRequest { retry, ..put_minted_by(true) });
         let Body::Replicate(ReplicaRequest::MintVersion { write, .. }) = &sent[0].body else { panic!() };
         assert_eq!((&write.seen, write.retry), (&expected, retry), "version {version}");

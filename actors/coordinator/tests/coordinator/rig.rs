@@ -143,21 +143,21 @@ pub struct Rig {
 }
 
 /// The timeout of every request.
-pub const PATIENCE_US: u64 = 900_000;
+pub const TIMEOUT_US: u64 = 900_000;
 /// The latest time at which a request is answered.
-pub const ANSWER_US: u64 = PATIENCE_US - 5_000;
+pub const ANSWER_US: u64 = TIMEOUT_US - 5_000;
 
 impl Rig {
     pub fn new() -> Rig {
-        Rig::where_all_speak(Version::TWO)
+        Rig::with_protocol(Version::TWO)
     }
 
-    pub fn where_all_speak(version: Version) -> Rig {
+    pub fn with_protocol(version: Version) -> Rig {
         Rig::without_ring().introduced(version)
     }
 
     /// A coordinator that sends a latency probe with every get.
-    pub fn curious() -> Rig {
+    pub fn probing() -> Rig {
         Rig::exploring(1).introduced(Version::TWO)
     }
 
@@ -239,7 +239,7 @@ impl Rig {
             to: coordinator_of(1),
             op: OpId { generation: 0, seq: 77 },
             step: RingVersion(1),
-            deadline: self.tick.plus_us(PATIENCE_US),
+            deadline: self.tick.plus_us(TIMEOUT_US),
             body,
         };
         self.handle(Event::Message(envelope))
