@@ -89,7 +89,7 @@ const RESERVED: [(&str, &[&str]); 10] = [
     ("actix-rt", &["anser-host"]),
     ("sled", &["anser-node"]),
     ("axum", &["anser-node"]),
-    ("clap", &["anser-cli"]),
+    ("clap", &["anser-cli", "anser-sim"]),
     ("anyhow", &["anser-node", "anser-cli", "anser"]),
     ("tokio", &["anser-quic", "anser-client", "anser-host", "anser-node", "anser-cli", "anser"]),
 ];

@@ -35,22 +35,30 @@ pub use profile::{PROFILES, Profile, profile};
 use std::collections::BTreeSet;
 pub use verdicts::Violation;
 
-/// What one run is asked to do beside its seed and profile.
-#[derive(Clone, Debug, Default)]
+/// The settings of one run, in addition to its seed and profile.
+#[derive(Clone, Debug, Default, clap::Args)]
 pub struct Options {
-    /// Keep the event log.
+    /// Output the event log.
+    #[arg(long)]
     pub log: bool,
-    /// Leave these occurrences of faults out.
+    /// Skip the fault occurrences with these numbers in the event log.
+    #[arg(long, value_name = "N,…", value_parser = args::parse_numbers)]
+    #[arg(default_value = "", hide_default_value = true)]
     pub skip: BTreeSet<u64>,
-    /// Disks that say that they synced and did not: no store survives them, and the invariants must say so.
+    /// Make disks report syncs without performing them, which must violate an invariant.
+    #[arg(long)]
     pub lying_disks: bool,
-    /// Give each machine a [`twin::Twin`], whose timeouts are called early and twice, and which must do the same.
+    /// Check on a twin of each machine that early and repeated timeout calls have no effect.
+    #[arg(long)]
     pub eager_timers: bool,
-    /// In place of the profile's: clients, keys in each keyspace, milliseconds of faults.
+    /// Override the profile's number of clients.
+    #[arg(long, value_name = "N")]
     pub clients: Option<usize>,
-    /// See `clients`.
+    /// Override the profile's number of keys per keyspace.
+    #[arg(long, value_name = "N")]
     pub keys: Option<usize>,
-    /// See `clients`.
+    /// Override the duration of the profile's fault phase, in milliseconds.
+    #[arg(long, value_name = "N")]
     pub faults_ms: Option<u64>,
 }
 

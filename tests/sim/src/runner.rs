@@ -51,20 +51,22 @@ pub fn run(command: &Command) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let begun = Instant::now();
     let until = command.minutes.map(|minutes| begun + Duration::from_secs_f64(minutes * 60.0));
-    let next = AtomicU64::new(command.seeds.start);
+    let seeds = command.seeds();
+    let jobs = command.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
+    let next = AtomicU64::new(seeds.start);
     let total = Mutex::new(Total::default());
     std::thread::scope(|scope| {
-        for _ in 0..command.jobs {
+        for _ in 0..jobs.max(1) {
             scope.spawn(|| {
                 while until.is_none_or(|until| Instant::now() < until) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= command.seeds.end
+                    if seed >= seeds.end
                         || total.lock().expect("no runner panics").failed.len() >= FAILURES_MAX
                     {
                         return;
                     }
-                    for profile in &command.profiles {
-                        run_seed(command, seed, profile, &total);
+                    for profile in command.profiles() {
+                        run_seed(command, seed, &profile, &total);
                     }
                 }
             });

@@ -83,7 +83,10 @@ impl Twin {
         self.machine.handle_timeout(now, &mut out);
         let after = self.machine.next_timeout();
         if !out.is_empty() {
-            return Err(format!("a timeout called {how} at {:?}, due at {before:?}, produced {out:?}", now.tick));
+            return Err(format!(
+                "a timeout called {how} at {:?}, due at {before:?}, produced {out:?}",
+                now.tick
+            ));
         }
         if before != after {
             return Err(format!(

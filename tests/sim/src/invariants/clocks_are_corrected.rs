@@ -6,9 +6,5 @@ const OFF_MS: u64 = 1300;
 /// Compares the wall clock that a node's machines see with the true time.
 pub fn check(node: usize, wall_ms: u64, right_ms: u64) -> Result<(), String> {
     let off_ms = wall_ms.abs_diff(right_ms);
-    if off_ms <= OFF_MS {
-        Ok(())
-    } else {
-        Err(format!("the clock of node {node} is off by {off_ms} ms"))
-    }
+    if off_ms <= OFF_MS { Ok(()) } else { Err(format!("the clock of node {node} is off by {off_ms} ms")) }
 }

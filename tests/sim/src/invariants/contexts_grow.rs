@@ -8,9 +8,5 @@ pub(crate) fn check(before: &KeyState, after: &KeyState) -> Result<(), String> {
     if after.context().covers(before.context()) {
         return Ok(());
     }
-    Err(format!(
-        "a replica stored context {:?} after context {:?}",
-        after.context(),
-        before.context()
-    ))
+    Err(format!("a replica stored context {:?} after context {:?}", after.context(), before.context()))
 }

@@ -44,6 +44,8 @@ pub fn check_conclusion(version: Version, oldest: Version, durable: bool) -> Res
     if version <= oldest && durable {
         Ok(())
     } else {
-        Err(format!("protocol version {version} was adopted while a member runs {oldest}; durable: {durable}"))
+        Err(format!(
+            "protocol version {version} was adopted while a member runs {oldest}; durable: {durable}"
+        ))
     }
 }

@@ -30,7 +30,9 @@ pub(crate) fn check_put(
     let has_seat = |node: &usize| rows.iter().flatten().any(|site| site.node == truth.ids[*node]);
     let aside = (0..truth.ids.len()).filter(|node| !has_seat(node) && has_had(node)).count();
     if durable > held || fallbacks > aside {
-        return Err(format!("{receipt:?}, but only {held} replicas and {aside} fallback nodes hold the write"));
+        return Err(format!(
+            "{receipt:?}, but only {held} replicas and {aside} fallback nodes hold the write"
+        ));
     }
     // With durability `interval`, replicas count towards the level without being durable.
     let acked = match truth.slots[slot].interval {

@@ -40,7 +40,9 @@ impl Truth {
             for write in held.filter_map(|rid| self.write_of(&rid)).collect::<Vec<_>>() {
                 let mut replicas = self.slots[slot].nodes.iter().copied();
                 if let Some(replica) = replicas.find(|replica| self.answers_without(*replica, write)) {
-                    lacking = Some(format!("node {node} drops the hint for write {write}, which node {replica} lacks"));
+                    lacking = Some(format!(
+                        "node {node} drops the hint for write {write}, which node {replica} lacks"
+                    ));
                 }
             }
             self.hand_over(node, slot);

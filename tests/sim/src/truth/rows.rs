@@ -34,7 +34,10 @@ impl Truth {
             format!(" {}:{from}>{to}", one.partition.0)
         });
         let (step, moves) = (record.step.0, moves.collect::<String>());
-        format!("ring version {step}: {} members, voters {voters:?}, {others:?}; moves{moves}", record.roster.len())
+        format!(
+            "ring version {step}: {} members, voters {voters:?}, {others:?}; moves{moves}",
+            record.roster.len()
+        )
     }
 
     fn follow_row(&mut self, slot: usize, record: &Record) -> bool {

@@ -232,7 +232,11 @@ impl World {
     pub fn not_rebuilt(&self) -> String {
         let said = |n: usize| {
             let joining = self.nodes[n].copies.iter().map(|(shard, copies)| (*shard, &copies.joining));
-            format!("node {n} is rebuilding {:?}, lost {:?}", joining.collect::<Vec<_>>(), self.truth.lost[n].keys())
+            format!(
+                "node {n} is rebuilding {:?}, lost {:?}",
+                joining.collect::<Vec<_>>(),
+                self.truth.lost[n].keys()
+            )
         };
         (0..self.nodes.len()).map(said).collect::<Vec<_>>().join("; ")
     }

@@ -124,7 +124,8 @@ impl World {
         if writing {
             self.coverage.sometimes(Situation::CrashAtTable);
         }
-        self.journal.line(at, || format!("node {n} is killed; {kept} of {unsynced} unsynced changes survive"));
+        self.journal
+            .line(at, || format!("node {n} is killed; {kept} of {unsynced} unsynced changes survive"));
         self.clients_lose(n);
     }
 

@@ -323,8 +323,10 @@ impl World {
     fn give_up(&mut self, c: usize) {
         let Some(operation) = self.clients[c].current.take() else { return };
         if operation.wish.must {
-            let what =
-                format!("client {c} could not complete {:?} in {} attempts", operation.wish, operation.attempts);
+            let what = format!(
+                "client {c} could not complete {:?} in {} attempts",
+                operation.wish, operation.attempts
+            );
             self.judge(Invariant::HealedClusterAnswers, Err(what));
         }
         if let Some(write) = operation.write {
