@@ -36,7 +36,7 @@ fn every_profile_passes_and_is_deterministic() {
 
 #[test]
 fn logging_does_not_change_a_run() {
-    let profile = profile("faults").expect("it is there").lasting_ms(1_000);
+    let profile = profile("faults").expect("a known profile").lasting_ms(1_000);
     let silent = run(7, &profile, &Options::default());
     let logged = run(7, &profile, &Options { log: true, ..Options::default() });
     assert_eq!(silent.hash, logged.hash);
@@ -66,7 +66,7 @@ fn early_and_repeated_timeouts_do_not_change_a_run() {
 
 #[test]
 fn disks_that_skip_syncs_are_detected() {
-    let profile = profile("disks").expect("it is there").lasting_ms(FAULTS_MS);
+    let profile = profile("disks").expect("a known profile").lasting_ms(FAULTS_MS);
     let options = Options { lying_disks: true, ..Options::default() };
     let broken = |seed| run(seed, &profile, &options).violation.is_some();
     assert!((0..10).any(broken), "no seed detected the lying disks");

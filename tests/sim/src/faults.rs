@@ -42,9 +42,8 @@ pub(crate) enum Undo {
 }
 
 /// The fault injector's state.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Faults {
-    seed: u64,
     /// The number of occurrences so far, including skipped ones.
     pub occurred: u64,
     /// Lasting faults, by activation number.
@@ -59,18 +58,6 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
-    pub fn new(seed: u64) -> Faults {
-        Faults {
-            seed,
-            occurred: 0,
-            active: BTreeMap::new(),
-            activated: 0,
-            over: false,
-            spared_until: 0,
-            aim: None,
-        }
-    }
-
     /// Registers a lasting fault, and returns its activation number.
     pub fn activate(&mut self, undo: Undo) -> u64 {
         self.activated += 1;
@@ -95,7 +82,7 @@ impl World {
         }
         let number = self.faults.occurred;
         self.faults.occurred += 1;
-        let mut dice = Dice::new(self.faults.seed, &format!("fault-{number}"));
+        let mut dice = Dice::new(self.seed, &format!("fault-{number}"));
         let (kind, mean_ms) = self.profile.faults[which];
         self.schedule.after(dice.wait(mean_ms * MS), Job::Fault(which));
         let at = self.now();
@@ -322,8 +309,7 @@ impl World {
                 let Some(what) = self.nodes[n].disk.damage() else { return };
                 self.coverage.inject(Injected::FlippedBits);
                 self.truth.directories[n] = Directory::Damaged;
-                let at = self.now();
-                self.journal.line(at, || format!("node {n}: corruption in {what}"));
+                self.log(|| format!("node {n}: corruption in {what}"));
                 // Corruption is found by a read or at the next start. Restart the node if it stops as a
                 // result.
                 self.undo_after(SECOND + dice.wait(SECOND), Undo::Restart(n));

@@ -33,9 +33,9 @@ fn entry(dice: &mut Dice, number: usize, dcs: usize) -> RosterEntry {
     node[15] = u8::try_from(number).expect("few nodes");
     RosterEntry {
         member: Member { node: NodeId(node), directory: DirectoryId(dice.u128().to_le_bytes()) },
-        name: NodeName::new(format!("n{number}")).expect("a name"),
-        dc: DcName::new(format!("dc{}", 1 + number % dcs)).expect("a name"),
-        zone: ZoneName::new(format!("z{}", number / dcs % 3)).expect("a name"),
+        name: NodeName::new(format!("n{number}")).expect("a valid name"),
+        dc: DcName::new(format!("dc{}", 1 + number % dcs)).expect("a valid name"),
+        zone: ZoneName::new(format!("z{}", number / dcs % 3)).expect("a valid name"),
         weight: Weight::default(),
         state: MemberState::Member,
     }
@@ -55,7 +55,7 @@ pub fn genesis(dice: &mut Dice, roster: &[RosterEntry], partitions: u16) -> Arc<
         mac_key,
     };
     let mut record = Record::genesis(founding).expect("a valid initial record");
-    let named = |name: &str| KeyspaceName::new(name).expect("a name");
+    let named = |name: &str| KeyspaceName::new(name).expect("a valid name");
     let strict = Keyspace {
         id: KeyspaceId(2),
         name: named("strict"),

@@ -104,8 +104,7 @@ impl World {
     }
 
     fn recover(&mut self) {
-        let at = self.now();
-        self.journal.line(at, || "the faults are over".to_owned());
+        self.log(|| "the faults are over".to_owned());
         self.heal();
         // As an operator would, restart stopped nodes, and replace the disks of those that stop again.
         self.run_until(self.now() + 3 * SECOND);

@@ -50,7 +50,7 @@ impl Disk {
     fn add(&mut self, group: &mut Group, origin: Origin, request: DiskRequest) -> Result<(), StoreError> {
         match request {
             DiskRequest::Append(record) => {
-                let shard = shard_of(origin);
+                let shard = shard_of(origin.0);
                 log::put_entry(&mut group.content, shard, record.lsn, &record.bytes);
                 let last = group.last.entry(shard).or_default();
                 *last = record.lsn.max(*last);

@@ -71,13 +71,14 @@ pub struct Health {
 /// The index of the first replica actor in a node.
 pub const FIRST_SHARD: usize = 2;
 
-fn shard_of(origin: Origin) -> u32 {
-    u32::try_from(origin.0 - FIRST_SHARD).expect("few shards")
+/// The shard number of a replica actor.
+pub(crate) fn shard_of(actor: usize) -> u32 {
+    u32::try_from(actor - FIRST_SHARD).expect("few shards")
 }
 
 fn cell_of(origin: Origin, slot: SlotName) -> Cell {
     match slot {
-        SlotName::Copies => Cell::of(slot, shard_of(origin)),
+        SlotName::Copies => Cell::of(slot, shard_of(origin.0)),
         SlotName::Ring | SlotName::Incarnation | SlotName::Peers => Cell::of(slot, 0),
     }
 }

@@ -59,6 +59,11 @@ fn listed(written: Vec<(TableEntry, Bytes)>) -> (Vec<TableEntry>, Vec<StoredTabl
     written.into_iter().map(|(entry, meta)| (entry.clone(), entry.with(meta))).unzip()
 }
 
+fn allocate_id(next: &mut u64) -> TableId {
+    *next += 1;
+    TableId(*next - 1)
+}
+
 impl Disk {
     /// Starts the next job, unless one is running.
     pub(super) fn begin_tables(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
@@ -67,12 +72,8 @@ impl Disk {
         }
         self.at_tables = Some(match self.table_jobs.pop_front() {
             Some(TableJob::Flush { origin, frozen, through }) => {
-                let next = &mut self.next_table;
-                let mut next_id = || {
-                    *next += 1;
-                    TableId(*next - 1)
-                };
-                let tables = install::write_frozen(&self.trees, &mut next_id, shard_of(origin), &frozen)?;
+                let mut next_id = || allocate_id(&mut self.next_table);
+                let tables = install::write_frozen(&self.trees, &mut next_id, shard_of(origin.0), &frozen)?;
                 Stage::Written { origin, through, tables }
             }
             Some(TableJob::Recover { origin }) => Stage::Reading { origin },
@@ -124,7 +125,7 @@ impl Disk {
             }
             Some(Stage::Synced { origin, through, tables }) => {
                 let (entries, tables) = listed(tables);
-                let shard = shard_of(origin);
+                let shard = shard_of(origin.0);
                 self.drop_needless(|manifest| manifest.install(shard, entries, through))?;
                 outcome.answers.push((origin, Feedback::Flushed { tables, through }));
             }
@@ -140,11 +141,7 @@ impl Disk {
     fn go_on_merging(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
         let Some(mut merging) = self.merging.take() else { return Ok(()) };
         if !merging.written {
-            let next = &mut self.next_table;
-            let mut next_id = || {
-                *next += 1;
-                TableId(*next - 1)
-            };
+            let mut next_id = || allocate_id(&mut self.next_table);
             match merging.merge.step(&self.trees, MERGE_BYTES, &mut next_id) {
                 Err(StoreError::Damaged(_)) if self.damaged => {
                     self.tell_damaged(merging.shard, merging.merge.group(), outcome);
@@ -192,7 +189,7 @@ impl Disk {
     }
 
     fn wipe(&mut self, origin: Origin, group: Group, outcome: &mut Outcome) -> Result<(), StoreError> {
-        let shard = shard_of(origin);
+        let shard = shard_of(origin.0);
         if let Some(merging) = self.merging.take_if(|merging| merging.merge.is_of(shard, group)) {
             self.give_up(merging, outcome)?;
         }
@@ -212,16 +209,15 @@ impl Disk {
         outcome: &mut Outcome,
     ) -> Result<(), StoreError> {
         let DiskRequest::DropTrees { trees, through, is_log_done } = request else { return Ok(()) };
-        let number = TableId(self.next_table);
-        self.next_table += 1;
-        let shard = shard_of(origin);
+        let number = allocate_id(&mut self.next_table);
+        let shard = shard_of(origin.0);
         self.drop_needless(|manifest| manifest.drop_trees(shard, number, &trees, through, is_log_done))?;
         outcome.answers.push((origin, Feedback::TreesDropped { trees }));
         Ok(())
     }
 
     fn read_back(&mut self, origin: Origin, outcome: &mut Outcome) -> Result<(), StoreError> {
-        let shard = shard_of(origin);
+        let shard = shard_of(origin.0);
         let read = match self.unflushed.take_once(&self.manifest, shard) {
             Some((records, next)) => {
                 recovery::tables_of(&self.trees, &self.manifest, shard).map(|tables| (tables, records, next))

@@ -54,7 +54,7 @@ pub(crate) mod synced_is_read_back;
 pub(crate) mod views_agree;
 pub(crate) mod voters_can_vote;
 
-use crate::truth::{Truth, Written};
+use crate::truth::{Fate, Truth, Written};
 use anser_model::{Context, RequestId};
 use anser_proto::client::GetReply;
 
@@ -84,6 +84,12 @@ pub(crate) struct Read<'a> {
 }
 
 impl Read<'_> {
+    /// Whether a write was acknowledged before this read began, by a quorum that intersects the read's.
+    fn must_see(&self, truth: &Truth, write: usize) -> bool {
+        let Fate::Acked { needed, at } = truth.writes[write].fate else { return false };
+        at <= self.start.at && needed + self.start.needed > truth.slots[self.start.slot].nodes.len()
+    }
+
     /// Whether the read's context covers a write, or tombstone GC has made the write irrelevant.
     fn has_seen(&self, write: &Written) -> bool {
         write.forgotten

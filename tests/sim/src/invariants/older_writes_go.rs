@@ -3,18 +3,15 @@
 //! an intersecting quorum.
 
 use super::{Read, dated};
-use crate::truth::{Fate, Truth};
+use crate::truth::Truth;
 
 /// Checks one read.
 pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
-    let replicas = truth.slots[read.start.slot].nodes.len();
-    let met = |sweeper: &usize| match truth.writes[*sweeper].fate {
-        Fate::Acked { needed, at } => at <= read.start.at && needed + read.start.needed > replicas,
-        Fate::Open | Fate::Failed | Fate::Unknown => false,
-    };
     for older in &read.shown {
         let mut sweepers = truth.sweepers(*older).filter(|sweeper| !truth.writes[*sweeper].may_leave_older);
-        if let Some(sweeper) = sweepers.find(|sweeper| read.shown.contains(sweeper) || met(sweeper)) {
+        if let Some(sweeper) =
+            sweepers.find(|sweeper| read.shown.contains(sweeper) || read.must_see(truth, *sweeper))
+        {
             return Err(format!(
                 "a read returned {} despite the newer blind write {}",
                 dated(&truth.writes[*older]),

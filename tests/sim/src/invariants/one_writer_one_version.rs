@@ -5,7 +5,7 @@
 //! is within the nodes' tolerance: a client that is told a wrong time writes into the past.
 
 use super::{Read, dated};
-use crate::truth::{Fate, Truth};
+use crate::truth::Truth;
 
 /// Checks a read of a single-writer key.
 pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
@@ -20,10 +20,7 @@ pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
         let [one, other] = [one, other].map(|write| dated(&truth.writes[*write]));
         return Err(format!("a single-writer key has the siblings {one} and {other}"));
     }
-    let acked = slot.writes.iter().rev().find(|write| match truth.writes[**write].fate {
-        Fate::Acked { needed, at } => at <= read.start.at && needed + read.start.needed > replicas,
-        Fate::Open | Fate::Failed | Fate::Unknown => false,
-    });
+    let acked = slot.writes.iter().rev().find(|write| read.must_see(truth, **write));
     match (acked, read.shown.first()) {
         (Some(acked), Some(shown_one)) if shown_one < acked => Err(format!(
             "a single-writer key returned {} after {} was acknowledged",

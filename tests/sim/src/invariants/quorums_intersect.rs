@@ -2,16 +2,13 @@
 //! answered a later read together outnumber the replica set.
 
 use super::{Read, shown};
-use crate::truth::{Fate, Truth};
+use crate::truth::Truth;
 
 /// Checks a read against the last write that was acknowledged before it began.
 pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
     let slot = &truth.slots[read.start.slot];
-    let meets = |write: &usize| match truth.writes[*write].fate {
-        Fate::Acked { needed, at } => at <= read.start.at && needed + read.start.needed > slot.nodes.len(),
-        Fate::Open | Fate::Failed | Fate::Unknown => false,
-    };
-    let Some(write) = slot.writes.iter().rev().find(|write| slot.strict && meets(write)) else {
+    let Some(write) = slot.writes.iter().rev().find(|write| slot.strict && read.must_see(truth, **write))
+    else {
         return Ok(());
     };
     let written = &truth.writes[*write];

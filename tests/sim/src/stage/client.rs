@@ -17,9 +17,8 @@ use bytes::BytesMut;
 const PATIENCE_MS: u64 = 1000;
 
 /// The state of one scripted client.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Player {
-    writer: u128,
     seq: u64,
     writes: u64,
     asks: u64,
@@ -46,13 +45,6 @@ pub(super) struct Where {
     pub partition: PartitionId,
     /// Node indices of the replicas.
     pub replicas: Vec<usize>,
-}
-
-impl Player {
-    pub fn new(number: usize) -> Player {
-        let writer = number as u128 + 1;
-        Player { writer, seq: 0, writes: 0, asks: 0, clock: Hlc::default(), last: None }
-    }
 }
 
 impl Stage {
@@ -90,14 +82,14 @@ impl Stage {
         let player = &mut self.players[c];
         loop {
             player.seq += 1;
-            let rid = RequestId { writer: player.writer, seq: player.seq };
+            let rid = RequestId { writer: c as u128 + 1, seq: player.seq };
             if minter_order(rid, &near).first() == Some(&wanted) {
                 break;
             }
         }
         player.writes += 1;
         player.clock = player.clock.tick(wall_ms);
-        let rid = RequestId { writer: player.writer, seq: player.seq };
+        let rid = RequestId { writer: c as u128 + 1, seq: player.seq };
         let put = PutRequest {
             keyspace: found.keyspace,
             key,

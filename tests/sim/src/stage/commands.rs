@@ -52,9 +52,9 @@ use crate::faults::Undo;
 use crate::schedule::MS;
 use crate::truth::Copies;
 use crate::world::Job;
-use crate::world::node::{COORDINATOR, MEMBERSHIP};
+use crate::world::node::{COORDINATOR, MEMBERSHIP, replica_actor};
 use anser_model::ring::MemberChange;
-use anser_model::{Body as Value, Key, KeyState};
+use anser_model::{Body as Value, Key};
 use anser_proto::client::ContextArg;
 use anser_storage::StoreKey;
 use std::mem::take;
@@ -402,7 +402,7 @@ impl Stage {
         let place = match (role, rest) {
             ("membership", []) => MEMBERSHIP,
             ("coordinator", []) => COORDINATOR,
-            ("replica", [text]) => Stage::shard_actor(self.locate(None, &key(text)?)?.partition.0),
+            ("replica", [text]) => replica_actor(self.locate(None, &key(text)?)?.partition.0),
             _ => return Err("expected one of: n1.membership, n1.coordinator, n1.replica KEY".to_owned()),
         };
         let cells = &mut self.world.nodes[n].cells;
@@ -428,11 +428,9 @@ impl Stage {
             let (durable, memory) =
                 (self.copies[n].durable(slot).clone(), self.copies[n].memory(slot).clone());
             let state = self.names.state(&durable);
-            let unsynced =
-                |names: &mut super::Names, memory: &KeyState| format!(", in memory {}", names.state(memory));
             let more = match self.world.nodes[n].up {
                 false => ", down".to_owned(),
-                true if memory != durable => unsynced(&mut self.names, &memory),
+                true if memory != durable => format!(", in memory {}", self.names.state(&memory)),
                 true => String::new(),
             };
             let node = self.names.node(n);

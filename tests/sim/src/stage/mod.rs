@@ -17,10 +17,11 @@ pub use script::{Scene, play, rewritten};
 pub(crate) use seen::Seen;
 
 use crate::Options;
-use crate::disk::{FIRST_SHARD, Health, Turn};
+use crate::disk::{FIRST_SHARD, Health, Turn, shard_of};
 use crate::profile::Profile;
 use crate::schedule::MS;
 use crate::truth::Copies;
+use crate::world::node::replica_actor;
 use crate::world::route::OPERATOR;
 use crate::world::{Job, World};
 use anser_machine::{DiskRequest, Fact, Feedback, Peers};
@@ -64,7 +65,7 @@ enum Telling {
 struct Stage {
     world: World,
     names: Names,
-    players: Vec<Player>,
+    players: [Player; CLIENTS],
     /// Messages that match one of these filters are held.
     wires: Vec<Wire>,
     held: Vec<Held>,
@@ -122,7 +123,7 @@ impl Stage {
         Stage {
             world,
             names,
-            players: (0..CLIENTS).map(Player::new).collect(),
+            players: Default::default(),
             wires: Vec::new(),
             held: Vec::new(),
             slow_turns: BTreeSet::new(),
@@ -239,7 +240,7 @@ impl Stage {
                     self.copies[n].read_back(log_record.lsn, slot, || Rc::new(state));
                 }
                 for slot in (0..self.keys.len()).filter(|_| next.is_some()) {
-                    if Stage::shard_actor(partition_of(&self.keys[slot])) == actor {
+                    if replica_actor(partition_of(&self.keys[slot])) == actor {
                         self.copies[n].remember(slot);
                     }
                 }
@@ -312,8 +313,4 @@ impl Stage {
 
 fn partition_of(store_key: &Bytes) -> u16 {
     u16::from_be_bytes([store_key[0], store_key[1]])
-}
-
-fn shard_of(actor: usize) -> u32 {
-    u32::try_from(actor - FIRST_SHARD).expect("few shards")
 }

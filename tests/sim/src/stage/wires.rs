@@ -2,7 +2,6 @@
 
 use super::{Stage, words};
 use crate::world::Job;
-use crate::world::node::SHARDS;
 use anser_proto::frame;
 use anser_proto::{Body, Envelope, Role, Tick};
 use bytes::Bytes;
@@ -128,10 +127,5 @@ impl Stage {
         };
         let (sender, receiver) = (name(self, from, envelope.from.role), name(self, to, envelope.to.role));
         format!("{sender} -> {receiver} {}", self.names.body(&envelope.body))
-    }
-
-    /// The index of the replica actor that serves a partition.
-    pub(super) fn shard_actor(partition: u16) -> usize {
-        crate::disk::FIRST_SHARD + (u32::from(partition) % SHARDS) as usize
     }
 }

@@ -31,9 +31,7 @@ impl Truth {
     pub fn drop_aside(&mut self, node: usize, shard: u32, trees: &BTreeSet<TreeId>) -> Option<String> {
         let mut lacking = None;
         for slot in 0..self.slots.len() {
-            let tree =
-                TreeId { partition: self.slots[slot].partition(), keyspace: self.slots[slot].keyspace };
-            if !trees.contains(&tree) || self.slots[slot].nodes.contains(&node) {
+            if !trees.contains(&self.slots[slot].tree()) || self.slots[slot].nodes.contains(&node) {
                 continue;
             }
             let held = self.copies[node].memory(slot).live().iter().map(|(rid, _)| *rid);

@@ -10,7 +10,7 @@ use std::rc::Rc;
 pub(crate) type Stored = Option<(Lsn, Rc<KeyState>)>;
 
 /// The modelled storage of one node. Vectors are indexed by slot, and maps by shard.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Copies {
     memory: Vec<Rc<KeyState>>,
     durable: Vec<Stored>,
@@ -43,21 +43,15 @@ pub(crate) struct Backup(Vec<Stored>);
 impl Copies {
     /// An empty store for `slots` keys.
     pub fn new(slots: usize) -> Copies {
-        let empty = Rc::new(KeyState::default());
         Copies {
-            memory: vec![empty.clone(); slots],
+            memory: std::iter::repeat_n(Rc::default(), slots).collect(),
             durable: vec![None; slots],
-            pending: BTreeMap::new(),
-            unsure: BTreeMap::new(),
             former: vec![Vec::new(); slots],
             told: vec![Vec::new(); slots],
             before_loss: vec![None; slots],
             unsure_before_loss: vec![Vec::new(); slots],
-            through: BTreeMap::new(),
-            appended: BTreeMap::new(),
             in_log: vec![None; slots],
-            dropping: BTreeSet::new(),
-            empty,
+            ..Copies::default()
         }
     }
 

@@ -7,6 +7,7 @@ mod aside;
 mod copies;
 mod forgotten;
 mod heirs;
+mod history;
 mod losses;
 mod promises;
 mod rings;
@@ -18,14 +19,11 @@ mod tokens;
 use anser_machine::Lsn;
 use anser_model::level::Site;
 use anser_model::ring::{Blind, Durability, QuorumKind, Record};
-use anser_model::state::Stamp;
-use anser_model::{
-    Context, Dot, DotAuthor as Minter, Hlc, Key, KeyState, KeyspaceId, KeyspaceName, Level, NodeId,
-    PartitionId, RequestId, RingVersion,
-};
+use anser_model::{Context, Dot, Hlc, Key, KeyState, NodeId, PartitionId, RequestId, RingVersion};
 use anser_storage::StoreKey;
 use bytes::Bytes;
 pub(crate) use copies::{Backup, Copies, Stored};
+pub(crate) use history::{Fate, Slot, Written};
 pub(crate) use losses::Loss;
 pub(crate) use promises::{Promise, least};
 pub(crate) use rings::Rings;
@@ -44,103 +42,6 @@ pub(crate) enum Directory {
     Copied,
     /// It was restored from a stale snapshot, and must serve nothing.
     Old,
-}
-
-/// The outcome of a write, as its client sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
-    /// Still in flight.
-    Open,
-    /// Acknowledged at time `at`, and guaranteed to be on `needed` replicas.
-    Acked { needed: usize, at: u64 },
-    /// Reported as not applied.
-    Failed,
-    /// Possibly applied.
-    Unknown,
-}
-
-/// The history of one client write.
-#[derive(Debug)]
-pub(crate) struct Written {
-    pub rid: RequestId,
-    /// The hash by which tokens and key states list the request ID.
-    pub hash: u64,
-    pub slot: usize,
-    pub issued: Hlc,
-    pub is_delete: bool,
-    pub fate: Fate,
-    /// If acknowledged during a move: the pending replica set, and how many of its replicas are guaranteed to
-    /// hold the write.
-    pub to_come: Option<(Vec<NodeId>, usize)>,
-    /// The dots with which it was minted.
-    pub dots: Vec<Dot>,
-    /// The writes whose contexts cover this one.
-    pub seen_by: Vec<usize>,
-    /// The mints that removed this write from their replica.
-    pub settled_by: Vec<(usize, Dot)>,
-    /// Whether one of those mints superseded it by context or by presence, rather than by timestamp.
-    pub was_settled: bool,
-    /// Whether some mint of it did not supersede by timestamp. A replica that receives only that mint keeps
-    /// older writes.
-    pub may_leave_older: bool,
-    /// Whether a superseding context listed its request ID, but none of its dots.
-    pub named_by_id: bool,
-    /// The number of attempts.
-    pub attempts: u32,
-    /// The length of the value, which consists of the write number and padding.
-    pub length: usize,
-    /// The replicas that held it, at the keyspace's durability, when it was acknowledged.
-    pub held_by: Vec<usize>,
-    /// Those of `held_by` that have not lost it since, or have regained it.
-    pub kept_by: Vec<usize>,
-    /// The fallback nodes that hold it as a hint.
-    pub kept_aside: Vec<usize>,
-    /// Whether tombstone GC has erased it on some replica, and whether it had been superseded by then.
-    pub forgotten: bool,
-    pub buried: bool,
-}
-
-/// The placement, settings and history of one key under test.
-#[derive(Debug)]
-pub(crate) struct Slot {
-    pub keyspace: KeyspaceId,
-    pub keyspace_name: KeyspaceName,
-    pub key: Key,
-    pub store_key: Bytes,
-    pub sites: Vec<Site>,
-    /// The node indices of the replicas, in the order of `sites`.
-    pub nodes: Vec<usize>,
-    /// The number of replicas before the last change.
-    pub before: usize,
-    /// The ring versions at which the current and the previous replica set took effect.
-    pub moved: RingVersion,
-    pub moved_before: RingVersion,
-    pub strict: bool,
-    /// Whether the keyspace has durability `interval`.
-    pub interval: bool,
-    /// Whether blind writes supersede existing versions.
-    pub supersedes: bool,
-    pub read: Level,
-    pub write: Level,
-    /// At index `n`, the dots of all writes acknowledged by at least `n` replicas.
-    pub acked: Vec<Context>,
-    /// The writes to this key, in the order in which they began.
-    pub writes: Vec<usize>,
-    /// The writes that superseded older ones by timestamp.
-    pub sweepers: BTreeMap<Stamp, usize>,
-    /// Acknowledged writes without exactly one dot: minted several times, or never because a newer write had
-    /// superseded them.
-    pub acked_twice: Vec<usize>,
-    /// The dots that strict reads have returned.
-    pub shown: Context,
-    /// The writes that strict reads have returned, each with the time of its first return.
-    pub shown_writes: BTreeMap<usize, u64>,
-    /// Caches the last decoded state, since replicas mostly append identical ones.
-    last: Option<(Bytes, Rc<KeyState>)>,
-    /// The last dot minted by each replica instance.
-    last_minted: HashMap<Minter, Dot>,
-    /// Whether some replica has collected a tombstone of this key.
-    forgotten: bool,
 }
 
 /// The actual history of a run.
@@ -192,35 +93,6 @@ pub(crate) struct Appended {
     pub before: Rc<KeyState>,
     pub after: Rc<KeyState>,
     pub mints: Vec<Mint>,
-}
-
-impl Written {
-    /// The write's position in timestamp order.
-    pub fn stamp(&self) -> Stamp {
-        Stamp { issued: self.issued, rid: self.rid }
-    }
-}
-
-impl Slot {
-    pub fn partition(&self) -> PartitionId {
-        PartitionId(u16::from_be_bytes([self.store_key[0], self.store_key[1]]))
-    }
-
-    /// The index of the shard that serves the key.
-    pub fn shard(&self, shards: u32) -> usize {
-        (u32::from(self.partition().0) % shards) as usize
-    }
-
-    fn decode(&mut self, state: &Bytes) -> Rc<KeyState> {
-        if let Some((bytes, decoded)) = &self.last
-            && bytes == state
-        {
-            return decoded.clone();
-        }
-        let decoded = Rc::new(KeyState::decode(state).expect("a replica appends valid states"));
-        self.last = Some((state.clone(), decoded.clone()));
-        decoded
-    }
 }
 
 impl Truth {

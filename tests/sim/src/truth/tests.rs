@@ -6,7 +6,7 @@ use crate::{Options, profile};
 
 #[test]
 fn write_lost_before_its_ack_arrives_is_guaranteed_only_at_a_majority() {
-    let profile = profile("losses").expect("it is there");
+    let profile = profile("losses").expect("a known profile");
     let mut truth = World::new(1, profile, Options::default()).truth;
     let slot = truth.slots.iter().position(|slot| !slot.interval).expect("a keyspace with durability fsync");
     let nodes = truth.slots[slot].nodes.clone();

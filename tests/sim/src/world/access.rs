@@ -42,7 +42,7 @@ impl World {
             _ => (MANAGED, AccessAction::Grant(keyspace, Permission::Read)),
         };
         let names = [OPERATORS[dice.index(OPERATORS.len())], name];
-        let [operator, name] = names.map(|name| CertificateName::new(name).expect("a name"));
+        let [operator, name] = names.map(|name| CertificateName::new(name).expect("a valid name"));
         let change = Change::Access(Box::new(AccessChange { operator, name, action }));
         let id = ChangeId(self.truth.rings.asked + 1);
         self.truth.rings.access_changes.insert(id, change.clone());

@@ -108,8 +108,7 @@ impl World {
             return;
         }
         self.coverage.inject(Injected::LossAtWrite);
-        let at = self.now();
-        self.journal.line(at, || format!("node {n} will lose key {} during a write", shot.slot));
+        self.log(|| format!("node {n} will lose key {} during a write", shot.slot));
         let actor = FIRST_SHARD + shard as usize;
         let generation = self.nodes[n].cells[actor].generation;
         self.post(n, actor, Mail::Feedback(generation, Box::new(Feedback::GroupDamaged { group })));

@@ -26,8 +26,7 @@ impl World {
 
     /// Checks a node's adoption of a cluster protocol version: no member may run an older one.
     pub(super) fn see_conclusion(&mut self, n: usize, version: Version) {
-        let at = self.now();
-        self.journal.line(at, || format!("node {n} adopts cluster protocol version {version}"));
+        self.log(|| format!("node {n} adopts cluster protocol version {version}"));
         self.coverage.sometimes(Situation::Upgraded);
         let durable = self.nodes[n].disk.left_to() >= version;
         let oldest = self.members().into_iter().map(|n| self.nodes[n].speaks).min().unwrap_or(Version::ONE);

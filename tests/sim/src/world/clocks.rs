@@ -9,8 +9,7 @@ use anser_machine::Clocks;
 impl World {
     /// Applies the correction that a node has computed from its peers' clocks.
     pub(super) fn correct_clock_of(&mut self, n: usize, clocks: &Clocks) {
-        let at = self.now();
-        self.journal.line(at, || format!("node {n} compared clocks: {clocks:?}"));
+        self.log(|| format!("node {n} compared clocks: {clocks:?}"));
         if clocks.correction_ms != 0 {
             self.coverage.sometimes(Situation::ClockCorrected);
         }

@@ -2,10 +2,9 @@
 
 use super::World;
 use super::cell::Actor;
-use super::node::SHARDS;
-use crate::disk::FIRST_SHARD;
+use super::node::{SHARDS, replica_actor};
 use crate::invariants::leaves_are_of_the_data::{check, check_roots};
-use crate::truth::Directory;
+use crate::truth::{Directory, Slot};
 use crate::verdicts::Invariant;
 use anser_model::merkle::{Fingerprint, Tally, Tree, TreeId};
 use anser_model::ring::Within;
@@ -19,14 +18,11 @@ fn within(store_key: &[u8]) -> Within {
 
 impl World {
     fn trees(&self) -> BTreeSet<TreeId> {
-        let tree =
-            |slot: &crate::truth::Slot| TreeId { partition: slot.partition(), keyspace: slot.keyspace };
-        self.truth.slots.iter().map(tree).collect()
+        self.truth.slots.iter().map(Slot::tree).collect()
     }
 
     fn kept(&self, n: usize, id: TreeId) -> Option<&Tree> {
-        let shard = (u32::from(id.partition.0) % SHARDS) as usize;
-        match &self.nodes[n].cells.get(FIRST_SHARD + shard)?.actor {
+        match &self.nodes[n].cells.get(replica_actor(id.partition.0))?.actor {
             Some(Actor::Replica(machine)) => machine.leaves(id.partition, id.keyspace),
             _ => None,
         }
@@ -45,8 +41,7 @@ impl World {
                 continue;
             }
             let slots = self.truth.slots.iter().enumerate();
-            let slots =
-                slots.filter(|(_, slot)| slot.partition() == id.partition && slot.keyspace == id.keyspace);
+            let slots = slots.filter(|(_, slot)| slot.tree() == id);
             let keys = slots.map(|(number, slot)| {
                 let state = self.truth.copies[n].memory(number);
                 (within(&slot.store_key), Fingerprint::of(&slot.store_key, state))
@@ -61,8 +56,7 @@ impl World {
     pub(super) fn find_undropped(&mut self, n: usize, shard: u32) {
         let dropping = self.truth.copies[n].dropping.clone();
         for (_, slot) in dropping.into_iter().filter(|(of, _)| *of == shard) {
-            let known = &self.truth.slots[slot];
-            let id = TreeId { partition: known.partition(), keyspace: known.keyspace };
+            let id = self.truth.slots[slot].tree();
             if self.kept(n, id).is_some_and(|tree| tree.root() != Tally::default()) {
                 let flushed = self.nodes[n].disk.flushed(shard);
                 self.truth.copies[n].find_again(slot, flushed);
@@ -90,7 +84,7 @@ impl World {
     pub fn check_roots(&mut self) {
         let mut roots: BTreeMap<TreeId, Vec<(usize, Tally)>> = BTreeMap::new();
         for (number, slot) in self.truth.slots.iter().enumerate() {
-            let id = TreeId { partition: slot.partition(), keyspace: slot.keyspace };
+            let id = slot.tree();
             let root = |n: usize| (n, self.kept(n, id).map(Tree::root).unwrap_or_default());
             roots.insert(id, self.truth.whole_replicas(number).map(root).collect());
         }

@@ -143,8 +143,7 @@ impl World {
     }
 
     fn see_loss(&mut self, n: usize, shard: u32, partition: PartitionId) {
-        let at = self.now();
-        self.journal.line(at, || format!("node {n} lost partition {}", partition.0));
+        self.log(|| format!("node {n} lost partition {}", partition.0));
         self.coverage.sometimes(Situation::GroupLost);
         let saves = self.nodes[n].saves[shard as usize];
         let saves = if saves.begun > saves.done { saves.begun } else { 0 };
@@ -169,8 +168,7 @@ impl World {
     }
 
     fn see_rebuilt(&mut self, n: usize, partition: PartitionId) {
-        let at = self.now();
-        self.journal.line(at, || format!("node {n} rebuilt partition {}", partition.0));
+        self.log(|| format!("node {n} rebuilt partition {}", partition.0));
         self.coverage.sometimes(Situation::Rebuilt);
         let unknown = self.truth.rebuilt(n, partition);
         let result = rebuilt_copies_know::check(&self.truth, &unknown);

@@ -181,7 +181,7 @@ impl World {
             largest_state: 0,
             largest_entry: 0,
             suffer_until: 0,
-            faults: Faults::new(seed),
+            faults: Faults::default(),
             journal: Journal::new(options.log),
             schedule: Schedule::new(),
             verdicts: Verdicts::default(),
@@ -212,6 +212,11 @@ impl World {
             let Some(job) = self.schedule.next(until) else { return };
             self.happen(job);
         }
+    }
+
+    /// Appends a line to the event log, if its text is kept.
+    pub fn log(&mut self, line: impl FnOnce() -> String) {
+        self.journal.line(self.schedule.now(), line);
     }
 
     /// Records the result of an invariant check.

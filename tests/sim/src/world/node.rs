@@ -12,7 +12,7 @@ use anser_hints::HintStore;
 use anser_machine::{CopiesSummary, Now, Peers};
 use anser_membership::{Membership, Probing};
 use anser_model::ring::{Record, RosterEntry};
-use anser_model::{Dot, DotAuthor as Minter, InstanceId, NodeId, RingVersion};
+use anser_model::{Dot, DotAuthor, InstanceId, NodeId, RingVersion};
 use anser_proto::{Tick, Version};
 use anser_replica::{Limits, Replica, ReplicaConfig};
 use anser_storage::LOG_PER_MEMTABLE;
@@ -290,8 +290,13 @@ impl Node {
 
     /// Whether a shard's current replica instance minted a dot.
     pub fn minted(&self, shard: usize, dot: &Dot) -> bool {
-        dot.actor == Minter { node: self.id(), instance: self.lives[shard] }
+        dot.actor == DotAuthor { node: self.id(), instance: self.lives[shard] }
     }
+}
+
+/// The index of the replica actor that serves a partition.
+pub(crate) fn replica_actor(partition: u16) -> usize {
+    FIRST_SHARD + (u32::from(partition) % SHARDS) as usize
 }
 
 /// Computes `value * by / of`, saturating on overflow.

@@ -4,9 +4,10 @@ use super::World;
 use super::cell::Actor;
 use super::node::{COORDINATOR, MAILBOX_MAX, MEMBERSHIP, SHARDS, true_wall_ms};
 use super::strays::STRAY_LIFE;
+use super::unwritten::Unwritten;
 use crate::clients::Client;
 use crate::coverage::Situation;
-use crate::disk::FIRST_SHARD;
+use crate::disk::{FIRST_SHARD, shard_of};
 use crate::invariants::incarnations_grow::Said;
 use crate::invariants::synced_is_read_back;
 use crate::invariants::{
@@ -116,8 +117,7 @@ impl World {
     /// Observes a shard dropping Merkle trees. These are hints, since operators never drop a keyspace under
     /// test.
     fn see_dropped(&mut self, n: usize, shard: usize, trees: &BTreeSet<TreeId>) {
-        let at = self.now();
-        self.journal.line(at, || format!("node {n} drops {trees:?}"));
+        self.log(|| format!("node {n} drops {trees:?}"));
         let lacking = self.truth.drop_aside(n, u32::try_from(shard).expect("few shards"), trees);
         self.judge(Invariant::HintsAreDelivered, hints_are_delivered::check(lacking));
         if trees.iter().any(|tree| self.truth.record.keyspace_by_id(tree.keyspace).is_some()) {
@@ -133,8 +133,7 @@ impl World {
         let result = forgotten_stays_dead::check_all(&self.truth, slot);
         self.judge(Invariant::ForgottenStaysDead, result);
         self.coverage.sometimes(Situation::DeleteForgotten);
-        let at = self.now();
-        self.journal.line(at, || format!("node {n} collects key {slot}, which had superseded {settled:?}"));
+        self.log(|| format!("node {n} collects key {slot}, which had superseded {settled:?}"));
     }
 
     /// Observes a log append, and checks that flushes do not lag too far behind.
@@ -152,8 +151,7 @@ impl World {
         self.tell(|| Seen::Answered { node: n, actor, feedback: feedback.clone() });
         match feedback {
             Feedback::Durable { through } => {
-                let shard = u32::try_from(actor - FIRST_SHARD).expect("few shards");
-                self.truth.copies[n].synced(shard, *through);
+                self.truth.copies[n].synced(shard_of(actor), *through);
             }
             Feedback::RecoveredLog { records, next } => {
                 for log_record in records {
@@ -169,7 +167,7 @@ impl World {
             }
             Feedback::Flushed { through, .. } => {
                 // An SSTable may be synced before the log is.
-                let shard = u32::try_from(actor - FIRST_SHARD).expect("few shards");
+                let shard = shard_of(actor);
                 self.truth.copies[n].synced(shard, *through);
                 self.nodes[n].unwritten[shard as usize].written(*through);
                 self.coverage.sometimes(Situation::TableWritten);
@@ -198,7 +196,7 @@ impl World {
             }
             Feedback::Wiped { .. } => self.coverage.sometimes(Situation::GroupWiped),
             Feedback::TreesDropped { .. } => {
-                self.truth.copies[n].dropped(u32::try_from(actor - FIRST_SHARD).expect("few shards"));
+                self.truth.copies[n].dropped(shard_of(actor));
             }
             Feedback::RecoveredTables { .. }
             | Feedback::Saved { slot: SlotName::Ring | SlotName::Incarnation | SlotName::Peers }
@@ -213,7 +211,7 @@ impl World {
     fn remember(&mut self, n: usize, shard: usize, next: Lsn) {
         let number = u32::try_from(shard).expect("few shards");
         let flushed = self.nodes[n].disk.flushed(number);
-        self.nodes[n].unwritten[shard].begin_anew();
+        self.nodes[n].unwritten[shard] = Unwritten::default();
         self.truth.copies[n].read_back_to(number, next);
         self.truth.copies[n].found_in_tables(number, flushed);
         for slot in 0..self.truth.slots.len() {
@@ -229,7 +227,7 @@ impl World {
     pub(super) fn see_disk_failed(&mut self, n: usize, actor: usize) {
         let node = &self.nodes[n];
         if let Some(Actor::Replica(_)) = &node.cells[actor].actor {
-            let shard = u32::try_from(actor - FIRST_SHARD).expect("few shards");
+            let shard = shard_of(actor);
             let result = failed_disks_stop_shards::check_told(node.serving.get(&shard).copied());
             self.judge(Invariant::FailedDisksStopShards, result);
         }
@@ -287,8 +285,7 @@ impl World {
                 self.nodes[n].view = Some(peers.clone());
             }
             Fact::ShardChanged { shard, serving } => {
-                let at = self.now();
-                self.journal.line(at, || format!("node {n} shard {shard} serves: {serving}"));
+                self.log(|| format!("node {n} shard {shard} serves: {serving}"));
                 self.nodes[n].serving.insert(*shard, *serving);
                 if *serving {
                     self.find_undropped(n, *shard);

@@ -66,8 +66,7 @@ impl World {
 
     /// Observes a node's verdict on its own directory.
     pub(super) fn follow_directory(&mut self, n: usize, trust: DirectoryTrust) {
-        let at = self.now();
-        self.journal.line(at, || format!("node {n} classifies its directory as {trust:?}"));
+        self.log(|| format!("node {n} classifies its directory as {trust:?}"));
         let result = old_directories_are_known::check_trust(self.nodes[n].put_back, trust);
         self.judge(Invariant::OldDirectoriesAreKnown, result);
         if trust == DirectoryTrust::Removed {

@@ -32,7 +32,7 @@ impl World {
     /// Requests a random keyspace change at node `n`.
     pub(crate) fn change_ring(&mut self, n: usize, dice: &mut Dice) {
         self.coverage.inject(Injected::RingChange);
-        let named = |name: String| KeyspaceName::new(name).expect("a name");
+        let named = |name: String| KeyspaceName::new(name).expect("a valid name");
         let name = named(format!("k{}", dice.below(NAMES)));
         let change = match dice.below(8) {
             // A keyspace with one replica, whose loss cannot be repaired.

@@ -48,8 +48,7 @@ impl World {
     /// Handles a store that fails to open. On a full disk the supervisor retries; a corrupt directory is
     /// quarantined, and the node starts with an empty one.
     fn cannot_start(&mut self, n: usize, error: &StoreError) {
-        let at = self.schedule.now();
-        self.journal.line(at, || format!("node {n} cannot start: {error}"));
+        self.log(|| format!("node {n} cannot start: {error}"));
         match error {
             StoreError::Failed(_) if !self.nodes[n].disk.has_room() => {
                 self.coverage.sometimes(Situation::StartedFull);

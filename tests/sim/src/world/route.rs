@@ -3,10 +3,9 @@
 
 use super::cell::Mail;
 use super::network::Passage;
-use super::node::{COORDINATOR, HINTS, MEMBERSHIP, SHARDS, SYNCER};
+use super::node::{COORDINATOR, HINTS, MEMBERSHIP, SYNCER, replica_actor};
 use super::{Job, World};
 use crate::coverage::{Injected, Situation};
-use crate::disk::FIRST_SHARD;
 use crate::schedule::{MS, SECOND};
 use crate::stage::Seen;
 use anser_proto::frame::{self, LENGTH_BYTES};
@@ -28,10 +27,7 @@ fn actor_of(role: Role, slot: u32) -> Option<usize> {
     match role {
         Role::Membership => Some(MEMBERSHIP),
         Role::Coordinator => Some(COORDINATOR),
-        Role::Replica => {
-            let partition = u16::try_from(slot).ok()?;
-            Some(FIRST_SHARD + (u32::from(partition) % SHARDS) as usize)
-        }
+        Role::Replica => u16::try_from(slot).ok().map(replica_actor),
         Role::Syncer => Some(SYNCER),
         Role::Hints => Some(HINTS),
         Role::Compactor | Role::Session => None,

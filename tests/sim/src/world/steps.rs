@@ -1,11 +1,10 @@
 //! Steps the machines and executes their effects, as the real host does, but in virtual time.
 
 use super::cell::{Actor, Mail};
-use super::node::COORDINATOR;
-use super::node::SHARDS;
+use super::node::{COORDINATOR, SHARDS};
 use super::{Job, World};
 use crate::coverage::{Injected, Situation};
-use crate::disk::{FIRST_SHARD, Outcome};
+use crate::disk::{FIRST_SHARD, Outcome, shard_of};
 use crate::faults::Undo;
 use crate::schedule::MS;
 use crate::stage::Seen;
@@ -191,7 +190,7 @@ impl World {
         cell.generation = cell.generation.wrapping_add(1);
         cell.wake = None;
         cell.panicked += 1;
-        let pause_us = (BACKOFF_US << cell.panicked.min(6)).min(BACKOFF_US_MAX);
+        let pause_us = anser_model::backoff(BACKOFF_US, BACKOFF_US_MAX, cell.panicked);
         let answers = cell.crash();
         if actor == COORDINATOR {
             self.forget_mints(n);
@@ -250,7 +249,7 @@ impl World {
             };
             self.post(n, actor, Mail::Feedback(generation, Box::new(feedback)));
             if let Some(through) = flushed {
-                self.strike(n, u32::try_from(actor - FIRST_SHARD).expect("few shards"), through);
+                self.strike(n, shard_of(actor), through);
             }
         }
         let boot = self.nodes[n].boot;
@@ -285,7 +284,7 @@ mod tests {
 
     #[test]
     fn store_that_fails_after_the_fault_phase_is_restarted() {
-        let mut world = World::new(1, profile("calm").expect("it is there"), Options::default());
+        let mut world = World::new(1, profile("calm").expect("a known profile"), Options::default());
         world.found_cluster();
         world.heal();
         let boot = world.nodes[0].boot;

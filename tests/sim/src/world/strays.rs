@@ -5,9 +5,8 @@ mod impostors;
 
 use super::World;
 use super::cell::Mail;
-use super::node::SHARDS;
+use super::node::replica_actor;
 use crate::dice::Dice;
-use crate::disk::FIRST_SHARD;
 use crate::schedule::SECOND;
 use anser_model::state::{Seen, Write};
 use anser_model::{Body as Value, GcGeneration, Hlc, KeyState, PartitionId, RequestId};
@@ -86,7 +85,6 @@ impl World {
     }
 
     fn post_stray(&mut self, n: usize, partition: PartitionId, envelope: Envelope) {
-        let actor = FIRST_SHARD + (u32::from(partition.0) % SHARDS) as usize;
-        self.post(n, actor, Mail::Message(Box::new(envelope)));
+        self.post(n, replica_actor(partition.0), Mail::Message(Box::new(envelope)));
     }
 }

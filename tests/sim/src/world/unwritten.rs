@@ -27,10 +27,4 @@ impl Unwritten {
             self.bytes -= bytes;
         }
     }
-
-    /// The shard is read back.
-    pub fn begin_anew(&mut self) {
-        self.entries.clear();
-        self.bytes = 0;
-    }
 }
