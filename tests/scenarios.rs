@@ -1,7 +1,7 @@
 //! Runs the scripts in `tests/scenarios`, which contain commands and the exact output of the production
 //! machines. `UPDATE=1 cargo test --test scenarios` rewrites the expected output.
 
-use anser_sim::stage::{Scene, play, rewritten};
+use anser_sim::scenario::{Scene, play, rewritten};
 use std::fs;
 use std::path::{Path, PathBuf};
 

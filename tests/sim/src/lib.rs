@@ -7,33 +7,33 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // A panic is how the simulator reports a bug.
 
 pub mod args;
+mod checks;
 mod clients;
 mod coverage;
-mod dice;
 mod disk;
+mod event_log;
 mod faults;
-mod founding;
 mod invariants;
-mod journal;
-pub mod linear;
+pub mod linearizability;
+mod oracle;
 mod phases;
 mod profile;
+mod rng;
 pub mod runner;
+pub mod scenario;
 mod schedule;
+mod setup;
 mod shrink;
-pub mod stage;
-mod truth;
 pub mod twin;
-mod verdicts;
 mod world;
 
-pub use dice::Dice;
+pub use checks::Violation;
 pub use disk::{Disk, FIRST_SHARD, Health, Origin, Outcome, Stays, Turn};
-pub use founding::{genesis, roster};
 pub use phases::{run, situations};
 pub use profile::{PROFILES, Profile, profile};
+pub use rng::Dice;
+pub use setup::{genesis, roster};
 use std::collections::BTreeSet;
-pub use verdicts::Violation;
 
 /// The settings of one run, in addition to its seed and profile.
 #[derive(Clone, Debug, Default, clap::Args)]

@@ -1,19 +1,19 @@
 //! The phases of a run: initialize the cluster, inject faults, heal, require convergence and availability
 //! within bounded virtual time, and check the final state. Safety invariants are checked throughout.
 
+use crate::checks::{Invariant, Violation};
 use crate::clients::{Given, What, Wish};
 use crate::coverage::Situation;
-use crate::dice::Dice;
 use crate::invariants::{
-    acked_write_survives, deletes_are_forgotten, hints_are_delivered, nothing_is_left_over,
-    old_directories_are_known, removed_nodes_stay_out, replicas_agree, views_agree,
+    acked_write_survives, hints_are_delivered, no_leaked_requests, removed_nodes_stay_out, replicas_agree,
+    stale_directories_are_detected, tombstones_are_collected, views_agree,
 };
+use crate::oracle::Directory;
 use crate::profile::Profile;
+use crate::rng::Dice;
 use crate::schedule::{MS, SECOND};
-use crate::truth::Directory;
-use crate::verdicts::{Invariant, Violation};
 use crate::world::World;
-use crate::world::cell::{Actor, Cell};
+use crate::world::host::{Actor, Cell};
 use crate::world::node::true_wall_ms;
 use crate::{Options, Report};
 use anser_model::ring::MemberState;
@@ -173,7 +173,8 @@ impl World {
 
     fn deletes_are_forgotten(&self) -> Result<(), String> {
         let now = Hlc::from_ms(true_wall_ms(self.now()));
-        (0..self.truth.slots.len()).try_for_each(|slot| deletes_are_forgotten::check(&self.truth, slot, now))
+        (0..self.truth.slots.len())
+            .try_for_each(|slot| tombstones_are_collected::check(&self.truth, slot, now))
     }
 
     fn replicas_agree(&self) -> Result<(), String> {
@@ -201,7 +202,7 @@ impl World {
         };
         // A timeout needs no handling: the check below names the remaining nodes.
         let _late = self.wait_for(AGREEMENT_US, |world| put_back(world).is_empty());
-        let result = old_directories_are_known::check_end(&put_back(self));
+        let result = stale_directories_are_detected::check_end(&put_back(self));
         self.judge(Invariant::OldDirectoriesAreKnown, result);
     }
 
@@ -332,7 +333,7 @@ impl World {
                     )
                     | None => 0,
                 };
-                let result = nothing_is_left_over::check(
+                let result = no_leaked_requests::check(
                     &format!("actor {actor} of node {n}"),
                     operations,
                     cell.requests(),

@@ -4,8 +4,8 @@
 mod answer;
 mod workload;
 
-use crate::dice::Dice;
 use crate::invariants::ReadStart;
+use crate::rng::Dice;
 use anser_model::{Context, Hlc, Level};
 use anser_proto::OpId;
 use anser_proto::client::ClientRequest;

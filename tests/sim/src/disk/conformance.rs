@@ -1,7 +1,7 @@
 //! Runs the storage crate's disk conformance suites against the simulated disk.
 
 use super::{Disk, FIRST_SHARD, Health, Origin, Outcome, Stays, Turn};
-use crate::dice::Dice;
+use crate::rng::Dice;
 use anser_machine::{Asker, DiskRequest, Feedback};
 use anser_storage::conformance::disk::Port;
 use anser_storage::conformance::{disk, model};

@@ -7,11 +7,11 @@
 mod commit;
 #[cfg(test)]
 mod conformance;
-mod damage;
+mod corruption;
 mod tables;
 mod trees;
 
-use crate::dice::Dice;
+use crate::rng::Dice;
 use anser_machine::{DiskRequest, Feedback, Lsn, SlotName};
 use anser_proto::Version;
 use anser_storage::store::cell::Cell;

@@ -2,7 +2,7 @@
 
 use super::{Kind, Undo};
 use crate::coverage::Injected;
-use crate::dice::Dice;
+use crate::rng::Dice;
 use crate::schedule::SECOND;
 use crate::world::World;
 

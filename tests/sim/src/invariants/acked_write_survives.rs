@@ -5,7 +5,7 @@
 //! its data or crashed before the sync.
 
 use super::shown;
-use crate::truth::{Fate, Truth};
+use crate::oracle::{Fate, Truth};
 use anser_model::KeyState;
 
 /// The memoized search result for a write.

@@ -2,7 +2,7 @@
 //! set of the ring version in its receipt. With durability `interval`, having held it in memory is enough.
 
 use super::shown;
-use crate::truth::{Truth, least};
+use crate::oracle::{Truth, least};
 use anser_model::level::Site;
 use anser_proto::client::PutReceipt;
 

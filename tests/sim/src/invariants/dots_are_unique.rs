@@ -1,6 +1,6 @@
 //! I-1: a dot is never assigned to two requests.
 
-use crate::truth::{Mint, Truth};
+use crate::oracle::{Mint, Truth};
 
 /// Checks one mint.
 pub(crate) fn check(truth: &Truth, mint: &Mint) -> Result<(), String> {

@@ -2,59 +2,59 @@
 //! describes any violation in an `Err`.
 //!
 //! They are called where the event occurs (mostly `world::observe`) or at the end of a run (`phases`), and
-//! counted by [`Verdicts`](crate::verdicts::Verdicts).
+//! counted by [`Verdicts`](crate::checks::Verdicts).
 
 pub(crate) mod access_is_enforced;
 pub(crate) mod acked_write_survives;
 pub(crate) mod acks_are_durable;
-pub(crate) mod acks_outlast_losses;
+pub(crate) mod acks_survive_replica_loss;
+pub(crate) mod blind_writes_supersede_older;
 pub(crate) mod clocks_are_corrected;
 pub(crate) mod contexts_grow;
-pub(crate) mod damage_is_noticed;
-pub(crate) mod deletes_are_forgotten;
+pub(crate) mod corruption_is_detected;
 pub(crate) mod dots_are_unique;
 pub(crate) mod failed_disks_stop_shards;
-pub(crate) mod failed_leaves_nothing;
-pub(crate) mod forgotten_stays_dead;
+pub(crate) mod failed_writes_are_absent;
 pub(crate) mod gc_keeps_live_values;
+pub(crate) mod gc_never_resurrects;
 pub(crate) mod hints_are_delivered;
+pub(crate) mod in_doubt_mints_are_unknown;
 pub(crate) mod incarnations_grow;
-pub(crate) mod joining_copies_are_silent;
-pub(crate) mod leaves_are_of_the_data;
-pub(crate) mod minters_remember;
-pub(crate) mod mints_settle_what_they_saw;
-pub(crate) mod new_replicas_know;
-pub(crate) mod nothing_from_nowhere;
-pub(crate) mod nothing_is_left_over;
-pub(crate) mod old_directories_are_known;
-pub(crate) mod older_writes_go;
-pub(crate) mod one_record_a_step;
+pub(crate) mod merkle_trees_match_data;
+pub(crate) mod minters_know_earlier_dots;
+pub(crate) mod mints_supersede_their_context;
+pub(crate) mod misrouting_is_refused;
+pub(crate) mod moves_keep_acked_writes;
+pub(crate) mod no_leaked_requests;
+pub(crate) mod no_phantom_values;
+pub(crate) mod one_record_per_version;
 pub(crate) mod one_writer_one_version;
-pub(crate) mod only_copies_are_kept;
-pub(crate) mod only_tokens_settle;
-pub(crate) mod only_what_is_understood;
-pub(crate) mod open_mints_stay_open;
+pub(crate) mod protocol_version_is_respected;
 pub(crate) mod queues_are_bounded;
 pub(crate) mod quorums_intersect;
+pub(crate) mod reads_are_durable;
 pub(crate) mod reads_see_acked_writes;
-pub(crate) mod rebuilt_copies_know;
-pub(crate) mod receipts_tell_the_truth;
+pub(crate) mod rebuilding_replicas_are_silent;
+pub(crate) mod rebuilds_keep_acked_writes;
+pub(crate) mod receipts_are_accurate;
 pub(crate) mod removed_nodes_stay_out;
 pub(crate) mod replicas_agree;
-pub(crate) mod retries_make_no_sibling;
-pub(crate) mod sessions_go_forward;
-pub(crate) mod settled_stays_settled;
-pub(crate) mod settling_has_no_cycle;
-pub(crate) mod shown_is_durable;
+pub(crate) mod retries_are_idempotent;
+pub(crate) mod ring_versions_grow;
+pub(crate) mod sessions_are_monotonic;
 pub(crate) mod siblings_are_concurrent;
-pub(crate) mod steps_grow;
-pub(crate) mod strays_are_refused;
-pub(crate) mod strict_reads_never_go_back;
-pub(crate) mod synced_is_read_back;
+pub(crate) mod sole_replicas_are_kept;
+pub(crate) mod stale_directories_are_detected;
+pub(crate) mod strict_reads_are_monotonic;
+pub(crate) mod superseded_ids_need_context;
+pub(crate) mod superseded_stays_hidden;
+pub(crate) mod supersession_is_acyclic;
+pub(crate) mod synced_log_is_recovered;
+pub(crate) mod tombstones_are_collected;
 pub(crate) mod views_agree;
 pub(crate) mod voters_can_vote;
 
-use crate::truth::{Fate, Truth, Written};
+use crate::oracle::{Fate, Truth, Written};
 use anser_model::{Context, RequestId};
 use anser_proto::client::GetReply;
 

@@ -5,7 +5,7 @@
 //! is within the nodes' tolerance: a client that is told a wrong time writes into the past.
 
 use super::{Read, dated};
-use crate::truth::Truth;
+use crate::oracle::Truth;
 
 /// Checks a read of a single-writer key.
 pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {

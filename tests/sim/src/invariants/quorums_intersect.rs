@@ -2,7 +2,7 @@
 //! answered a later read together outnumber the replica set.
 
 use super::{Read, shown};
-use crate::truth::Truth;
+use crate::oracle::Truth;
 
 /// Checks a read against the last write that was acknowledged before it began.
 pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {

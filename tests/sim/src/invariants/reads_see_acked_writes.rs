@@ -2,7 +2,7 @@
 //! one that superseded it. This implies read-your-writes.
 
 use super::{Read, is_known, shown};
-use crate::truth::{Fate, Truth};
+use crate::oracle::{Fate, Truth};
 
 /// Checks one read.
 pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {

@@ -2,7 +2,7 @@
 //! faults and writes have stopped, without any reads (I-20), and after a read at level all. Replicas may
 //! differ in how long they remember superseded request IDs.
 
-use crate::truth::Truth;
+use crate::oracle::Truth;
 
 /// Checks one key.
 pub(crate) fn check(truth: &Truth, slot: usize) -> Result<(), String> {

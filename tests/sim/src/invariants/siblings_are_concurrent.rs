@@ -1,7 +1,7 @@
 //! I-4: siblings are concurrent; neither has superseded the other.
 
 use super::shown;
-use crate::truth::Truth;
+use crate::oracle::Truth;
 
 /// Checks the writes returned by one read.
 pub(crate) fn check(truth: &Truth, writes: &[usize]) -> Result<(), String> {

@@ -3,10 +3,10 @@
 //! Deliberately absent: authorization of operators' requests. Each behaves as if it was queued just before its author's revocation.
 
 use super::World;
+use crate::checks::Invariant;
 use crate::coverage::{Injected, Situation};
-use crate::dice::Dice;
 use crate::invariants::access_is_enforced::{self, OPERATORS};
-use crate::verdicts::Invariant;
+use crate::rng::Dice;
 use anser_model::ring::{AccessAction, AccessChange, CertificateName, Change, ChangeId, Permission, Record};
 use anser_proto::access::{Denial, Sender, authorize};
 use anser_proto::admin::AdminRequest;

@@ -1,16 +1,16 @@
 //! Data loss and rebuilds: updates the oracle from the state that the shards publish.
 
 use super::World;
-use super::cell::{Actor, Mail};
+use super::host::{Actor, Mail};
 use super::node::{MEMBERSHIP, SHARDS};
+use crate::checks::Invariant;
 use crate::coverage::Situation;
-use crate::dice::Dice;
 use crate::disk::{Disk, FIRST_SHARD};
 use crate::invariants::incarnations_grow::Said;
-use crate::invariants::{joining_copies_are_silent, rebuilt_copies_know};
+use crate::invariants::{rebuilding_replicas_are_silent, rebuilds_keep_acked_writes};
+use crate::oracle::{Directory, Loss};
+use crate::rng::Dice;
 use crate::schedule::{MS, SECOND};
-use crate::truth::{Directory, Loss};
-use crate::verdicts::Invariant;
 use crate::world::{Job, SYNC_US};
 use anser_machine::{CopiesSummary, Fact};
 use anser_model::{DirectoryId, PartitionId, RingVersion};
@@ -171,7 +171,7 @@ impl World {
         self.log(|| format!("node {n} rebuilt partition {}", partition.0));
         self.coverage.sometimes(Situation::Rebuilt);
         let unknown = self.truth.rebuilt(n, partition);
-        let result = rebuilt_copies_know::check(&self.truth, &unknown);
+        let result = rebuilds_keep_acked_writes::check(&self.truth, &unknown);
         self.judge(Invariant::RebuiltCopiesKnow, result);
     }
 
@@ -201,7 +201,7 @@ impl World {
             {
                 self.coverage.sometimes(Situation::WriteAtRebuild);
             }
-            let result = joining_copies_are_silent::check(envelope);
+            let result = rebuilding_replicas_are_silent::check(envelope);
             self.judge(Invariant::JoiningCopiesAreSilent, result);
         }
     }

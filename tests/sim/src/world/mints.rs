@@ -2,8 +2,8 @@
 
 use super::World;
 use super::node::COORDINATOR;
-use crate::invariants::open_mints_stay_open;
-use crate::verdicts::Invariant;
+use crate::checks::Invariant;
+use crate::invariants::in_doubt_mints_are_unknown;
 use anser_model::RequestId;
 use anser_proto::client::{ClientReply, ClientRequest};
 use anser_proto::replicate::ReplicaRequest;
@@ -45,7 +45,7 @@ impl World {
         let rid = put.rid;
         self.mints.asked.remove(&(n, rid));
         if self.mints.open.remove(&(n, rid)) && attempts == 1 {
-            let result = open_mints_stay_open::check(&rid, &reply.outcome);
+            let result = in_doubt_mints_are_unknown::check(&rid, &reply.outcome);
             self.judge(Invariant::OpenMintsStayOpen, result);
         }
     }

@@ -4,48 +4,48 @@
 //! and executes their effects.
 
 mod access;
-pub(crate) mod aim;
-mod builds;
-pub(crate) mod cell;
 mod clocks;
-mod leaves;
+pub(crate) mod host;
 mod losses;
+mod merkle;
 mod mints;
+mod misrouting;
 pub(crate) mod network;
 pub(crate) mod node;
 mod observe;
-pub(crate) mod old_copies;
 mod operators;
-mod power;
+mod process;
 mod reads;
+mod requests;
 pub(crate) mod route;
 mod slow_link;
+pub(crate) mod stale_directories;
 mod steps;
-mod strays;
-mod talk;
-mod unwritten;
+pub(crate) mod targeted_loss;
+mod unflushed;
+mod upgrades;
 
+use crate::checks::{Invariant, Verdicts};
 use crate::clients::Client;
 use crate::coverage::{Coverage, Situation};
-use crate::dice::Dice;
 use crate::disk::{Disk, Health, Turn};
+use crate::event_log::Journal;
 use crate::faults::{Faults, Kind, Undo};
 use crate::invariants::Read;
-use crate::journal::Journal;
+use crate::oracle::Truth;
 use crate::profile::Profile;
+use crate::rng::Dice;
+use crate::scenario::Seen;
 use crate::schedule::Schedule;
-use crate::stage::Seen;
-use crate::truth::Truth;
-use crate::verdicts::{Invariant, Verdicts};
-use crate::{Options, founding};
+use crate::{Options, setup};
 use anser_machine::Outbox;
 use anser_proto::Version;
 use bytes::{Bytes, BytesMut};
-use cell::Mail;
+use host::Mail;
 use mints::Mints;
 use network::Network;
 use node::Node;
-use old_copies::OldCopy;
+use stale_directories::OldCopy;
 
 /// Mean duration of a sync on a healthy disk.
 pub(crate) const SYNC_US: u64 = 600;
@@ -143,12 +143,12 @@ impl World {
         let dcs = profile.dcs;
         let per_dc =
             usize::try_from(dice.between(profile.nodes_per_dc.0, profile.nodes_per_dc.1)).unwrap_or(3);
-        let mut roster = founding::roster(&mut dice, dcs, per_dc);
-        let record = founding::genesis(&mut dice, &roster, profile.partitions);
+        let mut roster = setup::roster(&mut dice, dcs, per_dc);
+        let record = setup::genesis(&mut dice, &roster, profile.partitions);
         let founders = roster.len();
         let spares = Dice::new(seed, "spares").below(profile.spares + 1);
-        roster.extend(founding::spares(seed, founders, spares));
-        let mut bounds = founding::bounds(&mut dice, profile.forgets);
+        roster.extend(setup::spares(seed, founders, spares));
+        let mut bounds = setup::bounds(&mut dice, profile.forgets);
         bounds.replace_after_ms = (profile.spares > 0).then_some(REPLACE_AFTER_MS);
         let node = |(number, entry): (usize, &anser_model::ring::RosterEntry)| {
             let health = Health { sync_us: SYNC_US, bad_blocks: 0, fails: false };

@@ -1,7 +1,7 @@
 //! The network between nodes and clients: long-tailed latency, distance between data centres, loss,
 //! duplication, and cuts in either direction.
 
-use crate::dice::Dice;
+use crate::rng::Dice;
 use crate::schedule::MS;
 use anser_proto::Class;
 

@@ -1,11 +1,11 @@
 //! A simulated node: its identity, clocks, actors and disk.
 
 use super::Job;
-use super::cell::{Actor, Cell};
-use super::unwritten::Unwritten;
-use crate::dice::Dice;
+use super::host::{Actor, Cell};
+use super::unflushed::Unwritten;
 use crate::disk::{Disk, FIRST_SHARD};
 use crate::invariants::incarnations_grow::Said;
+use crate::rng::Dice;
 use anser_compactor::Compactor;
 use anser_coordinator::Coordinator;
 use anser_hints::HintStore;

@@ -1,29 +1,30 @@
 //! Observes the machines' effects: updates the oracle, counts coverage, and checks the safety invariants.
 
 use super::World;
-use super::cell::Actor;
+use super::host::Actor;
+use super::misrouting::STRAY_LIFE;
 use super::node::{COORDINATOR, MAILBOX_MAX, MEMBERSHIP, SHARDS, true_wall_ms};
-use super::strays::STRAY_LIFE;
-use super::unwritten::Unwritten;
+use super::unflushed::Unwritten;
+use crate::checks::Invariant;
 use crate::clients::Client;
 use crate::coverage::Situation;
 use crate::disk::{FIRST_SHARD, shard_of};
 use crate::invariants::incarnations_grow::Said;
-use crate::invariants::synced_is_read_back;
+use crate::invariants::synced_log_is_recovered;
 use crate::invariants::{
-    contexts_grow, dots_are_unique, failed_disks_stop_shards, failed_leaves_nothing, forgotten_stays_dead,
-    gc_keeps_live_values, hints_are_delivered, new_replicas_know,
+    contexts_grow, dots_are_unique, failed_disks_stop_shards, failed_writes_are_absent, gc_keeps_live_values,
+    gc_never_resurrects, hints_are_delivered, moves_keep_acked_writes,
 };
 use crate::invariants::{
-    incarnations_grow, minters_remember, mints_settle_what_they_saw, only_copies_are_kept, only_tokens_settle,
+    incarnations_grow, minters_know_earlier_dots, mints_supersede_their_context, sole_replicas_are_kept,
+    superseded_ids_need_context,
 };
 use crate::invariants::{
-    one_record_a_step, queues_are_bounded, settling_has_no_cycle, steps_grow, strays_are_refused,
-    voters_can_vote,
+    misrouting_is_refused, one_record_per_version, queues_are_bounded, ring_versions_grow,
+    supersession_is_acyclic, voters_can_vote,
 };
-use crate::stage::Seen;
-use crate::truth::{Appended, Mint};
-use crate::verdicts::Invariant;
+use crate::oracle::{Appended, Mint};
+use crate::scenario::Seen;
 use anser_machine::{Count, DiskRequest, Fact, Feedback, Lsn, SlotName};
 use anser_model::merkle::TreeId;
 use anser_model::ring::{MemberState, Record, RosterEntry};
@@ -43,7 +44,7 @@ impl World {
             self.see_copies_saved(n, actor - FIRST_SHARD, false);
         }
         if let DiskRequest::Wipe { group } = request {
-            let result = only_copies_are_kept::check(&self.truth, n, *group);
+            let result = sole_replicas_are_kept::check(&self.truth, n, *group);
             self.judge(Invariant::OnlyCopiesAreKept, result);
         }
         if let DiskRequest::DropTrees { trees, .. } = request {
@@ -67,10 +68,13 @@ impl World {
             self.see_forgotten(n, slot, &before);
         } else {
             self.judge(Invariant::ContextsGrow, contexts_grow::check(&before, &after));
-            self.judge(Invariant::OnlyTokensSettle, only_tokens_settle::check(&self.truth, &before, &after));
+            self.judge(
+                Invariant::OnlyTokensSettle,
+                superseded_ids_need_context::check(&self.truth, &before, &after),
+            );
         }
         if self.profile.forgets {
-            let result = forgotten_stays_dead::check(&self.truth, &after);
+            let result = gc_never_resurrects::check(&self.truth, &after);
             self.judge(Invariant::ForgottenStaysDead, result);
         }
         let merged = mints.is_empty() && before.swept() < after.swept();
@@ -84,13 +88,13 @@ impl World {
     fn see_mint(&mut self, n: usize, slot: usize, before: &KeyState, mint: &Mint) {
         let result = dots_are_unique::check(&self.truth, mint);
         self.judge(Invariant::DotsAreUnique, result);
-        let result = mints_settle_what_they_saw::check(&self.truth, mint);
+        let result = mints_supersede_their_context::check(&self.truth, mint);
         self.judge(Invariant::MintsSettleWhatTheySaw, result);
-        let result = minters_remember::check(&self.truth, mint);
+        let result = minters_know_earlier_dots::check(&self.truth, mint);
         self.judge(Invariant::MintersRemember, result);
-        let result = failed_leaves_nothing::check(&self.truth, mint.write);
+        let result = failed_writes_are_absent::check(&self.truth, mint.write);
         self.judge(Invariant::FailedLeavesNothing, result);
-        let result = settling_has_no_cycle::check(&self.truth, mint);
+        let result = supersession_is_acyclic::check(&self.truth, mint);
         self.judge(Invariant::SettlingHasNoCycle, result);
         if !self.truth.slots[slot].nodes.contains(&n) {
             self.coverage.sometimes(Situation::MintedAside);
@@ -130,7 +134,7 @@ impl World {
         let result = gc_keeps_live_values::check(n, dead, true_wall_ms(self.now()));
         self.judge(Invariant::GcKeepsLiveValues, result);
         let settled = self.truth.forget(n, slot, dead);
-        let result = forgotten_stays_dead::check_all(&self.truth, slot);
+        let result = gc_never_resurrects::check_all(&self.truth, slot);
         self.judge(Invariant::ForgottenStaysDead, result);
         self.coverage.sometimes(Situation::DeleteForgotten);
         self.log(|| format!("node {n} collects key {slot}, which had superseded {settled:?}"));
@@ -216,7 +220,7 @@ impl World {
         self.truth.copies[n].found_in_tables(number, flushed);
         for slot in 0..self.truth.slots.len() {
             if self.truth.slots[slot].shard(SHARDS) == shard {
-                let result = synced_is_read_back::check(next, self.truth.copies[n].position(slot));
+                let result = synced_log_is_recovered::check(next, self.truth.copies[n].position(slot));
                 self.judge(Invariant::SyncedIsReadBack, result);
                 self.truth.copies[n].remember(slot);
             }
@@ -297,7 +301,7 @@ impl World {
             Fact::ClusterSpeaks(version) => self.see_conclusion(n, *version),
             Fact::ClocksCompared(clocks) => self.correct_clock_of(n, clocks),
             Fact::RingAdopted(record) => {
-                let result = one_record_a_step::check(&mut self.truth.rings, record);
+                let result = one_record_per_version::check(&mut self.truth.rings, record);
                 self.judge(Invariant::OneRecordAStep, result);
                 let founders = &self.truth.record;
                 let has_moved = |entry: &RosterEntry| {
@@ -341,7 +345,7 @@ impl World {
         for slot in self.truth.follow(record) {
             self.coverage.sometimes(Situation::CopyMoved);
             self.journal.line(at, || format!("key {slot} is on nodes {:?}", self.truth.slots[slot].nodes));
-            let result = new_replicas_know::check(&self.truth, slot);
+            let result = moves_keep_acked_writes::check(&self.truth, slot);
             self.judge(Invariant::NewReplicasKnow, result);
             self.truth.rest_on_row(slot);
         }
@@ -359,7 +363,7 @@ impl World {
             self.see_coordinator(n, envelope);
         }
         if envelope.op.generation == STRAY_LIFE {
-            self.judge(Invariant::StraysAreRefused, strays_are_refused::check(envelope));
+            self.judge(Invariant::StraysAreRefused, misrouting_is_refused::check(envelope));
         }
         if self.nodes[n].cells[actor].disk_failed && envelope.from.role == Role::Replica {
             let result = failed_disks_stop_shards::check_said(envelope);
@@ -377,7 +381,7 @@ impl World {
         if actor != MEMBERSHIP || envelope.to.role != Role::Membership {
             return;
         }
-        let result = steps_grow::check(self.nodes[n].step_said, envelope.step);
+        let result = ring_versions_grow::check(self.nodes[n].step_said, envelope.step);
         self.judge(Invariant::StepsGrow, result);
         self.nodes[n].step_said = envelope.step;
         let rumours: &[Rumour] = match &envelope.body {

@@ -1,11 +1,11 @@
 //! Simulated operators, who change keyspaces and members, and intervene after data loss.
 
 use super::World;
-use super::cell::Mail;
+use super::host::Mail;
 use super::node::MEMBERSHIP;
 use super::route::OPERATOR;
 use crate::coverage::{Injected, Situation};
-use crate::dice::Dice;
+use crate::rng::Dice;
 use crate::schedule::{MS, SECOND};
 use anser_model::merkle::TreeId;
 use anser_model::ring::{

@@ -1,13 +1,13 @@
 //! Checks each completed read against the read invariants.
 
 use super::World;
+use crate::checks::Invariant;
 use crate::clients::owner;
 use crate::invariants::{
-    Read, older_writes_go, one_writer_one_version, quorums_intersect, reads_see_acked_writes,
-    retries_make_no_sibling, sessions_go_forward, settled_stays_settled, shown_is_durable,
-    siblings_are_concurrent, strict_reads_never_go_back,
+    Read, blind_writes_supersede_older, one_writer_one_version, quorums_intersect, reads_are_durable,
+    reads_see_acked_writes, retries_are_idempotent, sessions_are_monotonic, siblings_are_concurrent,
+    strict_reads_are_monotonic, superseded_stays_hidden,
 };
-use crate::verdicts::Invariant;
 use anser_model::Level;
 
 /// Whether a level involves only one data centre.
@@ -21,14 +21,14 @@ impl World {
         let results = [
             (Invariant::ReadsSeeAckedWrites, reads_see_acked_writes::check(&self.truth, read)),
             (Invariant::SiblingsAreConcurrent, siblings_are_concurrent::check(&self.truth, &read.shown)),
-            (Invariant::RetriesMakeNoSibling, retries_make_no_sibling::check(&self.truth, &read.shown)),
-            (Invariant::SettledStaysSettled, settled_stays_settled::check(&self.truth, read)),
+            (Invariant::RetriesMakeNoSibling, retries_are_idempotent::check(&self.truth, &read.shown)),
+            (Invariant::SettledStaysSettled, superseded_stays_hidden::check(&self.truth, read)),
             (
                 Invariant::SessionsGoForward,
-                sessions_go_forward::check(&self.truth, read, &self.clients[c].sessions[slot]),
+                sessions_are_monotonic::check(&self.truth, read, &self.clients[c].sessions[slot]),
             ),
             (Invariant::QuorumsIntersect, quorums_intersect::check(&self.truth, read)),
-            (Invariant::OlderWritesGo, older_writes_go::check(&self.truth, read)),
+            (Invariant::OlderWritesGo, blind_writes_supersede_older::check(&self.truth, read)),
         ];
         for (invariant, result) in results {
             self.judge(invariant, result);
@@ -41,7 +41,7 @@ impl World {
         for write in &read.shown {
             let aside = if known_strict { 0 } else { self.truth.fallbacks(slot, *write).len() };
             let holders = self.truth.acknowledgers(slot, *write).len() + aside;
-            let result = shown_is_durable::check(&self.truth, read.start, *write, holders);
+            let result = reads_are_durable::check(&self.truth, read.start, *write, holders);
             self.judge(Invariant::ShownIsDurable, result);
         }
         let known = &self.truth.slots[slot];
@@ -49,7 +49,7 @@ impl World {
         if known.strict && meets_itself && !is_local(level) {
             self.judge(
                 Invariant::StrictReadsNeverGoBack,
-                strict_reads_never_go_back::check(&self.truth, read),
+                strict_reads_are_monotonic::check(&self.truth, read),
             );
             self.clients[c].sessions[slot].saw.clone_from(&read.shown);
             let at = self.now();

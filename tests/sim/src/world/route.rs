@@ -1,13 +1,13 @@
 //! Routes messages: to a local actor, over the network, or to a client. Every frame is encoded and decoded as
 //! on the wire.
 
-use super::cell::Mail;
+use super::host::Mail;
 use super::network::Passage;
 use super::node::{COORDINATOR, HINTS, MEMBERSHIP, SYNCER, replica_actor};
 use super::{Job, World};
 use crate::coverage::{Injected, Situation};
+use crate::scenario::Seen;
 use crate::schedule::{MS, SECOND};
-use crate::stage::Seen;
 use anser_proto::frame::{self, LENGTH_BYTES};
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Refusal, Role, Tick};

@@ -1,15 +1,15 @@
 //! Steps the machines and executes their effects, as the real host does, but in virtual time.
 
-use super::cell::{Actor, Mail};
+use super::host::{Actor, Mail};
 use super::node::{COORDINATOR, SHARDS};
 use super::{Job, World};
+use crate::checks::Invariant;
 use crate::coverage::{Injected, Situation};
 use crate::disk::{FIRST_SHARD, Outcome, shard_of};
 use crate::faults::Undo;
+use crate::scenario::Seen;
 use crate::schedule::MS;
-use crate::stage::Seen;
 use crate::twin::Twin;
-use crate::verdicts::Invariant;
 use anser_machine::{Effect, Event, Fact, Feedback, Now, Outbox};
 use anser_proto::{Refusal, Tick};
 

@@ -1,0 +1,21 @@
+//! I-12: each ring version has exactly one record, and no record contains a change that was reported as
+//! failed.
+
+use crate::oracle::Rings;
+use anser_model::ring::Record;
+use std::sync::Arc;
+
+/// Checks a record that a node adopts.
+pub(crate) fn check(rings: &mut Rings, record: &Arc<Record>) -> Result<(), String> {
+    let first = rings.adopt(record);
+    if first != *record {
+        return Err(format!("ring version {} has two records: {first:?} and {record:?}", record.step.0));
+    }
+    match rings.made_all_the_same() {
+        Some(id) => Err(format!(
+            "change {id:?} was reported as failed, but is committed as of ring version {}",
+            record.step.0
+        )),
+        None => Ok(()),
+    }
+}

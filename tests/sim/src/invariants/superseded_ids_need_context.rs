@@ -1,0 +1,32 @@
+//! Where blind writes supersede by timestamp, a replica records a request ID as superseded only if some
+//! context covered it. A write recorded for any other reason would count as applied on replicas that never
+//! received its successor, and be lost.
+//!
+//! Exempt are keys with more writes than a token can list, and writes superseded merely for being present,
+//! the rule while some member runs an older protocol version.
+
+use super::dated;
+use crate::oracle::Truth;
+use anser_model::KeyState;
+use anser_model::state::SETTLED_MAX;
+
+/// Checks two consecutive states of a key on one replica.
+pub(crate) fn check(truth: &Truth, before: &KeyState, after: &KeyState) -> Result<(), String> {
+    if after.swept().is_none() {
+        return Ok(());
+    }
+    let known = |hash: u64| before.settled().binary_search_by_key(&hash, |(known, _)| *known).is_ok();
+    let new = after.settled().iter().filter(|(hash, _)| !known(*hash));
+    let writes = new.filter_map(|(hash, _)| truth.write_of_hash(*hash));
+    let unseen = |write: &usize| {
+        let written = &truth.writes[*write];
+        let forgotten = truth.slots[written.slot].writes.len() >= SETTLED_MAX;
+        !forgotten && !written.was_settled && written.seen_by.is_empty()
+    };
+    match writes.into_iter().find(unseen) {
+        None => Ok(()),
+        Some(write) => {
+            Err(format!("{} is marked superseded, but no context covered it", dated(&truth.writes[write])))
+        }
+    }
+}

@@ -1,0 +1,385 @@
+//! The oracle: the actual history of a run, which no node knows. It records every write, every mint, and each
+//! replica's state of each key in memory and on disk. The invariants compare observations with it.
+//!
+//! Nodes, writes and keys are identified by index. The index of a key under test is called its *slot*.
+
+mod gc;
+mod guarantees;
+mod hints;
+mod history;
+mod losses;
+mod replica_sets;
+mod ring_history;
+mod store;
+mod supersession;
+#[cfg(test)]
+mod tests;
+mod tokens;
+
+use anser_machine::Lsn;
+use anser_model::level::Site;
+use anser_model::ring::{Blind, Durability, QuorumKind, Record};
+use anser_model::{Context, Dot, Hlc, Key, KeyState, NodeId, PartitionId, RequestId, RingVersion};
+use anser_storage::StoreKey;
+use bytes::Bytes;
+pub(crate) use guarantees::{Promise, least};
+pub(crate) use history::{Fate, Slot, Written};
+pub(crate) use losses::Loss;
+pub(crate) use ring_history::Rings;
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use std::sync::Arc;
+pub(crate) use store::{Backup, Copies, Stored};
+
+/// The condition of a node's data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Directory {
+    /// It holds everything that was synced.
+    Whole,
+    /// It contains corruption, detected or not.
+    Damaged,
+    /// It is intact, but a snapshot of it is about to be restored.
+    Copied,
+    /// It was restored from a stale snapshot, and must serve nothing.
+    Old,
+}
+
+/// The actual history of a run.
+#[derive(Debug)]
+pub(crate) struct Truth {
+    /// The IDs of all nodes, by index. The initial members come first.
+    pub ids: Vec<NodeId>,
+    /// The initial ring record.
+    pub record: Arc<Record>,
+    /// The newest ring record, which determines the current replica sets.
+    pub rows: Arc<Record>,
+    /// All committed ring records.
+    pub rings: Rings,
+    pub slots: Vec<Slot>,
+    pub writes: Vec<Written>,
+    /// The first write after all nodes began to supersede by timestamp; `None` until they have.
+    pub by_age_from: Option<usize>,
+    /// Whether clock skew has always stayed within the nodes' tolerance.
+    pub clocks_agree: bool,
+    pub dots: HashMap<Dot, usize>,
+    by_rid: HashMap<RequestId, usize>,
+    by_hash: HashMap<u64, usize>,
+    by_store_key: HashMap<Bytes, usize>,
+    /// The modelled storage of each node.
+    pub copies: Vec<Copies>,
+    /// The condition of each node's data directory.
+    pub directories: Vec<Directory>,
+    /// Each node's partitions that have lost their data, and are not rebuilt yet.
+    pub lost: Vec<BTreeMap<PartitionId, Loss>>,
+}
+
+/// The effects of one mint.
+#[derive(Debug)]
+pub(crate) struct Mint {
+    pub write: usize,
+    pub dot: Dot,
+    /// Another write to which the same dot was assigned.
+    pub reused: Option<usize>,
+    /// An earlier dot of the same instance and key that the replica lacks.
+    pub forgot: Option<Dot>,
+    /// The writes that the mint removed, and those that remain as its siblings.
+    pub took_off: Vec<usize>,
+    pub beside: Vec<usize>,
+}
+
+/// The effects of one appended log record.
+#[derive(Debug)]
+pub(crate) struct Appended {
+    pub before: Rc<KeyState>,
+    pub after: Rc<KeyState>,
+    pub mints: Vec<Mint>,
+}
+
+impl Truth {
+    /// Creates an empty history for `keys` keys in each keyspace.
+    pub fn new(record: Arc<Record>, keys: usize, ids: Vec<NodeId>) -> Truth {
+        let mut slots = Vec::new();
+        let nodes = ids.len();
+        let place = |site: &Site| ids.iter().position(|id| *id == site.node);
+        for keyspace in &record.keyspaces {
+            for number in 0..keys {
+                let key = Key::new(format!("key-{number}").into_bytes()).expect("a short key");
+                let partition = record.partition_of(keyspace.id, &key);
+                let sites = record.placement.sites(&keyspace.replicas, partition);
+                slots.push(Slot {
+                    keyspace: keyspace.id,
+                    keyspace_name: keyspace.name.clone(),
+                    store_key: StoreKey::of(&record, keyspace.id, &key).as_bytes().clone(),
+                    key,
+                    acked: vec![Context::default(); sites.len() + 1],
+                    nodes: sites.iter().filter_map(place).collect(),
+                    before: 0,
+                    moved: record.step,
+                    moved_before: record.step,
+                    sites,
+                    strict: keyspace.quorum == QuorumKind::Strict,
+                    interval: keyspace.durability == Durability::Interval,
+                    supersedes: keyspace.blind == Blind::Supersede,
+                    read: keyspace.read,
+                    write: keyspace.write,
+                    writes: Vec::new(),
+                    sweepers: BTreeMap::new(),
+                    acked_twice: Vec::new(),
+                    shown: Context::default(),
+                    shown_writes: BTreeMap::new(),
+                    last: None,
+                    last_minted: HashMap::new(),
+                    forgotten: false,
+                });
+            }
+        }
+        let by_store_key = slots.iter().enumerate().map(|(at, slot)| (slot.store_key.clone(), at)).collect();
+        Truth {
+            rows: Arc::clone(&record),
+            record,
+            ids,
+            rings: Rings::default(),
+            copies: (0..nodes).map(|_| Copies::new(slots.len())).collect(),
+            directories: vec![Directory::Whole; nodes],
+            lost: vec![BTreeMap::new(); nodes],
+            slots,
+            writes: Vec::new(),
+            by_age_from: None,
+            clocks_agree: true,
+            dots: HashMap::new(),
+            by_rid: HashMap::new(),
+            by_hash: HashMap::new(),
+            by_store_key,
+        }
+    }
+
+    /// The slot of a store key, if the key is under test.
+    pub fn slot_of(&self, store_key: &Bytes) -> Option<usize> {
+        self.by_store_key.get(store_key).copied()
+    }
+
+    /// The index of a node.
+    pub fn node(&self, id: &NodeId) -> usize {
+        self.ids.iter().position(|known| known == id).expect("a node")
+    }
+
+    /// Whether the newest ring record lists a node.
+    pub fn is_member(&self, node: usize) -> bool {
+        self.rows.entry(&self.ids[node]).is_some()
+    }
+
+    /// The replicas of a key that are intact and not rebuilding.
+    pub fn whole_replicas(&self, slot: usize) -> impl Iterator<Item = usize> + '_ {
+        let partition = self.slots[slot].partition();
+        let whole = move |node: &usize| {
+            self.directories[*node] == Directory::Whole && !self.lost[*node].contains_key(&partition)
+        };
+        self.slots[slot].nodes.iter().copied().filter(whole)
+    }
+
+    /// Whether a fault may destroy data now. A rebuild needs all other replicas, so every node must be
+    /// intact, and no replica set smaller than it was initially.
+    pub fn may_lose_any(&self) -> bool {
+        let at_first = |slot: &Slot| {
+            self.record.keyspace_by_id(slot.keyspace).map_or(0, |keyspace| {
+                self.record.placement.replicas(&keyspace.replicas, slot.partition()).count()
+            })
+        };
+        let is_short = |slot: &Slot| slot.nodes.len() < at_first(slot);
+        !self.slots.iter().any(is_short)
+            && self.directories.iter().all(|directory| *directory == Directory::Whole)
+            && self.lost.iter().all(BTreeMap::is_empty)
+    }
+
+    /// The partitions that a node holds in the keyspaces under test.
+    fn held(&self, node: usize) -> Vec<PartitionId> {
+        (0..self.record.partitions)
+            .map(PartitionId)
+            .filter(|partition| self.holds(node, *partition))
+            .collect()
+    }
+
+    /// Whether a node is the only replica of a partition in some keyspace.
+    pub fn is_alone(&self, node: usize, partition: PartitionId) -> bool {
+        let id = self.ids[node];
+        let placement = &self.rows.placement;
+        self.record.keyspaces.iter().any(|keyspace| {
+            let mut replicas = placement.replicas(&keyspace.replicas, partition);
+            replicas.next().is_some_and(|member| member.node == id) && replicas.next().is_none()
+        })
+    }
+
+    /// Whether a ring version exists, and so may appear in a receipt.
+    pub fn has_step(&self, step: RingVersion) -> bool {
+        step >= self.record.step && self.rings.newest().is_some_and(|newest| step <= newest.step)
+    }
+
+    /// The write with this request ID.
+    pub fn write_of(&self, rid: &RequestId) -> Option<usize> {
+        self.by_rid.get(rid).copied()
+    }
+
+    /// The write with this request ID hash.
+    pub fn write_of_hash(&self, hash: u64) -> Option<usize> {
+        self.by_hash.get(&hash).copied()
+    }
+
+    /// Records a new write whose context covers the writes `seen`, and returns its number.
+    pub fn begin(
+        &mut self,
+        rid: RequestId,
+        slot: usize,
+        issued: Hlc,
+        is_delete: bool,
+        seen: Vec<usize>,
+    ) -> usize {
+        let number = self.writes.len();
+        for write in seen {
+            self.writes[write].seen_by.push(number);
+        }
+        let hash = rid.hash64();
+        self.by_rid.insert(rid, number);
+        self.by_hash.insert(hash, number);
+        self.slots[slot].writes.push(number);
+        self.writes.push(Written {
+            rid,
+            hash,
+            slot,
+            issued,
+            is_delete,
+            fate: Fate::Open,
+            to_come: None,
+            dots: Vec::new(),
+            seen_by: Vec::new(),
+            settled_by: Vec::new(),
+            was_settled: false,
+            may_leave_older: false,
+            named_by_id: false,
+            attempts: 0,
+            length: 0,
+            held_by: Vec::new(),
+            kept_by: Vec::new(),
+            kept_aside: Vec::new(),
+            forgotten: false,
+            buried: false,
+        });
+        number
+    }
+
+    /// Records the acknowledgement of a write, its guarantee, and the replicas that have held it.
+    pub fn acknowledge(&mut self, write: usize, promise: Promise, at: u64, held_by: Vec<usize>) {
+        let needed = promise.needed;
+        let slot = self.writes[write].slot;
+        let (replicas, interval) = (self.slots[slot].nodes.len(), self.slots[slot].interval);
+        let now = |node: &usize| self.knows(self.counted(*node, slot), write);
+        let kept_by: Vec<usize> = held_by.iter().copied().filter(now).collect();
+        // A replica may have lost the write while the reply was in flight.
+        let kept = if interval || 2 * needed <= replicas { needed.min(kept_by.len()) } else { needed };
+        let written = &mut self.writes[write];
+        written.fate = Fate::Acked { needed: kept, at };
+        written.to_come = promise.to_come;
+        // A replica that lost the write before it was minted again need not regain it if enough other
+        // replicas acknowledged it: the rebuild may have read them earlier.
+        let is_anew = written.dots.len() > 1 && kept_by.len() >= needed;
+        written.held_by = if interval || is_anew { kept_by.clone() } else { held_by };
+        written.kept_by = kept_by;
+        let slot = &mut self.slots[written.slot];
+        match written.dots.as_slice() {
+            [dot] => slot.acked.iter_mut().take(needed + 1).for_each(|context| context.insert(dot)),
+            _ => slot.acked_twice.push(write),
+        }
+    }
+
+    /// Records that a replica appends a key's new state to its log. `mine` recognizes the dots of that
+    /// replica's instance, which identify new mints.
+    pub fn append(
+        &mut self,
+        node: usize,
+        shard: u32,
+        lsn: Lsn,
+        slot: usize,
+        state: &Bytes,
+        mine: &dyn Fn(&Dot) -> bool,
+    ) -> Appended {
+        let after = self.slots[slot].decode(state);
+        let before = self.copies[node].append(shard, lsn, slot, after.clone());
+        let mut mints = Vec::new();
+        for (rid, version) in after.live() {
+            for dot in version.dots.iter().filter(|dot| mine(dot) && !before.context().contains(dot)) {
+                let Some(write) = self.write_of(rid) else { continue };
+                // A tombstone may return to a replica that has already collected it.
+                if self.slots[slot].forgotten && self.dots.get(dot) == Some(&write) {
+                    continue;
+                }
+                let reused = self.dots.insert(*dot, write).filter(|other| *other != write);
+                self.writes[write].dots.push(*dot);
+                let stamp = self.writes[write].stamp();
+                let sweeps = after.swept() == Some(&stamp);
+                if sweeps {
+                    self.slots[slot].sweepers.insert(stamp, write);
+                }
+                self.writes[write].may_leave_older |= !sweeps;
+                let gone =
+                    before.live().iter().filter(|(rid, _)| !after.live().iter().any(|(r, _)| r == rid));
+                let took_off: Vec<usize> = gone.filter_map(|(rid, _)| self.write_of(rid)).collect();
+                for gone in &took_off {
+                    self.writes[*gone].settled_by.push((write, *dot));
+                    self.writes[*gone].was_settled |= !sweeps;
+                }
+                let last = self.slots[slot].last_minted.insert(dot.actor, *dot);
+                let forgot = last.filter(|last| !before.context().contains(last));
+                let others = after.live().iter().filter(|(other, _)| other != rid);
+                let beside = others.filter_map(|(other, _)| self.write_of(other)).collect();
+                mints.push(Mint { write, dot: *dot, reused, forgot, took_off, beside });
+            }
+        }
+        Appended { before, after, mints }
+    }
+
+    /// Records a state that a shard recovers from its log.
+    pub fn read_back(&mut self, node: usize, lsn: Lsn, slot: usize, state: &Bytes) {
+        let slots = &mut self.slots;
+        self.copies[node].read_back(lsn, slot, || slots[slot].decode(state));
+    }
+
+    /// The merge of a key's durable states on all intact replicas.
+    pub fn merged(&self, slot: usize) -> KeyState {
+        let mut merged = KeyState::default();
+        for node in self.whole_replicas(slot) {
+            merged.merge(self.copies[node].durable(slot));
+        }
+        merged
+    }
+
+    /// A node's state of a key at the keyspace's durability: on disk, or in memory for `interval`.
+    fn counted(&self, node: usize, slot: usize) -> &KeyState {
+        let copies = &self.copies[node];
+        if self.slots[slot].interval { copies.memory(slot) } else { copies.durable(slot) }
+    }
+
+    /// The replicas that have held a write at the keyspace's durability.
+    pub fn acknowledgers(&self, slot: usize, write: usize) -> Vec<usize> {
+        self.slots[slot].nodes.iter().copied().filter(|node| self.has_had(*node, slot, write)).collect()
+    }
+
+    /// Whether a node holds or has held a write at the keyspace's durability.
+    pub fn has_had(&self, node: usize, slot: usize, write: usize) -> bool {
+        let copies = &self.copies[node];
+        match self.slots[slot].interval {
+            true => copies.told(slot).any(|state| self.knows(state, write)),
+            false => copies.held(slot).any(|state| self.knows(state, write)),
+        }
+    }
+
+    /// Whether a state covers a write, or tombstone GC has made the write irrelevant.
+    pub fn knows(&self, state: &KeyState, write: usize) -> bool {
+        self.writes[write].forgotten || self.tells_of(state, write)
+    }
+
+    /// Whether a write is live or superseded in a state.
+    pub fn tells_of(&self, state: &KeyState, write: usize) -> bool {
+        let written = &self.writes[write];
+        written.dots.iter().any(|dot| state.context().contains(dot))
+            || state.has_seen(&written.rid, written.issued)
+    }
+}

@@ -1,0 +1,70 @@
+//! Membership messages from non-members: a node that never joined, and an empty clone of a member.
+
+use crate::coverage::Situation;
+use crate::rng::Dice;
+use crate::schedule::SECOND;
+use crate::world::World;
+use crate::world::host::Mail;
+use crate::world::node::MEMBERSHIP;
+use anser_model::ring::{NodeName, Record, RosterEntry};
+use anser_model::{DirectoryId, Member, NodeId, RingVersion};
+use anser_proto::gossip::{Gossip, Mark, Trust};
+use anser_proto::{Address, Body, Envelope, OpId, Role};
+
+/// An actor generation that no actor has, so that a member ignores the replies to its clone.
+const IMPOSTOR_LIFE: u32 = u32::MAX - 2;
+/// Its ID sorts last in a roster.
+const OUTSIDER: Member = Member { node: NodeId([0xff; 16]), directory: DirectoryId([0xff; 16]) };
+
+impl World {
+    /// Sends node `n` a forged ring record, or the probe of a clone.
+    pub(super) fn impersonate(&mut self, n: usize, dice: &mut Dice) {
+        if self.nodes[n].step == RingVersion(0) || self.nodes[n].put_back {
+            return;
+        }
+        let cloned = dice.index(self.nodes.len());
+        if cloned == n {
+            self.coverage.sometimes(Situation::ForgedRing);
+            let record = self.forged_record();
+            self.post_gossip(
+                OUTSIDER.node,
+                n,
+                record.step,
+                Gossip::PushRing { records: vec![record.encode()] },
+            );
+        } else {
+            self.coverage.sometimes(Situation::EmptyClone);
+            let mark = Mark { directory: OUTSIDER.directory, records: 0, trust: Trust::Unsure };
+            self.post_gossip(
+                self.nodes[cloned].id(),
+                n,
+                RingVersion(0),
+                Gossip::Probe { rumours: Vec::new(), mark },
+            );
+        }
+    }
+
+    /// The newest record as clients receive it, changed to make the outsider the only voter.
+    fn forged_record(&self) -> Record {
+        let mut record = Record::clone(&self.truth.rows);
+        let name = NodeName::new("outsider").expect("a valid name");
+        record.roster.push(RosterEntry { member: OUTSIDER, name, ..self.nodes[0].entry.clone() });
+        let (step, prev) = (record.step.next(), self.truth.rows.hash());
+        let record = Record { step, prev, voters: vec![OUTSIDER], mac_keys: vec![[0; 32]], ..record };
+        record.check().expect("only the secret is wrong");
+        record
+    }
+
+    fn post_gossip(&mut self, sender: NodeId, n: usize, step: RingVersion, gossip: Gossip) {
+        let address = |node| Address { node, role: Role::Membership, slot: 0 };
+        let envelope = Envelope {
+            from: address(sender),
+            to: address(self.nodes[n].id()),
+            op: OpId { generation: IMPOSTOR_LIFE, seq: 1 },
+            step,
+            deadline: self.nodes[n].tick(self.schedule.now() + SECOND),
+            body: Body::Gossip(gossip),
+        };
+        self.post(n, MEMBERSHIP, Mail::Message(Box::new(envelope)));
+    }
+}

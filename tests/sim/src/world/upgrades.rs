@@ -1,0 +1,48 @@
+//! Mixed-version clusters: simulates the protocol version handshake, and checks that nodes respect its
+//! result.
+
+use super::World;
+use crate::checks::Invariant;
+use crate::coverage::Situation;
+use crate::invariants::protocol_version_is_respected;
+use anser_machine::Fact;
+use anser_proto::{Body, Version};
+
+impl World {
+    /// Checks a peer's message against the negotiated version. The first message of each process implies the
+    /// handshake, which publishes that version.
+    pub(super) fn meet(&mut self, from: usize, to: usize, body: &Body) {
+        let version = self.nodes[from].speaks.min(self.nodes[to].speaks);
+        self.judge(Invariant::OnlyWhatIsUnderstood, protocol_version_is_respected::check(body, version));
+        let boot = self.nodes[from].boot;
+        if self.nodes[to].met.insert(from, boot) != Some(boot) {
+            if self.nodes[from].speaks != self.nodes[to].speaks {
+                self.coverage.sometimes(Situation::MixedBuilds);
+            }
+            let node = self.nodes[from].id();
+            self.publish(to, &Fact::PeerSpeaks { node, version });
+        }
+    }
+
+    /// Checks a node's adoption of a cluster protocol version: no member may run an older one.
+    pub(super) fn see_conclusion(&mut self, n: usize, version: Version) {
+        self.log(|| format!("node {n} adopts cluster protocol version {version}"));
+        self.coverage.sometimes(Situation::Upgraded);
+        let durable = self.nodes[n].disk.left_to() >= version;
+        let oldest = self.members().into_iter().map(|n| self.nodes[n].speaks).min().unwrap_or(Version::ONE);
+        let result = protocol_version_is_respected::check_conclusion(version, oldest, durable);
+        self.judge(Invariant::OnlyWhatIsUnderstood, result);
+        if self.all_have_concluded(Version::TWO) && self.truth.by_age_from.is_none() {
+            self.truth.by_age_from = Some(self.truth.writes.len());
+        }
+    }
+
+    /// Whether every member has adopted the newest protocol version.
+    pub fn all_are_upgraded(&self) -> bool {
+        self.all_have_concluded(Version::NEWEST)
+    }
+
+    fn all_have_concluded(&self, version: Version) -> bool {
+        self.members().into_iter().all(|n| self.nodes[n].disk.left_to() >= version)
+    }
+}
