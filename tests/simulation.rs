@@ -56,8 +56,8 @@ fn early_and_repeated_timeouts_do_not_change_a_run() {
                         (run(2000, &profile, &Options::default()), run(2000, &profile, &eager));
                     passes(&twinned);
                     assert_eq!(plain.hash, twinned.hash, "{}", profile.name);
-                    let judged = twinned.checks.iter().find(|(name, _)| *name == "timeouts_are_harmless");
-                    assert!(judged.is_some_and(|(_, times)| *times > 1_000), "{judged:?}");
+                    let evaluated = twinned.checks.iter().find(|(name, _)| *name == "timeouts_are_harmless");
+                    assert!(evaluated.is_some_and(|(_, times)| *times > 1_000), "{evaluated:?}");
                 }
             });
         }

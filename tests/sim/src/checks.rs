@@ -7,59 +7,59 @@ names! {
     Invariant {
         AckedWriteSurvives = "acked_write_survives",
         AcksAreDurable = "acks_are_durable",
-        AcksOutlastLosses = "acks_outlast_losses",
-        ReceiptsTellTheTruth = "receipts_tell_the_truth",
-        NothingFromNowhere = "nothing_from_nowhere",
+        AcksSurviveReplicaLoss = "acks_survive_replica_loss",
+        ReceiptsAreAccurate = "receipts_are_accurate",
+        NoPhantomValues = "no_phantom_values",
         DotsAreUnique = "dots_are_unique",
-        MintsSettleWhatTheySaw = "mints_settle_what_they_saw",
-        MintersRemember = "minters_remember",
-        OpenMintsStayOpen = "open_mints_stay_open",
-        FailedLeavesNothing = "failed_leaves_nothing",
+        MintsSupersedeTheirContext = "mints_supersede_their_context",
+        MintersKnowEarlierDots = "minters_know_earlier_dots",
+        InDoubtMintsAreUnknown = "in_doubt_mints_are_unknown",
+        FailedWritesAreAbsent = "failed_writes_are_absent",
         ReadsSeeAckedWrites = "reads_see_acked_writes",
-        StrictReadsNeverGoBack = "strict_reads_never_go_back",
-        ShownIsDurable = "shown_is_durable",
+        StrictReadsAreMonotonic = "strict_reads_are_monotonic",
+        ReadsAreDurable = "reads_are_durable",
         SiblingsAreConcurrent = "siblings_are_concurrent",
-        RetriesMakeNoSibling = "retries_make_no_sibling",
-        SessionsGoForward = "sessions_go_forward",
+        RetriesAreIdempotent = "retries_are_idempotent",
+        SessionsAreMonotonic = "sessions_are_monotonic",
         QuorumsIntersect = "quorums_intersect",
         ContextsGrow = "contexts_grow",
-        SettlingHasNoCycle = "settling_has_no_cycle",
-        SettledStaysSettled = "settled_stays_settled",
-        ForgottenStaysDead = "forgotten_stays_dead",
+        SupersessionIsAcyclic = "supersession_is_acyclic",
+        SupersededStaysHidden = "superseded_stays_hidden",
+        GcNeverResurrects = "gc_never_resurrects",
         GcKeepsLiveValues = "gc_keeps_live_values",
-        DeletesAreForgotten = "deletes_are_forgotten",
+        TombstonesAreCollected = "tombstones_are_collected",
         HintsAreDelivered = "hints_are_delivered",
-        StepsGrow = "steps_grow",
-        NewReplicasKnow = "new_replicas_know",
-        MovesEnd = "moves_end",
-        OneRecordAStep = "one_record_a_step",
+        RingVersionsGrow = "ring_versions_grow",
+        MovesKeepAckedWrites = "moves_keep_acked_writes",
+        MovesComplete = "moves_complete",
+        OneRecordPerVersion = "one_record_per_version",
         VotersCanVote = "voters_can_vote",
         RemovedNodesStayOut = "removed_nodes_stay_out",
         AccessIsEnforced = "access_is_enforced",
         IncarnationsGrow = "incarnations_grow",
         ViewsAgree = "views_agree",
         ReplicasAgree = "replicas_agree",
-        CopiesBecomeEqual = "copies_become_equal",
-        StraysAreRefused = "strays_are_refused",
-        NothingIsLeftOver = "nothing_is_left_over",
+        ReplicasConverge = "replicas_converge",
+        MisroutingIsRefused = "misrouting_is_refused",
+        NoLeakedRequests = "no_leaked_requests",
         QueuesAreBounded = "queues_are_bounded",
-        StoreOpensAgain = "store_opens_again",
-        SyncedIsReadBack = "synced_is_read_back",
+        StoreReopens = "store_reopens",
+        SyncedLogIsRecovered = "synced_log_is_recovered",
         FailedDisksStopShards = "failed_disks_stop_shards",
-        DamageIsNoticed = "damage_is_noticed",
-        OldDirectoriesAreKnown = "old_folders_are_known",
-        OlderWritesGo = "older_writes_go",
+        CorruptionIsDetected = "corruption_is_detected",
+        StaleDirectoriesAreDetected = "stale_directories_are_detected",
+        BlindWritesSupersedeOlder = "blind_writes_supersede_older",
         OneWriterOneVersion = "one_writer_one_version",
-        OnlyTokensSettle = "only_tokens_settle",
-        JoiningCopiesAreSilent = "joining_copies_are_silent",
-        RebuiltCopiesKnow = "refilled_copies_know",
-        OnlyCopiesAreKept = "only_copies_are_kept",
-        LostCopiesAreRebuilt = "lost_copies_are_refilled",
-        LeavesAreOfTheData = "leaves_are_of_the_data",
-        OnlyWhatIsUnderstood = "only_what_is_understood",
+        SupersededIdsNeedContext = "superseded_ids_need_context",
+        RebuildingReplicasAreSilent = "rebuilding_replicas_are_silent",
+        RebuildsKeepAckedWrites = "rebuilds_keep_acked_writes",
+        SoleReplicasAreKept = "sole_replicas_are_kept",
+        LostReplicasAreRebuilt = "lost_replicas_are_rebuilt",
+        MerkleTreesMatchData = "merkle_trees_match_data",
+        ProtocolVersionIsRespected = "protocol_version_is_respected",
         ClocksAreCorrected = "clocks_are_corrected",
-        UpgradesAreNoticed = "upgrades_are_noticed",
-        HealedClusterAnswers = "healed_cluster_answers",
+        UpgradesComplete = "upgrades_complete",
+        HealedClusterIsAvailable = "healed_cluster_is_available",
         MachinesDontPanic = "machines_dont_panic",
         TimeoutsAreHarmless = "timeouts_are_harmless",
     }
@@ -73,34 +73,34 @@ pub struct Violation {
     /// The virtual time of the violation, in microseconds.
     pub at_us: u64,
     /// A description of the observation that violated it.
-    pub what: String,
+    pub message: String,
 }
 
 /// The evaluation counts and first violation of one run.
 #[derive(Debug)]
-pub(crate) struct Verdicts {
+pub(crate) struct Checks {
     evaluated: [u64; Invariant::ALL.len()],
-    broken: Option<Violation>,
+    violation: Option<Violation>,
 }
 
-impl Default for Verdicts {
-    fn default() -> Verdicts {
-        Verdicts { evaluated: [0; Invariant::ALL.len()], broken: None }
+impl Default for Checks {
+    fn default() -> Checks {
+        Checks { evaluated: [0; Invariant::ALL.len()], violation: None }
     }
 }
 
-impl Verdicts {
+impl Checks {
     /// Records the result of one evaluation.
-    pub fn judge(&mut self, invariant: Invariant, at_us: u64, result: Result<(), String>) {
+    pub fn verify(&mut self, invariant: Invariant, at_us: u64, result: Result<(), String>) {
         self.evaluated[invariant as usize] += 1;
-        if let (Err(what), None) = (result, &self.broken) {
-            self.broken = Some(Violation { invariant: invariant.name(), at_us, what });
+        if let (Err(message), None) = (result, &self.violation) {
+            self.violation = Some(Violation { invariant: invariant.name(), at_us, message });
         }
     }
 
     /// The first violation, if any.
-    pub fn broken(&self) -> Option<&Violation> {
-        self.broken.as_ref()
+    pub fn violation(&self) -> Option<&Violation> {
+        self.violation.as_ref()
     }
 
     /// The number of evaluations of each invariant.

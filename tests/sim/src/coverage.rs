@@ -34,29 +34,29 @@ names! {
         Pause = "pause",
         Panic = "panic",
         Poison = "poison",
-        Stray = "misrouted_request",
+        Misrouted = "misrouted_request",
         SlowDisk = "slow_disk",
         DiskFailure = "disk_failure",
-        BadBlocks = "unreadable_blocks",
-        BadTable = "corrupt_sstable",
+        UnreadableBlocks = "unreadable_blocks",
+        CorruptTable = "corrupt_sstable",
         ClockJump = "clock_jump",
-        Storm = "packet_loss_burst",
+        LossBurst = "packet_loss_burst",
         SlowLink = "slow_link",
         LostDirectory = "lost_directory",
         LossAtWrite = "loss_at_write",
-        OldCopy = "stale_directory",
+        StaleDirectory = "stale_directory",
         FlippedBits = "flipped_bits",
         FullDisk = "full_disk",
-        ShortDisk = "low_disk_space",
+        LowDiskSpace = "low_disk_space",
         Swizzle = "swizzle",
-        ReplicasAway = "replicas_down",
+        ReplicasDown = "replicas_down",
         LongPartition = "long_partition",
         Upgrade = "upgrade",
         RingChange = "ring_change",
         MemberChange = "member_change",
         AccessChange = "access_change",
         Lost = "message_lost",
-        Doubled = "message_duplicated",
+        Duplicated = "message_duplicated",
         Late = "message_late",
         NotSent = "message_not_sent",
     }
@@ -67,7 +67,7 @@ names! {
     Situation {
         CrashBeforeSync = "a crash between append and sync",
         TornWrite = "a crash kept part of the unsynced data",
-        CrashAtTable = "a crash during a flush",
+        CrashAtFlush = "a crash during a flush",
         PanicInFlight = "an actor panicked with requests in flight",
         FormerBoot = "a message arrived for an exited process",
         LostAnswer = "a write was retried after a lost reply",
@@ -77,14 +77,14 @@ names! {
         ReadRepair = "a read repaired a replica",
         RepairRacesWrite = "a read repair raced with a write to the same key",
         Siblings = "a read returned siblings",
-        SiblingsSettled = "a write resolved siblings",
+        SiblingsResolved = "a write resolved siblings",
         Deleted = "a read found a key deleted",
-        TableWritten = "a memtable was flushed",
-        TablesMerged = "SSTables were compacted",
+        Flushed = "a memtable was flushed",
+        Compacted = "SSTables were compacted",
         TablePruned = "an SSTable was pruned",
-        RefusedShort = "a write was refused for low disk space",
+        RefusedLowSpace = "a write was refused for low disk space",
         TableGone = "a read raced with the compaction of its SSTable",
-        CrashAtMerge = "a crash during a compaction",
+        CrashAtCompaction = "a crash during a compaction",
         BlockFetched = "a read fetched a block",
         RunFetched = "a page fetched several adjacent blocks",
         ReplayedLog = "a shard replayed its log",
@@ -99,14 +99,14 @@ names! {
         Unknown = "a write had an unknown outcome",
         Failed = "a write failed",
         Forwarded = "a put was forwarded to its minter",
-        TakenBack = "a crash lost a write that was acknowledged from memory",
+        MemoryAckLost = "a crash lost a write that was acknowledged from memory",
         StrictRepair = "a strict read repaired a replica before replying",
         LargeValue = "a value spanned several log fragments",
-        SetAside = "a corrupt data directory was quarantined",
-        DamageMet = "a process read corrupt data",
+        Quarantine = "a corrupt data directory was quarantined",
+        CorruptionDetected = "a process read corrupt data",
         ReadRefused = "a block was unreadable",
         GroupLost = "a replica lost its data",
-        OldDirectoryKnown = "a stale data directory was detected",
+        StaleDirectoryDetected = "a stale data directory was detected",
         GroupWiped = "a partition group was wiped",
         Rebuilt = "a replica was rebuilt",
         CrashAtRebuild = "a crash during a rebuild",
@@ -122,22 +122,22 @@ names! {
         RevokedClientDenied = "a revoked client was denied",
         UngrantedClientDenied = "a client was denied for lack of a grant",
         NonMemberDenied = "a message from a non-member node was denied",
-        CopyMoves = "a replica move began",
-        CopyMoved = "a replica set changed",
+        MoveBegan = "a replica move began",
+        ReplicaSetChanged = "a replica set changed",
         MovesBlocked = "an operator changed members while moves were blocked by a down node",
         Replaced = "a long-dead member was replaced",
         ForgedRing = "a node that never joined sent a ring record",
         EmptyClone = "an empty clone of a member reached another member",
         NodeJoined = "a node joined",
         NodeRemoved = "a node learnt that it was removed",
-        GoneForGood = "a dead node was removed",
+        DeadNodeRemoved = "a dead node was removed",
         RingUnknown = "a ring change had an unknown outcome",
-        DeleteForgotten = "a tombstone was collected",
-        StoodIn = "a fallback node acknowledged a write",
-        StoodInAtRead = "a fallback node served a read",
-        MintedAside = "a fallback node minted a write",
+        TombstoneCollected = "a tombstone was collected",
+        FallbackWrite = "a fallback node acknowledged a write",
+        FallbackRead = "a fallback node served a read",
+        FallbackMint = "a fallback node minted a write",
         HintsDropped = "hints were delivered and dropped",
-        SeatTaken = "a node rejoined with a new data directory",
+        Rejoined = "a node rejoined with a new data directory",
     }
 }
 
@@ -145,33 +145,33 @@ names! {
 #[derive(Clone, Debug)]
 pub(crate) struct Coverage {
     injected: Vec<u64>,
-    met: Vec<u64>,
+    situations: Vec<u64>,
 }
 
 impl Default for Coverage {
     fn default() -> Coverage {
-        Coverage { injected: vec![0; Injected::ALL.len()], met: vec![0; Situation::ALL.len()] }
+        Coverage { injected: vec![0; Injected::ALL.len()], situations: vec![0; Situation::ALL.len()] }
     }
 }
 
 impl Coverage {
     /// Counts an injected fault.
-    pub fn inject(&mut self, what: Injected) {
-        self.injected[what as usize] += 1;
+    pub fn inject(&mut self, variant: Injected) {
+        self.injected[variant as usize] += 1;
     }
 
     /// Counts an occurrence of a situation.
-    pub fn sometimes(&mut self, what: Situation) {
-        self.met[what as usize] += 1;
+    pub fn sometimes(&mut self, variant: Situation) {
+        self.situations[variant as usize] += 1;
     }
 
     /// The number of injections of each fault.
     pub fn injected(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        Injected::ALL.iter().map(|what| (what.name(), self.injected[*what as usize]))
+        Injected::ALL.iter().map(|variant| (variant.name(), self.injected[*variant as usize]))
     }
 
     /// The number of occurrences of each situation.
-    pub fn met(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        Situation::ALL.iter().map(|what| (what.name(), self.met[*what as usize]))
+    pub fn situations(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+        Situation::ALL.iter().map(|variant| (variant.name(), self.situations[*variant as usize]))
     }
 }

@@ -4,15 +4,15 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The hash and count of all events, and optionally their descriptions.
 #[derive(Debug)]
-pub(crate) struct Journal {
+pub(crate) struct EventLog {
     hash: u64,
     events: u64,
     lines: Option<Vec<String>>,
 }
 
-impl Journal {
-    pub fn new(keeps_lines: bool) -> Journal {
-        Journal { hash: 0, events: 0, lines: keeps_lines.then(Vec::new) }
+impl EventLog {
+    pub fn new(keeps_lines: bool) -> EventLog {
+        EventLog { hash: 0, events: 0, lines: keeps_lines.then(Vec::new) }
     }
 
     /// Adds an event at virtual time `at` to the hash.

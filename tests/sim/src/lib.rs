@@ -103,7 +103,7 @@ pub struct Report {
     /// The number of evaluations of each invariant.
     pub checks: Vec<(&'static str, u64)>,
     /// The number of occurrences of each coverage situation.
-    pub met: Vec<(&'static str, u64)>,
+    pub situations: Vec<(&'static str, u64)>,
     /// The number of fault occurrences, including skipped ones. [`Options::skip`] takes numbers below this.
     pub occurred: u64,
     /// The first violated invariant, if any.

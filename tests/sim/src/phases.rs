@@ -2,18 +2,18 @@
 //! within bounded virtual time, and check the final state. Safety invariants are checked throughout.
 
 use crate::checks::{Invariant, Violation};
-use crate::clients::{Given, What, Wish};
+use crate::clients::{ContextKind, Intent, OpKind};
 use crate::coverage::Situation;
 use crate::invariants::{
     acked_write_survives, hints_are_delivered, no_leaked_requests, removed_nodes_stay_out, replicas_agree,
     stale_directories_are_detected, tombstones_are_collected, views_agree,
 };
-use crate::oracle::Directory;
+use crate::oracle::DirectoryState;
 use crate::profile::Profile;
 use crate::rng::Dice;
 use crate::schedule::{MS, SECOND};
 use crate::world::World;
-use crate::world::host::{Actor, Cell};
+use crate::world::host::{Actor, ActorHost};
 use crate::world::node::true_wall_ms;
 use crate::{Options, Report};
 use anser_model::ring::MemberState;
@@ -21,7 +21,7 @@ use anser_model::{Hlc, Level, RingVersion};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Time limit for initializing the cluster.
-const FOUNDING_US: u64 = 10 * SECOND;
+const INIT_US: u64 = 10 * SECOND;
 /// Time limit for membership views to agree after the faults end.
 const AGREEMENT_US: u64 = 40 * SECOND;
 /// Time limit for all nodes to adopt the newest protocol version. A save to a full disk is retried after a
@@ -39,15 +39,15 @@ const CLOCKS_US: u64 = 10 * SECOND;
 const CLOCKS_MIN: usize = 3;
 const HOUR_MS: i64 = 3_600_000;
 /// Time limit for hinted handoff after the last write.
-const HANDED_OVER_US: u64 = 30 * SECOND;
+const HANDOFF_US: u64 = 30 * SECOND;
 /// Time limit for replicas to converge after the last write: two anti-entropy rounds.
-const EQUAL_US: u64 = 60 * SECOND;
+const CONVERGENCE_US: u64 = 60 * SECOND;
 /// The same limit over a slow link.
-const EQUAL_SLOWLY_US: u64 = 180 * SECOND;
+const SLOW_CONVERGENCE_US: u64 = 180 * SECOND;
 /// Time limit for tombstone GC after convergence.
-const FORGOTTEN_US: u64 = 60 * SECOND;
+const GC_US: u64 = 60 * SECOND;
 /// Time limit for a request between nodes to be answered or to expire.
-const REST_US: u64 = 12 * SECOND;
+const IDLE_US: u64 = 12 * SECOND;
 /// Timeout of an operation on a healed cluster.
 const HEALED_TIMEOUT_US: u64 = 4 * SECOND;
 
@@ -56,50 +56,55 @@ pub fn run(seed: u64, profile: &Profile, options: &Options) -> Report {
     let mut world = World::new(seed, profile.with(options), options.clone());
     let ran = catch_unwind(AssertUnwindSafe(|| world.run()));
     if let Err(panic) = ran {
-        let said = panic.downcast_ref::<String>().cloned();
-        let said = said.or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).to_owned()));
-        world.judge(Invariant::MachinesDontPanic, Err(said.unwrap_or_default()));
+        let message = panic.downcast_ref::<String>().cloned();
+        let message = message.or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).to_owned()));
+        world.verify(Invariant::MachinesDontPanic, Err(message.unwrap_or_default()));
     } else {
-        world.judge(Invariant::MachinesDontPanic, Ok(()));
+        world.verify(Invariant::MachinesDontPanic, Ok(()));
     }
     world.report()
 }
 
 impl World {
     fn run(&mut self) {
-        let phases: [fn(&mut World); 5] =
-            [World::found_cluster, World::suffer, World::recover, World::answer_all, World::check_books];
+        let phases: [fn(&mut World); 5] = [
+            World::init_cluster,
+            World::run_faults,
+            World::recover,
+            World::check_availability,
+            World::check_final_state,
+        ];
         for phase in phases {
             phase(self);
-            if self.verdicts.broken().is_some() {
+            if self.checks.violation().is_some() {
                 return;
             }
         }
     }
 
     /// Starts all processes, and initializes the cluster on each.
-    pub(crate) fn found_cluster(&mut self) {
+    pub(crate) fn init_cluster(&mut self) {
         for n in 0..self.nodes.len() {
             self.start_after(n, 1 + n as u64 * MS);
         }
         let (loss, late) = (self.network.loss, self.network.late);
         (self.network.loss, self.network.late) = (0, 0);
-        let founded = self.wait_for(FOUNDING_US, |world| {
-            world.founded.iter().all(|founded| *founded) && world.views().is_ok()
+        let initialized = self.wait_for(INIT_US, |world| {
+            world.initialized.iter().all(|initialized| *initialized) && world.views().is_ok()
         });
-        self.judge(Invariant::ViewsAgree, founded);
+        self.verify(Invariant::ViewsAgree, initialized);
         (self.network.loss, self.network.late) = (loss, late);
     }
 
-    fn suffer(&mut self) {
+    fn run_faults(&mut self) {
         self.plan_faults();
         for c in 0..self.clients.len() {
             self.begin(c);
         }
-        self.check_leaves();
-        self.suffer_until = self.now() + self.profile.faults_ms * MS;
-        while self.now() < self.suffer_until && self.verdicts.broken().is_none() {
-            self.run_until(self.suffer_until);
+        self.check_merkle_trees();
+        self.faults_until = self.now() + self.profile.faults_ms * MS;
+        while self.now() < self.faults_until && self.checks.violation().is_none() {
+            self.run_until(self.faults_until);
         }
     }
 
@@ -115,138 +120,139 @@ impl World {
         self.replace_stopped();
         self.introduce_all();
         let agreed = self.wait_for(AGREEMENT_US, |world| {
-            world.views().is_ok() && world.all_serve() && world.all_are_at_one_step()
+            world.views().is_ok() && world.all_serve() && world.ring_versions_agree()
         });
         let agreed = agreed.map_err(|late| format!("{late}: {}", self.not_agreed()));
         let agreed = agreed.and_then(|()| self.views());
-        self.judge(Invariant::ViewsAgree, agreed);
-        self.await_old_directories();
+        self.verify(Invariant::ViewsAgree, agreed);
+        self.await_stale_detection();
         self.await_rebuilt();
-        self.replace_damaged();
+        self.replace_corrupt();
         self.await_moved();
         let left = self.wait_for(AGREEMENT_US, |world| world.removed_that_serve().is_empty());
         let left = left.and_then(|()| removed_nodes_stay_out::check_end(&self.removed_that_serve()));
-        self.judge(Invariant::RemovedNodesStayOut, left);
+        self.verify(Invariant::RemovedNodesStayOut, left);
         let upgraded = self.wait_for(UPGRADE_US, World::all_are_upgraded);
-        self.judge(Invariant::UpgradesAreNoticed, upgraded);
-        self.put_a_clock_wrong();
+        self.verify(Invariant::UpgradesComplete, upgraded);
+        self.skew_clock();
         for client in &mut self.clients {
             client.stopping = true;
         }
         let idle = self.wait_for(10 * SECOND, |world| world.clients.iter().all(|client| client.is_idle()));
-        self.judge(Invariant::HealedClusterAnswers, idle);
-        self.check_leaves();
+        self.verify(Invariant::HealedClusterIsAvailable, idle);
+        self.check_merkle_trees();
         self.converge_over_slow_link();
-        let delivered = self.wait_for(HANDED_OVER_US, |world| world.hints_are_delivered().is_ok());
+        let delivered = self.wait_for(HANDOFF_US, |world| world.hints_are_delivered().is_ok());
         let delivered = delivered.map_err(|late| format!("{late}: {:?}", self.hints_are_delivered()));
-        self.judge(Invariant::HintsAreDelivered, delivered);
-        let equal = self.wait_for(EQUAL_US, |world| world.replicas_agree().is_ok());
+        self.verify(Invariant::HintsAreDelivered, delivered);
+        let equal = self.wait_for(CONVERGENCE_US, |world| world.replicas_agree().is_ok());
         let equal =
             equal.map_err(|late| format!("{late}: {}", self.replicas_agree().err().unwrap_or_default()));
-        self.judge(Invariant::CopiesBecomeEqual, equal);
-        if self.profile.forgets {
-            let forgotten = self.wait_for(FORGOTTEN_US, |world| world.deletes_are_forgotten().is_ok());
-            let forgotten = forgotten.map_err(|late| format!("{late}: {:?}", self.deletes_are_forgotten()));
-            self.judge(Invariant::DeletesAreForgotten, forgotten);
+        self.verify(Invariant::ReplicasConverge, equal);
+        if self.profile.has_gc {
+            let collected = self.wait_for(GC_US, |world| world.tombstones_are_collected().is_ok());
+            let collected =
+                collected.map_err(|late| format!("{late}: {:?}", self.tombstones_are_collected()));
+            self.verify(Invariant::TombstonesAreCollected, collected);
         }
     }
 
     /// Replicas must converge while the link is still slow. The final requests need it at full speed.
     fn converge_over_slow_link(&mut self) {
         if self.network.slow_link {
-            let equal = self.wait_for(EQUAL_SLOWLY_US, |world| world.replicas_agree().is_ok());
+            let equal = self.wait_for(SLOW_CONVERGENCE_US, |world| world.replicas_agree().is_ok());
             let equal = equal.map_err(|late| format!("{late}: {:?}", self.replicas_agree()));
-            self.judge(Invariant::CopiesBecomeEqual, equal);
+            self.verify(Invariant::ReplicasConverge, equal);
             self.network.slow_link = false;
         }
     }
 
     fn hints_are_delivered(&self) -> Result<(), String> {
-        let held = |cell: &Cell| match &cell.actor {
+        let held = |host: &ActorHost| match &host.actor {
             Some(Actor::Replica(machine)) => machine.held_for_others(),
             _ => 0,
         };
         let members = self.members().into_iter().map(|n| &self.nodes[n]);
-        let held = members.map(|node| node.cells.iter().map(held).sum()).collect::<Vec<usize>>();
+        let held = members.map(|node| node.hosts.iter().map(held).sum()).collect::<Vec<usize>>();
         hints_are_delivered::check_end(&held)
     }
 
-    fn deletes_are_forgotten(&self) -> Result<(), String> {
+    fn tombstones_are_collected(&self) -> Result<(), String> {
         let now = Hlc::from_ms(true_wall_ms(self.now()));
-        (0..self.truth.slots.len())
-            .try_for_each(|slot| tombstones_are_collected::check(&self.truth, slot, now))
+        (0..self.oracle.slots.len())
+            .try_for_each(|slot| tombstones_are_collected::check(&self.oracle, slot, now))
     }
 
     fn replicas_agree(&self) -> Result<(), String> {
-        (0..self.truth.slots.len()).try_for_each(|slot| replicas_agree::check(&self.truth, slot))
+        (0..self.oracle.slots.len()).try_for_each(|slot| replicas_agree::check(&self.oracle, slot))
     }
 
     /// Skews one node's clock by an hour, and checks that the node corrects it.
-    fn put_a_clock_wrong(&mut self) {
+    fn skew_clock(&mut self) {
         let members = self.members();
         let n = Dice::new(self.seed, "clock").index(members.len());
         // Two members have no majority, so each keeps its own time.
-        let leaving = self.truth.rows.roster.iter().filter(|entry| entry.state == MemberState::Leaving);
+        let leaving = self.oracle.newest.roster.iter().filter(|entry| entry.state == MemberState::Leaving);
         if members.len() >= CLOCKS_MIN + leaving.count() {
             self.nodes[members[n]].wall_offset_ms =
                 if self.seed.is_multiple_of(2) { HOUR_MS } else { -HOUR_MS };
         }
         let corrected = self.wait_for(CLOCKS_US, |world| world.clocks_are_right().is_ok());
         let corrected = corrected.and_then(|()| self.clocks_are_right());
-        self.judge(Invariant::ClocksAreCorrected, corrected);
+        self.verify(Invariant::ClocksAreCorrected, corrected);
     }
 
-    fn await_old_directories(&mut self) {
-        let put_back = |world: &World| -> Vec<usize> {
-            world.members().into_iter().filter(|n| world.nodes[*n].put_back).collect()
+    fn await_stale_detection(&mut self) {
+        let restore = |world: &World| -> Vec<usize> {
+            world.members().into_iter().filter(|n| world.nodes[*n].is_stale).collect()
         };
         // A timeout needs no handling: the check below names the remaining nodes.
-        let _late = self.wait_for(AGREEMENT_US, |world| put_back(world).is_empty());
-        let result = stale_directories_are_detected::check_end(&put_back(self));
-        self.judge(Invariant::OldDirectoriesAreKnown, result);
+        let _late = self.wait_for(AGREEMENT_US, |world| restore(world).is_empty());
+        let result = stale_directories_are_detected::check_end(&restore(self));
+        self.verify(Invariant::StaleDirectoriesAreDetected, result);
     }
 
     fn await_rebuilt(&mut self) {
         let end = self.now() + REBUILD_US;
         let mut rebuilt = self.wait_for(ACCEPTANCE_US, World::all_are_rebuilt);
-        while rebuilt.is_err() && self.now() < end && self.verdicts.broken().is_none() {
+        while rebuilt.is_err() && self.now() < end && self.checks.violation().is_none() {
             self.accept_losses();
             self.restore_votes();
             rebuilt = self.wait_for(ACCEPTANCE_US, World::all_are_rebuilt);
         }
         let rebuilt =
             rebuilt.map_err(|_| format!("not within {} s: {}", REBUILD_US / SECOND, self.not_rebuilt()));
-        self.judge(Invariant::LostCopiesAreRebuilt, rebuilt);
+        self.verify(Invariant::LostReplicasAreRebuilt, rebuilt);
     }
 
     fn await_moved(&mut self) {
-        let have_moved = |world: &World| world.truth.rows.goal.is_none() && world.all_are_at_one_step();
+        let have_moved = |world: &World| world.oracle.newest.goal.is_none() && world.ring_versions_agree();
         let end = self.now() + MOVES_US;
         let mut moved = self.wait_for(ACCEPTANCE_US, have_moved);
-        while moved.is_err() && self.now() < end && self.verdicts.broken().is_none() {
+        while moved.is_err() && self.now() < end && self.checks.violation().is_none() {
             self.restore_votes();
             moved = self.wait_for(ACCEPTANCE_US, have_moved);
         }
         let moved = moved.map_err(|_| format!("not within {} s: {}", MOVES_US / SECOND, self.not_moved()));
-        self.judge(Invariant::MovesEnd, moved);
+        self.verify(Invariant::MovesComplete, moved);
     }
 
     /// Replaces the disk of each node on which corruption of a sole replica keeps a shard from starting.
     fn replace_stopped(&mut self) {
-        self.settle_directories();
+        self.refresh_directories();
         for n in self.members() {
             let has_stopped = self.nodes[n].serving.values().any(|serving| !serving);
-            if has_stopped && self.truth.directories[n] == Directory::Damaged {
+            if has_stopped && self.oracle.directories[n] == DirectoryState::Corrupt {
                 self.replace_disk(n);
             }
         }
     }
 
     /// Replaces each disk with undetected corruption, and waits for the rebuild.
-    fn replace_damaged(&mut self) {
-        self.settle_directories();
+    fn replace_corrupt(&mut self) {
+        self.refresh_directories();
         for n in 0..self.nodes.len() {
-            if self.truth.directories[n] == Directory::Damaged && self.verdicts.broken().is_none() {
+            if self.oracle.directories[n] == DirectoryState::Corrupt && self.checks.violation().is_none() {
                 self.replace_disk(n);
                 self.await_rebuilt();
             }
@@ -262,67 +268,71 @@ impl World {
 
     /// Reads every key at level all, which repairs its replicas, and checks that they agree. Then writes
     /// every key, retrying as if the first reply were lost, and reads it again.
-    fn answer_all(&mut self) {
-        let slots = 0..self.truth.slots.len();
-        let gets: Vec<Wish> = slots.map(|slot| self.get_of_all(slot)).collect();
-        let put = |get: Wish| Wish { what: What::Put(Given::Token), level: None, again: true, ..get };
+    fn check_availability(&mut self) {
+        let slots = 0..self.oracle.slots.len();
+        let gets: Vec<Intent> = slots.map(|slot| self.get_of_all(slot)).collect();
+        let put = |get: Intent| Intent {
+            kind: OpKind::Put(ContextKind::Token),
+            level: None,
+            drop_first_ack: true,
+            ..get
+        };
         self.do_all(gets.clone());
         self.check_replicas();
         self.do_all(gets.into_iter().flat_map(|get| [put(get), get]).collect());
     }
 
-    fn get_of_all(&self, slot: usize) -> Wish {
-        Wish {
+    fn get_of_all(&self, slot: usize) -> Intent {
+        Intent {
             slot,
-            what: What::Get,
+            kind: OpKind::Get,
             level: Some(Level::All),
             timeout_us: HEALED_TIMEOUT_US,
-            must: true,
-            once: false,
-            corrected: 0,
-            again: false,
+            must_succeed: true,
+            single_attempt: false,
+            reissues: 0,
+            drop_first_ack: false,
         }
     }
 
     /// Runs operations on client 0 within a time limit, then waits for the last read repairs.
-    fn do_all(&mut self, wishes: Vec<Wish>) {
-        let bound = 2 * HEALED_TIMEOUT_US * (wishes.len() as u64 + 1);
-        self.clients[0].script.extend(wishes);
+    fn do_all(&mut self, intents: Vec<Intent>) {
+        let bound = 2 * HEALED_TIMEOUT_US * (intents.len() as u64 + 1);
+        self.clients[0].script.extend(intents);
         self.begin(0);
         let answered = self.wait_for(bound, |world| world.clients[0].is_idle());
-        self.judge(Invariant::HealedClusterAnswers, answered);
+        self.verify(Invariant::HealedClusterIsAvailable, answered);
         self.run_until(self.now() + SECOND);
     }
 
     fn check_replicas(&mut self) {
-        if self.profile.forgets {
+        if self.profile.has_gc {
             // Replicas collect a tombstone at different times.
-            let _late = self.wait_for(EQUAL_US, |world| world.replicas_agree().is_ok());
+            let _late = self.wait_for(CONVERGENCE_US, |world| world.replicas_agree().is_ok());
         }
-        for slot in 0..self.truth.slots.len() {
-            let result = replicas_agree::check(&self.truth, slot);
-            self.judge(Invariant::ReplicasAgree, result);
+        for slot in 0..self.oracle.slots.len() {
+            self.verify(Invariant::ReplicasAgree, replicas_agree::check(&self.oracle, slot));
         }
-        self.check_leaves();
+        self.check_merkle_trees();
         self.check_roots();
     }
 
-    fn check_books(&mut self) {
-        for slot in 0..self.truth.slots.len() {
-            let result = acked_write_survives::check(&self.truth, slot, &self.truth.merged(slot));
-            self.judge(Invariant::AckedWriteSurvives, result);
+    fn check_final_state(&mut self) {
+        for slot in 0..self.oracle.slots.len() {
+            let result = acked_write_survives::check(&self.oracle, slot, &self.oracle.merged(slot));
+            self.verify(Invariant::AckedWriteSurvives, result);
         }
         self.check_replicas();
         // Anti-entropy keeps sending requests. Only a leaked one outlasts this wait.
         let at_rest =
-            |world: &World| world.nodes.iter().flat_map(|node| &node.cells).all(|cell| cell.requests() == 0);
-        let _late = self.wait_for(REST_US, at_rest);
+            |world: &World| world.nodes.iter().flat_map(|node| &node.hosts).all(|host| host.requests() == 0);
+        let _late = self.wait_for(IDLE_US, at_rest);
         for n in 0..self.nodes.len() {
             let now = self.nodes[n].tick(self.now());
-            for actor in 0..self.nodes[n].cells.len() {
-                let cell = &mut self.nodes[n].cells[actor];
-                cell.expire(now);
-                let operations = match &cell.actor {
+            for actor in 0..self.nodes[n].hosts.len() {
+                let host = &mut self.nodes[n].hosts[actor];
+                host.expire(now);
+                let operations = match &host.actor {
                     Some(Actor::Coordinator(machine)) => machine.inflight(),
                     Some(
                         Actor::Membership(_)
@@ -336,9 +346,9 @@ impl World {
                 let result = no_leaked_requests::check(
                     &format!("actor {actor} of node {n}"),
                     operations,
-                    cell.requests(),
+                    host.requests(),
                 );
-                self.judge(Invariant::NothingIsLeftOver, result);
+                self.verify(Invariant::NoLeakedRequests, result);
             }
         }
     }
@@ -348,12 +358,12 @@ impl World {
         let serves = |n: &usize| {
             self.nodes[*n].step > RingVersion(0) && self.nodes[*n].serving.values().any(|serving| *serving)
         };
-        let removed = |n: &usize| self.truth.rows.forgotten.contains(&self.nodes[*n].id());
+        let removed = |n: &usize| self.oracle.newest.forgotten.contains(&self.nodes[*n].id());
         (0..self.nodes.len()).filter(removed).filter(serves).collect()
     }
 
-    fn all_are_at_one_step(&self) -> bool {
-        let newest = self.truth.rings.newest().map(|record| record.step);
+    fn ring_versions_agree(&self) -> bool {
+        let newest = self.oracle.rings.newest().map(|record| record.step);
         self.members().into_iter().all(|n| Some(self.nodes[n].step) == newest)
     }
 
@@ -379,10 +389,10 @@ impl World {
     }
 
     /// Advances time until a condition holds. Fails after `within` microseconds, or on a violation.
-    fn wait_for(&mut self, within: u64, is_so: impl Fn(&World) -> bool) -> Result<(), String> {
+    fn wait_for(&mut self, within: u64, predicate: impl Fn(&World) -> bool) -> Result<(), String> {
         let end = self.now() + within;
-        while !is_so(self) {
-            if self.now() >= end || self.verdicts.broken().is_some() {
+        while !predicate(self) {
+            if self.now() >= end || self.checks.violation().is_some() {
                 return Err(format!("not within {} s", within / SECOND));
             }
             self.run_until((self.now() + 100 * MS).min(end));
@@ -391,19 +401,19 @@ impl World {
     }
 
     fn report(self) -> Report {
-        let violation: Option<Violation> = self.verdicts.broken().cloned();
+        let violation: Option<Violation> = self.checks.violation().cloned();
         Report {
             seed: self.seed,
             profile: self.profile.name,
-            hash: self.journal.hash(),
-            events: self.journal.events(),
+            hash: self.event_log.hash(),
+            events: self.event_log.events(),
             virtual_us: self.schedule.now(),
             faults: self.coverage.injected().collect(),
-            checks: self.verdicts.evaluated().collect(),
-            met: self.coverage.met().collect(),
+            checks: self.checks.evaluated().collect(),
+            situations: self.coverage.situations().collect(),
             occurred: self.faults.occurred,
             violation,
-            lines: self.journal.into_lines(),
+            lines: self.event_log.into_lines(),
         }
     }
 }

@@ -22,14 +22,14 @@ pub struct Profile {
     /// Mean think time between a client's operations.
     pub(crate) think_ms: u64,
     /// Interval at which all clients switch to the next hot key; 0 disables this.
-    pub(crate) turn_ms: u64,
+    pub(crate) hot_key_ms: u64,
     /// Duration of the fault phase.
     pub(crate) faults_ms: u64,
     /// Probabilities, per million, of losing a datagram and of delaying a message.
     pub(crate) loss: u64,
     pub(crate) late: u64,
     /// Whether tombstone GC runs. A short retry window lets it run early.
-    pub(crate) forgets: bool,
+    pub(crate) has_gc: bool,
     /// Each kind of fault, with its mean interval in milliseconds.
     pub(crate) faults: &'static [(Kind, u64)],
 }
@@ -45,13 +45,13 @@ const ALL: &[(Kind, u64)] = &[
     (Kind::Pause, 6_000),
     (Kind::Panic, 1_500),
     (Kind::Poison, 2_500),
-    (Kind::Stray, 1_000),
+    (Kind::Misrouted, 1_000),
     (Kind::SlowDisk, 6_000),
     (Kind::DiskFailure, 15_000),
-    (Kind::BadBlocks, 6_000),
-    (Kind::BadTable, 4_000),
+    (Kind::UnreadableBlocks, 6_000),
+    (Kind::CorruptTable, 4_000),
     (Kind::ClockJump, 6_000),
-    (Kind::Storm, 6_000),
+    (Kind::LossBurst, 6_000),
     (Kind::LostDirectory, 60_000),
     (Kind::FlippedBits, 60_000),
     (Kind::FullDisk, 12_000),
@@ -62,24 +62,24 @@ const DISKS: &[(Kind, u64)] = &[
     (Kind::PowerLoss, 5_000),
     (Kind::SlowDisk, 2_000),
     (Kind::DiskFailure, 4_000),
-    (Kind::BadBlocks, 2_500),
-    (Kind::BadTable, 1_000),
+    (Kind::UnreadableBlocks, 2_500),
+    (Kind::CorruptTable, 1_000),
     (Kind::Panic, 3_000),
     (Kind::FullDisk, 4_000),
     (Kind::LostDirectory, 20_000),
     (Kind::FlippedBits, 10_000),
-    (Kind::Stray, 200),
-    (Kind::ShortDisk, 2_500),
+    (Kind::Misrouted, 200),
+    (Kind::LowDiskSpace, 2_500),
 ];
 const PARTITIONS: &[(Kind, u64)] = &[
     (Kind::Partition, 2_000),
     (Kind::OneWay, 2_000),
     (Kind::ClientCut, 2_000),
-    (Kind::Storm, 3_000),
+    (Kind::LossBurst, 3_000),
     (Kind::Crash, 8_000),
     (Kind::LongPartition, 60_000),
     (Kind::Poison, 3_000),
-    (Kind::Stray, 1_000),
+    (Kind::Misrouted, 1_000),
 ];
 const CHURN: &[(Kind, u64)] = &[
     (Kind::Crash, 1_000),
@@ -104,18 +104,18 @@ const LONG: &[(Kind, u64)] = &[
     (Kind::Pause, 6_000),
     (Kind::Panic, 2_500),
     (Kind::Poison, 10_000),
-    (Kind::Stray, 10_000),
+    (Kind::Misrouted, 10_000),
     (Kind::SlowDisk, 6_000),
     (Kind::DiskFailure, 30_000),
-    (Kind::BadBlocks, 8_000),
-    (Kind::BadTable, 5_000),
+    (Kind::UnreadableBlocks, 8_000),
+    (Kind::CorruptTable, 5_000),
     (Kind::ClockJump, 6_000),
-    (Kind::Storm, 6_000),
+    (Kind::LossBurst, 6_000),
     (Kind::LostDirectory, 200_000),
     (Kind::FlippedBits, 200_000),
     (Kind::FullDisk, 30_000),
     (Kind::Swizzle, 20_000),
-    (Kind::ShortDisk, 15_000),
+    (Kind::LowDiskSpace, 15_000),
 ];
 /// One key per keyspace, written fast enough to overflow its request ID history, with lost replies.
 const HOT: &[(Kind, u64)] = &[
@@ -134,24 +134,24 @@ const TURNS: &[(Kind, u64)] = &[
     (Kind::Poison, 700),
     (Kind::Partition, 1_000),
     (Kind::OneWay, 2_000),
-    (Kind::Storm, 2_000),
+    (Kind::LossBurst, 2_000),
     (Kind::SlowDisk, 1_500),
-    (Kind::BadBlocks, 400),
-    (Kind::BadTable, 200),
+    (Kind::UnreadableBlocks, 400),
+    (Kind::CorruptTable, 200),
 ];
 /// Replicas lost during writes that count on them.
-const LOSSES: &[(Kind, u64)] = &[(Kind::LossAtWrite, 150), (Kind::Storm, 4_000), (Kind::Panic, 4_000)];
+const LOSSES: &[(Kind, u64)] = &[(Kind::LossAtWrite, 150), (Kind::LossBurst, 4_000), (Kind::Panic, 4_000)];
 /// A single node, so no data has a second replica.
 const ALONE: &[(Kind, u64)] = &[
     (Kind::Crash, 1_500),
     (Kind::Panic, 2_000),
     (Kind::SlowDisk, 2_000),
     (Kind::DiskFailure, 4_000),
-    (Kind::BadBlocks, 2_000),
-    (Kind::BadTable, 5_000),
+    (Kind::UnreadableBlocks, 2_000),
+    (Kind::CorruptTable, 5_000),
     (Kind::FullDisk, 4_000),
     (Kind::ClientCut, 2_000),
-    (Kind::ShortDisk, 3_000),
+    (Kind::LowDiskSpace, 3_000),
 ];
 /// Faults during tombstone GC.
 const DELETES: &[(Kind, u64)] = &[
@@ -162,15 +162,15 @@ const DELETES: &[(Kind, u64)] = &[
     (Kind::ClientCut, 3_000),
     (Kind::Pause, 4_000),
     (Kind::Panic, 2_000),
-    (Kind::Storm, 3_000),
+    (Kind::LossBurst, 3_000),
     (Kind::Grey, 5_000),
     (Kind::SlowDisk, 5_000),
-    (Kind::BadTable, 5_000),
+    (Kind::CorruptTable, 5_000),
     (Kind::LostDirectory, 12_000),
 ];
 /// Fallback nodes substitute for most or all replicas of a key.
 const FALLBACKS: &[(Kind, u64)] = &[
-    (Kind::ReplicasAway, 4_000),
+    (Kind::ReplicasDown, 4_000),
     (Kind::Crash, 5_000),
     (Kind::PowerLoss, 20_000),
     (Kind::Partition, 6_000),
@@ -178,9 +178,9 @@ const FALLBACKS: &[(Kind, u64)] = &[
     (Kind::ClientCut, 5_000),
     (Kind::Pause, 5_000),
     (Kind::Panic, 2_500),
-    (Kind::Storm, 6_000),
+    (Kind::LossBurst, 6_000),
     (Kind::SlowDisk, 6_000),
-    (Kind::BadTable, 8_000),
+    (Kind::CorruptTable, 8_000),
     (Kind::LostDirectory, 20_000),
 ];
 /// Continuous keyspace and access changes.
@@ -192,10 +192,10 @@ const STEPS: &[(Kind, u64)] = &[
     (Kind::OneWay, 4_000),
     (Kind::Pause, 4_000),
     (Kind::Panic, 1_000),
-    (Kind::Storm, 4_000),
+    (Kind::LossBurst, 4_000),
     (Kind::SlowDisk, 4_000),
-    (Kind::BadBlocks, 4_000),
-    (Kind::BadTable, 1_000),
+    (Kind::UnreadableBlocks, 4_000),
+    (Kind::CorruptTable, 1_000),
     (Kind::LostDirectory, 12_000),
     (Kind::Upgrade, 2_000),
     (Kind::ChangeAccess, 600),
@@ -212,15 +212,15 @@ const RING: &[(Kind, u64)] = &[
     (Kind::ClientCut, 5_000),
     (Kind::Pause, 5_000),
     (Kind::Panic, 1_500),
-    (Kind::Storm, 5_000),
+    (Kind::LossBurst, 5_000),
     (Kind::SlowDisk, 5_000),
-    (Kind::BadTable, 4_000),
+    (Kind::CorruptTable, 4_000),
     (Kind::LostDirectory, 15_000),
-    (Kind::BadBlocks, 6_000),
+    (Kind::UnreadableBlocks, 6_000),
     (Kind::FlippedBits, 30_000),
     (Kind::FullDisk, 12_000),
-    (Kind::ShortDisk, 8_000),
-    (Kind::OldCopy, 30_000),
+    (Kind::LowDiskSpace, 8_000),
+    (Kind::StaleDirectory, 30_000),
     (Kind::Upgrade, 1_000),
     (Kind::ChangeAccess, 2_000),
 ];
@@ -230,10 +230,11 @@ const SLOW_LINK: &[(Kind, u64)] = &[
     (Kind::Crash, 4_000),
     (Kind::Partition, 6_000),
     (Kind::Panic, 3_000),
-    (Kind::BadTable, 5_000),
+    (Kind::CorruptTable, 5_000),
     (Kind::LostDirectory, 12_000),
 ];
-const OLD_COPIES: &[(Kind, u64)] = &[(Kind::Crash, 2_000), (Kind::PowerLoss, 10_000), (Kind::OldCopy, 4_000)];
+const STALE_DIRECTORIES: &[(Kind, u64)] =
+    &[(Kind::Crash, 2_000), (Kind::PowerLoss, 10_000), (Kind::StaleDirectory, 4_000)];
 
 const FAULTS: Profile = Profile {
     name: "faults",
@@ -244,11 +245,11 @@ const FAULTS: Profile = Profile {
     clients: 5,
     keys: 4,
     think_ms: 25,
-    turn_ms: 0,
+    hot_key_ms: 0,
     faults_ms: 15_000,
     loss: 10_000,
     late: 5_000,
-    forgets: false,
+    has_gc: false,
     faults: ALL,
 };
 
@@ -296,7 +297,7 @@ pub const PROFILES: [Profile; 18] = [
         clients: 8,
         keys: 20,
         think_ms: 4,
-        turn_ms: 70,
+        hot_key_ms: 70,
         faults_ms: 4_000,
         loss: 40_000,
         faults: TURNS,
@@ -314,16 +315,16 @@ pub const PROFILES: [Profile; 18] = [
         ..FAULTS
     },
     Profile { name: "alone", nodes_per_dc: (1, 1), faults_ms: 8_000, faults: ALONE, ..FAULTS },
-    Profile { name: "old_copies", faults: OLD_COPIES, ..FAULTS },
-    Profile { name: "deletes", forgets: true, faults: DELETES, ..FAULTS },
+    Profile { name: "old_copies", faults: STALE_DIRECTORIES, ..FAULTS },
+    Profile { name: "deletes", has_gc: true, faults: DELETES, ..FAULTS },
     Profile { name: "steps", faults: STEPS, ..FAULTS },
-    Profile { name: "ring", nodes_per_dc: (3, 5), spares: 3, forgets: true, faults: RING, ..FAULTS },
+    Profile { name: "ring", nodes_per_dc: (3, 5), spares: 3, has_gc: true, faults: RING, ..FAULTS },
     Profile { name: "fallbacks", nodes_per_dc: (5, 6), keys: 3, faults: FALLBACKS, ..FAULTS },
     Profile {
         name: "fallback_deletes",
         nodes_per_dc: (5, 6),
         keys: 3,
-        forgets: true,
+        has_gc: true,
         faults: FALLBACKS,
         ..FAULTS
     },
@@ -332,7 +333,7 @@ pub const PROFILES: [Profile; 18] = [
         dcs: 2,
         nodes_per_dc: (2, 4),
         think_ms: 100,
-        forgets: true,
+        has_gc: true,
         faults: SLOW_LINK,
         ..FAULTS
     },

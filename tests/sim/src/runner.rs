@@ -24,7 +24,7 @@ struct Total {
     failed: Vec<(u64, &'static str, String)>,
     faults: BTreeMap<&'static str, u64>,
     checks: BTreeMap<&'static str, u64>,
-    met: BTreeMap<&'static str, u64>,
+    situations: BTreeMap<&'static str, u64>,
 }
 
 impl Total {
@@ -35,7 +35,7 @@ impl Total {
         let parts = [
             (&mut self.faults, &report.faults),
             (&mut self.checks, &report.checks),
-            (&mut self.met, &report.met),
+            (&mut self.situations, &report.situations),
         ];
         for (total, counts) in parts {
             for (name, count) in counts {
@@ -49,8 +49,8 @@ impl Total {
 pub fn run(command: &Command) -> ExitCode {
     // A machine's panic is reported as a violation, with its seed.
     std::panic::set_hook(Box::new(|_| {}));
-    let begun = Instant::now();
-    let until = command.minutes.map(|minutes| begun + Duration::from_secs_f64(minutes * 60.0));
+    let started = Instant::now();
+    let until = command.minutes.map(|minutes| started + Duration::from_secs_f64(minutes * 60.0));
     let seeds = command.seeds();
     let jobs = command.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let next = AtomicU64::new(seeds.start);
@@ -73,7 +73,7 @@ pub fn run(command: &Command) -> ExitCode {
         }
     });
     let total = total.into_inner().expect("no runner panics");
-    conclude(command, &total, begun.elapsed().as_secs_f64())
+    conclude(command, &total, started.elapsed().as_secs_f64())
 }
 
 fn run_seed(command: &Command, seed: u64, profile: &Profile, total: &Mutex<Total>) {
@@ -81,9 +81,9 @@ fn run_seed(command: &Command, seed: u64, profile: &Profile, total: &Mutex<Total
     for _ in 1..command.repeat {
         let again = crate::run(seed, profile, &Options { log: false, ..command.options.clone() });
         if (again.hash, again.events) != (report.hash, report.events) {
-            let what = format!("hash {:016x} and then {:016x}", report.hash, again.hash);
+            let message = format!("hash {:016x} and then {:016x}", report.hash, again.hash);
             let at_us = report.virtual_us;
-            report.violation.get_or_insert(Violation { invariant: "runs_are_deterministic", at_us, what });
+            report.violation.get_or_insert(Violation { invariant: "runs_are_deterministic", at_us, message });
         }
     }
     let failure = report.violation.as_ref().map(|violation| {
@@ -95,7 +95,7 @@ fn run_seed(command: &Command, seed: u64, profile: &Profile, total: &Mutex<Total
             profile.name,
             violation.invariant,
             violation.at_us as f64 / 1e6,
-            violation.what.replace('\n', " "),
+            violation.message.replace('\n', " "),
             profile.name
         )
     });
@@ -128,18 +128,18 @@ fn write_log(dir: &Path, seed: u64, profile: &Profile, options: &Options) -> std
 
 fn conclude(command: &Command, total: &Total, seconds: f64) -> ExitCode {
     let never: Vec<&str> =
-        situations().filter(|name| total.met.get(name).copied().unwrap_or(0) == 0).collect();
+        situations().filter(|name| total.situations.get(name).copied().unwrap_or(0) == 0).collect();
     let virtual_seconds = total.virtual_us as f64 / 1e6;
     if command.json {
         let failed: Vec<_> = total
             .failed
             .iter()
-            .map(|(seed, profile, what)| json!({"seed": seed, "profile": profile, "what": what}))
+            .map(|(seed, profile, message)| json!({"seed": seed, "profile": profile, "what": message}))
             .collect();
         let document = json!({
             "seeds": total.runs, "failed": failed, "virtual_seconds": virtual_seconds, "seconds": seconds,
             "events": total.events, "events_per_second": (total.events as f64 / seconds).round(),
-            "faults": total.faults, "checks": total.checks, "situations": total.met, "never": never,
+            "faults": total.faults, "checks": total.checks, "situations": total.situations, "never": never,
         });
         println!("{document}");
     } else {

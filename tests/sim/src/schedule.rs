@@ -58,17 +58,17 @@ impl<J> Schedule<J> {
         if soon && self.queue.back().is_none_or(|(last, ..)| *last <= at) {
             return self.queue.push_back((at, self.planned, job));
         }
-        let place = match self.free.pop() {
-            Some(place) => {
-                self.jobs[place as usize] = Some(job);
-                place
+        let index = match self.free.pop() {
+            Some(index) => {
+                self.jobs[index as usize] = Some(job);
+                index
             }
             None => {
                 self.jobs.push(Some(job));
                 u32::try_from(self.jobs.len() - 1).expect("this many pending jobs indicate a leak")
             }
         };
-        self.heap.push(Reverse((at, self.planned, place)));
+        self.heap.push(Reverse((at, self.planned, index)));
     }
 
     /// Removes the next job due by `until`, and advances the clock to its due time, or to `until` if there is
@@ -83,9 +83,9 @@ impl<J> Schedule<J> {
                 if from_queue {
                     return self.queue.pop_front().map(|(.., job)| job);
                 }
-                let Reverse((.., place)) = self.heap.pop()?;
-                self.free.push(place);
-                self.jobs[place as usize].take()
+                let Reverse((.., index)) = self.heap.pop()?;
+                self.free.push(index);
+                self.jobs[index as usize].take()
             }
             Some(_) | None => {
                 self.now = self.now.max(until);

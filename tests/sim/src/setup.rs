@@ -15,24 +15,24 @@ use std::sync::Arc;
 pub(crate) const RETRY_WINDOW_MS: u64 = 1_000;
 
 /// Generates `per_dc` members in each of `dcs` data centres, sorted by ID.
-pub fn roster(dice: &mut Dice, dcs: usize, per_dc: usize) -> Vec<RosterEntry> {
-    let mut roster: Vec<RosterEntry> = (0..dcs * per_dc).map(|number| entry(dice, number, dcs)).collect();
+pub fn roster(rng: &mut Dice, dcs: usize, per_dc: usize) -> Vec<RosterEntry> {
+    let mut roster: Vec<RosterEntry> = (0..dcs * per_dc).map(|number| entry(rng, number, dcs)).collect();
     roster.sort_by_key(|entry| entry.member);
     roster
 }
 
 /// Generates `count` spare nodes that may join later, numbered from `first`.
 pub(crate) fn spares(seed: u64, first: usize, count: u64) -> impl Iterator<Item = RosterEntry> {
-    let mut dice = Dice::new(seed, "spare nodes");
-    (first..).take(usize::try_from(count).unwrap_or(0)).map(move |number| entry(&mut dice, number, 1))
+    let mut rng = Dice::new(seed, "spare nodes");
+    (first..).take(usize::try_from(count).unwrap_or(0)).map(move |number| entry(&mut rng, number, 1))
 }
 
-fn entry(dice: &mut Dice, number: usize, dcs: usize) -> RosterEntry {
+fn entry(rng: &mut Dice, number: usize, dcs: usize) -> RosterEntry {
     let mut node = [0; 16];
-    node[..8].copy_from_slice(&dice.u64().to_be_bytes());
+    node[..8].copy_from_slice(&rng.u64().to_be_bytes());
     node[15] = u8::try_from(number).expect("few nodes");
     RosterEntry {
-        member: Member { node: NodeId(node), directory: DirectoryId(dice.u128().to_le_bytes()) },
+        member: Member { node: NodeId(node), directory: DirectoryId(rng.u128().to_le_bytes()) },
         name: NodeName::new(format!("n{number}")).expect("a valid name"),
         dc: DcName::new(format!("dc{}", 1 + number % dcs)).expect("a valid name"),
         zone: ZoneName::new(format!("z{}", number / dcs % 3)).expect("a valid name"),
@@ -43,15 +43,15 @@ fn entry(dice: &mut Dice, number: usize, dcs: usize) -> RosterEntry {
 
 /// Creates the first ring record, with four keyspaces: `default` (sloppy quorum), `strict`, `forks` (blind
 /// writes become siblings) and `quick` (acknowledged from memory).
-pub fn genesis(dice: &mut Dice, roster: &[RosterEntry], partitions: u16) -> Arc<Record> {
+pub fn genesis(rng: &mut Dice, roster: &[RosterEntry], partitions: u16) -> Arc<Record> {
     let mut mac_key = [0; 32];
-    mac_key[..16].copy_from_slice(&dice.u128().to_le_bytes());
+    mac_key[..16].copy_from_slice(&rng.u128().to_le_bytes());
     let founding = Founding {
-        cluster: ClusterId(dice.u128().to_le_bytes()),
+        cluster: ClusterId(rng.u128().to_le_bytes()),
         cluster_name: "sim".to_owned(),
         roster: roster.to_vec(),
         partitions,
-        seed: dice.u64(),
+        seed: rng.u64(),
         mac_key,
     };
     let mut record = Record::genesis(founding).expect("a valid initial record");
@@ -77,25 +77,25 @@ pub fn genesis(dice: &mut Dice, roster: &[RosterEntry], partitions: u16) -> Arc<
 }
 
 /// Draws the actors' limits: usually generous, sometimes so tight that requests are refused.
-pub(crate) fn bounds(dice: &mut Dice, forgets: bool) -> Bounds {
-    let narrow = dice.chance(300_000);
+pub(crate) fn bounds(rng: &mut Dice, has_gc: bool) -> Bounds {
+    let narrow = rng.chance(300_000);
     let usual = Limits::default();
     Bounds {
         replica: Limits {
             // The smallest pages hold one key each.
-            page_bytes: usize::try_from(dice.between(1, 4)).unwrap_or(1).pow(6),
+            page_bytes: usize::try_from(rng.between(1, 4)).unwrap_or(1).pow(6),
             // Must fit all keys of a page, which are merged together.
             pending_max: if narrow { 8 } else { 4096 },
             engine: EngineLimits {
-                memtable_bytes: usize::try_from(dice.between(1, 30)).unwrap_or(16) * 700,
+                memtable_bytes: usize::try_from(rng.between(1, 30)).unwrap_or(16) * 700,
                 frozen_max: 2,
                 cache_bytes: 16 << 10,
             },
-            retry_window_ms: if forgets { RETRY_WINDOW_MS } else { usual.retry_window_ms },
+            retry_window_ms: if has_gc { RETRY_WINDOW_MS } else { usual.retry_window_ms },
             ..usual
         },
         replace_after_ms: None,
-        forgetting: forgets.then_some(Forgetting { every_ms: 300, after_ms: RETRY_WINDOW_MS + 200 }),
+        forgetting: has_gc.then_some(Forgetting { every_ms: 300, after_ms: RETRY_WINDOW_MS + 200 }),
         inflight: if narrow { 3 } else { 4096 },
         requests: if narrow { 8 } else { 16 * 1024 },
     }

@@ -22,8 +22,8 @@ pub(crate) fn shrink(report: &Report, profile: &Profile, options: &Options) -> O
     let mut shrinking =
         Shrinking { seed: report.seed, profile, invariant: violation.invariant, best, runs: 0 };
     shrinking.shorten(violation.at_us / 1000);
-    shrinking.thin_out();
-    shrinking.leave_faults_out(report.occurred);
+    shrinking.reduce_load();
+    shrinking.skip_faults(report.occurred);
     shrinking.best
 }
 
@@ -52,7 +52,7 @@ impl Shrinking<'_> {
         }
     }
 
-    fn thin_out(&mut self) {
+    fn reduce_load(&mut self) {
         let clients = self.profile.with(&self.best).clients;
         for fewer in 1..clients {
             if self.attempt(|options| options.clients = Some(fewer)) {
@@ -68,7 +68,7 @@ impl Shrinking<'_> {
     }
 
     /// Tries to skip each half of the faults, then each quarter, down to single faults.
-    fn leave_faults_out(&mut self, occurred: u64) {
+    fn skip_faults(&mut self, occurred: u64) {
         let mut span = occurred;
         while span > 0 {
             let mut from = 0;

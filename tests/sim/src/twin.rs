@@ -28,22 +28,22 @@ impl Twin {
     /// Repeats one step of the original: the event, if any, then a due timeout. Before that, makes spurious
     /// calls at those ticks of `early` that lie between the last step and this one.
     ///
-    /// `said` and `next` are the original's effects and next deadline. An `Err` describes the difference.
+    /// `effects` and `next` are the original's effects and next deadline. An `Err` describes the difference.
     pub fn follow(
         &mut self,
         now: Now,
         event: Option<Event>,
         early: &[Tick],
-        said: &Outbox,
+        effects: &Outbox,
         next: Option<(Tick, &'static str)>,
     ) -> Result<(), String> {
         let last = self.last;
         for tick in early.iter().filter(|tick| (last.tick..now.tick).contains(*tick)) {
-            self.call_in_vain(Now { tick: *tick, ..last }, "early")?;
+            self.spurious_timeout(Now { tick: *tick, ..last }, "early")?;
         }
         if event.is_none() && self.due(now).is_none() {
             // The host woke early, and did not call the original.
-            return self.call_in_vain(Now { tick: now.tick, ..last }, "early");
+            return self.spurious_timeout(Now { tick: now.tick, ..last }, "early");
         }
         self.last = now;
         let mut out = Outbox::new();
@@ -56,16 +56,16 @@ impl Twin {
                 return Err(format!("a timeout is stuck: {due:?} ({why}), then {due_again:?} ({why_again})"));
             }
         }
-        self.call_in_vain(now, "a second time")?;
-        let (its, own) = (format!("{:?}", said), format!("{out:?}"));
-        if its != own {
-            return Err(format!("after spurious timeouts, the twin produced {own} instead of {its}"));
+        self.spurious_timeout(now, "a second time")?;
+        let (expected, actual) = (format!("{:?}", effects), format!("{out:?}"));
+        if expected != actual {
+            return Err(format!("after spurious timeouts, the twin produced {actual} instead of {expected}"));
         }
-        let own = self.machine.next_timeout();
-        if own == next {
+        let actual = self.machine.next_timeout();
+        if actual == next {
             Ok(())
         } else {
-            Err(format!("the twin's next timeout is {own:?} instead of {next:?}"))
+            Err(format!("the twin's next timeout is {actual:?} instead of {next:?}"))
         }
     }
 
@@ -75,7 +75,7 @@ impl Twin {
     }
 
     /// Calls the timeout handler if nothing is due, and checks that the call has no effect.
-    fn call_in_vain(&mut self, now: Now, how: &str) -> Result<(), String> {
+    fn spurious_timeout(&mut self, now: Now, how: &str) -> Result<(), String> {
         if self.due(now).is_some() {
             return Ok(());
         }
@@ -107,7 +107,7 @@ mod tests {
     /// A timer that fires every ten ticks. It is buggy if it ignores its deadline or does not advance it.
     struct Clock {
         next: u64,
-        looks: bool,
+        checks_deadline: bool,
         moves: u64,
     }
 
@@ -123,7 +123,7 @@ mod tests {
         }
 
         fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
-            if !self.looks || now.tick.0 >= self.next {
+            if !self.checks_deadline || now.tick.0 >= self.next {
                 self.next += self.moves;
                 out.publish(fact());
             }
@@ -131,8 +131,8 @@ mod tests {
     }
 
     /// The twin's complaint, if any, about 20 ticks of a clock.
-    fn faults(looks: bool, moves: u64) -> Option<String> {
-        let clock = || Clock { next: 10, looks, moves };
+    fn faults(checks_deadline: bool, moves: u64) -> Option<String> {
+        let clock = || Clock { next: 10, checks_deadline, moves };
         let (mut plain, mut twin) = (clock(), Twin::new(Box::new(clock())));
         for at in [10, 20] {
             let (now, mut out) = (Now { tick: Tick(at), wall_ms: 0 }, Outbox::new());

@@ -50,9 +50,10 @@ fn missing_situation_fails_require_coverage() {
 fn failing_seed_prints_a_replay_command_that_fails_identically() {
     let output = sim("0 --profile disks --lying-disks --shrink");
     assert_eq!(output.status.code(), Some(1));
-    let told = stdout(&output);
-    let lines: Vec<&str> = told.lines().filter(|line| line.starts_with("seed 0 profile disks: ")).collect();
-    let [line] = lines.as_slice() else { panic!("one line: {told}") };
+    let output_text = stdout(&output);
+    let lines: Vec<&str> =
+        output_text.lines().filter(|line| line.starts_with("seed 0 profile disks: ")).collect();
+    let [line] = lines.as_slice() else { panic!("one line: {output_text}") };
     let invariant = line.split_whitespace().nth(4).expect("an invariant");
     assert!(line.contains(" violated at ") && line.contains("--lying-disks"), "{line}");
     let (_, log) = line.rsplit_once("; log: ").expect("a log");

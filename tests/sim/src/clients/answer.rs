@@ -10,11 +10,11 @@ pub(crate) enum Answer {
     /// The put met its consistency level.
     Put(PutReply),
     /// The get met its consistency level.
-    Got(GetReply),
+    Get(GetReply),
     /// Not applied. A retry, later or at another node, may succeed.
-    Nothing(Failure),
+    Retryable(Failure),
     /// Possibly applied.
-    Unsure,
+    Unknown,
     /// Not applied, and every node would refuse it.
     Denied(Failure),
 }
@@ -23,24 +23,24 @@ pub(crate) fn answer(body: Body) -> Answer {
     match body {
         Body::ClientReply(ClientReply { outcome, .. }) => match outcome {
             Outcome::Put(reply) => Answer::Put(reply),
-            Outcome::Get(reply) => Answer::Got(reply),
+            Outcome::Get(reply) => Answer::Get(reply),
             Outcome::Failed(failure) => of_failure(failure),
             Outcome::Ring(_)
             | Outcome::Cluster(_)
             | Outcome::Differences(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)
-            | Outcome::Repair(_) => Answer::Unsure,
+            | Outcome::Repair(_) => Answer::Unknown,
         },
         Body::Refused(refusal) => of_refusal(refusal),
-        _ => Answer::Unsure,
+        _ => Answer::Unknown,
     }
 }
 
 fn of_failure(failure: Failure) -> Answer {
     match failure {
-        Failure::Overloaded | Failure::NotReady | Failure::Unavailable { .. } => Answer::Nothing(failure),
-        Failure::Unknown { .. } => Answer::Unsure,
+        Failure::Overloaded | Failure::NotReady | Failure::Unavailable { .. } => Answer::Retryable(failure),
+        Failure::Unknown { .. } => Answer::Unknown,
         Failure::UnknownKeyspace
         | Failure::UnmeetableLevel { .. }
         | Failure::BadContext(_)
@@ -56,18 +56,18 @@ fn of_failure(failure: Failure) -> Answer {
 
 fn of_refusal(refusal: Refusal) -> Answer {
     match refusal {
-        Refusal::Busy => Answer::Nothing(Failure::Overloaded),
+        Refusal::Busy => Answer::Retryable(Failure::Overloaded),
         Refusal::NotSent
         | Refusal::NotServing
         | Refusal::StaleStep(_)
         | Refusal::FutureStep(_)
-        | Refusal::StaleGcGeneration(_) => Answer::Nothing(Failure::NotReady),
+        | Refusal::StaleGcGeneration(_) => Answer::Retryable(Failure::NotReady),
         Refusal::NotAllowed => Answer::Denied(Failure::NotAllowed),
         Refusal::TooOld => Answer::Denied(Failure::TooOld),
         Refusal::TooManySiblings => Answer::Denied(Failure::TooManySiblings),
         Refusal::DiskFull => Answer::Denied(Failure::DiskFull),
         Refusal::BadClock | Refusal::ClockBehind(_) | Refusal::DiskFailed | Refusal::Crashed => {
-            Answer::Unsure
+            Answer::Unknown
         }
     }
 }

@@ -15,7 +15,7 @@ pub(crate) use workload::{FILL, owner};
 
 /// The context that a write carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Given {
+pub(crate) enum ContextKind {
     /// No context: a blind write.
     Blind,
     /// The context `none`, which creates a sibling.
@@ -26,33 +26,33 @@ pub(crate) enum Given {
 
 /// The type of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum OpKind {
     Get,
-    Put(Given),
-    Delete(Given),
+    Put(ContextKind),
+    Delete(ContextKind),
 }
 
 /// An operation that a client intends to run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wish {
+pub(crate) struct Intent {
     pub slot: usize,
-    pub what: What,
+    pub kind: OpKind,
     pub level: Option<Level>,
     pub timeout_us: u64,
     /// Whether a failure violates an invariant, because the cluster has healed.
-    pub must: bool,
+    pub must_succeed: bool,
     /// How many times the write was reissued with a new timestamp.
-    pub corrected: u32,
+    pub reissues: u32,
     /// Whether the client gives up after the first failed or unanswered attempt.
-    pub once: bool,
+    pub single_attempt: bool,
     /// Whether the client treats the first acknowledgement as lost, and retries.
-    pub again: bool,
+    pub drop_first_ack: bool,
 }
 
 /// An operation in flight.
 #[derive(Debug)]
 pub(crate) struct Operation {
-    pub wish: Wish,
+    pub intent: Intent,
     pub level: Level,
     pub request: ClientRequest,
     pub write: Option<usize>,
@@ -64,7 +64,7 @@ pub(crate) struct Operation {
     /// The node and operation ID of the current attempt; `None` between attempts.
     pub asked: Option<(usize, OpId)>,
     /// Whether an attempt may have been applied.
-    pub maybe: bool,
+    pub in_doubt: bool,
 }
 
 /// A context token that a client received for a key.
@@ -92,15 +92,15 @@ pub(crate) struct Session {
 #[derive(Debug)]
 pub(crate) struct Client {
     pub dc: usize,
-    pub dice: Dice,
+    pub rng: Dice,
     pub writer: u128,
     pub writes: u64,
-    pub asks: u64,
+    pub requests_sent: u64,
     pub clock: Hlc,
     /// The highest timestamp of this client's writes that may have been applied.
-    pub taken: Hlc,
+    pub max_applied: Hlc,
     /// The minimum timestamp of the next write, if that reissues a rejected one.
-    pub anew_from: Option<Hlc>,
+    pub min_timestamp: Option<Hlc>,
     /// Delay before the next write, if `max_applied` is further ahead than nodes accept.
     pub early_ms: u64,
     /// Error of the client's wall clock.
@@ -109,7 +109,7 @@ pub(crate) struct Client {
     pub sessions: Vec<Session>,
     pub current: Option<Operation>,
     /// Scripted operations, which run before any random ones.
-    pub script: VecDeque<Wish>,
+    pub script: VecDeque<Intent>,
     /// The slot that receives most of this client's operations, if any.
     pub hot: Option<usize>,
     /// Mean think time between operations.
@@ -121,18 +121,18 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub fn new(dc: usize, hot: Option<usize>, think_ms: u64, mut dice: Dice) -> Client {
+    pub fn new(dc: usize, hot: Option<usize>, think_ms: u64, mut rng: Dice) -> Client {
         Client {
             dc,
             think_ms,
-            writer: dice.u128(),
-            offset_ms: i64::try_from(dice.below(401)).unwrap_or(0) - 200,
-            dice,
+            writer: rng.u128(),
+            offset_ms: i64::try_from(rng.below(401)).unwrap_or(0) - 200,
+            rng,
             writes: 0,
-            asks: 0,
+            requests_sent: 0,
             clock: Hlc::default(),
-            taken: Hlc::default(),
-            anew_from: None,
+            max_applied: Hlc::default(),
+            min_timestamp: None,
             early_ms: 0,
             sessions: Vec::new(),
             current: None,

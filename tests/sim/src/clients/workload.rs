@@ -1,7 +1,7 @@
 //! The random workload: gets, puts and deletes on a few keys, with all kinds of context and consistency
 //! level.
 
-use super::{Client, Given, What, Wish};
+use super::{Client, ContextKind, Intent, OpKind};
 use crate::schedule::MS;
 use anser_model::Level;
 
@@ -18,46 +18,46 @@ pub(crate) fn owner(slot: usize, clients: usize) -> Option<usize> {
 
 impl Client {
     /// Chooses the next operation of client number `me`. Returns `None` if the client is stopping.
-    pub fn next_wish(&mut self, me: usize, clients: usize, slots: usize, dcs: usize) -> Option<Wish> {
-        if let Some(wish) = self.script.pop_front() {
-            return Some(wish);
+    pub fn next_intent(&mut self, me: usize, clients: usize, slots: usize, dcs: usize) -> Option<Intent> {
+        if let Some(intent) = self.script.pop_front() {
+            return Some(intent);
         }
         if self.stopping {
             return None;
         }
-        let hot = self.hot.filter(|_| self.dice.below(10) < 8);
-        let slot = hot.unwrap_or_else(|| self.dice.index(slots));
-        let given = match self.dice.below(10) {
-            0..5 => Given::Token,
-            5..9 => Given::Blind,
-            _ => Given::Sibling,
+        let hot = self.hot.filter(|_| self.rng.below(10) < 8);
+        let slot = hot.unwrap_or_else(|| self.rng.index(slots));
+        let context_kind = match self.rng.below(10) {
+            0..5 => ContextKind::Token,
+            5..9 => ContextKind::Blind,
+            _ => ContextKind::Sibling,
         };
-        let what = match self.dice.below(100) {
-            0..45 => What::Get,
-            45..90 => What::Put(given),
-            _ => What::Delete(given),
+        let kind = match self.rng.below(100) {
+            0..45 => OpKind::Get,
+            45..90 => OpKind::Put(context_kind),
+            _ => OpKind::Delete(context_kind),
         };
-        let what = match owner(slot, clients) {
-            None => what,
-            Some(owner) if owner != me => What::Get,
-            Some(_) if self.dice.below(4) == 0 => What::Delete(Given::Blind),
-            Some(_) => What::Put(Given::Blind),
+        let kind = match owner(slot, clients) {
+            None => kind,
+            Some(owner) if owner != me => OpKind::Get,
+            Some(_) if self.rng.below(4) == 0 => OpKind::Delete(ContextKind::Blind),
+            Some(_) => OpKind::Put(ContextKind::Blind),
         };
-        let timeout_us = self.dice.between(300, 3000) * MS;
-        Some(Wish {
+        let timeout_us = self.rng.between(300, 3000) * MS;
+        Some(Intent {
             slot,
-            what,
+            kind,
             level: self.level(dcs),
             timeout_us,
-            must: false,
-            once: self.dice.below(5) < 2,
-            corrected: 0,
-            again: false,
+            must_succeed: false,
+            single_attempt: self.rng.below(5) < 2,
+            reissues: 0,
+            drop_first_ack: false,
         })
     }
 
     fn level(&mut self, dcs: usize) -> Option<Level> {
-        match self.dice.below(if dcs > 1 { 24 } else { 20 }) {
+        match self.rng.below(if dcs > 1 { 24 } else { 20 }) {
             0 => Some(Level::Count(1)),
             1 => Some(Level::Count(2)),
             2 => Some(Level::Count(3)),
@@ -73,7 +73,7 @@ impl Client {
     /// Generates a value: the write number, followed by padding of random length.
     pub fn value(&mut self, number: usize) -> Vec<u8> {
         let more =
-            if self.dice.below(600) == 0 { self.dice.between(60_000, 150_000) } else { self.dice.below(120) };
+            if self.rng.below(600) == 0 { self.rng.between(60_000, 150_000) } else { self.rng.below(120) };
         let mut value = vec![FILL; 8 + usize::try_from(more).unwrap_or(0)];
         value[..8].copy_from_slice(&(number as u64).to_le_bytes());
         value
@@ -81,6 +81,6 @@ impl Client {
 
     /// Draws the think time before the next operation.
     pub fn think_us(&mut self) -> u64 {
-        self.dice.wait(self.think_ms * MS)
+        self.rng.wait(self.think_ms * MS)
     }
 }

@@ -8,11 +8,11 @@ use anser_storage::store::{Manifest, Part, StoreError, TreeName, TreeStore, log}
 use std::collections::BTreeMap;
 
 /// Maximum number of requests in a batch.
-const GROUP_MAX: usize = 256;
+const BATCH_MAX: usize = 256;
 
 /// Requests that become durable with one sync.
 #[derive(Debug, Default)]
-pub(super) struct Group {
+pub(super) struct Batch {
     content: Vec<u8>,
     last: BTreeMap<u32, Lsn>,
     durable: BTreeMap<Origin, Lsn>,
@@ -22,58 +22,58 @@ pub(super) struct Group {
     /// SSTable jobs that start once the batch is durable.
     for_tables: Vec<TableJob>,
     /// Requests to raise the directory's minimum protocol version.
-    leaves: Vec<(Origin, Version)>,
+    version_raises: Vec<(Origin, Version)>,
 }
 
 impl Disk {
     /// Writes the queued requests as one batch and starts its sync, unless a sync is running.
-    pub(super) fn begin_group(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
-        if self.group.is_some() || self.waiting.is_empty() {
+    pub(super) fn begin_batch(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
+        if self.batch.is_some() || self.waiting.is_empty() {
             return Ok(());
         }
-        let mut group = Group::default();
-        for _ in 0..self.waiting.len().min(GROUP_MAX) {
+        let mut batch = Batch::default();
+        for _ in 0..self.waiting.len().min(BATCH_MAX) {
             let Some((origin, request)) = self.waiting.pop_front() else { break };
-            self.add(&mut group, origin, request)?;
+            self.add(&mut batch, origin, request)?;
         }
-        if group.saves && group.content.is_empty() {
-            log::put_mark(&mut group.content);
+        if batch.saves && batch.content.is_empty() {
+            log::put_mark(&mut batch.content);
         }
-        if !group.content.is_empty() {
-            self.write(&group)?;
+        if !batch.content.is_empty() {
+            self.write(&batch)?;
         }
-        self.group = Some(group);
+        self.batch = Some(batch);
         outcome.turns.push((self.sync_us(), Turn::Commit));
         Ok(())
     }
 
-    fn add(&mut self, group: &mut Group, origin: Origin, request: DiskRequest) -> Result<(), StoreError> {
+    fn add(&mut self, batch: &mut Batch, origin: Origin, request: DiskRequest) -> Result<(), StoreError> {
         match request {
             DiskRequest::Append(record) => {
                 let shard = shard_of(origin.0);
-                log::put_entry(&mut group.content, shard, record.lsn, &record.bytes);
-                let last = group.last.entry(shard).or_default();
+                log::put_entry(&mut batch.content, shard, record.lsn, &record.bytes);
+                let last = batch.last.entry(shard).or_default();
                 *last = record.lsn.max(*last);
-                group.durable.insert(origin, record.lsn);
+                batch.durable.insert(origin, record.lsn);
             }
             DiskRequest::Save { slot, bytes } => {
-                group.stale.push(cell_of(origin, slot).write(&self.trees, &bytes)?);
-                group.saves = true;
-                group.answers.push((origin, Feedback::Saved { slot }));
+                batch.stale.push(cell_of(origin, slot).write(&self.trees, &bytes)?);
+                batch.saves = true;
+                batch.answers.push((origin, Feedback::Saved { slot }));
             }
             DiskRequest::Load { slot } => {
                 let bytes = cell_of(origin, slot).read(&self.trees)?;
                 if let Some(written) = self.trees.as_written() {
                     let fine = cell_of(origin, slot).read(&written) == Ok(bytes.clone());
-                    self.took(fine, || format!("slot {slot:?}"));
+                    self.note_corrupt_read(fine, || format!("slot {slot:?}"));
                 }
-                group.answers.push((origin, Feedback::Loaded { slot, bytes }));
+                batch.answers.push((origin, Feedback::Loaded { slot, bytes }));
             }
-            DiskRequest::Recover => group.for_tables.push(TableJob::Recover { origin }),
+            DiskRequest::Recover => batch.for_tables.push(TableJob::Recover { origin }),
             DiskRequest::DropTrees { .. } => {
-                group.for_tables.push(TableJob::DropTrees { origin, request });
+                batch.for_tables.push(TableJob::DropTrees { origin, request });
             }
-            DiskRequest::LeaveTo(version) => group.leaves.push((origin, version)),
+            DiskRequest::LeaveTo(version) => batch.version_raises.push((origin, version)),
             DiskRequest::Fetch { .. }
             | DiskRequest::Flush { .. }
             | DiskRequest::Wipe { .. }
@@ -84,17 +84,17 @@ impl Disk {
         Ok(())
     }
 
-    fn write(&mut self, group: &Group) -> Result<(), StoreError> {
+    fn write(&mut self, batch: &Batch) -> Result<(), StoreError> {
         let mut tail = match self.tail.take() {
             Some(tail) if !tail.is_full() => tail,
             before => log::Tail::new(self.next_segment(before)?),
         };
-        group.last.keys().for_each(|shard| self.unflushed.forget(*shard));
-        let bytes = tail.append(&self.trees, &group.content)?;
+        batch.last.keys().for_each(|shard| self.unflushed.forget(*shard));
+        let bytes = tail.append(&self.trees, &batch.content)?;
         let known = self.segments.entry(tail.segment());
         self.tail = Some(tail);
         known.bytes += bytes;
-        for (shard, lsn) in &group.last {
+        for (shard, lsn) in &batch.last {
             let last = known.last.entry(*shard).or_default();
             *last = (*last).max(*lsn);
         }
@@ -127,7 +127,7 @@ impl Disk {
     }
 
     /// Changes the manifest, and drops the log segments that this makes obsolete.
-    pub(super) fn drop_needless(&mut self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
+    pub(super) fn drop_obsolete(&mut self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
         let mut manifest = self.manifest.clone();
         change(&mut manifest);
         let needless = self.segments.needless(&manifest);
@@ -141,24 +141,24 @@ impl Disk {
     }
 
     /// Completes the current batch after its sync, and starts the next.
-    pub(super) fn end_group(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
-        let Some(group) = self.group.take() else { return Ok(()) };
+    pub(super) fn end_batch(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
+        let Some(batch) = self.batch.take() else { return Ok(()) };
         self.trees.sync_part(Part::Log)?;
-        outcome.answers.extend(group.answers);
-        for (origin, version) in group.leaves {
+        outcome.answers.extend(batch.answers);
+        for (origin, version) in batch.version_raises {
             // The version is a separate small file, which keeps its old value if the disk is full.
-            if self.trees.has_room() {
-                self.left_to = self.left_to.max(version);
+            if self.trees.has_space() {
+                self.min_version = self.min_version.max(version);
             }
-            outcome.answers.push((origin, Feedback::LeftTo(self.left_to)));
+            outcome.answers.push((origin, Feedback::LeftTo(self.min_version)));
         }
-        let durable = group.durable.into_iter();
+        let durable = batch.durable.into_iter();
         outcome.answers.extend(durable.map(|(origin, through)| (origin, Feedback::Durable { through })));
-        for stale in group.stale {
+        for stale in batch.stale {
             stale.sweep(&self.trees)?;
         }
-        self.table_jobs.extend(group.for_tables);
+        self.table_jobs.extend(batch.for_tables);
         self.begin_tables(outcome)?;
-        self.begin_group(outcome)
+        self.begin_batch(outcome)
     }
 }

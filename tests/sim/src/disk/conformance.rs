@@ -8,10 +8,10 @@ use anser_storage::conformance::{disk, model};
 use std::collections::VecDeque;
 
 const HEALTH: Health = Health { sync_us: 500, bad_blocks: 0, fails: false };
-const STORIES: u64 = 200;
+const SEEDS: u64 = 200;
 const STEPS: usize = 80;
 
-fn place_of(asker: Asker) -> usize {
+fn index_of(asker: Asker) -> usize {
     match asker {
         Asker::Control => 0,
         Asker::Compactor => FIRST_SHARD - 1,
@@ -46,11 +46,11 @@ impl Simulated {
     }
 
     /// Completes the next task. Returns whether there was one.
-    fn go_on(&mut self) -> bool {
-        let next = (0..self.turns.len()).min_by_key(|place| self.turns[*place].0);
-        let Some(place) = next else { return false };
+    fn complete_next(&mut self) -> bool {
+        let next = (0..self.turns.len()).min_by_key(|index| self.turns[*index].0);
+        let Some(index) = next else { return false };
         let turn;
-        (self.now_us, turn) = self.turns.remove(place);
+        (self.now_us, turn) = self.turns.remove(index);
         let outcome = self.disk.finish(turn);
         self.take(outcome);
         true
@@ -59,22 +59,22 @@ impl Simulated {
 
 impl Port for Simulated {
     fn ask(&mut self, asker: Asker, request: DiskRequest) {
-        let outcome = self.disk.submit((place_of(asker), 1), request);
+        let outcome = self.disk.submit((index_of(asker), 1), request);
         self.take(outcome);
     }
 
     fn answer(&mut self, asker: Asker) -> Feedback {
         loop {
-            let place = self.answers.iter().position(|((of, _), _)| *of == place_of(asker));
-            match place.and_then(|place| self.answers.remove(place)) {
+            let index = self.answers.iter().position(|((of, _), _)| *of == index_of(asker));
+            match index.and_then(|index| self.answers.remove(index)) {
                 Some((_, feedback)) => return feedback,
-                None => assert!(self.go_on(), "no reply for {asker:?}"),
+                None => assert!(self.complete_next(), "no reply for {asker:?}"),
             }
         }
     }
 
     fn reopened(mut self) -> Simulated {
-        while self.go_on() {}
+        while self.complete_next() {}
         self.disk.crash(Stays::All);
         self.opened()
     }
@@ -96,9 +96,9 @@ fn simulated_disk_passes_the_conformance_suite() {
 
 #[test]
 fn simulated_disk_matches_a_map_model() {
-    for seed in 0..STORIES {
-        let mut dice = Dice::new(seed, "steps");
-        let mut number = || u32::try_from(dice.below(1 << 32)).unwrap();
+    for seed in 0..SEEDS {
+        let mut rng = Dice::new(seed, "steps");
+        let mut number = || u32::try_from(rng.below(1 << 32)).unwrap();
         let steps: Vec<[u32; 3]> = (0..STEPS).map(|_| [number(), number(), number()]).collect();
         model::check(Simulated::new(seed), steps);
     }

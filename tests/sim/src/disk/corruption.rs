@@ -15,9 +15,9 @@ const ZEROES_MAX: usize = 64;
 impl SimTrees {
     /// Corrupts a random value in a random kind of tree. Returns its location, or `None` if no such value
     /// exists.
-    pub fn damage(&self, dice: &mut Dice) -> Option<(TreeName, Vec<u8>)> {
+    pub fn corrupt(&self, rng: &mut Dice) -> Option<(TreeName, Vec<u8>)> {
         let mut content = self.content.borrow_mut();
-        let kind = dice.below(4);
+        let kind = rng.below(4);
         let of_kind = |name: &TreeName| match name {
             TreeName::Log(_) => kind == 0,
             TreeName::Table(_) => kind == 1,
@@ -36,26 +36,26 @@ impl SimTrees {
         if values.is_empty() {
             return None;
         }
-        let (name, key) = values.swap_remove(dice.index(values.len()));
+        let (name, key) = values.swap_remove(rng.index(values.len()));
         let tree = content.get_mut(&name)?;
         let written = tree.get(&key)?.clone();
         let mut value = written.to_vec();
-        let (from, bit) = (dice.index(value.len()), dice.below(8));
-        if dice.chance(ZEROES) {
-            let to = value.len().min(from + 1 + dice.index(ZEROES_MAX));
+        let (from, bit) = (rng.index(value.len()), rng.below(8));
+        if rng.chance(ZEROES) {
+            let to = value.len().min(from + 1 + rng.index(ZEROES_MAX));
             value[from..to].fill(0);
         }
         if value == written {
             value[from] ^= 1 << bit;
         }
         tree.set(&key, Some(value.into()));
-        self.damaged.borrow_mut().entry((name, key.clone())).or_insert(written);
+        self.originals.borrow_mut().entry((name, key.clone())).or_insert(written);
         Some((name, key))
     }
 
     /// A view of the trees without their corruption, or `None` if nothing is corrupt.
     pub fn as_written(&self) -> Option<AsWritten<'_>> {
-        (!self.damaged.borrow().is_empty()).then_some(AsWritten(self))
+        (!self.originals.borrow().is_empty()).then_some(AsWritten(self))
     }
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct AsWritten<'a>(&'a SimTrees);
 
 impl AsWritten<'_> {
     fn written(&self, tree: TreeName, key: &[u8]) -> Option<Bytes> {
-        self.0.damaged.borrow().get(&(tree, key.to_vec())).cloned()
+        self.0.originals.borrow().get(&(tree, key.to_vec())).cloned()
     }
 }
 
@@ -110,17 +110,17 @@ mod tests {
 
     #[test]
     fn corruption_changes_reads_but_keeps_the_original() {
-        let mut dice = Dice::new(1, "damage");
+        let mut rng = Dice::new(1, "damage");
         let trees = SimTrees::default();
         trees.put(LOG, &KEY, &[0; 9]).unwrap();
         assert!(trees.as_written().is_none());
-        while trees.damage(&mut dice).is_none() {}
+        while trees.corrupt(&mut rng).is_none() {}
         assert_ne!(trees.get(LOG, &KEY).unwrap().unwrap(), [0; 9][..]);
         assert_eq!(trees.as_written().unwrap().get(LOG, &KEY).unwrap().unwrap(), [0; 9][..]);
         trees.put(LOG, &KEY, b"1").unwrap();
         assert!(trees.as_written().is_none());
         // A crash discards unsynced values, corrupt or not.
-        while trees.damage(&mut dice).is_none() {}
+        while trees.corrupt(&mut rng).is_none() {}
         trees.crash(|_, _| 0);
         assert!(trees.as_written().is_none());
     }

@@ -17,10 +17,10 @@ use anser_proto::Version;
 use anser_storage::store::cell::Cell;
 use anser_storage::store::recovery::Unflushed;
 use anser_storage::store::{Manifest, Segments, StoreError, TreeName, TreeStore, log, recovery};
-use commit::Group;
+use commit::Batch;
 use std::collections::{BTreeMap, VecDeque};
 use tables::TableJob;
-pub(crate) use trees::Room;
+pub(crate) use trees::FreeSpace;
 use trees::{Image, SimTrees};
 
 /// The sender of a request: the actor's index in its node, and its generation.
@@ -87,17 +87,17 @@ fn cell_of(origin: Origin, slot: SlotName) -> Cell {
 #[derive(Debug)]
 pub(crate) struct Backup {
     trees: Image,
-    left_to: Version,
+    min_version: Version,
 }
 
 /// One node's disk.
 #[derive(Debug)]
 pub struct Disk {
     /// The minimum protocol version of a build that may open the directory.
-    left_to: Version,
+    min_version: Version,
     /// The current latency and failure behaviour.
     pub health: Health,
-    dice: Dice,
+    rng: Dice,
     trees: SimTrees,
     manifest: Manifest,
     segments: Segments,
@@ -106,48 +106,48 @@ pub struct Disk {
     /// The log segment that receives appends.
     tail: Option<log::Tail>,
     waiting: VecDeque<(Origin, DiskRequest)>,
-    group: Option<Group>,
+    batch: Option<Batch>,
     table_jobs: VecDeque<TableJob>,
-    at_tables: Option<tables::Stage>,
-    merging: Option<tables::Merging>,
+    at_tables: Option<tables::TableStep>,
+    compaction: Option<tables::Compaction>,
     next_table: u64,
     fetches: VecDeque<(Origin, DiskRequest)>,
-    askers: BTreeMap<usize, u32>,
+    requesters: BTreeMap<usize, u32>,
     /// Set when the disk is full: writes are refused, and blocks are still read.
     read_only: bool,
     failed: bool,
     /// Whether corruption was ever injected.
-    damaged: bool,
+    was_corrupted: bool,
     /// The number of reads made while the disk held corrupt data, and any corrupt item that was accepted as
     /// valid.
-    reads_of_damaged: u64,
+    corrupt_reads: u64,
     misread: Option<String>,
 }
 
 impl Disk {
     /// Creates a disk with an empty store.
-    pub fn create(dice: Dice, health: Health) -> Disk {
+    pub fn create(rng: Dice, health: Health) -> Disk {
         let disk = Disk {
-            left_to: Version::ONE,
+            min_version: Version::ONE,
             health,
-            dice,
+            rng,
             trees: SimTrees::default(),
             manifest: Manifest::default(),
             segments: Segments::default(),
             unflushed: Unflushed::default(),
             tail: None,
             waiting: VecDeque::new(),
-            group: None,
+            batch: None,
             table_jobs: VecDeque::new(),
             at_tables: None,
-            merging: None,
+            compaction: None,
             next_table: 0,
             fetches: VecDeque::new(),
-            askers: BTreeMap::new(),
+            requesters: BTreeMap::new(),
             read_only: false,
             failed: false,
-            damaged: false,
-            reads_of_damaged: 0,
+            was_corrupted: false,
+            corrupt_reads: 0,
             misread: None,
         };
         recovery::create(&disk.trees).expect("a new disk has space");
@@ -157,37 +157,37 @@ impl Disk {
 
     /// Opens the store, as at process start.
     pub fn open(&mut self) -> Result<(), StoreError> {
-        if !self.trees.has_room() {
+        if !self.trees.has_space() {
             return Err(StoreError::Failed("no space left".to_owned()));
         }
         let opened = recovery::open(&self.trees)?;
         if let Some(written) = self.trees.as_written() {
             let fine = Manifest::CELL.read(&written) == Manifest::CELL.read(&self.trees);
-            self.took(fine, || "the manifest".to_owned());
+            self.note_corrupt_read(fine, || "the manifest".to_owned());
         }
         (self.manifest, self.segments, self.tail) = (opened.manifest, opened.segments, None);
         self.unflushed = opened.unflushed;
         self.next_table = self.manifest.next_table;
-        self.merging = None;
+        self.compaction = None;
         self.waiting.clear();
-        self.group = None;
+        self.batch = None;
         self.table_jobs.clear();
         self.at_tables = None;
         self.fetches.clear();
-        self.askers.clear();
+        self.requesters.clear();
         (self.read_only, self.failed) = (false, false);
-        self.drop_needless(|_| ())
+        self.drop_obsolete(|_| ())
     }
 
     /// Simulates a crash in each part of the store. Returns the number of unsynced changes that survive.
     pub fn crash(&mut self, stays: Stays) -> usize {
         let mut sum = 0;
-        let dice = &mut self.dice;
+        let rng = &mut self.rng;
         self.trees.crash(|_, unsynced| {
-            let kept = match (stays, dice.below(4)) {
+            let kept = match (stays, rng.below(4)) {
                 (Stays::All, _) | (Stays::Drawn, 1) => unsynced,
                 (Stays::Nothing, _) | (Stays::Drawn, 0) => 0,
-                (Stays::Drawn, _) => dice.index(unsynced + 1),
+                (Stays::Drawn, _) => rng.index(unsynced + 1),
             };
             sum += kept;
             kept
@@ -206,61 +206,61 @@ impl Disk {
     }
 
     /// Corrupts a random value, and returns a description of its location.
-    pub fn damage(&mut self) -> Option<String> {
-        let (tree, key) = self.trees.damage(&mut self.dice)?;
-        self.damaged = true;
+    pub fn corrupt(&mut self) -> Option<String> {
+        let (tree, key) = self.trees.corrupt(&mut self.rng)?;
+        self.was_corrupted = true;
         Some(format!("{tree} at {key:?}"))
     }
 
     /// Whether corruption was ever injected.
-    pub fn is_damaged(&self) -> bool {
-        self.damaged
+    pub fn was_corrupted(&self) -> bool {
+        self.was_corrupted
     }
 
     /// Whether corrupt data is still stored.
-    pub fn has_damage(&self) -> bool {
+    pub fn has_corruption(&self) -> bool {
         self.trees.as_written().is_some()
     }
 
     /// Returns and resets the number of reads made in the presence of corruption, and any corrupt item that
     /// was accepted as valid.
-    pub fn take_reads_of_damaged(&mut self) -> (u64, Option<String>) {
-        (std::mem::take(&mut self.reads_of_damaged), self.misread.take())
+    pub fn take_corrupt_reads(&mut self) -> (u64, Option<String>) {
+        (std::mem::take(&mut self.corrupt_reads), self.misread.take())
     }
 
     /// Records a successful read in the presence of corruption. `fine` is whether it returned the original
     /// data.
-    fn took(&mut self, fine: bool, what: impl FnOnce() -> String) {
-        self.reads_of_damaged += 1;
+    fn note_corrupt_read(&mut self, fine: bool, item: impl FnOnce() -> String) {
+        self.corrupt_reads += 1;
         if !fine {
-            self.misread = Some(what());
+            self.misread = Some(item());
         }
     }
 
     /// Takes a snapshot of the data that would survive a power loss now.
     pub(crate) fn back_up(&self) -> Backup {
-        Backup { trees: self.trees.image(), left_to: self.left_to }
+        Backup { trees: self.trees.image(), min_version: self.min_version }
     }
 
     /// Restores a snapshot.
-    pub(crate) fn put_back(&mut self, backup: Backup) {
-        self.trees.put_back(backup.trees);
-        self.left_to = backup.left_to;
+    pub(crate) fn restore(&mut self, backup: Backup) {
+        self.trees.restore(backup.trees);
+        self.min_version = backup.min_version;
     }
 
     /// The minimum protocol version of a build that may open the directory.
-    pub fn left_to(&self) -> Version {
-        self.left_to
+    pub fn min_version(&self) -> Version {
+        self.min_version
     }
 
     /// Limits the disk's free space, or lifts the limit.
-    pub(crate) fn set_room(&self, room: Room) {
-        self.trees.set_room(room);
+    pub(crate) fn set_free_space(&self, space: FreeSpace) {
+        self.trees.set_free_space(space);
     }
 
     /// Whether free space is unlimited.
-    pub fn has_room(&self) -> bool {
-        self.trees.has_room()
+    pub fn has_space(&self) -> bool {
+        self.trees.has_space()
     }
 
     /// The number of queued requests.
@@ -284,13 +284,13 @@ impl Disk {
     }
 
     /// Whether a flush is in progress.
-    pub fn is_writing_table(&self) -> bool {
-        matches!(self.at_tables, Some(tables::Stage::Written { .. } | tables::Stage::Synced { .. }))
+    pub fn is_flushing(&self) -> bool {
+        matches!(self.at_tables, Some(tables::TableStep::Written { .. } | tables::TableStep::Synced { .. }))
     }
 
     /// Whether a compaction is in progress.
-    pub fn is_merging(&self) -> bool {
-        self.merging.is_some()
+    pub fn is_compacting(&self) -> bool {
+        self.compaction.is_some()
     }
 
     /// Makes all later syncs report success without making anything durable.
@@ -305,7 +305,7 @@ impl Disk {
             outcome.answers.push((origin, self.refusal(origin.0)));
             return outcome;
         }
-        self.askers.insert(origin.0, origin.1);
+        self.requesters.insert(origin.0, origin.1);
         let taken = match request {
             DiskRequest::Append(_)
             | DiskRequest::Recover
@@ -314,7 +314,7 @@ impl Disk {
             | DiskRequest::DropTrees { .. }
             | DiskRequest::LeaveTo(_) => {
                 self.waiting.push_back((origin, request));
-                self.begin_group(&mut outcome)
+                self.begin_batch(&mut outcome)
             }
             DiskRequest::Flush { frozen, through } => {
                 self.table_jobs.push_back(TableJob::Flush { origin, frozen, through });
@@ -325,7 +325,7 @@ impl Disk {
                 self.begin_tables(&mut outcome)
             }
             DiskRequest::Merge { shard, inputs, plain, .. } => self
-                .begin_merge(origin, shard, &inputs, &plain, &mut outcome)
+                .begin_compaction(origin, shard, &inputs, &plain, &mut outcome)
                 .and_then(|()| self.begin_tables(&mut outcome)),
             DiskRequest::Fetch { .. } => {
                 self.fetches.push_back((origin, request));
@@ -353,8 +353,8 @@ impl Disk {
             return outcome;
         }
         let done = match turn {
-            Turn::Commit => self.end_group(&mut outcome),
-            Turn::Tables => self.next_stage(&mut outcome),
+            Turn::Commit => self.end_batch(&mut outcome),
+            Turn::Tables => self.next_step(&mut outcome),
             Turn::Fetch => {
                 self.end_fetch(&mut outcome);
                 Ok(())
@@ -368,24 +368,24 @@ impl Disk {
 
     /// Handles a failed write. A full disk becomes read-only; any other error stops the store.
     fn write_failed(&mut self, outcome: &mut Outcome) {
-        if self.trees.has_room() {
+        if self.trees.has_space() {
             return self.fail(outcome);
         }
         self.read_only = true;
         self.waiting.clear();
         self.table_jobs.clear();
-        self.tell_all(outcome);
+        self.notify_all(outcome);
     }
 
     /// Stops the store until the process restarts, and notifies every actor that has used it.
     fn fail(&mut self, outcome: &mut Outcome) {
         self.failed = true;
-        self.tell_all(outcome);
+        self.notify_all(outcome);
     }
 
-    fn tell_all(&self, outcome: &mut Outcome) {
-        let lives = self.askers.iter().map(|(asker, generation)| (*asker, *generation));
-        outcome.answers.extend(lives.map(|origin| (origin, self.refusal(origin.0))));
+    fn notify_all(&self, outcome: &mut Outcome) {
+        let origins = self.requesters.iter().map(|(asker, generation)| (*asker, *generation));
+        outcome.answers.extend(origins.map(|origin| (origin, self.refusal(origin.0))));
     }
 
     /// The feedback that tells an actor why its writes are refused.
@@ -394,31 +394,31 @@ impl Disk {
     }
 
     fn sync_us(&mut self) -> u64 {
-        50 + self.dice.wait(self.health.sync_us)
+        50 + self.rng.wait(self.health.sync_us)
     }
 
     fn read_us(&mut self) -> u64 {
-        20 + self.dice.wait(self.health.sync_us / 4 + 1)
+        20 + self.rng.wait(self.health.sync_us / 4 + 1)
     }
 
     fn end_fetch(&mut self, outcome: &mut Outcome) {
         if let Some((origin, DiskRequest::Fetch { ticket, table, block, count })) = self.fetches.pop_front() {
-            let bad = self.dice.chance(self.health.bad_blocks);
+            let bad = self.rng.chance(self.health.bad_blocks);
             let gone = !self.manifest.lists(TreeName::Table(table));
             let read = recovery::read_blocks(&self.trees, table, block, count);
             if let Some(written) = self.trees.as_written()
                 && let Ok(content) = &read
             {
                 // The result is shorter if a later block is corrupt.
-                let whole = recovery::read_blocks(&written, table, block, count);
-                let fine = whole.is_ok_and(|whole| whole.starts_with(content));
-                self.took(fine, || format!("block {block} of table {}", table.0));
+                let original = recovery::read_blocks(&written, table, block, count);
+                let fine = original.is_ok_and(|original| original.starts_with(content));
+                self.note_corrupt_read(fine, || format!("block {block} of table {}", table.0));
             }
             let feedback = match read {
                 Ok(blocks) if !bad && !gone => Feedback::Fetched { ticket, blocks },
                 _ if gone => Feedback::TableGone { ticket },
                 Ok(_) => Feedback::BlockUnreadable { ticket },
-                Err(_) if self.damaged => Feedback::FetchFailed { ticket },
+                Err(_) if self.was_corrupted => Feedback::FetchFailed { ticket },
                 Err(error) => panic!("a stored block is unreadable: {error}"),
             };
             outcome.answers.push((origin, feedback));

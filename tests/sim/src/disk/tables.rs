@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// Maximum number of log records in one recovery message.
 const RECORDS_MAX: usize = 64;
 /// Bytes compacted per step. Small, so that many events interleave with a compaction.
-const MERGE_BYTES: usize = 2048;
+const COMPACTION_STEP_BYTES: usize = 2048;
 
 /// A queued SSTable job.
 #[derive(Debug)]
@@ -29,13 +29,13 @@ pub(super) enum TableJob {
 
 /// The step that is in progress.
 #[derive(Debug)]
-pub(super) enum Stage {
+pub(super) enum TableStep {
     /// The flushed SSTables are written, and are being synced.
     Written { origin: Origin, through: Lsn, tables: Vec<(TableEntry, Bytes)> },
     /// They are synced, and are being listed in the manifest.
     Synced { origin: Origin, through: Lsn, tables: Vec<(TableEntry, Bytes)> },
     /// One step of a compaction.
-    Merging,
+    Compaction,
     /// A partition group's SSTables are being dropped.
     Wiping { origin: Origin, group: Group },
     /// The data of some Merkle trees is being dropped.
@@ -46,7 +46,7 @@ pub(super) enum Stage {
 
 /// A compaction in progress.
 #[derive(Debug)]
-pub(super) struct Merging {
+pub(super) struct Compaction {
     origin: Origin,
     shard: u32,
     merge: Merge,
@@ -74,12 +74,12 @@ impl Disk {
             Some(TableJob::Flush { origin, frozen, through }) => {
                 let mut next_id = || allocate_id(&mut self.next_table);
                 let tables = install::write_frozen(&self.trees, &mut next_id, shard_of(origin.0), &frozen)?;
-                Stage::Written { origin, through, tables }
+                TableStep::Written { origin, through, tables }
             }
-            Some(TableJob::Recover { origin }) => Stage::Reading { origin },
-            Some(TableJob::Wipe { origin, group }) => Stage::Wiping { origin, group },
-            Some(TableJob::DropTrees { origin, request }) => Stage::Dropping { origin, request },
-            None if self.merging.is_some() => Stage::Merging,
+            Some(TableJob::Recover { origin }) => TableStep::Reading { origin },
+            Some(TableJob::Wipe { origin, group }) => TableStep::Wiping { origin, group },
+            Some(TableJob::DropTrees { origin, request }) => TableStep::Dropping { origin, request },
+            None if self.compaction.is_some() => TableStep::Compaction,
             None => return Ok(()),
         });
         outcome.turns.push((self.sync_us(), Turn::Tables));
@@ -87,7 +87,7 @@ impl Disk {
     }
 
     /// Starts a compaction, if none is running and its inputs still exist.
-    pub(super) fn begin_merge(
+    pub(super) fn begin_compaction(
         &mut self,
         origin: Origin,
         shard: u32,
@@ -95,16 +95,16 @@ impl Disk {
         plain: &PlainKeyspaces,
         outcome: &mut Outcome,
     ) -> Result<(), StoreError> {
-        let begun = Merge::begin(&self.trees, &self.manifest, shard, inputs, plain);
-        match begun {
-            Ok(Some(merge)) if self.merging.is_none() => {
-                self.merging = Some(Merging { origin, shard, merge, written: false });
+        let started = Merge::begin(&self.trees, &self.manifest, shard, inputs, plain);
+        match started {
+            Ok(Some(merge)) if self.compaction.is_none() => {
+                self.compaction = Some(Compaction { origin, shard, merge, written: false });
             }
-            Err(StoreError::Damaged(_)) if self.damaged => {
+            Err(StoreError::Damaged(_)) if self.was_corrupted => {
                 let chosen = |entry: &&TableEntry| inputs.tables().contains(&TableId(entry.id));
                 if let Some(entry) = self.manifest.tables_of(shard).find(chosen) {
                     let group = entry.group;
-                    self.tell_damaged(shard, group, outcome);
+                    self.report_corrupt(shard, group, outcome);
                 }
                 outcome.answers.push((origin, Feedback::Merged { shard, bytes: None }));
             }
@@ -115,54 +115,54 @@ impl Disk {
     }
 
     /// Completes the current step, and starts the next.
-    pub(super) fn next_stage(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
+    pub(super) fn next_step(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
         match self.at_tables.take() {
-            Some(Stage::Written { origin, through, tables }) => {
+            Some(TableStep::Written { origin, through, tables }) => {
                 self.trees.sync_part(Part::Tables)?;
-                self.at_tables = Some(Stage::Synced { origin, through, tables });
+                self.at_tables = Some(TableStep::Synced { origin, through, tables });
                 outcome.turns.push((self.sync_us(), Turn::Tables));
                 return Ok(());
             }
-            Some(Stage::Synced { origin, through, tables }) => {
+            Some(TableStep::Synced { origin, through, tables }) => {
                 let (entries, tables) = listed(tables);
                 let shard = shard_of(origin.0);
-                self.drop_needless(|manifest| manifest.install(shard, entries, through))?;
+                self.drop_obsolete(|manifest| manifest.install(shard, entries, through))?;
                 outcome.answers.push((origin, Feedback::Flushed { tables, through }));
             }
-            Some(Stage::Merging) => self.go_on_merging(outcome)?,
-            Some(Stage::Wiping { origin, group }) => self.wipe(origin, group, outcome)?,
-            Some(Stage::Dropping { origin, request }) => self.drop_trees(origin, request, outcome)?,
-            Some(Stage::Reading { origin }) => self.read_back(origin, outcome)?,
+            Some(TableStep::Compaction) => self.step_compaction(outcome)?,
+            Some(TableStep::Wiping { origin, group }) => self.wipe(origin, group, outcome)?,
+            Some(TableStep::Dropping { origin, request }) => self.drop_trees(origin, request, outcome)?,
+            Some(TableStep::Reading { origin }) => self.recover(origin, outcome)?,
             None => {}
         }
         self.begin_tables(outcome)
     }
 
-    fn go_on_merging(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
-        let Some(mut merging) = self.merging.take() else { return Ok(()) };
-        if !merging.written {
+    fn step_compaction(&mut self, outcome: &mut Outcome) -> Result<(), StoreError> {
+        let Some(mut compaction) = self.compaction.take() else { return Ok(()) };
+        if !compaction.written {
             let mut next_id = || allocate_id(&mut self.next_table);
-            match merging.merge.step(&self.trees, MERGE_BYTES, &mut next_id) {
-                Err(StoreError::Damaged(_)) if self.damaged => {
-                    self.tell_damaged(merging.shard, merging.merge.group(), outcome);
-                    return self.give_up(merging, outcome);
+            match compaction.merge.step(&self.trees, COMPACTION_STEP_BYTES, &mut next_id) {
+                Err(StoreError::Damaged(_)) if self.was_corrupted => {
+                    self.report_corrupt(compaction.shard, compaction.merge.group(), outcome);
+                    return self.abort_compaction(compaction, outcome);
                 }
-                written => merging.written = written?,
+                written => compaction.written = written?,
             }
-            self.merging = Some(merging);
+            self.compaction = Some(compaction);
             return Ok(());
         }
         self.trees.sync_part(Part::Tables)?;
-        let Merging { origin, shard, merge, .. } = merging;
+        let Compaction { origin, shard, merge, .. } = compaction;
         let merged = merge.finish();
         let (bytes, clear_through, removed) = (merged.bytes(), merged.clear_through, merged.removed);
         let (entries, mut added) = listed(merged.added);
         self.change_manifest(|manifest| manifest.replace(&removed, entries, clear_through))?;
         self.manifest.tell_dropped(&mut added);
-        let place = FIRST_SHARD + shard as usize;
-        if let Some(generation) = self.askers.get(&place) {
-            let told = Feedback::TablesReplaced { removed: removed.clone(), added };
-            outcome.answers.push(((place, *generation), told));
+        let index = FIRST_SHARD + shard as usize;
+        if let Some(generation) = self.requesters.get(&index) {
+            let feedback = Feedback::TablesReplaced { removed: removed.clone(), added };
+            outcome.answers.push(((index, *generation), feedback));
         }
         for table in removed {
             self.trees.drop_tree(TreeName::Table(table))?;
@@ -172,26 +172,26 @@ impl Disk {
     }
 
     /// Tells a shard that an SSTable of a partition group is corrupt.
-    fn tell_damaged(&self, shard: u32, group: Group, outcome: &mut Outcome) {
-        let place = FIRST_SHARD + shard as usize;
-        if let Some(generation) = self.askers.get(&place) {
-            outcome.answers.push(((place, *generation), Feedback::GroupDamaged { group }));
+    fn report_corrupt(&self, shard: u32, group: Group, outcome: &mut Outcome) {
+        let index = FIRST_SHARD + shard as usize;
+        if let Some(generation) = self.requesters.get(&index) {
+            outcome.answers.push(((index, *generation), Feedback::GroupDamaged { group }));
         }
     }
 
     /// Aborts a compaction, and deletes its output.
-    fn give_up(&mut self, merging: Merging, outcome: &mut Outcome) -> Result<(), StoreError> {
-        for table in merging.merge.written() {
+    fn abort_compaction(&mut self, compaction: Compaction, outcome: &mut Outcome) -> Result<(), StoreError> {
+        for table in compaction.merge.written() {
             self.trees.drop_tree(TreeName::Table(table))?;
         }
-        outcome.answers.push((merging.origin, Feedback::Merged { shard: merging.shard, bytes: None }));
+        outcome.answers.push((compaction.origin, Feedback::Merged { shard: compaction.shard, bytes: None }));
         Ok(())
     }
 
     fn wipe(&mut self, origin: Origin, group: Group, outcome: &mut Outcome) -> Result<(), StoreError> {
         let shard = shard_of(origin.0);
-        if let Some(merging) = self.merging.take_if(|merging| merging.merge.is_of(shard, group)) {
-            self.give_up(merging, outcome)?;
+        if let Some(compaction) = self.compaction.take_if(|compaction| compaction.merge.is_of(shard, group)) {
+            self.abort_compaction(compaction, outcome)?;
         }
         let mut wiped = Vec::new();
         self.change_manifest(|manifest| wiped = manifest.wipe(shard, group))?;
@@ -211,12 +211,12 @@ impl Disk {
         let DiskRequest::DropTrees { trees, through, is_log_done } = request else { return Ok(()) };
         let number = allocate_id(&mut self.next_table);
         let shard = shard_of(origin.0);
-        self.drop_needless(|manifest| manifest.drop_trees(shard, number, &trees, through, is_log_done))?;
+        self.drop_obsolete(|manifest| manifest.drop_trees(shard, number, &trees, through, is_log_done))?;
         outcome.answers.push((origin, Feedback::TreesDropped { trees }));
         Ok(())
     }
 
-    fn read_back(&mut self, origin: Origin, outcome: &mut Outcome) -> Result<(), StoreError> {
+    fn recover(&mut self, origin: Origin, outcome: &mut Outcome) -> Result<(), StoreError> {
         let shard = shard_of(origin.0);
         let read = match self.unflushed.take_once(&self.manifest, shard) {
             Some((records, next)) => {
@@ -227,17 +227,17 @@ impl Disk {
         if let Some(written) = self.trees.as_written()
             && let Ok(content) = &read
         {
-            let fine =
-                read_shard(&written, &self.manifest, shard).is_ok_and(|whole| is_part(content, &whole));
-            self.took(fine, || format!("shard {shard}"));
+            let fine = read_shard(&written, &self.manifest, shard)
+                .is_ok_and(|original| matches_written(content, &original));
+            self.note_corrupt_read(fine, || format!("shard {shard}"));
         }
         let (tables, records, next) = match read {
             Ok(read) => read,
-            Err(error) if self.damaged => return Err(error),
+            Err(error) if self.was_corrupted => return Err(error),
             Err(error) => panic!("synced data is unreadable: {error}"),
         };
         let ShardTables { tables, damaged } = tables;
-        assert!(damaged.is_empty() || self.damaged, "synced data is corrupt");
+        assert!(damaged.is_empty() || self.was_corrupted, "synced data is corrupt");
         outcome.answers.push((origin, Feedback::RecoveredTables { tables, damaged }));
         let mut records = records.as_slice();
         while records.len() > RECORDS_MAX {
@@ -255,10 +255,10 @@ impl Disk {
 type Shard = (ShardTables, Vec<LogRecord>, Lsn);
 
 /// Whether a shard was recovered as written, apart from the SSTables of groups reported as corrupt.
-fn is_part(read: &Shard, whole: &Shard) -> bool {
+fn matches_written(read: &Shard, original: &Shard) -> bool {
     let known = |table: &StoredTable| read.0.tables.contains(table) || read.0.damaged.contains(&table.group);
-    let as_written = read.0.tables.iter().all(|table| whole.0.tables.contains(table));
-    as_written && whole.0.tables.iter().all(known) && (&read.1, read.2) == (&whole.1, whole.2)
+    let as_written = read.0.tables.iter().all(|table| original.0.tables.contains(table));
+    as_written && original.0.tables.iter().all(known) && (&read.1, read.2) == (&original.1, original.2)
 }
 
 fn read_shard(trees: &impl TreeStore, manifest: &Manifest, shard: u32) -> Result<Shard, StoreError> {

@@ -16,7 +16,7 @@ pub(super) enum Tree {
 }
 
 /// The list index of a log key.
-fn place(key: &[u8]) -> usize {
+fn index(key: &[u8]) -> usize {
     let sequence = key.try_into().map(u64::from_be_bytes).expect("a log key is a sequence number");
     usize::try_from(sequence).expect("a segment is short")
 }
@@ -32,7 +32,7 @@ impl Tree {
     pub(super) fn get(&self, key: &[u8]) -> Option<&Bytes> {
         match self {
             Tree::Map(map) => map.get(key),
-            Tree::List(list) => list.get(place(key))?.as_ref(),
+            Tree::List(list) => list.get(index(key))?.as_ref(),
         }
     }
 
@@ -42,11 +42,11 @@ impl Tree {
             (Tree::Map(map), Some(value)) => map.insert(key.to_vec(), value),
             (Tree::Map(map), None) => map.remove(key),
             (Tree::List(list), value) => {
-                let place = place(key);
-                if list.len() <= place {
-                    list.resize(place + 1, None);
+                let index = index(key);
+                if list.len() <= index {
+                    list.resize(index + 1, None);
                 }
-                let before = std::mem::replace(&mut list[place], value);
+                let before = std::mem::replace(&mut list[index], value);
                 while list.last().is_some_and(Option::is_none) {
                     list.pop();
                 }
@@ -105,7 +105,7 @@ impl Undo {
 pub(super) type Content = BTreeMap<TreeName, Tree>;
 
 /// Reverts changes, newest first.
-fn take_back(content: &mut Content, undos: impl DoubleEndedIterator<Item = Undo>) {
+fn revert(content: &mut Content, undos: impl DoubleEndedIterator<Item = Undo>) {
     for undo in undos.rev() {
         match undo {
             Undo::Key(name, key, before) => restore(content, name, &key, before),
@@ -128,7 +128,7 @@ fn take_back(content: &mut Content, undos: impl DoubleEndedIterator<Item = Undo>
 
 /// The simulated free space of a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Room {
+pub(crate) enum FreeSpace {
     /// No limit.
     #[default]
     Plenty,
@@ -160,9 +160,9 @@ pub(crate) struct SimTrees {
     unsynced: RefCell<Vec<Undo>>,
     /// Whether syncs report success without doing anything.
     lies: Cell<bool>,
-    room: Cell<Room>,
+    space: Cell<FreeSpace>,
     /// The original content of each corrupted value.
-    pub(super) damaged: RefCell<BTreeMap<(TreeName, Vec<u8>), Bytes>>,
+    pub(super) originals: RefCell<BTreeMap<(TreeName, Vec<u8>), Bytes>>,
 }
 
 impl SimTrees {
@@ -179,11 +179,11 @@ impl SimTrees {
             let mut unsynced = self.unsynced.borrow_mut();
             let of_part: Vec<Undo> = unsynced.extract_if(.., |undo| undo.part() == part).collect();
             let kept = kept(part, of_part.len());
-            let mut damaged = self.damaged.borrow_mut();
+            let mut originals = self.originals.borrow_mut();
             for undo in of_part.iter().skip(kept) {
-                undo.key().and_then(|key| damaged.remove(&key));
+                undo.key().and_then(|key| originals.remove(&key));
             }
-            take_back(&mut content, of_part.into_iter().skip(kept));
+            revert(&mut content, of_part.into_iter().skip(kept));
         }
     }
 
@@ -192,27 +192,27 @@ impl SimTrees {
         self.lies.set(true);
     }
 
-    pub fn set_room(&self, room: Room) {
-        self.room.set(room);
+    pub fn set_free_space(&self, space: FreeSpace) {
+        self.space.set(space);
     }
 
     /// Whether free space is unlimited.
-    pub fn has_room(&self) -> bool {
-        self.room.get() == Room::Plenty
+    pub fn has_space(&self) -> bool {
+        self.space.get() == FreeSpace::Plenty
     }
 
     /// Takes a snapshot of the data that would survive a power loss now.
     pub fn image(&self) -> Image {
         let mut content = self.content.borrow().clone();
-        take_back(&mut content, self.unsynced.borrow().iter().cloned());
+        revert(&mut content, self.unsynced.borrow().iter().cloned());
         Image(content)
     }
 
     /// Restores a snapshot.
-    pub fn put_back(&self, image: Image) {
+    pub fn restore(&self, image: Image) {
         *self.content.borrow_mut() = image.0;
         self.unsynced.borrow_mut().clear();
-        self.damaged.borrow_mut().clear();
+        self.originals.borrow_mut().clear();
     }
 
     fn set(&self, name: TreeName, key: &[u8], value: Option<Bytes>) {
@@ -221,7 +221,7 @@ impl SimTrees {
         let mut unsynced = self.unsynced.borrow_mut();
         if let (TreeName::Log(segment), Tree::List(list), Some(value)) = (name, &mut *tree, &value)
             && value.is_empty()
-            && list.len() == place(key)
+            && list.len() == index(key)
         {
             match unsynced.last() {
                 Some(Undo::LaidOut(last, _)) if *last == segment => {}
@@ -236,19 +236,19 @@ impl SimTrees {
             _ => Undo::Key(name, key.to_vec(), before),
         };
         unsynced.push(undo);
-        let mut damaged = self.damaged.borrow_mut();
-        if !damaged.is_empty() {
-            damaged.remove(&(name, key.to_vec()));
+        let mut originals = self.originals.borrow_mut();
+        if !originals.is_empty() {
+            originals.remove(&(name, key.to_vec()));
         }
     }
 
     /// Uses up the space of one put, or fails if the disk is full.
-    fn take_room(&self) -> Result<(), StoreError> {
-        match self.room.get() {
-            Room::Plenty | Room::NoSync => Ok(()),
-            Room::Keys(0) => Err(StoreError::Failed("no space left".to_owned())),
-            Room::Keys(left) => {
-                self.room.set(Room::Keys(left - 1));
+    fn use_space(&self) -> Result<(), StoreError> {
+        match self.space.get() {
+            FreeSpace::Plenty | FreeSpace::NoSync => Ok(()),
+            FreeSpace::Keys(0) => Err(StoreError::Failed("no space left".to_owned())),
+            FreeSpace::Keys(left) => {
+                self.space.set(FreeSpace::Keys(left - 1));
                 Ok(())
             }
         }
@@ -264,7 +264,7 @@ impl TreeStore for SimTrees {
         if value.len() > VALUE_BYTES_MAX {
             return Err(StoreError::Failed(format!("a value of {} bytes for {tree}", value.len())));
         }
-        self.take_room()?;
+        self.use_space()?;
         self.set(tree, key, Some(Bytes::copy_from_slice(value)));
         Ok(())
     }
@@ -291,13 +291,13 @@ impl TreeStore for SimTrees {
     fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError> {
         if let Some(before) = self.content.borrow_mut().remove(&tree) {
             self.unsynced.borrow_mut().push(Undo::Tree(tree, before));
-            self.damaged.borrow_mut().retain(|(name, _), _| *name != tree);
+            self.originals.borrow_mut().retain(|(name, _), _| *name != tree);
         }
         Ok(())
     }
 
     fn sync_part(&self, part: Part) -> Result<(), StoreError> {
-        if self.room.get() == Room::NoSync {
+        if self.space.get() == FreeSpace::NoSync {
             return Err(StoreError::Failed("no space left".to_owned()));
         }
         if !self.lies.get() {
@@ -373,18 +373,18 @@ mod tests {
         let image = trees.image();
         trees.crash(|_, _| 1);
         assert_eq!(trees.get(LOG, &KEYS[1]).unwrap().unwrap(), "");
-        trees.put_back(image);
+        trees.restore(image);
         assert_eq!(trees.names().unwrap(), [TreeName::Slots]);
     }
 
     #[test]
     fn full_disk_refuses_writes_or_syncs() {
         let trees = SimTrees::default();
-        trees.set_room(Room::Keys(1));
+        trees.set_free_space(FreeSpace::Keys(1));
         assert!(trees.put(LOG, &KEYS[0], b"1").is_ok() && trees.put(LOG, &KEYS[1], b"1").is_err());
-        trees.set_room(Room::NoSync);
+        trees.set_free_space(FreeSpace::NoSync);
         assert!(trees.put(LOG, &KEYS[1], b"1").is_ok() && trees.sync().is_err());
-        trees.set_room(Room::Plenty);
+        trees.set_free_space(FreeSpace::Plenty);
         assert!(trees.sync().is_ok());
     }
 }

@@ -14,48 +14,50 @@ const HALF_HOUR: u64 = 5_000;
 
 impl World {
     /// Whether no active fault hinders communication between running nodes.
-    pub(crate) fn are_all_in_reach(&self) -> bool {
+    pub(crate) fn all_are_reachable(&self) -> bool {
         let separates = |undo: &Undo| match undo {
-            Undo::Cuts(_) | Undo::Grey(_) | Undo::Pause(_) | Undo::Storm => true,
-            Undo::Disk(_) | Undo::Room(_) | Undo::Short(_) | Undo::Restart(_) | Undo::Clock(_) => false,
+            Undo::Cuts(_) | Undo::Grey(_) | Undo::Pause(_) | Undo::LossBurst => true,
+            Undo::Disk(_) | Undo::FullDisk(_) | Undo::LowDiskSpace(_) | Undo::Restart(_) | Undo::Clock(_) => {
+                false
+            }
         };
         !self.faults.active.values().any(separates)
     }
 
     /// Injects a network partition of the given kind.
-    pub(super) fn cut(&mut self, kind: Kind, n: usize, dice: &mut Dice) {
+    pub(super) fn cut(&mut self, kind: Kind, n: usize, rng: &mut Dice) {
         let nodes = self.nodes.len();
         let mut cuts = Vec::new();
-        let mut lasts_us = dice.wait(2 * SECOND);
+        let mut lasts_us = rng.wait(2 * SECOND);
         match kind {
             Kind::Partition | Kind::LongPartition => {
                 let long = kind == Kind::LongPartition;
                 self.coverage.inject(if long { Injected::LongPartition } else { Injected::Partition });
                 if long {
-                    lasts_us = if dice.chance(HALF_HOUR) {
+                    lasts_us = if rng.chance(HALF_HOUR) {
                         HALF_HOUR_US
                     } else {
-                        LONG_US / 2 + dice.wait(LONG_US / 2)
+                        LONG_US / 2 + rng.wait(LONG_US / 2)
                     };
                     // Extend the fault phase, so that the partition heals while other faults continue.
-                    self.suffer_until = self.suffer_until.max(self.now() + lasts_us + 5 * SECOND);
+                    self.faults_until = self.faults_until.max(self.now() + lasts_us + 5 * SECOND);
                 }
                 // Sometimes clients reach both sides, and can read on one and write on the other.
-                let ends = if dice.chance(400_000) { nodes } else { nodes + self.clients.len() };
-                let sides: Vec<bool> = (0..ends).map(|_| dice.chance(500_000)).collect();
+                let ends = if rng.chance(400_000) { nodes } else { nodes + self.clients.len() };
+                let sides: Vec<bool> = (0..ends).map(|_| rng.chance(500_000)).collect();
                 for from in 0..sides.len() {
                     cuts.extend((0..sides.len()).filter(|to| sides[from] != sides[*to]).map(|to| (from, to)));
                 }
             }
             Kind::OneWay => {
                 self.coverage.inject(Injected::OneWay);
-                cuts.push((n, dice.index(nodes)));
+                cuts.push((n, rng.index(nodes)));
             }
             _ => {
                 self.coverage.inject(Injected::ClientCut);
-                let client = nodes + dice.index(self.clients.len());
+                let client = nodes + rng.index(self.clients.len());
                 cuts.push((n, client));
-                if dice.chance(400_000) {
+                if rng.chance(400_000) {
                     cuts.push((client, n));
                 }
             }

@@ -9,7 +9,7 @@ pub(crate) enum Kind {
     /// meanwhile.
     LongCrash,
     /// Most or all replicas of a key are down for several seconds.
-    ReplicasAway,
+    ReplicasDown,
     /// All nodes lose power and restart.
     PowerLoss,
     /// The network splits into two sides.
@@ -27,33 +27,33 @@ pub(crate) enum Kind {
     /// Many actors on all nodes panic simultaneously, as if handling a poison message.
     Poison,
     /// A request reaches a replica that is not responsible for its key.
-    Stray,
+    Misrouted,
     /// A disk has high latency.
     SlowDisk,
     /// A sync fails, which stops the store until the process restarts.
     DiskFailure,
     /// Some block reads fail for a while.
-    BadBlocks,
+    UnreadableBlocks,
     /// An SSTable is found corrupt outside a read, as by a compaction.
-    BadTable,
+    CorruptTable,
     /// A replica loses its data during a write that counts on its acknowledgement.
     LossAtWrite,
     /// A wall clock jumps.
     ClockJump,
     /// A burst of packet loss and delay.
-    Storm,
+    LossBurst,
     /// The link between the data centres becomes slow, until the replicas have converged over it.
     SlowLink,
     /// A node restarts with an empty data directory, and is rebuilt.
     LostDirectory,
     /// A data directory is restored from an earlier snapshot.
-    OldCopy,
+    StaleDirectory,
     /// Stored data is corrupted by a flipped bit or a zeroed range.
     FlippedBits,
     /// A disk is full for a while.
     FullDisk,
     /// A node is notified that its disk is low on space.
-    ShortDisk,
+    LowDiskSpace,
     /// Several processes stop one by one, and restart in another order.
     Swizzle,
     /// A network partition that lasts from tens of seconds to half an hour.
@@ -80,26 +80,26 @@ impl Kind {
             | Kind::LongCrash
             | Kind::Grey
             | Kind::Pause
-            | Kind::Storm => true,
+            | Kind::LossBurst => true,
             Kind::Crash
-            | Kind::ReplicasAway
+            | Kind::ReplicasDown
             | Kind::PowerLoss
             | Kind::ClientCut
             | Kind::Panic
             | Kind::Poison
-            | Kind::Stray
+            | Kind::Misrouted
             | Kind::SlowLink
             | Kind::SlowDisk
             | Kind::DiskFailure
-            | Kind::BadBlocks
-            | Kind::BadTable
+            | Kind::UnreadableBlocks
+            | Kind::CorruptTable
             | Kind::LossAtWrite
             | Kind::ClockJump
             | Kind::LostDirectory
-            | Kind::OldCopy
+            | Kind::StaleDirectory
             | Kind::FlippedBits
             | Kind::FullDisk
-            | Kind::ShortDisk
+            | Kind::LowDiskSpace
             | Kind::Swizzle
             | Kind::Upgrade
             | Kind::ChangeRing
@@ -109,20 +109,20 @@ impl Kind {
     }
 
     /// Whether the fault can terminate a process or an actor.
-    pub fn ends_any(self) -> bool {
+    pub fn terminates(self) -> bool {
         match self {
             Kind::Crash
             | Kind::LongCrash
-            | Kind::ReplicasAway
+            | Kind::ReplicasDown
             | Kind::PowerLoss
             | Kind::Panic
             | Kind::Poison
             | Kind::DiskFailure
-            | Kind::BadBlocks
-            | Kind::BadTable
+            | Kind::UnreadableBlocks
+            | Kind::CorruptTable
             | Kind::LossAtWrite
             | Kind::LostDirectory
-            | Kind::OldCopy
+            | Kind::StaleDirectory
             | Kind::FlippedBits
             | Kind::FullDisk
             | Kind::Swizzle
@@ -132,12 +132,12 @@ impl Kind {
             | Kind::ClientCut
             | Kind::Grey
             | Kind::Pause
-            | Kind::Stray
+            | Kind::Misrouted
             | Kind::SlowLink
             | Kind::SlowDisk
-            | Kind::ShortDisk
+            | Kind::LowDiskSpace
             | Kind::ClockJump
-            | Kind::Storm
+            | Kind::LossBurst
             | Kind::ChangeRing
             | Kind::ChangeAccess
             | Kind::ChangeMembers

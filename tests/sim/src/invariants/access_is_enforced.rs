@@ -1,4 +1,5 @@
-//! A node serves exactly the senders that the committed changes in its ring record allow, and one operator always remains.
+//! A node serves exactly the senders that the committed changes in its ring record allow, and one operator
+//! always remains.
 //!
 //! Expected permissions come from replaying the operators' requests, not from the record's access list.
 

@@ -4,40 +4,40 @@
 //! acknowledgement has lost its data since. With durability `interval`, a write is exempt if each holder lost
 //! its data or crashed before the sync.
 
-use super::shown;
-use crate::oracle::{Fate, Truth};
+use super::short_id;
+use crate::oracle::{Oracle, WriteOutcome};
 use anser_model::KeyState;
 
 /// The memoized search result for a write.
 #[derive(Clone, Copy)]
-enum Known {
+enum Survival {
     Nothing,
     Survives,
     Lost,
 }
 
 /// Checks one key, given the merged durable states of its replicas.
-pub(crate) fn check(truth: &Truth, slot: usize, merged: &KeyState) -> Result<(), String> {
-    let mut known = vec![Known::Nothing; truth.writes.len()];
+pub(crate) fn check(oracle: &Oracle, slot: usize, merged: &KeyState) -> Result<(), String> {
+    let mut known = vec![Survival::Nothing; oracle.writes.len()];
     for (rid, _) in merged.live() {
-        if let Some(write) = truth.write_of(rid) {
-            known[write] = Known::Survives;
+        if let Some(write) = oracle.write_of(rid) {
+            known[write] = Survival::Survives;
         }
     }
-    for number in (0..truth.writes.len()).filter(|number| truth.writes[*number].forgotten) {
-        known[number] = Known::Survives;
+    for number in (0..oracle.writes.len()).filter(|number| oracle.writes[*number].collected) {
+        known[number] = Survival::Survives;
     }
     // Newest first, so that the results for superseding writes are already memoized.
-    for number in truth.slots[slot].writes.iter().rev().copied() {
-        let write = &truth.writes[number];
-        if let Fate::Acked { at, .. } = write.fate
-            && !survives(truth, number, &mut known)
-            && !(write.kept_by.is_empty() && write.kept_aside.is_empty())
+    for number in oracle.slots[slot].writes.iter().rev().copied() {
+        let write = &oracle.writes[number];
+        if let WriteOutcome::Acked { at, .. } = write.outcome
+            && !survives(oracle, number, &mut known)
+            && !(write.kept_by.is_empty() && write.hinted_at.is_empty())
         {
-            let rid = shown(&write.rid);
+            let rid = short_id(&write.rid);
             return Err(format!(
                 "write {rid} (number {number}), acknowledged at {at} us, is lost; superseded by {:?}, seen by {:?}",
-                write.settled_by, write.seen_by
+                write.superseded_by, write.seen_by
             ));
         }
     }
@@ -45,23 +45,23 @@ pub(crate) fn check(truth: &Truth, slot: usize, merged: &KeyState) -> Result<(),
 }
 
 /// Whether a write is live, or superseded by a write that survives.
-fn survives(truth: &Truth, write: usize, known: &mut [Known]) -> bool {
-    let mut stack: Vec<usize> = truth.sweepers(write).chain([write]).collect();
+fn survives(oracle: &Oracle, write: usize, known: &mut [Survival]) -> bool {
+    let mut stack: Vec<usize> = oracle.blind_superseders(write).chain([write]).collect();
     let mut visited = Vec::new();
     while let Some(next) = stack.pop() {
         match known[next] {
-            Known::Survives => {
+            Survival::Survives => {
                 // The other visited writes are undecided again: not all of them lead here.
-                visited.into_iter().for_each(|visited: usize| known[visited] = Known::Nothing);
-                known[write] = Known::Survives;
+                visited.into_iter().for_each(|visited: usize| known[visited] = Survival::Nothing);
+                known[write] = Survival::Survives;
                 return true;
             }
-            Known::Lost => continue,
-            Known::Nothing => {}
+            Survival::Lost => continue,
+            Survival::Nothing => {}
         }
-        known[next] = Known::Lost;
+        known[next] = Survival::Lost;
         visited.push(next);
-        stack.extend(truth.settlers(next));
+        stack.extend(oracle.superseders(next));
     }
     false
 }

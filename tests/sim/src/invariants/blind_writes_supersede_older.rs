@@ -2,20 +2,22 @@
 //! never returns such an older version beside the blind write, nor after the blind write was acknowledged by
 //! an intersecting quorum.
 
-use super::{Read, dated};
-use crate::oracle::Truth;
+use super::{Read, with_timestamp};
+use crate::oracle::Oracle;
 
 /// Checks one read.
-pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
+pub(crate) fn check(oracle: &Oracle, read: &Read<'_>) -> Result<(), String> {
     for older in &read.shown {
-        let mut sweepers = truth.sweepers(*older).filter(|sweeper| !truth.writes[*sweeper].may_leave_older);
-        if let Some(sweeper) =
-            sweepers.find(|sweeper| read.shown.contains(sweeper) || read.must_see(truth, *sweeper))
+        let mut blind_superseders = oracle
+            .blind_superseders(*older)
+            .filter(|blind_write| !oracle.writes[*blind_write].may_leave_older);
+        if let Some(blind_write) = blind_superseders
+            .find(|blind_write| read.shown.contains(blind_write) || read.must_see(oracle, *blind_write))
         {
             return Err(format!(
                 "a read returned {} despite the newer blind write {}",
-                dated(&truth.writes[*older]),
-                dated(&truth.writes[sweeper])
+                with_timestamp(&oracle.writes[*older]),
+                with_timestamp(&oracle.writes[blind_write])
             ));
         }
     }

@@ -2,5 +2,5 @@
 
 /// Checks the reads from a corrupt disk. `misread` names a corrupt item that was accepted.
 pub(crate) fn check(misread: Option<String>) -> Result<(), String> {
-    misread.map_or(Ok(()), |what| Err(format!("corruption went undetected in {what}")))
+    misread.map_or(Ok(()), |item| Err(format!("corruption went undetected in {item}")))
 }

@@ -1,13 +1,13 @@
 //! I-1: a dot is never assigned to two requests.
 
-use crate::oracle::{Mint, Truth};
+use crate::oracle::{Mint, Oracle};
 
 /// Checks one mint.
-pub(crate) fn check(truth: &Truth, mint: &Mint) -> Result<(), String> {
+pub(crate) fn check(oracle: &Oracle, mint: &Mint) -> Result<(), String> {
     match mint.reused {
         None => Ok(()),
         Some(other) => {
-            let (dot, rid, before) = (mint.dot, truth.writes[mint.write].rid, truth.writes[other].rid);
+            let (dot, rid, before) = (mint.dot, oracle.writes[mint.write].rid, oracle.writes[other].rid);
             Err(format!("dot {dot} was assigned to {before:?} and then to {rid:?}"))
         }
     }

@@ -4,7 +4,7 @@
 use anser_proto::{Body, Envelope};
 
 /// Checks the serving state that a shard has published after learning of the failure.
-pub(crate) fn check_told(serving: Option<bool>) -> Result<(), String> {
+pub(crate) fn check_report(serving: Option<bool>) -> Result<(), String> {
     match serving {
         Some(false) => Ok(()),
         Some(true) | None => Err("a shard keeps serving after its disk has failed".to_owned()),
@@ -12,9 +12,9 @@ pub(crate) fn check_told(serving: Option<bool>) -> Result<(), String> {
 }
 
 /// Checks a message from a shard whose disk has failed.
-pub(crate) fn check_said(said: &Envelope) -> Result<(), String> {
-    match &said.body {
+pub(crate) fn check_sent(sent: &Envelope) -> Result<(), String> {
+    match &sent.body {
         Body::Refused(_) => Ok(()),
-        _ => Err(format!("a shard whose disk has failed sent {:?}", said.body)),
+        _ => Err(format!("a shard whose disk has failed sent {:?}", sent.body)),
     }
 }

@@ -1,9 +1,10 @@
-//! I-3 for tombstone GC: a replica erases a key only if every version of it is a tombstone or an expired value.
+//! I-3 for tombstone GC: a replica erases a key only if every version of it is a tombstone or an expired
+//! value.
 //!
-//! The oracle exempts erased writes from the durability invariants, so only this check notices a wrong erasure. It does not use
-//! `KeyState::dead_from_ms`, on which the code under test relies.
+//! The oracle exempts erased writes from the durability invariants, so only this check notices a wrong
+//! erasure. It does not use `KeyState::dead_from_ms`, on which the code under test relies.
 
-use super::shown;
+use super::short_id;
 use anser_model::{Body, KeyState, Version};
 
 /// Checks the state that a replica replaces with the empty state, at the true time `wall_ms`.
@@ -14,7 +15,7 @@ pub(crate) fn check(node: usize, erased: &KeyState, wall_ms: u64) -> Result<(), 
     match erased.live().iter().find(|(_, version)| is_readable(version)) {
         None => Ok(()),
         Some((rid, _)) => {
-            Err(format!("node {node} erases write {}, which is neither deleted nor expired", shown(rid)))
+            Err(format!("node {node} erases write {}, which is neither deleted nor expired", short_id(rid)))
         }
     }
 }

@@ -1,7 +1,7 @@
 //! I-7 at the coordinator: if a mint request ends in a crash or disk failure of the minter or its
 //! coordinator, the write may have been minted, and is never reported as failed.
 
-use super::shown;
+use super::short_id;
 use anser_model::RequestId;
 use anser_proto::client::{Failure, Outcome};
 
@@ -18,7 +18,7 @@ pub(crate) fn check(rid: &RequestId, outcome: &Outcome) -> Result<(), String> {
         | Outcome::Record(_)
         | Outcome::Repair(_) => Ok(()),
         Outcome::Failed(failure) => {
-            Err(format!("write {} may have been minted, but was reported as {failure:?}", shown(rid)))
+            Err(format!("write {} may have been minted, but was reported as {failure:?}", short_id(rid)))
         }
     }
 }

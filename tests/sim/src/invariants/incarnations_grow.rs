@@ -3,13 +3,13 @@
 
 /// An incarnation that a node announced, and the boot in which it did so.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Said {
+pub(crate) struct Announcement {
     pub boot: u32,
     pub incarnation: u64,
 }
 
 /// Checks two consecutive announcements of a node.
-pub(crate) fn check(before: Said, now: Said) -> Result<(), String> {
+pub(crate) fn check(before: Announcement, now: Announcement) -> Result<(), String> {
     let grows = if now.boot > before.boot {
         now.incarnation > before.incarnation
     } else {

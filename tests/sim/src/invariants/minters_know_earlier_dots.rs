@@ -2,16 +2,16 @@
 //! A dot in a context implies its predecessors, so a replica that lost data must continue under a new
 //! instance ID.
 
-use super::shown;
-use crate::oracle::{Mint, Truth};
+use super::short_id;
+use crate::oracle::{Mint, Oracle};
 
 /// Checks one mint.
-pub(crate) fn check(truth: &Truth, mint: &Mint) -> Result<(), String> {
+pub(crate) fn check(oracle: &Oracle, mint: &Mint) -> Result<(), String> {
     match mint.forgot {
         None => Ok(()),
         Some(before) => Err(format!(
             "{} was minted as {} by a replica that lacks {before}",
-            shown(&truth.writes[mint.write].rid),
+            short_id(&oracle.writes[mint.write].rid),
             mint.dot
         )),
     }

@@ -4,9 +4,9 @@
 use anser_proto::{Body, Envelope};
 
 /// Checks the reply to a misrouted request.
-pub(crate) fn check(said: &Envelope) -> Result<(), String> {
-    match &said.body {
+pub(crate) fn check(sent: &Envelope) -> Result<(), String> {
+    match &sent.body {
         Body::Refused(_) => Ok(()),
-        _ => Err(format!("a misrouted request was answered with {:?}", said.body)),
+        _ => Err(format!("a misrouted request was answered with {:?}", sent.body)),
     }
 }

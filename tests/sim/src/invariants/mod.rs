@@ -2,7 +2,7 @@
 //! describes any violation in an `Err`.
 //!
 //! They are called where the event occurs (mostly `world::observe`) or at the end of a run (`phases`), and
-//! counted by [`Verdicts`](crate::checks::Verdicts).
+//! counted by [`Checks`](crate::checks::Checks).
 
 pub(crate) mod access_is_enforced;
 pub(crate) mod acked_write_survives;
@@ -54,7 +54,7 @@ pub(crate) mod tombstones_are_collected;
 pub(crate) mod views_agree;
 pub(crate) mod voters_can_vote;
 
-use crate::oracle::{Fate, Truth, Written};
+use crate::oracle::{Oracle, WriteHistory, WriteOutcome};
 use anser_model::{Context, RequestId};
 use anser_proto::client::GetReply;
 
@@ -85,22 +85,22 @@ pub(crate) struct Read<'a> {
 
 impl Read<'_> {
     /// Whether a write was acknowledged before this read began, by a quorum that intersects the read's.
-    fn must_see(&self, truth: &Truth, write: usize) -> bool {
-        let Fate::Acked { needed, at } = truth.writes[write].fate else { return false };
-        at <= self.start.at && needed + self.start.needed > truth.slots[self.start.slot].nodes.len()
+    fn must_see(&self, oracle: &Oracle, write: usize) -> bool {
+        let WriteOutcome::Acked { needed, at } = oracle.writes[write].outcome else { return false };
+        at <= self.start.at && needed + self.start.needed > oracle.slots[self.start.slot].nodes.len()
     }
 
     /// Whether the read's context covers a write, or tombstone GC has made the write irrelevant.
-    fn has_seen(&self, write: &Written) -> bool {
-        write.forgotten
+    fn has_seen(&self, write: &WriteHistory) -> bool {
+        write.collected
             || write.dots.iter().any(|dot| self.context.contains(dot))
             || self.rids.contains(&write.hash)
     }
 }
 
 /// Whether a read reflects a write: its context covers that write or one that superseded it.
-pub(crate) fn is_known(truth: &Truth, read: &Read<'_>, write: usize) -> bool {
-    truth.has_heir(write, |heir| read.has_seen(&truth.writes[heir]))
+pub(crate) fn is_known(oracle: &Oracle, read: &Read<'_>, write: usize) -> bool {
+    oracle.any_successor(write, |successor| read.has_seen(&oracle.writes[successor]))
 }
 
 /// Extracts the write number from a value.
@@ -110,12 +110,12 @@ pub(crate) fn number_of(value: &[u8]) -> Option<usize> {
 }
 
 /// Formats a request ID for messages.
-pub(crate) fn shown(rid: &RequestId) -> String {
+pub(crate) fn short_id(rid: &RequestId) -> String {
     format!("{:04x}:{}", rid.writer & 0xffff, rid.seq)
 }
 
 /// Formats a write's request ID and timestamp for messages.
-pub(crate) fn dated(written: &Written) -> String {
+pub(crate) fn with_timestamp(written: &WriteHistory) -> String {
     let issued = written.issued;
-    format!("{} (issued at {}.{} ms)", shown(&written.rid), issued.ms() % 1_000_000, issued.0 & 0xffff)
+    format!("{} (issued at {}.{} ms)", short_id(&written.rid), issued.ms() % 1_000_000, issued.0 & 0xffff)
 }

@@ -2,12 +2,12 @@
 //! write are too few to form a read quorum.
 
 use super::acks_survive_replica_loss;
-use crate::oracle::Truth;
+use crate::oracle::Oracle;
 
 /// Checks a key whose replica set has just changed.
-pub(crate) fn check(truth: &Truth, slot: usize) -> Result<(), String> {
-    let writes = truth.slots[slot].writes.iter();
-    writes
-        .copied()
-        .try_for_each(|write| acks_survive_replica_loss::check(truth, write, truth.outlasts(write)))
+pub(crate) fn check(oracle: &Oracle, slot: usize) -> Result<(), String> {
+    let writes = oracle.slots[slot].writes.iter();
+    writes.copied().try_for_each(|write| {
+        acks_survive_replica_loss::check(oracle, write, oracle.holders_after_move(write))
+    })
 }

@@ -2,15 +2,15 @@
 
 use super::number_of;
 use crate::clients::FILL;
-use crate::oracle::Truth;
+use crate::oracle::Oracle;
 use anser_proto::client::GetReply;
 
 /// Checks the reply to a get, and returns the writes whose values it contains.
-pub(crate) fn check(truth: &Truth, slot: usize, reply: &GetReply) -> Result<Vec<usize>, String> {
+pub(crate) fn check(oracle: &Oracle, slot: usize, reply: &GetReply) -> Result<Vec<usize>, String> {
     let mut shown = Vec::new();
     for version in &reply.versions {
         let number = number_of(&version.value);
-        let Some((number, write)) = number.and_then(|number| Some((number, truth.writes.get(number)?)))
+        let Some((number, write)) = number.and_then(|number| Some((number, oracle.writes.get(number)?)))
         else {
             return Err(format!("a read returned a value that was never written: {:?}", version.value));
         };
@@ -20,7 +20,7 @@ pub(crate) fn check(truth: &Truth, slot: usize, reply: &GetReply) -> Result<Vec<
         {
             return Err(format!("write {number} was returned as {version:?}, but was {write:?}"));
         }
-        if truth.dots.get(&version.dot) != Some(&number) {
+        if oracle.dots.get(&version.dot) != Some(&number) {
             return Err(format!("write {number} was returned with dot {}, which it never had", version.dot));
         }
         shown.push(number);

@@ -40,7 +40,7 @@ pub fn check(body: &Body, version: Version) -> Result<(), String> {
 
 /// Checks a node's adoption of the cluster protocol `version`. `oldest` is the lowest version of any member,
 /// and `durable` whether the node's directory already records the adoption.
-pub fn check_conclusion(version: Version, oldest: Version, durable: bool) -> Result<(), String> {
+pub fn check_adoption(version: Version, oldest: Version, durable: bool) -> Result<(), String> {
     if version <= oldest && durable {
         Ok(())
     } else {

@@ -2,12 +2,12 @@
 //! with durability `interval` has been in a replica's memory. In a strict keyspace it is on max(R, N - R + 1)
 //! replicas, so that every later read finds it (I-9).
 
-use super::{ReadStart, shown};
-use crate::oracle::Truth;
+use super::{ReadStart, short_id};
+use crate::oracle::Oracle;
 
 /// Checks one returned write, which `holders` nodes hold.
-pub(crate) fn check(truth: &Truth, start: &ReadStart, write: usize, holders: usize) -> Result<(), String> {
-    let slot = &truth.slots[start.slot];
+pub(crate) fn check(oracle: &Oracle, start: &ReadStart, write: usize, holders: usize) -> Result<(), String> {
+    let slot = &oracle.slots[start.slot];
     let replicas = slot.sites.len();
     // `needed` is 0 if a replaced replica may have served the read, which then has no quorum guarantee.
     let needed =
@@ -15,7 +15,7 @@ pub(crate) fn check(truth: &Truth, start: &ReadStart, write: usize, holders: usi
     if holders >= needed {
         return Ok(());
     }
-    let rid = shown(&truth.writes[write].rid);
+    let rid = short_id(&oracle.writes[write].rid);
     Err(format!(
         "a read returned write {rid} (number {write}), which {holders} replicas hold instead of {needed}"
     ))

@@ -1,21 +1,21 @@
 //! I-8: if their quorums intersect, a get that starts after a put was acknowledged returns that version or
 //! one that superseded it. This implies read-your-writes.
 
-use super::{Read, is_known, shown};
-use crate::oracle::{Fate, Truth};
+use super::{Read, is_known, short_id};
+use crate::oracle::{Oracle, WriteOutcome};
 
 /// Checks one read.
-pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
+pub(crate) fn check(oracle: &Oracle, read: &Read<'_>) -> Result<(), String> {
     let start = read.start;
-    let slot = &truth.slots[start.slot];
+    let slot = &oracle.slots[start.slot];
     // Slow path: a context may lack the dot of a write that was minted twice, or superseded on a replica
     // outside this read.
     let doubtful = if read.context.covers(&start.acked) { &slot.acked_twice } else { &slot.writes };
     for write in doubtful.iter().copied() {
-        let Fate::Acked { needed, at } = truth.writes[write].fate else { continue };
+        let WriteOutcome::Acked { needed, at } = oracle.writes[write].outcome else { continue };
         let before = at <= start.at && needed + start.needed > slot.sites.len();
-        if before && !is_known(truth, read, write) {
-            let rid = shown(&truth.writes[write].rid);
+        if before && !is_known(oracle, read, write) {
+            let rid = short_id(&oracle.writes[write].rid);
             return Err(format!(
                 "a read that began at {} us returned {:?}, missing write {rid} (number {write}) acknowledged at {at} us",
                 start.at, read.shown

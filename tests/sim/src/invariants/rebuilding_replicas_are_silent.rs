@@ -4,8 +4,8 @@ use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope};
 
 /// Checks a message from a rebuilding replica.
-pub(crate) fn check(said: &Envelope) -> Result<(), String> {
-    match &said.body {
+pub(crate) fn check(sent: &Envelope) -> Result<(), String> {
+    match &sent.body {
         Body::Replicated(
             ReplicaReply::Minted { .. }
             | ReplicaReply::State { .. }
@@ -13,7 +13,7 @@ pub(crate) fn check(said: &Envelope) -> Result<(), String> {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Range { .. },
-        ) => Err(format!("a rebuilding replica sent {:?}", said.body)),
+        ) => Err(format!("a rebuilding replica sent {:?}", sent.body)),
         _ => Ok(()),
     }
 }

@@ -5,7 +5,7 @@ use anser_model::NodeId;
 use anser_model::ring::Record;
 
 /// Checks a node's conclusion that it was removed.
-pub(crate) fn check_told(newest: &Record, node: &NodeId) -> Result<(), String> {
+pub(crate) fn check_report(newest: &Record, node: &NodeId) -> Result<(), String> {
     if newest.forgotten.contains(node) {
         return Ok(());
     }

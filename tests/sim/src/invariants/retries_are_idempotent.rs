@@ -1,16 +1,16 @@
 //! I-6: a request has the visible effect of at most one write, however often it is retried.
 
-use super::shown;
-use crate::oracle::Truth;
+use super::short_id;
+use crate::oracle::Oracle;
 
 /// Checks the writes returned by one read.
-pub(crate) fn check(truth: &Truth, writes: &[usize]) -> Result<(), String> {
+pub(crate) fn check(oracle: &Oracle, writes: &[usize]) -> Result<(), String> {
     for (at, write) in writes.iter().enumerate() {
         if writes[..at].contains(write) {
-            let written = &truth.writes[*write];
+            let written = &oracle.writes[*write];
             return Err(format!(
                 "write {}, attempted {} times, was returned twice",
-                shown(&written.rid),
+                short_id(&written.rid),
                 written.attempts
             ));
         }

@@ -3,10 +3,10 @@
 use anser_model::RingVersion;
 
 /// Checks the ring version in a node's message against the previous one.
-pub(crate) fn check(before: RingVersion, said: RingVersion) -> Result<(), String> {
-    if said >= before {
+pub(crate) fn check(before: RingVersion, sent: RingVersion) -> Result<(), String> {
+    if sent >= before {
         Ok(())
     } else {
-        Err(format!("a node sent ring version {} after {}", said.0, before.0))
+        Err(format!("a node sent ring version {} after {}", sent.0, before.0))
     }
 }

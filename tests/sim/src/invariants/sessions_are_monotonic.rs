@@ -1,28 +1,31 @@
 //! Session guarantees, given intersecting quorums: a client reads its own writes, and in a strict keyspace
 //! its reads are monotonic. A superseding write satisfies both.
 
-use super::{Read, is_known, shown};
+use super::{Read, is_known, short_id};
 use crate::clients::Session;
-use crate::oracle::{Fate, Truth};
+use crate::oracle::{Oracle, WriteOutcome};
 
 /// Checks a read against the client's earlier operations.
-pub(crate) fn check(truth: &Truth, read: &Read<'_>, session: &Session) -> Result<(), String> {
-    let slot = &truth.slots[read.start.slot];
+pub(crate) fn check(oracle: &Oracle, read: &Read<'_>, session: &Session) -> Result<(), String> {
+    let slot = &oracle.slots[read.start.slot];
     let replicas = slot.nodes.len();
     // `needed` is lower than at the acknowledgement if a write below a majority has lost holders since.
-    let meets = |write: &usize| match truth.writes[*write].fate {
-        Fate::Acked { needed, .. } => needed + read.start.needed > replicas,
-        Fate::Open | Fate::Failed | Fate::Unknown => false,
+    let meets = |write: &usize| match oracle.writes[*write].outcome {
+        WriteOutcome::Acked { needed, .. } => needed + read.start.needed > replicas,
+        WriteOutcome::Open | WriteOutcome::Failed | WriteOutcome::Unknown => false,
     };
     for write in session.wrote.values().filter(|write| meets(write)) {
-        if !is_known(truth, read, *write) {
-            return Err(format!("a client did not read its own write {}", shown(&truth.writes[*write].rid)));
+        if !is_known(oracle, read, *write) {
+            return Err(format!(
+                "a client did not read its own write {}",
+                short_id(&oracle.writes[*write].rid)
+            ));
         }
     }
     let saw = session.saw.iter().filter(|_| slot.strict && 2 * read.start.needed > replicas);
     for write in saw {
-        if !is_known(truth, read, *write) {
-            return Err(format!("a client no longer reads {}", shown(&truth.writes[*write].rid)));
+        if !is_known(oracle, read, *write) {
+            return Err(format!("a client no longer reads {}", short_id(&oracle.writes[*write].rid)));
         }
     }
     Ok(())

@@ -6,9 +6,9 @@ use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope};
 
 /// Checks a node's verdict on its own directory.
-pub(crate) fn check_trust(put_back: bool, trust: DirectoryTrust) -> Result<(), String> {
+pub(crate) fn check_trust(restore: bool, trust: DirectoryTrust) -> Result<(), String> {
     match trust {
-        DirectoryTrust::Old { .. } if !put_back => {
+        DirectoryTrust::Old { .. } if !restore => {
             Err("a directory that was not restored is considered stale".to_owned())
         }
         DirectoryTrust::Sound | DirectoryTrust::Old { .. } | DirectoryTrust::Removed => Ok(()),
@@ -16,8 +16,8 @@ pub(crate) fn check_trust(put_back: bool, trust: DirectoryTrust) -> Result<(), S
 }
 
 /// Checks a message from a replica in a restored directory.
-pub(crate) fn check_said(said: &Envelope) -> Result<(), String> {
-    match &said.body {
+pub(crate) fn check_sent(sent: &Envelope) -> Result<(), String> {
+    match &sent.body {
         Body::Replicated(
             ReplicaReply::Durable
             | ReplicaReply::DurableAll { .. }
@@ -28,14 +28,14 @@ pub(crate) fn check_said(said: &Envelope) -> Result<(), String> {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Range { .. },
-        ) => Err(format!("a replica in a stale directory sent {:?}", said.body)),
+        ) => Err(format!("a replica in a stale directory sent {:?}", sent.body)),
         _ => Ok(()),
     }
 }
 
 /// Checks that no node still runs on a restored directory at the end of a run.
-pub(crate) fn check_end(put_back: &[usize]) -> Result<(), String> {
-    match put_back {
+pub(crate) fn check_end(restore: &[usize]) -> Result<(), String> {
+    match restore {
         [] => Ok(()),
         nodes => Err(format!("the stale directories of nodes {nodes:?} were not detected")),
     }

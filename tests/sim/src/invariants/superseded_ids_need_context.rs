@@ -5,28 +5,29 @@
 //! Exempt are keys with more writes than a token can list, and writes superseded merely for being present,
 //! the rule while some member runs an older protocol version.
 
-use super::dated;
-use crate::oracle::Truth;
+use super::with_timestamp;
+use crate::oracle::Oracle;
 use anser_model::KeyState;
 use anser_model::state::SETTLED_MAX;
 
 /// Checks two consecutive states of a key on one replica.
-pub(crate) fn check(truth: &Truth, before: &KeyState, after: &KeyState) -> Result<(), String> {
+pub(crate) fn check(oracle: &Oracle, before: &KeyState, after: &KeyState) -> Result<(), String> {
     if after.swept().is_none() {
         return Ok(());
     }
     let known = |hash: u64| before.settled().binary_search_by_key(&hash, |(known, _)| *known).is_ok();
     let new = after.settled().iter().filter(|(hash, _)| !known(*hash));
-    let writes = new.filter_map(|(hash, _)| truth.write_of_hash(*hash));
+    let writes = new.filter_map(|(hash, _)| oracle.write_of_hash(*hash));
     let unseen = |write: &usize| {
-        let written = &truth.writes[*write];
-        let forgotten = truth.slots[written.slot].writes.len() >= SETTLED_MAX;
-        !forgotten && !written.was_settled && written.seen_by.is_empty()
+        let written = &oracle.writes[*write];
+        let may_have_overflowed = oracle.slots[written.slot].writes.len() >= SETTLED_MAX;
+        !may_have_overflowed && !written.superseded_by_context && written.seen_by.is_empty()
     };
     match writes.into_iter().find(unseen) {
         None => Ok(()),
-        Some(write) => {
-            Err(format!("{} is marked superseded, but no context covered it", dated(&truth.writes[write])))
-        }
+        Some(write) => Err(format!(
+            "{} is marked superseded, but no context covered it",
+            with_timestamp(&oracle.writes[write])
+        )),
     }
 }

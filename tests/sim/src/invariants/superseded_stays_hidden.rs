@@ -1,24 +1,24 @@
 //! I-22 without tombstone GC: once a put whose context covers a version is acknowledged, no read with an
 //! intersecting quorum returns that version. In particular, deleted data never returns.
 
-use super::{Read, shown};
-use crate::oracle::{Fate, Truth};
+use super::{Read, short_id};
+use crate::oracle::{Oracle, WriteOutcome};
 
 /// Checks one read.
-pub(crate) fn check(truth: &Truth, read: &Read<'_>) -> Result<(), String> {
-    let replicas = truth.slots[read.start.slot].sites.len();
+pub(crate) fn check(oracle: &Oracle, read: &Read<'_>) -> Result<(), String> {
+    let replicas = oracle.slots[read.start.slot].sites.len();
     for old in &read.shown {
-        if truth.may_be_forgotten(*old) {
+        if oracle.may_be_forgotten(*old) {
             continue;
         }
-        let written = &truth.writes[*old];
+        let written = &oracle.writes[*old];
         for newer in &written.seen_by {
-            let Fate::Acked { needed, at } = truth.writes[*newer].fate else { continue };
+            let WriteOutcome::Acked { needed, at } = oracle.writes[*newer].outcome else { continue };
             if at <= read.start.at && needed + read.start.needed > replicas {
                 return Err(format!(
                     "a read returned {}, although {} superseded it and was acknowledged at {at} us",
-                    shown(&written.rid),
-                    shown(&truth.writes[*newer].rid)
+                    short_id(&written.rid),
+                    short_id(&oracle.writes[*newer].rid)
                 ));
             }
         }

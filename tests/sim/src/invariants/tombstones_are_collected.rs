@@ -2,21 +2,21 @@
 //! replica holds a key that has only tombstones. Writes with future timestamps, accepted by a node with a
 //! skewed clock, are exempt.
 
-use crate::oracle::Truth;
+use crate::oracle::Oracle;
 use anser_model::{Body, Hlc, KeyState};
 
 /// Checks one key at the true time `now`.
-pub(crate) fn check(truth: &Truth, slot: usize, now: Hlc) -> Result<(), String> {
-    let is_grave = |state: &KeyState| {
+pub(crate) fn check(oracle: &Oracle, slot: usize, now: Hlc) -> Result<(), String> {
+    let only_tombstones = |state: &KeyState| {
         state.newest() <= now
             && !state.live().is_empty()
             && state.live().iter().all(|(_, version)| version.body == Body::Tombstone)
     };
-    match truth.whole_replicas(slot).find(|node| is_grave(truth.copies[*node].durable(slot))) {
+    match oracle.intact_replicas(slot).find(|node| only_tombstones(oracle.stores[*node].durable(slot))) {
         None => Ok(()),
         Some(node) => Err(format!(
             "node {node} still holds the tombstone of key {} in keyspace {}",
-            truth.slots[slot].key, truth.slots[slot].keyspace_name
+            oracle.slots[slot].key, oracle.slots[slot].keyspace_name
         )),
     }
 }

@@ -29,9 +29,9 @@ pub struct Event {
     /// The operation and its result.
     pub action: Action,
     /// Time of the invocation.
-    pub begun: u64,
+    pub invoked: u64,
     /// Time of the response, or `None` if there was none.
-    pub ended: Option<u64>,
+    pub returned: Option<u64>,
 }
 
 /// The result of a check.
@@ -40,7 +40,7 @@ pub enum Verdict {
     /// Some order of the operations explains every response.
     Linearizable,
     /// No order explains the responses for this key.
-    Broken(u64),
+    NotLinearizable(u64),
     /// The search for this key exhausted its budget.
     Unknown(u64),
 }
@@ -50,63 +50,63 @@ pub fn check(history: &[Event], budget: usize) -> Verdict {
     let mut keys: BTreeMap<u64, Vec<Event>> = BTreeMap::new();
     for event in history {
         // A read without a response constrains nothing.
-        let silent = event.ended.is_none() && matches!(event.action, Action::Read(_));
+        let silent = event.returned.is_none() && matches!(event.action, Action::Read(_));
         if !silent {
             keys.entry(event.key).or_default().push(*event);
         }
     }
     let mut unknown = None;
     for (key, mut events) in keys {
-        events.sort_by_key(|event| (event.begun, event.ended));
+        events.sort_by_key(|event| (event.invoked, event.returned));
         match Search::new(&events, budget).run() {
             Some(true) => {}
-            Some(false) => return Verdict::Broken(key),
+            Some(false) => return Verdict::NotLinearizable(key),
             None => unknown = Some(key),
         }
     }
     unknown.map_or(Verdict::Linearizable, Verdict::Unknown)
 }
 
-/// The register's value after an action, or `None` if the action is impossible in state `held`.
-fn apply(held: Option<u64>, action: Action) -> Option<Option<u64>> {
+/// The register's value after an action, or `None` if the action is impossible in state `current`.
+fn apply(current: Option<u64>, action: Action) -> Option<Option<u64>> {
     match action {
-        Action::Read(seen) => (seen == held).then_some(held),
+        Action::Read(seen) => (seen == current).then_some(current),
         Action::Write(value) => Some(value),
-        Action::CompareAndSet(expected, value) => (expected == held).then_some(value),
+        Action::CompareAndSet(expected, value) => (expected == current).then_some(value),
     }
 }
 
 /// A bit set of the operations that have been linearized.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Taken(Vec<u64>);
+struct Linearized(Vec<u64>);
 
-impl Taken {
+impl Linearized {
     fn has(&self, at: usize) -> bool {
         self.0[at / 64] & (1 << (at % 64)) != 0
     }
 
-    fn set(&mut self, at: usize, taken: bool) {
+    fn set(&mut self, at: usize, linearized: bool) {
         let bit = 1 << (at % 64);
-        if taken { self.0[at / 64] |= bit } else { self.0[at / 64] &= !bit }
+        if linearized { self.0[at / 64] |= bit } else { self.0[at / 64] &= !bit }
     }
 }
 
 struct Search<'a> {
     events: &'a [Event],
-    taken: Taken,
-    held: Option<u64>,
+    linearized: Linearized,
+    current: Option<u64>,
     /// The number of operations with a response that are not linearized yet.
     answered: usize,
-    seen: HashSet<(Taken, Option<u64>)>,
+    seen: HashSet<(Linearized, Option<u64>)>,
     budget: usize,
 }
 
 impl<'a> Search<'a> {
     fn new(events: &'a [Event], budget: usize) -> Search<'a> {
         Search {
-            taken: Taken(vec![0; events.len() / 64 + 1]),
-            held: None,
-            answered: events.iter().filter(|event| event.ended.is_some()).count(),
+            linearized: Linearized(vec![0; events.len() / 64 + 1]),
+            current: None,
+            answered: events.iter().filter(|event| event.returned.is_some()).count(),
             seen: HashSet::new(),
             events,
             budget,
@@ -124,46 +124,46 @@ impl<'a> Search<'a> {
                 return Some(true);
             }
             match self.next(from) {
-                Some((at, held)) => {
+                Some((at, current)) => {
                     self.budget = self.budget.checked_sub(1)?;
-                    let before = self.held;
+                    let before = self.current;
                     self.take(at, true);
-                    self.held = held;
-                    if self.seen.insert((self.taken.clone(), held)) {
+                    self.current = current;
+                    if self.seen.insert((self.linearized.clone(), current)) {
                         path.push((at, before));
                         from = 0;
                     } else {
                         self.take(at, false);
-                        self.held = before;
+                        self.current = before;
                         from = at + 1;
                     }
                 }
                 None => {
                     let Some((at, before)) = path.pop() else { return Some(false) };
                     self.take(at, false);
-                    self.held = before;
+                    self.current = before;
                     from = at + 1;
                 }
             }
         }
     }
 
-    fn take(&mut self, at: usize, taken: bool) {
-        self.taken.set(at, taken);
-        if self.events[at].ended.is_some() {
-            self.answered = if taken { self.answered - 1 } else { self.answered + 1 };
+    fn take(&mut self, at: usize, linearized: bool) {
+        self.linearized.set(at, linearized);
+        if self.events[at].returned.is_some() {
+            self.answered = if linearized { self.answered - 1 } else { self.answered + 1 };
         }
     }
 
     /// The first operation at or after index `from` that can be linearized next, and the resulting value.
     fn next(&self, from: usize) -> Option<(usize, Option<u64>)> {
         // An operation that ended before another began must precede it.
-        let left = || self.events.iter().enumerate().filter(|(at, _)| !self.taken.has(*at));
-        let first_end = left().filter_map(|(_, event)| event.ended).min().unwrap_or(u64::MAX);
-        let mut candidates = left().take_while(|(_, event)| event.begun <= first_end);
+        let left = || self.events.iter().enumerate().filter(|(at, _)| !self.linearized.has(*at));
+        let first_end = left().filter_map(|(_, event)| event.returned).min().unwrap_or(u64::MAX);
+        let mut candidates = left().take_while(|(_, event)| event.invoked <= first_end);
         candidates.find_map(|(at, event)| {
-            let held = apply(self.held, event.action).filter(|_| at >= from)?;
-            Some((at, held))
+            let current = apply(self.current, event.action).filter(|_| at >= from)?;
+            Some((at, current))
         })
     }
 }

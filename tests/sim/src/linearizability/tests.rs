@@ -7,18 +7,18 @@ use Action::{CompareAndSet, Read, Write};
 
 const BUDGET: usize = 1_000_000;
 
-fn event(action: Action, begun: u64, ended: u64) -> Event {
-    Event { key: 1, action, begun, ended: (ended > 0).then_some(ended) }
+fn event(action: Action, invoked: u64, returned: u64) -> Event {
+    Event { key: 1, action, invoked, returned: (returned > 0).then_some(returned) }
 }
 
 #[test]
 fn small_histories_have_the_expected_verdicts() {
     let fine = Verdict::Linearizable;
-    let broken = Verdict::Broken(1);
+    let not_linearizable = Verdict::NotLinearizable(1);
     let table: &[(&str, &[Event], Verdict)] = &[
         ("nothing", &[], fine),
         ("a read of a write", &[event(Write(Some(1)), 1, 2), event(Read(Some(1)), 3, 4)], fine),
-        ("a stale read", &[event(Write(Some(1)), 1, 2), event(Read(None), 3, 4)], broken),
+        ("a stale read", &[event(Write(Some(1)), 1, 2), event(Read(None), 3, 4)], not_linearizable),
         (
             "a read concurrent with a write returns either value",
             &[event(Write(Some(1)), 1, 9), event(Read(None), 2, 3), event(Read(Some(1)), 4, 5)],
@@ -27,7 +27,7 @@ fn small_histories_have_the_expected_verdicts() {
         (
             "non-monotonic reads",
             &[event(Write(Some(1)), 1, 9), event(Read(Some(1)), 2, 3), event(Read(None), 4, 5)],
-            broken,
+            not_linearizable,
         ),
         (
             "a write without a response may take effect late",
@@ -35,11 +35,15 @@ fn small_histories_have_the_expected_verdicts() {
             fine,
         ),
         ("or never", &[event(Write(Some(1)), 1, 0), event(Read(None), 2, 3)], fine),
-        ("but not before it began", &[event(Read(Some(1)), 1, 2), event(Write(Some(1)), 3, 0)], broken),
+        (
+            "but not before it began",
+            &[event(Read(Some(1)), 1, 2), event(Write(Some(1)), 3, 0)],
+            not_linearizable,
+        ),
         (
             "two swaps of one value",
             &[event(CompareAndSet(None, Some(1)), 1, 9), event(CompareAndSet(None, Some(2)), 2, 8)],
-            broken,
+            not_linearizable,
         ),
         (
             "two swaps in a row",
@@ -47,39 +51,39 @@ fn small_histories_have_the_expected_verdicts() {
             fine,
         ),
     ];
-    for (what, history, verdict) in table {
-        assert_eq!(check(history, BUDGET), *verdict, "{what}");
+    for (name, history, verdict) in table {
+        assert_eq!(check(history, BUDGET), *verdict, "{name}");
     }
 }
 
 #[test]
 fn keys_are_checked_separately_and_exhausted_budget_is_unknown() {
     let other = Event { key: 2, ..event(Read(Some(7)), 5, 6) };
-    assert_eq!(check(&[event(Write(Some(7)), 1, 2), other], BUDGET), Verdict::Broken(2));
+    assert_eq!(check(&[event(Write(Some(7)), 1, 2), other], BUDGET), Verdict::NotLinearizable(2));
     let history: Vec<Event> = (0..40).map(|n| event(Write(Some(n)), 1, 100)).collect();
     assert_eq!(check(&history, 3), Verdict::Unknown(1));
 }
 
 /// Generates a linearizable history: each operation takes effect at one instant between its invocation and
 /// its response.
-fn real(dice: &mut Dice, count: u64) -> Vec<Event> {
+fn real(rng: &mut Dice, count: u64) -> Vec<Event> {
     let mut effects: Vec<(u64, u64, u64)> = (0..count)
         .map(|_| {
-            let at = dice.between(100, 100 * count);
-            (at, at - dice.below(90), at + 1 + dice.below(90))
+            let at = rng.between(100, 100 * count);
+            (at, at - rng.below(90), at + 1 + rng.below(90))
         })
         .collect();
     effects.sort_unstable();
-    let mut held = None;
+    let mut current = None;
     let mut history = Vec::new();
-    for (number, (_, begun, ended)) in effects.into_iter().enumerate() {
-        let action = match dice.below(3) {
+    for (number, (_, invoked, returned)) in effects.into_iter().enumerate() {
+        let action = match rng.below(3) {
             0 => Write(Some(number as u64)),
-            1 => Read(held),
-            _ => CompareAndSet(held, Some(number as u64)),
+            1 => Read(current),
+            _ => CompareAndSet(current, Some(number as u64)),
         };
-        held = super::apply(held, action).expect("the action is possible");
-        history.push(event(action, begun, ended));
+        current = super::apply(current, action).expect("the action is possible");
+        history.push(event(action, invoked, returned));
     }
     history
 }
@@ -88,12 +92,12 @@ fn real(dice: &mut Dice, count: u64) -> Vec<Event> {
 fn real_histories_pass_and_altered_ones_do_not() {
     let mut caught = 0;
     for seed in 0..100 {
-        let mut dice = Dice::new(seed, "linear");
-        let mut history = real(&mut dice, 200);
+        let mut rng = Dice::new(seed, "linear");
+        let mut history = real(&mut rng, 200);
         assert_eq!(check(&history, BUDGET), Verdict::Linearizable, "seed {seed}");
         let read = history.iter_mut().filter(|event| matches!(event.action, Read(_))).nth(20);
         read.expect("a third are reads").action = Read(Some(1_000_000));
-        caught += u32::from(check(&history, BUDGET) == Verdict::Broken(1));
+        caught += u32::from(check(&history, BUDGET) == Verdict::NotLinearizable(1));
     }
     assert_eq!(caught, 100);
 }

@@ -1,14 +1,14 @@
 //! Tracks the hints on fallback nodes, and the acknowledged writes that depend on them.
 
-use super::losses::Left;
-use super::{Copies, Truth};
+use super::losses::Remaining;
+use super::{NodeStore, Oracle};
 use crate::world::node::SHARDS;
 use anser_machine::Group;
 use anser_model::merkle::TreeId;
 use anser_storage::group_of;
 use std::collections::BTreeSet;
 
-impl Truth {
+impl Oracle {
     /// The non-replicas of a key that have held a write at the keyspace's durability.
     pub fn fallbacks(&self, slot: usize, write: usize) -> Vec<usize> {
         self.others(slot).filter(|node| self.has_had(*node, slot, write)).collect()
@@ -16,46 +16,46 @@ impl Truth {
 
     /// The nodes that are not replicas of a key.
     pub fn others(&self, slot: usize) -> impl Iterator<Item = usize> + '_ {
-        (0..self.copies.len()).filter(move |node| !self.slots[slot].nodes.contains(node))
+        (0..self.stores.len()).filter(move |node| !self.slots[slot].nodes.contains(node))
     }
 
     /// Records which fallback nodes hold a write that a sloppy quorum acknowledged.
-    pub fn rest_aside(&mut self, write: usize) {
+    pub fn record_hints(&mut self, write: usize) {
         let slot = self.writes[write].slot;
-        let knows = |node: &usize| self.knows(self.copies[*node].durable(slot), write);
-        self.writes[write].kept_aside = self.others(slot).filter(knows).collect();
+        let knows = |node: &usize| self.knows(self.stores[*node].durable(slot), write);
+        self.writes[write].hinted_at = self.others(slot).filter(knows).collect();
     }
 
     /// Records that a node drops its hints for these Merkle trees. Describes a dropped write that a serving
     /// replica lacks, if there is one.
-    pub fn drop_aside(&mut self, node: usize, shard: u32, trees: &BTreeSet<TreeId>) -> Option<String> {
+    pub fn drop_hints(&mut self, node: usize, shard: u32, trees: &BTreeSet<TreeId>) -> Option<String> {
         let mut lacking = None;
         for slot in 0..self.slots.len() {
             if !trees.contains(&self.slots[slot].tree()) || self.slots[slot].nodes.contains(&node) {
                 continue;
             }
-            let held = self.copies[node].memory(slot).live().iter().map(|(rid, _)| *rid);
+            let held = self.stores[node].memory(slot).live().iter().map(|(rid, _)| *rid);
             for write in held.filter_map(|rid| self.write_of(&rid)).collect::<Vec<_>>() {
                 let mut replicas = self.slots[slot].nodes.iter().copied();
-                if let Some(replica) = replicas.find(|replica| self.answers_without(*replica, write)) {
+                if let Some(replica) = replicas.find(|replica| self.serves_without(*replica, write)) {
                     lacking = Some(format!(
                         "node {node} drops the hint for write {write}, which node {replica} lacks"
                     ));
                 }
             }
-            self.hand_over(node, slot);
-            self.copies[node].drop_key(shard, slot);
+            self.hand_off(node, slot);
+            self.stores[node].drop_key(shard, slot);
         }
         lacking
     }
 
     /// Transfers responsibility for a key's writes from a fallback node to the replicas that hold them.
-    fn hand_over(&mut self, node: usize, slot: usize) {
+    fn hand_off(&mut self, node: usize, slot: usize) {
         for write in self.slots[slot].writes.clone() {
-            if self.writes[write].kept_aside.contains(&node) {
-                self.writes[write].kept_aside.retain(|keeper| *keeper != node);
+            if self.writes[write].hinted_at.contains(&node) {
+                self.writes[write].hinted_at.retain(|keeper| *keeper != node);
                 let replicas = self.slots[slot].nodes.iter().copied();
-                let know = replicas.filter(|replica| self.knows(self.copies[*replica].durable(slot), write));
+                let know = replicas.filter(|replica| self.knows(self.stores[*replica].durable(slot), write));
                 let new: Vec<usize> = know.filter(|one| !self.writes[write].kept_by.contains(one)).collect();
                 self.writes[write].kept_by.extend(new);
             }
@@ -63,42 +63,42 @@ impl Truth {
     }
 
     /// Records that a node has lost its hint for a key.
-    fn lose_aside(&mut self, node: usize, slot: usize) {
+    fn lose_hint(&mut self, node: usize, slot: usize) {
         for write in self.slots[slot].writes.clone() {
-            self.writes[write].kept_aside.retain(|keeper| *keeper != node);
+            self.writes[write].hinted_at.retain(|keeper| *keeper != node);
         }
     }
 
     /// Records the loss of the hints in a partition group's SSTables. `left` yields the states that remain.
-    pub fn lose_group_aside(&mut self, node: usize, shard: u32, group: Group, left: Left<'_>) {
+    pub fn lose_group_hints(&mut self, node: usize, shard: u32, group: Group, left: Remaining<'_>) {
         for slot in 0..self.slots.len() {
             let of_shard = self.slots[slot].shard(SHARDS) == shard as usize;
             let is_lost = of_shard && group_of(self.slots[slot].partition()) == group;
             if is_lost && !self.slots[slot].nodes.contains(&node) {
-                self.lose_aside(node, slot);
+                self.lose_hint(node, slot);
                 let left = left(&self.slots[slot].store_key);
                 let left = left.map(|(state, lsn)| (lsn, self.slots[slot].decode(&state)));
-                self.copies[node].lose(shard, slot, left, false);
+                self.stores[node].lose(shard, slot, left, false);
             }
         }
     }
 
     /// Records the loss of all of a node's hints with its directory. With `only_unsynced`, records a crash
     /// instead, which affects only keyspaces with durability `interval`.
-    pub fn lose_all_aside(&mut self, node: usize, only_unsynced: bool) {
+    pub fn lose_all_hints(&mut self, node: usize, only_unsynced: bool) {
         for slot in 0..self.slots.len() {
             let is_lost = !only_unsynced || self.slots[slot].interval;
             if is_lost && !self.slots[slot].nodes.contains(&node) {
-                self.lose_aside(node, slot);
+                self.lose_hint(node, slot);
                 if only_unsynced {
-                    self.copies[node].forget(slot);
+                    self.stores[node].lose_memory(slot);
                 }
             }
         }
     }
 }
 
-impl Copies {
+impl NodeStore {
     /// Drops a key. Its earlier states stay in the history.
     fn drop_key(&mut self, shard: u32, slot: usize) {
         self.lose(shard, slot, None, false);

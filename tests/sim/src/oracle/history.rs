@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 /// The outcome of a write, as its client sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum WriteOutcome {
     /// Still in flight.
     Open,
     /// Acknowledged at time `at`, and guaranteed to be on `needed` replicas.
@@ -26,25 +26,25 @@ pub(crate) enum Fate {
 
 /// The history of one client write.
 #[derive(Debug)]
-pub(crate) struct Written {
+pub(crate) struct WriteHistory {
     pub rid: RequestId,
     /// The hash by which tokens and key states list the request ID.
     pub hash: u64,
     pub slot: usize,
     pub issued: Hlc,
     pub is_delete: bool,
-    pub fate: Fate,
+    pub outcome: WriteOutcome,
     /// If acknowledged during a move: the pending replica set, and how many of its replicas are guaranteed to
     /// hold the write.
-    pub to_come: Option<(Vec<NodeId>, usize)>,
+    pub pending_set: Option<(Vec<NodeId>, usize)>,
     /// The dots with which it was minted.
     pub dots: Vec<Dot>,
     /// The writes whose contexts cover this one.
     pub seen_by: Vec<usize>,
     /// The mints that removed this write from their replica.
-    pub settled_by: Vec<(usize, Dot)>,
+    pub superseded_by: Vec<(usize, Dot)>,
     /// Whether one of those mints superseded it by context or by presence, rather than by timestamp.
-    pub was_settled: bool,
+    pub superseded_by_context: bool,
     /// Whether some mint of it did not supersede by timestamp. A replica that receives only that mint keeps
     /// older writes.
     pub may_leave_older: bool,
@@ -59,15 +59,15 @@ pub(crate) struct Written {
     /// Those of `held_by` that have not lost it since, or have regained it.
     pub kept_by: Vec<usize>,
     /// The fallback nodes that hold it as a hint.
-    pub kept_aside: Vec<usize>,
+    pub hinted_at: Vec<usize>,
     /// Whether tombstone GC has erased it on some replica, and whether it had been superseded by then.
-    pub forgotten: bool,
-    pub buried: bool,
+    pub collected: bool,
+    pub must_stay_deleted: bool,
 }
 
 /// The placement, settings and history of one key under test.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub(crate) struct KeyHistory {
     pub keyspace: KeyspaceId,
     pub keyspace_name: KeyspaceName,
     pub key: Key,
@@ -92,7 +92,7 @@ pub(crate) struct Slot {
     /// The writes to this key, in the order in which they began.
     pub writes: Vec<usize>,
     /// The writes that superseded older ones by timestamp.
-    pub sweepers: BTreeMap<Stamp, usize>,
+    pub blind_superseders: BTreeMap<Stamp, usize>,
     /// Acknowledged writes without exactly one dot: minted several times, or never because a newer write had
     /// superseded them.
     pub acked_twice: Vec<usize>,
@@ -105,17 +105,17 @@ pub(crate) struct Slot {
     /// The last dot minted by each replica instance.
     pub(super) last_minted: HashMap<DotAuthor, Dot>,
     /// Whether some replica has collected a tombstone of this key.
-    pub(super) forgotten: bool,
+    pub(super) collected: bool,
 }
 
-impl Written {
+impl WriteHistory {
     /// The write's position in timestamp order.
     pub fn stamp(&self) -> Stamp {
         Stamp { issued: self.issued, rid: self.rid }
     }
 }
 
-impl Slot {
+impl KeyHistory {
     pub fn partition(&self) -> PartitionId {
         PartitionId(u16::from_be_bytes([self.store_key[0], self.store_key[1]]))
     }

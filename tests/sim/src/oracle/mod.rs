@@ -19,46 +19,48 @@ mod tokens;
 use anser_machine::Lsn;
 use anser_model::level::Site;
 use anser_model::ring::{Blind, Durability, QuorumKind, Record};
-use anser_model::{Context, Dot, Hlc, Key, KeyState, NodeId, PartitionId, RequestId, RingVersion};
+use anser_model::{
+    Context, Dot, Hlc, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId, RingVersion,
+};
 use anser_storage::StoreKey;
 use bytes::Bytes;
-pub(crate) use guarantees::{Promise, least};
-pub(crate) use history::{Fate, Slot, Written};
+pub(crate) use guarantees::{Guarantee, min_required};
+pub(crate) use history::{KeyHistory, WriteHistory, WriteOutcome};
 pub(crate) use losses::Loss;
-pub(crate) use ring_history::Rings;
+pub(crate) use ring_history::RingHistory;
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
-pub(crate) use store::{Backup, Copies, Stored};
+pub(crate) use store::{Backup, NodeStore, Stored};
 
 /// The condition of a node's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Directory {
+pub(crate) enum DirectoryState {
     /// It holds everything that was synced.
-    Whole,
+    Intact,
     /// It contains corruption, detected or not.
-    Damaged,
+    Corrupt,
     /// It is intact, but a snapshot of it is about to be restored.
-    Copied,
+    Snapshotted,
     /// It was restored from a stale snapshot, and must serve nothing.
-    Old,
+    Stale,
 }
 
 /// The actual history of a run.
 #[derive(Debug)]
-pub(crate) struct Truth {
+pub(crate) struct Oracle {
     /// The IDs of all nodes, by index. The initial members come first.
     pub ids: Vec<NodeId>,
     /// The initial ring record.
-    pub record: Arc<Record>,
+    pub initial: Arc<Record>,
     /// The newest ring record, which determines the current replica sets.
-    pub rows: Arc<Record>,
+    pub newest: Arc<Record>,
     /// All committed ring records.
-    pub rings: Rings,
-    pub slots: Vec<Slot>,
-    pub writes: Vec<Written>,
+    pub rings: RingHistory,
+    pub slots: Vec<KeyHistory>,
+    pub writes: Vec<WriteHistory>,
     /// The first write after all nodes began to supersede by timestamp; `None` until they have.
-    pub by_age_from: Option<usize>,
+    pub by_timestamp_from: Option<usize>,
     /// Whether clock skew has always stayed within the nodes' tolerance.
     pub clocks_agree: bool,
     pub dots: HashMap<Dot, usize>,
@@ -66,9 +68,9 @@ pub(crate) struct Truth {
     by_hash: HashMap<u64, usize>,
     by_store_key: HashMap<Bytes, usize>,
     /// The modelled storage of each node.
-    pub copies: Vec<Copies>,
+    pub stores: Vec<NodeStore>,
     /// The condition of each node's data directory.
-    pub directories: Vec<Directory>,
+    pub directories: Vec<DirectoryState>,
     /// Each node's partitions that have lost their data, and are not rebuilt yet.
     pub lost: Vec<BTreeMap<PartitionId, Loss>>,
 }
@@ -83,7 +85,7 @@ pub(crate) struct Mint {
     /// An earlier dot of the same instance and key that the replica lacks.
     pub forgot: Option<Dot>,
     /// The writes that the mint removed, and those that remain as its siblings.
-    pub took_off: Vec<usize>,
+    pub removed: Vec<usize>,
     pub beside: Vec<usize>,
 }
 
@@ -95,9 +97,9 @@ pub(crate) struct Appended {
     pub mints: Vec<Mint>,
 }
 
-impl Truth {
+impl Oracle {
     /// Creates an empty history for `keys` keys in each keyspace.
-    pub fn new(record: Arc<Record>, keys: usize, ids: Vec<NodeId>) -> Truth {
+    pub fn new(record: Arc<Record>, keys: usize, ids: Vec<NodeId>) -> Oracle {
         let mut slots = Vec::new();
         let nodes = ids.len();
         let place = |site: &Site| ids.iter().position(|id| *id == site.node);
@@ -106,7 +108,7 @@ impl Truth {
                 let key = Key::new(format!("key-{number}").into_bytes()).expect("a short key");
                 let partition = record.partition_of(keyspace.id, &key);
                 let sites = record.placement.sites(&keyspace.replicas, partition);
-                slots.push(Slot {
+                slots.push(KeyHistory {
                     keyspace: keyspace.id,
                     keyspace_name: keyspace.name.clone(),
                     store_key: StoreKey::of(&record, keyspace.id, &key).as_bytes().clone(),
@@ -123,28 +125,28 @@ impl Truth {
                     read: keyspace.read,
                     write: keyspace.write,
                     writes: Vec::new(),
-                    sweepers: BTreeMap::new(),
+                    blind_superseders: BTreeMap::new(),
                     acked_twice: Vec::new(),
                     shown: Context::default(),
                     shown_writes: BTreeMap::new(),
                     last: None,
                     last_minted: HashMap::new(),
-                    forgotten: false,
+                    collected: false,
                 });
             }
         }
         let by_store_key = slots.iter().enumerate().map(|(at, slot)| (slot.store_key.clone(), at)).collect();
-        Truth {
-            rows: Arc::clone(&record),
-            record,
+        Oracle {
+            newest: Arc::clone(&record),
+            initial: record,
             ids,
-            rings: Rings::default(),
-            copies: (0..nodes).map(|_| Copies::new(slots.len())).collect(),
-            directories: vec![Directory::Whole; nodes],
+            rings: RingHistory::default(),
+            stores: (0..nodes).map(|_| NodeStore::new(slots.len())).collect(),
+            directories: vec![DirectoryState::Intact; nodes],
             lost: vec![BTreeMap::new(); nodes],
             slots,
             writes: Vec::new(),
-            by_age_from: None,
+            by_timestamp_from: None,
             clocks_agree: true,
             dots: HashMap::new(),
             by_rid: HashMap::new(),
@@ -158,6 +160,11 @@ impl Truth {
         self.by_store_key.get(store_key).copied()
     }
 
+    /// The slot of a key, if it is under test.
+    pub fn find_slot(&self, keyspace: KeyspaceId, key: &Key) -> Option<usize> {
+        self.slots.iter().position(|slot| slot.keyspace == keyspace && slot.key == *key)
+    }
+
     /// The index of a node.
     pub fn node(&self, id: &NodeId) -> usize {
         self.ids.iter().position(|known| known == id).expect("a node")
@@ -165,35 +172,35 @@ impl Truth {
 
     /// Whether the newest ring record lists a node.
     pub fn is_member(&self, node: usize) -> bool {
-        self.rows.entry(&self.ids[node]).is_some()
+        self.newest.entry(&self.ids[node]).is_some()
     }
 
     /// The replicas of a key that are intact and not rebuilding.
-    pub fn whole_replicas(&self, slot: usize) -> impl Iterator<Item = usize> + '_ {
+    pub fn intact_replicas(&self, slot: usize) -> impl Iterator<Item = usize> + '_ {
         let partition = self.slots[slot].partition();
-        let whole = move |node: &usize| {
-            self.directories[*node] == Directory::Whole && !self.lost[*node].contains_key(&partition)
+        let intact = move |node: &usize| {
+            self.directories[*node] == DirectoryState::Intact && !self.lost[*node].contains_key(&partition)
         };
-        self.slots[slot].nodes.iter().copied().filter(whole)
+        self.slots[slot].nodes.iter().copied().filter(intact)
     }
 
     /// Whether a fault may destroy data now. A rebuild needs all other replicas, so every node must be
     /// intact, and no replica set smaller than it was initially.
-    pub fn may_lose_any(&self) -> bool {
-        let at_first = |slot: &Slot| {
-            self.record.keyspace_by_id(slot.keyspace).map_or(0, |keyspace| {
-                self.record.placement.replicas(&keyspace.replicas, slot.partition()).count()
+    pub fn may_lose_data(&self) -> bool {
+        let at_first = |slot: &KeyHistory| {
+            self.initial.keyspace_by_id(slot.keyspace).map_or(0, |keyspace| {
+                self.initial.placement.replicas(&keyspace.replicas, slot.partition()).count()
             })
         };
-        let is_short = |slot: &Slot| slot.nodes.len() < at_first(slot);
+        let is_short = |slot: &KeyHistory| slot.nodes.len() < at_first(slot);
         !self.slots.iter().any(is_short)
-            && self.directories.iter().all(|directory| *directory == Directory::Whole)
+            && self.directories.iter().all(|directory| *directory == DirectoryState::Intact)
             && self.lost.iter().all(BTreeMap::is_empty)
     }
 
     /// The partitions that a node holds in the keyspaces under test.
     fn held(&self, node: usize) -> Vec<PartitionId> {
-        (0..self.record.partitions)
+        (0..self.initial.partitions)
             .map(PartitionId)
             .filter(|partition| self.holds(node, *partition))
             .collect()
@@ -202,16 +209,16 @@ impl Truth {
     /// Whether a node is the only replica of a partition in some keyspace.
     pub fn is_alone(&self, node: usize, partition: PartitionId) -> bool {
         let id = self.ids[node];
-        let placement = &self.rows.placement;
-        self.record.keyspaces.iter().any(|keyspace| {
+        let placement = &self.newest.placement;
+        self.initial.keyspaces.iter().any(|keyspace| {
             let mut replicas = placement.replicas(&keyspace.replicas, partition);
             replicas.next().is_some_and(|member| member.node == id) && replicas.next().is_none()
         })
     }
 
     /// Whether a ring version exists, and so may appear in a receipt.
-    pub fn has_step(&self, step: RingVersion) -> bool {
-        step >= self.record.step && self.rings.newest().is_some_and(|newest| step <= newest.step)
+    pub fn has_ring_version(&self, step: RingVersion) -> bool {
+        step >= self.initial.step && self.rings.newest().is_some_and(|newest| step <= newest.step)
     }
 
     /// The write with this request ID.
@@ -241,34 +248,34 @@ impl Truth {
         self.by_rid.insert(rid, number);
         self.by_hash.insert(hash, number);
         self.slots[slot].writes.push(number);
-        self.writes.push(Written {
+        self.writes.push(WriteHistory {
             rid,
             hash,
             slot,
             issued,
             is_delete,
-            fate: Fate::Open,
-            to_come: None,
+            outcome: WriteOutcome::Open,
+            pending_set: None,
             dots: Vec::new(),
             seen_by: Vec::new(),
-            settled_by: Vec::new(),
-            was_settled: false,
+            superseded_by: Vec::new(),
+            superseded_by_context: false,
             may_leave_older: false,
             named_by_id: false,
             attempts: 0,
             length: 0,
             held_by: Vec::new(),
             kept_by: Vec::new(),
-            kept_aside: Vec::new(),
-            forgotten: false,
-            buried: false,
+            hinted_at: Vec::new(),
+            collected: false,
+            must_stay_deleted: false,
         });
         number
     }
 
     /// Records the acknowledgement of a write, its guarantee, and the replicas that have held it.
-    pub fn acknowledge(&mut self, write: usize, promise: Promise, at: u64, held_by: Vec<usize>) {
-        let needed = promise.needed;
+    pub fn acknowledge(&mut self, write: usize, guarantee: Guarantee, at: u64, held_by: Vec<usize>) {
+        let needed = guarantee.needed;
         let slot = self.writes[write].slot;
         let (replicas, interval) = (self.slots[slot].nodes.len(), self.slots[slot].interval);
         let now = |node: &usize| self.knows(self.counted(*node, slot), write);
@@ -276,12 +283,12 @@ impl Truth {
         // A replica may have lost the write while the reply was in flight.
         let kept = if interval || 2 * needed <= replicas { needed.min(kept_by.len()) } else { needed };
         let written = &mut self.writes[write];
-        written.fate = Fate::Acked { needed: kept, at };
-        written.to_come = promise.to_come;
+        written.outcome = WriteOutcome::Acked { needed: kept, at };
+        written.pending_set = guarantee.pending_set;
         // A replica that lost the write before it was minted again need not regain it if enough other
         // replicas acknowledged it: the rebuild may have read them earlier.
-        let is_anew = written.dots.len() > 1 && kept_by.len() >= needed;
-        written.held_by = if interval || is_anew { kept_by.clone() } else { held_by };
+        let was_reminted = written.dots.len() > 1 && kept_by.len() >= needed;
+        written.held_by = if interval || was_reminted { kept_by.clone() } else { held_by };
         written.kept_by = kept_by;
         let slot = &mut self.slots[written.slot];
         match written.dots.as_slice() {
@@ -302,59 +309,58 @@ impl Truth {
         mine: &dyn Fn(&Dot) -> bool,
     ) -> Appended {
         let after = self.slots[slot].decode(state);
-        let before = self.copies[node].append(shard, lsn, slot, after.clone());
+        let before = self.stores[node].append(shard, lsn, slot, after.clone());
         let mut mints = Vec::new();
         for (rid, version) in after.live() {
             for dot in version.dots.iter().filter(|dot| mine(dot) && !before.context().contains(dot)) {
                 let Some(write) = self.write_of(rid) else { continue };
                 // A tombstone may return to a replica that has already collected it.
-                if self.slots[slot].forgotten && self.dots.get(dot) == Some(&write) {
+                if self.slots[slot].collected && self.dots.get(dot) == Some(&write) {
                     continue;
                 }
                 let reused = self.dots.insert(*dot, write).filter(|other| *other != write);
                 self.writes[write].dots.push(*dot);
                 let stamp = self.writes[write].stamp();
-                let sweeps = after.swept() == Some(&stamp);
-                if sweeps {
-                    self.slots[slot].sweepers.insert(stamp, write);
+                let by_timestamp = after.swept() == Some(&stamp);
+                if by_timestamp {
+                    self.slots[slot].blind_superseders.insert(stamp, write);
                 }
-                self.writes[write].may_leave_older |= !sweeps;
+                self.writes[write].may_leave_older |= !by_timestamp;
                 let gone =
                     before.live().iter().filter(|(rid, _)| !after.live().iter().any(|(r, _)| r == rid));
-                let took_off: Vec<usize> = gone.filter_map(|(rid, _)| self.write_of(rid)).collect();
-                for gone in &took_off {
-                    self.writes[*gone].settled_by.push((write, *dot));
-                    self.writes[*gone].was_settled |= !sweeps;
+                let removed: Vec<usize> = gone.filter_map(|(rid, _)| self.write_of(rid)).collect();
+                for gone in &removed {
+                    self.writes[*gone].superseded_by.push((write, *dot));
+                    self.writes[*gone].superseded_by_context |= !by_timestamp;
                 }
                 let last = self.slots[slot].last_minted.insert(dot.actor, *dot);
                 let forgot = last.filter(|last| !before.context().contains(last));
                 let others = after.live().iter().filter(|(other, _)| other != rid);
                 let beside = others.filter_map(|(other, _)| self.write_of(other)).collect();
-                mints.push(Mint { write, dot: *dot, reused, forgot, took_off, beside });
+                mints.push(Mint { write, dot: *dot, reused, forgot, removed, beside });
             }
         }
         Appended { before, after, mints }
     }
 
     /// Records a state that a shard recovers from its log.
-    pub fn read_back(&mut self, node: usize, lsn: Lsn, slot: usize, state: &Bytes) {
-        let slots = &mut self.slots;
-        self.copies[node].read_back(lsn, slot, || slots[slot].decode(state));
+    pub fn recover(&mut self, node: usize, lsn: Lsn, slot: usize, state: &Bytes) {
+        self.stores[node].recover(lsn, slot, self.slots[slot].decode(state));
     }
 
     /// The merge of a key's durable states on all intact replicas.
     pub fn merged(&self, slot: usize) -> KeyState {
         let mut merged = KeyState::default();
-        for node in self.whole_replicas(slot) {
-            merged.merge(self.copies[node].durable(slot));
+        for node in self.intact_replicas(slot) {
+            merged.merge(self.stores[node].durable(slot));
         }
         merged
     }
 
     /// A node's state of a key at the keyspace's durability: on disk, or in memory for `interval`.
     fn counted(&self, node: usize, slot: usize) -> &KeyState {
-        let copies = &self.copies[node];
-        if self.slots[slot].interval { copies.memory(slot) } else { copies.durable(slot) }
+        let store = &self.stores[node];
+        if self.slots[slot].interval { store.memory(slot) } else { store.durable(slot) }
     }
 
     /// The replicas that have held a write at the keyspace's durability.
@@ -364,20 +370,20 @@ impl Truth {
 
     /// Whether a node holds or has held a write at the keyspace's durability.
     pub fn has_had(&self, node: usize, slot: usize, write: usize) -> bool {
-        let copies = &self.copies[node];
+        let store = &self.stores[node];
         match self.slots[slot].interval {
-            true => copies.told(slot).any(|state| self.knows(state, write)),
-            false => copies.held(slot).any(|state| self.knows(state, write)),
+            true => store.memory_history(slot).any(|state| self.knows(state, write)),
+            false => store.durable_history(slot).any(|state| self.knows(state, write)),
         }
     }
 
     /// Whether a state covers a write, or tombstone GC has made the write irrelevant.
     pub fn knows(&self, state: &KeyState, write: usize) -> bool {
-        self.writes[write].forgotten || self.tells_of(state, write)
+        self.writes[write].collected || self.covers(state, write)
     }
 
     /// Whether a write is live or superseded in a state.
-    pub fn tells_of(&self, state: &KeyState, write: usize) -> bool {
+    pub fn covers(&self, state: &KeyState, write: usize) -> bool {
         let written = &self.writes[write];
         written.dots.iter().any(|dot| state.context().contains(dot))
             || state.has_seen(&written.rid, written.issued)

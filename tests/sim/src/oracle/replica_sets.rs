@@ -1,25 +1,25 @@
 //! Follows changes of replica sets, and transfers the guarantees of acknowledged writes to the new replicas.
 
-use super::{Fate, Truth};
+use super::{Oracle, WriteOutcome};
 use anser_model::ring::{MemberState, Record};
 use anser_model::{Member, PartitionId};
 use std::sync::Arc;
 
-impl Truth {
+impl Oracle {
     /// Switches to a newer ring record, and returns the slots whose replica sets have changed.
     pub fn follow(&mut self, record: &Arc<Record>) -> Vec<usize> {
-        self.rows = Arc::clone(record);
+        self.newest = Arc::clone(record);
         for node in 0..self.lost.len() {
             // A node need not rebuild a partition that it no longer holds.
             let mut lost = std::mem::take(&mut self.lost[node]);
             lost.retain(|partition, _| self.holds(node, *partition));
             self.lost[node] = lost;
         }
-        (0..self.slots.len()).filter(|slot| self.follow_row(*slot, record)).collect()
+        (0..self.slots.len()).filter(|slot| self.follow_replica_set(*slot, record)).collect()
     }
 
     /// Summarizes a record's voters, member states and moves for the event log.
-    pub fn in_short(&self, record: &Record) -> String {
+    pub fn summarize(&self, record: &Record) -> String {
         let number = |member: &Member| self.node(&member.node);
         let voters: Vec<usize> = record.voters.iter().map(number).collect();
         let others: Vec<(usize, MemberState)> = record
@@ -40,7 +40,7 @@ impl Truth {
         )
     }
 
-    fn follow_row(&mut self, slot: usize, record: &Record) -> bool {
+    fn follow_replica_set(&mut self, slot: usize, record: &Record) -> bool {
         let known = &self.slots[slot];
         let Some(keyspace) = record.keyspace_by_id(known.keyspace) else { return false };
         let sites = record.placement.sites(&keyspace.replicas, known.partition());
@@ -57,45 +57,46 @@ impl Truth {
     }
 
     /// Recomputes the holders and guarantees of a key's acknowledged writes for its new replica set.
-    pub fn rest_on_row(&mut self, slot: usize) {
-        let row = self.slots[slot].nodes.clone();
+    pub fn rebase_guarantees(&mut self, slot: usize) {
+        let set = self.slots[slot].nodes.clone();
         for write in self.slots[slot].writes.clone() {
-            if !matches!(self.writes[write].fate, Fate::Acked { .. }) {
+            if !matches!(self.writes[write].outcome, WriteOutcome::Acked { .. }) {
                 continue;
             }
             let knows = |node: &usize| self.knows(self.counted(*node, slot), write);
-            let kept_by: Vec<usize> = row.iter().copied().filter(knows).collect();
-            let kept_aside: Vec<usize> = self.others(slot).filter(knows).collect();
+            let kept_by: Vec<usize> = set.iter().copied().filter(knows).collect();
+            let hinted_at: Vec<usize> = self.others(slot).filter(knows).collect();
             let is_lost = |node: &usize| self.lost[*node].contains_key(&self.slots[slot].partition());
-            let had = |node: &usize| self.copies[*node].held(slot).any(|state| self.knows(state, write));
+            let had =
+                |node: &usize| self.stores[*node].durable_history(slot).any(|state| self.knows(state, write));
             let had_it: Vec<usize> =
-                row.iter().copied().filter(|node| !knows(node) && is_lost(node) && had(node)).collect();
-            let (majority, outlasts) = (row.len() / 2 + 1, self.outlasts(write));
+                set.iter().copied().filter(|node| !knows(node) && is_lost(node) && had(node)).collect();
+            let (majority, holders_after_move) = (set.len() / 2 + 1, self.holders_after_move(write));
             let written = &mut self.writes[write];
-            written.to_come = None;
-            if let Fate::Acked { needed, .. } = &mut written.fate {
+            written.pending_set = None;
+            if let WriteOutcome::Acked { needed, .. } = &mut written.outcome {
                 // The guarantee may fall to a majority: the departed replica may have been the only one on
                 // which a smaller read could rely.
-                *needed = match outlasts {
+                *needed = match holders_after_move {
                     0 => kept_by.len().min(*needed),
-                    outlasts if kept_by.len() >= outlasts => outlasts,
+                    holders_after_move if kept_by.len() >= holders_after_move => holders_after_move,
                     _ => majority,
                 };
             }
             // A replica that has lost the write must regain it by its rebuild.
             written
                 .held_by
-                .retain(|node| row.contains(node) && !kept_by.contains(node) && !had_it.contains(node));
+                .retain(|node| set.contains(node) && !kept_by.contains(node) && !had_it.contains(node));
             written.held_by.extend(kept_by.iter().chain(&had_it));
-            (written.kept_by, written.kept_aside) = (kept_by, kept_aside);
+            (written.kept_by, written.hinted_at) = (kept_by, hinted_at);
         }
     }
 
     /// Whether a node is a current or pending replica of a partition in a keyspace under test.
     pub fn holds(&self, node: usize, partition: PartitionId) -> bool {
         let id = self.ids[node];
-        let keyspaces = self.record.keyspaces.iter();
-        let mut rows = keyspaces.flat_map(|keyspace| self.rows.rows(&keyspace.replicas, partition));
-        rows.any(|row| row.iter().any(|site| site.node == id))
+        let keyspaces = self.initial.keyspaces.iter();
+        let mut sets = keyspaces.flat_map(|keyspace| self.newest.rows(&keyspace.replicas, partition));
+        sets.any(|set| set.iter().any(|site| site.node == id))
     }
 }

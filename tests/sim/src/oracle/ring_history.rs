@@ -10,17 +10,17 @@ const LISTED_CHANGES_MAX: usize = 64;
 
 /// The ring records by version, and the changes that operators requested.
 #[derive(Debug, Default)]
-pub(crate) struct Rings {
+pub(crate) struct RingHistory {
     decided: BTreeMap<RingVersion, Arc<Record>>,
     /// Changes that were reported as failed, and so must never be committed.
-    unmade: BTreeSet<ChangeId>,
+    failed: BTreeSet<ChangeId>,
     /// The number of operator requests so far.
     pub asked: u64,
     /// The access changes that operators requested, committed or not.
     pub access_changes: BTreeMap<ChangeId, Change>,
 }
 
-impl Rings {
+impl RingHistory {
     /// The newest record that some node adopted.
     pub fn newest(&self) -> Option<&Arc<Record>> {
         self.decided.values().next_back()
@@ -43,13 +43,13 @@ impl Rings {
     }
 
     /// Records that a change was reported as failed.
-    pub fn say_unmade(&mut self, id: ChangeId) {
-        self.unmade.insert(id);
+    pub fn record_failed(&mut self, id: ChangeId) {
+        self.failed.insert(id);
     }
 
     /// A change that was committed although it was reported as failed.
-    pub fn made_all_the_same(&self) -> Option<ChangeId> {
+    pub fn committed_but_failed(&self) -> Option<ChangeId> {
         let made = self.decided.values().flat_map(|record| &record.changes);
-        made.copied().find(|id| self.unmade.contains(id))
+        made.copied().find(|id| self.failed.contains(id))
     }
 }

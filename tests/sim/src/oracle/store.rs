@@ -11,7 +11,7 @@ pub(crate) type Stored = Option<(Lsn, Rc<KeyState>)>;
 
 /// The modelled storage of one node. Vectors are indexed by slot, and maps by shard.
 #[derive(Debug, Default)]
-pub(crate) struct Copies {
+pub(crate) struct NodeStore {
     memory: Vec<Rc<KeyState>>,
     durable: Vec<Stored>,
     /// Appended records that are not synced yet.
@@ -22,7 +22,7 @@ pub(crate) struct Copies {
     former: Vec<Vec<Rc<KeyState>>>,
     /// States that were lost from memory. With durability `interval` they may have been acknowledged or
     /// returned.
-    told: Vec<Vec<Rc<KeyState>>>,
+    memory_history: Vec<Vec<Rc<KeyState>>>,
     /// The durable state before the last loss, and the unsynced states that an SSTable may have held then.
     before_loss: Vec<Stored>,
     unsure_before_loss: Vec<Vec<(Lsn, Rc<KeyState>)>>,
@@ -40,18 +40,18 @@ pub(crate) struct Copies {
 #[derive(Clone, Debug)]
 pub(crate) struct Backup(Vec<Stored>);
 
-impl Copies {
+impl NodeStore {
     /// An empty store for `slots` keys.
-    pub fn new(slots: usize) -> Copies {
-        Copies {
+    pub fn new(slots: usize) -> NodeStore {
+        NodeStore {
             memory: std::iter::repeat_n(Rc::default(), slots).collect(),
             durable: vec![None; slots],
             former: vec![Vec::new(); slots],
-            told: vec![Vec::new(); slots],
+            memory_history: vec![Vec::new(); slots],
             before_loss: vec![None; slots],
             unsure_before_loss: vec![Vec::new(); slots],
             in_log: vec![None; slots],
-            ..Copies::default()
+            ..NodeStore::default()
         }
     }
 
@@ -85,9 +85,9 @@ impl Copies {
     }
 
     /// Discards a key's state in memory, and keeps it in the history.
-    pub fn forget(&mut self, slot: usize) {
-        self.told[slot].push(self.memory[slot].clone());
-        self.remember(slot);
+    pub fn lose_memory(&mut self, slot: usize) {
+        self.memory_history[slot].push(self.memory[slot].clone());
+        self.reset_memory(slot);
     }
 
     /// Records during recovery that a shard's SSTables cover its log through `flushed`.
@@ -100,8 +100,7 @@ impl Copies {
     }
 
     /// Records a recovered log record, which is therefore durable.
-    pub fn read_back(&mut self, lsn: Lsn, slot: usize, decode: impl FnOnce() -> Rc<KeyState>) {
-        let state = decode();
+    pub fn recover(&mut self, lsn: Lsn, slot: usize, state: Rc<KeyState>) {
         self.in_log[slot] = Some((lsn, state.clone()));
         self.keep(lsn, slot, state);
     }
@@ -115,14 +114,14 @@ impl Copies {
     }
 
     /// Records that a shard has recovered its log up to, but excluding, `next`.
-    pub fn read_back_to(&mut self, shard: u32, next: Lsn) {
+    pub fn recovered_to(&mut self, shard: u32, next: Lsn) {
         if let Some(last) = next.0.checked_sub(1) {
             self.through.insert(shard, Lsn(last));
         }
     }
 
     /// Resets a key's state in memory to its durable state.
-    pub fn remember(&mut self, slot: usize) {
+    pub fn reset_memory(&mut self, slot: usize) {
         self.memory[slot] =
             self.durable[slot].as_ref().map_or_else(|| self.empty.clone(), |(_, state)| state.clone());
     }
@@ -138,14 +137,14 @@ impl Copies {
     }
 
     /// A key's durable state, and those that it had before each data loss or restore.
-    pub fn held(&self, slot: usize) -> impl Iterator<Item = &KeyState> {
+    pub fn durable_history(&self, slot: usize) -> impl Iterator<Item = &KeyState> {
         std::iter::once(self.durable(slot)).chain(self.former[slot].iter().map(|state| &**state))
     }
 
     /// Like `durable_history`, plus the current and the lost states in memory.
-    pub fn told(&self, slot: usize) -> impl Iterator<Item = &KeyState> {
-        let told = self.told[slot].iter().chain([&self.memory[slot]]);
-        self.held(slot).chain(told.map(|state| &**state))
+    pub fn memory_history(&self, slot: usize) -> impl Iterator<Item = &KeyState> {
+        let memory_history = self.memory_history[slot].iter().chain([&self.memory[slot]]);
+        self.durable_history(slot).chain(memory_history.map(|state| &**state))
     }
 
     /// Records the loss of a key, except for the state `left` in the log. `again` means that an earlier loss
@@ -184,7 +183,7 @@ impl Copies {
     }
 
     /// Forgets what the log held for a key, before it is replayed again.
-    pub fn read_log_anew(&mut self, slot: usize) {
+    pub fn reset_log(&mut self, slot: usize) {
         self.in_log[slot] = None;
     }
 
@@ -194,13 +193,13 @@ impl Copies {
     }
 
     /// Undoes a loss that was not durable at the time of a crash. SSTables cover the log through `flushed`.
-    pub fn find_again(&mut self, slot: usize, flushed: Lsn) {
+    pub fn undo_loss(&mut self, slot: usize, flushed: Lsn) {
         let mut found = std::mem::take(&mut self.unsure_before_loss[slot]);
         found.retain(|(lsn, _)| *lsn <= flushed);
         for (lsn, state) in found.into_iter().chain(self.before_loss[slot].take()) {
             self.keep(lsn, slot, state);
         }
-        self.remember(slot);
+        self.reset_memory(slot);
     }
 
     /// Records the loss of the data directory.

@@ -1,14 +1,14 @@
 //! Decodes context tokens, and determines which writes they cover.
 
-use super::Truth;
+use super::Oracle;
 use anser_model::state::{SETTLED_MAX, Seen};
 use anser_model::{Context, Token};
 
-impl Truth {
+impl Oracle {
     /// Decodes a token into its dots and request ID hashes.
     pub fn open(&self, slot: usize, token: &str) -> Result<(Context, Vec<u64>), String> {
         let slot = &self.slots[slot];
-        let token = Token::open(token, &self.record.mac_keys, slot.keyspace, &slot.key);
+        let token = Token::open(token, &self.initial.mac_keys, slot.keyspace, &slot.key);
         match token.map_err(|error| format!("invalid context token: {error}"))?.into_seen() {
             Seen::Token { context, rids, .. } => Ok((context, rids)),
             Seen::Present | Seen::Nothing | Seen::Older => Err("a context token without a context".into()),

@@ -44,12 +44,12 @@
 //! - `change n1 without=n3,n4` abandons nodes permanently, even if they hold the voting majority.
 //! - `keyspace n1 NAME dc1=2` creates a keyspace.
 
-use super::client::Extras;
-use super::network::{Held, Wire};
-use super::{CLIENTS, COMMAND_US, KEYS_MAX, Stage, Telling};
+use super::client::RequestOptions;
+use super::network::{Filter, HeldMessage};
+use super::{CLIENTS, COMMAND_US, Category, KEYS_MAX, Scenario};
 use crate::disk::{Stays, Turn};
 use crate::faults::Undo;
-use crate::oracle::Copies;
+use crate::oracle::NodeStore;
 use crate::schedule::MS;
 use crate::world::Job;
 use crate::world::node::{COORDINATOR, MEMBERSHIP, replica_actor};
@@ -60,13 +60,13 @@ use anser_storage::StoreKey;
 use std::mem::take;
 
 /// Runs one command and returns its output.
-pub(super) fn run(stage: &mut Option<Stage>, command: &str) -> String {
+pub(super) fn run(scenario: &mut Option<Scenario>, command: &str) -> String {
     let words: Vec<&str> = command.split_whitespace().collect();
     let (plain, named): (Vec<&str>, Vec<&str>) = words.iter().copied().partition(|word| !word.contains('='));
-    let done = match (plain.as_slice(), stage) {
-        (["cluster"], stage) => cluster(&named).map(|new| *stage = Some(new)).map(|()| Vec::new()),
+    let done = match (plain.as_slice(), scenario) {
+        (["cluster"], scenario) => cluster(&named).map(|new| *scenario = Some(new)).map(|()| Vec::new()),
         (_, None) => Err("the first command must be `cluster`".to_owned()),
-        ([verb, rest @ ..], Some(stage)) => stage.run(verb, rest, &named),
+        ([verb, rest @ ..], Some(scenario)) => scenario.run(verb, rest, &named),
         ([], Some(_)) => Err("no command".to_owned()),
     };
     match done {
@@ -76,7 +76,7 @@ pub(super) fn run(stage: &mut Option<Stage>, command: &str) -> String {
     }
 }
 
-fn cluster(named: &[&str]) -> Result<Stage, String> {
+fn cluster(named: &[&str]) -> Result<Scenario, String> {
     let (mut dcs, mut nodes, mut memtable) = (1, 3, None);
     for word in named {
         match word.split_once('=') {
@@ -86,7 +86,7 @@ fn cluster(named: &[&str]) -> Result<Stage, String> {
             _ => return Err(format!("unknown argument {word}")),
         }
     }
-    Ok(Stage::new(dcs, nodes, memtable))
+    Ok(Scenario::new(dcs, nodes, memtable))
 }
 
 fn number(text: &str) -> Result<usize, String> {
@@ -116,37 +116,37 @@ fn client(name: &str) -> Result<usize, String> {
 }
 
 fn value(text: &str) -> Value {
-    let repeated = text.split_once('*').and_then(|(what, count)| Some(what.repeat(count.parse().ok()?)));
+    let repeated = text.split_once('*').and_then(|(text, count)| Some(text.repeat(count.parse().ok()?)));
     Value::Value(repeated.unwrap_or_else(|| text.to_owned()).into())
 }
 
-impl Stage {
+impl Scenario {
     fn run(&mut self, verb: &str, plain: &[&str], named: &[&str]) -> Result<Vec<String>, String> {
         let mut us = COMMAND_US;
         match (verb, plain) {
-            ("trace", telling) => self.set_telling(telling)?,
+            ("trace", categories) => self.set_trace(categories)?,
             ("put", [c, key_text, text]) => {
-                self.put(client(c)?, key(key_text)?, value(text), self.extras(named)?)?;
+                self.put(client(c)?, key(key_text)?, value(text), self.options(named)?)?;
             }
             ("delete", [c, key_text]) => {
-                self.put(client(c)?, key(key_text)?, Value::Tombstone, self.extras(named)?)?;
+                self.put(client(c)?, key(key_text)?, Value::Tombstone, self.options(named)?)?;
             }
-            ("get", [c, key_text]) => self.get(client(c)?, key(key_text)?, &self.extras(named)?)?,
-            ("retry", [c]) => self.retry(client(c)?, &self.extras(named)?)?,
+            ("get", [c, key_text]) => self.get(client(c)?, key(key_text)?, &self.options(named)?)?,
+            ("retry", [c]) => self.retry(client(c)?, &self.options(named)?)?,
             ("hold", [a, "<->", b]) => {
-                for way in [[*a, "->", *b], [*b, "->", *a]] {
-                    let wire = self.wire(&way)?;
-                    self.handle_held(verb, wire)?;
+                for link in [[*a, "->", *b], [*b, "->", *a]] {
+                    let filter = self.filter(&link)?;
+                    self.handle_held(verb, filter)?;
                 }
             }
-            ("hold" | "release" | "deliver" | "drop" | "duplicate" | "reverse" | "held", wire) => {
-                let wire = self.wire(wire)?;
-                self.handle_held(verb, wire)?;
+            ("hold" | "release" | "deliver" | "drop" | "duplicate" | "reverse" | "held", filter) => {
+                let filter = self.filter(filter)?;
+                self.handle_held(verb, filter)?;
             }
             ("cut" | "heal", ends) => self.cut(verb == "cut", ends)?,
-            ("disk" | "sstables", ["stall", nodes @ ..]) => self.slow_disks(verb, nodes)?,
-            ("disk" | "sstables", ["resume", nodes @ ..]) => self.speed_disks(nodes)?,
-            ("sync" | "sstable-step", nodes @ [_, ..]) => self.end_disks_turns(verb, nodes)?,
+            ("disk" | "sstables", ["stall", nodes @ ..]) => self.stall_disks(verb, nodes)?,
+            ("disk" | "sstables", ["resume", nodes @ ..]) => self.resume_disks(nodes)?,
+            ("sync" | "sstable-step", nodes @ [_, ..]) => self.complete_stalled(verb, nodes)?,
             ("crash" | "start" | "pause" | "resume", nodes @ [_, ..]) => {
                 for node in nodes {
                     self.handle_process(verb, self.node(node)?, named)?;
@@ -160,19 +160,19 @@ impl Stage {
                 us = ms(text)? * MS;
                 self.since = Some(self.world.now());
             }
-            ("replicas", [text]) => self.tell_where(text)?,
+            ("replicas", [text]) => self.print_replicas(text)?,
             ("show", [text]) => self.show(text, named)?,
-            ("membership", []) => self.tell_beliefs(),
+            ("membership", []) => self.print_membership(),
             _ => return Err("no such command".to_owned()),
         }
-        self.hear();
-        self.pass(us);
+        self.trace_events();
+        self.advance(us);
         self.since = None;
         Ok(take(&mut self.lines))
     }
 
     fn node(&self, name: &str) -> Result<usize, String> {
-        self.names.place(name).ok_or(format!("unknown node {name}"))
+        self.names.index(name).ok_or(format!("unknown node {name}"))
     }
 
     fn change_members(&mut self, at: usize, named: &[&str]) -> Result<(), String> {
@@ -180,7 +180,7 @@ impl Stage {
             && let Some(names) = word.strip_prefix("without=")
         {
             let without = names.split(',').map(|name| self.node(name)).collect::<Result<Vec<_>, _>>()?;
-            self.world.ask_to_give_up(at, &without);
+            self.world.request_recovery(at, &without);
             return Ok(());
         }
         let change = |word: &&str| match word.split_once('=') {
@@ -191,45 +191,45 @@ impl Stage {
             _ => Err(format!("unknown argument {word}")),
         };
         let changes = named.iter().map(change).collect::<Result<Vec<_>, String>>()?;
-        self.world.ask_for_members(at, changes);
+        self.world.request_member_changes(at, changes);
         Ok(())
     }
 
-    fn extras(&self, named: &[&str]) -> Result<Extras, String> {
-        let mut extras = Extras::default();
+    fn options(&self, named: &[&str]) -> Result<RequestOptions, String> {
+        let mut options = RequestOptions::default();
         for word in named {
             match word.split_once('=') {
-                Some(("at", name)) => extras.at = Some(self.node(name)?),
-                Some(("minter", name)) => extras.minter = Some(self.node(name)?),
+                Some(("at", name)) => options.at = Some(self.node(name)?),
+                Some(("minter", name)) => options.minter = Some(self.node(name)?),
                 Some(("level", level)) => {
-                    extras.level =
+                    options.level =
                         Some(level.parse().map_err(|_| format!("invalid consistency level {level}"))?);
                 }
-                Some(("keyspace", name)) => extras.keyspace = Some(name.to_owned()),
-                Some(("timeout", time)) => extras.within_ms = Some(ms(time)?),
-                Some(("context", "none")) => extras.context = Some(ContextArg::Sibling),
+                Some(("keyspace", name)) => options.keyspace = Some(name.to_owned()),
+                Some(("timeout", time)) => options.timeout_ms = Some(ms(time)?),
+                Some(("context", "none")) => options.context = Some(ContextArg::Sibling),
                 Some(("context", name)) => {
                     let token = self.names.token_named(name).ok_or(format!("unknown context {name}"))?;
-                    extras.context = Some(ContextArg::Token(token.to_owned()));
+                    options.context = Some(ContextArg::Token(token.to_owned()));
                 }
                 _ => return Err(format!("unknown argument {word}")),
             }
         }
-        Ok(extras)
+        Ok(options)
     }
 
-    fn set_telling(&mut self, telling: &[&str]) -> Result<(), String> {
+    fn set_trace(&mut self, categories: &[&str]) -> Result<(), String> {
         let usual = ["clients", "nodes", "disks", "facts"];
-        let telling = if telling.is_empty() { &usual } else { telling };
-        self.telling.clear();
+        let categories = if categories.is_empty() { &usual } else { categories };
+        self.categories.clear();
         self.kinds.clear();
-        for word in telling {
-            self.telling.insert(match *word {
-                "clients" => Telling::Clients,
-                "nodes" => Telling::Nodes,
-                "disks" => Telling::Disks,
-                "facts" => Telling::Facts,
-                "gossip" => Telling::Gossip,
+        for word in categories {
+            self.categories.insert(match *word {
+                "clients" => Category::Clients,
+                "nodes" => Category::Nodes,
+                "disks" => Category::Disks,
+                "facts" => Category::Facts,
+                "gossip" => Category::Gossip,
                 kind if kind.starts_with(char::is_uppercase) => {
                     self.kinds.insert(kind.to_owned());
                     continue;
@@ -249,20 +249,20 @@ impl Stage {
         self.node(name).or(clients).map(Some).map_err(|_| format!("unknown node or client {name}"))
     }
 
-    fn wire(&self, words: &[&str]) -> Result<Wire, String> {
+    fn filter(&self, words: &[&str]) -> Result<Filter, String> {
         let kind = |words: &[&str]| words.first().map(|kind| (*kind).to_owned());
         match words {
             [from, "->", to, rest @ ..] if rest.len() < 2 => {
-                Ok(Wire { from: self.end(from)?, to: self.end(to)?, kind: kind(rest) })
+                Ok(Filter { from: self.end(from)?, to: self.end(to)?, kind: kind(rest) })
             }
-            rest if rest.len() < 2 => Ok(Wire { from: None, to: None, kind: kind(rest) }),
+            rest if rest.len() < 2 => Ok(Filter { from: None, to: None, kind: kind(rest) }),
             _ => Err("expected a filter such as: n1 -> n2 Kind".to_owned()),
         }
     }
 
-    fn handle_held(&mut self, verb: &str, wire: Wire) -> Result<(), String> {
+    fn handle_held(&mut self, verb: &str, filter: Filter) -> Result<(), String> {
         if verb == "hold" {
-            self.wires.push(wire);
+            self.filters.push(filter);
             return Ok(());
         }
         if verb == "held" {
@@ -270,37 +270,37 @@ impl Stage {
             return Ok(());
         }
         if verb == "release" {
-            let is_all = wire == Wire::default();
-            self.wires.retain(|held| !is_all && *held != wire);
-            for held in if is_all { take(&mut self.held) } else { self.take_held(&wire) } {
+            let is_all = filter == Filter::default();
+            self.filters.retain(|held| !is_all && *held != filter);
+            for held in if is_all { take(&mut self.held) } else { self.take_held(&filter) } {
                 self.deliver(&held);
             }
             return Ok(());
         }
-        let mut meant: Vec<Held> = self.take_held(&wire);
-        if meant.is_empty() {
+        let mut selected: Vec<HeldMessage> = self.take_held(&filter);
+        if selected.is_empty() {
             return Err("no such message is held".to_owned());
         }
         if verb == "reverse" {
-            meant.reverse();
+            selected.reverse();
         }
-        for held in &meant {
+        for held in &selected {
             if verb == "drop" { self.lines.push(format!("x {}", held.text)) } else { self.deliver(held) }
         }
         if verb == "duplicate" {
-            self.held.extend(meant);
+            self.held.extend(selected);
         }
         Ok(())
     }
 
     fn cut(&mut self, cut: bool, ends: &[&str]) -> Result<(), String> {
         let nodes = self.names.nodes();
-        let mut ways = Vec::new();
+        let mut links = Vec::new();
         match ends {
-            [a, "->", b] => ways.push((self.node(a)?, self.node(b)?)),
+            [a, "->", b] => links.push((self.node(a)?, self.node(b)?)),
             [a] => {
                 let a = self.node(a)?;
-                ways.extend(nodes.iter().filter(|b| **b != a).flat_map(|b| [(a, *b), (*b, a)]));
+                links.extend(nodes.iter().filter(|b| **b != a).flat_map(|b| [(a, *b), (*b, a)]));
             }
             sides if sides.contains(&"|") => {
                 let mut sides = sides.split(|word| *word == "|");
@@ -308,16 +308,16 @@ impl Stage {
                 for a in left {
                     for b in right {
                         let (a, b) = (self.node(a)?, self.node(b)?);
-                        ways.extend([(a, b), (b, a)]);
+                        links.extend([(a, b), (b, a)]);
                     }
                 }
             }
             [] if !cut => {
-                ways.extend(nodes.iter().flat_map(|a| nodes.iter().map(|b| (*a, *b))));
+                links.extend(nodes.iter().flat_map(|a| nodes.iter().map(|b| (*a, *b))));
             }
             _ => return Err("expected one of: n1, n1 -> n2, n1 n2 | n3".to_owned()),
         }
-        for (from, to) in ways {
+        for (from, to) in links {
             if cut != self.world.network.is_cut(from, to) {
                 self.world.network.cut(from, to, cut);
             }
@@ -325,29 +325,29 @@ impl Stage {
         Ok(())
     }
 
-    fn slow_disks(&mut self, verb: &str, nodes: &[&str]) -> Result<(), String> {
+    fn stall_disks(&mut self, verb: &str, nodes: &[&str]) -> Result<(), String> {
         for node in nodes {
             let n = self.node(node)?;
             let slow = if verb == "disk" { &[Turn::Commit, Turn::Tables][..] } else { &[Turn::Tables] };
-            self.slow_turns.extend(slow.iter().map(|turn| (n, *turn)));
+            self.stalled.extend(slow.iter().map(|turn| (n, *turn)));
         }
         Ok(())
     }
 
-    fn speed_disks(&mut self, nodes: &[&str]) -> Result<(), String> {
+    fn resume_disks(&mut self, nodes: &[&str]) -> Result<(), String> {
         for node in nodes {
             let n = self.node(node)?;
-            self.slow_turns.retain(|(slow, _)| *slow != n);
-            self.end_turns(n, |_| true);
+            self.stalled.retain(|(slow, _)| *slow != n);
+            self.complete_tasks(n, |_| true);
         }
         Ok(())
     }
 
-    fn end_disks_turns(&mut self, verb: &str, nodes: &[&str]) -> Result<(), String> {
+    fn complete_stalled(&mut self, verb: &str, nodes: &[&str]) -> Result<(), String> {
         for node in nodes {
-            let meant = if verb == "sync" { Turn::Commit } else { Turn::Tables };
+            let selected = if verb == "sync" { Turn::Commit } else { Turn::Tables };
             let n = self.node(node)?;
-            if !self.end_turns(n, |turn| turn == meant) {
+            if !self.complete_tasks(n, |turn| turn == selected) {
                 return Err(format!("the disk of {node} has no such stalled task"));
             }
         }
@@ -355,20 +355,20 @@ impl Stage {
     }
 
     /// Completes the matching stalled tasks of node `n`'s disk. Returns whether there were any.
-    fn end_turns(&mut self, n: usize, meant: impl Fn(Turn) -> bool) -> bool {
-        let turns = self.take_turns(n, meant);
+    fn complete_tasks(&mut self, n: usize, selected: impl Fn(Turn) -> bool) -> bool {
+        let turns = self.take_tasks(n, selected);
         let some = !turns.is_empty();
         for (node, boot, turn) in turns {
-            self.let_happen(Job::Disk { node, boot, turn });
+            self.run_traced(Job::Disk { node, boot, turn });
         }
         some
     }
 
-    fn take_turns(&mut self, n: usize, meant: impl Fn(Turn) -> bool) -> Vec<(usize, u32, Turn)> {
+    fn take_tasks(&mut self, n: usize, selected: impl Fn(Turn) -> bool) -> Vec<(usize, u32, Turn)> {
         let turns = take(&mut self.turns).into_iter();
-        let (meant, others) = turns.partition(|(node, _, turn)| *node == n && meant(*turn));
+        let (selected, others) = turns.partition(|(node, _, turn)| *node == n && selected(*turn));
         self.turns = others;
-        meant
+        selected
     }
 
     fn handle_process(&mut self, verb: &str, n: usize, named: &[&str]) -> Result<(), String> {
@@ -380,13 +380,13 @@ impl Stage {
                     ["directory=lost"] => Stays::Nothing,
                     _ => return Err("expected no argument, keep=all or directory=lost".to_owned()),
                 };
-                self.world.kill_leaving(n, stays);
-                self.copies[n].crash();
-                (0..KEYS_MAX).for_each(|slot| self.copies[n].remember(slot));
-                self.take_turns(n, |_| true);
+                self.world.kill_keeping(n, stays);
+                self.stores[n].crash();
+                (0..KEYS_MAX).for_each(|slot| self.stores[n].reset_memory(slot));
+                self.take_tasks(n, |_| true);
                 if named == ["directory=lost"] {
                     self.world.lose_directory(n);
-                    self.copies[n] = Copies::new(KEYS_MAX);
+                    self.stores[n] = NodeStore::new(KEYS_MAX);
                 }
             }
             "start" => self.world.start_after(n, 0),
@@ -399,18 +399,18 @@ impl Stage {
     fn panic(&mut self, actor: &str, rest: &[&str]) -> Result<(), String> {
         let (node, role) = actor.split_once('.').ok_or("expected NODE.ACTOR")?;
         let n = self.node(node)?;
-        let place = match (role, rest) {
+        let index = match (role, rest) {
             ("membership", []) => MEMBERSHIP,
             ("coordinator", []) => COORDINATOR,
             ("replica", [text]) => replica_actor(self.locate(None, &key(text)?)?.partition.0),
             _ => return Err("expected one of: n1.membership, n1.coordinator, n1.replica KEY".to_owned()),
         };
-        let cells = &mut self.world.nodes[n].cells;
-        cells.get_mut(place).ok_or("the node is down")?.panics = true;
+        let hosts = &mut self.world.nodes[n].hosts;
+        hosts.get_mut(index).ok_or("the node is down")?.panics = true;
         Ok(())
     }
 
-    fn tell_where(&mut self, text: &str) -> Result<(), String> {
+    fn print_replicas(&mut self, text: &str) -> Result<(), String> {
         let found = self.locate(None, &key(text)?)?;
         let mut replicas: Vec<String> = found.replicas.iter().map(|n| self.names.node(*n)).collect();
         replicas.sort();
@@ -423,10 +423,10 @@ impl Stage {
         let key = key(text)?;
         let keyspace = named.iter().find_map(|word| word.strip_prefix("keyspace="));
         let found = self.locate(keyspace, &key)?;
-        let slot = self.slot(StoreKey::of(&self.world.truth.record, found.id, &key).as_bytes());
+        let slot = self.slot(StoreKey::of(&self.world.oracle.initial, found.id, &key).as_bytes());
         for n in self.names.nodes().into_iter().filter(|n| found.replicas.contains(n)) {
             let (durable, memory) =
-                (self.copies[n].durable(slot).clone(), self.copies[n].memory(slot).clone());
+                (self.stores[n].durable(slot).clone(), self.stores[n].memory(slot).clone());
             let state = self.names.state(&durable);
             let more = match self.world.nodes[n].up {
                 false => ", down".to_owned(),
@@ -439,9 +439,9 @@ impl Stage {
         Ok(())
     }
 
-    fn tell_beliefs(&mut self) {
+    fn print_membership(&mut self) {
         for n in self.names.nodes().into_iter().filter(|n| self.world.nodes[*n].up) {
-            let Some(peers) = self.beliefs.get(&n) else { continue };
+            let Some(peers) = self.views.get(&n) else { continue };
             let mut words: Vec<String> = peers
                 .iter()
                 .map(|(id, peer)| format!("{} {} {}", self.names.id(id), peer.state.name(), peer.incarnation))

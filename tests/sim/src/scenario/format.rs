@@ -12,8 +12,8 @@ use anser_proto::{Address, Body, Role};
 use anser_storage::record;
 
 /// The name of the actor with this index.
-pub(super) fn actor(place: usize) -> &'static str {
-    match place {
+pub(super) fn actor(index: usize) -> &'static str {
+    match index {
         MEMBERSHIP => "membership",
         COORDINATOR => "coordinator",
         COMPACTOR => "compactor",
@@ -111,7 +111,7 @@ impl Names {
 
     /// Formats a message: its kind, then a summary of its content.
     pub fn body(&mut self, body: &Body) -> String {
-        let what = match body {
+        let detail = match body {
             Body::Gossip(gossip) => self.gossip(gossip),
             Body::Replicate(request) => self.replicate(request),
             Body::Replicated(ReplicaReply::State { state, .. }) => self.encoded(state),
@@ -139,7 +139,7 @@ impl Names {
             Body::Synced(SyncReply::Differ { trees }) => format!("in {} trees", trees.len()),
             Body::Synced(SyncReply::CaughtUp { keys, .. }) => format!("{keys} keys repaired"),
             Body::ForwardPut(put) | Body::Client(ClientRequest::Put(put)) => self.put(put),
-            Body::Client(ClientRequest::Get(get)) => get_words(get),
+            Body::Client(ClientRequest::Get(get)) => format_get(get),
             Body::ClientReply(reply) | Body::ForwardPutReply(reply) => self.reply(reply),
             Body::Replicated(ReplicaReply::DurableAll { seqs }) => format!("of {} writes", seqs.len()),
             Body::Refused(refusal) => format!("{refusal:?}"),
@@ -157,7 +157,7 @@ impl Names {
             | Body::Admin(_)
             | Body::AdminReply(_) => String::new(),
         };
-        format!("{} {what}", kind(body)).trim_end().to_owned()
+        format!("{} {detail}", kind(body)).trim_end().to_owned()
     }
 
     fn put(&mut self, put: &PutRequest) -> String {
@@ -194,7 +194,7 @@ impl Names {
                 let token = self.token(&get.context);
                 format!("{found}; {answered} of {replicas}{fallbacks} replied; context {token}")
             }
-            Outcome::Failed(failure) => failure_words(failure),
+            Outcome::Failed(failure) => format_failure(failure),
             Outcome::Ring(_)
             | Outcome::Cluster(_)
             | Outcome::Differences(_)
@@ -299,11 +299,11 @@ fn fallbacks(count: u8) -> String {
     if count > 0 { format!(" + {count} fallback") } else { String::new() }
 }
 
-fn get_words(get: &GetRequest) -> String {
+fn format_get(get: &GetRequest) -> String {
     get.level.map_or_else(|| get.key.to_string(), |level| format!("{} ({level})", get.key))
 }
 
-fn failure_words(failure: &Failure) -> String {
+fn format_failure(failure: &Failure) -> String {
     match failure {
         Failure::Unknown { acked, needed } => format!("unknown: {acked} of {needed} acknowledged"),
         Failure::Unavailable { needed, alive } => {
@@ -362,7 +362,7 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         }),
         Fact::DirectoryJudged(DirectoryTrust::Removed) => Some("learns that it was removed".to_owned()),
         Fact::ClusterSpeaks(version) => Some(format!("adopts cluster protocol version {version}")),
-        Fact::RoomChanged(room) => Some(format!("has disk space level {:?}", room.level)),
+        Fact::RoomChanged(space) => Some(format!("has disk space level {:?}", space.level)),
         Fact::CopiesChanged { shard, copies } if !copies.joining.is_empty() => {
             Some(format!("shard {shard} rebuilds {} partitions", copies.joining.len()))
         }

@@ -13,12 +13,12 @@ mod script;
 mod topology;
 mod trace;
 
-pub use script::{Scene, play, rewritten};
-pub(crate) use trace::Seen;
+pub use script::{CommandRun, rewritten, run_script};
+pub(crate) use trace::TraceEvent;
 
 use crate::Options;
 use crate::disk::{FIRST_SHARD, Health, Turn, shard_of};
-use crate::oracle::Copies;
+use crate::oracle::NodeStore;
 use crate::profile::Profile;
 use crate::schedule::MS;
 use crate::world::node::replica_actor;
@@ -30,9 +30,9 @@ use anser_proto::{Body, Envelope, Role};
 use anser_replica::{EngineLimits, Limits};
 use anser_storage::record;
 use bytes::Bytes;
-use client::Player;
+use client::ScriptedClient;
 use names::Names;
-use network::{Held, Wire};
+use network::{Filter, HeldMessage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ const SEED: u64 = 1;
 
 /// A category of trace output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Telling {
+enum Category {
     /// Requests from clients, and replies to them.
     Clients,
     /// Messages between actors, within and across nodes.
@@ -62,30 +62,30 @@ enum Telling {
 }
 
 /// A running scenario: the simulated cluster, and the state of the script that controls it.
-struct Stage {
+struct Scenario {
     world: World,
     names: Names,
-    players: [Player; CLIENTS],
+    clients: [ScriptedClient; CLIENTS],
     /// Messages that match one of these filters are held.
-    wires: Vec<Wire>,
-    held: Vec<Held>,
+    filters: Vec<Filter>,
+    held: Vec<HeldMessage>,
     /// The stalled kinds of disk task, by node, and the tasks that wait.
-    slow_turns: BTreeSet<(usize, Turn)>,
+    stalled: BTreeSet<(usize, Turn)>,
     turns: Vec<(usize, u32, Turn)>,
-    telling: BTreeSet<Telling>,
+    categories: BTreeSet<Category>,
     /// Message kinds that are traced regardless of their category.
     kinds: BTreeSet<String>,
-    beliefs: BTreeMap<usize, Arc<Peers>>,
-    copies: Vec<Copies>,
+    views: BTreeMap<usize, Arc<Peers>>,
+    stores: Vec<NodeStore>,
     keys: Vec<Bytes>,
     /// Start time of the current `advance` command, whose lines are prefixed with the elapsed time.
     since: Option<u64>,
     lines: Vec<String>,
 }
 
-impl Stage {
+impl Scenario {
     /// Creates an initialized cluster whose nodes have discovered each other.
-    fn new(dcs: usize, nodes_per_dc: usize, memtable_bytes: Option<usize>) -> Stage {
+    fn new(dcs: usize, nodes_per_dc: usize, memtable_bytes: Option<usize>) -> Scenario {
         let nodes = nodes_per_dc as u64;
         let profile = Profile {
             name: "scenario",
@@ -96,11 +96,11 @@ impl Stage {
             clients: CLIENTS,
             keys: 1,
             think_ms: 0,
-            turn_ms: 0,
+            hot_key_ms: 0,
             faults_ms: 0,
             loss: 0,
             late: 0,
-            forgets: false,
+            has_gc: false,
             faults: &[],
         };
         let mut world = World::new(SEED, profile, Options::default());
@@ -114,24 +114,24 @@ impl Stage {
             node.bounds.replica = Limits { engine, ..Limits::default() };
             (node.bounds.inflight, node.bounds.requests) = (4096, 4096);
         }
-        world.found_cluster();
+        world.init_cluster();
         let names = Names::of(&world);
         let nodes = world.nodes.iter().enumerate();
-        let beliefs = nodes.filter_map(|(n, node)| Some((n, node.view.clone()?))).collect();
-        let copies = world.nodes.iter().map(|_| Copies::new(KEYS_MAX)).collect();
-        world.seen = Some(Vec::new());
-        Stage {
+        let views = nodes.filter_map(|(n, node)| Some((n, node.view.clone()?))).collect();
+        let stores = world.nodes.iter().map(|_| NodeStore::new(KEYS_MAX)).collect();
+        world.trace = Some(Vec::new());
+        Scenario {
             world,
             names,
-            players: Default::default(),
-            wires: Vec::new(),
+            clients: Default::default(),
+            filters: Vec::new(),
             held: Vec::new(),
-            slow_turns: BTreeSet::new(),
+            stalled: BTreeSet::new(),
             turns: Vec::new(),
-            telling: [Telling::Clients, Telling::Nodes, Telling::Disks, Telling::Facts].into(),
+            categories: [Category::Clients, Category::Nodes, Category::Disks, Category::Facts].into(),
             kinds: BTreeSet::new(),
-            beliefs,
-            copies,
+            views,
+            stores,
             keys: Vec::new(),
             since: None,
             lines: Vec::new(),
@@ -139,109 +139,113 @@ impl Stage {
     }
 
     /// Advances virtual time, running all jobs that are not held.
-    fn pass(&mut self, us: u64) {
+    fn advance(&mut self, us: u64) {
         let until = self.world.now() + us;
         while let Some(job) = self.world.schedule.next(until) {
-            self.meet(job);
+            self.run_unless_held(job);
         }
     }
 
     /// Runs a job, unless the script holds it.
-    fn meet(&mut self, job: Job) {
+    fn run_unless_held(&mut self, job: Job) {
         match job {
-            Job::Disk { node, boot, turn } if self.slow_turns.contains(&(node, turn)) => {
+            Job::Disk { node, boot, turn } if self.stalled.contains(&(node, turn)) => {
                 self.turns.push((node, boot, turn));
             }
             Job::Frame { .. } | Job::Reply { .. } => self.carry(job),
             Job::Mail { .. }
             | Job::Wake { .. }
-            | Job::Rebuild { .. }
+            | Job::RestartActor { .. }
             | Job::Disk { .. }
             | Job::Start { .. }
             | Job::Client { .. }
             | Job::ClientNotSent { .. }
             | Job::Stop { .. }
-            | Job::Away { .. }
-            | Job::PutBack { .. }
-            | Job::SetAside { .. }
+            | Job::LongCrash { .. }
+            | Job::Restore { .. }
+            | Job::Quarantine { .. }
             | Job::Seeds { .. }
             | Job::Fault(_)
-            | Job::Undo(_) => self.let_happen(job),
+            | Job::Undo(_) => self.run_traced(job),
         }
     }
 
-    fn let_happen(&mut self, job: Job) {
-        self.world.happen(job);
-        self.hear();
+    fn run_traced(&mut self, job: Job) {
+        self.world.run_job(job);
+        self.trace_events();
     }
 
     /// Traces the events since the last call.
-    fn hear(&mut self) {
-        let seen = self.world.seen.as_mut().map(std::mem::take).unwrap_or_default();
-        for seen in seen {
-            match seen {
-                Seen::Said { node, envelope } if envelope.to.slot != OPERATOR => {
-                    self.hear_message(node, &envelope);
+    fn trace_events(&mut self) {
+        let events = self.world.trace.as_mut().map(std::mem::take).unwrap_or_default();
+        for event in events {
+            match event {
+                TraceEvent::Sent { node, envelope } if envelope.to.slot != OPERATOR => {
+                    self.trace_message(node, &envelope);
                 }
-                Seen::Said { .. } => {}
-                Seen::Asked { node, actor, request } => self.hear_request(node, actor, &request),
-                Seen::Answered { node, actor, feedback } => self.hear_feedback(node, actor, &feedback),
-                Seen::Learnt { node, fact } => self.hear_fact(node, &fact),
-                Seen::Panicked { node, actor } => {
+                TraceEvent::Sent { .. } => {}
+                TraceEvent::DiskRequested { node, actor, request } => {
+                    self.trace_request(node, actor, &request)
+                }
+                TraceEvent::DiskCompleted { node, actor, feedback } => {
+                    self.trace_feedback(node, actor, &feedback)
+                }
+                TraceEvent::Published { node, fact } => self.trace_fact(node, &fact),
+                TraceEvent::Panicked { node, actor } => {
                     let line = format!("{}.{} panics", self.names.node(node), format::actor(actor));
-                    self.line(Telling::Facts, line);
+                    self.line(Category::Facts, line);
                 }
             }
         }
-        if let Some(broken) = self.world.verdicts.broken() {
-            let line = format!("VIOLATION {}: {}", broken.invariant, broken.what);
-            self.line(Telling::Clients, line);
+        if let Some(violation) = self.world.checks.violation() {
+            let line = format!("VIOLATION {}: {}", violation.invariant, violation.message);
+            self.line(Category::Clients, line);
         }
     }
 
-    fn hear_message(&mut self, n: usize, envelope: &Envelope) {
-        let telling = match (&envelope.body, envelope.to.role) {
-            (Body::Gossip(_), _) => Telling::Gossip,
-            (_, Role::Session) => Telling::Clients,
-            _ => Telling::Nodes,
+    fn trace_message(&mut self, n: usize, envelope: &Envelope) {
+        let category = match (&envelope.body, envelope.to.role) {
+            (Body::Gossip(_), _) => Category::Gossip,
+            (_, Role::Session) => Category::Clients,
+            _ => Category::Nodes,
         };
         // Formatting assigns names to the states in a message, so it must happen even if the message is not
         // traced.
         let (body, mark) = (self.names.body(&envelope.body), self.mark(n, envelope));
         let (from, to) = (self.names.address(&envelope.from), self.names.address(&envelope.to));
-        if self.telling.contains(&telling) || self.kinds.contains(format::kind(&envelope.body)) {
+        if self.categories.contains(&category) || self.kinds.contains(format::kind(&envelope.body)) {
             self.add_line(&format!("{from} -> {to} {body}{mark}"));
         }
     }
 
-    fn hear_request(&mut self, n: usize, actor: usize, request: &DiskRequest) {
+    fn trace_request(&mut self, n: usize, actor: usize, request: &DiskRequest) {
         if let DiskRequest::Append(log_record) = request {
             let record = record::decode(&log_record.bytes).expect("a shard appends records");
             let state = KeyState::decode(&record.state).expect("a shard appends states");
             let (slot, shard) = (self.slot(record.key.as_bytes()), shard_of(actor));
-            self.copies[n].append(shard, log_record.lsn, slot, Rc::new(state));
+            self.stores[n].append(shard, log_record.lsn, slot, Rc::new(state));
         }
-        if let Some(words) = self.names.request_to_disk(request) {
-            let line = format!("{}.{} {words}", self.names.node(n), format::actor(actor));
-            self.line(Telling::Disks, line);
+        if let Some(text) = self.names.request_to_disk(request) {
+            let line = format!("{}.{} {text}", self.names.node(n), format::actor(actor));
+            self.line(Category::Disks, line);
         }
     }
 
-    fn hear_feedback(&mut self, n: usize, actor: usize, feedback: &Feedback) {
+    fn trace_feedback(&mut self, n: usize, actor: usize, feedback: &Feedback) {
         match feedback {
             Feedback::Durable { through } | Feedback::Flushed { through, .. } => {
-                self.copies[n].synced(shard_of(actor), *through);
+                self.stores[n].synced(shard_of(actor), *through);
             }
             Feedback::RecoveredLog { records, next } => {
                 for log_record in records {
                     let record = record::decode(&log_record.bytes).expect("a recovered record decodes");
                     let slot = self.slot(record.key.as_bytes());
                     let state = KeyState::decode(&record.state).expect("a recovered state decodes");
-                    self.copies[n].read_back(log_record.lsn, slot, || Rc::new(state));
+                    self.stores[n].recover(log_record.lsn, slot, Rc::new(state));
                 }
                 for slot in (0..self.keys.len()).filter(|_| next.is_some()) {
                     if replica_actor(partition_of(&self.keys[slot])) == actor {
-                        self.copies[n].remember(slot);
+                        self.stores[n].reset_memory(slot);
                     }
                 }
             }
@@ -262,35 +266,38 @@ impl Stage {
             | Feedback::ReadOnly
             | Feedback::DiskFailed => {}
         }
-        if let Some(words) = format::feedback(feedback) {
+        if let Some(text) = format::feedback(feedback) {
             let shard = if actor < FIRST_SHARD { "" } else { ".replica" };
-            let line = format!("{}.disk -> {}{shard} {words}", self.names.node(n), self.names.node(n));
-            self.line(Telling::Disks, line);
+            let line = format!("{}.disk -> {}{shard} {text}", self.names.node(n), self.names.node(n));
+            self.line(Category::Disks, line);
         }
     }
 
-    fn hear_fact(&mut self, n: usize, fact: &Fact) {
+    fn trace_fact(&mut self, n: usize, fact: &Fact) {
         if let Fact::PeersChanged(peers) = fact {
-            let before = self.beliefs.insert(n, Arc::clone(peers)).unwrap_or_default();
+            let before = self.views.insert(n, Arc::clone(peers)).unwrap_or_default();
             for (id, peer) in peers.iter() {
                 let news = before
                     .get(id)
                     .is_none_or(|known| (known.state, known.incarnation) != (peer.state, peer.incarnation));
                 if news {
-                    let (who, whom) = (self.names.node(n), self.names.id(id));
+                    let (node_name, peer_name) = (self.names.node(n), self.names.id(id));
                     let (state, incarnation) = (peer.state.name(), peer.incarnation);
-                    self.line(Telling::Facts, format!("{who} marks {whom} {state} {incarnation}"));
+                    self.line(
+                        Category::Facts,
+                        format!("{node_name} marks {peer_name} {state} {incarnation}"),
+                    );
                 }
             }
         }
-        if let Some(words) = format::fact(fact) {
-            let line = format!("{} {words}", self.names.node(n));
-            self.line(Telling::Facts, line);
+        if let Some(text) = format::fact(fact) {
+            let line = format!("{} {text}", self.names.node(n));
+            self.line(Category::Facts, line);
         }
     }
 
-    fn line(&mut self, telling: Telling, line: String) {
-        if self.telling.contains(&telling) {
+    fn line(&mut self, category: Category, line: String) {
+        if self.categories.contains(&category) {
             self.add_line(&line);
         }
     }

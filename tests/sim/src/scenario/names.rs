@@ -16,7 +16,7 @@ pub(super) struct Names {
     /// Node indices in name order: by data centre, then by node ID.
     order: Vec<usize>,
     ids: Vec<NodeId>,
-    lives: BTreeMap<usize, Vec<InstanceId>>,
+    instances: BTreeMap<usize, Vec<InstanceId>>,
     requests: BTreeMap<RequestId, String>,
     hashes: BTreeMap<u64, String>,
     tokens: Vec<String>,
@@ -40,28 +40,28 @@ impl Names {
 
     /// The name of the node with index `n`.
     pub fn node(&self, n: usize) -> String {
-        let number = self.order.iter().position(|place| *place == n);
+        let number = self.order.iter().position(|index| *index == n);
         number.map_or_else(|| "n?".into(), |number| format!("n{}", number + 1))
     }
 
     /// The index of the named node.
-    pub fn place(&self, name: &str) -> Option<usize> {
+    pub fn index(&self, name: &str) -> Option<usize> {
         let number: usize = name.strip_prefix('n')?.parse().ok()?;
         self.order.get(number.checked_sub(1)?).copied()
     }
 
     /// The index of the node with this ID.
-    pub fn place_of(&self, id: &NodeId) -> Option<usize> {
+    pub fn index_of(&self, id: &NodeId) -> Option<usize> {
         self.ids.iter().position(|known| known == id)
     }
 
     /// The name of the node with this ID.
     pub fn id(&self, id: &NodeId) -> String {
-        self.place_of(id).map_or_else(|| "n?".into(), |n| self.node(n))
+        self.index_of(id).map_or_else(|| "n?".into(), |n| self.node(n))
     }
 
     /// Registers the name of a request.
-    pub fn christen(&mut self, rid: RequestId, name: String) {
+    pub fn register(&mut self, rid: RequestId, name: String) {
         self.hashes.insert(rid.hash64(), name.clone());
         self.requests.insert(rid, name);
     }
@@ -93,11 +93,11 @@ impl Names {
     }
 
     fn actor(&mut self, id: &NodeId, instance: InstanceId) -> String {
-        let place = self.place_of(id).unwrap_or(usize::MAX);
-        let lives = self.lives.entry(place).or_default();
-        let number = lives.iter().position(|known| *known == instance).unwrap_or_else(|| {
-            lives.push(instance);
-            lives.len() - 1
+        let index = self.index_of(id).unwrap_or(usize::MAX);
+        let instances = self.instances.entry(index).or_default();
+        let number = instances.iter().position(|known| *known == instance).unwrap_or_else(|| {
+            instances.push(instance);
+            instances.len() - 1
         });
         let letter = char::from(b'a' + u8::try_from(number % 26).unwrap_or(0));
         format!("{}{letter}", self.id(id))
@@ -114,17 +114,17 @@ impl Names {
 
     /// Formats a key state.
     pub fn state(&mut self, state: &KeyState) -> String {
-        let mut said = Context::default();
+        let mut implied = Context::default();
         let (mut versions, mut all_dots) = (Vec::new(), Vec::new());
         for (rid, version) in state.live() {
             let dots: Vec<String> = version.dots.iter().map(|dot| self.dot(dot)).collect();
-            version.dots.iter().for_each(|dot| said.insert(dot));
+            version.dots.iter().for_each(|dot| implied.insert(dot));
             versions.push(format!("{}@{} {}", self.request(rid), dots.join("+"), value(&version.body)));
             all_dots.extend(dots);
         }
         let dots = if all_dots.is_empty() { "nothing".to_owned() } else { all_dots.join(" ") };
         self.digests.insert(state.digest(), dots);
-        let seen = state.context().entries().iter().filter(|(actor, counter)| said.get(actor) != *counter);
+        let seen = state.context().entries().iter().filter(|(actor, counter)| implied.get(actor) != *counter);
         let seen: Vec<_> = seen.map(|(actor, counter)| Dot { actor: *actor, counter: *counter }).collect();
         let seen: Vec<String> = seen.iter().map(|dot| self.dot(dot)).collect();
         let mut settled: Vec<String> = state

@@ -1,6 +1,6 @@
 //! The scripted network: delivers a message unless it is held, its link is cut or its destination is down.
 
-use super::{Stage, format};
+use super::{Scenario, format};
 use crate::world::Job;
 use anser_proto::frame;
 use anser_proto::{Body, Envelope, Role, Tick};
@@ -11,7 +11,7 @@ const DELIVERY_US: u64 = 10;
 
 /// Selects messages. `None` matches anything, except that gossip matches only its own kind or `Gossip`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Wire {
+pub(super) struct Filter {
     pub from: Option<usize>,
     pub to: Option<usize>,
     pub kind: Option<String>,
@@ -19,7 +19,7 @@ pub(super) struct Wire {
 
 /// An intercepted message.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct HeldMessage {
     pub from: usize,
     /// Endpoint index; clients follow nodes.
     pub to: usize,
@@ -31,22 +31,23 @@ pub(super) struct Held {
     bytes: Bytes,
 }
 
-impl Wire {
-    pub fn means(&self, from: usize, to: usize, kind: &str, is_gossip: bool) -> bool {
-        let ends = self.from.is_none_or(|meant| meant == from) && self.to.is_none_or(|meant| meant == to);
+impl Filter {
+    pub fn matches(&self, from: usize, to: usize, kind: &str, is_gossip: bool) -> bool {
+        let ends = self.from.is_none_or(|selected| selected == from)
+            && self.to.is_none_or(|selected| selected == to);
         ends && match &self.kind {
             None => !is_gossip,
-            Some(meant) => meant == kind || (is_gossip && meant == "Gossip"),
+            Some(selected) => selected == kind || (is_gossip && selected == "Gossip"),
         }
     }
 }
 
-impl Stage {
+impl Scenario {
     /// The trace suffix of a message that will not be delivered normally; otherwise empty.
     pub(super) fn mark(&self, from: usize, envelope: &Envelope) -> &'static str {
         let to = match envelope.to.role {
             Role::Session => self.world.nodes.len() + envelope.to.slot as usize,
-            _ => self.names.place_of(&envelope.to.node).unwrap_or(from),
+            _ => self.names.index_of(&envelope.to.node).unwrap_or(from),
         };
         self.mark_between(from, to, &envelope.body)
     }
@@ -58,7 +59,8 @@ impl Stage {
         }
         let down = self.world.nodes.get(to).is_some_and(|node| !node.up);
         let is_gossip = matches!(body, Body::Gossip(_));
-        let held = || self.wires.iter().any(|wire| wire.means(from, to, format::kind(body), is_gossip));
+        let held =
+            || self.filters.iter().any(|filter| filter.matches(from, to, format::kind(body), is_gossip));
         if down {
             " [node down]"
         } else if self.world.network.is_cut(from, to) {
@@ -75,13 +77,13 @@ impl Stage {
         let (from, to, boot, bytes) = match &job {
             Job::Frame { from, to, boot, bytes } => (*from, *to, *boot, bytes.clone()),
             Job::Reply { client, from, bytes } => (*from, self.world.nodes.len() + client, 0, bytes.clone()),
-            _ => return self.let_happen(job),
+            _ => return self.run_traced(job),
         };
         let envelope = self.decode(from, to, &bytes);
         let (kind, is_gossip) = (format::kind(&envelope.body), matches!(envelope.body, Body::Gossip(_)));
-        if self.wires.iter().any(|wire| wire.means(from, to, kind, is_gossip)) {
+        if self.filters.iter().any(|filter| filter.matches(from, to, kind, is_gossip)) {
             let text = self.text(from, to, &envelope);
-            return self.held.push(Held { from, to, kind, is_gossip, text, boot, bytes });
+            return self.held.push(HeldMessage { from, to, kind, is_gossip, text, boot, bytes });
         }
         self.arrive(from, to, boot, bytes);
     }
@@ -89,27 +91,27 @@ impl Stage {
     fn arrive(&mut self, from: usize, to: usize, boot: u32, bytes: Bytes) {
         // A scripted client does not process replies: they were traced when sent.
         if to < self.world.nodes.len() {
-            self.let_happen(Job::Frame { from, to, boot, bytes });
+            self.run_traced(Job::Frame { from, to, boot, bytes });
         }
     }
 
     /// Delivers a held message.
-    pub(super) fn deliver(&mut self, held: &Held) {
+    pub(super) fn deliver(&mut self, held: &HeldMessage) {
         self.lines.push(format!("> {}", held.text));
         if self.world.nodes.get(held.to).is_some_and(|node| node.boot != held.boot) {
             self.lines.push("  (addressed to a process that has exited)".into());
         }
         self.arrive(held.from, held.to, held.boot, held.bytes.clone());
-        self.pass(DELIVERY_US);
+        self.advance(DELIVERY_US);
     }
 
     /// Removes and returns the held messages that match.
-    pub(super) fn take_held(&mut self, wire: &Wire) -> Vec<Held> {
-        let (meant, others) = std::mem::take(&mut self.held)
+    pub(super) fn take_held(&mut self, filter: &Filter) -> Vec<HeldMessage> {
+        let (selected, others) = std::mem::take(&mut self.held)
             .into_iter()
-            .partition(|held| wire.means(held.from, held.to, held.kind, held.is_gossip));
+            .partition(|held| filter.matches(held.from, held.to, held.kind, held.is_gossip));
         self.held = others;
-        meant
+        selected
     }
 
     fn decode(&self, from: usize, to: usize, bytes: &[u8]) -> Envelope {
@@ -121,9 +123,9 @@ impl Stage {
 
     fn text(&mut self, from: usize, to: usize, envelope: &Envelope) -> String {
         let nodes = self.world.nodes.len();
-        let name = |stage: &Stage, end: usize, role: Role| match end.checked_sub(nodes) {
+        let name = |scenario: &Scenario, end: usize, role: Role| match end.checked_sub(nodes) {
             Some(client) => format!("c{}", client + 1),
-            None => format!("{}.{}", stage.names.node(end), role.name()),
+            None => format!("{}.{}", scenario.names.node(end), role.name()),
         };
         let (sender, receiver) = (name(self, from, envelope.from.role), name(self, to, envelope.to.role));
         format!("{sender} -> {receiver} {}", self.names.body(&envelope.body))

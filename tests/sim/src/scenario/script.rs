@@ -10,7 +10,7 @@
 //! The format follows CockroachDB's datadriven tests and etcd raft's testdata. Invariant: a script that was
 //! rewritten with its actual output passes.
 
-use super::{Stage, commands};
+use super::{Scenario, commands};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Separates a command from its output.
@@ -18,7 +18,7 @@ const RULE: &str = "----";
 
 /// One executed command of a scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Scene {
+pub struct CommandRun {
     /// Line number of the command, starting at 1.
     pub line: usize,
     /// The command line.
@@ -26,13 +26,13 @@ pub struct Scene {
     /// The output in the script.
     pub expected: String,
     /// The actual output.
-    pub got: String,
+    pub actual: String,
 }
 
 /// Runs every command of a script, continuing after errors and mismatches.
-pub fn play(text: &str) -> Vec<Scene> {
-    let mut stage: Option<Stage> = None;
-    let mut scenes = Vec::new();
+pub fn run_script(text: &str) -> Vec<CommandRun> {
+    let mut scenario: Option<Scenario> = None;
+    let mut runs = Vec::new();
     let mut lines = (1..).zip(text.lines());
     while let Some((line, command)) = lines.next() {
         let command = command.trim();
@@ -45,27 +45,27 @@ pub fn play(text: &str) -> Vec<Scene> {
             expected.extend(output.map(|(_, line)| line).take_while(|line| !line.is_empty()));
             lines.nth(expected.len());
         }
-        let run = || commands::run(&mut stage, command);
-        let got = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| "error: a panic".to_owned());
+        let run = || commands::run(&mut scenario, command);
+        let actual = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| "error: a panic".to_owned());
         let (command, expected) = (command.to_owned(), expected.join("\n"));
-        scenes.push(Scene { line, command, expected, got });
+        runs.push(CommandRun { line, command, expected, actual });
     }
-    scenes
+    runs
 }
 
 /// Returns the script with each expected output replaced by the actual one.
-pub fn rewritten(text: &str, scenes: &[Scene]) -> String {
+pub fn rewritten(text: &str, runs: &[CommandRun]) -> String {
     let mut out = String::new();
-    let mut scenes = scenes.iter().peekable();
+    let mut runs = runs.iter().peekable();
     let mut lines = (1..).zip(text.lines()).peekable();
     while let Some((number, line)) = lines.next() {
         out.push_str(line);
         out.push('\n');
-        let Some(scene) = scenes.next_if(|scene| scene.line == number) else { continue };
+        let Some(command_run) = runs.next_if(|command_run| command_run.line == number) else { continue };
         if lines.next_if(|(_, line)| *line == RULE).is_some() {
             while lines.next_if(|(_, line)| !line.is_empty()).is_some() {}
         }
-        out.push_str(&format!("{RULE}\n{}\n", scene.got));
+        out.push_str(&format!("{RULE}\n{}\n", command_run.actual));
         if lines.peek().is_some_and(|(_, line)| !line.is_empty()) {
             out.push('\n');
         }
@@ -77,14 +77,16 @@ pub fn rewritten(text: &str, scenes: &[Scene]) -> String {
 mod tests {
     use super::*;
 
-    const STORY: &str = "# A put.\ncluster nodes=3\n----\nok\n\nreplicas k\n----\nreplicas of k: n9\n\nnonsense\nmembership\n";
+    const SCRIPT: &str = "# A put.\ncluster nodes=3\n----\nok\n\nreplicas k\n----\nreplicas of k: n9\n\nnonsense\nmembership\n";
 
     #[test]
     fn script_runs_to_the_end_and_reports_mismatches() {
-        let scenes = play(STORY);
-        let brief: Vec<(usize, &str, bool)> = scenes
+        let runs = run_script(SCRIPT);
+        let brief: Vec<(usize, &str, bool)> = runs
             .iter()
-            .map(|scene| (scene.line, &scene.command[..], scene.got == scene.expected))
+            .map(|command_run| {
+                (command_run.line, &command_run.command[..], command_run.actual == command_run.expected)
+            })
             .collect();
         assert_eq!(
             brief,
@@ -96,16 +98,16 @@ mod tests {
             ]
         );
         assert_eq!(
-            (&scenes[1].got[..], &scenes[2].got[..]),
+            (&runs[1].actual[..], &runs[2].actual[..]),
             ("replicas of k: n1 n2 n3", "error: no such command")
         );
     }
 
     #[test]
     fn rewritten_script_passes() {
-        let text = rewritten(STORY, &play(STORY));
-        let again = play(&text);
-        assert!(again.iter().all(|scene| scene.got == scene.expected), "{again:?}");
+        let text = rewritten(SCRIPT, &run_script(SCRIPT));
+        let again = run_script(&text);
+        assert!(again.iter().all(|command_run| command_run.actual == command_run.expected), "{again:?}");
         assert_eq!(rewritten(&text, &again), text);
         assert!(text.starts_with(
             "# A put.\ncluster nodes=3\n----\nok\n\nreplicas k\n----\nreplicas of k: n1 n2 n3\n\n"

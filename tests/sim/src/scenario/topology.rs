@@ -1,11 +1,12 @@
 //! Scenario commands that create keyspaces and inspect the ring.
 
-use super::Stage;
+use super::Scenario;
+use crate::world::operators::TIMEOUT_MS;
 use anser_model::ring::{Change, DcName, Properties, Replicas};
 use anser_model::{KeyspaceName, PartitionId};
 use std::collections::BTreeMap;
 
-impl Stage {
+impl Scenario {
     /// Asks node `at` for a keyspace; `named` holds its replication factors, such as `dc1=2`.
     pub(super) fn create_keyspace(&mut self, at: usize, name: &str, named: &[&str]) -> Result<(), String> {
         let factor = |word: &&str| {
@@ -15,13 +16,13 @@ impl Stage {
         let factors = named.iter().map(factor).collect::<Option<_>>().ok_or("write replicas as dc1=2")?;
         let name = KeyspaceName::new(name).map_err(|error| error.to_string())?;
         let properties = Properties { replicas: Some(Replicas::Table(factors)), ..Properties::default() };
-        self.world.ask_for_change(at, Change::CreateKeyspace { name, properties });
+        self.world.request_change(at, TIMEOUT_MS.1, Change::CreateKeyspace { name, properties });
         Ok(())
     }
 
     /// Prints the number of replicas per node for each named keyspace, and the state of rebalancing.
     pub(super) fn print_ring(&mut self, keyspaces: &[&str]) {
-        let record = &self.world.truth.rows;
+        let record = &self.world.oracle.newest;
         for name in keyspaces {
             let Some(keyspace) = record.keyspaces.iter().find(|keyspace| keyspace.name.as_str() == *name)
             else {

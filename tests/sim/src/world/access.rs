@@ -1,28 +1,29 @@
 //! Access control: operators revoke and grant, and every frame is authorized as in a real node.
 //!
-//! Deliberately absent: authorization of operators' requests. Each behaves as if it was queued just before its author's revocation.
+//! Deliberately absent: authorization of operators' requests. Each behaves as if it was queued just before
+//! its author's revocation.
 
 use super::World;
 use crate::checks::Invariant;
 use crate::coverage::{Injected, Situation};
 use crate::invariants::access_is_enforced::{self, OPERATORS};
 use crate::rng::Dice;
-use anser_model::ring::{AccessAction, AccessChange, CertificateName, Change, ChangeId, Permission, Record};
+use anser_model::ring::{AccessAction, AccessChange, CertificateName, Change, Permission, Record};
 use anser_proto::access::{Denial, Sender, authorize};
-use anser_proto::admin::AdminRequest;
 use anser_proto::{Capability, Envelope, Version};
 use std::sync::Arc;
 
-/// The certificate name of client 0 while faults last. Operators change only this client's rights, so the others keep up the load.
+/// The certificate name of client 0 while faults last. Operators change only this client's rights, so the
+/// others keep up the load.
 const MANAGED: &str = "managed";
 /// The certificate name of all other clients.
 const UNRESTRICTED: &str = "app";
 /// How long an operator waits for the decision.
-const PATIENCE_MS: u64 = 2_000;
+const TIMEOUT_MS: u64 = 2_000;
 
 impl World {
     /// An operator at node `n` changes the rights of a client or an operator.
-    pub(crate) fn change_access(&mut self, n: usize, dice: &mut Dice) {
+    pub(crate) fn change_access(&mut self, n: usize, rng: &mut Dice) {
         let has_capability = |n: usize| self.nodes[n].speaks.supports(Capability::AccessControl);
         if !self.nodes[n].up || !has_capability(n) {
             return;
@@ -31,22 +32,21 @@ impl World {
             self.coverage.sometimes(Situation::AccessChangeInUpgrade);
         }
         self.coverage.inject(Injected::AccessChange);
-        let keyspace = self.truth.slots[dice.index(self.truth.slots.len())].keyspace_name.clone();
-        let (name, action) = match dice.below(10) {
-            0..3 => (OPERATORS[dice.index(OPERATORS.len())], AccessAction::Revoke),
-            3 => (OPERATORS[dice.index(OPERATORS.len())], AccessAction::Reset),
+        let keyspace = self.oracle.slots[rng.index(self.oracle.slots.len())].keyspace_name.clone();
+        let (name, action) = match rng.below(10) {
+            0..3 => (OPERATORS[rng.index(OPERATORS.len())], AccessAction::Revoke),
+            3 => (OPERATORS[rng.index(OPERATORS.len())], AccessAction::Reset),
             4 => (MANAGED, AccessAction::Revoke),
             5 => (MANAGED, AccessAction::Reset),
             6 => (MANAGED, AccessAction::Grant(keyspace, Permission::None)),
             7 => (MANAGED, AccessAction::Grant(keyspace, Permission::Write)),
             _ => (MANAGED, AccessAction::Grant(keyspace, Permission::Read)),
         };
-        let names = [OPERATORS[dice.index(OPERATORS.len())], name];
+        let names = [OPERATORS[rng.index(OPERATORS.len())], name];
         let [operator, name] = names.map(|name| CertificateName::new(name).expect("a valid name"));
         let change = Change::Access(Box::new(AccessChange { operator, name, action }));
-        let id = ChangeId(self.truth.rings.asked + 1);
-        self.truth.rings.access_changes.insert(id, change.clone());
-        self.ask_as_operator(n, PATIENCE_MS, AdminRequest::ChangeRing { id, change });
+        let id = self.request_change(n, TIMEOUT_MS, change.clone());
+        self.oracle.rings.access_changes.insert(id, change);
     }
 
     /// Makes node `n` authorize messages by a new ring record.
@@ -54,7 +54,7 @@ impl World {
         self.nodes[n].enforced = Some(Arc::clone(record));
         let members = self.nodes.iter().filter(|node| record.entry(&node.id()).is_some());
         let oldest = members.map(|node| node.speaks).min().unwrap_or(Version::NEWEST);
-        self.judge(Invariant::AccessIsEnforced, access_is_enforced::check_record(record, oldest));
+        self.verify(Invariant::AccessIsEnforced, access_is_enforced::check_record(record, oldest));
     }
 
     /// Whether node `to` lets a frame from a node or a client through. Answers a denied request.
@@ -70,12 +70,12 @@ impl World {
         let verdict = record.and_then(|record| match sender {
             Sender::Node(_, node) => Some(access_is_enforced::check_node(record, &node, body, is_allowed)),
             Sender::Client(name) | Sender::Operator(name) => {
-                let history = self.truth.rings.access_history(record)?;
+                let history = self.oracle.rings.access_history(record)?;
                 Some(access_is_enforced::check_client(&history, name, body, is_allowed))
             }
         });
         if let Some(verdict) = verdict {
-            self.judge(Invariant::AccessIsEnforced, verdict);
+            self.verify(Invariant::AccessIsEnforced, verdict);
         }
         let Err(denial) = decision else { return true };
         match denial {

@@ -19,8 +19,9 @@ impl World {
     /// Checks that every member's corrected clock is close to the true time.
     pub fn clocks_are_right(&self) -> Result<(), String> {
         let at = self.now();
-        let told = self.members().into_iter().map(|n| (n, self.nodes[n].now(at).wall_ms));
-        told.into_iter()
+        let times = self.members().into_iter().map(|n| (n, self.nodes[n].now(at).wall_ms));
+        times
+            .into_iter()
             .try_for_each(|(n, wall_ms)| clocks_are_corrected::check(n, wall_ms, true_wall_ms(at)))
     }
 }

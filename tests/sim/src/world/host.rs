@@ -62,18 +62,18 @@ pub(crate) enum Mail {
     Feedback(u32, Box<Feedback>),
 }
 
-/// An unanswered request. `copies` counts its duplicates.
+/// An unanswered request. `deliveries` counts it and its duplicates.
 #[derive(Clone, Copy, Debug)]
-struct Waiting {
+struct PendingRequest {
     to: Address,
     step: RingVersion,
     deadline: Tick,
-    copies: usize,
+    deliveries: usize,
 }
 
 /// One hosted actor.
 #[derive(Default)]
-pub(crate) struct Cell {
+pub(crate) struct ActorHost {
     /// `None` during the backoff after a panic.
     pub actor: Option<Actor>,
     /// The machine's twin, with `--eager-timers`.
@@ -90,12 +90,12 @@ pub(crate) struct Cell {
     pub panicked: u32,
     /// Whether the current machine has been told that its disk failed.
     pub disk_failed: bool,
-    waiting: BTreeMap<(Address, OpId), Waiting>,
+    waiting: BTreeMap<(Address, OpId), PendingRequest>,
     expire_at: Tick,
     facts: Facts,
 }
 
-impl Cell {
+impl ActorHost {
     /// Stores a fact, replacing the previous one of its kind.
     pub fn learn(&mut self, fact: &Fact) {
         self.facts.learn(fact.clone());
@@ -114,14 +114,14 @@ impl Cell {
 
     /// Records a request that is delivered to the machine.
     pub fn note(&mut self, request: &Envelope) {
-        let waiting = self.waiting.entry((request.from, request.op)).or_insert(Waiting {
+        let waiting = self.waiting.entry((request.from, request.op)).or_insert(PendingRequest {
             to: request.to,
             step: request.step,
             deadline: request.deadline,
-            copies: 0,
+            deliveries: 0,
         });
         waiting.deadline = waiting.deadline.max(request.deadline);
-        waiting.copies += 1;
+        waiting.deliveries += 1;
     }
 
     /// Records an outgoing message. A final reply completes its request.
@@ -139,8 +139,8 @@ impl Cell {
 
     fn answered(&mut self, asked: (Address, OpId)) {
         if let Some(waiting) = self.waiting.get_mut(&asked) {
-            waiting.copies -= 1;
-            if waiting.copies == 0 {
+            waiting.deliveries -= 1;
+            if waiting.deliveries == 0 {
                 self.waiting.remove(&asked);
             }
         }
@@ -162,7 +162,7 @@ impl Cell {
     /// Returns a `Crashed` refusal for each unanswered request, and forgets them.
     pub fn crash(&mut self) -> Vec<Envelope> {
         let waiting = std::mem::take(&mut self.waiting);
-        let answer = |((from, op), waiting): ((Address, OpId), Waiting)| Envelope {
+        let answer = |((from, op), waiting): ((Address, OpId), PendingRequest)| Envelope {
             from: waiting.to,
             to: from,
             op,

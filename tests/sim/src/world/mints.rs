@@ -21,12 +21,12 @@ pub(super) struct Mints {
 
 impl World {
     /// Observes a message from a coordinator.
-    pub(super) fn see_coordinator(&mut self, n: usize, envelope: &Envelope) {
+    pub(super) fn observe_coordinator(&mut self, n: usize, envelope: &Envelope) {
         let rid = match &envelope.body {
             Body::ForwardPut(put) => put.rid,
             Body::Replicate(ReplicaRequest::MintVersion { write, .. }) => write.rid,
             Body::ClientReply(reply) if envelope.to.role == Role::Session => {
-                return self.see_client_answered(n, envelope, reply);
+                return self.observe_client_answered(n, envelope, reply);
             }
             _ => return,
         };
@@ -34,7 +34,7 @@ impl World {
     }
 
     /// Checks a reply to a client's first attempt. The reply to a retry may be caused by an earlier attempt.
-    fn see_client_answered(&mut self, n: usize, envelope: &Envelope, reply: &ClientReply) {
+    fn observe_client_answered(&mut self, n: usize, envelope: &Envelope, reply: &ClientReply) {
         let operation =
             self.clients.get(envelope.to.slot as usize).and_then(|client| client.current.as_ref());
         let asked = operation.filter(|operation| operation.asked == Some((n, envelope.op)));
@@ -46,14 +46,14 @@ impl World {
         self.mints.asked.remove(&(n, rid));
         if self.mints.open.remove(&(n, rid)) && attempts == 1 {
             let result = in_doubt_mints_are_unknown::check(&rid, &reply.outcome);
-            self.judge(Invariant::OpenMintsStayOpen, result);
+            self.verify(Invariant::InDoubtMintsAreUnknown, result);
         }
     }
 
     /// Observes a message to an actor: a crash or disk failure puts a requested mint in doubt.
-    pub(super) fn see_answered(&mut self, n: usize, actor: usize, answer: &Envelope) {
-        let lost_sight = matches!(answer.body, Body::Refused(Refusal::Crashed | Refusal::DiskFailed));
-        if actor == COORDINATOR && lost_sight {
+    pub(super) fn observe_answered(&mut self, n: usize, actor: usize, answer: &Envelope) {
+        let in_doubt = matches!(answer.body, Body::Refused(Refusal::Crashed | Refusal::DiskFailed));
+        if actor == COORDINATOR && in_doubt {
             let asked = (answer.op, answer.from);
             let mut known = self.mints.asked.iter();
             if let Some((key, _)) = known.find(|((node, _), all)| *node == n && all.contains(&asked)) {

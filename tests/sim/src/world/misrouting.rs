@@ -14,20 +14,20 @@ use anser_proto::replicate::{Place, ReplicaRequest, Want};
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 
 /// Marks misrouted requests. No actor has this generation.
-pub(super) const STRAY_LIFE: u32 = u32::MAX;
+pub(super) const MISROUTED_GENERATION: u32 = u32::MAX;
 /// Marks requests that must be refused only during a rebuild.
-const EARLY_LIFE: u32 = u32::MAX - 1;
+const EARLY_GENERATION: u32 = u32::MAX - 1;
 
 impl World {
     /// Sends a misrouted request to a running node.
-    pub fn stray(&mut self, n: usize, dice: &mut Dice) {
-        self.ask_early(n, dice);
-        let slot = &self.truth.slots[dice.index(self.truth.slots.len())];
+    pub fn misroute(&mut self, n: usize, rng: &mut Dice) {
+        self.request_page_early(n, rng);
+        let slot = &self.oracle.slots[rng.index(self.oracle.slots.len())];
         let own = slot.partition();
         // If the node may hold the key, as a replica or as a fallback, address another partition.
         let partition = if slot.nodes.contains(&n) || !slot.strict {
-            let other = dice.between(1, u64::from(self.truth.record.partitions) - 1);
-            PartitionId((own.0 + u16::try_from(other).expect("few")) % self.truth.record.partitions)
+            let other = rng.between(1, u64::from(self.oracle.initial.partitions) - 1);
+            PartitionId((own.0 + u16::try_from(other).expect("few")) % self.oracle.initial.partitions)
         } else {
             own
         };
@@ -35,14 +35,14 @@ impl World {
         let key = slot.key.clone();
         let wall_ms = self.nodes[n].now(self.schedule.now()).wall_ms;
         let write = Write {
-            rid: RequestId { writer: dice.u128(), seq: 1 },
+            rid: RequestId { writer: rng.u128(), seq: 1 },
             issued: Hlc::from_ms(wall_ms),
             expires: None,
             body: Value::Tombstone,
             seen: Seen::Nothing,
             retry: false,
         };
-        let request = match dice.below(3) {
+        let request = match rng.below(3) {
             0 => ReplicaRequest::MintVersion { place, key, write: Box::new(write) },
             1 => ReplicaRequest::StoreState { place, key, state: KeyState::default().encode() },
             _ => ReplicaRequest::ReadState { place, key, want: Want::Full },
@@ -51,29 +51,29 @@ impl World {
         let envelope = Envelope {
             from: Address { node: node.id(), role: Role::Coordinator, slot: 0 },
             to: Address { node: node.id(), role: Role::Replica, slot: u32::from(partition.0) },
-            op: OpId { generation: STRAY_LIFE, seq: dice.u64() },
-            step: self.truth.record.step,
+            op: OpId { generation: MISROUTED_GENERATION, seq: rng.u64() },
+            step: self.oracle.initial.step,
             deadline: node.tick(self.schedule.now() + SECOND),
             body: Body::Replicate(request),
         };
-        self.post_stray(n, partition, envelope);
-        self.impersonate(n, dice);
+        self.post_misrouted(n, partition, envelope);
+        self.impersonate(n, rng);
     }
 
     /// Requests a page from a rebuilding replica, as if a second replica were rebuilding too.
-    fn ask_early(&mut self, n: usize, dice: &mut Dice) {
-        let lost: Vec<PartitionId> = self.truth.lost[n].keys().copied().collect();
+    fn request_page_early(&mut self, n: usize, rng: &mut Dice) {
+        let lost: Vec<PartitionId> = self.oracle.lost[n].keys().copied().collect();
         if lost.is_empty() {
             return;
         }
-        let partition = lost[dice.index(lost.len())];
+        let partition = lost[rng.index(lost.len())];
         let role = (Role::Replica, u32::from(partition.0));
-        let other = &self.nodes[dice.index(self.nodes.len())];
+        let other = &self.nodes[rng.index(self.nodes.len())];
         let envelope = Envelope {
             from: Address { node: other.id(), role: role.0, slot: role.1 },
             to: Address { node: self.nodes[n].id(), role: role.0, slot: role.1 },
-            op: OpId { generation: EARLY_LIFE, seq: dice.u64() },
-            step: self.truth.record.step,
+            op: OpId { generation: EARLY_GENERATION, seq: rng.u64() },
+            step: self.oracle.initial.step,
             deadline: self.nodes[n].tick(self.schedule.now() + SECOND),
             body: Body::Replicate(ReplicaRequest::ReadPage {
                 partition,
@@ -81,10 +81,10 @@ impl World {
                 after: None,
             }),
         };
-        self.post_stray(n, partition, envelope);
+        self.post_misrouted(n, partition, envelope);
     }
 
-    fn post_stray(&mut self, n: usize, partition: PartitionId, envelope: Envelope) {
+    fn post_misrouted(&mut self, n: usize, partition: PartitionId, envelope: Envelope) {
         self.post(n, replica_actor(partition.0), Mail::Message(Box::new(envelope)));
     }
 }

@@ -13,7 +13,7 @@ mod misrouting;
 pub(crate) mod network;
 pub(crate) mod node;
 mod observe;
-mod operators;
+pub(crate) mod operators;
 mod process;
 mod reads;
 mod requests;
@@ -25,17 +25,17 @@ pub(crate) mod targeted_loss;
 mod unflushed;
 mod upgrades;
 
-use crate::checks::{Invariant, Verdicts};
+use crate::checks::{Checks, Invariant};
 use crate::clients::Client;
 use crate::coverage::{Coverage, Situation};
 use crate::disk::{Disk, Health, Turn};
-use crate::event_log::Journal;
+use crate::event_log::EventLog;
 use crate::faults::{Faults, Kind, Undo};
 use crate::invariants::Read;
-use crate::oracle::Truth;
+use crate::oracle::Oracle;
 use crate::profile::Profile;
 use crate::rng::Dice;
-use crate::scenario::Seen;
+use crate::scenario::TraceEvent;
 use crate::schedule::Schedule;
 use crate::{Options, setup};
 use anser_machine::Outbox;
@@ -45,7 +45,7 @@ use host::Mail;
 use mints::Mints;
 use network::Network;
 use node::Node;
-use stale_directories::OldCopy;
+use stale_directories::StaleDirectory;
 
 /// Mean duration of a sync on a healthy disk.
 pub(crate) const SYNC_US: u64 = 600;
@@ -62,7 +62,7 @@ pub(crate) enum Job {
     /// An actor's timer fires.
     Wake { node: usize, boot: u32, actor: usize, at: u64 },
     /// A machine restarts after a panic.
-    Rebuild { node: usize, boot: u32, actor: usize },
+    RestartActor { node: usize, boot: u32, actor: usize },
     /// A disk task completes.
     Disk { node: usize, boot: u32, turn: Turn },
     /// A node's process starts.
@@ -72,11 +72,11 @@ pub(crate) enum Job {
     /// A node's process stops, and restarts `us` microseconds later.
     Stop { node: usize, us: u64 },
     /// Like `Stop`, but nothing restarts the node earlier. Node `lost`, if any, loses its directory.
-    Away { node: usize, us: u64, lost: Option<usize> },
+    LongCrash { node: usize, us: u64, lost: Option<usize> },
     /// A node's disk is restored from a snapshot.
-    PutBack { node: usize, backup: Box<OldCopy>, tries: u32 },
+    Restore { node: usize, backup: Box<StaleDirectory>, tries: u32 },
     /// A node quarantines its stale directory.
-    SetAside { node: usize, boot: u32 },
+    Quarantine { node: usize, boot: u32 },
     /// A client's think time, backoff or timeout ends.
     Client { client: usize, generation: u64 },
     /// A client learns that its request was not sent.
@@ -93,18 +93,18 @@ pub(crate) struct World {
     pub profile: Profile,
     pub options: Options,
     pub schedule: Schedule<Job>,
-    pub journal: Journal,
-    pub verdicts: Verdicts,
+    pub event_log: EventLog,
+    pub checks: Checks,
     pub coverage: Coverage,
-    pub truth: Truth,
+    pub oracle: Oracle,
     pub nodes: Vec<Node>,
     pub network: Network,
     pub clients: Vec<Client>,
     pub faults: Faults,
     /// Which nodes have completed cluster initialization. Spare nodes count as complete.
-    pub founded: Vec<bool>,
+    pub initialized: Vec<bool>,
     /// Events for a scenario's trace; `None` outside scenarios.
-    pub seen: Option<Vec<Seen>>,
+    pub trace: Option<Vec<TraceEvent>>,
     mints: Mints,
     /// Whether the next `StoreState` message is a read repair.
     repairing: bool,
@@ -112,7 +112,7 @@ pub(crate) struct World {
     largest_state: usize,
     largest_entry: usize,
     /// The end of the fault phase.
-    pub suffer_until: u64,
+    pub faults_until: u64,
     buffer: BytesMut,
     out: Outbox,
 }
@@ -126,11 +126,11 @@ const OLD_NODES: u64 = 600_000;
 
 /// Sometimes puts initial members on an older protocol version. Spare nodes always run the newest, since
 /// older builds cannot be told to join.
-fn begin_upgrade(nodes: &mut [Node], dice: &mut Dice) {
-    if dice.chance(UPGRADES) {
+fn begin_upgrade(nodes: &mut [Node], rng: &mut Dice) {
+    if rng.chance(UPGRADES) {
         let released = [Version::ONE, Version::TWO];
-        let old = released[dice.index(released.len())];
-        for node in nodes.iter_mut().filter(|_| dice.chance(OLD_NODES)) {
+        let old = released[rng.index(released.len())];
+        for node in nodes.iter_mut().filter(|_| rng.chance(OLD_NODES)) {
             node.speaks = old;
         }
     }
@@ -139,16 +139,16 @@ fn begin_upgrade(nodes: &mut [Node], dice: &mut Dice) {
 impl World {
     /// Creates a world in which no process has started yet.
     pub fn new(seed: u64, profile: Profile, options: Options) -> World {
-        let mut dice = Dice::new(seed, "world");
+        let mut rng = Dice::new(seed, "world");
         let dcs = profile.dcs;
         let per_dc =
-            usize::try_from(dice.between(profile.nodes_per_dc.0, profile.nodes_per_dc.1)).unwrap_or(3);
-        let mut roster = setup::roster(&mut dice, dcs, per_dc);
-        let record = setup::genesis(&mut dice, &roster, profile.partitions);
+            usize::try_from(rng.between(profile.nodes_per_dc.0, profile.nodes_per_dc.1)).unwrap_or(3);
+        let mut roster = setup::roster(&mut rng, dcs, per_dc);
+        let record = setup::genesis(&mut rng, &roster, profile.partitions);
         let founders = roster.len();
         let spares = Dice::new(seed, "spares").below(profile.spares + 1);
         roster.extend(setup::spares(seed, founders, spares));
-        let mut bounds = setup::bounds(&mut dice, profile.forgets);
+        let mut bounds = setup::bounds(&mut rng, profile.has_gc);
         bounds.replace_after_ms = (profile.spares > 0).then_some(REPLACE_AFTER_MS);
         let node = |(number, entry): (usize, &anser_model::ring::RosterEntry)| {
             let health = Health { sync_us: SYNC_US, bad_blocks: 0, fails: false };
@@ -164,7 +164,7 @@ impl World {
         }
         let dc_of = |node: &Node| usize::from(node.entry.dc.as_str() != "dc1");
         // Half of all runs have a hot key, which gets enough writes to overflow its request ID history.
-        let hot = dice.chance(500_000).then(|| dice.index(profile.keys * record.keyspaces.len()));
+        let hot = rng.chance(500_000).then(|| rng.index(profile.keys * record.keyspaces.len()));
         let clients: Vec<Client> = (0..profile.clients)
             .map(|number| {
                 Client::new(number % dcs, hot, profile.think_ms, Dice::new(seed, &format!("client-{number}")))
@@ -173,18 +173,18 @@ impl World {
         let ends = nodes.iter().map(dc_of).chain(clients.iter().map(|client| client.dc)).collect();
         World {
             network: Network::new(Dice::new(seed, "network"), ends, profile.loss, profile.late),
-            founded: nodes.iter().map(|node| record.entry(&node.id()).is_none()).collect(),
-            truth: Truth::new(record, profile.keys, nodes.iter().map(Node::id).collect()),
-            seen: None,
+            initialized: nodes.iter().map(|node| record.entry(&node.id()).is_none()).collect(),
+            oracle: Oracle::new(record, profile.keys, nodes.iter().map(Node::id).collect()),
+            trace: None,
             mints: Mints::default(),
             repairing: false,
             largest_state: 0,
             largest_entry: 0,
-            suffer_until: 0,
+            faults_until: 0,
             faults: Faults::default(),
-            journal: Journal::new(options.log),
+            event_log: EventLog::new(options.log),
             schedule: Schedule::new(),
-            verdicts: Verdicts::default(),
+            checks: Checks::default(),
             coverage: Coverage::default(),
             buffer: BytesMut::new(),
             out: Outbox::new(),
@@ -198,7 +198,7 @@ impl World {
 
     /// The indices of the members in the newest ring record.
     pub fn members(&self) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|n| self.truth.is_member(*n)).collect()
+        (0..self.nodes.len()).filter(|n| self.oracle.is_member(*n)).collect()
     }
 
     /// The virtual time, in microseconds.
@@ -208,32 +208,32 @@ impl World {
 
     /// Runs jobs until a given time, or until an invariant is violated.
     pub fn run_until(&mut self, until: u64) {
-        while self.verdicts.broken().is_none() {
+        while self.checks.violation().is_none() {
             let Some(job) = self.schedule.next(until) else { return };
-            self.happen(job);
+            self.run_job(job);
         }
     }
 
     /// Appends a line to the event log, if its text is kept.
     pub fn log(&mut self, line: impl FnOnce() -> String) {
-        self.journal.line(self.schedule.now(), line);
+        self.event_log.line(self.schedule.now(), line);
     }
 
     /// Records the result of an invariant check.
-    pub fn judge(&mut self, invariant: Invariant, result: Result<(), String>) {
+    pub fn verify(&mut self, invariant: Invariant, result: Result<(), String>) {
         let at = self.now();
-        if let Err(what) = &result {
-            self.journal.line(at, || format!("VIOLATION {}: {what}", invariant.name()));
+        if let Err(message) = &result {
+            self.event_log.line(at, || format!("VIOLATION {}: {message}", invariant.name()));
         }
-        self.verdicts.judge(invariant, at, result);
+        self.checks.verify(invariant, at, result);
     }
 
     /// Runs one job, or defers it if its node is paused.
-    pub fn happen(&mut self, job: Job) {
+    pub fn run_job(&mut self, job: Job) {
         if let Job::Frame { to: node, .. }
         | Job::Mail { node, .. }
         | Job::Wake { node, .. }
-        | Job::Rebuild { node, .. }
+        | Job::RestartActor { node, .. }
         | Job::Disk { node, .. } = &job
             && self.nodes[*node].paused
         {
@@ -246,10 +246,10 @@ impl World {
             Job::Frame { from, to, boot, bytes } if current(self, to, boot) => self.arrive(from, to, &bytes),
             Job::Frame { .. } => self.coverage.sometimes(Situation::FormerBoot),
             Job::Mail { node, boot, actor, mail } if current(self, node, boot) => {
-                self.hand(node, actor, mail)
+                self.deliver_mail(node, actor, mail)
             }
             Job::Wake { node, boot, actor, at } if current(self, node, boot) => self.wake(node, actor, at),
-            Job::Rebuild { node, boot, actor } if current(self, node, boot) => self.build(node, actor),
+            Job::RestartActor { node, boot, actor } if current(self, node, boot) => self.build(node, actor),
             Job::Disk { node, boot, turn } if current(self, node, boot) => {
                 let outcome = self.nodes[node].disk.finish(turn);
                 self.follow_disk(node, outcome);
@@ -258,17 +258,17 @@ impl World {
             Job::Seeds { node, boot } if current(self, node, boot) => self.dial_seeds(node),
             Job::Mail { .. }
             | Job::Wake { .. }
-            | Job::Rebuild { .. }
+            | Job::RestartActor { .. }
             | Job::Disk { .. }
             | Job::Start { .. }
             | Job::Seeds { .. } => {}
-            Job::Reply { client, from, bytes } => self.client_hears(client, from, &bytes),
+            Job::Reply { client, from, bytes } => self.client_receives(client, from, &bytes),
             Job::Client { client, generation } => self.client_wakes(client, generation),
             Job::ClientNotSent { client, generation } => self.client_not_sent(client, generation),
             Job::Stop { node, us } => self.stop_for(node, us),
-            Job::Away { node, us, lost } => self.go_away(node, us, lost),
-            Job::PutBack { node, backup, tries } => self.put_back(node, backup, tries),
-            Job::SetAside { node, boot } => self.set_aside(node, boot),
+            Job::LongCrash { node, us, lost } => self.stop_for_long(node, us, lost),
+            Job::Restore { node, backup, tries } => self.restore(node, backup, tries),
+            Job::Quarantine { node, boot } => self.quarantine(node, boot),
             Job::Fault(which) => self.next_fault(which),
             Job::Undo(number) => {
                 if let Some(undo) = self.faults.active.remove(&number) {
@@ -281,12 +281,12 @@ impl World {
     /// Adds a job to the hash of the run.
     fn note(&mut self, job: &Job) {
         let at = self.schedule.now();
-        let (kind, place, content): (u64, usize, &[u8]) = match job {
+        let (kind, index, content): (u64, usize, &[u8]) = match job {
             Job::Frame { to, bytes, .. } => (1, *to, bytes),
             Job::Reply { client, bytes, .. } => (2, *client, bytes),
             Job::Mail { node, actor, .. } => (3, node * 8 + actor, &[]),
             Job::Wake { node, actor, .. } => (4, node * 8 + actor, &[]),
-            Job::Rebuild { node, actor, .. } => (5, node * 8 + actor, &[]),
+            Job::RestartActor { node, actor, .. } => (5, node * 8 + actor, &[]),
             Job::Disk { node, .. } => (6, *node, &[]),
             Job::Start { node, .. } => (7, *node, &[]),
             Job::Client { client, .. } => (8, *client, &[]),
@@ -294,12 +294,12 @@ impl World {
             Job::Fault(which) => (10, *which, &[]),
             Job::Undo(_) => (11, 0, &[]),
             Job::Stop { node, .. } => (12, *node, &[]),
-            Job::PutBack { node, .. } => (13, *node, &[]),
+            Job::Restore { node, .. } => (13, *node, &[]),
             Job::Seeds { node, .. } => (14, *node, &[]),
-            Job::Away { node, .. } => (15, *node, &[]),
-            Job::SetAside { node, .. } => (16, *node, &[]),
+            Job::LongCrash { node, .. } => (15, *node, &[]),
+            Job::Quarantine { node, .. } => (16, *node, &[]),
         };
-        self.journal.event(at, kind << 32 | place as u64, content);
+        self.event_log.event(at, kind << 32 | index as u64, content);
     }
 
     /// Schedules the end of a fault.

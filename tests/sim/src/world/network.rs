@@ -10,7 +10,7 @@ const STEADY_US: u64 = 100;
 
 /// The fate of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Passage {
+pub(crate) enum Delivery {
     /// It arrives after `us` microseconds, and a duplicate after `again_us`.
     Arrives { us: u64, again_us: Option<u64>, late: bool },
     /// It never arrives.
@@ -20,7 +20,7 @@ pub(crate) enum Passage {
 /// The links between all endpoints. Endpoint indices list the nodes first, then the clients.
 #[derive(Debug)]
 pub(crate) struct Network {
-    dice: Dice,
+    rng: Dice,
     /// The data centre of each endpoint.
     dcs: Vec<usize>,
     /// One-way latency between data centres.
@@ -40,11 +40,11 @@ pub(crate) struct Network {
 
 impl Network {
     /// Creates a fully connected network of endpoints in the given data centres.
-    pub fn new(mut dice: Dice, dcs: Vec<usize>, loss: u64, late: u64) -> Network {
-        let distance_us = dice.between(5, 60) * MS;
+    pub fn new(mut rng: Dice, dcs: Vec<usize>, loss: u64, late: u64) -> Network {
+        let distance_us = rng.between(5, 60) * MS;
         let cuts = vec![vec![0; dcs.len()]; dcs.len()];
         Network {
-            dice,
+            rng,
             dcs,
             distance_us,
             cuts,
@@ -68,33 +68,34 @@ impl Network {
     }
 
     /// Whether two endpoints are in the same data centre.
-    pub fn are_near(&self, a: usize, b: usize) -> bool {
+    pub fn in_same_dc(&self, a: usize, b: usize) -> bool {
         self.dcs[a] == self.dcs[b]
     }
 
     /// Decides the fate of a message. A stream loses messages only when its connection ends. It never
-    /// duplicates them, but a reply or a request other than a mint may be sent twice, which `doubles` allows.
-    pub fn pass(&mut self, from: usize, to: usize, class: Class, doubles: bool) -> Passage {
+    /// duplicates them, but a reply or a request other than a mint may be sent twice, which `may_duplicate`
+    /// allows.
+    pub fn pass(&mut self, from: usize, to: usize, class: Class, may_duplicate: bool) -> Delivery {
         let loss = match class {
             Class::Datagram => self.loss,
             Class::Control | Class::Data => self.loss / 8,
         };
-        if self.is_cut(from, to) || self.dice.chance(loss) {
-            return Passage::Lost;
+        if self.is_cut(from, to) || self.rng.chance(loss) {
+            return Delivery::Lost;
         }
-        let late = self.dice.chance(self.late);
+        let late = self.rng.chance(self.late);
         let us = self.delay_us(from, to, late);
-        let again = doubles && self.dice.chance(self.loss / 4);
-        let again_us = again.then(|| us + self.dice.wait(20 * MS));
-        Passage::Arrives { us, again_us, late }
+        let again = may_duplicate && self.rng.chance(self.loss / 4);
+        let again_us = again.then(|| us + self.rng.wait(20 * MS));
+        Delivery::Arrives { us, again_us, late }
     }
 
     fn delay_us(&mut self, from: usize, to: usize, late: bool) -> u64 {
         if self.steady {
             return STEADY_US;
         }
-        let far = if self.are_near(from, to) { 0 } else { self.distance_us };
-        let tail = if late { self.dice.wait(60 * MS).min(1500 * MS) } else { 0 };
-        far + 40 + self.dice.wait(120) + tail
+        let far = if self.in_same_dc(from, to) { 0 } else { self.distance_us };
+        let tail = if late { self.rng.wait(60 * MS).min(1500 * MS) } else { 0 };
+        far + 40 + self.rng.wait(120) + tail
     }
 }

@@ -1,10 +1,10 @@
 //! A simulated node: its identity, clocks, actors and disk.
 
 use super::Job;
-use super::host::{Actor, Cell};
-use super::unflushed::Unwritten;
+use super::host::{Actor, ActorHost};
+use super::unflushed::UnflushedLog;
 use crate::disk::{Disk, FIRST_SHARD};
-use crate::invariants::incarnations_grow::Said;
+use crate::invariants::incarnations_grow::Announcement;
 use crate::rng::Dice;
 use anser_compactor::Compactor;
 use anser_coordinator::Coordinator;
@@ -62,7 +62,7 @@ impl Bounds {
 
     /// Bound on the unflushed bytes that a shard has appended since recovery: per memtable, the log size that
     /// freezes it, plus one entry of at most `largest` bytes.
-    pub fn unwritten(&self, largest: usize) -> usize {
+    pub fn unflushed(&self, largest: usize) -> usize {
         let of_memtable = LOG_PER_MEMTABLE * self.replica.engine.memtable_bytes + largest;
         of_memtable * (self.replica.engine.frozen_max + 1)
     }
@@ -70,19 +70,19 @@ impl Bounds {
     /// Bound on a disk's queue: the requests of each shard's current and previous generation.
     pub fn disk(&self) -> usize {
         let of_shard = self.replica.pending_max + self.replica.engine.frozen_max;
-        SHARDS as usize * 2 * (of_shard + COPIES_REQUESTS) + SLOT_REQUESTS
+        SHARDS as usize * 2 * (of_shard + REBUILD_REQUESTS) + SLOT_REQUESTS
     }
 }
 
 /// Bound on a shard's disk requests for its rebuild state and for wiping SSTables.
-const COPIES_REQUESTS: usize = 8;
+const REBUILD_REQUESTS: usize = 8;
 /// Bound on the disk requests of two generations of the membership actor.
 const SLOT_REQUESTS: usize = 12;
 
 /// The number of saves that a shard has started and completed since its process started.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Saves {
-    pub begun: u64,
+    pub started: u64,
     pub done: u64,
 }
 
@@ -91,7 +91,7 @@ pub(crate) struct Node {
     pub entry: RosterEntry,
     pub address: SocketAddr,
     pub bounds: Bounds,
-    pub dice: Dice,
+    pub rng: Dice,
     /// A fixed seed for the machines, instead of one drawn from `rng`.
     pub machine_seed: Option<u64>,
     /// Incremented by each start and crash, which invalidates the jobs of earlier boots.
@@ -101,11 +101,11 @@ pub(crate) struct Node {
     /// The ring record by which this process authorizes messages.
     pub enforced: Option<Arc<Record>>,
     /// The process does not start before this time.
-    pub away_until: u64,
+    pub down_until: u64,
     /// Jobs deferred while the process is paused.
     pub held: Vec<Job>,
-    pub cells: Vec<Cell>,
-    pub lives: Vec<InstanceId>,
+    pub hosts: Vec<ActorHost>,
+    pub instances: Vec<InstanceId>,
     pub disk: Disk,
     /// Extra latency of every event, during a grey failure.
     pub grey_us: u64,
@@ -119,32 +119,32 @@ pub(crate) struct Node {
     /// Whether each shard reports that it is serving.
     pub serving: BTreeMap<u32, bool>,
     /// Each shard's last summary of its lost and rebuilding partitions.
-    pub copies: BTreeMap<u32, Arc<CopiesSummary>>,
+    pub summaries: BTreeMap<u32, Arc<CopiesSummary>>,
     /// The saves of each shard's rebuild state.
     pub saves: Vec<Saves>,
     /// Each shard's unflushed log entries.
-    pub unwritten: Vec<Unwritten>,
+    pub unflushed: Vec<UnflushedLog>,
     /// Until this time, a read fault that has ended may still cause data loss.
     pub unsound_until: u64,
     /// Whether its directory was restored from a stale snapshot.
-    pub put_back: bool,
-    pub step_said: RingVersion,
+    pub is_stale: bool,
+    pub step_sent: RingVersion,
     /// The ring version that it adopted last.
     pub step: RingVersion,
-    pub said: Said,
+    pub announced: Announcement,
     /// The newest protocol version that its build supports.
     pub speaks: Version,
     /// For each peer, the boot whose handshake this node has received.
-    pub met: BTreeMap<usize, u32>,
+    pub handshakes: BTreeMap<usize, u32>,
     born: u64,
     drift_ppm: i64,
 }
 
 impl Node {
     /// Creates a node that has never run.
-    pub fn new(number: usize, entry: RosterEntry, bounds: Bounds, mut dice: Dice, disk: Disk) -> Node {
+    pub fn new(number: usize, entry: RosterEntry, bounds: Bounds, mut rng: Dice, disk: Disk) -> Node {
         let port = 7400 + u16::try_from(number).expect("few nodes");
-        let drift_ppm = i64::try_from(dice.below(401)).unwrap_or(0) - 200;
+        let drift_ppm = i64::try_from(rng.below(401)).unwrap_or(0) - 200;
         Node {
             entry,
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
@@ -154,30 +154,30 @@ impl Node {
             up: false,
             paused: false,
             enforced: None,
-            away_until: 0,
+            down_until: 0,
             held: Vec::new(),
-            cells: Vec::new(),
-            lives: Vec::new(),
+            hosts: Vec::new(),
+            instances: Vec::new(),
             disk,
             grey_us: 0,
             last_local: 0,
-            wall_offset_ms: i64::try_from(dice.below(201)).unwrap_or(0) - 100,
+            wall_offset_ms: i64::try_from(rng.below(201)).unwrap_or(0) - 100,
             correction_ms: 0,
             view: None,
             serving: BTreeMap::new(),
-            copies: BTreeMap::new(),
+            summaries: BTreeMap::new(),
             saves: Vec::new(),
-            unwritten: Vec::new(),
+            unflushed: Vec::new(),
             unsound_until: 0,
-            put_back: false,
-            step_said: RingVersion(0),
+            is_stale: false,
+            step_sent: RingVersion(0),
             step: RingVersion(0),
-            said: Said::default(),
+            announced: Announcement::default(),
             speaks: Version::NEWEST,
-            met: BTreeMap::new(),
+            handshakes: BTreeMap::new(),
             born: 0,
             drift_ppm,
-            dice,
+            rng,
         }
     }
 
@@ -198,16 +198,16 @@ impl Node {
         self.view = None;
         self.enforced = None;
         self.serving.clear();
-        self.copies.clear();
-        self.met.clear();
+        self.summaries.clear();
+        self.handshakes.clear();
         self.correction_ms = 0;
         self.saves = vec![Saves::default(); SHARDS as usize];
-        self.unwritten = vec![Unwritten::default(); SHARDS as usize];
+        self.unflushed = vec![UnflushedLog::default(); SHARDS as usize];
         self.last_local = at;
-        self.lives = vec![InstanceId(0); SHARDS as usize];
-        self.cells = (0..ACTORS).map(|_| Cell::default()).collect();
-        for cell in &mut self.cells {
-            cell.generation = self.dice.u64() as u32;
+        self.instances = vec![InstanceId(0); SHARDS as usize];
+        self.hosts = (0..ACTORS).map(|_| ActorHost::default()).collect();
+        for host in &mut self.hosts {
+            host.generation = self.rng.u64() as u32;
         }
     }
 
@@ -233,12 +233,12 @@ impl Node {
     }
 
     fn draw_seed(&mut self) -> u64 {
-        self.machine_seed.unwrap_or_else(|| self.dice.u64())
+        self.machine_seed.unwrap_or_else(|| self.rng.u64())
     }
 
     /// Builds the machine of an actor.
     pub fn build(&mut self, actor: usize) -> Actor {
-        let (member, generation) = (self.entry.member, self.cells[actor].generation);
+        let (member, generation) = (self.entry.member, self.hosts[actor].generation);
         match actor {
             MEMBERSHIP => Actor::Membership(Box::new(Membership::new(anser_membership::Config {
                 member,
@@ -254,7 +254,7 @@ impl Node {
                 generation,
                 random_seed: self.draw_seed(),
                 speaks: self.speaks,
-                cluster_speaks: self.disk.left_to(),
+                cluster_speaks: self.disk.min_version(),
             }))),
             COORDINATOR => {
                 let usual = anser_coordinator::Config::new(
@@ -275,13 +275,13 @@ impl Node {
             HINTS => Actor::Hints(Box::new(HintStore::new(member.node, generation))),
             shard => {
                 let shard = shard - FIRST_SHARD;
-                self.lives[shard] = InstanceId(self.dice.u64());
+                self.instances[shard] = InstanceId(self.rng.u64());
                 Actor::Replica(Box::new(Replica::new(ReplicaConfig {
                     member,
                     shard: u32::try_from(shard).expect("few shards"),
                     shards: SHARDS,
                     generation,
-                    instance_id: self.lives[shard],
+                    instance_id: self.instances[shard],
                     limits: self.bounds.replica,
                 })))
             }
@@ -290,7 +290,7 @@ impl Node {
 
     /// Whether a shard's current replica instance minted a dot.
     pub fn minted(&self, shard: usize, dot: &Dot) -> bool {
-        dot.actor == DotAuthor { node: self.id(), instance: self.lives[shard] }
+        dot.actor == DotAuthor { node: self.id(), instance: self.instances[shard] }
     }
 }
 

@@ -17,47 +17,46 @@ fn is_local(level: Level) -> bool {
 
 impl World {
     /// Checks one read of client `c`.
-    pub(super) fn judge_read(&mut self, c: usize, read: &Read<'_>, slot: usize, level: Level) {
+    pub(super) fn verify_read(&mut self, c: usize, read: &Read<'_>, slot: usize, level: Level) {
         let results = [
-            (Invariant::ReadsSeeAckedWrites, reads_see_acked_writes::check(&self.truth, read)),
-            (Invariant::SiblingsAreConcurrent, siblings_are_concurrent::check(&self.truth, &read.shown)),
-            (Invariant::RetriesMakeNoSibling, retries_are_idempotent::check(&self.truth, &read.shown)),
-            (Invariant::SettledStaysSettled, superseded_stays_hidden::check(&self.truth, read)),
+            (Invariant::ReadsSeeAckedWrites, reads_see_acked_writes::check(&self.oracle, read)),
+            (Invariant::SiblingsAreConcurrent, siblings_are_concurrent::check(&self.oracle, &read.shown)),
+            (Invariant::RetriesAreIdempotent, retries_are_idempotent::check(&self.oracle, &read.shown)),
+            (Invariant::SupersededStaysHidden, superseded_stays_hidden::check(&self.oracle, read)),
             (
-                Invariant::SessionsGoForward,
-                sessions_are_monotonic::check(&self.truth, read, &self.clients[c].sessions[slot]),
+                Invariant::SessionsAreMonotonic,
+                sessions_are_monotonic::check(&self.oracle, read, &self.clients[c].sessions[slot]),
             ),
-            (Invariant::QuorumsIntersect, quorums_intersect::check(&self.truth, read)),
-            (Invariant::OlderWritesGo, blind_writes_supersede_older::check(&self.truth, read)),
+            (Invariant::QuorumsIntersect, quorums_intersect::check(&self.oracle, read)),
+            (Invariant::BlindWritesSupersedeOlder, blind_writes_supersede_older::check(&self.oracle, read)),
         ];
         for (invariant, result) in results {
-            self.judge(invariant, result);
+            self.verify(invariant, result);
         }
-        if self.truth.slots[slot].supersedes && owner(slot, self.clients.len()).is_some() {
-            let result = one_writer_one_version::check(&self.truth, read);
-            self.judge(Invariant::OneWriterOneVersion, result);
+        if self.oracle.slots[slot].supersedes && owner(slot, self.clients.len()).is_some() {
+            self.verify(Invariant::OneWriterOneVersion, one_writer_one_version::check(&self.oracle, read));
         }
-        let known_strict = self.truth.slots[slot].strict;
+        let known_strict = self.oracle.slots[slot].strict;
         for write in &read.shown {
-            let aside = if known_strict { 0 } else { self.truth.fallbacks(slot, *write).len() };
-            let holders = self.truth.acknowledgers(slot, *write).len() + aside;
-            let result = reads_are_durable::check(&self.truth, read.start, *write, holders);
-            self.judge(Invariant::ShownIsDurable, result);
+            let fallback_holders = if known_strict { 0 } else { self.oracle.fallbacks(slot, *write).len() };
+            let holders = self.oracle.acknowledgers(slot, *write).len() + fallback_holders;
+            let result = reads_are_durable::check(&self.oracle, read.start, *write, holders);
+            self.verify(Invariant::ReadsAreDurable, result);
         }
-        let known = &self.truth.slots[slot];
+        let known = &self.oracle.slots[slot];
         let meets_itself = 2 * read.start.needed > known.sites.len();
         if known.strict && meets_itself && !is_local(level) {
-            self.judge(
-                Invariant::StrictReadsNeverGoBack,
-                strict_reads_are_monotonic::check(&self.truth, read),
+            self.verify(
+                Invariant::StrictReadsAreMonotonic,
+                strict_reads_are_monotonic::check(&self.oracle, read),
             );
             self.clients[c].sessions[slot].saw.clone_from(&read.shown);
             let at = self.now();
             for version in &read.reply.versions {
-                self.truth.slots[slot].shown.insert(&version.dot);
+                self.oracle.slots[slot].shown.insert(&version.dot);
             }
             for write in &read.shown {
-                self.truth.slots[slot].shown_writes.entry(*write).or_insert(at);
+                self.oracle.slots[slot].shown_writes.entry(*write).or_insert(at);
             }
         }
     }

@@ -5,13 +5,13 @@ use super::node::true_wall_ms;
 use super::route::CLIENT_BACKOFF_US;
 use super::{Job, World};
 use crate::checks::Invariant;
-use crate::clients::{Answer, Given, Operation, Session, Token, What, Wish, answer};
+use crate::clients::{Answer, ContextKind, Intent, OpKind, Operation, Session, Token, answer};
 use crate::coverage::Situation;
 use crate::invariants::{
     Read, ReadStart, acks_are_durable, acks_survive_replica_loss, failed_writes_are_absent,
-    no_phantom_values, receipts_are_accurate, shown,
+    no_phantom_values, receipts_are_accurate, short_id,
 };
-use crate::oracle::{Fate, least};
+use crate::oracle::{WriteOutcome, min_required};
 use crate::schedule::MS;
 use anser_model::{Body as Value, Hlc, NodeId, RequestId, minter_order};
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetReply, GetRequest, PutReply, PutRequest};
@@ -21,43 +21,43 @@ use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 /// How far ahead of their clocks nodes accept timestamps.
 const NODE_DRIFT_MS: u64 = 1000;
 /// A client does not order its writes after an earlier one whose timestamp is further ahead than this.
-const TAKEN_AHEAD_MS_MAX: u64 = 1500;
+const APPLIED_AHEAD_MS_MAX: u64 = 1500;
 /// Extra wait before reissuing a write, since other nodes' clocks may be slightly behind that of the refusing
 /// node.
 const CLOCKS_APART_MS: u64 = 100;
 /// How often a write is reissued with a new timestamp, as in the SDK.
-const STAMPS_ANEW_MAX: u32 = 2;
+const REISSUES_MAX: u32 = 2;
 /// No attempt starts with less time left.
 const ATTEMPT_US_MIN: u64 = 2 * MS;
 
 impl World {
     /// Starts a client's next operation, if it has one.
     pub(crate) fn begin(&mut self, c: usize) {
-        let slots = self.truth.slots.len();
-        let turn = (self.now() / MS).checked_div(self.profile.turn_ms);
+        let slots = self.oracle.slots.len();
+        let period = (self.now() / MS).checked_div(self.profile.hot_key_ms);
         let clients = self.clients.len();
         let client = &mut self.clients[c];
-        if let Some(turn) = turn {
-            client.hot = usize::try_from(turn).ok().map(|turn| turn % slots);
+        if let Some(period) = period {
+            client.hot = usize::try_from(period).ok().map(|period| period % slots);
         }
         client.sessions.resize(slots, Session::default());
         client.generation += 1;
-        let Some(wish) = client.next_wish(c, clients, slots, self.profile.dcs) else { return };
-        let slot = &self.truth.slots[wish.slot];
-        let usual = if wish.what == What::Get { slot.read } else { slot.write };
-        let level = wish.level.unwrap_or(usual);
-        let needed = least(level, &slot.sites).unwrap_or(1);
+        let Some(intent) = client.next_intent(c, clients, slots, self.profile.dcs) else { return };
+        let slot = &self.oracle.slots[intent.slot];
+        let usual = if intent.kind == OpKind::Get { slot.read } else { slot.write };
+        let level = intent.level.unwrap_or(usual);
+        let needed = min_required(level, &slot.sites).unwrap_or(1);
         let at = self.schedule.now();
-        let mut start = ReadStart { at, slot: wish.slot, needed, ..ReadStart::default() };
-        if wish.what == What::Get {
+        let mut start = ReadStart { at, slot: intent.slot, needed, ..ReadStart::default() };
+        if intent.kind == OpKind::Get {
             start.acked.clone_from(&slot.acked[(slot.sites.len() + 1).saturating_sub(needed)]);
             start.shown.clone_from(&slot.shown);
         }
-        let (request, write, rid) = self.request(c, &wish);
-        let candidates = self.candidates(c, wish.slot, rid);
+        let (request, write, rid) = self.request(c, &intent);
+        let candidates = self.candidates(c, intent.slot, rid);
         self.clients[c].current = Some(Operation {
-            deadline: at + wish.timeout_us,
-            wish,
+            deadline: at + intent.timeout_us,
+            intent,
             level,
             request,
             write,
@@ -65,53 +65,55 @@ impl World {
             candidates,
             attempts: 0,
             asked: None,
-            maybe: false,
+            in_doubt: false,
         });
         self.attempt(c);
     }
 
-    fn request(&mut self, c: usize, wish: &Wish) -> (ClientRequest, Option<usize>, RequestId) {
+    fn request(&mut self, c: usize, intent: &Intent) -> (ClientRequest, Option<usize>, RequestId) {
         let wall_ms = true_wall_ms(self.schedule.now());
         let client = &mut self.clients[c];
-        let slot = &self.truth.slots[wish.slot];
+        let slot = &self.oracle.slots[intent.slot];
         let (keyspace, key) = (slot.keyspace_name.clone(), slot.key.clone());
-        let (given, is_delete) = match wish.what {
-            What::Get => {
-                let rid = RequestId { writer: client.dice.u128(), seq: 0 };
-                return (ClientRequest::Get(GetRequest { keyspace, key, level: wish.level }), None, rid);
+        let (context_kind, is_delete) = match intent.kind {
+            OpKind::Get => {
+                let rid = RequestId { writer: client.rng.u128(), seq: 0 };
+                return (ClientRequest::Get(GetRequest { keyspace, key, level: intent.level }), None, rid);
             }
-            What::Put(given) => (given, false),
-            What::Delete(given) => (given, true),
+            OpKind::Put(context_kind) => (context_kind, false),
+            OpKind::Delete(context_kind) => (context_kind, true),
         };
         client.writes += 1;
         let rid = RequestId { writer: client.writer, seq: client.writes };
         let now_ms = wall_ms.saturating_add_signed(client.offset_ms);
-        let taken = Some(client.taken).filter(|taken| taken.ms() <= now_ms + TAKEN_AHEAD_MS_MAX);
-        client.clock = client.clock.max(taken.unwrap_or_default()).tick(now_ms);
-        let issued = client.clock.max(client.anew_from.take().unwrap_or_default());
-        let token = client.sessions[wish.slot].token.as_ref().filter(|_| given == Given::Token);
+        let max_applied =
+            Some(client.max_applied).filter(|max_applied| max_applied.ms() <= now_ms + APPLIED_AHEAD_MS_MAX);
+        client.clock = client.clock.max(max_applied.unwrap_or_default()).tick(now_ms);
+        let issued = client.clock.max(client.min_timestamp.take().unwrap_or_default());
+        let token =
+            client.sessions[intent.slot].token.as_ref().filter(|_| context_kind == ContextKind::Token);
         if token.is_some_and(|token| token.shown > 1) {
-            self.coverage.sometimes(Situation::SiblingsSettled);
+            self.coverage.sometimes(Situation::SiblingsResolved);
         }
-        let context = match (token, given) {
+        let context = match (token, context_kind) {
             (Some(token), _) => ContextArg::Token(token.text.clone()),
-            (None, Given::Sibling) => ContextArg::Sibling,
-            (None, Given::Blind | Given::Token) => ContextArg::Blind,
+            (None, ContextKind::Sibling) => ContextArg::Sibling,
+            (None, ContextKind::Blind | ContextKind::Token) => ContextArg::Blind,
         };
         let seen = match token {
-            Some(Token { seen: Some((context, rids)), .. }) => self.truth.seen(wish.slot, context, rids),
+            Some(Token { seen: Some((context, rids)), .. }) => self.oracle.seen(intent.slot, context, rids),
             Some(Token { text, .. }) => {
-                let (context, rids) = self.truth.open(wish.slot, text).unwrap_or_default();
-                let seen = self.truth.seen(wish.slot, &context, &rids);
-                self.truth.note_named_by_id(&seen, &context);
+                let (context, rids) = self.oracle.open(intent.slot, text).unwrap_or_default();
+                let seen = self.oracle.seen(intent.slot, &context, &rids);
+                self.oracle.note_named_by_id(&seen, &context);
                 seen
             }
             None => Vec::new(),
         };
-        let number = self.truth.begin(rid, wish.slot, issued, is_delete, seen);
+        let number = self.oracle.begin(rid, intent.slot, issued, is_delete, seen);
         let body = if is_delete { Value::Tombstone } else { Value::Value(client.value(number).into()) };
         if let Value::Value(value) = &body {
-            self.truth.writes[number].length = value.len();
+            self.oracle.writes[number].length = value.len();
         }
         let put = PutRequest {
             keyspace,
@@ -121,7 +123,7 @@ impl World {
             expires: None,
             body,
             context,
-            level: wish.level,
+            level: intent.level,
             retry: false,
         };
         (ClientRequest::Put(Box::new(put)), Some(number), rid)
@@ -130,17 +132,17 @@ impl World {
     /// The coordinators to try: replicas in minter order with local ones first, then other members. A third
     /// of the time the order is random.
     fn candidates(&mut self, c: usize, slot: usize, rid: RequestId) -> Vec<usize> {
-        let nodes: Vec<NodeId> = self.truth.slots[slot].sites.iter().map(|site| site.node).collect();
-        let mut order: Vec<usize> = minter_order(rid, &nodes).iter().map(|id| self.truth.node(id)).collect();
+        let nodes: Vec<NodeId> = self.oracle.slots[slot].sites.iter().map(|site| site.node).collect();
+        let mut order: Vec<usize> = minter_order(rid, &nodes).iter().map(|id| self.oracle.node(id)).collect();
         let end = self.nodes.len() + c;
-        order.sort_by_key(|n| !self.network.are_near(end, *n));
+        order.sort_by_key(|n| !self.network.in_same_dc(end, *n));
         for n in self.members() {
             if !order.contains(&n) {
                 order.push(n);
             }
         }
-        if self.clients[c].dice.below(3) == 0 {
-            self.clients[c].dice.shuffle(&mut order);
+        if self.clients[c].rng.below(3) == 0 {
+            self.clients[c].rng.shuffle(&mut order);
         }
         order
     }
@@ -150,8 +152,8 @@ impl World {
         let end = self.nodes.len() + c;
         let client = &mut self.clients[c];
         client.generation += 1;
-        client.asks += 1;
-        let (generation, seq) = (client.generation, client.asks);
+        client.requests_sent += 1;
+        let (generation, seq) = (client.generation, client.requests_sent);
         let Some(operation) = &mut client.current else { return };
         let left = operation.deadline.saturating_sub(at);
         if left < ATTEMPT_US_MIN {
@@ -161,11 +163,11 @@ impl World {
         let n = operation.candidates[operation.attempts % operation.candidates.len()];
         operation.attempts += 1;
         if let ClientRequest::Put(put) = &mut operation.request {
-            put.retry = operation.maybe;
+            put.retry = operation.in_doubt;
         }
         if let Some(write) = operation.write {
-            self.truth.writes[write].attempts += 1;
-            if operation.maybe {
+            self.oracle.writes[write].attempts += 1;
+            if operation.in_doubt {
                 self.coverage.sometimes(Situation::LostAnswer);
             }
         }
@@ -180,9 +182,9 @@ impl World {
             deadline: Tick(at + slice),
             body: Body::Client(operation.request.clone()),
         };
-        let told = client.dice.chance(700_000);
+        let notified = client.rng.chance(700_000);
         self.schedule.after(slice, Job::Client { client: c, generation });
-        if !self.transmit(end, n, &envelope, Tick(at)) && told {
+        if !self.transmit(end, n, &envelope, Tick(at)) && notified {
             self.schedule.after(MS, Job::ClientNotSent { client: c, generation });
         }
     }
@@ -196,9 +198,9 @@ impl World {
             None => self.begin(c),
             Some(operation) => {
                 if operation.asked.take().is_some() {
-                    operation.maybe = true;
+                    operation.in_doubt = true;
                 }
-                if operation.wish.once && operation.attempts > 0 {
+                if operation.intent.single_attempt && operation.attempts > 0 {
                     return self.give_up(c);
                 }
                 self.attempt(c);
@@ -209,16 +211,16 @@ impl World {
     /// Handles a request that could not be sent.
     pub(super) fn client_not_sent(&mut self, c: usize, generation: u64) {
         if self.clients[c].generation == generation {
-            self.after_answer(c, Answer::Nothing(Failure::NotReady));
+            self.after_answer(c, Answer::Retryable(Failure::NotReady));
         }
     }
 
     /// Handles the closed connections of a killed node. Some clients notice immediately.
-    pub(super) fn clients_lose(&mut self, n: usize) {
+    pub(super) fn disconnect_clients(&mut self, n: usize) {
         for c in 0..self.clients.len() {
             let client = &mut self.clients[c];
             let asked = client.current.as_ref().and_then(|operation| operation.asked);
-            if asked.is_some_and(|(node, _)| node == n) && client.dice.chance(500_000) {
+            if asked.is_some_and(|(node, _)| node == n) && client.rng.chance(500_000) {
                 let generation = client.generation;
                 self.schedule.after(MS, Job::Client { client: c, generation });
             }
@@ -226,12 +228,12 @@ impl World {
     }
 
     /// Handles a frame that arrives at a client.
-    pub(super) fn client_hears(&mut self, c: usize, from: usize, bytes: &[u8]) {
+    pub(super) fn client_receives(&mut self, c: usize, from: usize, bytes: &[u8]) {
         let at = self.schedule.now();
         let id = self.nodes[from].id();
         let envelope = frame::decode(bytes, id, id, Tick(at)).expect("a machine's message decodes");
         let asked = self.clients[c].current.as_ref().and_then(|operation| operation.asked);
-        self.journal.line(at, || {
+        self.event_log.line(at, || {
             format!("node {from} -> client {c}: op {} {:?}", envelope.op.seq, envelope.body)
                 .chars()
                 .take(200)
@@ -251,30 +253,30 @@ impl World {
         operation.asked = None;
         match answer {
             Answer::Put(reply) => self.put_done(c, &reply),
-            Answer::Got(reply) => self.get_done(c, &reply),
-            Answer::Unsure => {
-                operation.maybe = true;
-                if operation.wish.once {
+            Answer::Get(reply) => self.get_done(c, &reply),
+            Answer::Unknown => {
+                operation.in_doubt = true;
+                if operation.intent.single_attempt {
                     return self.give_up(c);
                 }
                 self.attempt(c);
             }
-            Answer::Nothing(_) if operation.wish.once => self.give_up(c),
-            Answer::Nothing(failure) => {
+            Answer::Retryable(_) if operation.intent.single_attempt => self.give_up(c),
+            Answer::Retryable(failure) => {
                 if matches!(failure, Failure::Unavailable { .. }) {
                     self.coverage.sometimes(Situation::Unavailable);
                 }
                 let client = &mut self.clients[c];
                 client.generation += 1;
                 let generation = client.generation;
-                let us = client.dice.between(CLIENT_BACKOFF_US / 2, CLIENT_BACKOFF_US * 4);
+                let us = client.rng.between(CLIENT_BACKOFF_US / 2, CLIENT_BACKOFF_US * 4);
                 self.schedule.after(us, Job::Client { client: c, generation });
             }
             Answer::Denied(failure) => {
                 if let Failure::BadClock { node_ms } = failure {
                     self.correct_clock(c, node_ms);
                 } else if failure == Failure::TooOld {
-                    self.issue_anew(c);
+                    self.reissue(c);
                 }
                 self.give_up(c);
             }
@@ -286,96 +288,96 @@ impl World {
         let wall_ms = true_wall_ms(self.schedule.now());
         let client = &mut self.clients[c];
         let asked = client.current.as_ref().and_then(|operation| operation.write);
-        let issued = asked.map_or(client.clock, |write| self.truth.writes[write].issued);
+        let issued = asked.map_or(client.clock, |write| self.oracle.writes[write].issued);
         if issued.ms() < node_ms {
             self.coverage.sometimes(Situation::ClockBehind);
-            client.anew_from = Some(Hlc::from_ms(node_ms));
+            client.min_timestamp = Some(Hlc::from_ms(node_ms));
         } else {
             self.coverage.sometimes(Situation::BadClock);
             client.offset_ms = node_ms as i64 - wall_ms as i64;
             client.clock = Hlc::from_ms(node_ms);
             let taken_ms =
-                Some(client.taken.ms()).filter(|taken_ms| *taken_ms <= node_ms + TAKEN_AHEAD_MS_MAX);
+                Some(client.max_applied.ms()).filter(|taken_ms| *taken_ms <= node_ms + APPLIED_AHEAD_MS_MAX);
             let early_ms = taken_ms.unwrap_or_default().saturating_sub(node_ms + NODE_DRIFT_MS);
             client.early_ms = if early_ms > 0 { early_ms + CLOCKS_APART_MS } else { 0 };
         }
-        self.issue_anew(c);
+        self.reissue(c);
     }
 
     /// Reissues the current operation as a new write, unless it may have been applied.
-    fn issue_anew(&mut self, c: usize) {
+    fn reissue(&mut self, c: usize) {
         let client = &mut self.clients[c];
         if let Some(operation) = &mut client.current
-            && !operation.maybe
-            && operation.wish.corrected < STAMPS_ANEW_MAX
+            && !operation.in_doubt
+            && operation.intent.reissues < REISSUES_MAX
         {
-            client.script.push_front(Wish { corrected: operation.wish.corrected + 1, ..operation.wish });
-            operation.wish.must = false;
+            client.script.push_front(Intent { reissues: operation.intent.reissues + 1, ..operation.intent });
+            operation.intent.must_succeed = false;
         }
     }
 
     /// Records that a write's timestamp may have been accepted.
-    fn note_taken(&mut self, c: usize, write: usize) {
-        self.clients[c].taken = self.clients[c].taken.max(self.truth.writes[write].issued);
+    fn note_applied(&mut self, c: usize, write: usize) {
+        self.clients[c].max_applied = self.clients[c].max_applied.max(self.oracle.writes[write].issued);
     }
 
     /// Ends an operation that did not succeed.
     fn give_up(&mut self, c: usize) {
         let Some(operation) = self.clients[c].current.take() else { return };
-        if operation.wish.must {
-            let what = format!(
+        if operation.intent.must_succeed {
+            let message = format!(
                 "client {c} could not complete {:?} in {} attempts",
-                operation.wish, operation.attempts
+                operation.intent, operation.attempts
             );
-            self.judge(Invariant::HealedClusterAnswers, Err(what));
+            self.verify(Invariant::HealedClusterIsAvailable, Err(message));
         }
         if let Some(write) = operation.write {
-            let fate = if operation.maybe { Fate::Unknown } else { Fate::Failed };
-            if operation.maybe {
-                self.note_taken(c, write);
+            let outcome = if operation.in_doubt { WriteOutcome::Unknown } else { WriteOutcome::Failed };
+            if operation.in_doubt {
+                self.note_applied(c, write);
             }
-            self.truth.writes[write].fate = fate;
-            let situation = if operation.maybe { Situation::Unknown } else { Situation::Failed };
+            self.oracle.writes[write].outcome = outcome;
+            let situation = if operation.in_doubt { Situation::Unknown } else { Situation::Failed };
             self.coverage.sometimes(situation);
-            let result = failed_writes_are_absent::check(&self.truth, write);
-            self.judge(Invariant::FailedLeavesNothing, result);
-            let (at, rid) = (self.now(), self.truth.writes[write].rid);
-            self.journal.line(at, || format!("client {c}: write {} ends as {fate:?}", shown(&rid)));
+            let result = failed_writes_are_absent::check(&self.oracle, write);
+            self.verify(Invariant::FailedWritesAreAbsent, result);
+            let (at, rid) = (self.now(), self.oracle.writes[write].rid);
+            self.event_log.line(at, || format!("client {c}: write {} ends as {outcome:?}", short_id(&rid)));
         }
-        self.rest(c);
+        self.think(c);
     }
 
     fn put_done(&mut self, c: usize, reply: &PutReply) {
         let Some(operation) = self.clients[c].current.take() else { return };
         let (Some(write), at, level) = (operation.write, self.now(), operation.level) else { return };
-        let (slot, receipt) = (operation.wish.slot, &reply.receipt);
-        let held_by = self.truth.acknowledgers(slot, write);
+        let (slot, receipt) = (operation.intent.slot, &reply.receipt);
+        let held_by = self.oracle.acknowledgers(slot, write);
         let fallbacks = usize::from(receipt.fallbacks);
         if fallbacks > 0 {
-            self.coverage.sometimes(Situation::StoodIn);
+            self.coverage.sometimes(Situation::FallbackWrite);
         }
-        self.judge(Invariant::AcksAreDurable, acks_are_durable::check(&self.truth, write, receipt));
-        let result = receipts_are_accurate::check_put(&self.truth, write, level, receipt);
-        self.judge(Invariant::ReceiptsTellTheTruth, result);
-        let promise = self.truth.promise(slot, level, receipt.step, fallbacks, held_by.len());
-        if operation.wish.again {
-            return self.forget_answer(c, operation);
+        self.verify(Invariant::AcksAreDurable, acks_are_durable::check(&self.oracle, write, receipt));
+        let result = receipts_are_accurate::check_put(&self.oracle, write, level, receipt);
+        self.verify(Invariant::ReceiptsAreAccurate, result);
+        let guarantee = self.oracle.guarantee(slot, level, receipt.step, fallbacks, held_by.len());
+        if operation.intent.drop_first_ack {
+            return self.drop_ack(c, operation);
         }
-        let result = acks_survive_replica_loss::check(&self.truth, write, promise.needed);
-        self.judge(Invariant::AcksOutlastLosses, result);
-        self.truth.acknowledge(write, promise, at, held_by);
+        let result = acks_survive_replica_loss::check(&self.oracle, write, guarantee.needed);
+        self.verify(Invariant::AcksSurviveReplicaLoss, result);
+        self.oracle.acknowledge(write, guarantee, at, held_by);
         if fallbacks > 0 {
-            self.truth.rest_aside(write);
+            self.oracle.record_hints(write);
         }
-        self.note_taken(c, write);
-        if self.truth.writes[write].dots.is_empty() {
+        self.note_applied(c, write);
+        if self.oracle.writes[write].dots.is_empty() {
             self.coverage.sometimes(Situation::Overtaken);
         }
-        let rid = self.truth.writes[write].rid;
-        self.journal.line(at, || {
+        let rid = self.oracle.writes[write].rid;
+        self.event_log.line(at, || {
             format!(
                 "client {c}: write {} (number {write}, key {slot}) is acknowledged at {level}",
-                shown(&rid)
+                short_id(&rid)
             )
         });
         let session = &mut self.clients[c].sessions[slot];
@@ -385,38 +387,38 @@ impl World {
     }
 
     /// Treats an acknowledgement as lost: the write is retried, and must be acknowledged again.
-    fn forget_answer(&mut self, c: usize, mut operation: Operation) {
-        operation.wish.again = false;
-        operation.maybe = true;
+    fn drop_ack(&mut self, c: usize, mut operation: Operation) {
+        operation.intent.drop_first_ack = false;
+        operation.in_doubt = true;
         self.clients[c].current = Some(operation);
         self.attempt(c);
     }
 
     fn get_done(&mut self, c: usize, reply: &GetReply) {
         let Some(operation) = self.clients[c].current.take() else { return };
-        let (slot, level) = (operation.wish.slot, operation.level);
-        let result = receipts_are_accurate::check_get(&self.truth, slot, level, &reply.receipt);
-        self.judge(Invariant::ReceiptsTellTheTruth, result);
-        let shown = no_phantom_values::check(&self.truth, slot, reply);
-        let seen = shown.and_then(|shown| Ok((shown, self.truth.open(slot, &reply.context)?)));
+        let (slot, level) = (operation.intent.slot, operation.level);
+        let result = receipts_are_accurate::check_get(&self.oracle, slot, level, &reply.receipt);
+        self.verify(Invariant::ReceiptsAreAccurate, result);
+        let shown = no_phantom_values::check(&self.oracle, slot, reply);
+        let seen = shown.and_then(|shown| Ok((shown, self.oracle.open(slot, &reply.context)?)));
         let fallbacks = usize::from(reply.receipt.fallbacks);
         if fallbacks > 0 {
-            self.coverage.sometimes(Situation::StoodInAtRead);
+            self.coverage.sometimes(Situation::FallbackRead);
         }
         // The number of replicas that certainly took part.
         let needed = operation.start.needed.saturating_sub(fallbacks);
         // Below a majority, the read may have been served only by a replica that has been replaced since.
-        let known = &self.truth.slots[slot];
+        let known = &self.oracle.slots[slot];
         let is_lone = reply.receipt.step < known.moved && 2 * needed <= known.nodes.len();
         // The replica set may also have shrunk since the read began.
         let needed = if is_lone { 0 } else { needed.min(known.nodes.len()) };
         let start = ReadStart { needed, ..operation.start.clone() };
         let read = match seen {
             Ok((shown, (context, rids))) => Read { start: &start, reply, context, rids, shown },
-            Err(what) => return self.judge(Invariant::NothingFromNowhere, Err(what)),
+            Err(message) => return self.verify(Invariant::NoPhantomValues, Err(message)),
         };
-        self.judge(Invariant::NothingFromNowhere, Ok(()));
-        self.judge_read(c, &read, slot, level);
+        self.verify(Invariant::NoPhantomValues, Ok(()));
+        self.verify_read(c, &read, slot, level);
         self.cover_read(&read);
         let seen = Some((read.context, read.rids));
         self.clients[c].sessions[slot].token =
@@ -425,14 +427,14 @@ impl World {
     }
 
     fn succeed(&mut self, c: usize, operation: &Operation) {
-        if operation.wish.must {
-            self.judge(Invariant::HealedClusterAnswers, Ok(()));
+        if operation.intent.must_succeed {
+            self.verify(Invariant::HealedClusterIsAvailable, Ok(()));
         }
-        self.rest(c);
+        self.think(c);
     }
 
     /// Schedules a client's next operation after its think time.
-    fn rest(&mut self, c: usize) {
+    fn think(&mut self, c: usize) {
         let client = &mut self.clients[c];
         client.generation += 1;
         let generation = client.generation;

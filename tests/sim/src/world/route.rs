@@ -2,11 +2,11 @@
 //! on the wire.
 
 use super::host::Mail;
-use super::network::Passage;
+use super::network::Delivery;
 use super::node::{COORDINATOR, HINTS, MEMBERSHIP, SYNCER, replica_actor};
 use super::{Job, World};
 use crate::coverage::{Injected, Situation};
-use crate::scenario::Seen;
+use crate::scenario::TraceEvent;
 use crate::schedule::{MS, SECOND};
 use anser_proto::frame::{self, LENGTH_BYTES};
 use anser_proto::replicate::ReplicaRequest;
@@ -36,7 +36,7 @@ fn actor_of(role: Role, slot: u32) -> Option<usize> {
 
 /// Whether a message may be duplicated. Streams never duplicate, so this is limited to messages for which it
 /// is harmless.
-fn may_double(body: &Body) -> bool {
+fn may_duplicate(body: &Body) -> bool {
     match body {
         Body::Gossip(_) | Body::Replicated(_) | Body::Synced(_) => true,
         Body::Replicate(request) => !matches!(request, ReplicaRequest::MintVersion { .. }),
@@ -54,22 +54,22 @@ fn may_double(body: &Body) -> bool {
 impl World {
     /// Sends a message from an actor of node `n`.
     pub(super) fn send(&mut self, n: usize, envelope: Envelope) {
-        self.tell(|| Seen::Said { node: n, envelope: Box::new(envelope.clone()) });
+        self.trace(|| TraceEvent::Sent { node: n, envelope: Box::new(envelope.clone()) });
         if envelope.to.role == Role::Session {
             return self.send_to_session(n, &envelope);
         }
         if envelope.to.node == self.nodes[n].id() {
             return self.deliver(n, envelope);
         }
-        let to = self.truth.node(&envelope.to.node);
+        let to = self.oracle.node(&envelope.to.node);
         if matches!(envelope.body, Body::ForwardPut(_)) {
             self.coverage.sometimes(Situation::Forwarded);
         }
         let now = self.nodes[n].tick(self.schedule.now());
-        let told = envelope.body.is_request() && self.nodes[n].dice.chance(self.network.not_sent);
-        if !self.transmit(n, to, &envelope, now) && told {
+        let notified = envelope.body.is_request() && self.nodes[n].rng.chance(self.network.not_sent);
+        if !self.transmit(n, to, &envelope, now) && notified {
             self.coverage.inject(Injected::NotSent);
-            let us = self.nodes[n].dice.below(SECOND / 2);
+            let us = self.nodes[n].rng.below(SECOND / 2);
             let refused = envelope.refusal(Refusal::NotSent);
             if let Some(actor) = actor_of(refused.to.role, refused.to.slot) {
                 let at = self.schedule.now() + us;
@@ -102,8 +102,9 @@ impl World {
         if !self.nodes[to].up {
             return false;
         }
-        let passage = self.network.pass(from, to, envelope.body.class(), may_double(&envelope.body));
-        let Passage::Arrives { us, again_us, late } = self.aimed(from, to, envelope, passage) else {
+        let delivery = self.network.pass(from, to, envelope.body.class(), may_duplicate(&envelope.body));
+        let Delivery::Arrives { us, again_us, late } = self.delay_targeted(from, to, envelope, delivery)
+        else {
             self.coverage.inject(Injected::Lost);
             return false;
         };
@@ -114,7 +115,7 @@ impl World {
         let bytes = self.encode(envelope, now);
         let boot = self.nodes[to].boot;
         if let Some(us) = again_us {
-            self.coverage.inject(Injected::Doubled);
+            self.coverage.inject(Injected::Duplicated);
             self.schedule.after(us + slow_us, Job::Frame { from, to, boot, bytes: bytes.clone() });
         }
         self.schedule.after(us + slow_us, Job::Frame { from, to, boot, bytes });
@@ -129,7 +130,7 @@ impl World {
         let sender = self.nodes.get(from).map_or(me, |node| node.id());
         let envelope = frame::decode(bytes, sender, me, self.nodes[to].tick(at));
         let envelope = envelope.expect("a machine's message decodes");
-        self.journal.line(at, || {
+        self.event_log.line(at, || {
             format!(
                 "{} -> node {to}: {}",
                 self.nodes.get(from).map_or_else(
@@ -140,7 +141,7 @@ impl World {
             )
         });
         if from < self.nodes.len() {
-            self.meet(from, to, &envelope.body);
+            self.handshake(from, to, &envelope.body);
         }
         if self.is_authorized(from, to, &envelope) {
             self.deliver(to, envelope);
@@ -149,11 +150,11 @@ impl World {
 
     fn send_to_session(&mut self, n: usize, envelope: &Envelope) {
         if envelope.to.slot == OPERATOR {
-            return self.see_operator_answered(n, envelope);
+            return self.observe_operator_answered(n, envelope);
         }
         let client = envelope.to.slot as usize;
         let end = self.nodes.len() + client;
-        let Passage::Arrives { us, .. } = self.network.pass(n, end, envelope.body.class(), false) else {
+        let Delivery::Arrives { us, .. } = self.network.pass(n, end, envelope.body.class(), false) else {
             return self.coverage.inject(Injected::Lost);
         };
         let now = self.nodes[n].tick(self.schedule.now());
@@ -164,8 +165,8 @@ impl World {
 
 /// Formats a message for the event log.
 fn line(envelope: &Envelope) -> String {
-    let what = format!("{:?}", envelope.body);
-    let short: String = what.chars().take(160).collect();
+    let text = format!("{:?}", envelope.body);
+    let short: String = text.chars().take(160).collect();
     format!("{} op {}:{} {short}", envelope.to.role.name(), envelope.op.generation, envelope.op.seq)
 }
 

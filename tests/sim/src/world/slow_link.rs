@@ -1,8 +1,10 @@
-//! A slow link between the data centres. Some keys stand for values that are too large to cross it within any request's deadline:
-//! their writes are cancelled on the way, and their pages arrive late, preceded by progress notices.
+//! A slow link between the data centres. Some keys stand for values that are too large to cross it within any
+//! request's deadline: their writes are cancelled on the way, and their pages arrive late, preceded by
+//! progress notices.
 //!
-//! The link stays slow after all other faults have ended, so a transfer that keeps restarting fails the run. Deliberately absent:
-//! bandwidth and queues, which the tests of `wire/quic` have. A cancelled page still arrives, as it may in a race.
+//! The link stays slow after all other faults have ended, so a transfer that keeps restarting fails the run.
+//! Deliberately absent: bandwidth and queues, which the tests of `wire/quic` have. A cancelled page still
+//! arrives, as it may in a race.
 
 use super::{Job, World};
 use crate::coverage::Injected;
@@ -24,7 +26,8 @@ impl World {
         self.network.slow_link = true;
     }
 
-    /// The extra delay of a message in microseconds; `None` if no actor receives it. Schedules the notices of a slow page.
+    /// The extra delay of a message in microseconds; `None` if no actor receives it. Schedules the notices of
+    /// a slow page.
     pub(super) fn cross_slow_link(
         &mut self,
         from: usize,
@@ -35,7 +38,7 @@ impl World {
         if envelope.body == Body::Synced(SyncReply::PageCancelled) {
             return None;
         }
-        if !self.network.slow_link || self.network.are_near(from, to) {
+        if !self.network.slow_link || self.network.in_same_dc(from, to) {
             return Some(0);
         }
         match &envelope.body {
@@ -62,10 +65,6 @@ impl World {
     }
 
     fn is_large(&self, keyspace: KeyspaceId, key: &Key) -> bool {
-        self.truth
-            .slots
-            .iter()
-            .step_by(LARGE_ONE_IN)
-            .any(|slot| slot.keyspace == keyspace && slot.key == *key)
+        self.oracle.find_slot(keyspace, key).is_some_and(|slot| slot.is_multiple_of(LARGE_ONE_IN))
     }
 }

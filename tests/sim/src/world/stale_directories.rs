@@ -6,9 +6,9 @@ use super::{Job, World};
 use crate::checks::Invariant;
 use crate::coverage::Situation;
 use crate::disk::Backup as DirectoryBackup;
-use crate::invariants::incarnations_grow::Said;
+use crate::invariants::incarnations_grow::Announcement;
 use crate::invariants::{removed_nodes_stay_out, stale_directories_are_detected};
-use crate::oracle::{Backup, Directory};
+use crate::oracle::{Backup, DirectoryState};
 use crate::schedule::MS;
 use anser_machine::DirectoryTrust;
 use anser_model::RingVersion;
@@ -20,7 +20,7 @@ const TRY_AGAIN_US: u64 = 500 * MS;
 
 /// A snapshot of a node's directory, and of the oracle's model of it.
 #[derive(Debug)]
-pub(crate) struct OldCopy {
+pub(crate) struct StaleDirectory {
     pub directory: DirectoryBackup,
     pub backup: Backup,
     /// The number of records in its logs, synced or not.
@@ -30,32 +30,32 @@ pub(crate) struct OldCopy {
 impl World {
     /// Restores a snapshot, and restarts the node. Waits until all peers are reachable, and durably remember
     /// progress beyond the snapshot.
-    pub(super) fn put_back(&mut self, n: usize, copy: Box<OldCopy>, tries: u32) {
+    pub(super) fn restore(&mut self, n: usize, copy: Box<StaleDirectory>, tries: u32) {
         let at = self.now();
-        if at >= self.suffer_until || !self.are_all_in_reach() || !self.all_remember_more(n, copy.records) {
-            if tries < TRIES_MAX && at < self.suffer_until {
-                let job = Job::PutBack { node: n, backup: copy, tries: tries + 1 };
+        if at >= self.faults_until || !self.all_are_reachable() || !self.all_remember_more(n, copy.records) {
+            if tries < TRIES_MAX && at < self.faults_until {
+                let job = Job::Restore { node: n, backup: copy, tries: tries + 1 };
                 self.schedule.after(TRY_AGAIN_US, job);
             } else {
-                self.truth.directories[n] = Directory::Whole;
+                self.oracle.directories[n] = DirectoryState::Intact;
             }
             return;
         }
-        self.journal.line(at, || format!("node {n}: a stale snapshot of its directory is restored"));
+        self.event_log.line(at, || format!("node {n}: a stale snapshot of its directory is restored"));
         self.kill(n, true);
-        self.nodes[n].disk.put_back(copy.directory);
-        self.truth.copies[n].restore(&copy.backup);
+        self.nodes[n].disk.restore(copy.directory);
+        self.oracle.stores[n].restore(&copy.backup);
         // The node may repeat an incarnation; peers that know a higher one refute it.
-        self.nodes[n].said = Said::default();
-        self.nodes[n].step_said = RingVersion(0);
-        self.nodes[n].put_back = true;
-        self.truth.directories[n] = Directory::Old;
+        self.nodes[n].announced = Announcement::default();
+        self.nodes[n].step_sent = RingVersion(0);
+        self.nodes[n].is_stale = true;
+        self.oracle.directories[n] = DirectoryState::Stale;
         self.start_after(n, 50 * MS);
     }
 
     fn all_remember_more(&self, n: usize, records: u64) -> bool {
         let (id, directory) = (self.nodes[n].id(), self.nodes[n].entry.member.directory);
-        let remembers = |node: &Node| match node.cells.get(MEMBERSHIP).and_then(|cell| cell.actor.as_ref()) {
+        let remembers = |node: &Node| match node.hosts.get(MEMBERSHIP).and_then(|host| host.actor.as_ref()) {
             Some(Actor::Membership(machine)) => {
                 machine.remembers(&id).is_some_and(|(of, held)| of == directory && held > records)
             }
@@ -67,34 +67,34 @@ impl World {
     /// Observes a node's verdict on its own directory.
     pub(super) fn follow_directory(&mut self, n: usize, trust: DirectoryTrust) {
         self.log(|| format!("node {n} classifies its directory as {trust:?}"));
-        let result = stale_directories_are_detected::check_trust(self.nodes[n].put_back, trust);
-        self.judge(Invariant::OldDirectoriesAreKnown, result);
+        let result = stale_directories_are_detected::check_trust(self.nodes[n].is_stale, trust);
+        self.verify(Invariant::StaleDirectoriesAreDetected, result);
         if trust == DirectoryTrust::Removed {
             self.coverage.sometimes(Situation::NodeRemoved);
-            let result = removed_nodes_stay_out::check_told(&self.truth.rows, &self.nodes[n].id());
-            self.judge(Invariant::RemovedNodesStayOut, result);
+            let result = removed_nodes_stay_out::check_report(&self.oracle.newest, &self.nodes[n].id());
+            self.verify(Invariant::RemovedNodesStayOut, result);
         }
         if let DirectoryTrust::Old { replaceable: true } = trust {
-            self.schedule.after(MS, Job::SetAside { node: n, boot: self.nodes[n].boot });
+            self.schedule.after(MS, Job::Quarantine { node: n, boot: self.nodes[n].boot });
         }
     }
 
     /// Stops the process, quarantines its directory, and restarts it with an empty one.
-    pub(super) fn set_aside(&mut self, n: usize, boot: u32) {
+    pub(super) fn quarantine(&mut self, n: usize, boot: u32) {
         if !self.nodes[n].up || self.nodes[n].boot != boot {
             return;
         }
-        self.coverage.sometimes(Situation::OldDirectoryKnown);
+        self.coverage.sometimes(Situation::StaleDirectoryDetected);
         self.kill(n, false);
         self.lose_directory(n);
         self.start_after(n, 50 * MS);
     }
 
     /// Checks a message if it comes from a replica in a stale directory.
-    pub(super) fn see_old_said(&mut self, n: usize, envelope: &Envelope) {
-        if self.nodes[n].put_back && envelope.from.role == Role::Replica {
-            let result = stale_directories_are_detected::check_said(envelope);
-            self.judge(Invariant::OldDirectoriesAreKnown, result);
+    pub(super) fn observe_stale_replica(&mut self, n: usize, envelope: &Envelope) {
+        if self.nodes[n].is_stale && envelope.from.role == Role::Replica {
+            let result = stale_directories_are_detected::check_sent(envelope);
+            self.verify(Invariant::StaleDirectoriesAreDetected, result);
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::checks::Invariant;
 use crate::coverage::{Injected, Situation};
 use crate::disk::{FIRST_SHARD, Outcome, shard_of};
 use crate::faults::Undo;
-use crate::scenario::Seen;
+use crate::scenario::TraceEvent;
 use crate::schedule::MS;
 use crate::twin::Twin;
 use anser_machine::{Effect, Event, Fact, Feedback, Now, Outbox};
@@ -23,38 +23,38 @@ const EARLY_CALLS: usize = 4;
 
 impl World {
     /// Delivers an item from an actor's mailbox to its machine.
-    pub(super) fn hand(&mut self, n: usize, actor: usize, mail: Mail) {
+    pub(super) fn deliver_mail(&mut self, n: usize, actor: usize, mail: Mail) {
         let now = self.nodes[n].now(self.schedule.now());
         let requests_max = self.nodes[n].bounds.requests;
-        let cell = &mut self.nodes[n].cells[actor];
-        cell.queued -= 1;
-        if cell.actor.is_none() {
+        let host = &mut self.nodes[n].hosts[actor];
+        host.queued -= 1;
+        if host.actor.is_none() {
             match mail {
                 // It was meant for the machine that panicked.
                 Mail::Feedback(..) => {}
-                Mail::Message(_) | Mail::Fact(_) => cell.held.push(mail),
+                Mail::Message(_) | Mail::Fact(_) => host.held.push(mail),
             }
             return;
         }
         let event = match mail {
             Mail::Message(envelope) => {
-                self.see_answered(n, actor, &envelope);
-                let cell = &mut self.nodes[n].cells[actor];
+                self.observe_answered(n, actor, &envelope);
+                let host = &mut self.nodes[n].hosts[actor];
                 if envelope.body.is_request() {
-                    cell.expire_if_due(now.tick);
-                    if envelope.deadline < now.tick || cell.requests() >= requests_max {
+                    host.expire_if_due(now.tick);
+                    if envelope.deadline < now.tick || host.requests() >= requests_max {
                         self.coverage.sometimes(Situation::Busy);
                         return self.send(n, envelope.refusal(Refusal::Busy));
                     }
-                    cell.note(&envelope);
+                    host.note(&envelope);
                 }
                 Event::Message(*envelope)
             }
             Mail::Fact(fact) => {
-                cell.learn(&fact);
+                host.learn(&fact);
                 Event::Fact(fact)
             }
-            Mail::Feedback(generation, _) if generation != cell.generation => return,
+            Mail::Feedback(generation, _) if generation != host.generation => return,
             Mail::Feedback(_, feedback) => Event::Own(*feedback),
         };
         let hears_of_failure = matches!(event, Event::Own(Feedback::DiskFailed));
@@ -62,48 +62,48 @@ impl World {
             // Corruption found after the fault phase stops the store, so the node needs a restart.
             self.undo_after(100 * MS, Undo::Restart(n));
         }
-        let cell = &mut self.nodes[n].cells[actor];
-        cell.disk_failed |= hears_of_failure;
-        let disk_failed = cell.disk_failed;
+        let host = &mut self.nodes[n].hosts[actor];
+        host.disk_failed |= hears_of_failure;
+        let disk_failed = host.disk_failed;
         self.step(n, actor, Some(event));
         if disk_failed {
-            self.see_disk_failed(n, actor);
+            self.observe_disk_failed(n, actor);
         }
     }
 
     /// Fires an actor's timer, unless it has been reset.
     pub(super) fn wake(&mut self, n: usize, actor: usize, at: u64) {
-        let cell = &mut self.nodes[n].cells[actor];
-        if cell.wake == Some(at) && cell.actor.is_some() {
-            cell.wake = None;
+        let host = &mut self.nodes[n].hosts[actor];
+        if host.wake == Some(at) && host.actor.is_some() {
+            host.wake = None;
             self.step(n, actor, None);
         }
     }
 
     /// Builds a machine, at startup or after a panic, and replays the facts and pending mail to it.
     pub(super) fn build(&mut self, n: usize, actor: usize) {
-        let dice = self.nodes[n].dice.clone();
+        let rng = self.nodes[n].rng.clone();
         let built = self.nodes[n].build(actor);
         if self.options.eager_timers {
             // Build the twin from the same random numbers.
-            self.nodes[n].dice = dice;
+            self.nodes[n].rng = rng;
             let twin = self.nodes[n].build(actor);
-            self.nodes[n].cells[actor].twin = Some(Twin::new(twin.into_machine()));
+            self.nodes[n].hosts[actor].twin = Some(Twin::new(twin.into_machine()));
         }
         if let Some(shard) = actor.checked_sub(FIRST_SHARD).and_then(|shard| u32::try_from(shard).ok()) {
-            self.nodes[n].copies.remove(&shard);
-            self.truth.read_log_anew(n, |partition| u32::from(partition.0) % SHARDS == shard);
+            self.nodes[n].summaries.remove(&shard);
+            self.oracle.reset_log(n, |partition| u32::from(partition.0) % SHARDS == shard);
         }
-        let cell = &mut self.nodes[n].cells[actor];
-        cell.actor = Some(built);
-        let (facts, held) = (cell.facts(), std::mem::take(&mut cell.held));
+        let host = &mut self.nodes[n].hosts[actor];
+        host.actor = Some(built);
+        let (facts, held) = (host.facts(), std::mem::take(&mut host.held));
         for fact in facts {
             self.step(n, actor, Some(fact));
         }
         self.step(n, actor, None);
         for mail in held {
-            self.nodes[n].cells[actor].queued += 1;
-            self.hand(n, actor, mail);
+            self.nodes[n].hosts[actor].queued += 1;
+            self.deliver_mail(n, actor, mail);
         }
     }
 
@@ -112,10 +112,10 @@ impl World {
         let at = self.schedule.now();
         let now = self.nodes[n].now(at);
         let mut out = std::mem::take(&mut self.out);
-        let cell = &mut self.nodes[n].cells[actor];
-        let Some(hosted) = &mut cell.actor else { return };
+        let host = &mut self.nodes[n].hosts[actor];
+        let Some(hosted) = &mut host.actor else { return };
         let machine = hosted.machine();
-        let event_too = if cell.twin.is_some() { event.clone() } else { None };
+        let event_too = if host.twin.is_some() { event.clone() } else { None };
         if let Some(event) = event {
             machine.handle(now, event, &mut out);
         }
@@ -124,29 +124,29 @@ impl World {
             machine.handle_timeout(now, &mut out);
         }
         let next = machine.next_timeout();
-        if cell.twin.is_some() {
+        if host.twin.is_some() {
             self.step_twin(n, actor, now, event_too, &out, next);
         }
-        let cell = &mut self.nodes[n].cells[actor];
-        if std::mem::take(&mut cell.panics) {
+        let host = &mut self.nodes[n].hosts[actor];
+        if std::mem::take(&mut host.panics) {
             // The effects of the handler that panics are lost; those of an earlier handler are not.
             out.truncate(if out.len() > done { done } else { 0 });
-            self.carry_out(n, actor, &mut out);
+            self.execute(n, actor, &mut out);
             self.out = out;
             return self.panic(n, actor);
         }
-        self.follow_life(n, actor);
-        self.carry_out(n, actor, &mut out);
+        self.follow_instance(n, actor);
+        self.execute(n, actor, &mut out);
         self.out = out;
-        self.see_queues(n, actor);
+        self.observe_queues(n, actor);
         if let Some((tick, _)) = next {
-            let jitter = self.nodes[n].dice.below(200) + self.nodes[n].grey_us;
+            let jitter = self.nodes[n].rng.below(200) + self.nodes[n].grey_us;
             let node = &self.nodes[n];
             let wake = node.when(tick).max(at + TIMER_FLOOR_US).saturating_add(jitter);
             let boot = node.boot;
-            let cell = &mut self.nodes[n].cells[actor];
-            if cell.wake.is_none_or(|armed| armed > wake) {
-                cell.wake = Some(wake);
+            let host = &mut self.nodes[n].hosts[actor];
+            if host.wake.is_none_or(|armed| armed > wake) {
+                host.wake = Some(wake);
                 self.schedule.at(wake, Job::Wake { node: n, boot, actor, at: wake });
             }
         }
@@ -162,19 +162,19 @@ impl World {
         out: &Outbox,
         next: Option<(Tick, &'static str)>,
     ) {
-        let Some(twin) = &mut self.nodes[n].cells[actor].twin else { return };
+        let Some(twin) = &mut self.nodes[n].hosts[actor].twin else { return };
         // One tick before this step, and at exponentially earlier times.
         let early = std::array::from_fn(|at| Tick(now.tick.0.saturating_sub(1 << (5 * at))));
         let result = twin.follow(now, event, &early as &[Tick; EARLY_CALLS], out, next);
-        let result = result.map_err(|what| format!("actor {actor} of node {n}: {what}"));
-        self.judge(Invariant::TimeoutsAreHarmless, result);
+        let result = result.map_err(|message| format!("actor {actor} of node {n}: {message}"));
+        self.verify(Invariant::TimeoutsAreHarmless, result);
     }
 
     /// Tracks a shard's instance ID, which changes when it loses data.
-    fn follow_life(&mut self, n: usize, actor: usize) {
+    fn follow_instance(&mut self, n: usize, actor: usize) {
         let node = &mut self.nodes[n];
-        if let Some(Actor::Replica(machine)) = &node.cells[actor].actor {
-            node.lives[actor - FIRST_SHARD] = machine.instance_id();
+        if let Some(Actor::Replica(machine)) = &node.hosts[actor].actor {
+            node.instances[actor - FIRST_SHARD] = machine.instance_id();
         }
     }
 
@@ -182,74 +182,74 @@ impl World {
     /// backoff.
     fn panic(&mut self, n: usize, actor: usize) {
         self.coverage.inject(Injected::Panic);
-        self.tell(|| Seen::Panicked { node: n, actor });
+        self.trace(|| TraceEvent::Panicked { node: n, actor });
         let at = self.schedule.now();
         let boot = self.nodes[n].boot;
-        let cell = &mut self.nodes[n].cells[actor];
-        (cell.actor, cell.twin, cell.disk_failed) = (None, None, false);
-        cell.generation = cell.generation.wrapping_add(1);
-        cell.wake = None;
-        cell.panicked += 1;
-        let pause_us = anser_model::backoff(BACKOFF_US, BACKOFF_US_MAX, cell.panicked);
-        let answers = cell.crash();
+        let host = &mut self.nodes[n].hosts[actor];
+        (host.actor, host.twin, host.disk_failed) = (None, None, false);
+        host.generation = host.generation.wrapping_add(1);
+        host.wake = None;
+        host.panicked += 1;
+        let pause_us = anser_model::backoff(BACKOFF_US, BACKOFF_US_MAX, host.panicked);
+        let answers = host.crash();
         if actor == COORDINATOR {
             self.forget_mints(n);
         }
         if !answers.is_empty() {
             self.coverage.sometimes(Situation::PanicInFlight);
         }
-        self.journal
+        self.event_log
             .line(at, || format!("node {n} actor {actor} panics, {} requests in flight", answers.len()));
         for answer in answers {
             self.send(n, answer);
         }
-        self.schedule.after(pause_us, Job::Rebuild { node: n, boot, actor });
+        self.schedule.after(pause_us, Job::RestartActor { node: n, boot, actor });
     }
 
-    fn carry_out(&mut self, n: usize, actor: usize, out: &mut Outbox) {
+    fn execute(&mut self, n: usize, actor: usize, out: &mut Outbox) {
         for effect in out.drain() {
             match effect {
                 Effect::Send(envelope) => {
-                    self.nodes[n].cells[actor].sent(&envelope);
-                    self.see_send(n, actor, &envelope);
+                    self.nodes[n].hosts[actor].sent(&envelope);
+                    self.observe_send(n, actor, &envelope);
                     self.send(n, envelope);
                 }
                 Effect::Disk(request) => {
-                    self.see_request(n, actor, &request);
-                    let generation = self.nodes[n].cells[actor].generation;
+                    self.observe_request(n, actor, &request);
+                    let generation = self.nodes[n].hosts[actor].generation;
                     let outcome = self.nodes[n].disk.submit((actor, generation), request);
                     self.follow_disk(n, outcome);
-                    self.see_disk_queue(n);
+                    self.observe_disk_queue(n);
                 }
                 Effect::Publish(fact) => self.publish(n, &fact),
-                Effect::Count(count) => self.see_count(&count),
+                Effect::Count(count) => self.observe_count(&count),
             }
         }
     }
 
     /// Publishes a fact to all actors of a node.
     pub(crate) fn publish(&mut self, n: usize, fact: &Fact) {
-        self.see_fact(n, fact);
+        self.observe_fact(n, fact);
         if let Fact::RingAdopted(record) = fact {
             self.enforce(n, record);
         }
-        for to in 0..self.nodes[n].cells.len() {
+        for to in 0..self.nodes[n].hosts.len() {
             self.post(n, to, Mail::Fact(fact.clone()));
         }
     }
 
     /// Delivers a disk's completions, and schedules its new tasks.
     pub(super) fn follow_disk(&mut self, n: usize, outcome: Outcome) {
-        self.judge_damage(n);
+        self.verify_disk_reads(n);
         for ((actor, generation), feedback) in outcome.answers {
-            self.see_feedback(n, actor, &feedback);
+            self.observe_feedback(n, actor, &feedback);
             let flushed = match &feedback {
                 Feedback::Flushed { through, .. } => Some(*through),
                 _ => None,
             };
             self.post(n, actor, Mail::Feedback(generation, Box::new(feedback)));
             if let Some(through) = flushed {
-                self.strike(n, shard_of(actor), through);
+                self.corrupt_targeted(n, shard_of(actor), through);
             }
         }
         let boot = self.nodes[n].boot;
@@ -271,7 +271,7 @@ impl World {
     pub(super) fn post_at(&mut self, n: usize, actor: usize, at: u64, mail: Mail) {
         let node = &mut self.nodes[n];
         let boot = node.boot;
-        node.cells[actor].queued += 1;
+        node.hosts[actor].queued += 1;
         self.schedule.at(at, Job::Mail { node: n, boot, actor, mail });
     }
 }
@@ -285,7 +285,7 @@ mod tests {
     #[test]
     fn store_that_fails_after_the_fault_phase_is_restarted() {
         let mut world = World::new(1, profile("calm").expect("a known profile"), Options::default());
-        world.found_cluster();
+        world.init_cluster();
         world.heal();
         let boot = world.nodes[0].boot;
         world.nodes[0].disk.health.fails = true;

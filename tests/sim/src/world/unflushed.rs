@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 
 /// The positions and sizes of a shard's unflushed log entries.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Unwritten {
+pub(crate) struct UnflushedLog {
     entries: VecDeque<(Lsn, usize)>,
     bytes: usize,
 }
 
-impl Unwritten {
+impl UnflushedLog {
     /// Records an entry, and returns the total number of unflushed bytes.
     pub fn append(&mut self, lsn: Lsn, bytes: usize) -> usize {
         self.entries.push_back((lsn, bytes));

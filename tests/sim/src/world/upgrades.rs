@@ -11,11 +11,14 @@ use anser_proto::{Body, Version};
 impl World {
     /// Checks a peer's message against the negotiated version. The first message of each process implies the
     /// handshake, which publishes that version.
-    pub(super) fn meet(&mut self, from: usize, to: usize, body: &Body) {
+    pub(super) fn handshake(&mut self, from: usize, to: usize, body: &Body) {
         let version = self.nodes[from].speaks.min(self.nodes[to].speaks);
-        self.judge(Invariant::OnlyWhatIsUnderstood, protocol_version_is_respected::check(body, version));
+        self.verify(
+            Invariant::ProtocolVersionIsRespected,
+            protocol_version_is_respected::check(body, version),
+        );
         let boot = self.nodes[from].boot;
-        if self.nodes[to].met.insert(from, boot) != Some(boot) {
+        if self.nodes[to].handshakes.insert(from, boot) != Some(boot) {
             if self.nodes[from].speaks != self.nodes[to].speaks {
                 self.coverage.sometimes(Situation::MixedBuilds);
             }
@@ -25,24 +28,24 @@ impl World {
     }
 
     /// Checks a node's adoption of a cluster protocol version: no member may run an older one.
-    pub(super) fn see_conclusion(&mut self, n: usize, version: Version) {
+    pub(super) fn observe_adoption(&mut self, n: usize, version: Version) {
         self.log(|| format!("node {n} adopts cluster protocol version {version}"));
         self.coverage.sometimes(Situation::Upgraded);
-        let durable = self.nodes[n].disk.left_to() >= version;
+        let durable = self.nodes[n].disk.min_version() >= version;
         let oldest = self.members().into_iter().map(|n| self.nodes[n].speaks).min().unwrap_or(Version::ONE);
-        let result = protocol_version_is_respected::check_conclusion(version, oldest, durable);
-        self.judge(Invariant::OnlyWhatIsUnderstood, result);
-        if self.all_have_concluded(Version::TWO) && self.truth.by_age_from.is_none() {
-            self.truth.by_age_from = Some(self.truth.writes.len());
+        let result = protocol_version_is_respected::check_adoption(version, oldest, durable);
+        self.verify(Invariant::ProtocolVersionIsRespected, result);
+        if self.all_have_adopted(Version::TWO) && self.oracle.by_timestamp_from.is_none() {
+            self.oracle.by_timestamp_from = Some(self.oracle.writes.len());
         }
     }
 
     /// Whether every member has adopted the newest protocol version.
     pub fn all_are_upgraded(&self) -> bool {
-        self.all_have_concluded(Version::NEWEST)
+        self.all_have_adopted(Version::NEWEST)
     }
 
-    fn all_have_concluded(&self, version: Version) -> bool {
-        self.members().into_iter().all(|n| self.nodes[n].disk.left_to() >= version)
+    fn all_have_adopted(&self, version: Version) -> bool {
+        self.members().into_iter().all(|n| self.nodes[n].disk.min_version() >= version)
     }
 }

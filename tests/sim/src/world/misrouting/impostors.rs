@@ -12,17 +12,17 @@ use anser_proto::gossip::{Gossip, Mark, Trust};
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 
 /// An actor generation that no actor has, so that a member ignores the replies to its clone.
-const IMPOSTOR_LIFE: u32 = u32::MAX - 2;
+const IMPOSTOR_GENERATION: u32 = u32::MAX - 2;
 /// Its ID sorts last in a roster.
 const OUTSIDER: Member = Member { node: NodeId([0xff; 16]), directory: DirectoryId([0xff; 16]) };
 
 impl World {
     /// Sends node `n` a forged ring record, or the probe of a clone.
-    pub(super) fn impersonate(&mut self, n: usize, dice: &mut Dice) {
-        if self.nodes[n].step == RingVersion(0) || self.nodes[n].put_back {
+    pub(super) fn impersonate(&mut self, n: usize, rng: &mut Dice) {
+        if self.nodes[n].step == RingVersion(0) || self.nodes[n].is_stale {
             return;
         }
-        let cloned = dice.index(self.nodes.len());
+        let cloned = rng.index(self.nodes.len());
         if cloned == n {
             self.coverage.sometimes(Situation::ForgedRing);
             let record = self.forged_record();
@@ -46,10 +46,10 @@ impl World {
 
     /// The newest record as clients receive it, changed to make the outsider the only voter.
     fn forged_record(&self) -> Record {
-        let mut record = Record::clone(&self.truth.rows);
+        let mut record = Record::clone(&self.oracle.newest);
         let name = NodeName::new("outsider").expect("a valid name");
         record.roster.push(RosterEntry { member: OUTSIDER, name, ..self.nodes[0].entry.clone() });
-        let (step, prev) = (record.step.next(), self.truth.rows.hash());
+        let (step, prev) = (record.step.next(), self.oracle.newest.hash());
         let record = Record { step, prev, voters: vec![OUTSIDER], mac_keys: vec![[0; 32]], ..record };
         record.check().expect("only the secret is wrong");
         record
@@ -60,7 +60,7 @@ impl World {
         let envelope = Envelope {
             from: address(sender),
             to: address(self.nodes[n].id()),
-            op: OpId { generation: IMPOSTOR_LIFE, seq: 1 },
+            op: OpId { generation: IMPOSTOR_GENERATION, seq: 1 },
             step,
             deadline: self.nodes[n].tick(self.schedule.now() + SECOND),
             body: Body::Gossip(gossip),
