@@ -94,7 +94,7 @@ mod tests {
                 (2, "cluster nodes=3", true),
                 (6, "replicas k", false),
                 (10, "nonsense", false),
-                (11, "beliefs", false)
+                (11, "membership", false)
             ]
         );
         assert_eq!(
