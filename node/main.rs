@@ -1,6 +1,7 @@
-//! The `anser` binary: everything it does is in the `anser-cli` crate.
+//! The entry point of the `anser` binary. The commands are in the `anser-cli` crate.
 
-/// A node's threads hand on what they allocate, and flushes and merges come in bursts.
+/// mimalloc suits a node, whose threads free each other's allocations and whose flushes and compactions
+/// allocate in bursts.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

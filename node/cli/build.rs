@@ -1,11 +1,11 @@
-//! Tells the build which commit it is made from, for `anser --version`.
+//! Embeds the Git commit in the binary, for `anser --version`.
 
 use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=ANSER_COMMIT");
-    // Following every commit would build tests anew each time; releases must be exact, they alone follow.
+    // Only release builds track HEAD: in debug builds that would recompile the tests after every commit.
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") {
         println!("cargo::rerun-if-changed=../../.git/logs/HEAD");
     }

@@ -1,6 +1,6 @@
-//! `anser access`: revocations and per-keyspace grants.
+//! `anser access`: certificate revocations and per-keyspace grants.
 //!
-//! Invariant: the output never suggests that a certificate is shut out while a member may still accept it.
+//! Invariant: the output never suggests that a certificate is blocked while a member may still accept it.
 
 use crate::failure::{Failure, FailureKind};
 use crate::{ClientArgs, keyspace, output};
@@ -10,47 +10,48 @@ use anser_client::ring::NodeName;
 use anser_client::{Client, KeyspaceName, RingError};
 use serde_json::{Value, json};
 
-/// The way to shut out a certificate that needs neither voters nor a finished upgrade.
+/// Advice on blocking a certificate that works without a majority of voters or a finished upgrade.
 const ROTATE_CA: &str =
-    "to shut out a certificate now, rotate the CA (\"CA rotation\" in deploy/docs/security.md)";
+    "to block a certificate now, rotate the CA (\"CA rotation\" in deploy/docs/security.md)";
 
-/// `anser access`.
+/// Subcommands of `anser access`.
 #[derive(Debug, clap::Subcommand)]
 pub enum AccessCommand {
     /// List revocations and grants, and the members that have not confirmed them
     #[command(after_help = "Example:\n  anser access list --json | jq .unconfirmed")]
     List(OutputArgs),
-    /// Refuse every certificate with a name, also on open connections
+    /// Revoke all certificates with a given name, including on open connections
     #[command(after_help = "\
 Example:
   anser access revoke old-laptop
 
-Applies to clients, operators and nodes that are not members. Give the replacement certificate another name.
-An operator cannot revoke its own name.")]
+Applies to clients, operators and nodes that are not members. Issue the replacement certificate
+under a different name. An operator cannot revoke its own name.")]
     Revoke(NameArgs),
-    /// Set a name's permission for one keyspace
+    /// Set the permission of a certificate name for one keyspace
     #[command(after_help = "\
 Examples:
   anser access grant web orders write
   anser access grant reports orders read
 
-A name without any grant may read and write every keyspace. From its first grant on, it has only what was granted.")]
+A name without grants may read and write every keyspace. Once it has a grant, it has only the
+permissions that were granted.")]
     Grant {
         #[command(flatten)]
         target: NameArgs,
         /// Name of an existing keyspace
         #[arg(value_parser = |text: &str| KeyspaceName::new(text))]
         keyspace: KeyspaceName,
-        /// none, read or write; write includes read
+        /// Permission: none, read or write (write includes read)
         #[arg(value_parser = permission)]
         permission: Permission,
     },
-    /// Remove a name's revocation or grants, so that it may read and write every keyspace again
+    /// Remove a name's revocation or grants, which restores full access to all keyspaces
     #[command(after_help = "Example:\n  anser access reset web")]
     Reset(NameArgs),
 }
 
-/// The name whose rights change.
+/// The certificate name whose rights change.
 #[derive(Debug, clap::Args)]
 pub struct NameArgs {
     /// Name in the certificate, as given to `anser certs`
@@ -60,10 +61,10 @@ pub struct NameArgs {
     output: OutputArgs,
 }
 
-/// The options of every access command.
+/// Options common to all access commands.
 #[derive(Debug, clap::Args)]
 pub struct OutputArgs {
-    /// Print a JSON document
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -71,7 +72,6 @@ pub struct OutputArgs {
 }
 
 impl AccessCommand {
-    /// Runs the command.
     pub async fn run(self) -> Result<(), Failure> {
         match self {
             AccessCommand::List(args) => args.list().await.map_err(|failure| failure.at("access list")),
@@ -162,7 +162,7 @@ async fn failure(client: &Client, error: RingError) -> Failure {
     }
 }
 
-/// Adds the state of the name's access to a failure that the cluster caused.
+/// Extends a failure caused by the cluster with its effect on the name's access.
 fn with_consequence(failure: Failure, name: &CertificateName) -> Failure {
     let state = match failure.kind {
         FailureKind::Unavailable | FailureKind::Unreachable => "access remains unchanged",
@@ -181,8 +181,8 @@ fn warn_unconfirmed(members: &[NodeName]) {
     if !members.is_empty() {
         let names: Vec<&str> = members.iter().map(NodeName::as_str).collect();
         output::note(&format!(
-            "not confirmed by {}: a member enforces the previous rights until it hears from another member; check again with \
-             `anser access list`",
+            "not confirmed by {}: a member enforces the previous rights until it learns of the change from another \
+             member; check again with `anser access list`",
             names.join(", ")
         ));
     }

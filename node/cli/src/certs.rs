@@ -1,4 +1,4 @@
-//! `anser certs`: the cluster's certificate authority and its leaf certificates.
+//! `anser certs`: creates the cluster's certificate authority (CA), and issues and renews certificates.
 
 use crate::dev::{replace, write_pair};
 use crate::{output, parse};
@@ -6,60 +6,60 @@ use anser_quic::{Kind, LEAF_DAYS, PemPair, cluster_of_authority, create_ca, issu
 use anyhow::{Context, Result};
 use std::path::{Path, PathBuf};
 
-/// What `anser certs` is told.
+/// Subcommands of `anser certs`.
 #[derive(Debug, clap::Subcommand)]
 pub enum CertsCommand {
-    /// Make the cluster's certificate authority: ca.pem for every machine, ca.key to be kept safe
+    /// Create the cluster's CA: ca.pem to distribute, and ca.key to keep secret
     #[command(
         after_help = "Example:\n  anser certs ca --cluster shop --dir ca\n\nKeep ca/ca.key off the nodes: it can issue any certificate."
     )]
     Ca {
-        /// The cluster's name: part of every certificate, so that clusters can't be mixed up
+        /// Cluster name; included in every certificate, so that clusters cannot be confused
         #[arg(long)]
         cluster: String,
-        /// Where to write ca.pem and ca.key
+        /// Directory for ca.pem and ca.key
         #[arg(long, default_value = ".", value_parser = parse::path())]
         dir: PathBuf,
     },
-    /// Make a node's certificate
+    /// Issue a node certificate
     #[command(after_help = "Example:\n  anser certs node n1 --ca ca --dir n1")]
     Node(LeafArgs),
-    /// Make a client's certificate
+    /// Issue a client certificate
     #[command(after_help = "Example:\n  anser certs client web --ca ca --dir clients")]
     Client(LeafArgs),
-    /// Make an operator's certificate: a client's that may also found and change the cluster
+    /// Issue an operator certificate, which may also initialize and change the cluster
     #[command(after_help = "Example:\n  anser certs operator alice --ca ca --dir clients")]
     Operator(LeafArgs),
-    /// Replace a certificate by one of the same name, kind and key that is good for longer
+    /// Renew a certificate, keeping its name, kind and key
     #[command(after_help = "\
 Example:
   anser certs renew n1 --ca ca --dir n1
 
-A node stays the node it is, since that is its key. A running one takes up its new certificate within seconds.")]
+A node's identity is its key, so renewal preserves it. A running node loads the new certificate
+within seconds.")]
     Renew(LeafArgs),
 }
 
-/// What a leaf certificate is made from.
+/// Arguments for issuing or renewing a leaf certificate.
 #[derive(Debug, clap::Args)]
 pub struct LeafArgs {
-    /// The name: for a node the one in its node.toml
+    /// Name in the certificate; for a node, the name in its node.toml
     pub name: String,
-    /// The folder with ca.pem and ca.key
+    /// Directory that contains ca.pem and ca.key
     #[arg(long, default_value = ".", value_parser = parse::path())]
     pub ca: PathBuf,
-    /// Where NAME.pem and NAME.key are, or will be
+    /// Directory for NAME.pem and NAME.key
     #[arg(long, default_value = ".", value_parser = parse::path())]
     pub dir: PathBuf,
-    /// How long it is good for, in days
+    /// Validity period in days
     #[arg(long, default_value_t = LEAF_DAYS)]
     pub days: u32,
 }
 
-/// Runs the command.
 pub fn run(command: CertsCommand) -> Result<()> {
     match command {
         CertsCommand::Ca { cluster, dir } => {
-            anser_model::ring::NodeName::new(cluster.clone()).context("the cluster's name")?;
+            anser_model::ring::NodeName::new(cluster.clone()).context("invalid cluster name")?;
             std::fs::create_dir_all(&dir)?;
             let (cert, key) = (dir.join("ca.pem"), dir.join("ca.key"));
             write_pair(&create_ca(&cluster)?, &cert, &key)?;
@@ -89,17 +89,17 @@ fn run_renewal(leaf: &LeafArgs) -> Result<()> {
     let pair = PemPair { certificate: read(&cert, "node")?, key: read(&key, "node")? };
     let renewed = renew(&authority.certificate, &authority.key, &pair, leaf.days)?;
     replace(&cert, renewed.as_bytes())?;
-    Ok(output::line(&format!("made {} anew, good for {} days", cert.display(), leaf.days))?)
+    Ok(output::line(&format!("renewed {}, valid for {} days", cert.display(), leaf.days))?)
 }
 
 impl LeafArgs {
-    /// The authority's certificate and key.
+    /// Reads the CA's certificate and key.
     fn authority(&self) -> Result<PemPair> {
         let certificate = read(&self.ca.join("ca.pem"), "ca")?;
         Ok(PemPair { certificate, key: read(&self.ca.join("ca.key"), "ca")? })
     }
 
-    /// Where the leaf's certificate and key are.
+    /// The paths of the leaf certificate and its key.
     fn paths(&self) -> (PathBuf, PathBuf) {
         let path = |extension: &str| self.dir.join(format!("{}.{extension}", self.name));
         (path("pem"), path("key"))
@@ -108,9 +108,9 @@ impl LeafArgs {
 
 fn read(path: &Path, made_by: &str) -> Result<String> {
     std::fs::read_to_string(path)
-        .with_context(|| format!("cannot read {}; `anser certs {made_by}` makes one", path.display()))
+        .with_context(|| format!("cannot read {}; create it with `anser certs {made_by}`", path.display()))
 }
 
 fn tell(cert: &Path, key: &Path) -> Result<()> {
-    Ok(output::line(&format!("made {} and {}", cert.display(), key.display()))?)
+    Ok(output::line(&format!("created {} and {}", cert.display(), key.display()))?)
 }

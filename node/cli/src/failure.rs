@@ -1,43 +1,42 @@
-//! How a command fails: one kind an exit status, one line of text. The only place that knows exit statuses.
+//! The error type of all commands: a one-line message, and a kind that determines the exit status.
 //!
-//! Keeps I-7 up to the user: *unknown* has a status of its own, and nothing else is ever given it.
+//! Invariant (I-7): an *unknown* outcome has its own exit status, which is never used for anything else.
 
 use anser_client::{ClusterError, ConnectError, GetError, HostError, PutError};
 use std::fmt;
 
-/// What kind of failure it was. Its number is the exit status.
+/// The category of a failure. Each has its own exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailureKind {
     /// The key does not exist.
     Missing,
-    /// Wrong usage or bad input. Nothing happened.
+    /// Invalid usage or input. Nothing changed.
     Usage,
-    /// Refused before any replica was asked. Nothing happened.
+    /// Refused before any replica was contacted. Nothing changed.
     Unavailable,
-    /// It may or may not have been applied.
+    /// The operation may or may not have been applied.
     Unknown,
-    /// A failed precondition, too many siblings, or a get that found several versions.
+    /// A failed precondition, too many siblings, or a get that found siblings.
     Conflict,
-    /// The certificate does not allow it.
+    /// The certificate does not permit the operation.
     NotAllowed,
-    /// No address of the profile answered.
+    /// No address in the profile answered.
     Unreachable,
-    /// Ended by the user before it was done.
+    /// Interrupted by the user.
     Interrupted,
-    /// A bug.
+    /// An internal error.
     Bug,
 }
 
-/// Why a command did not succeed: what failed, why, and what to do, in one line.
+/// A failed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Of what kind.
     pub kind: FailureKind,
-    /// The line.
+    /// One line that states the operation, the cause and the remedy.
     pub line: String,
 }
 
-/// The exit status of a failure. (0 is success.)
+/// The exit status for a failure; never 0.
 pub fn exit_code(failure: &Failure) -> u8 {
     match failure.kind {
         FailureKind::Missing => 1,
@@ -53,22 +52,22 @@ pub fn exit_code(failure: &Failure) -> u8 {
 }
 
 impl Failure {
-    /// A failure of a kind, with its line.
+    /// Creates a failure. Whitespace in the message, including line breaks, is collapsed.
     pub fn new(kind: FailureKind, line: impl fmt::Display) -> Failure {
         Failure { kind, line: one_line(&line.to_string()) }
     }
 
-    /// Wrong usage or bad input.
+    /// A failure due to invalid usage or input.
     pub fn usage(line: impl fmt::Display) -> Failure {
         Failure::new(FailureKind::Usage, line)
     }
 
-    /// A bug.
+    /// A failure due to an internal error.
     pub fn bug(line: impl fmt::Display) -> Failure {
         Failure::new(FailureKind::Bug, line)
     }
 
-    /// The same, after the name of what was done.
+    /// Prefixes the message with context, such as the name of the command.
     #[must_use]
     pub fn at(self, what: impl fmt::Display) -> Failure {
         Failure { kind: self.kind, line: one_line(&format!("{what}: {}", self.line)) }
@@ -84,7 +83,7 @@ impl fmt::Display for Failure {
 impl std::error::Error for Failure {}
 
 impl From<anyhow::Error> for Failure {
-    /// A failure of a command that has no kinds of its own: the kind of what is at its bottom, if that has one.
+    /// Takes the kind from the first cause that has one, and otherwise assumes invalid usage.
     fn from(error: anyhow::Error) -> Failure {
         let line = format!("{error:#}");
         let kind = error.chain().find_map(|cause| {
@@ -98,9 +97,8 @@ impl From<anyhow::Error> for Failure {
     }
 }
 
-/// Errors of the client, each of a kind.
+/// An SDK error that maps to a [`FailureKind`].
 trait Kinded {
-    /// Its kind.
     fn kind(&self) -> FailureKind;
 }
 
@@ -181,7 +179,7 @@ impl From<ClusterError> for Failure {
     }
 }
 
-/// A text on one line, whatever was in it.
+/// Collapses all whitespace to single spaces.
 fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -1,4 +1,4 @@
-//! `keyspace`: keyspaces and their properties.
+//! `anser keyspace`: creates, lists, alters and drops keyspaces.
 
 use crate::cluster::status::name_of;
 use crate::failure::{Failure, FailureKind};
@@ -14,7 +14,7 @@ use anser_node::duration;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The words of each choice, the default first.
+/// The names of each property's values, for parsing and printing. The default comes first.
 const QUORUMS: [(&str, QuorumKind); 2] = [("sloppy", QuorumKind::Sloppy), ("strict", QuorumKind::Strict)];
 const CONFLICTS: [(&str, Conflicts); 2] =
     [("siblings", Conflicts::Siblings), ("last_write_wins", Conflicts::LastWriteWins)];
@@ -24,68 +24,71 @@ const COMPRESSIONS: [(&str, Compression); 2] = [("lz4", Compression::Lz4), ("off
 const BLINDS: [(&str, Blind); 3] =
     [("supersede", Blind::Supersede), ("sibling", Blind::Sibling), ("reject", Blind::Reject)];
 
-/// `anser keyspace`.
+/// Subcommands of `anser keyspace`.
 #[derive(Debug, clap::Subcommand)]
 pub enum KeyspaceCommand {
-    /// Make a keyspace
+    /// Create a keyspace
     #[command(after_help = "\
 Examples:
   anser keyspace create logs --replicas 2 --ttl 30d
   anser keyspace create accounts --quorum strict
   anser keyspace create counters --replicas dc1=3,dc2=2 --conflicts last_write_wins
 
-Keys are then written and read as logs/KEY.")]
+Defaults: --replicas 3 --read quorum --write quorum --quorum sloppy --conflicts siblings
+--durability fsync --blind supersede --ttl off --compression lz4
+
+Address a key in the keyspace logs as logs/KEY.")]
     Create(CreateArgs),
-    /// List the keyspaces
+    /// List all keyspaces
     #[command(after_help = "Example:\n  anser keyspace list --json | jq '.[].name'")]
     List(ListArgs),
     /// Show a keyspace's properties
     #[command(after_help = "Example:\n  anser keyspace show default")]
     Show(ShowArgs),
-    /// Alter a keyspace's properties; `replicas` and `conflicts` stay as they are
+    /// Change a keyspace's properties, except `replicas` and `conflicts`
     #[command(after_help = "Example:\n  anser keyspace alter logs --ttl 7d --write all")]
     Alter(AlterArgs),
-    /// Drop a keyspace and all that is in it
+    /// Drop a keyspace and delete all its data
     #[command(after_help = "Example:\n  anser keyspace drop logs")]
     Drop(DropArgs),
 }
 
-/// The properties, as options.
+/// Keyspace properties as command-line options.
 #[derive(Debug, clap::Args)]
 struct PropertyArgs {
-    /// How many replicas in each data centre (3), or in which, as dc1=3,dc2=2
+    /// Replication factor: one number for every data centre, or a list such as dc1=3,dc2=2
     #[arg(long, value_name = "N|DC=N,…", value_parser = replicas)]
     replicas: Option<Replicas>,
-    /// The level of reads that name none (quorum)
+    /// Default consistency level of reads
     #[arg(long, value_name = "LEVEL", value_parser = any_level)]
     read: Option<Level>,
-    /// The level of writes that name none (quorum)
+    /// Default consistency level of writes
     #[arg(long, value_name = "LEVEL", value_parser = any_level)]
     write: Option<Level>,
-    /// Whether other nodes may stand in for replicas that are away: sloppy, or strict
+    /// Quorum mode: sloppy (fallback nodes substitute for unreachable replicas) or strict
     #[arg(long, value_name = "KIND", value_parser = |text: &str| chosen(&QUORUMS, text))]
     quorum: Option<QuorumKind>,
-    /// What concurrent writes leave: siblings, or last_write_wins
+    /// Handling of concurrent writes: siblings (keep all) or last_write_wins
     #[arg(long, value_name = "WHAT", value_parser = |text: &str| chosen(&CONFLICTS, text))]
     conflicts: Option<Conflicts>,
-    /// When a write is acknowledged: fsync, or interval (from memory; on disk within a second)
+    /// When a write is acknowledged: fsync (once on disk) or interval (from memory; on disk within a second)
     #[arg(long, value_name = "WHEN", value_parser = |text: &str| chosen(&DURABILITIES, text))]
     durability: Option<Durability>,
-    /// What a write without context does to what is there: supersede, sibling, or reject
+    /// Effect of a write without a context: supersede, sibling or reject
     #[arg(long, value_name = "WHAT", value_parser = |text: &str| chosen(&BLINDS, text))]
     blind: Option<Blind>,
-    /// How long what is written lasts if the write does not say, as 30d; or off
+    /// Default time to live of values, such as 30d, or off
     #[arg(long, value_name = "DURATION", value_parser = ttl)]
     ttl: Option<u64>,
-    /// How tables are stored: lz4, or off, for values that are compressed already
+    /// SSTable compression: lz4, or off for values that are already compressed
     #[arg(long, value_name = "HOW", value_parser = |text: &str| chosen(&COMPRESSIONS, text))]
     compression: Option<Compression>,
 }
 
-/// `anser keyspace create`.
+/// Arguments of `anser keyspace create`.
 #[derive(Debug, clap::Args)]
 pub struct CreateArgs {
-    /// Its name: 1 to 64 of the characters a-z, 0-9, _ and -
+    /// Keyspace name: 1 to 64 characters from a-z, 0-9, _ and -
     #[arg(value_parser = parse::keyspace)]
     name: KeyspaceName,
     #[command(flatten)]
@@ -94,10 +97,10 @@ pub struct CreateArgs {
     output: OutputArgs,
 }
 
-/// `anser keyspace alter`.
+/// Arguments of `anser keyspace alter`.
 #[derive(Debug, clap::Args)]
 pub struct AlterArgs {
-    /// Which one
+    /// Keyspace name
     #[arg(value_parser = parse::keyspace)]
     name: KeyspaceName,
     #[command(flatten)]
@@ -106,27 +109,27 @@ pub struct AlterArgs {
     output: OutputArgs,
 }
 
-/// `anser keyspace list`.
+/// Arguments of `anser keyspace list`.
 #[derive(Debug, clap::Args)]
 pub struct ListArgs {
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// `anser keyspace show`.
+/// Arguments of `anser keyspace show`.
 #[derive(Debug, clap::Args)]
 pub struct ShowArgs {
-    /// Which one
+    /// Keyspace name
     #[arg(value_parser = parse::keyspace)]
     name: KeyspaceName,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// `anser keyspace drop`.
+/// Arguments of `anser keyspace drop`.
 #[derive(Debug, clap::Args)]
 pub struct DropArgs {
-    /// Which one
+    /// Keyspace name
     #[arg(value_parser = parse::keyspace)]
     name: KeyspaceName,
     #[command(flatten)]
@@ -137,7 +140,7 @@ pub struct DropArgs {
 
 #[derive(Debug, clap::Args)]
 struct OutputArgs {
-    /// Print a JSON document
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -145,7 +148,6 @@ struct OutputArgs {
 }
 
 impl KeyspaceCommand {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         match self {
             KeyspaceCommand::Create(CreateArgs { name, properties, output }) => {
@@ -157,7 +159,7 @@ impl KeyspaceCommand {
                 let properties = Properties::from(properties);
                 if properties == Properties::default() {
                     return Err(Failure::usage(
-                        "keyspace alter: name a property, see `anser keyspace alter --help`",
+                        "keyspace alter: no property given; see `anser keyspace alter --help`",
                     ));
                 }
                 let alter = async |client: &Client| client.alter_keyspace(&name, properties).await;
@@ -181,9 +183,9 @@ impl KeyspaceCommand {
                 client.with_operators(drop).await.map_err(|failure| failure.at("keyspace drop"))?;
                 match json {
                     true => output::json(&json!({ "name": name.as_str(), "dropped": true })),
-                    false => {
-                        output::line(&format!("keyspace {name} is gone; its room comes back within minutes"))
-                    }
+                    false => output::line(&format!(
+                        "dropped keyspace {name}; its disk space is reclaimed within minutes"
+                    )),
                 }
             }
         }
@@ -191,7 +193,7 @@ impl KeyspaceCommand {
 }
 
 impl OutputArgs {
-    /// Has a keyspace changed, and shows what it is then.
+    /// Applies a change to a keyspace, and prints the resulting properties.
     async fn change(
         &self,
         what: &str,
@@ -246,7 +248,7 @@ pub(super) async fn failure(client: &Client, error: RingError) -> Failure {
                 return Failure::new(FailureKind::Unavailable, error);
             };
             let names: Vec<String> = old.iter().map(|node| name_of(&cluster, node)).collect();
-            let line = format!("{error}: {}; replace them, and try again", names.join(", "));
+            let line = format!("{error}: {}; upgrade them and try again", names.join(", "));
             return Failure::new(FailureKind::Unavailable, line);
         }
         _ => FailureKind::Unknown,
@@ -254,7 +256,7 @@ pub(super) async fn failure(client: &Client, error: RingError) -> Failure {
     Failure::new(kind, error)
 }
 
-/// A keyspace as JSON, by the names that the options have.
+/// A keyspace as JSON. The fields are named after the options.
 fn document(keyspace: &Keyspace) -> Value {
     let replicas = match &keyspace.replicas {
         Replicas::PerDc(count) => json!(count),
@@ -270,11 +272,11 @@ fn document(keyspace: &Keyspace) -> Value {
         "durability": word(&DURABILITIES, &keyspace.durability),
         "blind": word(&BLINDS, &keyspace.blind),
         "compression": word(&COMPRESSIONS, &keyspace.compression),
-        "ttl": keyspace.ttl_ms.map(|ms| duration::words(Duration::from_millis(ms))),
+        "ttl": keyspace.ttl_ms.map(|ms| duration::format(Duration::from_millis(ms))),
     })
 }
 
-/// A keyspace on one line: what differs from one keyspace to the next.
+/// A keyspace's name and properties on one line.
 fn words(keyspace: &Keyspace) -> String {
     let document = document(keyspace);
     let pairs = document
@@ -296,16 +298,16 @@ fn words(keyspace: &Keyspace) -> String {
 fn chosen<T: Copy>(table: &[(&str, T)], text: &str) -> Result<T, String> {
     let found = table.iter().find(|(word, _)| *word == text);
     let words: Vec<&str> = table.iter().map(|(word, _)| *word).collect();
-    found.map(|(_, value)| *value).ok_or_else(|| format!("there are {}", words.join(" and ")))
+    found.map(|(_, value)| *value).ok_or_else(|| format!("expected {}", words.join(" or ")))
 }
 
 fn word<'a, T: PartialEq>(table: &[(&'a str, T)], value: &T) -> &'a str {
     table.iter().find(|(_, one)| one == value).map_or("", |(word, _)| *word)
 }
 
-/// `3`, or `dc1=3,dc2=2`.
+/// Parses a replication setting: `3` or `dc1=3,dc2=2`.
 fn replicas(text: &str) -> Result<Replicas, String> {
-    const HINT: &str = "a number from 1 to 255, or one for each data centre, as dc1=3,dc2=2";
+    const HINT: &str = "expected a number from 1 to 255, or one per data centre, such as dc1=3,dc2=2";
     let count = |text: &str| text.parse::<u8>().ok().filter(|count| *count > 0).ok_or(HINT);
     if !text.contains('=') {
         return Ok(Replicas::PerDc(count(text)?));
@@ -317,23 +319,23 @@ fn replicas(text: &str) -> Result<Replicas, String> {
     }
     counts.sort_unstable();
     if counts.windows(2).any(|pair| matches!(pair, [(a, _), (b, _)] if a == b)) {
-        return Err("a data centre is named twice".to_owned());
+        return Err("a data centre is listed twice".to_owned());
     }
     Ok(Replicas::Table(counts))
 }
 
-/// A level by its name, or a number of replicas.
+/// Parses a consistency level given by name or as a number of replicas.
 fn any_level(text: &str) -> Result<Level, String> {
     parse::count(text).or_else(|_| parse::level(text))
 }
 
-/// In milliseconds; 0 for `off`.
+/// Parses a TTL into milliseconds; `off` is 0.
 fn ttl(text: &str) -> Result<u64, String> {
     if text == "off" {
         return Ok(0);
     }
-    let ttl = duration::parse(text).map_err(|hint| format!("{hint}; or off"))?;
-    u64::try_from(ttl.as_millis()).map_err(|_| "that is longer than anything lasts; use off".to_owned())
+    let ttl = duration::parse(text).map_err(|hint| format!("{hint}; use off for no expiry"))?;
+    u64::try_from(ttl.as_millis()).map_err(|_| "the TTL is too long; use off for no expiry".to_owned())
 }
 
 impl From<PropertyArgs> for Properties {
@@ -359,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_are_shown_by_the_names_and_words_that_set_them() {
+    fn properties_are_printed_with_their_option_names_and_values() {
         let mut keyspace = Keyspace::first();
         assert_eq!(
             words(&keyspace),
@@ -371,9 +373,9 @@ mod tests {
     }
 
     #[test]
-    fn a_choice_names_what_there_is() {
+    fn invalid_choice_lists_the_valid_values() {
         assert_eq!(chosen(&QUORUMS, "strict"), Ok(QuorumKind::Strict));
-        assert_eq!(chosen(&QUORUMS, "Strict"), Err("there are sloppy and strict".to_owned()));
+        assert_eq!(chosen(&QUORUMS, "Strict"), Err("expected sloppy or strict".to_owned()));
         assert_eq!((ttl("off"), any_level("2")), (Ok(0), Ok(Level::Count(2))));
     }
 }

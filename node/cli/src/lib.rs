@@ -1,7 +1,8 @@
-//! The command line: parses, runs one command, and turns its end into an exit status and one line.
+//! The `anser` command line: parses the arguments, runs one command, and maps its result to an exit status.
 //!
-//! Results go to stdout, everything else to stderr. Statuses are [`failure`]'s business alone. Deliberately absent: what
-//! the commands of nodes and clusters do; each has a module of its own, with an `Args` to parse and a function to run.
+//! Each command has a module with an `Args` type and a `run` function. Results go to stdout; progress,
+//! warnings and errors go to stderr. A failure is reported in one line, and `failure.rs` defines its exit
+//! status.
 
 mod access;
 mod certs;
@@ -27,7 +28,7 @@ use failure::{Failure, exit_code};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// The whole command line.
+/// The top-level argument parser.
 #[derive(Debug, Parser)]
 #[command(
     name = "anser",
@@ -36,12 +37,12 @@ use std::process::ExitCode;
     about = "A leaderless, multi-data-centre, self-healing key-value store",
     after_help = "\
 Examples:
-  anser dev                    start a cluster of three nodes here
+  anser dev                    start a local three-node cluster
   anser put greeting hello     write a key (from another terminal)
   anser get greeting           read it back
 
-Exit status: 0 done, 1 no such key, 2 wrong usage or bad input, 3 unavailable (nothing happened),
-4 unknown (may or may not have been applied), 5 conflict, 6 not allowed, 7 cluster not reached, 70 a bug.",
+Exit status: 0 success, 1 key not found, 2 invalid usage or input, 3 unavailable (not applied),
+4 unknown (possibly applied), 5 conflict, 6 not allowed, 7 cluster unreachable, 70 internal error.",
     arg_required_else_help = true
 )]
 struct Cli {
@@ -49,20 +50,20 @@ struct Cli {
     command: Command,
 }
 
-/// What it can do.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a real cluster on this machine
+    /// Run a development cluster on this machine
     Dev(dev::DevArgs),
-    /// Tell the whole story on this machine: store, kill, read on, conflict, heal
+    /// Demonstrate node failure, conflicts and repair on a temporary cluster
     Demo(demo::DemoArgs),
-    /// Run one node, in the foreground
+    /// Run one node in the foreground
     Node(node::NodeArgs),
-    /// Create a cluster, once
+    /// Initialize a new cluster from running nodes
     Init(init::InitArgs),
-    /// Bring a running node into the cluster
+    /// Add a running node to the cluster
     Join(members::JoinArgs),
-    /// Make certificates
+    /// Create the CA and issue certificates
     #[command(subcommand)]
     Certs(certs::CertsCommand),
     /// Write a key
@@ -71,48 +72,48 @@ enum Command {
     Get(keys::GetArgs),
     /// Delete a key
     Del(keys::DelArgs),
-    /// Load JSON or CSV
+    /// Import JSON, CSV or TSV
     Load(load::LoadArgs),
-    /// Measure a cluster, and check what it answers
+    /// Measure throughput and latency, and verify the values read
     Bench(bench::BenchArgs),
-    /// The cluster and its members
+    /// Inspect the cluster and change its topology
     #[command(subcommand)]
     Cluster(status::ClusterCommand),
-    /// Keyspaces and their properties
+    /// Manage keyspaces
     #[command(subcommand)]
     Keyspace(keyspace::KeyspaceCommand),
-    /// Revoke certificates, and grant access to keyspaces
+    /// Revoke certificates and grant access to keyspaces
     #[command(subcommand)]
     Access(access::AccessCommand),
-    /// Have all copies compared now, and made equal
+    /// Run anti-entropy repair now and wait for it to finish
     Repair(repair::RepairArgs),
-    /// Look at a data folder that no node uses
+    /// Verify or inspect the data directory of a stopped node
     #[command(subcommand)]
     Store(store::StoreCommand),
     /// Print shell completions
     Completions(CompletionsArgs),
 }
 
-/// How a command finds its cluster.
+/// The connection option of every command that talks to a cluster.
 #[derive(Clone, Debug, clap::Args)]
 struct ClientArgs {
-    /// The cluster's profile [default: $ANSER_PROFILE, ./anser-dev/client.toml, $XDG_CONFIG_HOME/anser/client.toml]
+    /// Connection profile [default: $ANSER_PROFILE, ./anser-dev/client.toml,
+    /// $XDG_CONFIG_HOME/anser/client.toml]
     #[arg(long, value_name = "FILE", value_parser = parse::path())]
     profile: Option<PathBuf>,
 }
 
-/// `anser completions`.
+/// Arguments of `anser completions`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Example:
   anser completions bash > ~/.local/share/bash-completion/completions/anser")]
 struct CompletionsArgs {
-    /// For which shell
+    /// Shell to generate completions for
     shell: clap_complete::Shell,
 }
 
 impl Command {
-    /// Runs it to its end.
     pub fn run(self) -> Result<(), Failure> {
         match self {
             Command::Dev(args) => on_one_thread(async { Ok(dev::run(args).await?) }),
@@ -143,12 +144,12 @@ impl ClientArgs {
         Ok(Client::connect_to_hosts(profile).await?)
     }
 
-    /// Connects, does something, and leaves in good order, however that ended.
+    /// Connects, runs `act`, and closes the connections whether or not it succeeded.
     pub async fn with<T>(&self, act: impl AsyncFnOnce(&Client) -> Result<T, Failure>) -> Result<T, Failure> {
         within(self.connect().await?, act).await
     }
 
-    /// The same with an operator's profile, if there is one.
+    /// Like [`Self::with`], but prefers the operator profile.
     pub async fn with_operators<T>(
         &self,
         act: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
@@ -156,7 +157,7 @@ impl ClientArgs {
         self.as_operator(async |client: &Client, _: &HostProfile| act(client).await).await
     }
 
-    /// The same for what needs the profile too.
+    /// Like [`Self::with_operators`], but also passes the profile to `act`.
     async fn as_operator<T>(
         &self,
         act: impl AsyncFnOnce(&Client, &HostProfile) -> Result<T, Failure>,
@@ -184,15 +185,18 @@ impl CompletionsArgs {
     }
 }
 
-/// Runs a command on a runtime of this thread alone: it costs the least, and clients wait most of the time.
+/// Runs a command on a single-threaded runtime, which is the cheapest for a client that mostly waits.
 fn on_one_thread(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| Failure::bug(format!("the runtime can't start: {error}")))?.block_on(command)
+    runtime
+        .map_err(|error| Failure::bug(format!("cannot start the async runtime: {error}")))?
+        .block_on(command)
 }
 
-/// Runs the process's command line; its exit status.
+/// Runs the command given in the process's arguments, and returns its exit status.
 pub fn main() -> ExitCode {
-    // With them a node at rest holds four times the memory. Where they can't be switched off, it is no more than that.
+    // Transparent huge pages quadruple the memory use of an idle node. Failing to disable them is otherwise
+    // harmless.
     let _ignored = rustix::thread::disable_transparent_huge_pages(true);
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
@@ -207,7 +211,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// The end of a command line that asks for help, or is wrong; what is wrong is one line, as with every other failure.
+/// Prints the requested help or version, or reports a usage error in one line like any other failure.
 fn end_unparsed(error: &clap::Error) -> ExitCode {
     use clap::error::ErrorKind::{DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand, DisplayVersion};
     let is_help =
@@ -220,17 +224,17 @@ fn end_unparsed(error: &clap::Error) -> ExitCode {
     ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
 }
 
-/// What clap says in paragraphs, on one line. Of a word that is no command but means one, that is said instead.
+/// Condenses clap's error to one line. For a command name known from other stores, suggests the equivalent.
 fn wrong_usage(error: &clap::Error) -> String {
     use clap::error::{ContextKind, ContextValue};
     let said = error.to_string();
-    // Within a command, its name stands between those two.
+    // Only the top-level usage line has three words: `Usage: anser <COMMAND>`.
     let is_first = said.lines().any(|line| line.starts_with("Usage: ") && line.split(' ').count() == 3);
     if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
         && is_first
         && let Some(meant) = suggestions::meant_by(word)
     {
-        return format!("there is no command {word:?}; use `{meant}`, or see `anser help`");
+        return format!("unknown command {word:?}; use `{meant}`, or see `anser help`");
     }
     let paragraphs = said.trim_start_matches("error: ").split("\n\n").map(Failure::usage);
     paragraphs.map(|paragraph| paragraph.line).collect::<Vec<_>>().join("; ")
@@ -241,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wrong_usage_is_one_line() {
+    fn usage_error_is_one_line() {
         for line in [&["anser", "got"][..], &["anser", "get"], &["anser", "put", "k", "--w", "0"]] {
             let said = wrong_usage(&Cli::try_parse_from(line).unwrap_err());
             assert_eq!(said.lines().count(), 1, "{said}");
@@ -250,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_no_command_leads_on() {
+    fn unknown_command_suggests_the_equivalent() {
         for (line, word) in [
             (&["anser", "status"][..], "`anser cluster status`"),
             (&["anser", "set", "k", "v"], "`anser put KEY VALUE`"),
@@ -265,7 +269,7 @@ mod tests {
         }
     }
 
-    /// Every command that runs something, with those inside it.
+    /// All commands below `command` that have no subcommands.
     fn leaves(command: &clap::Command) -> Vec<&clap::Command> {
         let commands = command.get_subcommands().filter(|command| command.get_name() != "help");
         let inside: Vec<_> = commands.flat_map(leaves).collect();
@@ -273,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
@@ -288,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_usage_exits_with_2() {
+    fn usage_error_exits_with_2() {
         for line in [
             &["anser", "put"][..],
             &["anser", "nonsense"],
@@ -304,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_names_protocol_and_formats() {
+    fn version_includes_commit_protocol_and_data_format() {
         let error = Cli::try_parse_from(["anser", "--version"]).unwrap_err();
         let text = error.to_string();
         assert_eq!(error.exit_code(), 0);

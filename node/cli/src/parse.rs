@@ -1,4 +1,4 @@
-//! The parts of command lines: keys, levels, contexts, durations and counts, each parsed once into what can't be bad.
+//! Parsers for argument values: keys, contexts, paths, consistency levels and timeouts.
 
 use crate::failure::Failure;
 use anser_client::{ContextArg, Key, KeyspaceName, Level};
@@ -10,21 +10,21 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The keyspace of a `KEY` that names none.
+/// The keyspace of a `KEY` without a keyspace prefix.
 pub const KEYSPACE_DEFAULT: &str = "default";
 
-/// A key with its keyspace, from `key` or `keyspace/key`. The first slash always ends the keyspace's name, so that no key
-/// lands in another keyspace than its reader thinks; a key with a slash is written `default/a/b`.
+/// A key argument, written `key` or `keyspace/key`.
+///
+/// The first slash always ends the keyspace name, so the meaning never depends on which keyspaces exist. A
+/// key that contains a slash is written `default/a/b`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyArg {
-    /// The keyspace.
     pub keyspace: KeyspaceName,
-    /// The key.
     pub key: Key,
 }
 
 impl KeyArg {
-    /// Parses a command line's `KEY`.
+    /// Parses a `KEY` argument, which may contain any bytes.
     pub fn parse(text: &OsStr) -> Result<KeyArg, Failure> {
         let bytes = text.as_bytes();
         let (keyspace, key) = match bytes.iter().position(|byte| *byte == b'/') {
@@ -35,7 +35,7 @@ impl KeyArg {
             None => (KEYSPACE_DEFAULT.to_owned(), bytes),
         };
         let keyspace = KeyspaceName::new(keyspace).map_err(|error| {
-            Failure::usage(format!("{error}; a key that has a slash is written default/KEY"))
+            Failure::usage(format!("{error}; write a key that contains a slash as default/KEY"))
         })?;
         let key = Key::new(key.to_vec()).map_err(Failure::usage)?;
         Ok(KeyArg { keyspace, key })
@@ -51,7 +51,7 @@ impl fmt::Display for KeyArg {
     }
 }
 
-/// A context, from `none` or a token.
+/// Interprets `--context`: absent for a blind write, `none` for a sibling, otherwise a token.
 pub fn context(text: Option<&str>) -> ContextArg {
     match text {
         None => ContextArg::Blind,
@@ -60,37 +60,38 @@ pub fn context(text: Option<&str>) -> ContextArg {
     }
 }
 
-/// A path. A shell leaves the `~` of `--dir=~/anser` to the program.
+/// Parses a path and expands a leading `~`, which shells leave unexpanded in `--dir=~/anser`.
 pub fn path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(anser_node::config::locate_typed)
 }
 
-/// A keyspace's name.
+/// Parses a keyspace name.
 pub fn keyspace(text: &str) -> Result<KeyspaceName, String> {
     KeyspaceName::new(text).map_err(|error| error.to_string())
 }
 
-/// A consistency level, by its name.
+/// Parses the name of a consistency level.
 pub fn level(text: &str) -> Result<Level, String> {
     if text.starts_with(|first: char| first.is_ascii_digit()) {
-        return Err("a number of replicas is given by --w or --r".to_owned());
+        return Err("use --w or --r to give a number of replicas".to_owned());
     }
     Level::from_str(text).map_err(|error| error.to_string())
 }
 
-/// A number of replicas.
+/// Parses a consistency level given as a number of replicas.
 pub fn count(text: &str) -> Result<Level, String> {
     match text.parse::<u8>() {
-        Ok(0) | Err(_) => Err("a number of replicas is 1 to 255".to_owned()),
+        Ok(0) | Err(_) => Err("expected a number of replicas from 1 to 255".to_owned()),
         Ok(count) => Ok(Level::Count(count)),
     }
 }
 
-/// A time-out: a duration of at most five minutes, since request ids are not remembered for ever.
+/// Parses a timeout. It is limited to five minutes, since replicas remember request IDs only for a limited
+/// time.
 pub fn timeout(text: &str) -> Result<Duration, String> {
     let timeout = anser_node::duration::parse(text)?;
     if timeout > anser_client::TIMEOUT_MAX {
-        return Err("a time-out is at most 5m".to_owned());
+        return Err("the timeout cannot exceed 5m".to_owned());
     }
     Ok(timeout)
 }
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_keys_are_refused_with_what_to_do() {
+    fn invalid_keys_are_refused_with_advice() {
         assert!(key("").unwrap_err().contains("empty"));
         assert!(key("users/").unwrap_err().contains("empty"));
         assert!(key("Users/1").unwrap_err().contains("default/KEY"));
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn time_outs_are_short() {
+    fn timeout_is_limited_to_five_minutes() {
         assert_eq!(timeout("5m"), Ok(Duration::from_secs(300)));
         assert!(timeout("6m").is_err());
     }

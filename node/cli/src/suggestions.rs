@@ -1,6 +1,6 @@
-//! Words that other stores and tools have for what this one does, too.
+//! Suggests the Anser equivalent of a command name known from other stores and tools.
 
-/// Words, and the command that is meant.
+/// Foreign command names, and the command to suggest for them.
 const MEANT: [(&[&str], &str); 11] = [
     (&["set", "write", "insert", "add", "update", "upsert", "save", "create"], "anser put KEY VALUE"),
     (&["read", "fetch", "show", "cat", "query", "select", "find"], "anser get KEY"),
@@ -15,7 +15,7 @@ const MEANT: [(&[&str], &str); 11] = [
     (&["ca", "cert", "certificate", "certificates", "tls"], "anser certs"),
 ];
 
-/// The command that a word means that is none.
+/// The command to suggest for an unknown command name, if any.
 pub(super) fn meant_by(word: &str) -> Option<&'static str> {
     let word = word.to_ascii_lowercase();
     MEANT.iter().find(|(words, _)| words.contains(&word.as_str())).map(|(_, command)| *command)
@@ -27,7 +27,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     #[test]
-    fn every_word_is_no_command_and_means_one() {
+    fn synonyms_are_not_commands_and_suggest_real_ones() {
         let cli = crate::Cli::command();
         let commands: Vec<&str> = cli.get_subcommands().map(clap::Command::get_name).collect();
         for (words, meant) in MEANT {

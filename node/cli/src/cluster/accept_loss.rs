@@ -1,5 +1,8 @@
-//! `cluster accept-loss`: where too many copies of the same keys were lost at once, they wait for each other. An operator goes on with what is
-//! left.
+//! `anser cluster accept-loss`: lists partitions that cannot be rebuilt, and resumes service with the
+//! surviving data.
+//!
+//! A lost replica is rebuilt from all other replicas. If several replicas of a partition are lost together,
+//! their rebuilds wait for each other until an operator accepts the loss.
 
 use super::change;
 use super::status::name_of;
@@ -13,45 +16,48 @@ use anser_model::NodeId;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// `anser cluster accept-loss`.
+/// Arguments of `anser cluster accept-loss`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A copy that was lost is refilled from all others, so that nothing is missing. Copies that were lost together wait for each other, and
-that of a keyspace with one replica can't be refilled at all.
-First bring back what can be brought back: a node that is away, a folder that was set aside.
-Nodes that never come back are removed by `anser cluster remove NODE --dead`. That takes most of the nodes that decide on members; where these
-are gone too, name all that are gone here. They must be switched off: if one comes back, what it took since is lost.
-A keyspace that is replicated only to data centres whose nodes are all given up is dropped.
+A lost replica is rebuilt from all other replicas, so that no acknowledged write is missed. Replicas
+that were lost together block each other's rebuild, and a keyspace with one replica cannot be rebuilt.
+
+Recover what you can first: start nodes that are down, and restore quarantined data directories.
+
+Remove permanently lost nodes with `anser cluster remove NODE --dead`. That needs a majority of the
+voters. Without one, name all lost nodes with --without. They must stay switched off: if one returns,
+the writes that it accepts are lost. A keyspace is dropped if it is replicated only to data centres
+whose nodes are all abandoned.
 
 Examples:
-  anser cluster accept-loss                          list such partitions, and who still has a whole copy
-  anser cluster accept-loss --yes                    go on with these: what only the lost copies held is gone
-  anser cluster accept-loss --yes --without n3 n4    go on without these nodes, for ever")]
+  anser cluster accept-loss                          list affected partitions and intact replicas
+  anser cluster accept-loss --yes                    resume; data only on lost replicas is gone
+  anser cluster accept-loss --yes --without n3 n4    resume, and abandon n3 and n4 permanently")]
 pub struct AcceptLossArgs {
-    /// Go on without what was lost
+    /// Accept the data loss and resume service; without this flag nothing is changed
     #[arg(long)]
     yes: bool,
-    /// Give up these nodes, which never come back
+    /// Permanently abandon these nodes
     #[arg(long, value_name = "NODE", num_args = 1.., value_parser = change::node)]
     without: Vec<NodeName>,
-    /// Print a JSON document
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
 
-/// `accept-loss --json`.
+/// Output of `accept-loss --json`.
 #[derive(Debug, Serialize)]
 struct LossesJson {
-    /// Partitions that wait, by the nodes that have a whole copy.
+    /// Partitions whose rebuild is blocked, grouped by the nodes that have an intact replica.
     waiting: Vec<Left>,
-    /// Keyspaces with one replica, which was lost.
+    /// Keyspaces whose only replica was lost.
     gone: Vec<GoneJson>,
     away: Vec<String>,
-    /// Nodes that never come back, as was said.
+    /// The nodes that the operator abandons with `--without`.
     given_up: Vec<String>,
-    /// Nodes of the older release, which can't tell what they hold.
+    /// Nodes of an older release, which cannot report the state of their replicas.
     old: Vec<String>,
     votes_lost: bool,
     accepted: bool,
@@ -60,14 +66,14 @@ struct LossesJson {
     warnings: Vec<Explained<Warning>>,
 }
 
-/// Partitions of which the same is left.
+/// The number of blocked partitions whose intact replicas are on the nodes in `whole`.
 #[derive(Debug, Serialize)]
 struct Left {
     whole: Vec<String>,
     partitions: usize,
 }
 
-/// Partitions of a keyspace of which nobody has a copy.
+/// The number of partitions of a keyspace that have no replica left.
 #[derive(Debug, Serialize)]
 struct GoneJson {
     keyspace: String,
@@ -75,7 +81,6 @@ struct GoneJson {
 }
 
 impl AcceptLossArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         let what = async |client: &Client| {
             let cluster = client.cluster().await?;
@@ -117,7 +122,7 @@ impl AcceptLossArgs {
     }
 }
 
-/// The nodes of these names.
+/// Resolves the names given with `--without`.
 fn given_up(cluster: &ClusterReply, named: &[NodeName]) -> Result<BTreeSet<NodeId>, Failure> {
     let node = |name: &NodeName| {
         let member = cluster.members.iter().find(|member| member.name == *name);
@@ -126,7 +131,7 @@ fn given_up(cluster: &ClusterReply, named: &[NodeName]) -> Result<BTreeSet<NodeI
     named.iter().map(node).collect()
 }
 
-/// Whether these can be given up: none of them answers, and nobody else can remove them.
+/// Refuses to abandon a node that is up, or nodes that the remaining voters can remove in the normal way.
 fn check_given_up(
     cluster: &ClusterReply,
     losses: &Losses,
@@ -134,7 +139,7 @@ fn check_given_up(
 ) -> Result<(), Failure> {
     if let Some(up) = given_up.iter().find(|node| !losses.given_up.contains(node)) {
         let name = name_of(cluster, up);
-        return Err(Failure::usage(format!("node {name} is up: stop it first, or go on with it")));
+        return Err(Failure::usage(format!("node {name} is up; stop it first, or do not abandon it")));
     }
     if given_up.is_empty() || losses.votes_lost || !losses.away.is_empty() || !losses.old.is_empty() {
         return Ok(());
@@ -142,23 +147,23 @@ fn check_given_up(
     let removals =
         names(cluster, given_up).into_iter().map(|name| format!("`anser cluster remove {name} --dead`"));
     Err(Failure::usage(format!(
-        "the others can decide on this by themselves: {}",
+        "the remaining voters can still remove these nodes; run {}",
         removals.collect::<Vec<_>>().join(", ")
     )))
 }
 
-/// Whether nobody else may hold what is missing.
+/// Refuses to accept a loss while a node that is down, or too old to ask, may hold the missing data.
 fn check_left(cluster: &ClusterReply, losses: &Losses) -> Result<(), Failure> {
     let [away, old] = [&losses.away, &losses.old].map(|nodes| names(cluster, nodes));
     if !away.is_empty() {
         let all = [names(cluster, &losses.given_up), away.clone()].concat();
-        let line = format!("{} may hold what is missing: {}", away.join(", "), start_or_give_up(&all));
+        let line = format!("{} may hold the missing data; {}", away.join(", "), start_or_give_up(&all));
         return Err(Failure::usage(line));
     }
     if !old.is_empty() {
         let old = old.join(", ");
         let line =
-            format!("{old} run a build before this one, and can't tell what they hold: replace them first");
+            format!("an older release, which cannot report its replicas, runs on {old}; upgrade first");
         return Err(Failure::usage(line));
     }
     Ok(())
@@ -166,7 +171,7 @@ fn check_left(cluster: &ClusterReply, losses: &Losses) -> Result<(), Failure> {
 
 fn start_or_give_up(gone: &[String]) -> String {
     format!(
-        "start what is away; if it never comes back, and is switched off: anser cluster accept-loss --yes --without {}",
+        "start the nodes that are down; if they are permanently lost and switched off, run: anser cluster accept-loss --yes --without {}",
         gone.join(" ")
     )
 }
@@ -196,47 +201,44 @@ fn words(shown: &LossesJson) -> String {
     for Left { whole, partitions } in waiting {
         lines.push(match whole.as_slice() {
             [] => {
-                format!("{partitions} partitions are lost in at least one keyspace: nobody has a whole copy")
+                format!("{partitions} partitions are lost in at least one keyspace: no intact replica remains")
             }
             whole => {
                 let whole = whole.join(", ");
-                format!("{partitions} partitions wait for each other's lost copies: whole on {whole}")
+                format!("{partitions} partitions cannot be rebuilt because several replicas were lost; intact on {whole}")
             }
         });
     }
     for GoneJson { keyspace, partitions } in gone {
         lines.push(format!(
-            "{partitions} partitions of keyspace {keyspace} are lost: it has one replica, so nobody has another copy"
+            "{partitions} partitions of keyspace {keyspace} are lost: the keyspace has only one replica"
         ));
     }
     if *votes_lost {
-        lines.push(
-            "the majority of the nodes that decide on changes is gone, or lost its votes with its folders"
-                .to_owned(),
-        );
+        lines.push("a majority of the voters is down or has lost its data directory".to_owned());
     }
     if !given_up.is_empty() {
-        lines.push(format!("given up for ever: {}", given_up.join(", ")));
+        lines.push(format!("abandoned permanently: {}", given_up.join(", ")));
     }
     if !away.is_empty() {
-        lines.push(format!("away, and may hold what is missing: {}", away.join(", ")));
+        lines.push(format!("down, and may hold the missing data: {}", away.join(", ")));
     }
     if !old.is_empty() {
-        lines.push(format!("of a build before this one, which can't tell what it holds: {}", old.join(", ")));
+        lines.push(format!("running an older release, which cannot report its replicas: {}", old.join(", ")));
     }
     lines.push(match (lines.is_empty(), accepted) {
-        (true, _) => "no copies are lost or wait for each other".to_owned(),
+        (true, _) => "no replicas are lost or blocked from rebuilding".to_owned(),
         (false, true) => {
-            "accepted: the lost copies are refilled from what is left, or empty where nothing is, and answer then".to_owned()
+            "loss accepted: lost replicas will serve again once rebuilt from the surviving data, or empty if none survives".to_owned()
         }
         (false, false) if away.is_empty() && !old.is_empty() => {
-            "replace what runs an older build first".to_owned()
+            "upgrade the nodes that run an older release first".to_owned()
         }
         (false, false) if away.is_empty() && given_up.is_empty() => {
-            "to go on with what is left: anser cluster accept-loss --yes".to_owned()
+            "to resume with the surviving data, run: anser cluster accept-loss --yes".to_owned()
         }
         (false, false) if away.is_empty() => {
-            format!("to go on with what is left: anser cluster accept-loss --yes --without {}", given_up.join(" "))
+            format!("to resume with the surviving data, run: anser cluster accept-loss --yes --without {}", given_up.join(" "))
         }
         (false, false) => start_or_give_up(&[given_up.as_slice(), away].concat()),
     });
@@ -248,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_of_an_older_build_are_not_called_away() {
+    fn nodes_of_an_older_release_are_not_reported_as_down() {
         let old = vec!["n1".to_owned()];
         let (waiting, gone, away, given_up) = (vec![], vec![], vec![], vec![]);
         let said = words(&LossesJson {
@@ -261,6 +263,9 @@ mod tests {
             accepted: false,
             warnings: vec![],
         });
-        assert!(said.contains("older build") && said.contains(": n1\n") && !said.contains("away"), "{said}");
+        assert!(
+            said.contains("older release") && said.contains(": n1\n") && !said.contains("down"),
+            "{said}"
+        );
     }
 }

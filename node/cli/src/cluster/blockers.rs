@@ -1,4 +1,5 @@
-//! The reasons why a topology change does not finish, as `cluster status`, `cluster ring` and waiting commands report them.
+//! Finds the reasons why a topology change cannot finish, for `cluster status`, `cluster ring` and the
+//! commands that wait for rebalancing.
 
 use anser_client::ring::{Blocker, Ring};
 use anser_client::{Client, ClusterReply};

@@ -1,4 +1,5 @@
-//! What an operator wants of the members: as words of `cluster apply`, and as the changes that it comes to.
+//! Topology changes as an operator requests them: their syntax in `cluster apply`, and their validation and
+//! translation into ring changes.
 
 use super::new_node::Newcomer;
 use crate::failure::Failure;
@@ -8,46 +9,46 @@ use anser_model::NodeId;
 use anser_proto::gossip::PeerState;
 use std::str::FromStr;
 
-/// One thing that is wanted.
+/// One requested topology change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// A node shall hold a share by this strength.
+    /// Sets a node's weight.
     Weight(NodeName, Weight),
-    /// It shall hold nothing, and stay a member.
+    /// Moves all replicas off a node, which remains a member.
     Drain(NodeName),
-    /// It shall hold its share, and stay.
+    /// Reverts a drain or an unfinished removal.
     Keep(NodeName),
-    /// It shall hold nothing, and then be no member any more.
+    /// Decommissions a node: moves its replicas, then removes it.
     Remove(NodeName),
-    /// It does not come back: the others take its place at once.
+    /// Removes a dead node immediately, without waiting for its data.
     RemoveDead(NodeName),
-    /// The node at this address becomes a member.
+    /// Adds the node at this address.
     Join(HostPort),
 }
 
-/// How they are written, for errors and help.
+/// The accepted forms of a change, for error messages.
 pub const WORDS: &str =
     "weight=NODE:WEIGHT, drain=NODE, keep=NODE, remove=NODE, remove-dead=NODE or join=HOST:PORT";
 
-/// A node's name.
+/// Parses a node name.
 pub fn node(text: &str) -> Result<NodeName, String> {
     NodeName::new(text).map_err(|error| error.to_string())
 }
 
-/// A node's weight.
+/// Parses a node weight.
 pub fn weight(text: &str) -> Result<Weight, String> {
-    text.parse().ok().and_then(Weight::new).ok_or_else(|| "a weight is 1 to 1000".to_owned())
+    text.parse().ok().and_then(Weight::new).ok_or_else(|| "expected a weight from 1 to 1000".to_owned())
 }
 
 impl FromStr for Wish {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Wish, String> {
-        let unknown = || format!("write a change as {WORDS}");
+        let unknown = || format!("expected {WORDS}");
         let (what, whom) = text.split_once('=').ok_or_else(unknown)?;
         match what {
             "weight" => {
-                let (name, strength) = whom.split_once(':').ok_or("write it as weight=NODE:WEIGHT")?;
+                let (name, strength) = whom.split_once(':').ok_or("expected weight=NODE:WEIGHT")?;
                 Ok(Wish::Weight(node(name)?, weight(strength)?))
             }
             "drain" => node(whom).map(Wish::Drain),
@@ -55,14 +56,15 @@ impl FromStr for Wish {
             "remove" => node(whom).map(Wish::Remove),
             "remove-dead" => node(whom).map(Wish::RemoveDead),
             "join" => {
-                whom.parse().map(Wish::Join).map_err(|error| format!("{error}; write it as join=HOST:PORT"))
+                whom.parse().map(Wish::Join).map_err(|error| format!("{error}; expected join=HOST:PORT"))
             }
             _ => Err(unknown()),
         }
     }
 }
 
-/// The changes that they come to, and the nodes that are to become members by them.
+/// Validates the requests and translates them into ring changes. Also connects to the joining nodes, and
+/// returns them.
 pub async fn resolve(
     profile: &HostProfile,
     cluster: &ClusterReply,
@@ -84,7 +86,7 @@ pub async fn resolve(
                     (description.dc.clone(), description.zone.clone(), description.weight);
                 newcomers.push(newcomer);
                 if cluster.members.iter().any(|known| known.node == member.node) {
-                    // A run before this one ended halfway.
+                    // Already a member: an earlier run was interrupted.
                     continue;
                 }
                 (name, MemberChange::Join { member, dc, zone, weight })
@@ -121,8 +123,8 @@ fn reuse_name(
     }
     let Some(removal) = removal else {
         return Err(Failure::usage(format!(
-            "there is a node {name} already, with a different key; if it is dead, run `anser cluster replace {name} ADDRESS --dead`; \
-             otherwise give the new node another name, or run `anser cluster remove {name}` first"
+            "a node named {name} already exists with a different key; if it is dead, run `anser cluster replace {name} \
+             ADDRESS --dead`; otherwise give the new node another name, or run `anser cluster remove {name}` first"
         )));
     };
     // Changes apply in order, and the name must be free before the join.
@@ -138,13 +140,13 @@ pub(super) fn check_removals(
     for (name, change) in changes {
         if *change == MemberChange::Remove && is_dead(cluster, name) {
             return Err(Failure::usage(format!(
-                "node {name} seems dead, and can't give its copies away: start it first; or, if it never comes back, remove it as dead \
-                 (`--dead`, or remove-dead={name}): the others go on with the copies that they have"
+                "node {name} appears to be dead and cannot hand over its replicas; start it first or, if it is permanently \
+                 lost, remove it as dead (`--dead`, or remove-dead={name}), which re-replicates from the other nodes"
             )));
         }
         if *change == MemberChange::RemoveDead && !is_dead(cluster, name) && is_member(cluster, name) {
             return Err(Failure::usage(format!(
-                "node {name} does not seem dead: stop it first, or remove it without that word, so that it gives its copies away"
+                "node {name} does not appear to be dead; stop it first, or remove it normally so that it hands over its replicas"
             )));
         }
     }
@@ -164,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_are_read_as_they_are_written() {
+    fn changes_are_parsed() {
         let name = |text| NodeName::new(text).unwrap();
         let read = |text: &str| text.parse::<Wish>();
         assert_eq!(read("weight=n3:200"), Ok(Wish::Weight(name("n3"), Weight::new(200).unwrap())));

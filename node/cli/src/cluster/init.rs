@@ -1,8 +1,11 @@
-//! `anser init`: creates a cluster, once.
+//! `anser init`: initializes a cluster by sending its first ring record, the genesis, to every initial
+//! member.
 //!
-//! Keeps: a cluster has one genesis. A run that ended halfway is taken up where it was: the genesis that some node holds
-//! already is the one that the others get, and one that holds another cluster's refuses. (Not by the nodes alone, since they
-//! might found two clusters; not offline, since the genesis names data folders, which nodes make at their first start.)
+//! Invariant: a cluster has exactly one genesis. An interrupted run can be repeated: if any node already
+//! holds a genesis, the rest receive the same one, and a node of another cluster refuses it.
+//!
+//! Nodes do not initialize a cluster by themselves, since they might form two. Nor can the genesis be created
+//! offline: it names the data directories, which nodes create on their first start.
 
 use crate::failure::{Failure, FailureKind};
 use crate::{output, parse};
@@ -21,30 +24,32 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// How many partitions a cluster has unless said.
+/// Default number of partitions.
 pub const PARTITIONS_DEFAULT: u16 = 256;
-/// How long a node gets to answer.
+/// Timeout of one DNS lookup, connection attempt or request.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// How long a node that is still starting is waited for.
+/// How long to wait for a node that is still starting.
 const CONNECT_WITHIN: Duration = Duration::from_secs(20);
-/// Between two tries to connect.
+/// Delay between connection attempts.
 const TRY_EVERY: Duration = Duration::from_millis(100);
 
-/// What `anser init` is told.
+/// Arguments of `anser init`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Example:
-  anser init --profile operator.toml --member n1=10.0.0.1:7400 --member n2=10.0.0.2:7400 --member n3=10.0.0.3:7400
+The nodes must be running. An interrupted run can safely be repeated.
 
-The nodes must run. A run that ended halfway can be run again.")]
+Example:
+  anser init --profile operator.toml \\
+    --member n1=10.0.0.1:7400 --member n2=10.0.0.2:7400 --member n3=10.0.0.3:7400")]
 pub struct InitArgs {
-    /// A founding member: its name and the host and port that it listens on; give each
+    /// Name and QUIC address of an initial member, as NODE=HOST:PORT; repeat for each node
     #[arg(long = "member", value_name = "NODE=ADDRESS", required = true, value_parser = parse_member)]
     pub members: Vec<(String, HostPort)>,
-    /// How many partitions: a power of two, fixed for ever; about 100 for each node that the cluster may grow to [default: 256]
+    /// Number of partitions: a power of two, about 100 per node at the cluster's largest size; cannot be
+    /// changed later [default: 256]
     #[arg(long)]
     pub partitions: Option<u16>,
-    /// A profile with an operator's certificate
+    /// Connection profile with an operator certificate
     #[arg(long, env = "ANSER_PROFILE", value_parser = parse::path())]
     pub profile: std::path::PathBuf,
     /// Print the result as JSON
@@ -53,14 +58,13 @@ pub struct InitArgs {
 }
 
 fn parse_member(text: &str) -> Result<(String, HostPort), String> {
-    let (name, address) = text.split_once('=').ok_or("write it as NODE=HOST:PORT")?;
+    let (name, address) = text.split_once('=').ok_or("expected NODE=HOST:PORT")?;
     NodeName::new(name).map_err(|error| error.to_string())?;
     let address =
-        address.parse().map_err(|error: BadHostPort| format!("{error}; write it as NODE=HOST:PORT"))?;
+        address.parse().map_err(|error: BadHostPort| format!("{error}; expected NODE=HOST:PORT"))?;
     Ok((name.to_owned(), address))
 }
 
-/// Runs the command.
 pub async fn run(args: InitArgs) -> Result<()> {
     let record = found(&args.profile, args.members, args.partitions).await?;
     if args.json {
@@ -72,7 +76,7 @@ pub async fn run(args: InitArgs) -> Result<()> {
         output::json(&document)?;
     } else {
         output::line(&format!(
-            "cluster {} ({}) of {} nodes and {} partitions is founded",
+            "initialized cluster {} ({}) with {} nodes and {} partitions",
             record.cluster_name,
             record.cluster,
             record.roster.len(),
@@ -82,7 +86,7 @@ pub async fn run(args: InitArgs) -> Result<()> {
     Ok(())
 }
 
-/// One founding member, connected.
+/// A connected initial member.
 struct Founder {
     name: String,
     connection: ClientConnection,
@@ -90,8 +94,8 @@ struct Founder {
 }
 
 impl Founder {
-    /// Whether it is still to hear of the genesis. Not if its data folder is another one than that names: it knew what was decided since,
-    /// has lost it, and asks the others.
+    /// Whether to send the genesis to this node. A node whose data directory is not the one in the genesis
+    /// has lost the later ring records too, and must learn them from its peers instead.
     fn is_to_found(&self, genesis: &Record) -> bool {
         let member = self.description.member;
         self.description.genesis.is_none()
@@ -99,7 +103,7 @@ impl Founder {
     }
 }
 
-/// Founds a cluster of these members, or completes its founding.
+/// Initializes a cluster of these members, or completes an interrupted initialization.
 pub async fn found(
     profile: &Path,
     members: Vec<(String, HostPort)>,
@@ -107,7 +111,7 @@ pub async fn found(
 ) -> Result<Record> {
     let mut names = BTreeSet::new();
     if let Some((name, _)) = members.iter().find(|(name, _)| !names.insert(name)) {
-        bail!("node {name} is named twice; name each founding member once");
+        bail!("node {name} is listed twice; list each member once");
     }
     let profile = crate::profile::read(profile)?;
     let credentials = Credentials::load(&profile.ca, &profile.cert, &profile.key)?;
@@ -124,7 +128,7 @@ pub async fn found(
     };
     if partitions.is_some_and(|wanted| wanted != genesis.partitions) {
         bail!(
-            "these nodes are in a cluster already, of {} partitions, which are fixed for ever",
+            "these nodes already form a cluster with {} partitions; the number cannot be changed",
             genesis.partitions
         );
     }
@@ -137,7 +141,7 @@ pub async fn found(
         let request = AdminRequest::FoundCluster { record: genesis.encode(), addresses: addresses.clone() };
         match ask(&founder.connection, &format!("node {}", founder.name), request).await? {
             AdminReply::Founded => {}
-            AdminReply::AlreadyFounded => bail!("node {} is in another cluster already", founder.name),
+            AdminReply::AlreadyFounded => bail!("node {} already belongs to another cluster", founder.name),
             AdminReply::BadGenesis
             | AdminReply::Node(_)
             | AdminReply::Changed { .. }
@@ -148,7 +152,7 @@ pub async fn found(
             | AdminReply::Stored { .. }
             | AdminReply::LossAccepted => {
                 bail!(
-                    "node {} does not accept the genesis record; do all nodes run the same version?",
+                    "node {} rejected the initial ring record; check that all nodes run the same version",
                     founder.name
                 )
             }
@@ -157,19 +161,20 @@ pub async fn found(
     Ok(genesis)
 }
 
-/// Only operators found clusters. The nodes know, too; what they say to a node's certificate is less clear.
+/// Requires an operator certificate. Nodes check this too, but their refusal of a node certificate is less
+/// clear.
 pub(crate) fn check_operator(identity: &Identity) -> Result<()> {
     if identity.kind == Kind::Operator {
         return Ok(());
     }
     let line = format!(
-        "the profile has the certificate of {} {}; use an operator's, as `anser certs operator NAME` makes it",
+        "the profile has the certificate of {} {}; an operator certificate is required (`anser certs operator NAME`)",
         identity.kind, identity.name
     );
     Err(Failure::new(FailureKind::NotAllowed, line).into())
 }
 
-/// A founding member.
+/// Connects to an initial member and checks its name.
 async fn meet(endpoint: &ClientEndpoint, name: String, host: HostPort) -> Result<Founder> {
     let (connection, description) = describe(endpoint, &format!("node {name}"), &host).await?;
     if description.name.as_str() != name {
@@ -178,7 +183,7 @@ async fn meet(endpoint: &ClientEndpoint, name: String, host: HostPort) -> Result
     Ok(Founder { name, connection, description })
 }
 
-/// Connects to a node, which may still be starting, and has it describe itself.
+/// Connects to a node, which may still be starting, and fetches its description.
 pub(crate) async fn describe(
     endpoint: &ClientEndpoint,
     whom: &str,
@@ -197,7 +202,7 @@ pub(crate) async fn describe(
     match ask(&connection, whom, AdminRequest::DescribeNode).await? {
         AdminReply::Node(mut description) => {
             if description.address.ip().is_unspecified() {
-                // It does not know its own address yet.
+                // The node does not know its own address yet.
                 description.address = connection.address();
             }
             Ok((connection, *description))
@@ -212,12 +217,13 @@ pub(crate) async fn describe(
         | AdminReply::Access(_)
         | AdminReply::Stored { .. }
         | AdminReply::LossAccepted => {
-            bail!("{whom} answered out of turn; do all nodes run the same version?")
+            bail!("{whom} sent an unexpected reply; check that all nodes run the same version")
         }
     }
 }
 
-/// Dials every address that a host has now, and takes the first connection. If there is none, why: a refusal says most.
+/// Dials all addresses of a host concurrently and returns the first connection. If all fail, a refusal is
+/// reported in preference to a timeout.
 async fn connect(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientConnection, Failure> {
     let found = host.resolve(ANSWER_WITHIN).await;
     let mut dials = JoinSet::new();
@@ -225,13 +231,13 @@ async fn connect(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientCon
         let endpoint = endpoint.clone();
         dials.spawn(async move { endpoint.connect(address, ANSWER_WITHIN).await });
     }
-    let mut failure = Failure::new(FailureKind::Unreachable, "it has no address");
+    let mut failure = Failure::new(FailureKind::Unreachable, "the host name has no address");
     while let Some(dialled) = dials.join_next().await {
         match dialled.map_err(Failure::bug)? {
             Ok(connection) => return Ok(connection),
             Err(ConnectError::RefusedByPeer { address, why: Rejection::BadHello }) => {
                 failure = Failure::usage(format_args!(
-                    "{address} is no address for clients; give the one of its [listen] quic"
+                    "{address} does not accept clients; use the node's [listen] quic address"
                 ));
             }
             Err(error) if error.is_not_allowed() => failure = Failure::new(FailureKind::NotAllowed, error),
@@ -242,7 +248,7 @@ async fn connect(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientCon
     Err(failure)
 }
 
-/// `whom` is for errors.
+/// Sends an admin request. `whom` names the node in error messages.
 pub(crate) async fn ask(
     connection: &ClientConnection,
     whom: &str,
@@ -255,37 +261,39 @@ pub(crate) async fn ask(
     match reply {
         Body::AdminReply(reply) => Ok(reply),
         Body::Refused(anser_proto::Refusal::NotAllowed) => {
-            let line =
-                format!("{whom} allows this to operators only; use a profile with an operator's certificate");
+            let line = format!(
+                "{whom} allows only operators to do this; use a profile with an operator certificate"
+            );
             Err(Failure::new(FailureKind::NotAllowed, line).into())
         }
-        other => bail!("{whom} answered with {}", other.name()),
+        other => bail!("{whom} sent an unexpected reply: {}", other.name()),
     }
 }
 
-/// Whether a genesis is of exactly these nodes. One with another data folder than it names is refilled.
+/// Checks that the genesis lists exactly these nodes. Data directories may differ: such a node is rebuilt.
 fn check_members(genesis: &Record, founders: &[Founder]) -> Result<()> {
     let given: BTreeSet<NodeId> = founders.iter().map(|founder| founder.description.member.node).collect();
     let named: BTreeSet<NodeId> = genesis.roster.iter().map(|entry| entry.member.node).collect();
     if named != given {
         let members: Vec<&str> = genesis.roster.iter().map(|entry| entry.name.as_str()).collect();
         bail!(
-            "these nodes are in a cluster already, whose members are {}; name exactly these",
+            "these nodes already form a cluster with the members {}; list exactly those",
             members.join(", ")
         );
     }
     Ok(())
 }
 
-/// The genesis that founders hold already, if any does; all that hold one must hold the same.
+/// The genesis that any of the nodes already holds. Fails if they hold those of different clusters.
 fn held(founders: &[Founder]) -> Result<Option<Record>> {
     let mut found: Option<Record> = None;
     for founder in founders {
         let Some(bytes) = &founder.description.genesis else { continue };
-        let record = Record::decode(bytes).with_context(|| format!("node {}'s ring record", founder.name))?;
+        let record = Record::decode(bytes)
+            .with_context(|| format!("invalid ring record from node {}", founder.name))?;
         match &found {
             Some(other) if other.cluster != record.cluster => {
-                bail!("node {} is in another cluster than the ones before it", founder.name)
+                bail!("node {} belongs to a different cluster than the nodes listed before it", founder.name)
             }
             Some(_) | None => found = Some(record),
         }
@@ -310,7 +318,7 @@ fn new_genesis(cluster_name: String, founders: &[Founder], partitions: u16) -> R
     let mut seed = [0; 8];
     let mut mac_key = [0; 32];
     for random in [&mut id[..], &mut seed[..], &mut mac_key[..]] {
-        getrandom::fill(random).context("the system gives no randomness")?;
+        getrandom::fill(random).context("cannot get random bytes from the operating system")?;
     }
     let founding = Founding {
         cluster: ClusterId(id),

@@ -1,5 +1,5 @@
-//! The commands that change who the members are, and who shall hold how much: `join`, `cluster weight`, `drain`, `keep`, `remove`, `replace`
-//! and `apply`.
+//! Arguments of the commands that change the topology: `join`, and `cluster weight`, `drain`, `keep`,
+//! `remove`, `replace` and `apply`.
 
 use super::change::{Wish, node, weight};
 use super::rebalance::MovingArgs;
@@ -7,130 +7,132 @@ use crate::failure::Failure;
 use anser_client::HostPort;
 use anser_client::ring::{NodeName, Weight};
 
-/// `anser join`.
+/// Arguments of `anser join`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The node runs with an empty data folder and a certificate of the cluster's authority. It takes its share of the copies from the others.
+The node must be running, with an empty data directory and a certificate from the cluster's CA.
+It streams its share of the data from the existing members.
 
 Example:
   anser join 10.0.0.4:7400")]
 pub struct JoinArgs {
-    /// Where the node listens, as [listen] quic says
+    /// QUIC address of the new node, as HOST:PORT ([listen] quic in its configuration)
     #[arg(value_name = "ADDRESS")]
     address: HostPort,
     #[command(flatten)]
     moving: MovingArgs,
 }
 
-/// `anser cluster weight`.
+/// Arguments of `anser cluster weight`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A node holds a share by its weight, beside the others of its data centre.
+Within a data centre, each node stores a share of the replicas proportional to its weight.
 
 Example:
-  anser cluster weight n3 200    it holds twice as much as one of weight 100")]
+  anser cluster weight n3 200    n3 stores twice as much as a node of weight 100")]
 pub struct WeightArgs {
-    /// Which node
+    /// Name of the node
     #[arg(value_name = "NODE", value_parser = node)]
     node: NodeName,
-    /// 1 to 1000
+    /// New weight, from 1 to 1000
     #[arg(value_name = "WEIGHT", value_parser = weight)]
     weight: Weight,
     #[command(flatten)]
     moving: MovingArgs,
 }
 
-/// `anser cluster drain`.
+/// Arguments of `anser cluster drain`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The node gives its copies to the others, and stays a member: stop it then for as long as you like.
+The node hands over all its replicas but remains a member. It can then be stopped indefinitely.
+Draining is not needed before a restart.
 
 Example:
-  anser cluster drain n3    and back: anser cluster keep n3")]
+  anser cluster drain n3    undo with: anser cluster keep n3")]
 pub struct DrainArgs {
-    /// Which node
+    /// Name of the node to drain
     #[arg(value_name = "NODE", value_parser = node)]
     node: NodeName,
-    /// Accept that keys have fewer replicas, where too few nodes are left
+    /// Allow the change even if too few nodes remain for the replication factor
     #[arg(long)]
     fewer_replicas: bool,
     #[command(flatten)]
     moving: MovingArgs,
 }
 
-/// `anser cluster keep`.
+/// Arguments of `anser cluster keep`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Takes `cluster drain` back, also before it is done, and `cluster remove` until it is.
+A drain can be reverted at any time, a removal only until it has finished.
 
 Example:
   anser cluster keep n3")]
 pub struct KeepArgs {
-    /// Which node
+    /// Name of the node to keep
     #[arg(value_name = "NODE", value_parser = node)]
     node: NodeName,
     #[command(flatten)]
     moving: MovingArgs,
 }
 
-/// `anser cluster remove`.
+/// Arguments of `anser cluster remove`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The node gives its copies to the others first, and is no member any more then. It can't come back as who it was.
+The node hands over its replicas and then leaves the cluster. It cannot rejoin with the same key.
 
 Examples:
-  anser cluster remove n3           stop it once this is done
-  anser cluster remove n3 --dead    it is gone for good: the others make new copies at once")]
+  anser cluster remove n3           decommission n3; stop it when the command has finished
+  anser cluster remove n3 --dead    n3 is permanently lost; re-replicate from the other nodes")]
 pub struct RemoveArgs {
-    /// Which node
+    /// Name of the node to remove
     #[arg(value_name = "NODE", value_parser = node)]
     node: NodeName,
-    /// It is dead, and never comes back
+    /// The node is permanently lost; remove it without waiting for its data
     #[arg(long)]
     dead: bool,
-    /// Accept that keys have fewer replicas, where too few nodes are left
+    /// Allow the change even if too few nodes remain for the replication factor
     #[arg(long)]
     fewer_replicas: bool,
     #[command(flatten)]
     moving: MovingArgs,
 }
 
-/// `anser cluster replace`.
+/// Arguments of `anser cluster replace`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-One node joins, as by `anser join`, and takes the place of another, which is removed.
-With --dead the new node may have the old node's name and address.
+Adds the new node, as `anser join` does, and removes the old node in the same change.
+With --dead, the new node may reuse the old node's name and address.
 
 Examples:
   anser cluster replace n3 10.0.0.4:7400
-  anser cluster replace n3 10.0.0.4:7400 --dead    n3 is gone for good")]
+  anser cluster replace n3 10.0.0.4:7400 --dead    n3 is permanently lost")]
 pub struct ReplaceArgs {
-    /// Which node goes
+    /// Name of the node to replace
     #[arg(value_name = "OLD", value_parser = node)]
     old: NodeName,
-    /// Where the one listens that comes
+    /// QUIC address of the replacement node, as HOST:PORT
     #[arg(value_name = "ADDRESS")]
     new: HostPort,
-    /// The old one is dead, and never comes back
+    /// The old node is permanently lost; remove it without waiting for its data
     #[arg(long)]
     dead: bool,
     #[command(flatten)]
     moving: MovingArgs,
 }
 
-/// `anser cluster apply`.
+/// Arguments of `anser cluster apply`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Changes: join=HOST:PORT, weight=NODE:WEIGHT, drain=NODE, keep=NODE, remove=NODE, remove-dead=NODE.
-All are made at once, so that copies move once; or none, if one can't be.
+They are applied atomically, so data moves only once. If one is invalid, none is applied.
 
 Example:
   anser cluster apply remove=n2 weight=n3:200")]
 pub struct ApplyArgs {
-    /// What shall be
+    /// Changes to apply
     #[arg(value_name = "CHANGE", required = true)]
     changes: Vec<Wish>,
-    /// Accept that keys have fewer replicas, where too few nodes are left
+    /// Allow the change even if too few nodes remain for the replication factor
     #[arg(long)]
     fewer_replicas: bool,
     #[command(flatten)]
@@ -138,28 +140,24 @@ pub struct ApplyArgs {
 }
 
 impl JoinArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         self.moving.run("join", vec![Wish::Join(self.address)], false).await
     }
 }
 
 impl WeightArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         self.moving.run("cluster weight", vec![Wish::Weight(self.node, self.weight)], false).await
     }
 }
 
 impl DrainArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         self.moving.run("cluster drain", vec![Wish::Drain(self.node)], self.fewer_replicas).await
     }
 }
 
 impl KeepArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         self.moving.run("cluster keep", vec![Wish::Keep(self.node)], false).await
     }
@@ -170,7 +168,6 @@ fn removed(node: NodeName, dead: bool) -> Wish {
 }
 
 impl RemoveArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         let wish = removed(self.node, self.dead);
         self.moving.run("cluster remove", vec![wish], self.fewer_replicas).await
@@ -178,7 +175,6 @@ impl RemoveArgs {
 }
 
 impl ReplaceArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         let wishes = vec![Wish::Join(self.new), removed(self.old, self.dead)];
         self.moving.run("cluster replace", wishes, false).await
@@ -186,7 +182,6 @@ impl ReplaceArgs {
 }
 
 impl ApplyArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         self.moving.run("cluster apply", self.changes, self.fewer_replicas).await
     }

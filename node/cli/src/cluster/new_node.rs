@@ -1,4 +1,4 @@
-//! A node that runs, and is to become a member of a cluster that there is: it is asked who it is, and told who the others are.
+//! Connects to a node that is about to join: checks that it may, and gives it the members' addresses.
 
 use super::init;
 use crate::failure::{Failure, FailureKind};
@@ -10,20 +10,21 @@ use anser_proto::gossip::PeerState;
 use anser_quic::{ClientConnection, ClientEndpoint, Credentials};
 use std::time::Duration;
 
-/// How long a member gets to show its protocol version.
+/// Timeout for connecting to a member to learn its protocol version.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// A connection to a joining node.
 pub struct Newcomer {
     host: HostPort,
     connection: ClientConnection,
     description: NodeDescription,
-    /// Its connection ends with it.
+    /// Keeps the connection open.
     _endpoint: ClientEndpoint,
 }
 
 impl Newcomer {
-    /// Asks the node at `host` who it is. One that is in another cluster is refused.
+    /// Connects to the node at `host`. Refuses a node that runs too old a release, belongs to another cluster
+    /// or duplicates a running member.
     pub async fn meet(
         profile: &HostProfile,
         host: &HostPort,
@@ -47,7 +48,7 @@ impl Newcomer {
             |bytes| Record::decode(bytes).is_ok_and(|record| record.cluster.to_string() == cluster.id);
         if description.genesis.as_ref().is_some_and(|bytes| !is_ours(bytes)) {
             return Err(Failure::usage(format!(
-                "node {name} is in another cluster already; give it an empty data folder, and it can join"
+                "node {name} already belongs to another cluster; restart it with an empty data directory"
             )));
         }
         let member = cluster.members.iter().find(|member| member.node == description.member.node);
@@ -62,12 +63,12 @@ impl Newcomer {
         Ok(Newcomer { host: host.clone(), connection, description, _endpoint: endpoint })
     }
 
-    /// Who it is.
+    /// The node's description of itself.
     pub fn description(&self) -> &NodeDescription {
         &self.description
     }
 
-    /// Tells it where the members are.
+    /// Sends the members' addresses to the node.
     pub async fn introduce(&self, cluster: &ClusterReply) -> Result<(), Failure> {
         let members = cluster.members.iter();
         let addresses = members.filter_map(|member| Some((member.node, member.address?))).collect();
@@ -77,7 +78,7 @@ impl Newcomer {
             Ok(_) | Err(_) => Err(Failure::new(
                 FailureKind::Unknown,
                 format!(
-                    "node {name} is a member, and was not reached again to hear of the others; join {} again",
+                    "node {name} is now a member, but could not be sent the other members' addresses; run `anser join {}` again",
                     self.host
                 ),
             )),
@@ -85,7 +86,8 @@ impl Newcomer {
     }
 }
 
-/// A client that also knows the addresses of the newcomers, if there are any: the change may remove every node of the profile.
+/// A client that also knows the addresses of the joining nodes, if there are any. The change may remove every
+/// node of the profile.
 pub async fn client_including(profile: &HostProfile, newcomers: &[Newcomer]) -> Option<Client> {
     if newcomers.is_empty() {
         return None;

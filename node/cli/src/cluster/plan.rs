@@ -1,4 +1,4 @@
-//! `cluster plan`: what a change of the members would move, before it is made.
+//! `anser cluster plan`: shows how much data a topology change would move, without applying it.
 
 use super::change::{self, Wish};
 use crate::failure::Failure;
@@ -11,33 +11,32 @@ use anser_node::config::ByteSize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// `anser cluster plan`.
+/// Arguments of `anser cluster plan`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Changes are written as for `anser cluster apply`. Nothing is changed.
-Warns if a keyspace would lose its last replicas, or a new data centre would be created.
+Takes the same changes as `anser cluster apply`, but does not apply them. Warns if a keyspace would
+lose its last replicas, or if a new data centre would be created.
 
 Example:
   anser cluster plan remove=n2 weight=n3:200")]
 pub struct PlanArgs {
-    /// What might be
+    /// Changes to preview
     #[arg(value_name = "CHANGE", required = true)]
     changes: Vec<Wish>,
-    /// Accept that keys have fewer replicas, where too few nodes are left
+    /// Allow the change even if too few nodes remain for the replication factor
     #[arg(long)]
     fewer_replicas: bool,
-    /// Print a JSON document
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
 
-/// What it comes to, by node.
+/// The planned transfers of each node.
 type Planned = BTreeMap<NodeName, PlannedMember>;
 
 impl PlanArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         let (planned, warnings) = self.plan().await.map_err(|failure| failure.at("cluster plan"))?;
         if self.json {
@@ -81,20 +80,20 @@ fn document(planned: &Planned, warnings: &[Warning]) -> Value {
 
 fn words(planned: &Planned) -> String {
     if planned.is_empty() {
-        return "no copy would move".to_owned();
+        return "no replicas would move".to_owned();
     }
     let width = planned.keys().map(|name| name.as_str().len()).max().unwrap_or(0);
     let line = |(name, member): (&NodeName, &PlannedMember)| {
         let name = name.as_str();
         let PlannedMember { takes, gives, bytes, .. } = member;
         match (takes, gives) {
-            (0, gives) => format!("{name:width$}  gives {gives} copies of partitions"),
+            (0, gives) => format!("{name:width$}  hands over {gives} partition replicas"),
             (takes, 0) => {
-                format!("{name:width$}  takes {takes} copies of partitions, about {}", ByteSize(*bytes))
+                format!("{name:width$}  receives {takes} partition replicas (about {})", ByteSize(*bytes))
             }
             (takes, gives) => {
                 format!(
-                    "{name:width$}  takes {takes} copies of partitions, about {}, and gives {gives}",
+                    "{name:width$}  receives {takes} partition replicas (about {}) and hands over {gives}",
                     ByteSize(*bytes)
                 )
             }

@@ -1,5 +1,7 @@
-//! What changes of members have in common: they are made at once, then copies move while clients read and write. The command waits until all
-//! are there, and may be ended before: they go on moving.
+//! Commits a topology change and waits for the rebalancing that follows.
+//!
+//! The change takes effect atomically, and replicas then move while clients read and write. Interrupting the
+//! command does not stop the rebalancing.
 
 use super::change::{self, Wish};
 use super::{blockers, new_node};
@@ -13,22 +15,22 @@ use anser_client::{Client, HostProfile, RingError};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-/// How often it is looked how many copies are left to move.
+/// Interval at which the ring is polled for progress.
 const LOOK: Duration = Duration::from_millis(250);
-/// While no replica moves, the reason is looked up at this interval.
+/// While no replica moves, the cause is diagnosed at this interval.
 const DIAGNOSE_EVERY: Duration = Duration::from_secs(5);
-/// After so long without a copy that moved, that is said.
+/// A stall without a known cause is reported after this long.
 const STILL: Duration = Duration::from_secs(20);
-/// So long nobody need answer who could tell.
+/// How long to retry while no node is reachable.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// Options of every such command.
+/// Options common to all topology changes.
 #[derive(Debug, clap::Args)]
 pub struct MovingArgs {
-    /// Don't wait until the copies have moved
+    /// Return once the change is committed, without waiting for rebalancing
     #[arg(long)]
     no_wait: bool,
-    /// Print a JSON document
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -37,21 +39,21 @@ pub struct MovingArgs {
     client: ClientArgs,
 }
 
-/// What came of it, with `--json`.
+/// The result of a topology change, as printed with `--json`.
 #[derive(Debug, Serialize)]
 pub struct MovedJson {
-    /// How many copies.
+    /// Partition replicas that have moved.
     pub moved: usize,
-    /// How many still do.
+    /// Partition replicas that have yet to move.
     pub left: usize,
-    /// So far.
+    /// Time since the change was submitted.
     pub seconds: f64,
     /// The warnings that preceded the change.
     warnings: Vec<Explained<Warning>>,
 }
 
 impl MovingArgs {
-    /// Has the members changed so; `name` is the command's.
+    /// Applies the changes and prints the result. `name` is the command's name, for error messages.
     pub async fn run(self, name: &str, wishes: Vec<Wish>, fewer_replicas: bool) -> Result<(), Failure> {
         let change = async |client: &Client, profile: &HostProfile| {
             change(client, profile, &wishes, fewer_replicas, self.no_wait, self.pause).await
@@ -62,14 +64,16 @@ impl MovingArgs {
         }
         let MovedJson { moved, left, seconds, .. } = done;
         output::line(&match (moved, left) {
-            (0, 0) => "done; no copy had to move".to_owned(),
-            (_, 0) => format!("{moved} copies of partitions moved in {seconds:.1} s"),
-            (_, left) => format!("{left} copies of partitions are on their way: see anser cluster ring"),
+            (0, 0) => "done; no replicas had to move".to_owned(),
+            (_, 0) => format!("moved {moved} partition replicas in {seconds:.1} s"),
+            (_, left) => {
+                format!("{left} partition replicas are moving; follow the progress with `anser cluster ring`")
+            }
         })
     }
 }
 
-/// Has the members changed so, and waits until all copies are where they shall be.
+/// Applies the changes and, unless `no_wait`, waits until rebalancing has finished.
 pub async fn change(
     client: &Client,
     profile: &HostProfile,
@@ -84,7 +88,7 @@ pub async fn change(
     };
     let mut cluster = client.cluster().await?;
     let (changes, newcomers) = change::resolve(profile, &cluster, wishes).await?;
-    // A change that is refused here is refused by the cluster too, which may have a more fundamental reason to report.
+    // If the change is invalid, let the cluster refuse it: it may report a more fundamental reason.
     let warnings = planned.warnings(&changes, fewer_replicas).unwrap_or_default();
     pause.warn(&warnings).await;
     if pause.pauses() && !warnings.is_empty() {
@@ -113,7 +117,7 @@ pub async fn change(
     Ok(MovedJson { moved: all - left.min(all), left, seconds, warnings: Explained::all(&warnings) })
 }
 
-/// The ring, from whoever answers.
+/// Fetches the ring from any node, retrying while none is reachable.
 async fn ring(client: &Client) -> Result<Ring, Failure> {
     let begun = Instant::now();
     loop {
@@ -121,16 +125,18 @@ async fn ring(client: &Client) -> Result<Ring, Failure> {
             Ok(ring) => return Ok(ring),
             Err(RingError::Unreachable) if begun.elapsed() < SILENCE_MAX => tokio::time::sleep(LOOK).await,
             Err(error) => {
-                let line = format!("{error}; the change is made, and copies move without this command");
+                let line = format!(
+                    "{error}; the change is committed, and rebalancing continues without this command"
+                );
                 return Err(Failure::new(FailureKind::Unreachable, line));
             }
         }
     }
 }
 
-/// Waits until no copy is left to move, and who was to leave has left.
+/// Waits until all replicas have moved and all decommissioned nodes have left.
 async fn wait(client: &Client, all: usize) -> Result<usize, Failure> {
-    let bar = progress::bar("moving", Some(u64::try_from(all).unwrap_or(u64::MAX)), false);
+    let bar = progress::bar("rebalancing", Some(u64::try_from(all).unwrap_or(u64::MAX)), false);
     let (mut last, mut moved_at, mut checked_at) = (all, Instant::now(), Instant::now());
     let mut reported = Vec::new();
     loop {
@@ -163,7 +169,7 @@ async fn stall_reasons(client: &Client, ring: &Ring, stalled: Duration) -> Vec<S
     if !reasons.is_empty() {
         reasons.push("still waiting; Ctrl-C ends this command, and the change stays in effect".to_owned());
     } else if stalled > STILL {
-        reasons.push(format!("no replica has moved for {} s: see `anser cluster status`", STILL.as_secs()));
+        reasons.push(format!("no replica has moved for {} s; see `anser cluster status`", STILL.as_secs()));
     }
     reasons
 }

@@ -1,4 +1,4 @@
-//! `repair`: all copies are compared now, and read what they lack.
+//! `anser repair`: runs anti-entropy on all nodes and waits for it to finish.
 
 use super::status::name_of;
 use crate::ClientArgs;
@@ -10,26 +10,27 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-/// `anser repair`.
+/// Arguments of `anser repair`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Copies are compared all the time; this does it now, and waits until they are equal.
+Anti-entropy runs continuously in the background. This command starts a full pass now, and waits
+until the replicas are in sync.
 
 Examples:
   anser repair
   anser repair default --json | jq .repaired")]
 pub struct RepairArgs {
-    /// Only this keyspace
+    /// Repair only this keyspace
     #[arg(value_name = "KEYSPACE", value_parser = crate::parse::keyspace)]
     keyspace: Option<KeyspaceName>,
-    /// Print a JSON document
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
 
-/// `repair --json`.
+/// Output of `repair --json`.
 #[derive(Debug, Serialize)]
 struct RepairJson<'a> {
     compared: u64,
@@ -41,7 +42,6 @@ struct RepairJson<'a> {
 }
 
 impl RepairArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         let begun = Instant::now();
         let bar = progress::bar("repairing", None, false);
@@ -57,7 +57,7 @@ impl RepairArgs {
         let (cluster, repair) = done?;
         let repair = repair.map_err(|error| {
             let hint = match error {
-                RepairError::OldMembers => ": `anser cluster status` names them",
+                RepairError::OldMembers => "; `anser cluster status` lists them",
                 _ => "",
             };
             let kind =
@@ -74,26 +74,32 @@ impl RepairArgs {
             output::line(&words(&cluster, &repair, seconds))?;
         }
         if !away.is_empty() && !self.json {
-            output::note(&format!("not compared: {}; they catch up once they are back", away.join(", ")));
+            output::note(&format!(
+                "skipped because they are down: {}; anti-entropy repairs them when they return",
+                away.join(", ")
+            ));
         }
         if full.is_empty() {
             return Ok(());
         }
-        let line = format!("the disk of {} is full: make room, and its copies catch up", full.join(", "));
+        let line = format!(
+            "the disk of {} is full; free some space, and anti-entropy completes the repair",
+            full.join(", ")
+        );
         Err(Failure::new(FailureKind::Unavailable, line).at("repair"))
     }
 }
 
 fn words(cluster: &ClusterReply, repair: &Repair, seconds: f64) -> String {
     if repair.compared == 0 && !repair.away.is_empty() {
-        return "no copy could be compared with another".to_owned();
+        return "no replicas could be compared".to_owned();
     }
     let found = match repair.repaired {
-        0 => "all were equal".to_owned(),
-        keys => format!("{keys} keys were lacking somewhere, and are there now ({} bytes)", repair.bytes),
+        0 => "all were in sync".to_owned(),
+        keys => format!("repaired {keys} keys ({} bytes)", repair.bytes),
     };
     format!(
-        "compared {} copies of {} partitions in {seconds:.1} s: {found}",
+        "compared {} replicas of {} partitions in {seconds:.1} s: {found}",
         repair.compared, cluster.partitions
     )
 }

@@ -1,4 +1,4 @@
-//! `cluster ring`: who holds what, and what moves.
+//! `anser cluster ring`: shows replica ownership and the progress of rebalancing.
 
 use super::blockers;
 use crate::failure::Failure;
@@ -8,17 +8,18 @@ use anser_client::Client;
 use anser_client::ring::{Blocker, Ring};
 use serde_json::{Value, json};
 
-/// `anser cluster ring`.
+/// Arguments of `anser cluster ring`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-`copies` and `rows` describe the keyspace `default`. `replicas` and `moving` count all keyspaces, as `anser cluster status` does;
-keyspaces with the same replication setting share replica sets and count once.
+In JSON, `copies` (replicas per node) and `rows` (replica set per partition) describe the keyspace
+`default`. `replicas` and `moving` cover all keyspaces, as `anser cluster status` does; keyspaces with
+the same replication setting share replica sets and count once.
 
 Examples:
   anser cluster ring
-  anser cluster ring --json | jq '.rows[17]'    the nodes that hold partition 17")]
+  anser cluster ring --json | jq '.rows[17]'    the nodes that store partition 17")]
 pub struct RingArgs {
-    /// Print a JSON document
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -26,7 +27,6 @@ pub struct RingArgs {
 }
 
 impl RingArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         let what = async |client: &Client| match client.ring().await {
             Ok(ring) => Ok((blockers::find(client, &client.cluster().await?, &ring).await, ring)),
@@ -66,23 +66,23 @@ fn document(ring: &Ring, blockers: &[Blocker]) -> Value {
 
 fn words(ring: &Ring, blockers: &[Blocker]) -> String {
     let moving = match ring.moving() {
-        0 => "all copies are where they shall be".to_owned(),
-        moving => format!("{moving} copies are still to move"),
+        0 => "all replicas are in place".to_owned(),
+        moving => format!("{moving} replicas left to move"),
     };
-    let mut lines = vec![format!("step {}, {} partitions: {moving}", ring.step(), ring.partitions())];
+    let mut lines = vec![format!("ring version {}, {} partitions: {moving}", ring.step(), ring.partitions())];
     let members = ring.members();
     let width = members.iter().map(|member| member.name.as_str().len()).max().unwrap_or(0);
     lines.extend(members.iter().map(|member| {
         let drained = match member {
-            _ if member.is_leaving => ", leaves",
-            _ if member.is_away && member.replicas > 0 => ", down and not yet fully replaced",
-            _ if member.is_away => ", replaced until it is back",
+            _ if member.is_leaving => ", leaving",
+            _ if member.is_away && member.replicas > 0 => ", down and not yet fully re-replicated",
+            _ if member.is_away => ", down and re-replicated until it returns",
             _ if member.is_drained => ", drained",
             _ => "",
         };
         let name = member.name.as_str();
         format!(
-            "{name:width$}  {} copies of keyspace default, {} over all keyspaces, weight {}{drained}",
+            "{name:width$}  {} replicas of keyspace default, {} over all keyspaces, weight {}{drained}",
             member.copies, member.replicas, member.weight
         )
     }));

@@ -1,4 +1,4 @@
-//! `cluster status`: the members, as one of them sees them.
+//! `anser cluster status`: lists the members as one node sees them.
 
 use super::accept_loss::AcceptLossArgs;
 use super::blockers;
@@ -13,42 +13,43 @@ use anser_client::{Client, ClusterReply, Differences};
 use anser_model::NodeId;
 use anser_node::runtime::{MOST, clock_words};
 
-/// `anser cluster`.
+/// Subcommands of `anser cluster`.
 #[derive(Debug, clap::Subcommand)]
 pub enum ClusterCommand {
-    /// The members and whether they seem alive, the ring's step and partitions
+    /// Show the members and their liveness
     Status(StatusArgs),
-    /// Who holds what, and what moves
+    /// Show replica ownership and rebalancing progress
     Ring(RingArgs),
-    /// Have a node hold more or less than others
+    /// Change a node's share of the data
     Weight(WeightArgs),
-    /// Have a node give its copies to the others
+    /// Move all data off a node, keeping it as a member
     Drain(DrainArgs),
-    /// Take `drain` or `remove` back
+    /// Revert a drain or an unfinished removal
     Keep(KeepArgs),
-    /// Have a node leave for good
+    /// Decommission a node, or remove a dead one
     Remove(RemoveArgs),
-    /// Have a new node take another's place
+    /// Replace a node with a new one
     Replace(ReplaceArgs),
-    /// Make several such changes at once
+    /// Apply several topology changes atomically
     Apply(ApplyArgs),
-    /// Tell what `apply` would move
+    /// Preview how much data topology changes would move
     Plan(PlanArgs),
-    /// Go on where too many copies were lost at once
+    /// Resume service after losing too many replicas or voters
     AcceptLoss(AcceptLossArgs),
 }
 
-/// `anser cluster status`.
+/// Arguments of `anser cluster status`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-REPLICAS counts partition replicas over all keyspaces; keyspaces with the same replication setting share replica sets and count once.
-Lines that begin with `blocked:` report why a topology change cannot finish, and how to proceed.
+REPLICAS counts partition replicas over all keyspaces; keyspaces with the same replication setting
+share replica sets and count once. Lines that begin with `blocked:` report why a topology change
+cannot finish, and how to proceed.
 
 Examples:
   anser cluster status
   anser cluster status --json | jq '.members[] | select(.state != \"alive\")'")]
 pub struct StatusArgs {
-    /// Print a JSON document
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -56,7 +57,6 @@ pub struct StatusArgs {
 }
 
 impl ClusterCommand {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         match self {
             ClusterCommand::Status(args) => args.run().await,
@@ -82,7 +82,7 @@ impl StatusArgs {
                 Some(ring) => blockers::find(client, &cluster, ring).await,
                 None => Vec::new(),
             };
-            // It is beside the point if nobody tells: a node of the build before, say.
+            // The differences are optional: a node of an older release cannot report them.
             Ok((cluster, client.differences().await.ok().flatten(), ring, blockers))
         };
         let (cluster, differences, ring, blockers) =
@@ -96,13 +96,13 @@ impl StatusArgs {
     }
 }
 
-/// A member's name, or where it has none any more its id.
+/// A member's name, or the short ID of a node that is no longer a member.
 pub fn name_of(cluster: &ClusterReply, node: &NodeId) -> String {
     let member = cluster.members.iter().find(|member| member.node == *node);
     member.map_or_else(|| node.short(), |member| member.name.to_string())
 }
 
-/// A line on each difference between the members that should not last.
+/// One line per clock skew, and one for members that may run an older release.
 fn notes(cluster: &ClusterReply, differences: &Differences) -> Vec<String> {
     let whose = if differences.clocks_agreed { MOST } else { "another member's" };
     let clocks = differences.clocks_ahead_ms.iter();
@@ -111,7 +111,7 @@ fn notes(cluster: &ClusterReply, differences: &Differences) -> Vec<String> {
     if !differences.old.is_empty() {
         let old: Vec<String> = differences.old.iter().map(|node| name_of(cluster, node)).collect();
         notes.push(format!(
-            "not known to run the newest build: {}; until every member does, the cluster goes on as the build before",
+            "not known to run the latest release: {}; the cluster keeps its current protocol version until all members do",
             old.join(", ")
         ));
     }
@@ -123,12 +123,12 @@ fn moves(ring: &Ring) -> Vec<String> {
     let (members, mut lines) = (ring.members(), Vec::new());
     if members.iter().any(|member| member.replicas != member.copies) {
         lines.push(
-            "REPLICAS counts all keyspaces; `anser cluster ring` also counts keyspace default alone"
+            "REPLICAS counts all keyspaces; `anser cluster ring` also shows the count for keyspace default"
                 .to_owned(),
         );
     }
     if ring.moving() > 0 {
-        lines.push(format!("{} copies of partitions are still to move", ring.moving()));
+        lines.push(format!("{} partition replicas left to move", ring.moving()));
     }
     for member in members.iter().filter(|member| member.is_away) {
         let progress = match member.replicas {
@@ -140,7 +140,7 @@ fn moves(ring: &Ring) -> Vec<String> {
     lines
 }
 
-/// A line on the cluster, and a table with a row a member.
+/// A summary line, followed by a table with one row per member.
 fn table(cluster: &ClusterReply) -> String {
     let mut rows =
         vec![["NODE", "STATE", "DC", "ZONE", "ADDRESS", "WEIGHT", "REPLICAS", "ID"].map(str::to_owned)];
@@ -159,7 +159,7 @@ fn table(cluster: &ClusterReply) -> String {
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(String::len).max();
     let seen_by = cluster.members.iter().find(|member| member.node == cluster.seen_by);
     let mut text = format!(
-        "cluster {} ({}), step {}, {} partitions, as {} sees it",
+        "cluster {} ({}), ring version {}, {} partitions, as seen by {}",
         cluster.name,
         cluster.id.get(..8).unwrap_or(&cluster.id),
         cluster.step.0,
@@ -210,7 +210,7 @@ mod tests {
     fn the_table_is_aligned() {
         assert_eq!(
             table(&cluster()),
-            "cluster dev (01234567), step 1, 256 partitions, as node-2 sees it\n\
+            "cluster dev (01234567), ring version 1, 256 partitions, as seen by node-2\n\
              NODE    STATE  DC   ZONE  ADDRESS         WEIGHT  REPLICAS  ID\n\
              node-1  dead   dc1  z     127.0.0.1:7400  100     256       01010101\n\
              node-2  alive  dc1  z     127.0.0.1:7400  100     256       02020202"
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_document_names_states() {
+    fn json_includes_member_states() {
         let json = serde_json::to_value(StatusJson::of(&cluster(), None, None, &[])).unwrap();
         assert_eq!(json["step"], 1);
         assert_eq!(json["partitions"], 256);

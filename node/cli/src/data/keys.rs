@@ -1,4 +1,4 @@
-//! `put`, `get` and `del`: one key.
+//! `anser put`, `get` and `del`: operations on a single key.
 
 use super::quorum_advice::{self, TooFew as _};
 use crate::failure::{Failure, FailureKind};
@@ -14,39 +14,39 @@ use std::io::{IsTerminal as _, Read};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Values are read from files and stdin up to this, and one byte to see that there is more.
+/// Maximum size of a value from a file or stdin. One more byte is read to detect a larger value.
 const VALUE_BYTES_MAX: u64 = anser_model::key::VALUE_BYTES_MAX as u64;
-/// How much of each version is shown on stderr when there are several.
+/// Characters shown of each sibling when `get` lists them on stderr.
 const LISTED_CHARS_MAX: usize = 60;
 
-/// A look at a key beside its write may take this part of the write's time.
+/// The auxiliary read before or after a write gets the write's timeout divided by this.
 const LOOK_PARTS: u32 = 4;
 
-/// How a command writes.
+/// Options common to `put` and `del`.
 #[derive(Debug, clap::Args)]
 pub struct WriteArgs {
-    /// What the write settles: a context that `get` or `put` printed; `none` asks for a sibling; without it, the write
-    /// supersedes all that is older
+    /// Supersede only the versions covered by this context, from `get --json` or `put --json`; `none` adds a
+    /// sibling [default: supersede all older versions]
     #[arg(long, value_name = "CONTEXT")]
     context: Option<String>,
-    /// How many replicas must have it on disk: one, two, three, quorum, all, local_one, local_quorum or each_quorum
-    /// [default: the keyspace's]
+    /// Consistency level: one, two, three, quorum, all, local_one, local_quorum or each_quorum [default: the
+    /// keyspace's]
     #[arg(long, value_name = "LEVEL", value_parser = parse::level)]
     consistency: Option<Level>,
-    /// The same, as a number
+    /// Consistency level as the number of replicas that must acknowledge the write
     #[arg(long, value_name = "N", value_parser = parse::count, conflicts_with = "consistency")]
     w: Option<Level>,
-    /// How long it may take over all attempts
+    /// Timeout, including retries
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "2s")]
     timeout: Duration,
-    /// Print a JSON document
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
 
-/// `anser put`.
+/// Arguments of `anser put`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -54,43 +54,44 @@ Examples:
   anser put default/1001 --file ada.json --consistency all
   date | anser put today --ttl 24h
 
-The first slash of KEY ends the keyspace's name: users/1001 is key 1001 of keyspace users, and a
-key that has a slash itself is written default/a/b. VALUE - or none reads stdin.")]
+The first slash in KEY ends the keyspace name: users/1001 is the key 1001 in the keyspace users.
+Write a key that contains a slash as default/a/b.")]
 pub struct PutArgs {
-    /// The key: KEY or KEYSPACE/KEY
+    /// Key to write, as KEY or KEYSPACE/KEY
     key: OsString,
-    /// The value; - or none reads stdin
+    /// Value to store; read from stdin if omitted or -
     value: Option<OsString>,
     /// Read the value from a file
     #[arg(long, value_name = "FILE", conflicts_with = "value", value_parser = parse::path())]
     file: Option<PathBuf>,
-    /// Store a value of no bytes; without it, one is refused: it is more often an unset variable or a failed pipe
+    /// Allow an empty value; by default it is refused, as it usually comes from an unset variable or a failed
+    /// pipe
     #[arg(long)]
     allow_empty: bool,
-    /// How long the value is shown, as 30s, 12h or 7d
+    /// Expire the value after this time, such as 30s, 12h or 7d
     #[arg(long, value_name = "DURATION", value_parser = anser_node::duration::parse)]
     ttl: Option<Duration>,
     #[command(flatten)]
     write: WriteArgs,
 }
 
-/// `anser del`.
+/// Arguments of `anser del`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   anser del greeting
   anser del default/1001 --consistency all --json
 
-Deleting a key that does not exist succeeds. With a context, versions that it has not seen stay; the
-command then says so, and --json has their number as `left`.")]
+Deleting a missing key succeeds. With --context, versions that the context does not cover survive.
+The command reports them, and --json gives their number as `left`.")]
 pub struct DelArgs {
-    /// The key: KEY or KEYSPACE/KEY
+    /// Key to delete, as KEY or KEYSPACE/KEY
     key: OsString,
     #[command(flatten)]
     write: WriteArgs,
 }
 
-/// `anser get`.
+/// Arguments of `anser get`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -98,26 +99,26 @@ Examples:
   anser get default/1001 --json
   anser get cart --all
 
-Prints the value's bytes as they are; a newline is added only on a terminal. Exits with 1 if the key
-does not exist, and with 5 if it has several versions: writing with the context of `get --json`
-settles them.")]
+Prints the value unchanged, adding a newline only on a terminal. Exits with status 1 if the key does
+not exist, and with 5 if it has siblings (conflicting versions). To resolve siblings, write the key
+with the context from `get --json`.")]
 pub struct GetArgs {
-    /// The key: KEY or KEYSPACE/KEY
+    /// Key to read, as KEY or KEYSPACE/KEY
     key: OsString,
-    /// How many replicas must answer: one, two, three, quorum, all, local_one, local_quorum or each_quorum
-    /// [default: the keyspace's]
+    /// Consistency level: one, two, three, quorum, all, local_one, local_quorum or each_quorum [default: the
+    /// keyspace's]
     #[arg(long, value_name = "LEVEL", value_parser = parse::level)]
     consistency: Option<Level>,
-    /// The same, as a number
+    /// Consistency level as the number of replicas that must answer
     #[arg(long, value_name = "N", value_parser = parse::count, conflicts_with = "consistency")]
     r: Option<Level>,
-    /// Print the values of all versions if there are several, a line each
+    /// Print all siblings, one per line
     #[arg(long)]
     all: bool,
-    /// How long it may take over all attempts
+    /// Timeout, including retries
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "2s")]
     timeout: Duration,
-    /// Print a JSON document
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -130,12 +131,12 @@ impl WriteArgs {
         PutOptions { context, level: self.consistency.or(self.w), ttl, timeout: self.timeout }
     }
 
-    /// Reads the key before it is written without a context, if that is quickly done: the write is then younger than what is
-    /// there, whatever the clocks of the machines say that others write from.
+    /// Reads the key before a blind write, so that the write is ordered after the current versions even if
+    /// they came from a machine whose clock is ahead.
     async fn look_first(&self, client: &Client, key: &KeyArg) {
         if self.context.is_none() {
             let options = GetOptions { level: None, timeout: self.timeout / LOOK_PARTS };
-            // If it can't be read, the write goes by the nodes' clocks.
+            // If the read fails, the nodes' clocks order the write.
             let _looked = client.get(&key.keyspace, &key.key, options).await;
         }
     }
@@ -151,7 +152,7 @@ impl WriteArgs {
             fallbacks => format!(" and {fallbacks} fallbacks"),
         };
         output::line(&if is_from_memory(&receipt) {
-            format!("{done} in memory, on disk within a second ({})", receipt.level)
+            format!("{done} in memory, durable within a second ({})", receipt.level)
         } else {
             let PutReceipt { durable, replicas, level, .. } = receipt;
             format!("{done}, durable on {durable} of {replicas} replicas{fallbacks} ({level})")
@@ -159,33 +160,32 @@ impl WriteArgs {
         if let Some(left @ 1..) = left {
             let versions = if left == 1 { "a version".to_owned() } else { format!("{left} versions") };
             output::note(&format!(
-                "the key still has {versions} that this delete had not seen; delete it without --context, or with that of `get --json`"
+                "the key still has {versions} not covered by this delete; delete again without --context, or with the context from `get --json`"
             ));
         }
         Ok(())
     }
 }
 
-/// Whether a write met its level with replicas that have it in memory only, as in a keyspace of durability `interval`.
+/// Whether a write met its consistency level only in memory, as in a keyspace with durability `interval`.
 fn is_from_memory(receipt: &PutReceipt) -> bool {
     let needed = match receipt.level {
         Level::Count(count) => count,
         Level::Quorum => receipt.replicas / 2 + 1,
         Level::All => receipt.replicas,
-        // Of some data centre, or of each: the receipt does not tell how many there are.
+        // The receipt does not give the number of replicas per data centre, so use the lower bound.
         Level::LocalOne | Level::LocalQuorum | Level::EachQuorum => 1,
     };
     receipt.durable.saturating_add(receipt.fallbacks) < needed
 }
 
 impl PutArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         let key = KeyArg::parse(&self.key).map_err(|failure| failure.at("put"))?;
         let at = |failure: Failure| failure.at(format_args!("put {key}"));
         let value = self.value().map_err(at)?;
         if value.is_empty() && !self.allow_empty {
-            return Err(at(Failure::usage("the value is empty; if that is meant, add --allow-empty")));
+            return Err(at(Failure::usage("the value is empty; pass --allow-empty to store it anyway")));
         }
         let options = self.write.options(self.ttl);
         let put = async |client: &Client| {
@@ -213,7 +213,7 @@ impl PutArgs {
                 let input = std::io::stdin().lock();
                 if input.is_terminal() {
                     output::note(
-                        "type the value; Ctrl-D on a line of its own ends it, Ctrl-C stores nothing",
+                        "type the value, then Ctrl-D on an empty line to store it, or Ctrl-C to cancel",
                     );
                 }
                 read(input)
@@ -223,7 +223,6 @@ impl PutArgs {
 }
 
 impl DelArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         let key = KeyArg::parse(&self.key).map_err(|failure| failure.at("del"))?;
         let at = |failure: Failure| failure.at(format_args!("del {key}"));
@@ -244,7 +243,6 @@ impl DelArgs {
 }
 
 impl GetArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         let key = KeyArg::parse(&self.key).map_err(|failure| failure.at("get"))?;
         let at = |failure: Failure| failure.at(format_args!("get {key}"));
@@ -282,7 +280,7 @@ impl GetArgs {
                 Err(Failure::new(
                     FailureKind::Conflict,
                     format!(
-                        "the key has {} conflicting versions; write with the context of `get --json` to settle them",
+                        "the key has {} conflicting versions; resolve them by writing with the context from `get --json`",
                         versions.len()
                     ),
                 ))
@@ -291,21 +289,21 @@ impl GetArgs {
     }
 }
 
-/// Why a write failed. A keyspace that is not there may be the first part of a key with a slash.
+/// Converts a failed write, adding advice where there is any.
 async fn put_failure(client: &Client, key: &KeyArg, error: PutError) -> Failure {
     if error.is_too_few() {
         quorum_advice::shown(error.into(), client, key).await
     } else if error == PutError::UnknownKeyspace {
         no_keyspace(key)
     } else if error == PutError::DiskFull {
-        let line = format!("{error}; each node's log says how much it keeps free ([limits] disk_reserve)");
+        let line = format!("{error}; each node logs how much space it reserves ([limits] disk_reserve)");
         Failure::new(FailureKind::Unavailable, line)
     } else {
         error.into()
     }
 }
 
-/// Why a read failed.
+/// Converts a failed read, adding advice where there is any.
 async fn get_failure(client: &Client, key: &KeyArg, error: GetError) -> Failure {
     if error.is_too_few() {
         quorum_advice::shown(error.into(), client, key).await
@@ -316,14 +314,15 @@ async fn get_failure(client: &Client, key: &KeyArg, error: GetError) -> Failure 
     }
 }
 
+/// An unknown keyspace may really be the first part of a key that contains a slash.
 fn no_keyspace(key: &KeyArg) -> Failure {
     Failure::usage(format!(
-        "there is no keyspace {0}; a key that has a slash is written default/{0}/…",
+        "there is no keyspace {0}; write a key that contains a slash as default/{0}/…",
         key.keyspace
     ))
 }
 
-/// One of several versions, on a line.
+/// A one-line preview of a sibling.
 fn listed(version: &ShownVersion) -> String {
     let text = String::from_utf8_lossy(&version.value);
     let mut shown: String = text.chars().take(LISTED_CHARS_MAX).flat_map(char::escape_debug).collect();
@@ -333,11 +332,11 @@ fn listed(version: &ShownVersion) -> String {
     format!("version {} ({} bytes): {shown}", version.dot, version.value.len())
 }
 
-/// Reads a value to its end, but no more than a value may have.
+/// Reads a value to its end, up to the size limit.
 fn read(source: impl Read) -> Result<Bytes, Failure> {
     let mut value = Vec::new();
     let read = source.take(VALUE_BYTES_MAX + 1).read_to_end(&mut value);
-    read.map_err(|error| Failure::usage(format!("the value can't be read: {error}")))?;
+    read.map_err(|error| Failure::usage(format!("cannot read the value: {error}")))?;
     if value.len() as u64 > VALUE_BYTES_MAX {
         return Err(Failure::usage(format!("the value is too large; the limit is {VALUE_BYTES_MAX} bytes")));
     }
@@ -350,14 +349,14 @@ mod tests {
     use anser_model::RingVersion;
 
     #[test]
-    fn a_value_past_the_limit_is_refused_before_anything_is_sent() {
+    fn oversized_value_is_refused_before_sending() {
         let failure = read(std::io::repeat(b'x')).unwrap_err();
         assert!(failure.line.contains("16777216"), "{failure}");
         assert_eq!(read(&b"small"[..]).unwrap().as_ref(), b"small");
     }
 
     #[test]
-    fn what_met_its_level_from_memory_is_not_called_durable_on_none() {
+    fn write_acknowledged_from_memory_is_not_reported_as_durable() {
         let from_memory = |level, durable| {
             is_from_memory(&PutReceipt { replicas: 3, durable, fallbacks: 0, step: RingVersion(1), level })
         };

@@ -3,7 +3,8 @@
 use crate::failure::Failure;
 use anser_client::{Client, KeyspaceName};
 
-/// Fails if the cluster has no such keyspace. If keyspaces cannot be listed, the requests themselves report the cause.
+/// Fails if the keyspace does not exist. If keyspaces cannot be listed, the requests themselves report the
+/// cause.
 pub(super) async fn require_keyspace(client: &Client, name: &KeyspaceName) -> Result<(), Failure> {
     match client.keyspaces().await {
         Ok(keyspaces) if keyspaces.iter().all(|keyspace| keyspace.name != *name) => {

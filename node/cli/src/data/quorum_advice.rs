@@ -1,16 +1,16 @@
-//! What a user can do about a level that was not met: where a data centre is lost, the others may do without it.
+//! Suggests `local_quorum` after a request has missed its consistency level, as when a remote data centre is
+//! down.
 
 use crate::failure::Failure;
 use crate::parse::KeyArg;
 use anser_client::{Client, GetError, GetOptions, Level, PutError};
 use std::time::Duration;
 
-/// How long it may take to find out.
+/// Timeout of the probing read.
 const FOUND_WITHIN: Duration = Duration::from_secs(1);
 
-/// An error that may tell of too few replicas.
+/// An error that may mean that too few replicas responded.
 pub(super) trait TooFew {
-    /// Whether it does.
     fn is_too_few(&self) -> bool;
 }
 
@@ -26,12 +26,13 @@ impl TooFew for GetError {
     }
 }
 
-/// The failure, and with it the level that would do now, if a read of the key shows that one does.
+/// Adds the suggestion to `failure` if a read of the key at `local_quorum` succeeds now.
 pub(super) async fn shown(failure: Failure, client: &Client, key: &KeyArg) -> Failure {
     let options = GetOptions { level: Some(Level::LocalQuorum), timeout: FOUND_WITHIN };
     match client.get(&key.keyspace, &key.key, options).await {
         Ok(_) => {
-            let line = format!("{failure}; enough replicas answer here for --consistency local_quorum");
+            let line =
+                format!("{failure}; enough local replicas are available for --consistency local_quorum");
             Failure::new(failure.kind, line)
         }
         Err(_) => failure,

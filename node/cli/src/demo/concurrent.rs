@@ -1,12 +1,12 @@
-//! Many operations at once, a bounded number of them under way.
+//! Runs many operations with bounded concurrency.
 
 use std::future::Future;
 use tokio::task::JoinSet;
 
-/// Operations under way at once.
+/// Maximum number of operations in flight.
 const CONCURRENCY: usize = 64;
 
-/// Runs an operation for each item, and gathers what they return, in no order.
+/// Runs `operation` for each item, and returns the results in completion order.
 pub(super) async fn each<I, F, R>(items: impl IntoIterator<Item = I>, operation: impl Fn(I) -> F) -> Vec<R>
 where
     F: Future<Output = R> + Send + 'static,

@@ -1,24 +1,24 @@
-//! The demo's data: the files of a folder.
+//! Collects the files of a directory as the demo's data set.
 
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-/// Most files that are taken.
+/// Maximum number of files.
 const FILES_MAX: usize = 5_000;
-/// Largest file that is taken, in bytes.
+/// Larger files are skipped.
 const FILE_BYTES_MAX: u64 = 4 << 20;
-/// Most bytes that are taken.
+/// Maximum total size of the files.
 const BYTES_MAX: u64 = 128 << 20;
-/// Folders of no interest: what builds leave.
+/// Build output and other generated directories, which are skipped.
 const SKIPPED: [&str; 3] = ["target", "node_modules", "anser-dev"];
 
-/// Paths, relative to the folder, with their contents.
+/// File contents by relative path.
 pub(super) type Files = BTreeMap<String, Bytes>;
 
-/// Reads the files below a folder, up to the bounds; hidden ones and links are left out. A folder without any gives a few
-/// made-up ones, so that there is always something to store.
+/// Reads the files below `directory`, up to the limits, skipping hidden files and symbolic links. If there
+/// are none, generates sample data.
 pub(super) fn collect(directory: &Path) -> Files {
     let mut files = Files::new();
     let mut bytes = 0;
@@ -49,7 +49,7 @@ pub(super) fn collect(directory: &Path) -> Files {
     }
     if files.is_empty() {
         files = (0..100)
-            .map(|i| (format!("made-up-{i}"), Bytes::from(format!("content {i}\n").repeat(i + 1))))
+            .map(|i| (format!("sample-{i}"), Bytes::from(format!("content {i}\n").repeat(i + 1))))
             .collect();
     }
     files

@@ -1,4 +1,5 @@
-//! `anser demo`: the whole story on this machine, told while it happens; it ends well only if nothing was lost.
+//! `anser demo`: a narrated run through storage, node failure, conflicts and repair on a temporary cluster.
+//! It succeeds only if no data was lost.
 
 mod concurrent;
 mod files;
@@ -15,31 +16,34 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// What `anser demo` is told.
+/// Arguments of `anser demo`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Example:
-  anser demo                       with the files of this folder
+Starts a temporary cluster, stores files in it, kills a node, resolves a conflict and repairs the
+node. Fails if any data is lost.
+
+Examples:
+  anser demo                                 use the files in the current directory
   anser demo --files /usr/share/doc --json")]
 pub struct DemoArgs {
-    /// The folder whose files are stored [default: the current one]
+    /// Directory whose files are stored [default: the current directory]
     #[arg(long, value_parser = parse::path())]
     pub files: Option<PathBuf>,
-    /// Nodes of the cluster
+    /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=9))]
     pub nodes: u16,
-    /// Keep the cluster's folder, and say where it is
+    /// Keep the cluster's directory afterwards, and print its path
     #[arg(long)]
     pub keep: bool,
-    /// Print the figures as JSON
+    /// Print the measurements as JSON
     #[arg(long)]
     pub json: bool,
 }
 
-/// Tells the story.
+/// Starts the cluster, runs the scenario and cleans up.
 pub async fn run(args: DemoArgs) -> Result<()> {
     let directory = args.files.clone().map_or_else(std::env::current_dir, Ok)?;
-    ensure!(directory.is_dir(), "there is no folder {}", directory.display());
+    ensure!(directory.is_dir(), "{} is not a directory", directory.display());
     let dir = std::env::temp_dir().join(format!("anser-demo-{}", std::process::id()));
     let dev = DevArgs {
         dcs: Some(1),
@@ -62,7 +66,7 @@ pub async fn run(args: DemoArgs) -> Result<()> {
     };
     let stopped = cluster.stop().await;
     if args.keep {
-        eprintln!("the cluster's folder is {}", dir.display());
+        eprintln!("kept the cluster in {}", dir.display());
     } else {
         std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
     }
@@ -73,24 +77,26 @@ pub async fn run(args: DemoArgs) -> Result<()> {
         output::json(&figures)?;
     }
     if !figures.nothing_lost() {
-        bail!("something was lost: {}", serde_json::to_string(&figures)?);
+        bail!("data was lost: {}", serde_json::to_string(&figures)?);
     }
-    eprintln!("\nNothing was lost. The whole story took {:.1} s.", figures.seconds);
+    eprintln!("\nNo data was lost. The demo took {:.1} s.", figures.seconds);
     Ok(())
 }
 
-/// The story, chapter by chapter.
+/// Runs the steps of the scenario in order.
 async fn tell(cluster: &mut Cluster, files: Files) -> Result<Figures> {
     let nodes = cluster.processes().len();
-    eprintln!("\n1. A cluster of {nodes} nodes, each its own process, talking QUIC with mutual TLS.");
+    eprintln!(
+        "\n1. Starting a cluster of {nodes} nodes: separate processes, connected by QUIC with mutual TLS."
+    );
     cluster.ready().await?;
     let client = Client::connect_to_hosts(profile::read(&cluster.layout.client_profile())?).await?;
     let mut story = Story::new(client, Arc::new(files));
     story.load().await?;
-    story.read_back("every file reads back byte for byte").await?;
+    story.read_back("Every file reads back byte for byte").await?;
     let victim = nodes - 1;
     story.note_kill(cluster.kill(victim).await?);
-    story.read_back("every file still reads back, from the others").await?;
+    story.read_back("Every file still reads back from the remaining nodes").await?;
     story.write_on().await?;
     story.conflict().await?;
     cluster.start_again(victim).await?;

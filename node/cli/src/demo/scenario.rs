@@ -1,4 +1,4 @@
-//! The chapters, and the figures that they leave.
+//! The steps of the demo, and the measurements that they collect.
 
 use super::concurrent::each;
 use super::files::Files;
@@ -9,38 +9,38 @@ use serde::Serialize;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Writes that are made while a node is down.
+/// Number of keys written while a node is down.
 const WRITES_WHILE_DOWN: usize = 500;
 
-/// What happened, in numbers.
+/// The demo's measurements, as printed with `--json`.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Figures {
     /// Files stored.
     pub files: usize,
-    /// Their bytes.
+    /// Total size of the files.
     pub bytes: usize,
-    /// Reads that were made and compared.
+    /// Reads that were verified.
     pub reads: usize,
-    /// Reads that failed, or did not give what was written.
+    /// Reads that failed or returned a wrong value.
     pub reads_wrong: usize,
     /// Writes made while a node was down.
     pub writes_while_down: usize,
-    /// Those of them that failed.
+    /// Writes that failed while the node was down.
     pub writes_failed: usize,
-    /// Versions that two writers at once left.
+    /// Siblings created by two concurrent writes.
     pub siblings: usize,
-    /// Versions left after a write with their context.
+    /// Versions left after a write with the siblings' context.
     pub siblings_settled: usize,
-    /// Seconds until all copies were equal, once the killed node was back.
+    /// Duration of the repair after the killed node was restarted.
     pub seconds_to_equal: f64,
-    /// Keys that every replica answered for at the end, the returned one included.
+    /// Keys that were finally read at consistency level `all`, which includes the restarted node.
     pub keys_on_all_replicas: usize,
-    /// Seconds of it all.
+    /// Duration of the whole demo.
     pub seconds: f64,
 }
 
 impl Figures {
-    /// Whether all went well.
+    /// Whether every step had the expected result.
     pub(super) fn nothing_lost(&self) -> bool {
         self.reads_wrong == 0
             && self.writes_failed == 0
@@ -50,7 +50,7 @@ impl Figures {
     }
 }
 
-/// A story being told.
+/// The state of a running demo.
 pub(super) struct Story {
     client: Client,
     keyspace: KeyspaceName,
@@ -75,7 +75,7 @@ impl Story {
         ensure!(failures.is_empty(), "{} files could not be stored: {}", failures.len(), first(&failures));
         let seconds = begun.elapsed().as_secs_f64();
         eprintln!(
-            "2. Stored {} files, {:.1} MB, each on 3 nodes, on disk on at least 2 before it counted: {seconds:.1} s, {:.0} files/s.",
+            "2. Stored {} files ({:.1} MB) on 3 replicas each, acknowledged once durable on 2: {seconds:.1} s, {:.0} files/s.",
             self.figures.files,
             self.figures.bytes as f64 / 1e6,
             self.figures.files as f64 / seconds
@@ -97,7 +97,7 @@ impl Story {
         results.await.into_iter().flatten().collect()
     }
 
-    /// Reads every file and compares.
+    /// Reads and verifies every file, then prints `what`.
     pub(super) async fn read_back(&mut self, what: &str) -> Result<()> {
         let begun = Instant::now();
         let wrong: Vec<String> =
@@ -106,11 +106,11 @@ impl Story {
         self.figures.reads += self.files.len();
         self.figures.reads_wrong += wrong.len();
         ensure!(wrong.is_empty(), "{} files did not read back: {}", wrong.len(), first(&wrong));
-        eprintln!("   Now {what}: {:.0} reads/s.", self.files.len() as f64 / seconds);
+        eprintln!("   {what}: {:.0} reads/s.", self.files.len() as f64 / seconds);
         Ok(())
     }
 
-    /// Reads every file; for each, how many replicas answered, or what is wrong.
+    /// Reads every file. Returns, for each, the number of replicas that answered or an error message.
     async fn compare_all(&self, options: GetOptions) -> Vec<Result<usize, String>> {
         let files = self.files.clone();
         each(files.keys().cloned().collect::<Vec<_>>(), |path| {
@@ -123,7 +123,7 @@ impl Story {
                 if found.value().is_some() && found.value() == files.get(&path) {
                     Ok(usize::from(found.receipt.answered))
                 } else {
-                    Err(format!("{path}: another content, {} versions", found.versions.len()))
+                    Err(format!("{path}: wrong content, {} versions", found.versions.len()))
                 }
             }
         })
@@ -139,7 +139,7 @@ impl Story {
     pub(super) async fn write_on(&mut self) -> Result<()> {
         let begun = Instant::now();
         let writes: Files = (0..WRITES_WHILE_DOWN)
-            .map(|i| (format!("while-down/{i}"), Bytes::from(format!("written without node three, {i}"))))
+            .map(|i| (format!("while-down/{i}"), Bytes::from(format!("written while a node was down, {i}"))))
             .collect();
         let failures = self.put_all(writes.clone().into_iter()).await;
         let seconds = begun.elapsed().as_secs_f64();
@@ -150,13 +150,13 @@ impl Story {
         all.extend(writes);
         self.files = Arc::new(all);
         eprintln!(
-            "   Writes go on: {WRITES_WHILE_DOWN} of them, none failed, {:.0} writes/s.",
+            "   Writes continue: {WRITES_WHILE_DOWN} new keys, no failures, {:.0} writes/s.",
             WRITES_WHILE_DOWN as f64 / seconds
         );
         Ok(())
     }
 
-    /// Two writers that saw the same, and a third that saw both.
+    /// Creates siblings with two concurrent writes, and resolves them with a third.
     pub(super) async fn conflict(&mut self) -> Result<()> {
         let key = Key::new("cart")?;
         let (client, keyspace) = (&self.client, &self.keyspace);
@@ -175,14 +175,17 @@ impl Story {
             .map(|version| format!("{:?}", String::from_utf8_lossy(&version.value)))
             .collect();
         eprintln!(
-            "4. Two writers saw the same cart and wrote at once; neither is lost: {}.",
+            "4. Two clients update the same cart concurrently. Both versions are kept as siblings: {}.",
             shown.join(" and ")
         );
         client.put(keyspace, &key, "bread, milk, eggs", seen(&both.context)).await?;
         let settled = client.get(keyspace, &key, GetOptions::default()).await?;
         self.figures.siblings_settled = settled.versions.len();
-        let value = settled.value().context("the cart was settled")?;
-        eprintln!("   A third, who saw both, settles it: {:?}.", String::from_utf8_lossy(value));
+        let value = settled.value().context("the cart's siblings were not resolved")?;
+        eprintln!(
+            "   A third client reads both and writes the merged cart: {:?}.",
+            String::from_utf8_lossy(value)
+        );
         Ok(())
     }
 
@@ -191,14 +194,14 @@ impl Story {
         eprintln!("5. The killed node is started again; it reads its commit log and serves.");
     }
 
-    /// Waits until all copies are equal, and reads everything from all replicas.
+    /// Runs a repair, then reads every key from all replicas.
     pub(super) async fn heal(&mut self) -> Result<()> {
         let begun = Instant::now();
-        let repair = self.client.repair(None, |_| {}).await.context("comparing all copies")?;
-        ensure!(repair.away.is_empty() && repair.full.is_empty(), "a node's copies were not compared");
+        let repair = self.client.repair(None, |_| {}).await.context("repair failed")?;
+        ensure!(repair.away.is_empty() && repair.full.is_empty(), "the repair skipped a node");
         self.figures.seconds_to_equal = begun.elapsed().as_secs_f64();
         eprintln!(
-            "   The nodes compare their copies, and it reads what it missed: all are equal after {:.1} s.",
+            "   Anti-entropy repair delivers the writes that it missed: all replicas are in sync after {:.1} s.",
             self.figures.seconds_to_equal
         );
         let everywhere = GetOptions { level: Some(Level::All), ..GetOptions::default() };
@@ -213,11 +216,10 @@ impl Story {
             first(&wrong)
         );
         self.figures.keys_on_all_replicas = results.len();
-        eprintln!("   Every replica answers for all {} keys.", results.len());
+        eprintln!("   All {} keys read back at consistency level `all`.", results.len());
         Ok(())
     }
 
-    /// What happened.
     pub(super) fn into_figures(self) -> Figures {
         self.figures
     }

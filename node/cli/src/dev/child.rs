@@ -1,4 +1,4 @@
-//! One node's process: started, watched, restarted, stopped.
+//! The child process of one node: starting, restarting and stopping it, and reading its log.
 
 use super::layout::{NodePlan, replace};
 use anyhow::{Context, Result};
@@ -9,15 +9,16 @@ use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 
-/// Waited before the first restart; doubles with each crash that follows soon.
+/// Delay before the first restart. It doubles with each further crash.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
-/// Waited at most.
+/// Maximum delay before a restart.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// A process that ran this long has recovered: the next crash is a first one again.
+/// After running for this long, a process counts as stable and its backoff is reset.
 const STEADY_AFTER: Duration = Duration::from_secs(10);
-/// A log over this is put aside, over the one put aside before.
+/// A larger log is rotated to `log.1`.
 const LOG_BYTES_MAX: u64 = 8 << 20;
-/// Settings that no two nodes can share. In the environment they are meant for another node, whose data folder may be one.
+/// Settings that are unique to a node. Several nodes must not inherit them from the environment, where they
+/// may point to the data directory of an unrelated node.
 const OF_ONE_NODE: [&str; 8] = [
     "ANSER_NODE_NAME",
     "ANSER_NODE_DATA_DIR",
@@ -28,11 +29,11 @@ const OF_ONE_NODE: [&str; 8] = [
     "ANSER_TLS_CERT",
     "ANSER_TLS_KEY",
 ];
-/// So much of a log's end is looked at, and so many lines are shown of it.
+/// Bytes read from the end of a log. Error messages quote its `LAST_LINES` last lines.
 const LOG_END_BYTES: u64 = 16 << 10;
 const LAST_LINES: usize = 3;
 
-/// A node's process.
+/// A node's process, which may be running or down.
 pub struct NodeProcess {
     plan: NodePlan,
     running: Option<(Child, Instant)>,
@@ -41,27 +42,27 @@ pub struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// Starts it.
+    /// Starts the node.
     pub fn start(plan: NodePlan) -> Result<NodeProcess> {
         let mut process = NodeProcess { plan, running: None, backoff: BACKOFF_MIN, restart_at: None };
         process.spawn()?;
         Ok(process)
     }
 
-    /// What runs where.
+    /// The node's name, directory and addresses.
     pub fn plan(&self) -> &NodePlan {
         &self.plan
     }
 
-    /// Its process id, while it runs.
+    /// The process ID, while the node is running.
     pub fn pid(&self) -> Option<u32> {
         self.running.as_ref().and_then(|(child, _)| child.id())
     }
 
     fn spawn(&mut self) -> Result<()> {
         let log = fs::OpenOptions::new().create(true).append(true).open(self.log_path())?;
-        // Standard input is a pipe that nobody writes to: it ends when this process does, however it does, and then so
-        // does the node.
+        // The node's stdin is an idle pipe. It closes however this process exits, and `--supervised` then
+        // stops the node.
         let binary = own_binary();
         let mut command = Command::new(&binary);
         for name in OF_ONE_NODE.iter().filter(|_| !self.plan.alone) {
@@ -86,7 +87,7 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Looks whether it ended since the last look.
+    /// Returns the exit status if the process has exited since the last call.
     pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
         let Some((child, since)) = &mut self.running else { return Ok(None) };
         let Some(status) = child.try_wait()? else { return Ok(None) };
@@ -95,13 +96,13 @@ impl NodeProcess {
         Ok(Some(status))
     }
 
-    /// Has it restarted when its back-off is over.
+    /// Schedules a restart after the backoff delay.
     pub fn restart_later(&mut self) {
         self.restart_at = Some(Instant::now() + self.backoff);
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
     }
 
-    /// Restarts it if it is time. Whether it did.
+    /// Restarts the node if its delay has passed, and returns whether it did.
     pub fn restart_if_due(&mut self) -> Result<bool> {
         let due = self.restart_at.is_some_and(|at| at <= Instant::now());
         if due {
@@ -110,18 +111,18 @@ impl NodeProcess {
         Ok(due)
     }
 
-    /// Starts it now, if it is down.
+    /// Starts the node now if it is down.
     pub fn start_again(&mut self) -> Result<()> {
         if self.running.is_none() { self.spawn() } else { Ok(()) }
     }
 
-    /// Asks it to end.
+    /// Sends SIGTERM, and cancels any scheduled restart.
     pub fn terminate(&mut self) {
         self.restart_at = None;
         self.signal(rustix::process::Signal::TERM);
     }
 
-    /// Ends it at once.
+    /// Sends SIGKILL.
     pub fn kill(&mut self) {
         self.signal(rustix::process::Signal::KILL);
     }
@@ -129,17 +130,17 @@ impl NodeProcess {
     fn signal(&self, signal: rustix::process::Signal) {
         let pid = self.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(rustix::process::Pid::from_raw);
         if let Some(pid) = pid {
-            // A process that ended meanwhile needs no signal.
+            // The process may already have exited.
             let _ = rustix::process::kill_process(pid, signal);
         }
     }
 
-    /// Where it logs.
+    /// The path of the node's log.
     pub fn log_path(&self) -> PathBuf {
         self.plan.directory.join("log")
     }
 
-    /// What it has to say about its end: the line that tells, else the last ones that it logged.
+    /// The reason for the node's exit: its error message, or else its last log lines.
     pub fn last_words(&self) -> String {
         let text = self.log_end();
         let lines: Vec<&str> = text.lines().rev().take(LAST_LINES).collect();
@@ -147,21 +148,21 @@ impl NodeProcess {
         why.map_or_else(|| lines.into_iter().rev().collect::<Vec<_>>().join(" "), str::to_owned)
     }
 
-    /// The message of the last line that it logged.
+    /// The message of the last log line, in text or JSON format.
     pub fn last_message(&self) -> Option<String> {
         let text = self.log_end();
         let line = text.lines().next_back()?;
         if let Ok(line) = serde_json::from_str::<serde_json::Value>(line) {
             return line.pointer("/fields/message")?.as_str().map(str::to_owned);
         }
-        // Before it are the time, the level and the module.
+        // Skip the timestamp, level and module.
         line.split_once(": ").map(|(_, message)| message.to_owned())
     }
 
-    /// The end of its log.
+    /// The last `LOG_END_BYTES` of the log.
     fn log_end(&self) -> String {
         let mut end = Vec::new();
-        // Without a log there is nothing to tell.
+        // A missing log counts as empty.
         let _ = fs::File::open(self.log_path()).and_then(|mut log| {
             let length = log.metadata()?.len();
             log.seek(SeekFrom::Start(length.saturating_sub(LOG_END_BYTES)))?;
@@ -170,18 +171,19 @@ impl NodeProcess {
         String::from_utf8_lossy(&end).into_owned()
     }
 
-    /// Puts a log that grew too long aside. The node appends, so it goes on at the start of the emptied file.
+    /// Rotates an oversized log by copying and truncating it. The node writes in append mode, so it continues
+    /// at the start of the file.
     pub fn rotate_log(&self) {
         let path = self.log_path();
         if fs::metadata(&path).is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
-            // On a full disk there is no room to keep it, and the more need to empty it.
+            // The copy fails on a full disk, where truncating matters all the more.
             let _ = fs::copy(&path, self.plan.directory.join("log.1"));
             let _ = fs::OpenOptions::new().write(true).open(&path).and_then(|log| log.set_len(0));
         }
     }
 }
 
-/// This program's file. One that was replaced meanwhile, as a build does, is still there by another name.
+/// The path of this executable. If a build has replaced the file, the original is still at `/proc/self/exe`.
 fn own_binary() -> PathBuf {
     let there = std::env::current_exe().ok().filter(|path| path.exists());
     there.unwrap_or_else(|| PathBuf::from("/proc/self/exe"))

@@ -1,23 +1,23 @@
-//! Whether a cluster that serves also takes writes: on a small disk its nodes may not.
+//! Warns when a development cluster refuses writes because its disk is nearly full.
 
 use super::NodeProcess;
 use crate::output;
 use anser_node::config::ByteSize;
 use anser_node::http;
 
-/// Says so if less is free than a node keeps.
+/// Prints a warning if the node has less free space than its reserve.
 pub(super) async fn tell_shortage(process: &NodeProcess) {
     let Ok((200, page)) = http::get(process.plan().http, "/metrics").await else { return };
     if let Some((free, reserve)) = shortage(&page) {
         output::note(&format!(
-            "writes are refused: {free} are free on the disk of {}, and each node keeps {reserve}; make room, or lower \
-             what asks for it: ANSER_LIMITS_DISK_RESERVE and ANSER_LIMITS_MEMORY",
+            "writes are refused: only {free} is free on the disk of {}, and each node reserves {reserve}; free some space, \
+             or lower ANSER_LIMITS_DISK_RESERVE and ANSER_LIMITS_MEMORY",
             process.plan().directory.display()
         ));
     }
 }
 
-/// What is free and what is kept, if that is more.
+/// The free space and the reserve from a metrics page, if the usable space is below the reserve.
 fn shortage(metrics: &str) -> Option<(ByteSize, ByteSize)> {
     let gauge = |name: &str| {
         let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;

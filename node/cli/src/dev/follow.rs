@@ -1,4 +1,5 @@
-//! A running `dev` follows `dev.json`: nodes that another `dev` put there are started, those that it took away are ended, and their folders go.
+//! Applies changes that another `anser dev` makes to `dev.json`: starts added nodes, and stops removed nodes
+//! and deletes their files.
 
 use super::Cluster;
 use super::child::NodeProcess;
@@ -8,11 +9,11 @@ use crate::output;
 use anyhow::Result;
 
 impl Cluster {
-    /// Starts and ends what is to be.
+    /// Starts and stops processes to match `dev.json`.
     pub(super) fn follow_marker(&mut self) -> Result<()> {
         self.bury()?;
         let dir = self.layout.dir.clone();
-        // One that can't be read just now changes nothing.
+        // If the file is unreadable, try again on the next poll.
         let Ok(Some(marker)) = Marker::read(&dir) else { return Ok(()) };
         if marker == self.layout.marker {
             return Ok(());
@@ -21,13 +22,13 @@ impl Cluster {
         let plans = &self.layout.nodes;
         let is_wanted = |process: &NodeProcess| plans.iter().any(|plan| plan.name == process.plan().name);
         for mut process in self.processes.extract_if(.., |process| !is_wanted(process)) {
-            output::note(&format!("node {} is no member any more; stopping it", process.plan().name));
+            output::note(&format!("node {} has left the cluster; stopping it", process.plan().name));
             process.terminate();
             self.leaving.push(process);
         }
         for plan in plans {
             if !self.processes.iter().any(|process| process.plan().name == plan.name) {
-                output::note(&format!("node {} is new; starting it", plan.name));
+                output::note(&format!("starting new node {}", plan.name));
                 self.processes.push(NodeProcess::start(plan.clone())?);
             }
         }
@@ -35,7 +36,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Removes what is left of nodes that ended for good.
+    /// Deletes the files of removed nodes whose processes have exited.
     fn bury(&mut self) -> Result<()> {
         let mut at = 0;
         while let Some(process) = self.leaving.get_mut(at) {

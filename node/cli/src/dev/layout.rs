@@ -1,6 +1,7 @@
-//! The folder of a development cluster: who runs where, certificates, configuration files.
+//! The directory of a development cluster: node addresses, certificates, configuration files and profiles.
 //!
-//! Keeps: nothing that a run made before is made anew, and no folder is emptied that `dev` did not make.
+//! Invariant: keys and certificates of an earlier run are reused, and `--fresh` never empties a directory
+//! that `dev` did not create.
 
 use super::marker::{Marker, Place, Shape};
 use super::removal::remove_gently;
@@ -12,47 +13,43 @@ use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-/// The name of a development cluster, as its certificates have it.
+/// The cluster name in development certificates.
 pub const CLUSTER_NAME: &str = "dev";
-/// How long development certificates are good for, in days.
+/// Validity of development certificates.
 const CERTIFICATE_DAYS: u32 = 3650;
 
-/// One node of the cluster.
+/// The name, location and addresses of one node.
 #[derive(Clone, Debug)]
 pub struct NodePlan {
-    /// Its name.
     pub name: String,
-    /// Its data centre.
     pub dc: String,
-    /// Its zone.
     pub zone: String,
-    /// Its folder.
+    /// Contains `node.toml`, the data directory, the log and the PID file.
     pub directory: PathBuf,
-    /// UDP address of QUIC.
+    /// UDP address of the main QUIC endpoint.
     pub quic: SocketAddr,
-    /// UDP address of bulk QUIC.
+    /// UDP address of the bulk QUIC endpoint.
     pub bulk: SocketAddr,
-    /// TCP address of HTTP.
+    /// TCP address of the HTTP server.
     pub http: SocketAddr,
-    /// Whether it is the only one.
+    /// Whether this is the cluster's only node.
     pub alone: bool,
 }
 
-/// The whole folder.
+/// A development cluster's directory and nodes.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    /// Where it is.
     pub dir: PathBuf,
-    /// Its nodes, in the order of their names.
+    /// Sorted by name.
     pub nodes: Vec<NodePlan>,
     pub(super) marker: Marker,
 }
 
 impl Layout {
-    /// The layout of a cluster in `dir`: a new one of the wanted shape (three nodes unless said), or the one that is there.
-    /// Nothing of it is made or removed yet.
+    /// Plans the cluster in `dir`: the existing one, or a new one of the given shape (by default three
+    /// nodes). Creates `dir`, but does not change its contents.
     pub fn plan(dir: &Path, dcs: Option<u16>, nodes: Option<u16>, base: u16, fresh: bool) -> Result<Layout> {
-        fs::create_dir_all(dir).with_context(|| format!("cannot make the folder {}", dir.display()))?;
+        fs::create_dir_all(dir).with_context(|| format!("cannot create the directory {}", dir.display()))?;
         let dir = dir.canonicalize()?;
         let new = Marker::new(Shape { dcs: dcs.unwrap_or(1), nodes: nodes.unwrap_or(3) });
         let there =
@@ -62,8 +59,8 @@ impl Layout {
                 let Shape { dcs: dcs_there, nodes: nodes_there } = there.shape;
                 if (dcs.unwrap_or(dcs_there), nodes.unwrap_or(nodes_there)) != (dcs_there, nodes_there) {
                     bail!(
-                        "{} holds a cluster of {dcs_there} x {nodes_there} nodes; start it as it is, and run this beside it to change \
-                         that; or begin anew with --fresh (its data is then gone)",
+                        "{} contains a cluster of {dcs_there} x {nodes_there} nodes; to resize it, start it unchanged and run this \
+                         command in another terminal; to delete its data and start again, pass --fresh",
                         dir.display(),
                     );
                 }
@@ -71,7 +68,7 @@ impl Layout {
             }
             None if fs::read_dir(&dir)?.any(|entry| entry.is_ok_and(|entry| entry.file_name() != "lock")) => {
                 bail!(
-                    "{} is not empty, and no development cluster; name another folder with --dir",
+                    "{} is not empty and is not a development cluster; choose another directory with --dir",
                     dir.display()
                 );
             }
@@ -80,46 +77,46 @@ impl Layout {
         Ok(Layout::of(dir, marker.started(base)?))
     }
 
-    /// That of a marker.
+    /// The layout that `marker` describes.
     pub(super) fn of(dir: PathBuf, marker: Marker) -> Layout {
         let alone = marker.places.len() == 1;
         let nodes = marker.places.iter().map(|place| NodePlan::of(&dir, place, alone)).collect();
         Layout { dir, nodes, marker }
     }
 
-    /// Makes what isn't there yet; with `fresh`, all of it.
+    /// Creates the missing files. With `fresh`, first deletes the existing cluster.
     pub fn make(&self, fresh: bool) -> Result<()> {
         if fresh && Marker::path(&self.dir).exists() {
             empty(&self.dir)?;
         }
-        // First, so that a start that ends here can be made again.
+        // Written first, so that the directory is still recognized after an interrupted start.
         self.marker.write(&self.dir)?;
         self.write_files()
     }
 
-    /// Writes what the nodes and their users need, but for what is there.
+    /// Writes the missing certificates, and all configuration files and profiles.
     pub(super) fn write_files(&self) -> Result<()> {
         self.write_certificates()?;
         self.write_configs()
     }
 
-    /// Removes what a node leaves that is no member any more.
+    /// Deletes the directory and certificate of a removed node.
     pub(super) fn remove_files(&self, name: &str) -> Result<()> {
         let directory = self.dir.join(name);
         remove_gently(&directory).with_context(|| format!("cannot remove {}", directory.display()))?;
         for ending in ["pem", "key"] {
-            // Without its folder they are in nobody's way.
+            // A leftover certificate is harmless without the node's directory.
             let _ = fs::remove_file(self.dir.join("certs").join(format!("{name}.{ending}")));
         }
         Ok(())
     }
 
-    /// The client's profile.
+    /// The path of the client profile.
     pub fn client_profile(&self) -> PathBuf {
         self.dir.join("client.toml")
     }
 
-    /// The operator's profile: the client's, with a certificate that may found the cluster.
+    /// The path of the operator profile, whose certificate may initialize and change the cluster.
     pub fn operator_profile(&self) -> PathBuf {
         self.dir.join("operator.toml")
     }
@@ -143,7 +140,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Written at every start, so that another `--port` reaches them.
+    /// Rewritten on every start, so that a different `--port` takes effect.
     fn write_configs(&self) -> Result<()> {
         let addresses: Vec<String> = self.nodes.iter().map(|node| node.quic.to_string()).collect();
         for node in &self.nodes {
@@ -179,7 +176,7 @@ impl Layout {
 }
 
 impl NodePlan {
-    /// A node listens on its place's port (QUIC) and the one after it (bulk, and HTTP on TCP).
+    /// A node uses its port for QUIC, and the next one for bulk QUIC (UDP) and HTTP (TCP).
     fn of(dir: &Path, place: &Place, alone: bool) -> NodePlan {
         let at = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         NodePlan {
@@ -195,7 +192,7 @@ impl NodePlan {
     }
 }
 
-/// Removes what earlier runs left in a development cluster's folder.
+/// Deletes everything in a development cluster's directory except the lock file.
 fn empty(dir: &Path) -> Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
@@ -208,29 +205,30 @@ fn empty(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Writes a certificate, and its key for the owner's eyes only.
+/// Writes a certificate, and its private key with mode 0600. Never overwrites a key.
 pub fn write_pair(pair: &PemPair, cert: &Path, key: &Path) -> Result<()> {
     use std::os::unix::fs::OpenOptionsExt;
     let mut options = fs::OpenOptions::new();
     let file = options.write(true).create_new(true).mode(0o600).open(key);
     let mut file = file.with_context(|| match key.exists() {
         true => format!(
-            "{} is there, and a key is never overwritten; `anser certs renew` makes a new certificate for it",
+            "{} already exists, and a key is never overwritten; use `anser certs renew` to renew its certificate",
             key.display()
         ),
-        false => format!("cannot make {}", key.display()),
+        false => format!("cannot create {}", key.display()),
     })?;
     let written = file.write_all(pair.key.as_bytes()).and_then(|()| file.sync_all());
     let written = written.with_context(|| format!("cannot write {}", key.display()));
     let made = written.and_then(|()| replace(cert, pair.certificate.as_bytes()));
     if made.is_err() {
-        // A key without its certificate is of no use, and would be in the way of the next try.
+        // A key without its certificate is useless, and would block the next attempt.
         let _ = fs::remove_file(key);
     }
     made
 }
 
-/// Replaces a file at once: a reader sees the old content or the new, also after a power cut.
+/// Replaces a file atomically and durably: readers see the old or the new content, even after a power
+/// failure.
 pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
     let beside = path.with_extension("new");
     File::create(&beside)
@@ -247,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_of_something_else_is_left_alone() {
+    fn unrelated_directory_is_left_alone() {
         let dir = std::env::temp_dir().join(format!("anser-layout-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         fs::write(dir.join("thesis.txt"), "years of work").unwrap();

@@ -1,4 +1,5 @@
-//! `dev.json`: tells a development cluster's folder, and which nodes it shall have. A running `dev` follows it.
+//! `dev.json`, which marks a directory as a development cluster and lists its nodes. A running `anser dev`
+//! watches the file for changes.
 
 use super::layout::replace;
 use anyhow::{Context, Result, bail};
@@ -7,48 +8,46 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// Most nodes of a development cluster.
+/// Maximum number of nodes in a development cluster.
 pub(super) const NODES_MAX: u16 = 64;
-/// The file's name.
 const NAME: &str = "dev.json";
 
-/// How many nodes, in how many data centres.
+/// The size of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shape {
-    /// Data centres.
+    /// Number of data centres.
     pub dcs: u16,
-    /// Nodes in each.
+    /// Number of nodes per data centre.
     pub nodes: u16,
 }
 
-/// One node's place.
+/// One node's entry in `dev.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Place {
-    /// Its name.
     pub name: String,
-    /// Its data centre, from 1.
+    /// Data centre number, starting at 1.
     pub dc: u16,
-    /// Its zone, from 1.
+    /// Zone number, starting at 1.
     pub zone: u16,
-    /// Its first port, as long as this `dev` runs.
+    /// The first of the node's two ports. Reassigned whenever `dev` starts.
     pub port: u16,
 }
 
-/// The file's content.
+/// The content of `dev.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Marker {
     #[serde(flatten)]
     pub shape: Shape,
-    /// The nodes. None in a folder of the release before: they are those of the first start.
+    /// The nodes. Empty in a directory of an older release, where they follow from the shape.
     #[serde(default)]
     pub places: Vec<Place>,
-    /// Whether members came or went since the cluster was founded.
+    /// Whether nodes have been added or removed since the cluster was initialized.
     #[serde(default)]
     pub is_reshaped: bool,
 }
 
 impl Shape {
-    /// The places of a new cluster of this shape: names sort in the order of ports.
+    /// The nodes of a new cluster of this shape. Names sort in the same order as ports.
     pub(super) fn places(self, base: u16) -> Result<Vec<Place>> {
         let count = self.dcs.checked_mul(self.nodes).filter(|count| (1..=NODES_MAX).contains(count));
         let Some(count) = count else { bail!("a development cluster has 1 to {NODES_MAX} nodes") };
@@ -63,11 +62,11 @@ impl Shape {
     }
 }
 
-/// The same places, each with its port from `base` on.
+/// Assigns two consecutive ports to each node, starting at `base`.
 fn with_ports(mut places: Vec<Place>, base: u16) -> Result<Vec<Place>> {
     let ports = u16::try_from(2 * places.len()).unwrap_or(u16::MAX);
     if base == 0 || base.checked_add(ports).is_none() {
-        bail!("--port {base}: {} nodes need {ports} ports from there on", places.len());
+        bail!("--port {base} is out of range: {} nodes need {ports} consecutive ports", places.len());
     }
     for (place, port) in places.iter_mut().zip((base..).step_by(2)) {
         place.port = port;
@@ -76,17 +75,17 @@ fn with_ports(mut places: Vec<Place>, base: u16) -> Result<Vec<Place>> {
 }
 
 impl Marker {
-    /// Where it lies in a cluster's folder.
+    /// The path of the file in a cluster's directory.
     pub fn path(dir: &Path) -> PathBuf {
         dir.join(NAME)
     }
 
-    /// Reads it, if there is one.
+    /// Reads the file, if it exists.
     pub fn read(dir: &Path) -> Result<Option<Marker>> {
         let path = Marker::path(dir);
         match fs::read(&path) {
             Ok(bytes) => {
-                let damaged = || format!("{} is damaged; start with --fresh", path.display());
+                let damaged = || format!("{} is corrupt; start again with --fresh", path.display());
                 serde_json::from_slice(&bytes).with_context(damaged).map(Some)
             }
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -94,17 +93,17 @@ impl Marker {
         }
     }
 
-    /// Replaces it.
+    /// Replaces the file atomically.
     pub fn write(&self, dir: &Path) -> Result<()> {
         replace(&Marker::path(dir), &serde_json::to_vec(self)?)
     }
 
-    /// That of a new cluster.
+    /// The marker of a new cluster.
     pub fn new(shape: Shape) -> Marker {
         Marker { shape, places: Vec::new(), is_reshaped: false }
     }
 
-    /// The same nodes, with ports from `base` on.
+    /// Assigns ports to the nodes, starting at `base`.
     pub fn started(mut self, base: u16) -> Result<Marker> {
         self.places = match self.places.is_empty() {
             true => self.shape.places(base)?,
@@ -114,7 +113,7 @@ impl Marker {
     }
 }
 
-/// A cluster's nodes once it has another shape: which come, and which go. In each data centre the last ones go first.
+/// The nodes to add and to remove in order to reach `shape`. Each data centre loses its last nodes first.
 pub(super) fn reshaped(places: &[Place], shape: Shape) -> Result<(Vec<Place>, Vec<Place>)> {
     if !shape.dcs.checked_mul(shape.nodes).is_some_and(|count| (1..=NODES_MAX).contains(&count)) {
         bail!("a development cluster has 1 to {NODES_MAX} nodes");
@@ -139,7 +138,7 @@ pub(super) fn reshaped(places: &[Place], shape: Shape) -> Result<(Vec<Place>, Ve
     Ok((come, go))
 }
 
-/// The next name: it sorts behind, so that names sort in the order of ports.
+/// The next node name. It sorts after `last`, so that names stay in the same order as ports.
 fn name_after(last: &str) -> String {
     let digits = last.trim_start_matches('n');
     let width = digits.len();
@@ -181,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_the_release_before_is_read() {
+    fn marker_of_an_older_release_is_read() {
         let marker: Marker = serde_json::from_str(r#"{"dcs":1,"nodes":3}"#).unwrap();
         assert_eq!(marker.clone().started(7400).unwrap().places, marker.shape.places(7400).unwrap());
     }

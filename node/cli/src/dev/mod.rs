@@ -1,6 +1,7 @@
-//! `anser dev`: a real cluster on this machine, each node its own process.
+//! `anser dev`: runs and supervises a cluster on this machine, with one process per node.
 //!
-//! Keeps: a crashed node is back within a second at first, five at most; nothing outlives the command.
+//! Invariant: a crashed node is restarted within one second at first, and within five at most. No node
+//! outlives the command.
 
 mod child;
 mod disk_space;
@@ -27,57 +28,56 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// How often processes are looked at.
+/// Interval at which the processes are polled.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How often a founding that failed is tried again.
+/// Maximum number of retries of cluster initialization.
 const FOUND_AGAIN_MAX: u32 = 20;
-/// How long nodes get to stop by themselves.
+/// How long nodes get to shut down gracefully.
 const STOP_WITHIN: Duration = Duration::from_secs(9);
-/// After so long it is looked whether nodes were to join or to leave when the last run ended.
+/// If the cluster is not ready after this long, check for a resize that the previous run left unfinished.
 const COMPLETE_AFTER: Duration = Duration::from_secs(2);
-/// How long copies that are being refilled are waited for: the nodes answer meanwhile, and some may have nobody to be refilled from.
+/// How long startup waits for rebuilds. The nodes serve meanwhile, and a rebuild without a source never ends.
 const REBUILT_WITHIN: Duration = Duration::from_secs(10);
 
-/// What `anser dev` is told.
+/// Arguments of `anser dev`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Example:
-  anser dev                                three nodes, data in ./anser-dev
-  anser dev --dcs 2 --nodes 3 --fresh      two data centres, begun anew
-  anser dev --nodes 5                      beside a running one: it grows to five nodes")]
+Examples:
+  anser dev                              three nodes, with data in ./anser-dev
+  anser dev --dcs 2 --nodes 3 --fresh    start again with two data centres
+  anser dev --nodes 5                    while `anser dev` is running: resize it to five nodes")]
 pub struct DevArgs {
-    /// Data centres [default: 1, or what is there]
+    /// Number of data centres [default: 1, or that of the existing cluster]
     #[arg(long)]
     pub dcs: Option<u16>,
-    /// Nodes in each data centre [default: 3, or what is there]
+    /// Number of nodes per data centre [default: 3, or that of the existing cluster]
     #[arg(long)]
     pub nodes: Option<u16>,
-    /// The cluster's folder
+    /// Directory for the cluster's data, configuration and certificates
     #[arg(long, default_value = "anser-dev", value_parser = parse::path())]
     pub dir: PathBuf,
-    /// Begin anew: what is in the folder is removed
+    /// Delete the existing cluster and its data first
     #[arg(long)]
     pub fresh: bool,
-    /// First port: node i listens on UDP PORT+2i (QUIC), UDP PORT+2i+1 (bulk), TCP PORT+2i+1 (HTTP)
+    /// First port; node i (from 0) uses UDP BASE+2i (QUIC), UDP BASE+2i+1 (bulk) and TCP BASE+2i+1 (HTTP)
     #[arg(long, value_name = "BASE", default_value_t = 7400)]
     pub port: u16,
-    /// Beside a running one: accept that keys have fewer replicas, where too few nodes are left
+    /// When resizing, allow too few nodes for the replication factor
     #[arg(long)]
     pub fewer_replicas: bool,
-    /// Leave a crashed node down
+    /// Do not restart crashed nodes
     #[arg(long)]
     pub no_restart: bool,
-    /// Print the table as JSON
+    /// Print the list of nodes as JSON
     #[arg(long)]
     pub json: bool,
 }
 
-/// A running development cluster. Dropping it ends its nodes: their standard input ends.
+/// A running development cluster. Dropping it closes the nodes' stdin, which stops them.
 pub struct Cluster {
-    /// Its folder.
     pub layout: Layout,
     processes: Vec<NodeProcess>,
-    /// Those that are to end for good.
+    /// Removed nodes that are shutting down.
     leaving: Vec<NodeProcess>,
     restart: bool,
     /// Held while the cluster runs.
@@ -85,7 +85,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts every node, and founds the cluster if it is a new one. It may not serve yet.
+    /// Creates the cluster's files and starts every node. Call [`Self::ready`] to wait until they serve.
     pub async fn start(args: &DevArgs) -> Result<Cluster> {
         let layout = Layout::plan(&args.dir, args.dcs, args.nodes, args.port, args.fresh)?;
         let lock = lock(&layout.dir)?;
@@ -101,12 +101,13 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The nodes' processes, in the order of their names.
+    /// The nodes' processes, sorted by name.
     pub fn processes(&mut self) -> &mut [NodeProcess] {
         &mut self.processes
     }
 
-    /// Waits until every node serves; founds the cluster on the way. A node that ends meanwhile is an error.
+    /// Initializes the cluster if necessary, and waits until every node serves. Fails if a node exits
+    /// meanwhile.
     pub async fn ready(&mut self) -> Result<()> {
         let mut waiting = Waiting::begin();
         let rebuilt_by = Instant::now() + REBUILT_WITHIN;
@@ -115,7 +116,7 @@ impl Cluster {
         loop {
             for process in &mut self.processes {
                 if let Some(status) = process.ended()? {
-                    // Somebody may have come first.
+                    // Another process may have taken one of its ports.
                     ports::are_free(std::slice::from_ref(process.plan())).await?;
                     bail!(
                         "node {} could not start ({status}): {}; its log is {}",
@@ -128,7 +129,7 @@ impl Cluster {
             if !founded && self.all_answer().await {
                 match self.found().await {
                     Ok(()) => founded = true,
-                    // A node that sets its data folder aside starts anew, and does not answer just then.
+                    // A node that quarantines its data directory restarts, and is briefly unreachable.
                     Err(_) if refused < FOUND_AGAIN_MAX => refused += 1,
                     Err(error) => return Err(error),
                 }
@@ -141,7 +142,7 @@ impl Cluster {
                 return Ok(());
             }
             if founded && !completed && begun.elapsed() > COMPLETE_AFTER && self.all_answer().await {
-                // The nodes say what is wrong, if it goes on.
+                // On failure, retry. The nodes' readiness messages report a persistent problem.
                 completed = resize::complete(&self.layout).await.is_ok();
                 self.follow_marker()?;
             }
@@ -159,7 +160,7 @@ impl Cluster {
         true
     }
 
-    /// Once every node serves: a line on each that is not whole yet.
+    /// `None` until every node serves; then one line for each node that is still rebuilding.
     async fn all_serve(&self) -> Option<Vec<String>> {
         let mut lines = Vec::new();
         for process in &self.processes {
@@ -169,39 +170,39 @@ impl Cluster {
                 let page: serde_json::Value = serde_json::from_str(&page).ok()?;
                 page.get("serves")?.as_bool().filter(|serves| *serves)?;
                 let reason = page.get("reason")?.as_str()?;
-                lines.push(format!("node {} serves, and is not ready: {reason}", plan.name));
+                lines.push(format!("node {} is serving, but not fully ready: {reason}", plan.name));
             }
         }
         Some(lines)
     }
 
-    /// Makes the nodes one cluster, if they are not yet.
+    /// Initializes the cluster. Does nothing if it is already initialized.
     async fn found(&self) -> Result<()> {
         let members = self.layout.nodes.iter().map(|node| (node.name.clone(), node.quic.into())).collect();
         init::found(&self.layout.operator_profile(), members, None).await.map(|_| ())
     }
 
-    /// Looks after the processes once: restarts what ended, keeps logs short.
+    /// One supervision pass: applies `dev.json`, restarts crashed nodes and rotates logs.
     pub fn look_after(&mut self) -> Result<()> {
         self.follow_marker()?;
         for process in &mut self.processes {
             let name = process.plan().name.clone();
             if let Some(status) = process.ended()? {
                 if self.restart {
-                    output::note(&format!("node {name} ended ({status}); restarting it"));
+                    output::note(&format!("node {name} exited ({status}); restarting it"));
                     process.restart_later();
                 } else {
-                    output::note(&format!("node {name} ended ({status}); it stays down"));
+                    output::note(&format!("node {name} exited ({status}); leaving it down"));
                 }
             }
             match process.restart_if_due() {
                 Ok(false) => {}
                 Ok(true) => {
-                    output::note(&format!("node {name} runs again, pid {}", process.pid().unwrap_or(0)));
+                    output::note(&format!("node {name} restarted, pid {}", process.pid().unwrap_or(0)));
                 }
-                // A full disk, for instance: the other nodes go on.
+                // For example, the disk is full. The remaining nodes keep running.
                 Err(error) => {
-                    output::note(&format!("node {name} can't be started again: {error:#}"));
+                    output::note(&format!("cannot restart node {name}: {error:#}"));
                     process.restart_later();
                 }
             }
@@ -210,14 +211,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends a node with SIGKILL, and leaves it down. Its name.
+    /// Kills a node with SIGKILL, waits for it to exit, and returns its name.
     pub async fn kill(&mut self, node: usize) -> Result<String> {
         let process = self.processes.get_mut(node).context("no such node")?;
         process.kill();
         let deadline = Instant::now() + STOP_WITHIN;
         while process.ended()?.is_none() {
             if Instant::now() > deadline {
-                bail!("node {} does not end", process.plan().name);
+                bail!("node {} did not exit", process.plan().name);
             }
             tokio::time::sleep(LOOK_EVERY / 10).await;
         }
@@ -230,7 +231,7 @@ impl Cluster {
         self.ready().await
     }
 
-    /// Stops every node, those that don't by force.
+    /// Stops all nodes, and kills those that do not exit in time.
     pub async fn stop(mut self) -> Result<()> {
         self.processes.iter_mut().for_each(NodeProcess::terminate);
         let deadline = Instant::now() + STOP_WITHIN;
@@ -248,34 +249,37 @@ impl Cluster {
     }
 }
 
-/// One `dev` at a time in a folder.
+/// Locks the directory against a second `anser dev`.
 fn lock(dir: &Path) -> Result<File> {
-    let unusable = || format!("the cluster's folder {} can't be used", dir.display());
-    // Not emptied: the file may be somebody else's.
+    let unusable = || format!("cannot use the directory {}", dir.display());
+    // Not truncated, since the file may belong to another program.
     let file = File::options().create(true).truncate(false).write(true).open(dir.join("lock"));
     let file = file.with_context(unusable)?;
     match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(rustix::io::Errno::WOULDBLOCK) => {
-            bail!("another `anser dev` runs in {}; stop it, or name another --dir", dir.display())
+            bail!(
+                "another `anser dev` is running in {}; stop it, or choose another directory with --dir",
+                dir.display()
+            )
         }
         Err(error) => Err(error).with_context(unusable),
     }
 }
 
-/// Nodes of a `dev` that was killed end by themselves, but not at once. Waits until none has its data folder in use; one
-/// that another process keeps is for its node to tell.
+/// Waits for the nodes of a killed `dev` to exit and release their data directories. If a directory stays
+/// locked, the new node reports that itself.
 async fn orphans_end(dir: &Path) -> Result<()> {
     let deadline = Instant::now() + STOP_WITHIN;
-    let mut told = false;
+    let mut reported = false;
     for entry in std::fs::read_dir(dir)? {
         let directory = entry?.path();
         let Ok(lock) = File::open(directory.join("data/LOCK")) else { continue };
         let free = || rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockShared).is_ok();
         while !free() && Instant::now() < deadline {
-            if !std::mem::replace(&mut told, true) {
+            if !std::mem::replace(&mut reported, true) {
                 output::note(&format!(
-                    "{} is in use by a node still; waiting until it ends",
+                    "{} is still in use; waiting for its node to exit",
                     directory.display()
                 ));
             }
@@ -285,7 +289,7 @@ async fn orphans_end(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Runs the command until it is told to stop.
+/// Runs the cluster until SIGINT or SIGTERM, or resizes a cluster that is already running.
 pub async fn run(args: DevArgs) -> Result<()> {
     if (args.nodes.is_some() || args.dcs.is_some()) && !args.fresh && resize::is_running(&args.dir) {
         return resize::run(&args).await;
@@ -302,7 +306,7 @@ pub async fn run(args: DevArgs) -> Result<()> {
         Ok(true) => {}
         Ok(false) => return cluster.stop().await,
         Err(error) => {
-            // The error that stopped the start is the one to tell.
+            // Report the startup error rather than a shutdown error.
             let _ = cluster.stop().await;
             return Err(error);
         }

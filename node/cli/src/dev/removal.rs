@@ -1,5 +1,5 @@
-//! Removes folders that may be large, beside nodes that write on the same disk. Where a large file is freed at once, many file systems let all
-//! syncs wait for it.
+//! Deletes a large directory gradually, so as not to stall nodes on the same disk. On many file systems,
+//! freeing a large file in one step blocks every fsync.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -7,12 +7,12 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-/// So much of a file is freed at a time.
+/// Bytes by which a file is truncated in each step.
 const STEP_BYTES: u64 = 16 << 20;
-/// Between two steps.
+/// Delay between steps.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Removes a folder and all that is in it.
+/// Deletes a directory recursively, without following symbolic links.
 pub(super) fn remove_gently(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_goes_and_what_links_lead_to_stays() {
+    fn removes_everything_but_not_link_targets() {
         let root = tempfile::tempdir().unwrap();
         let (directory, kept) = (root.path().join("n5"), root.path().join("kept"));
         fs::create_dir_all(directory.join("data/log")).unwrap();

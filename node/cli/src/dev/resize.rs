@@ -1,7 +1,10 @@
-//! Another shape for a cluster that runs: `anser dev --nodes K` beside a running `dev`. That one starts and stops the nodes, as `dev.json` says;
-//! this one has them join and leave.
+//! Resizes a running development cluster: `anser dev --nodes K` while another `dev` is running.
 //!
-//! Keeps: no node is stopped before it holds nothing any more. What was ended halfway is completed by the next run, or the next start.
+//! This process updates `dev.json` and changes the membership. The running `dev` starts and stops the
+//! processes.
+//!
+//! Invariant: a node is stopped only after it has handed over all its data. An interrupted resize is
+//! completed by the next resize or the next start.
 
 use super::layout::Layout;
 use super::marker::{Marker, Place, Shape, reshaped};
@@ -18,16 +21,16 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Instant;
 
-/// Whether a `dev` runs in a folder.
+/// Whether a `dev` is running in the directory.
 pub(super) fn is_running(dir: &Path) -> bool {
     let Ok(lock) = File::open(dir.join("lock")) else { return false };
     rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockShared).is_err()
 }
 
-/// Has the cluster of the `dev` that runs in this folder grow or shrink; ends when all copies are where they shall be.
+/// Adds and removes nodes to reach the requested shape, and waits for rebalancing to finish.
 pub(super) async fn run(args: &DevArgs) -> Result<()> {
     let dir = args.dir.canonicalize()?;
-    let there = Marker::read(&dir)?.context("the cluster is still being made; try again once it is ready")?;
+    let there = Marker::read(&dir)?.context("the cluster is still starting; try again once it is ready")?;
     let shape =
         Shape { dcs: args.dcs.unwrap_or(there.shape.dcs), nodes: args.nodes.unwrap_or(there.shape.nodes) };
     let layout = Layout::of(dir.clone(), there);
@@ -60,7 +63,7 @@ pub(super) async fn run(args: &DevArgs) -> Result<()> {
     tell(&settled, &moved, args.json)
 }
 
-/// The same with other nodes.
+/// A copy of the layout with an altered list of nodes.
 fn with(layout: &Layout, alter: impl FnOnce(&mut Vec<Place>)) -> Layout {
     let mut marker = Marker { is_reshaped: true, ..layout.marker.clone() };
     alter(&mut marker.places);
@@ -75,7 +78,8 @@ async fn change(layout: &Layout, wishes: &[Wish], fewer_replicas: bool, no_wait:
     Ok(done?)
 }
 
-/// Completes what was ended halfway, as far as it takes nobody's copies away: nodes that were to join do, those that were removed go.
+/// Completes an interrupted resize without decommissioning any node: joins new nodes, and drops those that
+/// were already removed.
 pub(super) async fn complete(layout: &Layout) -> Result<()> {
     let removed = removed(layout).await;
     if !removed.is_empty() {
@@ -96,7 +100,7 @@ pub(super) async fn complete(layout: &Layout) -> Result<()> {
     Ok(())
 }
 
-/// The nodes that say that they were removed.
+/// The nodes that report that they were removed from the cluster.
 async fn removed(layout: &Layout) -> Vec<String> {
     let mut removed = Vec::new();
     for plan in &layout.nodes {
@@ -110,12 +114,12 @@ async fn removed(layout: &Layout) -> Vec<String> {
     removed
 }
 
-/// Waits until the other `dev` has ended these nodes, and removed their folders.
+/// Waits until the running `dev` has stopped these nodes and deleted their directories.
 async fn wait_for_end(layout: &Layout, names: impl Iterator<Item = &String> + Clone) -> Result<()> {
     let deadline = Instant::now() + 2 * STOP_WITHIN;
     while names.clone().any(|name| layout.dir.join(name).exists()) {
         if Instant::now() > deadline {
-            bail!("nodes that are no members any more were not ended; does the other `anser dev` still run?");
+            bail!("the removed nodes were not stopped; is the other `anser dev` still running?");
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -130,7 +134,7 @@ fn tell(layout: &Layout, moved: &MovedJson, json: bool) -> Result<()> {
         )?);
     }
     let line = format!(
-        "the cluster has {} nodes now: {}; {} copies of partitions moved in {:.1} s",
+        "the cluster now has {} nodes: {}; moved {} partition replicas in {:.1} s",
         names.len(),
         names.join(", "),
         moved.moved,

@@ -1,4 +1,4 @@
-//! What a start waits for: asked of the nodes, and told while it takes long.
+//! Reports why the nodes of a starting cluster are not ready yet, and gives up if they make no progress.
 
 use super::child::NodeProcess;
 use crate::output;
@@ -6,14 +6,14 @@ use anser_node::http;
 use anyhow::{Result, bail};
 use std::time::{Duration, Instant};
 
-/// How often it is asked, and told.
+/// Interval between progress reports.
 const ASK_EVERY: Duration = Duration::from_secs(4);
-/// How long nodes that answer may say the same and not serve.
+/// Startup fails if all nodes respond but their status does not change for this long.
 const SAME_WITHIN: Duration = Duration::from_secs(60);
-/// How long the whole start may take. A store with much to read is silent meanwhile.
+/// Overall limit of startup. A node does not respond while it opens a large store.
 const READY_WITHIN: Duration = Duration::from_secs(600);
 
-/// A start that is under way.
+/// The progress of a cluster's startup.
 pub(super) struct Waiting {
     begun: Instant,
     asked: Instant,
@@ -22,14 +22,13 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    /// Begins now.
     pub(super) fn begin() -> Waiting {
         let now = Instant::now();
         Waiting { begun: now, asked: now, changed: now, said: Vec::new() }
     }
 
-    /// Tells now and then what the nodes do; of those that are no cluster yet, only the silent ones are waited for. An error is
-    /// that it takes too long.
+    /// Periodically prints the status of nodes that are not ready, and fails on timeout. Before the cluster
+    /// is `initialized`, only unresponsive nodes are reported.
     pub(super) async fn go_on(&mut self, processes: &[NodeProcess], founded: bool) -> Result<()> {
         if self.asked.elapsed() < ASK_EVERY {
             return Ok(());
@@ -48,7 +47,7 @@ impl Waiting {
             self.changed = Instant::now();
         }
         if self.changed.elapsed() > SAME_WITHIN || self.begun.elapsed() > READY_WITHIN {
-            bail!("not every node serves after {seconds} s: {}", said.join("; "));
+            bail!("not all nodes are serving after {seconds} s: {}", said.join("; "));
         }
         for line in said.iter().filter(|line| !self.said.contains(line)) {
             output::note(&format!("{line} ({seconds} s)"));
@@ -59,15 +58,15 @@ impl Waiting {
     }
 }
 
-/// What a node does that does not serve, and whether it answers at all.
+/// The status of a node that is not ready, and whether it responds to HTTP.
 async fn doing(process: &NodeProcess) -> Option<(String, bool)> {
     match http::get(process.plan().http, "/ready").await {
         Ok((200, _)) => None,
         Ok((_, page)) => {
             let page: serde_json::Value = serde_json::from_str(&page).unwrap_or_default();
             let reason = page.get("reason").and_then(serde_json::Value::as_str);
-            Some((reason.unwrap_or("it does not serve yet").to_owned(), true))
+            Some((reason.unwrap_or("not serving yet").to_owned(), true))
         }
-        Err(_) => Some((process.last_message().unwrap_or_else(|| "it starts".to_owned()), false)),
+        Err(_) => Some((process.last_message().unwrap_or_else(|| "starting".to_owned()), false)),
     }
 }

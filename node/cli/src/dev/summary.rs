@@ -1,4 +1,4 @@
-//! What `dev` prints once every node serves: who runs where, and commands that can be pasted.
+//! The summary that `dev` prints once the cluster is ready: its nodes, and commands to try.
 
 use super::{Cluster, NodeProcess};
 use crate::output;
@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 
-/// Prints it, as a table or as JSON.
+/// Prints the summary as text or JSON.
 pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
     let profile = cluster.layout.client_profile();
     if json {
@@ -27,7 +27,7 @@ pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
     } else {
         format!(" --profile {}", quoted(profile.as_os_str()))
     };
-    writeln!(text, "\ntry, in another terminal, in this folder:")?;
+    writeln!(text, "\ntry these in another terminal, in this directory:")?;
     let program = program()?;
     for words in ["put{} greeting hello", "get{} greeting", "cluster status{}"] {
         writeln!(text, "  {program} {}", words.replace("{}", &option))?;
@@ -35,7 +35,7 @@ pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
     if let Some(process) = cluster.processes.first() {
         writeln!(
             text,
-            "  kill -9 $(cat {}/pid)   # and get again",
+            "  kill -9 $(cat {}/pid)   # then run the get again",
             quoted(process.plan().directory.as_os_str())
         )?;
     }
@@ -49,9 +49,9 @@ fn row(process: &NodeProcess) -> serde_json::Value {
     })
 }
 
-/// How a shell in this folder calls this program: by its name if it finds it so, else by its path.
+/// The shell word that runs this executable: `anser` if `PATH` finds it, and otherwise its path.
 fn program() -> Result<String> {
-    let own = std::env::current_exe().context("cannot find this program's own file")?;
+    let own = std::env::current_exe().context("cannot determine the path of this executable")?;
     let directories = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&directories)
         .map(|directory| directory.join("anser"))
@@ -66,13 +66,13 @@ fn program() -> Result<String> {
     })
 }
 
-/// A word as a shell takes it, whatever is in it.
+/// Quotes a word for the shell.
 fn quoted(word: &OsStr) -> String {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-+=:,@%".contains(byte);
     match word.to_str() {
         Some(text) if !text.is_empty() && text.as_bytes().iter().all(plain) => text.to_owned(),
         Some(text) if !text.chars().any(char::is_control) => format!("'{}'", text.replace('\'', r"'\''")),
-        // What a terminal doesn't show as it is.
+        // Control characters and invalid UTF-8 need ANSI-C quoting.
         Some(_) | None => format!("$'{}'", word.as_bytes().escape_ascii()),
     }
 }
@@ -83,7 +83,7 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn a_shell_reads_back_what_was_quoted() {
+    fn shell_reads_back_the_quoted_word() {
         let words: [&[u8]; 9] = [
             b"/home/ada/anser-dev",
             b"My Data/Ada's (1)",

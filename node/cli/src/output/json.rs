@@ -1,4 +1,6 @@
-//! The JSON documents of the data commands, as scripts rely on them: fields are added, never renamed.
+//! The `--json` output of `put`, `get`, `del` and `cluster status`.
+//!
+//! Invariant: scripts rely on these documents, so fields may be added but never renamed.
 
 use crate::cluster::status::name_of;
 use anser_client::ring::{Blocker, Ring};
@@ -11,12 +13,12 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// `put --json` and `del --json`.
+/// Output of `put --json` and `del --json`.
 #[derive(Debug, Serialize)]
 pub struct WrittenJson {
     context: String,
     receipt: PutReceiptJson,
-    /// After a delete: how many versions the key still has, if that could be found out.
+    /// After a delete, the number of surviving versions, if it could be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     left: Option<usize>,
 }
@@ -30,7 +32,7 @@ struct PutReceiptJson {
     consistency: String,
 }
 
-/// `get --json`.
+/// Output of `get --json`.
 #[derive(Debug, Serialize)]
 pub struct FoundJson {
     keyspace: String,
@@ -61,7 +63,7 @@ struct VersionJson {
     dot: String,
 }
 
-/// `cluster status --json`.
+/// Output of `cluster status --json`.
 #[derive(Debug, Serialize)]
 pub struct StatusJson {
     name: String,
@@ -70,15 +72,15 @@ pub struct StatusJson {
     step: u64,
     partitions: u16,
     members: Vec<MemberJson>,
-    /// None if only nodes of a build before this one answered.
+    /// `None` if only nodes of an older release answered.
     differences: Option<DifferencesJson>,
-    /// Copies of partitions that are still to move, if it is known.
+    /// Partition replicas left to move; `None` if the ring is not known.
     moving: Option<usize>,
-    /// Why the ring cannot settle; none if the ring is not known.
+    /// The reasons why rebalancing cannot finish; `None` if the ring is not known.
     blockers: Option<Vec<Explained<Blocker>>>,
 }
 
-/// A warning or a blocker: its fields for scripts, and its text for people.
+/// A warning or a blocker, with its fields for scripts and its message for people.
 #[derive(Debug, Serialize)]
 pub struct Explained<T> {
     #[serde(flatten)]
@@ -87,18 +89,18 @@ pub struct Explained<T> {
 }
 
 impl<T: Clone + ToString> Explained<T> {
-    /// Adds the text to each item.
+    /// Adds the message to each item.
     pub fn all(items: &[T]) -> Vec<Explained<T>> {
         items.iter().map(|item| Explained { fields: item.clone(), message: item.to_string() }).collect()
     }
 }
 
-/// What differs between the members and should not, by their names.
+/// Version and clock differences between the members, by node name.
 #[derive(Debug, Serialize)]
 struct DifferencesJson {
-    /// Those that are not known to run the newest build.
+    /// Members that are not known to run the latest release.
     old: Vec<String>,
-    /// By how much clocks are ahead: of most members', or of another's if no majority agrees.
+    /// Clock offsets relative to the majority or, if no majority agrees, to another member.
     clocks_ahead_ms: BTreeMap<String, i64>,
     clocks_agreed: bool,
 }
@@ -117,7 +119,6 @@ struct MemberJson {
 }
 
 impl WrittenJson {
-    /// What was written; after a delete, how many versions the key still has.
     pub fn new(written: Written, left: Option<usize>) -> WrittenJson {
         let PutReceipt { replicas, durable, fallbacks, step, level } = written.receipt;
         let consistency = level.to_string();
@@ -127,7 +128,6 @@ impl WrittenJson {
 }
 
 impl FoundJson {
-    /// What was found under a key.
     pub fn new(keyspace: &str, key: &[u8], found: &Found) -> FoundJson {
         let GetReceipt { replicas, answered, fallbacks, step, level } = found.receipt;
         let consistency = level.to_string();
@@ -157,7 +157,6 @@ impl From<&ShownVersion> for VersionJson {
 }
 
 impl StatusJson {
-    /// Of the cluster, and of what differs between its members if that is known.
     pub fn of(
         cluster: &ClusterReply,
         differences: Option<&Differences>,
@@ -219,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_shown_as_text_and_as_base64() {
+    fn text_value_is_given_as_text_and_base64() {
         let json = serde_json::to_string(&FoundJson::new("default", b"k", &found(vec![version(b"hi")])));
         assert_eq!(
             json.unwrap(),
@@ -228,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_shown_as_base64_only() {
+    fn binary_value_is_given_as_base64_only() {
         let json = serde_json::to_value(FoundJson::new("default", b"k", &found(vec![version(&[0xff])])));
         let json = json.unwrap();
         assert_eq!(json["versions"][0]["value"], serde_json::Value::Null);
@@ -236,14 +235,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_not_there_has_no_versions() {
+    fn missing_key_has_no_versions() {
         let json = serde_json::to_value(FoundJson::new("default", b"k", &found(vec![]))).unwrap();
         assert_eq!(json["found"], false);
         assert_eq!(json["versions"], serde_json::json!([]));
     }
 
     #[test]
-    fn a_receipt_counts_fallbacks_apart() {
+    fn receipt_counts_fallbacks_separately() {
         let receipt = PutReceipt {
             replicas: 3,
             durable: 2,

@@ -1,4 +1,6 @@
-//! Results on stdout. A reader that has gone away (`anser get k | head -c 1`) is no failure.
+//! Terminal output: results on stdout, diagnostics on stderr.
+//!
+//! A closed pipe, as in `anser get k | head -c 1`, is not an error.
 
 pub mod json;
 pub mod progress;
@@ -8,28 +10,28 @@ use crate::failure::Failure;
 use serde::Serialize;
 use std::io::{ErrorKind, IsTerminal, Write};
 
-/// Writes bytes as they are.
+/// Writes raw bytes to stdout.
 pub fn bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-        Err(error) => Err(Failure::usage(format!("the result could not be written to stdout: {error}"))),
+        Err(error) => Err(Failure::usage(format!("cannot write to stdout: {error}"))),
     }
 }
 
-/// Writes a line.
+/// Writes a line to stdout.
 pub fn line(line: &str) -> Result<(), Failure> {
     bytes(format!("{line}\n").as_bytes())
 }
 
-/// Writes one JSON document on one line.
+/// Writes a JSON document to stdout, on one line.
 pub fn json(document: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string(document).map_err(Failure::bug)?;
     line(&text)
 }
 
-/// Writes a line on stderr: what is no result. Nobody is told if that fails.
+/// Writes a diagnostic line to stderr, ignoring errors.
 pub fn note(line: &str) {
     let _ignored = writeln!(std::io::stderr().lock(), "{line}");
 }

@@ -1,9 +1,9 @@
-//! Progress on stderr, on a terminal only.
+//! Progress bars on stderr, shown only on a terminal.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::IsTerminal;
 
-/// A bar to `length`, of rows or bytes; a counter if the end is not known.
+/// A progress bar that counts items or bytes up to `length`, or a spinner if the length is unknown.
 pub fn bar(what: &'static str, length: Option<u64>, in_bytes: bool) -> ProgressBar {
     if !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();

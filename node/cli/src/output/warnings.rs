@@ -1,6 +1,7 @@
 //! Warnings before a destructive change, and the pause in which Ctrl-C cancels it.
 //!
-//! Invariant: the change is sent only after the pause. Deliberately absent: a prompt. Standard input is never read, so scripts never block.
+//! Invariant: the change is sent only after the pause. Deliberately absent: a prompt. Standard input is never
+//! read, so scripts never block.
 
 use crate::output;
 use anser_client::ring::Warning;
@@ -19,7 +20,7 @@ pub struct PauseArgs {
 }
 
 impl PauseArgs {
-    /// As with `--yes`.
+    /// Never pauses, as with `--yes`.
     pub const SKIP: PauseArgs = PauseArgs { yes: true };
 
     /// Whether a warning is followed by a pause: only if it is shown on a terminal.

@@ -1,4 +1,4 @@
-//! `store check`: whether a data folder is as it was stored.
+//! `anser store check`: verifies all checksums in a data directory.
 
 use super::DirectoryArgs;
 use super::survey::{DamageJson, Survey};
@@ -7,29 +7,31 @@ use crate::output;
 use anser_node::config::ByteSize;
 use serde::Serialize;
 
-/// `anser store check`.
+/// Arguments of `anser store check`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   anser store check anser-dev/n1/data
   anser store check /var/lib/anser --scratch /mnt/spare --json
 
-The node must not run. Reads and verifies identity, witness, manifest, slots, every record of the log,
-and every table with its blocks, index and filter. Prints one line for each damage: what is damaged,
-how, and what that means. Exit status 0 only if there is none, else 2, also if the folder could not be
-looked at; a document of --json is printed only if it was.
+The node must be stopped. Verifies the identity, witness, manifest and slots, every commit log
+record, and the blocks, index and filter of every SSTable. Prints one line per problem, with its
+location, cause and consequence.
 
-Where other replicas hold the same data, a damaged folder needs no help: its node gives up what is
-damaged when it starts, and refills it from them. Where none does, put back a copy of the folder.
+Exits with status 0 if the directory is intact, and with 2 if it is corrupt or cannot be inspected.
+In the last case, --json prints nothing.
 
-Nothing in DIR is changed. The store is read from a copy, made beside DIR or in --scratch and removed
-at the end, since opening the original would mend and rewrite it.")]
+A corrupt directory needs no manual repair if other replicas hold its data: on startup, the node
+discards the corrupt parts and rebuilds them. Otherwise, restore the directory from a backup.
+
+DIR is never modified. Opening a store would recover and rewrite it, so the command reads a temporary
+copy, made next to DIR or in --scratch.")]
 pub struct CheckArgs {
     #[command(flatten)]
     directory: DirectoryArgs,
 }
 
-/// `store check --json`.
+/// Output of `store check --json`.
 #[derive(Debug, Serialize)]
 struct CheckJson<'a> {
     sound: bool,
@@ -77,7 +79,7 @@ fn json(survey: &Survey) -> CheckJson<'_> {
     }
 }
 
-/// A line a damage, and one on what was verified.
+/// One line per problem, followed by a summary.
 fn text(survey: &Survey) -> String {
     let shown = survey.damages.iter();
     let mut lines: Vec<String> =
@@ -87,8 +89,8 @@ fn text(survey: &Survey) -> String {
         lines.push(format!("and {more} more"));
     }
     lines.push(format!(
-        "{}: {} tables with {} blocks, {} log records in {} segments, {} slots, {} verified in {:.1} s",
-        if survey.is_sound() { "sound" } else { "damaged" },
+        "{}: {} SSTables with {} blocks, {} log records in {} segments, {} slots, {} verified in {:.1} s",
+        if survey.is_sound() { "intact" } else { "corrupt" },
         survey.tables.len(),
         survey.blocks,
         survey.log_records(),
@@ -105,14 +107,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_damage_is_one_line_and_the_last_one_tells_what_was_verified() {
+    fn prints_one_line_per_problem_and_a_summary() {
         let damage =
             DamageJson { place: "table 3 of shard 0".into(), what: "gone".into(), meaning: "it is bad" };
         let survey = Survey { damages: vec![damage], damaged: 3, bytes: 5, ..Survey::default() };
         let text = text(&survey);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[..2], ["table 3 of shard 0: gone; it is bad", "and 2 more"]);
-        assert!(lines[2].starts_with("damaged: 0 tables") && lines.len() == 3, "{text}");
+        assert!(lines[2].starts_with("corrupt: 0 SSTables") && lines.len() == 3, "{text}");
         let failure = survey.sound().unwrap_err();
         assert_eq!(crate::failure::exit_code(&failure), 2);
         assert!(Survey::default().sound().is_ok());

@@ -1,6 +1,6 @@
-//! `store`: a data folder that no node uses, looked at from outside.
+//! `anser store`: offline inspection of a stopped node's data directory.
 //!
-//! Deliberately absent: changing one. What is damaged is refilled from the other replicas.
+//! Deliberately absent: repair. A node rebuilds corrupt data from the other replicas.
 
 mod check;
 mod stat;
@@ -11,31 +11,30 @@ use crate::parse;
 use anser_node::disk::inspect::InspectOptions;
 use std::path::PathBuf;
 
-/// `anser store`.
+/// Subcommands of `anser store`.
 #[derive(Debug, clap::Subcommand)]
 pub enum StoreCommand {
-    /// Verify every checksum of a data folder: exit status 0 only if all is as it was stored
+    /// Verify all checksums in a data directory
     Check(check::CheckArgs),
-    /// What is in a data folder
+    /// List the SSTables, commit log segments and largest partitions in a data directory
     Stat(stat::StatArgs),
 }
 
-/// Which folder, and how it is read.
+/// Arguments common to the `store` commands.
 #[derive(Clone, Debug, clap::Args)]
 pub struct DirectoryArgs {
-    /// The data folder: [node] data_dir of the configuration
+    /// Data directory ([node] data_dir in the configuration)
     #[arg(value_parser = parse::path())]
     dir: PathBuf,
-    /// Where the store is copied to while it is read [default: beside DIR]
+    /// Directory for the temporary copy of the store [default: next to DIR]
     #[arg(long, value_name = "FOLDER", value_parser = parse::path())]
     scratch: Option<PathBuf>,
-    /// Print a JSON document
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
 
 impl StoreCommand {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         match self {
             StoreCommand::Check(args) => args.run().await,

@@ -1,4 +1,4 @@
-//! `store stat`: what is in a data folder.
+//! `anser store stat`: lists the contents of a data directory.
 
 use super::DirectoryArgs;
 use super::survey::Survey;
@@ -12,28 +12,29 @@ use bytes::Bytes;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Partitions that are shown.
+/// Number of largest partitions that are listed.
 const PARTITIONS_SHOWN: usize = 10;
-/// Bytes of a key that are shown.
+/// Keys are truncated to this many bytes.
 const KEY_BYTES_SHOWN: usize = 40;
 
-/// `anser store stat`.
+/// Arguments of `anser store stat`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   anser store stat anser-dev/n1/data
   anser store stat anser-dev/n1/data --json | jq '.tables | map(.bytes) | add'
 
-The node must not run. Reads all of the folder, and changes nothing in it: see anser store check. Keys are
-shown as partition/keyspace number/key. A key counts once in each table that has a state of it, and once for
-each record of it in the log that no table holds. If something is damaged, what is left is shown, and the
-exit status is 2.")]
+The node must be stopped. Like `anser store check`, this reads the whole directory and never modifies
+it. If the directory is corrupt, the intact parts are listed and the exit status is 2.
+
+Keys are shown as PARTITION/KEYSPACE_ID/KEY. A key counts once per SSTable that contains it, and once
+per unflushed commit log record.")]
 pub struct StatArgs {
     #[command(flatten)]
     directory: DirectoryArgs,
 }
 
-/// `store stat --json`.
+/// Output of `store stat --json`.
 #[derive(Debug, Serialize)]
 struct StatJson {
     node: Option<String>,
@@ -44,7 +45,7 @@ struct StatJson {
     bytes_on_disk: u64,
     manifest_changes: u64,
     void_trees: u64,
-    /// Hash trees, each of a partition's keyspace, that were dropped and whose data still takes room.
+    /// Merkle trees (one per partition and keyspace) that were dropped, but whose data is still on disk.
     dropped_hash_trees: usize,
     tables: Vec<TableJson>,
     segments: Vec<SegmentJson>,
@@ -152,7 +153,7 @@ impl SegmentJson {
     }
 }
 
-/// A store key as a person reads it.
+/// Formats a store key as `partition/keyspace ID/key`.
 fn shown(key: &Bytes) -> String {
     let Some((partition, keyspace, key)) = StoreKey::parse(key.clone()).and_then(|key| key.parts()) else {
         return String::new();
@@ -163,7 +164,7 @@ fn shown(key: &Bytes) -> String {
     format!("{}/{}/{}{more}", partition.0, keyspace.0, first.escape_ascii())
 }
 
-/// Keys by partition, over tables and log.
+/// Key counts per partition, summed over the SSTables and the commit log.
 fn by_partition(tables: &[TableSeen], segments: &[SegmentSeen]) -> BTreeMap<u16, u64> {
     let in_tables = tables.iter().flat_map(|table| &table.by_partition);
     let in_log = segments.iter().flat_map(|segment| &segment.by_partition);
@@ -174,7 +175,7 @@ fn by_partition(tables: &[TableSeen], segments: &[SegmentSeen]) -> BTreeMap<u16,
     all
 }
 
-/// The partitions with most keys.
+/// The partitions with the most keys, largest first.
 fn largest(by_partition: BTreeMap<u16, u64>) -> Vec<PartitionJson> {
     let all = by_partition.into_iter().map(|(partition, keys)| PartitionJson { partition, keys });
     let mut all: Vec<PartitionJson> = all.collect();
@@ -186,7 +187,7 @@ fn largest(by_partition: BTreeMap<u16, u64>) -> Vec<PartitionJson> {
 fn text(stat: &StatJson) -> String {
     let unknown = || "unknown".to_owned();
     let mut parts = vec![format!(
-        "folder {} of node {}: {} shards, format {}, {} on disk, {} changes of the manifest, {} trees to be dropped, {} hash trees that were dropped and still take room",
+        "data directory {} of node {}: {} shards, format {}, {} on disk, {} manifest changes, {} obsolete trees, {} dropped Merkle trees not yet reclaimed",
         stat.directory.clone().unwrap_or_else(unknown),
         stat.node.clone().unwrap_or_else(unknown),
         stat.shards.map_or_else(unknown, |shards| shards.to_string()),
@@ -205,12 +206,12 @@ fn text(stat: &StatJson) -> String {
             table.last.clone(),
         ])
     });
-    parts.push(columns(&["SHARD", "TABLE", "KEYS", "BLOCKS", "SIZE", "FIRST KEY", "LAST KEY"], tables));
+    parts.push(columns(&["SHARD", "SSTABLE", "KEYS", "BLOCKS", "SIZE", "FIRST KEY", "LAST KEY"], tables));
     let segments = stat.segments.iter().map(|segment| {
         let numbers = [segment.segment, segment.pieces, segment.records, segment.unflushed];
         numbers.map(|number| number.to_string()).into_iter().chain([ByteSize(segment.bytes).to_string()])
     });
-    parts.push(columns(&["LOG SEGMENT", "PIECES", "RECORDS", "IN NO TABLE", "SIZE"], segments));
+    parts.push(columns(&["LOG SEGMENT", "PIECES", "RECORDS", "UNFLUSHED", "SIZE"], segments));
     let partitions = stat.largest_partitions.iter();
     let partitions = partitions.map(|of| [of.partition.to_string(), of.keys.to_string()]);
     parts.push(columns(&["PARTITION", "KEYS"], partitions));
@@ -219,7 +220,7 @@ fn text(stat: &StatJson) -> String {
     parts.join("\n\n")
 }
 
-/// Aligned columns under their heads.
+/// Formats a table with left-aligned columns.
 fn columns<R: IntoIterator<Item = String>>(heads: &[&str], rows: impl Iterator<Item = R>) -> String {
     let mut all: Vec<Vec<String>> = vec![heads.iter().map(|head| (*head).to_owned()).collect()];
     all.extend(rows.map(|row| row.into_iter().collect()));
@@ -240,7 +241,7 @@ mod tests {
     use anser_model::{Key, KeyspaceId, PartitionId};
 
     #[test]
-    fn keys_are_shown_by_their_parts_and_not_at_any_length() {
+    fn keys_are_split_into_parts_and_truncated() {
         let key = |bytes: Vec<u8>| {
             StoreKey::new(PartitionId(5), KeyspaceId(1), Within(9), &Key::new(bytes).unwrap())
                 .as_bytes()

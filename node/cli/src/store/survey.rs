@@ -1,4 +1,5 @@
-//! All that was found in a folder, gathered with a progress bar.
+//! Inspects a data directory with a progress bar, and collects the findings for `store check` and `store
+//! stat`.
 
 use super::DirectoryArgs;
 use crate::failure::{Failure, FailureKind};
@@ -12,43 +13,43 @@ use std::task::Poll;
 use std::time::Instant;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Damages that are told one by one; of more only their number is.
+/// Maximum number of problems that are listed. Further ones are only counted.
 const DAMAGES_MAX: usize = 1000;
 
-/// One damage, as it is shown.
+/// One corrupt item, as reported to the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct DamageJson {
-    /// What is damaged.
+    /// The location of the corruption.
     pub place: String,
-    /// How.
+    /// The nature of the corruption.
     pub what: String,
-    /// What that means.
+    /// Its consequence for the node.
     pub meaning: &'static str,
 }
 
-/// What was found.
+/// The findings of an inspection.
 #[derive(Debug, Default)]
 pub struct Survey {
     pub whose: Option<Whose>,
     pub on_disk: u64,
     pub manifest: Manifest,
     pub void_trees: u64,
-    /// Name and bytes of each.
+    /// The ID and size in bytes of each slot.
     pub slots: Vec<(u8, u64)>,
     pub segments: Vec<SegmentSeen>,
     pub tables: Vec<TableSeen>,
     pub blocks: u64,
-    /// Bytes that are verified.
+    /// Total bytes verified.
     pub bytes: u64,
-    /// The first damages.
+    /// The first `DAMAGES_MAX` problems.
     pub damages: Vec<DamageJson>,
-    /// How many there are.
+    /// The total number of problems.
     pub damaged: usize,
     pub seconds: f64,
 }
 
 impl Survey {
-    /// Looks at a folder. Ctrl-C, or the end of its terminal, ends it and leaves nothing behind.
+    /// Inspects a directory. SIGINT, SIGTERM or SIGHUP cancels the inspection and removes the temporary copy.
     pub async fn of(directory: &DirectoryArgs, what: &'static str) -> Result<Survey, Failure> {
         quiet_other_threads();
         let begun = Instant::now();
@@ -65,23 +66,23 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Whether all is as it was stored.
+    /// Whether no corruption was found.
     pub fn is_sound(&self) -> bool {
         self.damaged == 0
     }
 
-    /// Fails unless it is.
+    /// Fails if any corruption was found.
     pub fn sound(&self) -> Result<(), Failure> {
         match self.damaged {
             0 => Ok(()),
             damaged => Err(Failure::usage(format!(
-                "{damaged} damaged; leave the folder where it is: a node that starts with it gives up what can't be trusted, and refills \
-                 that from other replicas. Only where there is no other, put back a copy of the folder"
+                "{damaged} corrupt items; leave the directory in place: on startup, the node discards untrusted data and \
+                 rebuilds it from other replicas; restore a backup only if no other replica exists"
             ))),
         }
     }
 
-    /// Records of the log.
+    /// Total number of commit log records.
     pub fn log_records(&self) -> u64 {
         self.segments.iter().map(|segment| segment.records).sum()
     }
@@ -132,7 +133,7 @@ impl Survey {
     }
 }
 
-/// Waits until this process is told to end.
+/// Waits for SIGINT, SIGTERM or, unless it is ignored, SIGHUP.
 async fn told_to_end() {
     let hangup = SignalKind::hangup();
     let mut signals = [SignalKind::interrupt(), SignalKind::terminate(), hangup]
@@ -147,7 +148,7 @@ async fn told_to_end() {
     .await;
 }
 
-/// Whether it is to outlive its terminal, as `nohup` has it.
+/// Whether the process ignores SIGHUP, as under `nohup`.
 fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored =
@@ -155,8 +156,8 @@ fn ignores_hangup() -> bool {
     ignored.is_some_and(|signals| signals & 1 != 0)
 }
 
-/// Lets panics of other threads pass in silence: sled answers damage with them, also in threads of its own, and they are
-/// told as damages.
+/// Silences panics outside the main thread. sled panics on corrupt data, also in its own threads, and those
+/// panics are reported as corruption.
 fn quiet_other_threads() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

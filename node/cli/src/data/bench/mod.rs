@@ -1,7 +1,7 @@
-//! `bench`: a load generator that checks what it reads.
+//! `anser bench`: a load generator that also verifies the values it reads.
 //!
-//! With `--rate` the load is open: each operation is due at a time that does not depend on the answers before it, and its
-//! latency counts from there, so that a stall is measured in full.
+//! With `--rate` the load is open-loop: each operation has a scheduled start that does not depend on earlier
+//! replies. Latency is measured from that time, which avoids coordinated omission.
 
 mod report;
 mod run;
@@ -15,7 +15,7 @@ use run::Bench;
 use std::time::Duration;
 use workload::{Distribution, Workload};
 
-/// `anser bench`.
+/// Arguments of `anser bench`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -23,49 +23,49 @@ Examples:
   anser bench --workload a --keys 100000 --load --concurrency 128
   anser bench --workload b --rate 5000 --json
 
-Keys are named bench-000000000000 and so on, in keyspace default unless told. What it wrote is read back
-at the end, of a sample of the keys; a wrong answer exits with 70.")]
+Keys are named bench-000000000000, bench-000000000001 and so on. At the end, a sample of the written
+keys is read back and verified; a wrong value causes exit status 70.")]
 pub struct BenchArgs {
-    /// The mix of operations: put, get, or one of YCSB's (a, b, c, d, f)
+    /// Operation mix: put, get, or a YCSB workload (a, b, c, d, f)
     #[arg(long, value_name = "MIX", default_value = "a")]
     workload: Workload,
-    /// How many keys
+    /// Number of keys
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     keys: u64,
-    /// Which keys are chosen how often [default: the workload's]
+    /// Key distribution [default: the workload's]
     #[arg(long, value_name = "HOW")]
     distribution: Option<Distribution>,
-    /// How long values are
+    /// Value size in bytes
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=16_777_216))]
     value_bytes: u32,
-    /// How many requests are outstanding, at most
+    /// Maximum number of requests in flight
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=8192))]
     concurrency: u16,
-    /// For how long
+    /// Duration of the run in seconds
     #[arg(long, value_name = "S", default_value_t = 10.0, value_parser = positive)]
     seconds: f64,
-    /// So many operations a second, whatever the answers (open loop) [default: each after an answer]
+    /// Target operations per second, independent of replies (open loop) [default: closed loop]
     #[arg(long, value_name = "R", value_parser = positive)]
     rate: Option<f64>,
-    /// Write all keys first; not measured
+    /// Write all keys before measuring
     #[arg(long)]
     load: bool,
-    /// In which keyspace
+    /// Keyspace to use
     #[arg(long, value_name = "NAME", value_parser = parse::keyspace, default_value = parse::KEYSPACE_DEFAULT)]
     keyspace: KeyspaceName,
-    /// The level of reads and writes [default: the keyspace's]
+    /// Consistency level of reads and writes [default: the keyspace's]
     #[arg(long, value_name = "LEVEL", value_parser = parse::level, conflicts_with_all = ["w", "r"])]
     consistency: Option<Level>,
-    /// How many replicas must have a write on disk
+    /// Number of replicas that must acknowledge a write
     #[arg(long, value_name = "N", value_parser = parse::count)]
     w: Option<Level>,
-    /// How many replicas must answer a read
+    /// Number of replicas that must answer a read
     #[arg(long, value_name = "N", value_parser = parse::count)]
     r: Option<Level>,
-    /// How long an operation may take over all attempts
+    /// Timeout per operation, including retries
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "2s")]
     timeout: Duration,
-    /// Print a JSON document
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -74,16 +74,15 @@ pub struct BenchArgs {
 
 fn positive(text: &str) -> Result<f64, String> {
     let number = text.parse().ok().filter(|number: &f64| number.is_finite() && *number > 0.0);
-    number.filter(|number| *number <= 1e9).ok_or_else(|| "a number above 0".to_owned())
+    number.filter(|number| *number <= 1e9).ok_or_else(|| "expected a positive number".to_owned())
 }
 
 impl BenchArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         let at = |failure: Failure| failure.at("bench");
         if self.workload == Workload::E {
             return Err(at(Failure::usage(
-                "workload e needs scans, which are not available yet; take another",
+                "workload e needs scans, which are not supported yet; choose another workload",
             )));
         }
         let client = self.client.connect().await.map_err(at)?;
@@ -103,14 +102,14 @@ impl BenchArgs {
         bench.close().await;
         if let Some(wrong) = checked.wrong.first() {
             let line = format!(
-                "{} keys read back wrongly: {wrong}; this is a bug, please report it",
+                "{} keys failed verification: {wrong}; this is a bug, please report it",
                 checked.wrong.len()
             );
             return Err(at(Failure::new(FailureKind::Bug, line)));
         }
         match bench.first_failure() {
             Some(failure) => {
-                let line = format!("{} operations failed, as this one: {failure}", report.errors());
+                let line = format!("{} operations failed, for example: {failure}", report.errors());
                 Err(at(Failure::new(failure.kind, line)))
             }
             None => Ok(()),

@@ -1,4 +1,4 @@
-//! What a bench measured, as text and as JSON.
+//! Latency histograms of a benchmark run, and their report as text or JSON.
 
 use super::workload::Op;
 use crate::failure::Failure;
@@ -7,33 +7,33 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The longest latency that is told apart, in microseconds: a time-out's.
+/// Upper bound of the histograms, in microseconds. Longer latencies are recorded as this value.
 const LATENCY_US_MAX: u64 = 600_000_000;
-/// Significant digits of latencies.
+/// Significant digits of the histograms.
 const DIGITS: u8 = 3;
-/// Most seconds that are told one by one: what comes later is in the sums only.
+/// Maximum length of the per-second series. Later operations are added to its last entry.
 const SECONDS_MAX: usize = 24 * 3600;
 
-/// The measure of one kind of operation.
+/// Latencies and error count of one kind of operation, or of one second.
 #[derive(Debug)]
 pub struct Measure {
     latency: Histogram<u64>,
     errors: u64,
 }
 
-/// The measures of all operations.
+/// The measurements of a run.
 #[derive(Debug)]
 pub struct Measures {
     empty: Histogram<u64>,
     by_op: BTreeMap<Op, Measure>,
-    /// Gets of keys that were not there.
+    /// Number of gets that found no value.
     pub missing: u64,
-    /// The second under way, and those before it.
+    /// The current second; `seconds` holds the completed ones.
     second: Measure,
     seconds: Vec<Second>,
 }
 
-/// One second of a run: what ended in it.
+/// Summary of the operations that completed in one second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 struct Second {
     ops: u64,
@@ -42,7 +42,7 @@ struct Second {
     max: u64,
 }
 
-/// `bench --json`.
+/// Output of `bench --json`.
 #[derive(Debug, Serialize)]
 pub struct Report {
     ops: u64,
@@ -54,7 +54,7 @@ pub struct Report {
     ops_per_second: f64,
     latency_us: Latency,
     by_op: BTreeMap<&'static str, OpReport>,
-    /// Latencies in microseconds, as everywhere.
+    /// Latencies are in microseconds.
     each_second: Vec<Second>,
 }
 
@@ -77,14 +77,14 @@ struct Latency {
 }
 
 impl Measures {
-    /// None yet.
     pub fn new() -> Result<Measures, Failure> {
         let empty = Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS).map_err(Failure::bug)?;
         let second = Measure { latency: empty.clone(), errors: 0 };
         Ok(Measures { empty, by_op: BTreeMap::new(), missing: 0, second, seconds: Vec::new() })
     }
 
-    /// Takes an operation in that ended so long after the beginning; of one that failed, only that it did.
+    /// Records an operation that completed at `ended`, relative to the start of the run. Failed operations
+    /// are counted, but their latency is not recorded.
     pub fn note(&mut self, op: Op, ended: Duration, latency_us: u64, done: bool) {
         let second = usize::try_from(ended.as_secs()).unwrap_or(usize::MAX).min(SECONDS_MAX);
         while self.seconds.len() < second {
@@ -107,7 +107,7 @@ impl Measures {
         self.second.latency.reset();
     }
 
-    /// The report of a run so long.
+    /// Builds the report of a run that took `seconds`.
     pub fn report(&self, seconds: f64, refused: u64, verified: u64) -> Report {
         let mut all = self.empty.clone();
         for measure in self.by_op.values() {
@@ -143,18 +143,18 @@ impl Measure {
 }
 
 impl Report {
-    /// Operations that failed.
+    /// Number of failed operations.
     pub fn errors(&self) -> u64 {
         self.errors
     }
 
-    /// The report for people.
+    /// The report as a summary line and a table.
     pub fn text(&self) -> String {
         let mut text = format!(
-            "{} operations in {:.1} s: {:.0} a second; {} errors, {} refusals retried, {} keys verified\n",
+            "{} operations in {:.1} s ({:.0} ops/s); {} errors, {} refusals retried, {} keys verified\n",
             self.ops, self.seconds, self.ops_per_second, self.errors, self.refused, self.verified
         );
-        text.push_str("                     ops    a second   p50 us   p90 us   p99 us p99.9 us   max us");
+        text.push_str("                         ops      ops/s   p50 us   p90 us   p99 us p99.9 us   max us");
         for (name, op) in &self.by_op {
             let latency = &op.latency_us;
             text.push_str(&format!(
@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_document_has_the_promised_fields() {
+    fn json_report_has_the_documented_fields() {
         let mut measures = Measures::new().unwrap();
         for latency_us in 1..=1000 {
             measures.note(Op::Put, Duration::ZERO, latency_us, true);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_without_operations_is_reported_too() {
+    fn empty_run_is_reported() {
         let report = Measures::new().unwrap().report(0.0, 0, 0);
         assert_eq!(report.errors(), 0);
         assert!(report.text().starts_with("0 operations in 0.0 s"));

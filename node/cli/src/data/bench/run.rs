@@ -1,4 +1,4 @@
-//! The run of a bench: the workers, and the read-back.
+//! Executes a benchmark: preloading, the measured workers, and the final verification.
 
 use super::BenchArgs;
 use super::report::{Measures, Report};
@@ -15,14 +15,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// How often a sampled key is read back before its answer counts as wrong: at low levels a read may lag.
+/// Reads of a sampled key before a mismatch counts as an error. At weak consistency levels a read may be
+/// stale.
 const VERIFY_TRIES: u32 = 10;
-/// Between two of these.
+/// Delay between those reads.
 const VERIFY_PAUSE: Duration = Duration::from_millis(100);
-/// How long the read-back may take in all.
+/// Time limit of the whole verification.
 const VERIFY_MAX: Duration = Duration::from_secs(30);
 
-/// A bench under way. Cheap to clone.
+/// A running benchmark. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Bench {
     shared: Arc<Shared>,
@@ -46,13 +47,13 @@ struct Shared {
     failure: Mutex<Option<Failure>>,
 }
 
-/// How long the measured part took, and what was refused in it.
+/// The duration of the measured phase, and the number of refusals that the client retried in it.
 pub(super) struct Measured {
     seconds: f64,
     refused: u64,
 }
 
-/// What the read-back showed.
+/// The result of the verification.
 #[derive(Default)]
 pub(super) struct Checked {
     pub verified: u64,
@@ -60,7 +61,6 @@ pub(super) struct Checked {
 }
 
 impl Bench {
-    /// Makes ready.
     pub fn new(client: Client, args: &BenchArgs) -> Result<Bench, Failure> {
         let put =
             PutOptions { level: args.consistency.or(args.w), timeout: args.timeout, ..PutOptions::default() };
@@ -87,7 +87,8 @@ impl Bench {
         Ok(Bench { shared: Arc::new(shared) })
     }
 
-    /// Writes every key once. Ends at the first failure: a bench of half the keys measures something else.
+    /// Writes every key once. Any failure fails the benchmark, since a partial data set would distort the
+    /// results.
     pub async fn preload(&self) -> Result<(), Failure> {
         let bar = progress::bar("writing", Some(self.shared.keys), false);
         let next = Arc::new(AtomicU64::new(0));
@@ -113,7 +114,7 @@ impl Bench {
         ended
     }
 
-    /// Runs the workload; ctrl-C ends it early.
+    /// Runs the workload. Ctrl-C ends it early.
     pub async fn measure(&self) -> Measured {
         let shared = &self.shared;
         let refused = shared.client.counts().refused;
@@ -151,7 +152,7 @@ impl Bench {
         }
     }
 
-    /// Reads the sampled keys back.
+    /// Reads the sampled keys back and checks them.
     pub async fn verify(&self) -> Checked {
         let shared = &self.shared;
         let keys = shared.sample().keys();
@@ -159,36 +160,39 @@ impl Bench {
         let begun = Instant::now();
         for key in keys {
             if begun.elapsed() > VERIFY_MAX {
-                output::note("anser: the read-back took too long and was left unfinished");
+                output::note("anser: verification took too long and was cut short");
                 break;
             }
             match shared.verify(key).await {
                 Ok(Verdict::Sound) => checked.verified += 1,
-                Ok(Verdict::Lost) => checked.wrong.push(format!("{} lacks an acknowledged write", name(key))),
-                Ok(Verdict::Altered) => checked.wrong.push(format!("{} holds what nobody wrote", name(key))),
+                Ok(Verdict::Lost) => {
+                    checked.wrong.push(format!("{} is missing an acknowledged write", name(key)))
+                }
+                Ok(Verdict::Altered) => {
+                    checked.wrong.push(format!("{} has a value that was never written", name(key)))
+                }
                 Err(failure) => shared.fail(failure.at(format_args!("read back {}", name(key)))),
             }
         }
         checked
     }
 
-    /// The report.
     pub fn report(&self, measured: Measured, verified: u64) -> Result<Report, Failure> {
         Ok(self.shared.measures().report(measured.seconds, measured.refused, verified))
     }
 
-    /// The failure that tells how the bench ends, if any operation failed.
+    /// The failure that determines the exit status, if any operation failed.
     pub fn first_failure(&self) -> Option<Failure> {
         self.shared.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Leaves the cluster.
+    /// Closes the client's connections.
     pub async fn close(&self) {
         self.shared.client.close().await;
     }
 }
 
-/// What all workers of the measured part share.
+/// Hands out the start times of operations in the measured phase.
 struct Load {
     begun: Instant,
     until: Instant,
@@ -198,7 +202,7 @@ struct Load {
 }
 
 impl Load {
-    /// When the next operation is due; none if that is after the end.
+    /// The start time of the next operation, or `None` if the run is over.
     fn next_due(&self) -> Option<Instant> {
         let due = match self.rate {
             Some(rate) => {
@@ -257,7 +261,7 @@ impl Shared {
             self.measures().missing += 1;
         }
         if found.versions.iter().any(|version| !sample::is_sound(key, &version.value)) {
-            return Err(Failure::bug("a get showed what nobody wrote").at(name(key)));
+            return Err(Failure::bug("a get returned a value that was never written").at(name(key)));
         }
         Ok(found)
     }
@@ -267,7 +271,7 @@ impl Shared {
         self.client.get(&self.keyspace, &key, self.get.clone()).await
     }
 
-    /// Reads a key back until it is sound, a bounded number of times.
+    /// Reads a key until it verifies, at most `VERIFY_TRIES` times.
     async fn verify(&self, key: u64) -> Result<Verdict, Failure> {
         let mut last = Ok(Verdict::Sound);
         for _ in 0..VERIFY_TRIES {
@@ -286,7 +290,8 @@ impl Shared {
         last
     }
 
-    /// Keeps the failure that tells how the bench ends: the first, unless a later one is unknown or a bug.
+    /// Records a failure. The first one is kept, unless a later one is more serious: an unknown outcome or a
+    /// bug.
     fn fail(&self, failure: Failure) {
         let weight = |failure: &Failure| match failure.kind {
             FailureKind::Bug => 2,

@@ -1,21 +1,23 @@
-//! The values that a bench writes, and the check that what it reads back is among what may be there.
+//! Generates self-verifying benchmark values, and checks a sample of the keys for lost or altered writes.
 //!
-//! For a sample of the keys it remembers the newest acknowledged write and those that overlap it. A read-back must show
-//! one of these and nothing else: an older value means that an acknowledged write was lost, another one that it was altered.
+//! The recent writes of each sampled key are remembered. A final read must return the newest acknowledged
+//! write, or a write concurrent with it. An older value means that an acknowledged write was lost, and any
+//! other value that data was corrupted.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-/// Keys are sampled until there are so many.
+/// Maximum number of sampled keys.
 const KEYS_MAX: usize = 256;
-/// One key in so many is in the sample, while keys last.
+/// One in this many keys is sampled, up to `KEYS_MAX`.
 const ONE_KEY_IN: u64 = 4;
-/// Writes remembered of each sampled key.
+/// Writes remembered per sampled key.
 const WRITES_MAX: usize = 256;
-/// Bytes at a value's start that say which write it is.
+/// Length of a value's header, which holds the key number and the write number.
 const HEAD_BYTES: usize = 16;
 
-/// The value of write number `write` to key number `key`: both numbers, then bytes that follow from them.
+/// The value of write number `write` to key number `key`: both numbers, then pseudo-random bytes seeded by
+/// them.
 pub fn value(key: u64, write: u64, bytes: usize) -> Vec<u8> {
     let mut value = Vec::with_capacity(bytes + 8);
     value.extend_from_slice(&key.to_le_bytes());
@@ -28,29 +30,30 @@ pub fn value(key: u64, write: u64, bytes: usize) -> Vec<u8> {
     value
 }
 
-/// Whether a value is one that a bench wrote to this key. Too short ones can't tell.
+/// Whether a value is one that the benchmark could have written to this key. Values shorter than the header
+/// always pass.
 pub fn is_sound(key: u64, shown: &[u8]) -> bool {
     let write = shown.get(8..HEAD_BYTES).and_then(|bytes| bytes.try_into().ok()).map(u64::from_le_bytes);
     write.is_none_or(|write| value(key, write, shown.len()) == shown)
 }
 
-/// What is remembered of one write.
+/// The timing and outcome of one write.
 #[derive(Clone, Copy, Debug)]
 struct Noted {
     begun: Instant,
-    /// None while it is under way, or if its end is not known: it may still come.
+    /// `None` while the write is in flight, or if its outcome is unknown: it may still be applied.
     ended: Option<Instant>,
     acknowledged: bool,
 }
 
-/// What a read-back showed.
+/// The result of verifying one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// What may be there, and nothing else.
+    /// The key has an allowed value.
     Sound,
-    /// An acknowledged write is not there, nor one that may have superseded it.
+    /// The key has neither the newest acknowledged write nor one that may have superseded it.
     Lost,
-    /// A value that was never written to this key.
+    /// The key has a value that was never written to it.
     Altered,
 }
 
@@ -61,7 +64,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// A write begins.
+    /// Records the start of a write.
     pub fn begin(&mut self, key: u64, write: u64) {
         let full = self.keys.len() >= KEYS_MAX;
         let chosen = key.is_multiple_of(ONE_KEY_IN) && !full;
@@ -75,7 +78,7 @@ impl Sample {
         }
     }
 
-    /// A write ended: acknowledged, or certainly not done, or neither (then it may still come).
+    /// Records the end of a write: acknowledged, definitely failed, or neither (unknown).
     pub fn end(&mut self, key: u64, write: u64, acknowledged: bool, failed: bool) {
         let Some(writes) = self.keys.get_mut(&key) else { return };
         if failed {
@@ -92,7 +95,7 @@ impl Sample {
         self.keys.iter().filter(|(_, writes)| written(writes)).map(|(key, _)| *key).collect()
     }
 
-    /// Judges what was read back of a key, once no write to it is under way.
+    /// Verifies the values read from a key. No write to it may be in flight.
     pub fn judge(&self, key: u64, shown: &[impl AsRef<[u8]>]) -> Verdict {
         if shown.iter().any(|value| !is_sound(key, value.as_ref())) {
             return Verdict::Altered;
@@ -119,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_write_must_be_shown() {
+    fn newest_write_must_be_returned() {
         let mut sample = Sample::default();
         write(&mut sample, 1);
         std::thread::sleep(std::time::Duration::from_millis(2));
@@ -132,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn overlapping_and_unknown_writes_may_fallback_its_place() {
+    fn concurrent_and_unknown_writes_may_be_returned() {
         let mut sample = Sample::default();
         sample.begin(4, 1);
         sample.begin(4, 2);
@@ -149,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_seen() {
+    fn flipped_bit_is_detected() {
         let mut shown = value(4, 1, 100);
         assert!(is_sound(4, &shown));
         shown[50] ^= 1;

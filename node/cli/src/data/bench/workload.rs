@@ -1,12 +1,12 @@
-//! What a bench does next: which operation, on which key.
+//! Benchmark workloads: chooses the next operation and its key.
 //!
-//! Sources: Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (2010) for the mixes; Gray et al., "Quickly
-//! Generating Billion-Record Synthetic Databases" (1994) for the Zipfian numbers.
+//! Sources: Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (2010) for the mixes; Gray et al.,
+//! "Quickly Generating Billion-Record Synthetic Databases" (1994) for the Zipfian generator.
 
 use fastrand::Rng;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The skew of the Zipfian distribution, as YCSB has it.
+/// Skew of the Zipfian distribution, as in YCSB.
 const ZIPFIAN_THETA: f64 = 0.99;
 /// Terms of the Zipfian normalization constant that are summed one by one.
 const ZETA_TERMS_MAX: u64 = 10_000;
@@ -14,45 +14,45 @@ const ZETA_TERMS_MAX: u64 = 10_000;
 /// A mix of operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Workload {
-    /// Only puts
+    /// 100 % puts
     Put,
-    /// Only gets
+    /// 100 % gets
     Get,
-    /// YCSB A: half gets, half puts
+    /// YCSB A: 50 % gets, 50 % puts
     A,
     /// YCSB B: 95 % gets, 5 % puts
     B,
-    /// YCSB C: only gets
+    /// YCSB C: 100 % gets
     C,
-    /// YCSB D: 95 % gets of the latest keys, 5 % new keys
+    /// YCSB D: 95 % gets of recent keys, 5 % inserts
     D,
-    /// YCSB E: scans (not available yet)
+    /// YCSB E: scans (not supported yet)
     E,
-    /// YCSB F: half gets, half reads followed by a write with their context
+    /// YCSB F: 50 % gets, 50 % read-modify-writes
     F,
 }
 
-/// How often each key is chosen.
+/// The probability distribution of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Distribution {
-    /// Each alike
+    /// All keys are equally likely
     Uniform,
-    /// A few very often, most seldom
+    /// A few keys are hot
     Zipfian,
-    /// The newest most often
+    /// The newest keys are hot
     Latest,
 }
 
 /// One kind of operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Op {
-    /// Writes a key that is there.
+    /// Overwrites an existing key.
     Put,
     /// Reads a key.
     Get,
-    /// Writes a key that was not there.
+    /// Writes a new key.
     Insert,
-    /// Reads a key, then writes it with the context.
+    /// Reads a key, then writes it with the context of that read.
     ReadModifyWrite,
 }
 
@@ -69,7 +69,7 @@ impl Op {
 }
 
 impl Workload {
-    /// The distribution of a mix that is told none.
+    /// The workload's default key distribution.
     pub fn distribution(self) -> Distribution {
         match self {
             Workload::Put | Workload::Get => Distribution::Uniform,
@@ -78,7 +78,7 @@ impl Workload {
         }
     }
 
-    /// The operation that a number from 0 to 99 stands for.
+    /// Maps a random number from 0 to 99 to an operation.
     pub fn op(self, percent: u8) -> Op {
         let (gets, other) = match self {
             Workload::Put => (0, Op::Put),
@@ -92,7 +92,7 @@ impl Workload {
     }
 }
 
-/// Chooses keys, by their numbers from 0.
+/// Chooses key numbers according to a distribution.
 #[derive(Debug)]
 pub struct Chooser {
     distribution: Distribution,
@@ -101,7 +101,7 @@ pub struct Chooser {
 }
 
 impl Chooser {
-    /// Over the keys below `keys`.
+    /// A chooser over the keys `0..keys`.
     pub fn new(distribution: Distribution, keys: u64) -> Chooser {
         Chooser { distribution, keys: AtomicU64::new(keys), zipfian: Zipfian::new(keys) }
     }
@@ -116,13 +116,13 @@ impl Chooser {
         }
     }
 
-    /// A key after the last one.
+    /// Allocates the next unused key.
     pub fn insert(&self) -> u64 {
         self.keys.fetch_add(1, Ordering::Relaxed)
     }
 }
 
-/// Ranks from 0: the lower the likelier.
+/// A Zipfian generator of ranks; rank 0 is the most likely.
 #[derive(Clone, Copy, Debug)]
 struct Zipfian {
     ranks: f64,
@@ -139,7 +139,7 @@ impl Zipfian {
         Zipfian { ranks, zeta, eta, alpha: 1.0 / (1.0 - ZIPFIAN_THETA) }
     }
 
-    /// The rank that a number from 0 to 1 stands for.
+    /// Maps a uniform number from 0 to 1 to a rank.
     fn rank(&self, uniform: f64) -> u64 {
         let scaled = uniform * self.zeta;
         if scaled < 1.0 {
@@ -161,7 +161,7 @@ fn zeta_of(ranks: u64) -> f64 {
     head + (integral(ranks) - integral(summed))
 }
 
-/// Spreads ranks over the keys, so that the likely ones are not neighbours (FNV-1a of the rank's bytes).
+/// Hashes a rank (FNV-1a), so that hot keys are not adjacent.
 fn scramble(rank: u64) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     rank.to_le_bytes().into_iter().fold(0xcbf2_9ce4_8422_2325, step)
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn mixes_are_those_of_ycsb() {
+    fn mixes_match_ycsb() {
         assert_eq!(share(Workload::Put, Op::Put), 100);
         assert_eq!(share(Workload::Get, Op::Get), 100);
         assert_eq!((share(Workload::A, Op::Get), share(Workload::A, Op::Put)), (50, 50));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn zipfian_choices_are_skewed_and_latest_ones_are_new() {
+    fn zipfian_is_skewed_and_latest_prefers_new_keys() {
         let mut zipfian = counts(Distribution::Zipfian, 1000, 100_000);
         zipfian.sort_unstable();
         assert!(zipfian[999] > 10_000, "{}", zipfian[999]);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn few_keys_are_no_trouble() {
+    fn tiny_key_counts_work() {
         for distribution in [Distribution::Uniform, Distribution::Zipfian, Distribution::Latest] {
             for keys in [1, 2, 3] {
                 assert_eq!(counts(distribution, keys, 1000).iter().sum::<u64>(), 1000);

@@ -1,22 +1,23 @@
-//! Keys that several rows of a file have: the last row counts. What remembers keys has a bound; past it, a key that is new
-//! passes for one that no other row has.
+//! Detects rows with duplicate keys, of which the last one wins.
+//!
+//! Memory is bounded: once the limit is reached, new keys are not remembered and are treated as unique.
 
 use anser_client::Key;
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
-/// Most keys that are remembered. A set of so many takes 143 MB, and half as much again while it grows.
+/// Maximum number of remembered keys. The set then takes 143 MB, and 1.5 times that while it grows.
 pub(super) const KEYS_REMEMBERED_MAX: usize = 7_340_032;
 
-/// A key, as 128 bits that no file can foresee.
+/// A randomly seeded 128-bit hash of a key, so that no input can provoke collisions.
 type Print = (u64, u64);
 
-/// The keys that came.
+/// The set of keys seen so far.
 #[derive(Default)]
 pub(super) struct Keys {
     seen: HashSet<Print>,
     hashers: (RandomState, RandomState),
-    /// Some keys were not remembered any more.
+    /// Whether any key was not remembered because of the limit.
     pub full: bool,
 }
 
@@ -25,7 +26,7 @@ impl Keys {
         (self.hashers.0.hash_one(key.as_bytes()), self.hashers.1.hash_one(key.as_bytes()))
     }
 
-    /// Whether a key came before. It is remembered.
+    /// Records a key, and returns whether it was seen before.
     pub fn came(&mut self, key: &Key) -> bool {
         self.came_within(key, KEYS_REMEMBERED_MAX)
     }
@@ -41,7 +42,7 @@ impl Keys {
     }
 }
 
-/// Where the last row of each key is that several rows have.
+/// The position of the last row of each duplicated key.
 #[derive(Default)]
 pub(super) struct LastRows {
     keys: Keys,
@@ -49,24 +50,24 @@ pub(super) struct LastRows {
 }
 
 impl LastRows {
-    /// Takes a row, in the file's order.
+    /// Records a row. Rows must be given in file order.
     pub fn take(&mut self, key: &Key, number: u64) {
         if self.keys.came(key) {
             self.last.insert(self.keys.print(key), number);
         }
     }
 
-    /// Forgets the keys that one row has.
+    /// Frees the set of seen keys once all rows are recorded.
     pub fn end(&mut self) {
         self.keys.seen = HashSet::new();
     }
 
-    /// Whether a later row has the key of this one.
+    /// Whether a later row has the same key as row `number`.
     pub fn comes_again(&self, key: &Key, number: u64) -> bool {
         self.last.get(&self.keys.print(key)).is_some_and(|last| *last > number)
     }
 
-    /// Whether some keys were not remembered any more.
+    /// Whether any key was not remembered because of the limit.
     pub fn is_full(&self) -> bool {
         self.keys.full
     }
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_row_of_a_key_is_known() {
+    fn last_row_of_a_key_is_identified() {
         let mut rows = LastRows::default();
         for (text, number) in ["a", "b", "a", "a"].into_iter().zip(1..) {
             rows.take(&key(text), number);

@@ -1,40 +1,40 @@
-//! The lines of a text, whichever way they end: by `\n`, `\r\n`, or `\r` alone.
+//! Splits the input into lines that end in `\n`, `\r\n` or `\r`, with lookahead.
 //!
-//! Memory is bounded by the longest line. A line that is not UTF-8 is a line all the same: who wants its text is told.
+//! Memory is bounded by the longest line. Lines are bytes: invalid UTF-8 is reported only by [`Line::text`].
 
 use crate::failure::Failure;
 use std::collections::VecDeque;
 use std::io::{BufRead, Cursor, ErrorKind, Read, Result as IoResult};
 
-/// Longest line, and longest row: the largest value in base64, or escaped many times over.
+/// Maximum size of a line or row: enough for the largest value in base64 or with many escapes.
 pub(super) const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// One line, with what ends it.
+/// One line, including its terminator.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Line {
-    /// From 1.
+    /// Line number, starting at 1.
     pub number: u64,
     pub bytes: Vec<u8>,
 }
 
 impl Line {
-    /// Its text. A byte order mark is left out: files that were joined have them at any line's head.
+    /// The line as text, without a byte order mark. In concatenated files, any line may start with one.
     pub fn text(&self) -> Result<&str, String> {
         match std::str::from_utf8(&self.bytes) {
             Ok(text) => Ok(text.trim_start_matches('\u{feff}')),
             Err(_) => {
-                Err("it is not UTF-8; say what it is, for instance by --encoding windows-1252".to_owned())
+                Err("invalid UTF-8; specify the encoding, for example --encoding windows-1252".to_owned())
             }
         }
     }
 
-    /// Whether it is empty, or has spaces only.
+    /// Whether the line contains only whitespace.
     pub fn is_blank(&self) -> bool {
         self.bytes.iter().all(u8::is_ascii_whitespace)
     }
 }
 
-/// The lines of a source, one after the other.
+/// A line reader that can take lines back.
 pub(super) struct Lines<'a> {
     source: &'a mut dyn BufRead,
     read: u64,
@@ -42,7 +42,6 @@ pub(super) struct Lines<'a> {
 }
 
 impl<'a> Lines<'a> {
-    /// All lines of a source.
     pub fn of(source: &'a mut dyn BufRead) -> Lines<'a> {
         Lines { source, read: 0, ahead: VecDeque::new() }
     }
@@ -65,14 +64,14 @@ impl<'a> Lines<'a> {
         Ok(None)
     }
 
-    /// Takes lines back that were read to look at them, in their order.
+    /// Returns lines to the reader, which yields them again in the same order.
     pub fn put_back(&mut self, lines: impl DoubleEndedIterator<Item = Line>) {
         for line in lines.rev() {
             self.ahead.push_front(line);
         }
     }
 
-    /// The first byte of the text that is no white space. No line is read for it: it may be the only one, of any length.
+    /// The first non-whitespace byte. Does not read its line, which may be a whole document of any size.
     pub fn first_byte(&mut self) -> Result<Option<u8>, Failure> {
         if let Some(line) = self.ahead.iter().find(|line| !line.is_blank()) {
             return Ok(line.bytes.iter().copied().find(|byte| !byte.is_ascii_whitespace()));
@@ -88,7 +87,7 @@ impl<'a> Lines<'a> {
         }
     }
 
-    /// The bytes of all lines to come.
+    /// A reader of all remaining bytes.
     pub fn rest(self) -> impl BufRead + use<'a> {
         let ahead: Vec<u8> = self.ahead.into_iter().flat_map(|line| line.bytes).collect();
         Cursor::new(ahead).chain(self.source)
@@ -121,7 +120,7 @@ impl<'a> Lines<'a> {
     }
 }
 
-/// What is there to read; nothing only at the end.
+/// `fill_buf`, retried on `EINTR`. The result is empty only at the end of the input.
 pub(super) fn fill(source: &mut dyn BufRead) -> IoResult<&[u8]> {
     while let Err(error) = source.fill_buf() {
         if error.kind() != ErrorKind::Interrupted {
@@ -131,9 +130,9 @@ pub(super) fn fill(source: &mut dyn BufRead) -> IoResult<&[u8]> {
     source.fill_buf()
 }
 
-/// The input failed.
+/// The failure for an I/O error on the input.
 pub(super) fn unreadable(error: std::io::Error) -> Failure {
-    Failure::usage(format!("the input can't be read: {error}"))
+    Failure::usage(format!("cannot read the input: {error}"))
 }
 
 #[cfg(test)]
@@ -151,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_end_in_three_ways_and_keep_their_numbers() {
+    fn all_three_terminators_give_the_same_line_numbers() {
         let expected = [(1, "a"), (3, "b"), (4, "c")];
         for end in ["\n", "\r\n", "\r"] {
             let text = format!("a{end}{end}b{end}c");
@@ -165,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_end_may_lie_on_two_reads() {
+    fn crlf_may_span_two_reads() {
         let mut source = std::io::BufReader::with_capacity(2, "a\r\nb\r\n".as_bytes());
         let mut lines = Lines::of(&mut source);
         assert_eq!(lines.next().unwrap().unwrap().bytes, b"a\r\n");
@@ -174,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_looked_at_comes_again() {
+    fn lines_that_are_put_back_are_read_again() {
         let mut source = "\n a\nb\nc".as_bytes();
         let mut lines = Lines::of(&mut source);
         assert_eq!(lines.first_byte().unwrap(), Some(b'a'));

@@ -1,5 +1,7 @@
-//! `load`: a file's rows into a keyspace, many at once, with progress, a report of what failed, and a place to resume; and
-//! the same rows read back and compared.
+//! `anser load`: imports the rows of a JSON, CSV or TSV file into a keyspace, or verifies an earlier import.
+//!
+//! A `reader` thread decodes the `input` and parses it into rows (`source`, `json`, `table`). Concurrent
+//! `workers` store or verify the rows, and the `tally` reports failures and the line from which to resume.
 
 mod duplicates;
 mod float_keys;
@@ -35,7 +37,7 @@ use tally::Tally;
 use tokio::sync::{Notify, watch};
 use workers::{End, Loading, Task};
 
-/// `anser load`.
+/// Arguments of `anser load`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -45,74 +47,74 @@ Examples:
   anser load prices.csv --separator ';' --encoding windows-1252
   anser load users.jsonl --verify
 
-JSON lines are {\"key\":…,\"value\":…}: a string is stored as text, anything else as JSON, bytes come
-as value_base64. With --key-field F any objects will do: field F is the key, the object the value.
-A JSON document that is an array of objects, or an object with one array, is loaded element by
-element.
+JSON:
+  Each row is {\"key\":…,\"value\":…}. A string value is stored as text and any other value as JSON;
+  give binary data as value_base64. With --key-field F, a row may be any object: field F is the key
+  and the whole object is the value. The input may be JSON Lines, an array of rows, or an object
+  that contains one such array.
 
-CSV and TSV have a header row; their key is --key-field or the first column, their value the row as
-a JSON object. Commas, semicolons, tabs and | are found by themselves. Spaces around names and keys
-don't count. A row that has another number of fields than the header is refused; so is text after
-a closing quotation mark, and a mark that nothing closes ends the load, with its line.
-Title and comment lines above the header are skipped and reported where the header is unambiguous;
---key-field helps to identify it, and matches a column name in any case.
+CSV and TSV:
+  A header row is required. The key is the --key-field column (in any case) or else the first column,
+  and the value is the row as a JSON object. The separator is detected: comma, semicolon, tab or |.
+  Spaces around column names and keys are ignored. Title and comment lines above the header are
+  skipped and reported if the header is unambiguous; --key-field helps to identify it.
+  A row is rejected if it has the wrong number of fields, or text after a closing quote.
+  An unclosed quote stops the import.
 
-Files packed by gzip or zstd are unpacked, and UTF-16 is read, whatever the name says.
+Compression (gzip, zstd) and UTF-16 are detected from the content.
 
-Of rows with the same key the last one stays, and the report counts them (among the first 7340032
-keys, which take up to 220 MB of memory). Loading a row again is harmless: it supersedes what was
-loaded before. With --verify nothing is stored: each key is read, and must hold exactly the value
-of its last row.")]
+If several rows have the same key, the last one wins. Duplicates are counted among the first 7340032
+keys, which takes up to 220 MB of memory. Repeating an import is safe: it supersedes the earlier one.")]
 pub struct LoadArgs {
-    /// The file; - reads stdin
+    /// File to import, or - for stdin
     file: PathBuf,
-    /// Into which keyspace
+    /// Target keyspace
     #[arg(long, value_name = "NAME", value_parser = parse::keyspace, default_value = parse::KEYSPACE_DEFAULT)]
     keyspace: KeyspaceName,
-    /// The field, or column, that is the key
+    /// Field or column that contains the key
     #[arg(long, value_name = "FIELD")]
     key_field: Option<String>,
-    /// How the file is written [default: by its name, else by its content]
+    /// Input format [default: detected from the file name, then from the content]
     #[arg(long, value_name = "FORMAT")]
     format: Option<Format>,
-    /// What separates a table's fields: one character, or tab [default: found in the header]
+    /// Field separator: one character, or `tab` [default: detected from the header]
     #[arg(long, value_name = "CHAR", value_parser = separator)]
     separator: Option<char>,
-    /// Quotation marks in a table are text like any other
+    /// Treat quotes in CSV and TSV as ordinary characters
     #[arg(long)]
     plain_quotes: bool,
-    /// How text is written, such as windows-1252 [default: by its byte order mark, else utf-8]
+    /// Text encoding, such as windows-1252 [default: from the byte order mark, or utf-8]
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
-    /// Begin at this line (or element) of the file
+    /// Start at this line, or array element, to resume an import
     #[arg(long, value_name = "LINE", default_value_t = 1)]
     from: u64,
-    /// Rows under way at once
+    /// Maximum number of rows in flight
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=4096))]
     concurrency: u16,
-    /// Store nothing: read each key back and compare it with its last row
+    /// Instead of writing, check that each key has exactly the value of its last row
     #[arg(long, conflicts_with = "ttl")]
     verify: bool,
-    /// How many replicas must have each row on disk, or answer for it [default: the keyspace's]
+    /// Consistency level of the writes or, with --verify, of the reads [default: the keyspace's]
     #[arg(long, value_name = "LEVEL", value_parser = parse::level)]
     consistency: Option<Level>,
-    /// The same, as a number
+    /// Consistency level as a number of replicas
     #[arg(long, value_name = "N", value_parser = parse::count, conflicts_with = "consistency")]
     w: Option<Level>,
-    /// After how long the values are not shown any more
+    /// Expire the values after this time, such as 30s, 12h or 7d
     #[arg(long, value_name = "DURATION", value_parser = anser_node::duration::parse)]
     ttl: Option<Duration>,
-    /// How long a row may take over all attempts
+    /// Timeout per row, including retries
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "10s")]
     timeout: Duration,
-    /// Print a JSON document at the end
+    /// Print the summary as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
 
-/// `load --json`.
+/// Output of `load --json`.
 #[derive(Debug, Serialize)]
 struct LoadedJson {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -127,23 +129,22 @@ struct LoadedJson {
 }
 
 impl LoadArgs {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         let at = |failure: Failure| failure.at(format_args!("load {}", self.file.display()));
         let (loading, reader) = self.begin().await.map_err(at)?;
         let end = loading.run(self.concurrency).await;
         loading.bar.finish_and_clear();
-        // Where rows are left, the reader may wait for a file or a pipe that nobody wants any more.
+        // After an early stop, the reader may be blocked on its input, so do not wait for it.
         let ended = (end == End::Whole || reader.is_finished()).then(|| reader.join());
         loading.client.close().await;
-        let ended = ended.transpose().map_err(|_| at(Failure::bug("the reader of the file panicked")))?;
+        let ended = ended.transpose().map_err(|_| at(Failure::bug("the reader thread panicked")))?;
         loading.tally(|tally| self.end(tally, loading.begun.elapsed(), end, ended)).map_err(at)
     }
 
-    /// Connects, and starts to read.
+    /// Connects to the cluster and starts the reader thread.
     async fn begin(&self) -> Result<(Arc<Loading>, JoinHandle<Ended>), Failure> {
         if self.format == Some(Format::Json) && (self.separator.is_some() || self.plain_quotes) {
-            return Err(Failure::usage("--separator and --plain-quotes are for tables; JSON has neither"));
+            return Err(Failure::usage("--separator and --plain-quotes apply only to CSV and TSV"));
         }
         let input = Input::open(&self.file)?;
         let bar = progress::bar(if self.verify { "verifying" } else { "loading" }, input.length(), true);
@@ -188,7 +189,7 @@ impl LoadArgs {
         }
     }
 
-    /// Prints what came of it, and tells how it ends.
+    /// Prints the summary, and returns the command's result.
     fn end(&self, tally: &Tally, took: Duration, end: End, reader: Option<Ended>) -> Result<(), Failure> {
         reader.iter().flat_map(|reader| &reader.notes).for_each(|note| output::note(note));
         if let (Some(Ended { read: Err(why), .. }), true, false) = (&reader, tally.is_empty(), self.json) {
@@ -212,60 +213,57 @@ impl LoadArgs {
             let rate = done as f64 / seconds.max(f64::EPSILON);
             let what = if self.verify { "verified" } else { "loaded" };
             output::line(&format!(
-                "{what} {done} rows in {seconds:.2} s ({rate:.0} a second), {failed} failed"
+                "{what} {done} rows in {seconds:.2} s ({rate:.0} rows/s), {failed} failed"
             ))?;
         }
         match end {
             End::Interrupted => Err(Failure::new(FailureKind::Interrupted, "interrupted")),
-            End::Bug => Err(Failure::bug("a row was given up, and nobody knows whether it is stored")),
+            End::Bug => Err(Failure::bug("a worker panicked, and the outcome of its row is unknown")),
             End::Whole | End::GivenUp => reader.map_or(Ok(()), |reader| reader.read).and(tally.end()),
         }
     }
 
-    /// Tells what is no failure, but seldom what its user expects.
+    /// Reports conditions that are not errors but are probably unintended.
     fn note_what_is_odd(&self, tally: &Tally, reader: &Ended) {
         if tally.repeated > 0 {
             output::note(&format!(
-                "{} rows have the same key as another one; of each key the last row counts",
+                "{} rows have a duplicate key; the last row of each key wins",
                 tally.repeated
             ));
         }
         if reader.keys_forgotten {
             let others = if self.verify {
-                "each row of the others was compared"
+                "rows with later keys were all compared"
             } else {
-                "the others were not counted"
+                "duplicates of later keys were not counted"
             };
             output::note(&format!(
-                "only {KEYS_REMEMBERED_MAX} keys are remembered, to find rows with the same one; {others}"
+                "duplicate detection covers only the first {KEYS_REMEMBERED_MAX} keys; {others}"
             ));
         }
         match (tally.is_empty(), reader.passed_over) {
             (false, _) => {}
             (true, None) => output::note("the file has no rows"),
             (true, Some(last)) => {
-                output::note(&format!("no row is left from {} on; the last one is {last}", self.from));
+                output::note(&format!("no rows at or after --from {}; the last row is {last}", self.from));
             }
         }
     }
 }
 
-/// A table's separator.
+/// Parses `--separator`.
 fn separator(text: &str) -> Result<char, String> {
     let mut chars = text.chars();
     match (text, chars.next(), chars.next()) {
         ("tab" | "\\t", _, _) => Ok('\t'),
-        (_, Some('"' | '\n' | '\r'), None) => {
-            Err("a quotation mark or line end can't separate fields".to_owned())
-        }
+        (_, Some('"' | '\n' | '\r'), None) => Err("a quote or line break cannot be the separator".to_owned()),
         (_, Some(only), None) => Ok(only),
-        _ => Err("it is one character, or tab".to_owned()),
+        _ => Err("expected one character, or tab".to_owned()),
     }
 }
 
-/// An encoding by its name.
+/// Parses `--encoding`.
 fn encoding(name: &str) -> Result<&'static Encoding, String> {
-    Encoding::for_label_no_replacement(name.as_bytes()).ok_or_else(|| {
-        "there is no such encoding; well known ones are utf-8, utf-16le and windows-1252".to_owned()
-    })
+    Encoding::for_label_no_replacement(name.as_bytes())
+        .ok_or_else(|| "unknown encoding; common ones are utf-8, utf-16le and windows-1252".to_owned())
 }

@@ -1,4 +1,4 @@
-//! The thread that reads the file, ahead of the rows under way.
+//! The thread that parses the input and queues its rows for the workers.
 
 use super::duplicates::{Keys, LastRows};
 use super::float_keys::FloatKeys;
@@ -11,43 +11,43 @@ use indicatif::ProgressBar;
 use std::thread::JoinHandle;
 use tokio::sync::mpsc;
 
-/// Rows read ahead of those under way.
+/// Capacity of the queue between the reader and the workers.
 const READ_AHEAD_ROWS: usize = 64;
 
-/// A row to be treated.
+/// A row in the workers' queue.
 pub(super) struct Next {
     pub place: Place,
-    /// What it holds, or what is wrong with it.
+    /// The parsed row, or the reason why it is invalid.
     pub row: Result<Row, String>,
-    /// Another row has its key: an earlier one, or, where rows are compared, a later one, which counts.
+    /// Whether the key is a duplicate: of an earlier row when storing, or of a later row when verifying.
     pub repeated: bool,
 }
 
-/// What is read, and how.
+/// The input and the options for reading it.
 pub(super) struct Reader {
     pub input: Input,
     pub reading: Reading,
     pub encoding: Option<&'static Encoding>,
-    /// Rows before it are passed over.
+    /// Rows before this line or element are skipped.
     pub from: u64,
-    /// Whether rows are compared, so that only the last one of a key counts.
+    /// Whether rows are verified. That needs a first pass to find the last row of each key.
     pub compares: bool,
     pub bar: ProgressBar,
 }
 
-/// How the reading ended.
+/// The result of the reader thread.
 pub(super) struct Ended {
     pub read: Result<(), Failure>,
-    /// The last row that was passed over.
+    /// The last row that was skipped because of `--from`.
     pub passed_over: Option<Place>,
-    /// Some keys were too many to be remembered.
+    /// Whether there were too many keys to detect all duplicates.
     pub keys_forgotten: bool,
     /// Remarks on how the file was interpreted.
     pub notes: Vec<String>,
 }
 
 impl Reader {
-    /// Starts to read.
+    /// Spawns the reader thread.
     pub fn start(self) -> (mpsc::Receiver<Next>, JoinHandle<Ended>) {
         let (sender, rows) = mpsc::channel(READ_AHEAD_ROWS);
         (rows, std::thread::spawn(move || self.read(&sender)))
@@ -70,7 +70,7 @@ impl Reader {
                 }
                 !sender.is_closed()
             };
-            // What is wrong with the file is met, and told, when it is read again.
+            // The second pass encounters the same error, and reports it.
             let _told_later =
                 source::read(&mut first.text(encoding, &bar)?, &reading, &mut Vec::new(), &mut sink);
             last_rows.end();

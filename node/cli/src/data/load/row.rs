@@ -1,4 +1,4 @@
-//! From one record of a file to a key and its value. The text of a JSON value is kept as it was written.
+//! Converts a JSON object or a table row into a key and a value. JSON values are stored exactly as written.
 
 use anser_client::Key;
 use base64::Engine;
@@ -8,21 +8,21 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::fmt;
 
-/// A JSON object whose fields are not looked into, in their order.
+/// A JSON object's fields in their original order, with unparsed values.
 pub(super) struct Object<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'a> Object<'a> {
-    /// What all fields hold.
+    /// The values of all fields.
     pub fn values(&self) -> impl Iterator<Item = &'a RawValue> {
         self.0.iter().map(|(_, value)| *value)
     }
 
-    /// What a field holds. One that is there twice could mean either.
+    /// The value of a field. A duplicate field is ambiguous, and therefore an error.
     fn get(&self, name: &str) -> Result<Option<&'a RawValue>, String> {
         let mut named = self.0.iter().filter(|(field, _)| field == name).map(|(_, value)| *value);
         match (named.next(), named.next()) {
             (found, None) => Ok(found),
-            (_, Some(_)) => Err(format!("the field {name:?} is there twice")),
+            (_, Some(_)) => Err(format!("duplicate field {name:?}")),
         }
     }
 }
@@ -58,13 +58,13 @@ pub(super) struct Row {
     pub value: Bytes,
 }
 
-/// A row from a JSON object: with a key field, the object is the value; else its fields `key` and `value` (or
-/// `value_base64`) say both.
+/// Parses a JSON object. With `key_field`, the whole object is the value. Otherwise the object must have the
+/// fields `key` and either `value` or `value_base64`.
 pub(super) fn of_json(text: &str, key_field: Option<&str>) -> Result<Row, String> {
     let text = text.trim();
     let object: Object<'_> = serde_json::from_str(text).map_err(|error| {
         let why = error.to_string().replace(" at line 1 column ", " at column ");
-        format!("it is no JSON object: {why}")
+        format!("not a JSON object: {why}")
     })?;
     let key = key_of(&object, key_field.unwrap_or("key"))?;
     let value = match key_field {
@@ -74,7 +74,7 @@ pub(super) fn of_json(text: &str, key_field: Option<&str>) -> Result<Row, String
     Ok(Row { key, value })
 }
 
-/// A row from a table: the value is a JSON object of its fields, in their order.
+/// Builds a row from a table's named fields. The value is a JSON object of the fields, in column order.
 pub(super) fn of_table<'a>(
     fields: impl Iterator<Item = (&'a str, &'a str)>,
     key: &str,
@@ -96,8 +96,10 @@ pub(super) fn of_table<'a>(
 fn key_of(object: &Object<'_>, field: &str) -> Result<Key, String> {
     let raw = object.get(field)?.ok_or_else(|| {
         match object.0.iter().map(|(name, _)| name).find(|name| same_name(name, field)) {
-            Some(name) => format!("there is no field {field:?}, but {name:?}; case and spaces count"),
-            None => format!("there is no field {field:?}; name the one that is the key by --key-field"),
+            Some(name) => {
+                format!("missing field {field:?}, but found {name:?}; case and spaces are significant")
+            }
+            None => format!("missing field {field:?}; name the key field with --key-field"),
         }
     })?;
     let text = raw.get();
@@ -106,7 +108,7 @@ fn key_of(object: &Object<'_>, field: &str) -> Result<Key, String> {
     } else if text.starts_with(|first: char| first == '-' || first.is_ascii_digit()) {
         parse_key(text)
     } else {
-        Err(format!("the field {field:?} is no text and no number, so it can't be the key"))
+        Err(format!("the key field {field:?} must be a string or a number"))
     }
 }
 
@@ -121,9 +123,9 @@ fn parse_key(text: &str) -> Result<Key, String> {
 
 fn value_of(object: &Object<'_>) -> Result<Bytes, String> {
     match (object.get("value")?, object.get("value_base64")?) {
-        (Some(_), Some(_)) => Err("it has both value and value_base64".to_owned()),
+        (Some(_), Some(_)) => Err("the row has both value and value_base64".to_owned()),
         (None, None) => {
-            Err("there is no field \"value\"; to store whole objects, name the key's field by --key-field"
+            Err("missing field \"value\"; to store whole objects, name the key field with --key-field"
                 .to_owned())
         }
         (Some(raw), None) if raw.get().starts_with('"') => {
@@ -133,7 +135,7 @@ fn value_of(object: &Object<'_>) -> Result<Bytes, String> {
         (Some(raw), None) => Ok(Bytes::copy_from_slice(raw.get().as_bytes())),
         (None, Some(raw)) => {
             let text: String =
-                serde_json::from_str(raw.get()).map_err(|_| "value_base64 is no text".to_owned())?;
+                serde_json::from_str(raw.get()).map_err(|_| "value_base64 must be a string".to_owned())?;
             STANDARD.decode(text).map(Bytes::from).map_err(|error| format!("value_base64: {error}"))
         }
     }
@@ -153,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_stored_as_text_and_all_else_as_it_was_written() {
+    fn strings_are_stored_as_text_and_other_values_verbatim() {
         assert_eq!(pair(of_json(r#"{"key":"a","value":"h\u00e9"}"#, None)), expect("a", "hé"));
         assert_eq!(
             pair(of_json(r#"{"key":"a","value":{"x" : 1.50}}"#, None)),
@@ -170,18 +172,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_row_is_named() {
+    fn invalid_rows_are_explained() {
         for (text, said) in [
-            ("{", "no JSON object"),
-            ("[1]", "no JSON object"),
+            ("{", "not a JSON object"),
+            ("[1]", "not a JSON object"),
             (r#"{"value":1}"#, "--key-field"),
             (r#"{"key":"a"}"#, "--key-field"),
             (r#"{"key":"","value":1}"#, "empty"),
-            (r#"{"key":[],"value":1}"#, "can't be the key"),
+            (r#"{"key":[],"value":1}"#, "must be a string or a number"),
             (r#"{"key":"a","value_base64":"?"}"#, "value_base64"),
             (r#"{"key":"a","value_base64":"","value":1}"#, "both"),
-            (r#"{"key":"a","value":1,"key":"b"}"#, "twice"),
-            (r#"{"Key ":"a","value":1}"#, "but \"Key \""),
+            (r#"{"key":"a","value":1,"key":"b"}"#, "duplicate field"),
+            (r#"{"Key ":"a","value":1}"#, "but found \"Key \""),
         ] {
             let why = of_json(text, None).unwrap_err();
             assert!(why.contains(said), "{text}: {why}");
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_of_a_table_becomes_an_object_in_the_columns_order() {
+    fn table_row_becomes_an_object_in_column_order() {
         let row = of_table([("b", "1"), ("a", "x\"y")].into_iter(), "1");
         assert_eq!(pair(row), expect("1", r#"{"b":"1","a":"x\"y"}"#));
     }

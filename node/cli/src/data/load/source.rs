@@ -1,7 +1,7 @@
-//! The rows of a file, one after the other, however it is written: which reader takes it is decided here.
+//! Determines the format of the input, and passes it to the JSON or table parser.
 //!
-//! A bad row is told and skipped; only where nobody could say what follows does the reading end. What is ambiguous is
-//! never guessed at: the reading ends with the option that settles it.
+//! An invalid row is reported and skipped. Reading stops only if the start of the next row cannot be
+//! determined. Ambiguous input is never guessed at: the error names the option that resolves it.
 
 use super::json;
 use super::lines::{Line, Lines};
@@ -13,25 +13,25 @@ use std::fmt;
 use std::io::BufRead;
 use std::path::Path;
 
-/// One record of the file.
+/// A row of the input and its position.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub place: Place,
-    /// What it holds, or what is wrong with it.
+    /// The parsed row, or the reason why it is invalid.
     pub row: Result<Row, String>,
 }
 
-/// Where a record begins, from 1.
+/// The position at which a record starts, counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Place {
-    /// In lines.
+    /// A line number.
     Line(u64),
-    /// In the elements of a JSON document.
+    /// The number of an element in a JSON document.
     Element(u64),
 }
 
 impl Place {
-    /// What `--from` calls it.
+    /// The number that `--from` takes for this position.
     pub fn number(self) -> u64 {
         match self {
             Place::Line(number) | Place::Element(number) => number,
@@ -48,29 +48,29 @@ impl fmt::Display for Place {
     }
 }
 
-/// How a file is written.
+/// The format of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// JSON lines, or a document that is an array or holds exactly one
+    /// JSON Lines, an array, or an object that contains exactly one array
     Json,
-    /// A header row, then rows; the separator is found in the header
+    /// A header row and data rows; the separator is detected from the header
     Csv,
-    /// The same, with tabs
+    /// Like csv, with tabs as the default separator
     Tsv,
 }
 
-/// What the user said about the file.
+/// The parsing options from the command line.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reading {
     pub format: Option<Format>,
     pub key_field: Option<String>,
     pub separator: Option<char>,
-    /// Whether quotation marks are text like any other.
+    /// Whether quotes are ordinary characters.
     pub plain_quotes: bool,
 }
 
 impl Reading {
-    /// With the format that a file's name tells, unless the user said one.
+    /// Takes the format from the file name, unless `--format` was given.
     pub fn of_file(mut self, path: &Path) -> Reading {
         self.format = self.format.or_else(|| by_name(path));
         self
@@ -88,7 +88,7 @@ fn by_name(path: &Path) -> Option<Format> {
     }
 }
 
-/// Takes records until it answers false.
+/// Receives records, and returns false to stop the parser.
 pub(super) type Sink<'a> = &'a mut dyn FnMut(Record) -> bool;
 
 /// Reads all records of a text. Adds to `notes` the lines that were skipped and the names that were matched loosely.
@@ -115,8 +115,9 @@ pub(super) fn read(
     }
 }
 
-/// What a text is of which nothing is known: JSON if one of its first two lines begins like it, so that a bad first line
-/// hides no others; a table if its first line has columns, or is a title above a header.
+/// Detects the format from the content. The input is JSON if either of its first two lines starts like JSON,
+/// so that an invalid first line does not hide the rest. It is a table if its first line has columns, or is a
+/// title above a header.
 fn by_content(first: u8, lines: &mut Lines<'_>, key_field: Option<&str>) -> Result<Format, Failure> {
     let like_json = |first: u8| matches!(first, b'{' | b'[');
     if like_json(first) {
@@ -135,12 +136,12 @@ fn by_content(first: u8, lines: &mut Lines<'_>, key_field: Option<&str>) -> Resu
             Ok(Format::Csv)
         }
         (false, false) => Err(Failure::usage(format!(
-            "it begins with {shown}, which is neither JSON nor a header with columns; say what it is by --format"
+            "the input starts with {shown}, which is neither JSON nor a header row; specify the format with --format"
         ))),
     }
 }
 
-/// A text of the file, for an error: its beginning, quoted.
+/// A quoted and truncated excerpt of the input, for messages.
 pub(super) fn shown(text: &str) -> String {
     const SHOWN_CHARS_MAX: usize = 40;
     let text = text.trim();

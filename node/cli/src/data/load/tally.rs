@@ -1,19 +1,19 @@
-//! What came of the rows of a load: how many, which failed, and where to take it up again.
+//! Counts the outcomes of rows, and derives the failure report, the resume position and the exit status.
 
 use super::source::Place;
 use crate::failure::{Failure, FailureKind};
 
-/// Most failures that the report lists.
+/// Maximum number of failures that are listed.
 const LISTED_MAX: usize = 10;
-/// With so many failures one after the other, the load stops: the cluster is not there, or the file is another one.
+/// The import stops after this many consecutive failures: the cluster is down, or the file is the wrong one.
 const FAILURES_IN_A_ROW_MAX: u64 = 200;
 
-/// A count of rows.
+/// The outcomes of the rows processed so far.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     pub done: u64,
     pub failed: u64,
-    /// Rows whose key another row has, too.
+    /// Rows with a duplicate key.
     pub repeated: u64,
     /// Workers that panicked.
     pub bugs: u64,
@@ -22,31 +22,31 @@ pub(super) struct Tally {
     in_a_row: u64,
     listed: Vec<String>,
     worst: Option<Failure>,
-    /// Some failures are the file's; others may pass.
+    /// Whether any failure was caused by the input. `transient_failure` is set if a retry may fix any.
     by_file: bool,
     may_pass: bool,
 }
 
 impl Tally {
-    /// A row was taken on.
+    /// Records that a worker has started on a row.
     pub fn take(&mut self, place: Place, repeated: bool) {
         let (first, last) = self.taken.unwrap_or((place, place));
         self.taken = Some((first.min(place), last.max(place)));
         self.repeated += u64::from(repeated);
     }
 
-    /// Whether there was no row at all.
+    /// Whether no row was started.
     pub fn is_empty(&self) -> bool {
         self.taken.is_none()
     }
 
-    /// A row is stored, or as it should be.
+    /// Records a row that was stored or verified.
     pub fn done(&mut self) {
         self.done += 1;
         self.in_a_row = 0;
     }
 
-    /// A row is not (or perhaps) stored, or not as it should be.
+    /// Records a row that failed, or whose outcome is unknown.
     pub fn failed(&mut self, place: Place, failure: Failure) {
         self.failed += 1;
         self.in_a_row += 1;
@@ -70,19 +70,19 @@ impl Tally {
         }
     }
 
-    /// Whether going on is of no use.
+    /// Whether so many consecutive rows have failed that the import should stop.
     pub fn is_hopeless(&self) -> bool {
         self.in_a_row >= FAILURES_IN_A_ROW_MAX
     }
 
-    /// What failed, a line each, the first ones.
+    /// One line for each of the first failures, and one for the number of the rest.
     pub fn report(&self) -> impl Iterator<Item = String> + '_ {
         let more = self.failed.saturating_sub(self.listed.len() as u64);
         let more = (more > 0).then(|| format!("and {more} more"));
         self.listed.iter().cloned().chain(more)
     }
 
-    /// Where to begin so that nothing is left out; none if it is all done, or nothing was begun.
+    /// The `--from` value that misses no row; `None` if all rows succeeded or none was started.
     pub fn resume_from(&self, stopped: bool) -> Option<u64> {
         let next = self.taken.filter(|_| stopped).map(|(_, last)| last.number() + 1);
         match (self.first_failed.map(Place::number), next) {
@@ -91,17 +91,18 @@ impl Tally {
         }
     }
 
-    /// What to do to go on, where that is less than the whole again: a value that differs needs another remedy.
+    /// Advice on resuming, if that would skip some rows and could succeed. Running again does not fix a value
+    /// that differs.
     pub fn advice(&self, stopped: bool, file_is_broken: bool) -> Option<String> {
         let from = self.resume_from(stopped)?;
         let helps = stopped || self.by_file || self.may_pass;
         let first = self.taken.map(|(first, _)| first.number());
-        let mended = if self.by_file || file_is_broken { ", once the file is mended" } else { "" };
+        let mended = if self.by_file || file_is_broken { " after fixing the file" } else { "" };
         (helps && first.is_some_and(|first| first < from))
-            .then(|| format!("to go on there, run it again with --from {from}{mended}"))
+            .then(|| format!("to resume, run again with --from {from}{mended}"))
     }
 
-    /// How the load ends: an unknown row weighs more than any other, else the first failure tells.
+    /// The result of the import: the first unknown outcome if there is one, and otherwise the first failure.
     pub fn end(&self) -> Result<(), Failure> {
         match &self.worst {
             None => Ok(()),
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_load_without_failures_ends_well() {
+    fn load_without_failures_succeeds() {
         let mut tally = taken(1);
         tally.done();
         assert_eq!(tally.end(), Ok(()));
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_taken_up_at_the_first_row_that_failed() {
+    fn resumes_at_the_first_failed_row() {
         let mut tally = taken(9);
         tally.failed(Place::Line(7), failure(FailureKind::Usage));
         tally.failed(Place::Line(4), failure(FailureKind::Unavailable));
@@ -149,18 +150,18 @@ mod tests {
     }
 
     #[test]
-    fn to_go_on_is_advised_where_it_helps() {
+    fn resuming_is_advised_only_where_it_helps() {
         let advice = |place, kind, stopped| {
             let mut tally = taken(9);
             tally.failed(Place::Line(place), failure(kind));
             tally.advice(stopped, false)
         };
-        let at_4 = "to go on there, run it again with --from 4";
+        let at_4 = "to resume, run again with --from 4";
         assert_eq!(advice(4, FailureKind::Unreachable, false).unwrap(), at_4);
-        assert_eq!(advice(4, FailureKind::Usage, false).unwrap(), format!("{at_4}, once the file is mended"));
+        assert_eq!(advice(4, FailureKind::Usage, false).unwrap(), format!("{at_4} after fixing the file"));
         assert_eq!(advice(4, FailureKind::Missing, true).unwrap(), at_4);
         assert_eq!(advice(4, FailureKind::Conflict, false), None, "a value that differs will differ again");
-        assert_eq!(advice(1, FailureKind::Unreachable, true), None, "that is the whole again");
+        assert_eq!(advice(1, FailureKind::Unreachable, true), None, "resuming would skip no row");
     }
 
     #[test]
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_report_is_bounded_and_hopelessness_needs_a_row_of_failures() {
+    fn report_is_bounded_and_only_consecutive_failures_abort() {
         let mut tally = Tally::default();
         for line in 0..FAILURES_IN_A_ROW_MAX {
             assert!(!tally.is_hopeless());

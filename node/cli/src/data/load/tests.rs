@@ -1,4 +1,4 @@
-//! Texts as people and programs write them, and the rows that they are.
+//! Tests of format detection and parsing, on input as people and programs write it.
 
 use super::input::Input;
 use super::source::{Format, Place, Reading, Record, read};
@@ -8,7 +8,7 @@ use flate2::{Compression, write::GzEncoder};
 use indicatif::ProgressBar;
 use std::io::{Cursor, Write};
 
-/// What rows are, `KEY=VALUE` with their number, or what is wrong with them; and how the reading ended.
+/// Each row's number with `KEY=VALUE` or its error, and the result of reading.
 type Rows = (Vec<(u64, Result<String, String>)>, Result<(), Failure>);
 
 fn rows_of(bytes: &[u8], reading: &Reading, encoding: Option<&'static Encoding>) -> Rows {
@@ -28,7 +28,7 @@ fn reading(format: Option<Format>, key_field: Option<&str>) -> Reading {
     Reading { format, key_field: key_field.map(str::to_owned), ..Reading::default() }
 }
 
-/// The rows of a text that has no fault but in rows.
+/// The rows of an input that can be read to its end.
 fn rows(text: &str, format: Format, key_field: Option<&str>) -> Vec<(u64, Result<String, String>)> {
     let (rows, ended) = rows_of(text.as_bytes(), &reading(Some(format), key_field), None);
     ended.unwrap();
@@ -39,7 +39,7 @@ fn fine(number: u64, row: &str) -> (u64, Result<String, String>) {
     (number, Ok(row.to_owned()))
 }
 
-/// The table that all ways of writing it have to give.
+/// The rows that every variant of the test table must produce.
 const TABLE: [(u64, &str); 2] =
     [(2, r#"a1={"id":"a1","name":"Ada"}"#), (3, r#"a2={"id":"a2","name":"Zoë; x"}"#)];
 
@@ -50,7 +50,7 @@ fn is_table(bytes: &[u8], reading: &Reading, encoding: Option<&'static Encoding>
     assert_eq!(rows, TABLE.map(|(line, row)| fine(line, row)), "{text:?}");
 }
 
-/// The one failure that a text ends with, or has in its only bad row.
+/// The error that stops reading, or that of the only invalid row.
 fn refusal(text: &str, reading: &Reading) -> String {
     let (rows, ended) = rows_of(text.as_bytes(), reading, None);
     let mut bad = rows.into_iter().filter_map(|(line, row)| Some(format!("line {line}: {}", row.err()?)));
@@ -60,7 +60,7 @@ fn refusal(text: &str, reading: &Reading) -> String {
 }
 
 #[test]
-fn a_table_is_read_however_a_spreadsheet_saved_it() {
+fn csv_dialects_give_the_same_rows() {
     let csv = reading(Some(Format::Csv), None);
     for text in [
         "id,name\na1,Ada\na2,Zoë; x\n",
@@ -83,7 +83,7 @@ fn a_table_is_read_however_a_spreadsheet_saved_it() {
 }
 
 #[test]
-fn encodings_and_packing_are_seen_in_the_content() {
+fn encoding_and_compression_are_detected_from_the_content() {
     let (text, any) = ("id,name\na1,Ada\na2,Zoë; x\n", reading(None, None));
     let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let marked = [&[0xff, 0xfe][..], &wide].concat();
@@ -110,17 +110,17 @@ fn encodings_and_packing_are_seen_in_the_content() {
     is_table(&frames, &any, None);
     for cut in [&gzip(text.as_bytes())[..20], &frames[..frames.len() - 6]] {
         let (_, ended) = rows_of(cut, &any, None);
-        assert!(ended.unwrap_err().line.contains("can't be read"));
+        assert!(ended.unwrap_err().line.contains("cannot read the input"));
     }
 }
 
 #[test]
-fn what_is_no_text_is_refused_by_its_kind() {
+fn binary_formats_are_refused_by_name() {
     for (bytes, said) in [
         (&b"PK\x03\x04\x14\x00\x06\x00"[..], "save the sheet as CSV"),
         (b"BZh91AY&SY", "bzcat"),
         (b"SQLite format 3\0", "SQLite"),
-        (b"\x7fELF\x02\x01\x01\x00\x00\x00", "no text"),
+        (b"\x7fELF\x02\x01\x01\x00\x00\x00", "not a text file"),
     ] {
         let (rows, ended) = rows_of(bytes, &reading(Some(Format::Csv), None), None);
         assert_eq!(rows, []);
@@ -129,38 +129,38 @@ fn what_is_no_text_is_refused_by_its_kind() {
 }
 
 #[test]
-fn what_is_ambiguous_in_a_table_is_refused_with_its_line() {
+fn ambiguous_tables_are_refused_with_the_line_number() {
     let csv = reading(Some(Format::Csv), None);
     for (text, said) in [
         ("id,name,name\n1,2,3\n", "columns 2 and 3 are both named \"name\""),
-        ("id,name\na1,Ada,x\n", "line 2: it has 3 fields"),
-        ("id,name\n\n\na1\n", "line 4: it has 1 fields"),
-        ("id;price, EUR\na1;1,5\n", "say which one by --separator"),
+        ("id,name\na1,Ada,x\n", "line 2: the row has 3 fields"),
+        ("id,name\n\n\na1\n", "line 4: the row has 1 fields"),
+        ("id;price, EUR\na1;1,5\n", "choose one with --separator"),
         ("id,name,\na1,Ada,x\n", "column 3 has no name"),
         ("id,name\n ,Ada\n", "the key is empty"),
-        ("Report\nid;name\n", "line 1: it has one name"),
+        ("Report\nid;name\n", "line 1: the header has one column"),
         ("Report\n1,Ada\n2,Bob\n", "if it is a title"),
         ("name\nSmith, John\nDoe, Jane\n", "if it is a title"),
         ("# export\n#id,name\na1,Ada\na2,Bob\n", "if it is a title"),
-        ("id\na1\na2;x\n", "line 3: it may have several fields"),
-        ("1,Ada\n2,Bob\n", "put a header above it"),
-        ("<!DOCTYPE html>\n<html>\n", "no header"),
+        ("id\na1\na2;x\n", "line 3: the row may have several fields"),
+        ("1,Ada\n2,Bob\n", "add a header above it"),
+        ("<!DOCTYPE html>\n<html>\n", "not a header row"),
         ("{\"key\":1}\n", "--format json"),
-        ("id,name\na1,\"the 12\" model\na2,x\n", "line 2: text follows a closing quotation mark"),
-        ("id,name\na1,x\na2,\"open\na3,y\n", "line 3: a quotation mark opens a field here"),
-        ("id,name\na1,\"open\na2,\"x\"\n", "line 2: a quotation mark opens a field here"),
+        ("id,name\na1,\"the 12\" model\na2,x\n", "line 2: text follows a closing quote"),
+        ("id,name\na1,x\na2,\"open\na3,y\n", "line 3: unclosed quote"),
+        ("id,name\na1,\"open\na2,\"x\"\n", "line 2: unclosed quote"),
     ] {
         let refusal = refusal(text, &csv);
         assert!(refusal.contains(said), "{text:?}: {refusal}");
     }
     let named = |name| refusal("Id,name\n1,x\n", &reading(Some(Format::Csv), Some(name)));
     assert!(refusal("Id,ID\n1,2\n", &reading(None, Some("id"))).contains("matches both"));
-    assert!(named("x").contains("there are Id, name"));
+    assert!(named("x").contains("the columns are Id, name"));
     assert!(refusal("words\nand more\n", &reading(None, None)).contains("--format"));
 }
 
 #[test]
-fn what_the_user_says_settles_it() {
+fn explicit_options_resolve_ambiguity() {
     let semicolons = Reading { separator: Some(';'), ..reading(None, None) };
     let (rows, ended) = rows_of(b"id;price, EUR\na1;1,5\n", &semicolons, None);
     assert_eq!((rows, ended), (vec![fine(2, r#"a1={"id":"a1","price, EUR":"1,5"}"#)], Ok(())));
@@ -176,7 +176,7 @@ fn rows_of_a_table_keep_their_line_and_text() {
     assert_eq!(all[0], fine(2, r#"1={"id":"1","name":"Ada"}"#));
     assert_eq!((all[1].0, all[1].1.is_err()), (3, true));
     assert_eq!(all[2], fine(5, r#"3={"id":"3","name":"two\r\nlines"}"#));
-    assert_eq!(all[3..], [fine(8, r#"4={"id":"4","name":" x "}"#)], "a header that comes again is none");
+    assert_eq!(all[3..], [fine(8, r#"4={"id":"4","name":" x "}"#)], "a repeated header is skipped");
     assert_eq!(
         rows(",name\n0,Ada\n", Format::Csv, None),
         [fine(2, r#"0={"":"0","name":"Ada"}"#)],
@@ -197,7 +197,7 @@ fn json_lines_with_blank_and_bad_lines_between() {
 }
 
 #[test]
-fn a_bad_first_line_does_not_hide_the_others() {
+fn invalid_first_line_does_not_hide_later_rows() {
     for first in ["{\"key\":", "nonsense, and more"] {
         let text = format!("{first}\n{{\"key\":\"b\",\"value\":2}}\n");
         let (all, ended) = rows_of(text.as_bytes(), &reading(None, None), None);
@@ -207,7 +207,7 @@ fn a_bad_first_line_does_not_hide_the_others() {
 }
 
 #[test]
-fn documents_are_an_array_or_hold_one() {
+fn document_is_an_array_or_contains_one() {
     let expected = [fine(1, "AW={\"a\":\"AW\"}"), fine(2, "AF={\"a\":\"AF\", \"n\":1}")];
     for text in [
         "[{\"a\":\"AW\"},{\"a\":\"AF\", \"n\":1}]",
@@ -223,18 +223,18 @@ fn documents_are_an_array_or_hold_one() {
 }
 
 #[test]
-fn a_document_that_ends_too_early_is_told_after_its_rows() {
+fn truncated_document_is_reported_after_its_complete_rows() {
     let json = reading(Some(Format::Json), Some("a"));
     let (rows, ended) = rows_of(b"[\n{\"a\":1},\n{\"a\":2},\n{\"a", &json, None);
     assert_eq!(rows, [fine(1, "1={\"a\":1}"), fine(2, "2={\"a\":2}")]);
     let line = ended.unwrap_err().line;
-    assert!(line.contains("ends too early") && line.contains("line 4"), "{line}");
-    assert!(refusal("// rows\n{\n \"a\": 1\n}\n", &json).contains("no JSON"));
-    assert!(refusal("{\"rows\": [\n {\"a\":1},\n {\"a\"", &json).contains("ends too early"));
+    assert!(line.contains("is truncated") && line.contains("line 4"), "{line}");
+    assert!(refusal("// rows\n{\n \"a\": 1\n}\n", &json).contains("not JSON"));
+    assert!(refusal("{\"rows\": [\n {\"a\":1},\n {\"a\"", &json).contains("is truncated"));
 }
 
 #[test]
-fn nothing_has_no_records() {
+fn empty_input_has_no_records() {
     for format in [Some(Format::Json), Some(Format::Csv), None] {
         for text in ["", "\n \n", "\u{feff}", "[]"] {
             let is_table = format == Some(Format::Csv);
@@ -251,7 +251,7 @@ fn nothing_has_no_records() {
     assert_eq!(Place::Line(3).to_string(), "line 3");
 }
 
-/// The keys of a text without bad rows, and the notes on it.
+/// The keys and the notes of an input without invalid rows.
 fn keys_and_notes(text: &str, key_field: Option<&str>) -> (String, String) {
     let (mut keys, mut notes) = (Vec::new(), Vec::new());
     let mut sink = |record: Record| {

@@ -1,4 +1,4 @@
-//! The rows under way: each is stored, or compared, by one of many workers.
+//! The concurrent workers that store or verify rows.
 
 use super::reader::Next;
 use super::row::Row;
@@ -15,15 +15,15 @@ use std::time::Instant;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 
-/// What is done with each row.
+/// The operation applied to each row.
 pub(super) enum Task {
-    /// It is stored.
+    /// Writes the row.
     Store(PutOptions),
-    /// It is read and compared.
+    /// Reads the key and compares its value with the row.
     Verify(GetOptions),
 }
 
-/// What all rows under way share.
+/// The state shared by all workers.
 pub(super) struct Loading {
     pub client: Client,
     pub keyspace: KeyspaceName,
@@ -37,21 +37,21 @@ pub(super) struct Loading {
     pub begun: Instant,
 }
 
-/// How the work ended.
+/// The reason why the workers stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// There are no more rows: the reader has come to its end, too.
+    /// All rows were processed, and the reader has finished.
     Whole,
-    /// Going on was of no use.
+    /// Too many consecutive rows failed.
     GivenUp,
-    /// The user ended it.
+    /// The user pressed Ctrl-C.
     Interrupted,
-    /// A worker panicked, and nobody knows about its row.
+    /// A worker panicked, so the outcome of its row is unknown.
     Bug,
 }
 
 impl Loading {
-    /// Treats all rows.
+    /// Processes all rows with `workers_max` concurrent workers.
     pub async fn run(self: &Arc<Self>, workers_max: u16) -> End {
         let mut workers = JoinSet::new();
         for _ in 0..workers_max {
@@ -71,18 +71,18 @@ impl Loading {
         }
     }
 
-    /// Waits for all workers. One that panicked ends the others: a row that waits for its key would wait for ever.
+    /// Waits for all workers. A panic in one stops the rest, which could otherwise wait for ever for its key.
     async fn join(&self, workers: &mut JoinSet<()>) {
         while let Some(ended) = workers.join_next().await {
             if let Err(error) = ended {
-                output::note(&format!("anser: a bug: {error}"));
+                output::note(&format!("anser: internal error: {error}"));
                 self.tally(|tally| tally.bugs += 1);
                 self.stop.send_replace(true);
             }
         }
     }
 
-    /// Stores, or compares, row after row until there are no more, or it is of no use.
+    /// Processes rows until none are left or the import is stopped.
     async fn work(self: Arc<Self>) {
         let mut stop = self.stop.subscribe();
         loop {
@@ -106,7 +106,7 @@ impl Loading {
         }
     }
 
-    /// Counts a row, and ends the work if it is of no use.
+    /// Records a row's outcome, and stops the import after too many consecutive failures.
     fn count(&self, place: Place, done: Result<(), Failure>) {
         let hopeless = self.tally(|tally| {
             match done {
@@ -115,7 +115,7 @@ impl Loading {
             }
             let rate = tally.done as f64 / self.begun.elapsed().as_secs_f64().max(f64::EPSILON);
             if !self.bar.is_hidden() {
-                self.bar.set_message(format!("{} rows, {rate:.0} a second", tally.done));
+                self.bar.set_message(format!("{} rows, {rate:.0} rows/s", tally.done));
             }
             tally.is_hopeless()
         });
@@ -137,8 +137,8 @@ impl Loading {
         }
     }
 
-    /// The next row, once no row of the same key is under way: the last one in the file is the one that stays, and no
-    /// two become siblings.
+    /// Takes the next row, waiting while another row with its key is in flight. Thus the last row of a key
+    /// wins, and duplicates never become siblings.
     async fn take(&self) -> Option<Next> {
         let mut rows = self.rows.lock().await;
         let next = rows.recv().await?;

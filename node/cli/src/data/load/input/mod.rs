@@ -1,7 +1,7 @@
-//! What is read: a file, a pipe or stdin, as UTF-8 text. Packed files are unpacked, and encodings told by a byte order mark
-//! (or by UTF-16's zeros) are decoded. The content decides, never the name.
+//! Opens a file, pipe or stdin as UTF-8 text, decompressing and decoding it as needed.
 //!
-//! What is no text is refused by its kind, with a way to make text of it.
+//! Compression and encoding are detected from the content (magic bytes, a byte order mark, or the zero bytes
+//! of UTF-16), never from the file name. Known binary formats are refused with advice on converting them.
 
 mod text;
 mod zstd;
@@ -17,21 +17,21 @@ use std::path::Path;
 use text::AsUtf8;
 use zstd::Frames;
 
-/// Bytes that tell what a file is.
+/// Number of leading bytes that identify a format.
 const HEAD_BYTES: u64 = 8;
-/// How often a file may be packed.
+/// Maximum depth of nested compression.
 const LAYERS_MAX: usize = 2;
-/// Largest input that is copied to disk because it is read twice, and comes through a pipe.
+/// Maximum size of piped input that is spooled to disk in order to be read twice.
 const SPOOL_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
 
-/// Text that is read once.
+/// A byte stream that can be read once.
 pub(super) type Source = Box<dyn BufRead + Send>;
 
-/// What is read.
+/// The input of `load`.
 pub(super) enum Input {
-    /// It can be read again.
+    /// A regular file, which can be rewound.
     File(File),
-    /// It can't.
+    /// Stdin or a pipe, which can be read only once.
     Stream(Box<dyn Read + Send>),
 }
 
@@ -44,12 +44,12 @@ impl Input {
         let file = File::open(path).map_err(Failure::usage)?;
         let kind = file.metadata().map_err(Failure::usage)?;
         if kind.is_dir() {
-            return Err(Failure::usage("it is a folder; name a file in it"));
+            return Err(Failure::usage("this is a directory, not a file"));
         }
         Ok(if kind.is_file() { Input::File(file) } else { Input::Stream(Box::new(file)) })
     }
 
-    /// Its length, where that is known.
+    /// The size in bytes, if known.
     pub fn length(&self) -> Option<u64> {
         match self {
             Input::File(file) => file.metadata().ok().map(|file| file.len()),
@@ -57,7 +57,8 @@ impl Input {
         }
     }
 
-    /// The same, so that it can be read twice: a stream is copied to a file that nobody else sees.
+    /// Returns two handles, to be read one after the other. A stream is first copied to an anonymous
+    /// temporary file.
     pub fn twice(self) -> Result<(Input, Input), Failure> {
         let file = match self {
             Input::File(file) => file,
@@ -71,7 +72,7 @@ impl Input {
                 let mut file = tempfile::tempfile().map_err(no_copy)?;
                 let copied = std::io::copy(&mut stream.take(SPOOL_BYTES_MAX), &mut file).map_err(no_copy)?;
                 if copied == SPOOL_BYTES_MAX {
-                    return Err(Failure::usage("the input is larger than 64 GiB; give it as a file"));
+                    return Err(Failure::usage("the piped input exceeds 64 GiB; pass a file instead"));
                 }
                 file
             }
@@ -80,7 +81,7 @@ impl Input {
         Ok((Input::File(file), Input::File(again)))
     }
 
-    /// Its text, from the beginning. The bar shows how much of the input was read.
+    /// Returns the input as UTF-8 text, from its start. `bar` tracks the raw bytes read.
     pub fn text(self, encoding: Option<&'static Encoding>, bar: &ProgressBar) -> Result<Source, Failure> {
         bar.set_position(0);
         let raw: Box<dyn Read + Send> = match self {
@@ -94,7 +95,7 @@ impl Input {
     }
 }
 
-/// Looks at the first bytes of a source.
+/// Returns the first bytes of a source, and a source that still includes them.
 fn look(mut source: Source) -> Result<(Vec<u8>, Source), Failure> {
     let mut head = Vec::new();
     source.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(unreadable)?;
@@ -118,35 +119,39 @@ fn unpack(mut source: Source) -> Result<Source, Failure> {
     Ok(source)
 }
 
-/// What a file is that holds no text, and what to do with it.
+/// Recognizes an unsupported binary format, and returns advice on converting it.
 fn foreign(head: &[u8]) -> Option<&'static str> {
     match head {
-        [b'P', b'K', 3 | 5, 4 | 6, ..] => {
-            Some("it is a spreadsheet or another zip archive; save the sheet as CSV, or unpack the archive")
+        [b'P', b'K', 3 | 5, 4 | 6, ..] => Some(
+            "this is a spreadsheet or another zip archive; save the sheet as CSV, or extract the archive",
+        ),
+        [0xd0, 0xcf, 0x11, 0xe0, ..] => Some("this is a legacy Office file; save it as CSV"),
+        [b'B', b'Z', b'h', ..] => {
+            Some("bzip2 is not supported; decompress it first: bzcat FILE | anser load -")
         }
-        [0xd0, 0xcf, 0x11, 0xe0, ..] => Some("it is an old spreadsheet or document; save it as CSV"),
-        [b'B', b'Z', b'h', ..] => Some("it is packed by bzip2; unpack it: bzcat FILE | anser load -"),
         [0xfd, b'7', b'z', b'X', b'Z', ..] => {
-            Some("it is packed by xz; unpack it: xzcat FILE | anser load -")
+            Some("xz is not supported; decompress it first: xzcat FILE | anser load -")
         }
-        [4, 0x22, 0x4d, 0x18, ..] => Some("it is packed by lz4; unpack it: lz4cat FILE | anser load -"),
-        [b'7', b'z', 0xbc, 0xaf, ..] => Some("it is a 7z archive; unpack it"),
-        [b'P', b'A', b'R', b'1', ..] => Some("it is a Parquet file; save it as CSV or JSON lines"),
+        [4, 0x22, 0x4d, 0x18, ..] => {
+            Some("lz4 is not supported; decompress it first: lz4cat FILE | anser load -")
+        }
+        [b'7', b'z', 0xbc, 0xaf, ..] => Some("this is a 7z archive; extract it first"),
+        [b'P', b'A', b'R', b'1', ..] => Some("this is a Parquet file; convert it to CSV or JSON Lines"),
         [b'S', b'Q', b'L', b'i', b't', b'e', ..] => {
-            Some("it is an SQLite database; save a table as CSV: sqlite3 -header -csv FILE 'select …'")
+            Some("this is an SQLite database; export a table as CSV: sqlite3 -header -csv FILE 'select …'")
         }
-        [b'%', b'P', b'D', b'F', ..] => Some("it is a PDF; save its table as CSV"),
+        [b'%', b'P', b'D', b'F', ..] => Some("this is a PDF; export its table as CSV"),
         _ => None,
     }
 }
 
-/// A text as UTF-8, without its byte order mark.
+/// Converts a source to UTF-8 and strips its byte order mark, which takes precedence over `--encoding`.
 fn decode(source: Source, said: Option<&'static Encoding>) -> Result<Source, Failure> {
     let (head, mut source) = look(source)?;
     let (encoding, mark_bytes) = match (Encoding::for_bom(&head), said, head.as_slice()) {
         (Some(marked), _, _) => marked,
         (None, Some(said), _) => (said, 0),
-        // ASCII in UTF-16, without a mark.
+        // ASCII text in UTF-16 without a byte order mark.
         (None, None, [1..=255, 0, 1..=255, 0, ..]) => (UTF_16LE, 0),
         (None, None, [0, 1..=255, 0, 1..=255, ..]) => (UTF_16BE, 0),
         (None, None, _) => (UTF_8, 0),
@@ -155,14 +160,14 @@ fn decode(source: Source, said: Option<&'static Encoding>) -> Result<Source, Fai
     if encoding != UTF_8 {
         source = Box::new(AsUtf8::of(source, encoding));
     }
-    // A zero further on may be in a text; no file of rows begins with one.
+    // A NUL byte may occur in later rows, but one in the first line indicates a binary file.
     if fill(&mut *source)
         .map_err(unreadable)?
         .iter()
         .take_while(|byte| **byte != b'\n')
         .any(|byte| *byte == 0)
     {
-        return Err(Failure::usage("it is no text; load reads JSON, JSON lines, CSV and TSV"));
+        return Err(Failure::usage("this is not a text file; load reads JSON, JSON Lines, CSV and TSV"));
     }
     Ok(source)
 }

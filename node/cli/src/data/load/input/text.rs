@@ -1,16 +1,17 @@
-//! Text in any encoding, read as UTF-8.
+//! Streaming conversion from any encoding to UTF-8.
 //!
-//! What is no text in its encoding passes as a byte that UTF-8 never has, so that its row is refused, and named.
+//! A malformed sequence becomes a byte that is invalid in UTF-8, so that only its row is rejected and
+//! reported.
 
 use encoding_rs::{Decoder, DecoderResult, Encoding};
 use std::io::{BufRead, Read, Result};
 
-/// A byte that is in no UTF-8 text.
+/// A byte that never occurs in UTF-8.
 const NO_TEXT: u8 = 0xff;
-/// How much is decoded at once.
+/// Size of the output buffer.
 const CHUNK_BYTES: usize = 16 * 1024;
 
-/// A source's text as UTF-8.
+/// A reader that converts its source to UTF-8.
 pub(super) struct AsUtf8<R> {
     source: R,
     decoder: Decoder,

@@ -1,10 +1,11 @@
-//! Zstandard, unpacked while it is read: all frames of a file, each with its checksum. The library reads one frame.
+//! Streaming Zstandard decompression of all frames in a file, with checksum verification. `ruzstd` itself
+//! reads only one frame.
 
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use std::io::{BufRead, Error, ErrorKind, Read, Result};
 
-/// What the frames of a source hold.
+/// A reader of the decompressed content of all frames.
 pub(super) struct Frames<R> {
     source: R,
     decoder: FrameDecoder,
@@ -16,7 +17,7 @@ impl<R: BufRead> Frames<R> {
         Frames { source, decoder: FrameDecoder::new(), in_frame: false }
     }
 
-    /// Goes to the next frame; false at the end.
+    /// Advances to the next data frame. Returns false at the end of the input.
     fn begin(&mut self) -> Result<bool> {
         while !self.source.fill_buf()?.is_empty() {
             match self.decoder.reset(&mut self.source) {
@@ -53,7 +54,7 @@ impl<R: BufRead> Read for Frames<R> {
             }
             let said = self.decoder.get_checksum_from_data();
             if said.is_some() && said != self.decoder.get_calculated_checksum() {
-                return Err(Error::new(ErrorKind::InvalidData, "its checksum is wrong"));
+                return Err(Error::new(ErrorKind::InvalidData, "zstd checksum mismatch"));
             }
             self.in_frame = false;
         }

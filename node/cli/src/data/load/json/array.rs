@@ -1,4 +1,4 @@
-//! A JSON array, element by element: only one is in memory at a time.
+//! Streams a top-level JSON array, keeping only one element in memory.
 
 use super::broken;
 use crate::data::load::lines::LINE_BYTES_MAX;
@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::io::{BufRead, Error, Read, Result as IoResult};
 
-/// Reads the elements of the array that a source is.
+/// Passes each element of the array to `sink`.
 pub(super) fn read(source: impl BufRead, key_field: Option<&str>, sink: Sink<'_>) -> Result<(), Failure> {
     let (left, stopped) = (Cell::new(LINE_BYTES_MAX), Cell::new(false));
     let mut document = serde_json::Deserializer::from_reader(Rationed { source, left: &left });
@@ -52,7 +52,7 @@ impl<'de> Visitor<'de> for Elements<'_> {
     }
 }
 
-/// A source of which only so much may be read until the next element.
+/// A reader that fails once `left` bytes are used up. The limit is reset after each element.
 struct Rationed<'a, R> {
     source: R,
     left: &'a Cell<usize>,

@@ -1,7 +1,8 @@
-//! JSON: a row a line; or a document, which is an array, or an object that holds exactly one, or objects over several lines
-//! each, as `jq` prints them.
+//! Reads rows from JSON Lines or from a JSON document.
 //!
-//! Lines and arrays may have any length; any other document is held in memory, up to a bound.
+//! A document is an array, an object that contains exactly one array, or a sequence of multi-line objects as
+//! `jq` prints them. JSON Lines and arrays are streamed and may have any size. Other documents are held in
+//! memory, up to a limit.
 
 mod array;
 
@@ -12,10 +13,10 @@ use crate::failure::Failure;
 use serde_json::value::RawValue;
 use std::io::Read;
 
-/// Largest JSON document that is not an array.
+/// Maximum size of a document that is not an array.
 const DOCUMENT_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
-/// Reads all rows.
+/// Passes each row to `sink`.
 pub(super) fn read(mut lines: Lines<'_>, key_field: Option<&str>, sink: Sink<'_>) -> Result<(), Failure> {
     let first = lines.first_byte()?;
     if first == Some(b'[') {
@@ -23,13 +24,13 @@ pub(super) fn read(mut lines: Lines<'_>, key_field: Option<&str>, sink: Sink<'_>
     }
     if begins_document(&mut lines, key_field)? {
         if first != Some(b'{') {
-            return Err(Failure::usage("it is no JSON; if it is a table, say --format csv"));
+            return Err(Failure::usage("this is not JSON; for a table, pass --format csv"));
         }
         let document = whole(lines.rest(), DOCUMENT_BYTES_MAX)?;
         return read_document(&document, key_field, sink);
     }
     while let Some(line) = lines.next_full()? {
-        let text = line.text().map_err(|why| format!("{why}; bytes are loaded as value_base64"));
+        let text = line.text().map_err(|why| format!("{why}; use value_base64 for binary values"));
         let row = text.and_then(|text| row::of_json(text, key_field));
         if !sink(Record { place: Place::Line(line.number), row }) {
             break;
@@ -38,8 +39,8 @@ pub(super) fn read(mut lines: Lines<'_>, key_field: Option<&str>, sink: Sink<'_>
     Ok(())
 }
 
-/// Whether the text is a document, not lines of which the first may be bad: neither of the first two is an object, or the first
-/// is all there is, and holds an array.
+/// Distinguishes a document from JSON Lines whose first line may be invalid. The input is a document if
+/// neither of its first two lines is an object, or if its only line is an object that contains an array.
 fn begins_document(lines: &mut Lines<'_>, key_field: Option<&str>) -> Result<bool, Failure> {
     let Some(first) = lines.next_full()? else { return Ok(false) };
     let text = first.text().unwrap_or_default();
@@ -65,18 +66,18 @@ fn whole(source: impl Read, bytes_max: u64) -> Result<String, Failure> {
     source.take(bytes_max + 1).read_to_end(&mut document).map_err(unreadable)?;
     if document.len() as u64 > bytes_max {
         return Err(Failure::usage(format!(
-            "the JSON document is larger than {} MiB; write its rows as JSON lines or as one array, which may have any size",
+            "the JSON document is larger than {} MiB; use JSON Lines or a top-level array, which may have any size",
             bytes_max / (1024 * 1024)
         )));
     }
     String::from_utf8(document).map_err(|error| {
         let valid = error.as_bytes().iter().take(error.utf8_error().valid_up_to());
         let line = valid.filter(|byte| **byte == b'\n').count() + 1;
-        Failure::usage(format!("line {line}: it is not UTF-8; say what it is by --encoding"))
+        Failure::usage(format!("line {line}: invalid UTF-8; specify the encoding with --encoding"))
     })
 }
 
-/// The rows of a document: the elements of the only array in its only object, or else its objects.
+/// Reads the elements of the document's only array if it is one wrapper object, and otherwise its objects.
 fn read_document(document: &str, key_field: Option<&str>, sink: Sink<'_>) -> Result<(), Failure> {
     let mut values = serde_json::Deserializer::from_str(document).into_iter::<&RawValue>();
     let first = values.next().transpose().map_err(broken)?.map(RawValue::get).unwrap_or_default();
@@ -103,7 +104,7 @@ fn each<'a>(
     Ok(())
 }
 
-/// The elements of the only array in an object.
+/// The elements of an object's array, if it has exactly one.
 fn elements(text: &str) -> Option<Vec<&RawValue>> {
     let object: Object<'_> = serde_json::from_str(text).ok()?;
     let mut arrays = object.values().filter_map(|value| serde_json::from_str(value.get()).ok());
@@ -113,10 +114,9 @@ fn elements(text: &str) -> Option<Vec<&RawValue>> {
     }
 }
 
-/// A document that can't be read on.
+/// The failure for a syntax error, after which no more rows can be read.
 fn broken(error: serde_json::Error) -> Failure {
-    let what =
-        if error.is_eof() { "the JSON document ends too early" } else { "the JSON document is broken" };
+    let what = if error.is_eof() { "the JSON document is truncated" } else { "the JSON document is invalid" };
     Failure::usage(format!("{what}: {error}"))
 }
 
@@ -125,9 +125,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_document_past_the_limit_is_refused_not_cut() {
+    fn oversized_document_is_refused_not_truncated() {
         assert_eq!(whole("{\n}".as_bytes(), 3).unwrap(), "{\n}");
         let refused = whole("{\n}\n".as_bytes(), 3).unwrap_err();
-        assert!(refused.line.contains("JSON lines"), "{refused}");
+        assert!(refused.line.contains("JSON Lines"), "{refused}");
     }
 }

@@ -1,24 +1,24 @@
-//! A row's text, cut into fields. Who keeps to the rules for quotation marks is read, and nobody else: a mark amid a quoted
-//! field is an error, not text, since one forgotten mark can hide any number of rows.
+//! Splits a CSV row into fields, with strict quoting rules.
 //!
-//! (That is why the csv crate is not here: it takes whatever comes.)
+//! A stray quote inside a quoted field is an error, because one missing quote can swallow any number of rows.
+//! The `csv` crate is not used because it accepts such input.
 
-/// A field.
+/// One field of a row, without its quotes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Field {
     pub text: String,
-    /// It stood in quotation marks, so that spaces around its text belong to it.
+    /// Whether the field was quoted, in which case surrounding spaces are significant.
     pub quoted: bool,
 }
 
 impl Field {
-    /// The text that was meant: spaces around it are seldom.
+    /// The text, trimmed unless it was quoted.
     pub fn trimmed(&self) -> &str {
         if self.quoted { &self.text } else { self.text.trim() }
     }
 }
 
-/// Cuts one row, which may have several lines.
+/// Splits one row, which may span several lines.
 #[derive(Debug)]
 pub(super) struct Cutter {
     separator: char,
@@ -27,28 +27,28 @@ pub(super) struct Cutter {
     field: Field,
     fields: Vec<Field>,
     line: u64,
-    /// The line, of the row's, in which the last quotation mark opened a field.
+    /// The line within the row, counted from 1, on which the last quoted field was opened.
     pub opened_in: u64,
-    /// Text follows the mark that should close a quoted field.
+    /// Set if text follows a closing quote.
     pub torn: Option<Torn>,
 }
 
-/// Where the mark stands that text follows.
+/// The location of a closing quote that is followed by text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Torn {
-    /// In the line in which its field was opened: the rest of the row is sure.
+    /// On the line on which the field was opened. The end of the row is still known.
     SameLine,
-    /// Further on: it may open a field, and nothing is sure.
+    /// On a later line. The quote may really open another field, so the row boundaries are unknown.
     LaterLine,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum In {
-    /// Before a field, or in the spaces that begin it.
+    /// Before a field, or in its leading spaces.
     Start,
     Text,
     Quotes,
-    /// After a mark in quotes: the field's end, or the first half of a mark that is text.
+    /// After a quote in a quoted field: either the closing quote or the first half of `""`.
     Mark,
     /// In the spaces after a quoted field.
     End,
@@ -60,7 +60,7 @@ impl Cutter {
         Cutter { separator, plain_quotes, place: In::Start, field, fields, line: 0, opened_in: 0, torn: None }
     }
 
-    /// Takes a line with its end, and tells whether the row goes on in the next one.
+    /// Consumes a line, including its terminator. Returns whether the row continues on the next line.
     pub fn take(&mut self, line: &str) -> bool {
         self.line += 1;
         for char in line.chars() {
@@ -88,7 +88,7 @@ impl Cutter {
         self.place == In::Quotes
     }
 
-    /// The row's fields.
+    /// Finishes the row and returns its fields.
     pub fn end(mut self) -> Vec<Field> {
         self.end_field();
         self.fields
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_cut_at_separators_outside_of_quotes() {
+    fn fields_are_split_at_separators_outside_quotes() {
         for (line, fields) in [
             ("a,b\n", vec!["a", "b"]),
             ("a,\r\n", vec!["a", ""]),
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn text_after_a_closing_mark_is_told() {
+    fn text_after_a_closing_quote_is_detected() {
         assert_eq!(cut("a,\"the 12\" model\n").1, Some(Torn::SameLine));
         assert_eq!(cut("a,\"b\" \"c\"\n").1, Some(Torn::SameLine));
         let mut cutter = Cutter::new(',', false);
@@ -140,11 +140,11 @@ mod tests {
     }
 
     #[test]
-    fn a_quoted_field_may_have_several_lines() {
+    fn quoted_field_may_span_lines() {
         let mut cutter = Cutter::new(';', false);
         assert!(cutter.take("a;\"two\r\n"));
         assert!(!cutter.take("lines\";b\n"));
         assert_eq!(cutter.end()[1], Field { text: "two\r\nlines".to_owned(), quoted: true });
-        assert!(!Cutter::new('\t', true).take("a\t\"the 12\n"), "plain quotes open nothing");
+        assert!(!Cutter::new('\t', true).take("a\t\"the 12\n"), "plain quotes do not open a field");
     }
 }

@@ -1,4 +1,4 @@
-//! A table's header: which separator it has, its columns, and which of them is the key.
+//! Interprets a table's header: its separator, its columns and the key column.
 
 use super::Dialect;
 use super::fields::{Cutter, Field};
@@ -7,14 +7,14 @@ use crate::data::load::row;
 use crate::data::load::source::shown;
 use crate::failure::Failure;
 
-/// The separators that are looked for.
+/// The separators that are detected automatically.
 pub(super) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 
-/// A column.
+/// A column, as declared in the header.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Column {
     pub name: String,
-    /// Its name stands among spaces, so its fields are written so too.
+    /// Whether the name is padded with spaces. If so, the column's fields are trimmed too.
     pub padded: bool,
 }
 
@@ -61,10 +61,10 @@ pub(super) fn separator(lines: &mut Lines<'_>, dialect: &Dialect) -> Result<char
             lines.put_back(second.into_iter());
             found.ok_or_else(|| {
                 Failure::usage(format!(
-                    "line {}: {} can be cut by {}; say which one by --separator",
+                    "line {}: {} can be split by {}; choose one with --separator",
                     first.number,
                     shown(&text),
-                    several.iter().map(|char| format!("{char:?}")).collect::<Vec<_>>().join(" and by ")
+                    several.iter().map(|char| format!("{char:?}")).collect::<Vec<_>>().join(" or ")
                 ))
             })
         }
@@ -73,7 +73,8 @@ pub(super) fn separator(lines: &mut Lines<'_>, dialect: &Dialect) -> Result<char
     found
 }
 
-/// The separator that cuts header and first row into as many fields; none if several do.
+/// The separator that gives the header and the first row the same number of fields. Returns `None` if several
+/// do, and the first candidate if none does.
 fn fitting(header: &str, row: Option<&Line>, there: &[char]) -> Option<char> {
     let Some(row) = row else { return there.first().copied() };
     let row = String::from_utf8_lossy(&row.bytes);
@@ -89,12 +90,12 @@ fn fitting(header: &str, row: Option<&Line>, there: &[char]) -> Option<char> {
 pub(super) fn columns(fields: &[Field]) -> Result<Vec<Column>, String> {
     let names: Vec<&str> = fields.iter().map(|field| field.text.trim()).collect();
     if names.first().is_some_and(|name| name.starts_with(['<', '{'])) {
-        return Err("it is no header of a table; if the file is JSON, say --format json".to_owned());
+        return Err("this is not a header row; if the file is JSON, pass --format json".to_owned());
     }
     for (name, at) in names.iter().zip(1..).filter(|(name, _)| !name.is_empty()) {
         if let Some(before) = names.iter().take(at - 1).position(|other| other == name) {
             return Err(format!(
-                "columns {} and {at} are both named {name:?}; give one another name, or the file a header row",
+                "columns {} and {at} are both named {name:?}; rename one, or add a header row if it is missing",
                 before + 1
             ));
         }
@@ -107,14 +108,14 @@ pub(super) fn columns(fields: &[Field]) -> Result<Vec<Column>, String> {
         .collect())
 }
 
-/// Which column is the key: the named one, or the first. Case matters only where several columns would match.
+/// The index of the key column: the named one, or else the first. Case matters only if several columns match.
 pub(super) fn key_column(columns: &[Column], named: Option<&str>) -> Result<usize, String> {
     let names = || columns.iter().map(|column| column.name.as_str());
     let Some(name) = named else {
         return match names().next() {
-            // A file without a header would lose its first row.
+            // A numeric name suggests a file without a header, whose first row would be lost.
             Some(name) if name.parse::<f64>().is_ok() => Err(format!(
-                "the first column is named {name:?}; if that is a row, put a header above it, else say --key-field {name}"
+                "the first column is named {name:?}; if this is a data row, add a header above it; otherwise pass --key-field {name}"
             )),
             Some(_) | None => Ok(0),
         };
@@ -130,7 +131,7 @@ pub(super) fn key_column(columns: &[Column], named: Option<&str>) -> Result<usiz
         }
         (None, _) => {
             let names: Vec<String> = names().map(|column| column.escape_debug().to_string()).collect();
-            Err(format!("there is no column {name:?}; there are {}", names.join(", ")))
+            Err(format!("there is no column {name:?}; the columns are {}", names.join(", ")))
         }
     }
 }

@@ -1,8 +1,7 @@
-//! Tables: a header, then rows, separated by commas, semicolons, tabs or whatever the user says. The value of a row is a JSON
-//! object of its fields.
+//! Reads rows from CSV or TSV. The value of a row is a JSON object of its fields.
 //!
-//! Text stays as it was written, but for what only the way of writing brings: spaces around names, keys, and fields of columns
-//! whose name has them too; empty fields without a column; a header that comes again, since files were joined.
+//! Text is stored as written, except for formatting artefacts: spaces around names, keys and the fields of
+//! padded columns; empty fields without a column; and headers repeated in concatenated files.
 
 mod fields;
 mod header;
@@ -19,18 +18,18 @@ pub(super) use header::has_columns;
 pub(super) use preamble::HeaderSearch;
 use rows::{Cut, Rows};
 
-/// What is known of how a table is written.
+/// The syntax options of a table.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dialect {
-    /// The separator, if the user said one.
+    /// The separator given with `--separator`.
     pub separator: Option<char>,
-    /// Whether it is a table with tabs.
+    /// Whether the format is TSV.
     pub tabs: bool,
-    /// Whether quotation marks are text like any other.
+    /// Whether quotes are ordinary characters.
     pub plain_quotes: bool,
 }
 
-/// Reads all rows.
+/// Passes each row to `sink`.
 pub(super) fn read(
     mut lines: Lines<'_>,
     dialect: Dialect,
@@ -62,7 +61,7 @@ pub(super) fn read(
     while let Some(Cut { line, fields }) = rows.next()? {
         if std::mem::take(&mut is_first) && fields.as_ref().is_ok_and(|fields| table.is_below_title(fields)) {
             return Err(bad_header(format!(
-                "it has one name, and line {line} has several fields; if it is a title, name the key column with \
+                "the header has one column, but line {line} has several fields; if it is a title, name the key column with \
                  --key-field; otherwise set --separator"
             )));
         }
@@ -77,17 +76,17 @@ pub(super) fn read(
     Ok(())
 }
 
-/// What a header says.
+/// The layout of a table, from its header.
 struct Table {
     columns: Vec<Column>,
     key: usize,
     header_line: u64,
-    /// The user said the separator.
+    /// Whether the separator was given explicitly.
     sure: bool,
 }
 
 impl Table {
-    /// Whether the header is a title, by the row that follows.
+    /// Whether the first row suggests that the supposed header is a title.
     fn is_below_title(&self, row: &[Field]) -> bool {
         let full = row.iter().filter(|field| !field.trimmed().is_empty()).count();
         // The first column may be an index without a name.
@@ -95,7 +94,7 @@ impl Table {
         names == 1 && (full > 1 || self.may_be_several(row))
     }
 
-    /// Whether a row's only field has what may be separators.
+    /// Whether a row's only field contains characters that may be its real separator.
     fn may_be_several(&self, row: &[Field]) -> bool {
         matches!(row, [only] if !self.sure && !only.quoted && only.text.contains([';', '\t']))
     }
@@ -104,10 +103,9 @@ impl Table {
         let (there, more) = fields.split_at(fields.len().min(self.columns.len()));
         let too_many = more.iter().any(|field| !field.trimmed().is_empty());
         if too_many || there.len() < self.columns.len() {
-            let advice =
-                if too_many { "; a field that holds the separator needs quotation marks" } else { "" };
+            let advice = if too_many { "; quote any field that contains the separator" } else { "" };
             return Err(format!(
-                "it has {} fields, the header (line {}) has {}{advice}",
+                "the row has {} fields, but the header (line {}) has {}{advice}",
                 fields.len(),
                 self.header_line,
                 self.columns.len()
@@ -115,20 +113,20 @@ impl Table {
         }
         if self.may_be_several(there) {
             return Err(format!(
-                "it may have several fields, and the header (line {}) has one; say the separator by --separator",
+                "the row may have several fields, but the header (line {}) has one; specify the separator with --separator",
                 self.header_line
             ));
         }
         let mut named = Vec::with_capacity(there.len());
         for ((column, field), number) in self.columns.iter().zip(there).zip(1..) {
             let text = if column.padded { field.trimmed() } else { &field.text };
-            // Only the first column may lack a name: it is that of an index.
+            // Only the first column may be unnamed, as the index of a data frame is.
             match (column.name.is_empty() && number > 1, field.trimmed().is_empty()) {
                 (false, _) => named.push((column.name.as_str(), text)),
                 (true, true) => {}
                 (true, false) => {
                     return Err(format!(
-                        "column {number} has no name in the header (line {}), and holds {}; name it there",
+                        "column {number} has no name in the header (line {}) but contains {}; add a name",
                         self.header_line,
                         shown(text)
                     ));
@@ -139,7 +137,7 @@ impl Table {
         if key.is_empty() {
             let name = self.columns.get(self.key).map(|column| column.name.as_str()).unwrap_or_default();
             return Err(format!(
-                "the key is empty: it is column {} ({name:?}); --key-field names another",
+                "the key is empty (column {}, {name:?}); choose another column with --key-field",
                 self.key + 1
             ));
         }

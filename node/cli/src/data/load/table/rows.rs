@@ -1,22 +1,22 @@
-//! The rows of a table, which may have several lines each.
+//! Groups the lines of a table into rows, which may span lines inside quotes.
 //!
-//! Where a quotation mark is not closed as it should be, nobody can say where the next row begins: there the reading ends,
-//! with the line of that mark. No row behind it is ever taken for part of a field without a word.
+//! After an unclosed quote the start of the next row is unknown, so reading stops with the line of that
+//! quote. Invariant: a row is never silently absorbed into an earlier field.
 
 use super::fields::{Cutter, Field, Torn};
 use crate::data::load::lines::{LINE_BYTES_MAX, Line, Lines};
 use crate::failure::Failure;
 
-/// A row as it was cut.
+/// A row split into fields.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Cut {
-    /// The line that it begins in.
+    /// The line on which the row starts.
     pub line: u64,
-    /// Its fields, or what is wrong with it.
+    /// The fields, or the reason why the row is invalid.
     pub fields: Result<Vec<Field>, String>,
 }
 
-/// The rows of all lines to come.
+/// A reader of the remaining rows.
 pub(super) struct Rows<'a> {
     pub lines: Lines<'a>,
     pub separator: char,
@@ -54,24 +54,23 @@ impl Rows<'_> {
             if cutter.torn == Some(Torn::LaterLine) {
                 return Err(never_closed(
                     opened_in,
-                    &format!("the next one, in line {}, is amid text", line.number),
+                    &format!("the next quote, on line {}, is followed by text", line.number),
                 ));
             }
             if !goes_on {
                 break;
             }
             if bytes > LINE_BYTES_MAX {
-                return Err(never_closed(opened_in, "there is none in the next 64 MiB"));
+                return Err(never_closed(opened_in, "no closing quote in the next 64 MiB"));
             }
             line = match self.lines.next()? {
                 Some(next) => next,
-                None => return Err(never_closed(opened_in, "there is none up to the file's end")),
+                None => return Err(never_closed(opened_in, "no closing quote before the end of the file")),
             };
         }
         if cutter.torn.is_some() {
             bad.get_or_insert_with(|| {
-                "text follows a closing quotation mark; within quotes, a mark that is text is written twice (\"\")"
-                    .to_owned()
+                "text follows a closing quote; inside a quoted field, write a quote twice (\"\")".to_owned()
             });
         }
         Ok(Cut { line: begun, fields: bad.map_or_else(|| Ok(cutter.end()), Err) })
@@ -80,7 +79,6 @@ impl Rows<'_> {
 
 fn never_closed(line: u64, why: &str) -> Failure {
     Failure::usage(format!(
-        "line {line}: a quotation mark opens a field here, and none closes it: {why}; \
-         close it, or say --plain-quotes if such marks are text"
+        "line {line}: unclosed quote: {why}; close it, or pass --plain-quotes if quotes are ordinary characters"
     ))
 }
