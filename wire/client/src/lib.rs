@@ -39,5 +39,5 @@ pub use error::{Certainty, ClusterError, ConnectError, GetError, HostError, PutE
 pub use losses::Losses;
 pub use options::{Found, GetOptions, PutOptions, TIMEOUT_DEFAULT, TIMEOUT_MAX, Written};
 pub use plan::PlannedMember;
-pub use profile::{HostProfile, Profile};
+pub use profile::{HostProfile, Profile, ProfileError};
 pub use repair::{Repair, RepairError};
