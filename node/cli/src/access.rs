@@ -2,8 +2,9 @@
 //!
 //! Invariant: the output never suggests that a certificate is blocked while a member may still accept it.
 
+use crate::cluster::explain;
 use crate::failure::{Failure, FailureKind};
-use crate::{ClientArgs, keyspace, output};
+use crate::{ClientArgs, output};
 use anser_client::access::{Access, AccessChanged, AccessError, CertificateName, Permission, Rights};
 use anser_client::keyspaces::ChangeError;
 use anser_client::ring::NodeName;
@@ -19,7 +20,7 @@ const ROTATE_CA: &str =
 pub enum AccessCommand {
     /// List revocations and grants, and the members that have not confirmed them
     #[command(after_help = "Example:\n  anser access list --json | jq .unconfirmed")]
-    List(OutputArgs),
+    List(ClientArgs),
     /// Revoke all certificates with a given name, including on open connections
     #[command(after_help = "\
 Example:
@@ -58,23 +59,13 @@ pub struct NameArgs {
     #[arg(value_parser = |text: &str| CertificateName::new(text))]
     name: CertificateName,
     #[command(flatten)]
-    output: OutputArgs,
-}
-
-/// Options common to all access commands.
-#[derive(Debug, clap::Args)]
-pub struct OutputArgs {
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
     client: ClientArgs,
 }
 
 impl AccessCommand {
     pub async fn run(self) -> Result<(), Failure> {
         match self {
-            AccessCommand::List(args) => args.list().await.map_err(|failure| failure.at("access list")),
+            AccessCommand::List(args) => list(&args).await.map_err(|failure| failure.at("access list")),
             AccessCommand::Revoke(target) => {
                 target.change("revoke", "is revoked", async |client| client.revoke(&target.name).await).await
             }
@@ -97,26 +88,21 @@ impl AccessCommand {
     }
 }
 
-impl OutputArgs {
-    async fn list(&self) -> Result<(), Failure> {
-        let fetch = async |client: &Client| match client.access().await {
-            Ok(access) => Ok(access),
-            Err(error) => Err(keyspace::failure(client, error).await),
-        };
-        let Access { list, unconfirmed, .. } = self.client.with_operators(fetch).await?;
-        if self.json {
-            let names: Vec<Value> = list.iter().map(|(name, rights)| document(name, rights)).collect();
-            output::json(&json!({ "names": names, "unconfirmed": unconfirmed }))?;
-        } else {
-            for (name, rights) in list.iter() {
-                output::line(&format!("{name}: {}", summary(rights)))?;
-            }
-            let other = if list.is_empty() { "" } else { " other" };
-            output::line(&format!("every{other} name may read and write every keyspace"))?;
+async fn list(args: &ClientArgs) -> Result<(), Failure> {
+    let fetch = async |client: &Client, _: &_| explain(client, client.access().await).await;
+    let Access { list, unconfirmed, .. } = args.run_as_operator(fetch).await?;
+    if args.json {
+        let names: Vec<Value> = list.iter().map(|(name, rights)| document(name, rights)).collect();
+        output::json(&json!({ "names": names, "unconfirmed": unconfirmed }))?;
+    } else {
+        for (name, rights) in list.iter() {
+            output::line(&format!("{name}: {}", summary(rights)))?;
         }
-        warn_unconfirmed(&unconfirmed);
-        Ok(())
+        let other = if list.is_empty() { "" } else { " other" };
+        output::line(&format!("every{other} name may read and write every keyspace"))?;
     }
+    warn_unconfirmed(&unconfirmed);
+    Ok(())
 }
 
 impl NameArgs {
@@ -128,14 +114,11 @@ impl NameArgs {
         commit: impl AsyncFnOnce(&Client) -> Result<AccessChanged, RingError>,
     ) -> Result<(), Failure> {
         let name = &self.name;
-        let commit = async |client: &Client| match commit(client).await {
-            Ok(changed) => Ok(changed.unconfirmed),
-            Err(error) => Err(failure(client, error).await),
-        };
-        let committed = self.output.client.with_operators(commit).await;
-        let unconfirmed =
+        let commit = async |client: &Client, _: &_| explain_refusal(client, commit(client).await).await;
+        let committed = self.client.run_as_operator(commit).await;
+        let AccessChanged { unconfirmed, .. } =
             committed.map_err(|failure| with_consequence(failure, name).at(format!("access {action}")))?;
-        if self.output.json {
+        if self.client.json {
             output::json(&json!({ "name": name, "action": action, "unconfirmed": unconfirmed }))?;
         } else {
             let members = if unconfirmed.is_empty() { "all" } else { "not all" };
@@ -146,19 +129,20 @@ impl NameArgs {
     }
 }
 
-async fn failure(client: &Client, error: RingError) -> Failure {
-    match &error {
-        RingError::Refused(ChangeError::Access(AccessError::OperatorRevoked(_))) => {
-            Failure::new(FailureKind::NotAllowed, error)
+/// Like [`explain`], with the errors that are specific to access changes.
+async fn explain_refusal<T>(client: &Client, result: Result<T, RingError>) -> Result<T, Failure> {
+    match &result {
+        Err(error @ RingError::Refused(ChangeError::Access(AccessError::OperatorRevoked(_)))) => {
+            Err(Failure::new(FailureKind::NotAllowed, error))
         }
-        RingError::Unknown => Failure::new(
+        Err(RingError::Unknown) => Err(Failure::new(
             FailureKind::Unknown,
             "unknown: the voters did not decide in time; run the command again",
-        ),
-        RingError::OldMembers(_) => {
-            keyspace::failure(client, error).await.at("the upgrade to 0.3.0 is not finished")
-        }
-        _ => keyspace::failure(client, error).await,
+        )),
+        Err(RingError::OldMembers(_)) => explain(client, result)
+            .await
+            .map_err(|failure| failure.at("the upgrade to 0.3.0 is not finished")),
+        _ => explain(client, result).await,
     }
 }
 

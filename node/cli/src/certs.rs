@@ -1,6 +1,6 @@
 //! `anser certs`: creates the cluster's certificate authority (CA), and issues and renews certificates.
 
-use crate::dev::{replace, write_pair};
+use crate::files::{replace, write_pair};
 use crate::{output, parse};
 use anser_quic::{Kind, LEAF_DAYS, PemPair, cluster_of_authority, create_ca, issue, renew};
 use anyhow::{Context, Result};

@@ -2,7 +2,7 @@
 //!
 //! Invariant (I-7): an *unknown* outcome has its own exit status, which is never used for anything else.
 
-use anser_client::{ClusterError, ConnectError, GetError, HostError, PutError};
+use anser_client::{ClusterError, ConnectError, GetError, HostError, ProfileError, PutError};
 use std::fmt;
 
 /// The category of a failure. Each has its own exit status.
@@ -29,7 +29,8 @@ pub enum FailureKind {
 }
 
 /// A failed command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{line}")]
 pub struct Failure {
     pub kind: FailureKind,
     /// One line that states the operation, the cause and the remedy.
@@ -74,14 +75,6 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.line)
-    }
-}
-
-impl std::error::Error for Failure {}
-
 impl From<anyhow::Error> for Failure {
     /// Takes the kind from the first cause that has one, and otherwise assumes invalid usage.
     fn from(error: anyhow::Error) -> Failure {
@@ -89,7 +82,7 @@ impl From<anyhow::Error> for Failure {
         let kind = error.chain().find_map(|cause| {
             None.or_else(|| cause.downcast_ref::<Failure>().map(|failure| failure.kind))
                 .or_else(|| cause.downcast_ref().map(ConnectError::kind))
-                .or_else(|| cause.downcast_ref().map(|HostError { error, .. }| error.kind()))
+                .or_else(|| cause.downcast_ref().map(HostError::kind))
                 .or_else(|| cause.downcast_ref().map(PutError::kind))
                 .or_else(|| cause.downcast_ref().map(GetError::kind))
         });
@@ -102,15 +95,15 @@ trait Kinded {
     fn kind(&self) -> FailureKind;
 }
 
-impl From<ConnectError> for Failure {
-    fn from(error: ConnectError) -> Failure {
+impl<E: Kinded + fmt::Display> From<E> for Failure {
+    fn from(error: E) -> Failure {
         Failure::new(error.kind(), error)
     }
 }
 
-impl From<HostError> for Failure {
-    fn from(error: HostError) -> Failure {
-        Failure::new(error.error.kind(), error)
+impl Kinded for HostError {
+    fn kind(&self) -> FailureKind {
+        self.error.kind()
     }
 }
 
@@ -121,12 +114,6 @@ impl Kinded for ConnectError {
             ConnectError::NotAllowed { .. } => FailureKind::NotAllowed,
             ConnectError::Unreachable { .. } => FailureKind::Unreachable,
         }
-    }
-}
-
-impl From<PutError> for Failure {
-    fn from(error: PutError) -> Failure {
-        Failure::new(error.kind(), error)
     }
 }
 
@@ -152,12 +139,6 @@ impl Kinded for PutError {
     }
 }
 
-impl From<GetError> for Failure {
-    fn from(error: GetError) -> Failure {
-        Failure::new(error.kind(), error)
-    }
-}
-
 impl Kinded for GetError {
     fn kind(&self) -> FailureKind {
         match self {
@@ -176,6 +157,17 @@ impl Kinded for GetError {
 impl From<ClusterError> for Failure {
     fn from(ClusterError(error): ClusterError) -> Failure {
         Failure::from(error)
+    }
+}
+
+impl From<ProfileError> for Failure {
+    fn from(error: ProfileError) -> Failure {
+        let advice = match error {
+            ProfileError::NotFound => " or --profile",
+            ProfileError::Unreadable { .. } => "; choose another with --profile",
+            _ => "",
+        };
+        Failure::usage(format!("{error}{advice}"))
     }
 }
 
@@ -229,6 +221,14 @@ mod tests {
             6
         );
         assert_eq!(connect(ConnectError::Unreachable { tried: vec![] }), 7);
+    }
+
+    #[test]
+    fn missing_profile_is_a_usage_error() {
+        let failure =
+            Failure::from(anser_client::HostProfile::from_file("/nowhere/client.toml").unwrap_err());
+        assert!(failure.line.starts_with("profile /nowhere/client.toml: "), "{failure}");
+        assert_eq!(exit_code(&failure), 2);
     }
 
     #[test]

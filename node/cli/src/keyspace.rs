@@ -1,7 +1,7 @@
 //! `anser keyspace`: creates, lists, alters and drops keyspaces.
 
-use crate::cluster::status::name_of;
-use crate::failure::{Failure, FailureKind};
+use crate::cluster::explain;
+use crate::failure::Failure;
 use crate::output::warnings::PauseArgs;
 use crate::{ClientArgs, output, parse};
 use anser_client::keyspaces::{
@@ -38,24 +38,54 @@ Defaults: --replicas 3 --read quorum --write quorum --quorum sloppy --conflicts 
 --durability fsync --blind supersede --ttl off --compression lz4
 
 Address a key in the keyspace logs as logs/KEY.")]
-    Create(CreateArgs),
+    Create {
+        /// Keyspace name: 1 to 64 characters from a-z, 0-9, _ and -
+        #[arg(value_parser = parse::keyspace)]
+        name: KeyspaceName,
+        #[command(flatten)]
+        properties: PropertyArgs,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
     /// List all keyspaces
     #[command(after_help = "Example:\n  anser keyspace list --json | jq '.[].name'")]
-    List(ListArgs),
+    List(ClientArgs),
     /// Show a keyspace's properties
     #[command(after_help = "Example:\n  anser keyspace show default")]
-    Show(ShowArgs),
+    Show {
+        /// Keyspace name
+        #[arg(value_parser = parse::keyspace)]
+        name: KeyspaceName,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
     /// Change a keyspace's properties, except `replicas` and `conflicts`
     #[command(after_help = "Example:\n  anser keyspace alter logs --ttl 7d --write all")]
-    Alter(AlterArgs),
+    Alter {
+        /// Keyspace name
+        #[arg(value_parser = parse::keyspace)]
+        name: KeyspaceName,
+        #[command(flatten)]
+        properties: PropertyArgs,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
     /// Drop a keyspace and delete all its data
     #[command(after_help = "Example:\n  anser keyspace drop logs")]
-    Drop(DropArgs),
+    Drop {
+        /// Keyspace name
+        #[arg(value_parser = parse::keyspace)]
+        name: KeyspaceName,
+        #[command(flatten)]
+        pause: PauseArgs,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
 }
 
 /// Keyspace properties as command-line options.
 #[derive(Debug, clap::Args)]
-struct PropertyArgs {
+pub struct PropertyArgs {
     /// Replication factor: one number for every data centre, or a list such as dc1=3,dc2=2
     #[arg(long, value_name = "N|DC=N,…", value_parser = replicas)]
     replicas: Option<Replicas>,
@@ -85,77 +115,14 @@ struct PropertyArgs {
     compression: Option<Compression>,
 }
 
-/// Arguments of `anser keyspace create`.
-#[derive(Debug, clap::Args)]
-pub struct CreateArgs {
-    /// Keyspace name: 1 to 64 characters from a-z, 0-9, _ and -
-    #[arg(value_parser = parse::keyspace)]
-    name: KeyspaceName,
-    #[command(flatten)]
-    properties: PropertyArgs,
-    #[command(flatten)]
-    output: OutputArgs,
-}
-
-/// Arguments of `anser keyspace alter`.
-#[derive(Debug, clap::Args)]
-pub struct AlterArgs {
-    /// Keyspace name
-    #[arg(value_parser = parse::keyspace)]
-    name: KeyspaceName,
-    #[command(flatten)]
-    properties: PropertyArgs,
-    #[command(flatten)]
-    output: OutputArgs,
-}
-
-/// Arguments of `anser keyspace list`.
-#[derive(Debug, clap::Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    output: OutputArgs,
-}
-
-/// Arguments of `anser keyspace show`.
-#[derive(Debug, clap::Args)]
-pub struct ShowArgs {
-    /// Keyspace name
-    #[arg(value_parser = parse::keyspace)]
-    name: KeyspaceName,
-    #[command(flatten)]
-    output: OutputArgs,
-}
-
-/// Arguments of `anser keyspace drop`.
-#[derive(Debug, clap::Args)]
-pub struct DropArgs {
-    /// Keyspace name
-    #[arg(value_parser = parse::keyspace)]
-    name: KeyspaceName,
-    #[command(flatten)]
-    pause: PauseArgs,
-    #[command(flatten)]
-    output: OutputArgs,
-}
-
-#[derive(Debug, clap::Args)]
-struct OutputArgs {
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    client: ClientArgs,
-}
-
 impl KeyspaceCommand {
     pub async fn run(self) -> Result<(), Failure> {
         match self {
-            KeyspaceCommand::Create(CreateArgs { name, properties, output }) => {
-                let properties = Properties::from(properties);
-                let make = async |client: &Client| client.create_keyspace(&name, properties).await;
-                output.change("keyspace create", &name, make).await
+            KeyspaceCommand::Create { name, properties, client } => {
+                let create = async |client: &Client| client.create_keyspace(&name, properties.into()).await;
+                change(&client, "keyspace create", &name, create).await
             }
-            KeyspaceCommand::Alter(AlterArgs { name, properties, output }) => {
+            KeyspaceCommand::Alter { name, properties, client } => {
                 let properties = Properties::from(properties);
                 if properties == Properties::default() {
                     return Err(Failure::usage(
@@ -163,53 +130,47 @@ impl KeyspaceCommand {
                     ));
                 }
                 let alter = async |client: &Client| client.alter_keyspace(&name, properties).await;
-                output.change("keyspace alter", &name, alter).await
+                change(&client, "keyspace alter", &name, alter).await
             }
-            KeyspaceCommand::List(ListArgs { output }) => {
-                let all =
-                    output.client.with(keyspaces).await.map_err(|failure| failure.at("keyspace list"))?;
-                match output.json {
+            KeyspaceCommand::List(client) => {
+                let all = client.run(keyspaces).await.map_err(|failure| failure.at("keyspace list"))?;
+                match client.json {
                     true => output::json(&all.iter().map(document).collect::<Vec<_>>()),
                     false => output::line(&all.iter().map(words).collect::<Vec<_>>().join("\n")),
                 }
             }
-            KeyspaceCommand::Show(ShowArgs { name, output }) => {
-                let show = async |client: &Client| find(client, &name).await;
-                let shown = output.client.with(show).await.map_err(|failure| failure.at("keyspace show"))?;
-                output.show(&shown)
+            KeyspaceCommand::Show { name, client } => {
+                let found = client.run(async |client| find(client, &name).await).await;
+                print(&found.map_err(|failure| failure.at("keyspace show"))?, client.json)
             }
-            KeyspaceCommand::Drop(DropArgs { name, pause, output: OutputArgs { json, client } }) => {
-                let drop = async |client: &Client| drop_keyspace(client, &name, pause).await;
-                client.with_operators(drop).await.map_err(|failure| failure.at("keyspace drop"))?;
-                match json {
-                    true => output::json(&json!({ "name": name.as_str(), "dropped": true })),
-                    false => output::line(&format!(
-                        "dropped keyspace {name}; its disk space is reclaimed within minutes"
-                    )),
+            KeyspaceCommand::Drop { name, pause, client } => {
+                let drop = async |client: &Client, _: &_| drop_keyspace(client, &name, pause).await;
+                client.run_as_operator(drop).await.map_err(|failure| failure.at("keyspace drop"))?;
+                if client.json {
+                    return output::json(&json!({ "name": name.as_str(), "dropped": true }));
                 }
+                output::line(&format!("dropped keyspace {name}; its disk space is reclaimed within minutes"))
             }
         }
     }
 }
 
-impl OutputArgs {
-    /// Applies a change to a keyspace, and prints the resulting properties.
-    async fn change(
-        &self,
-        what: &str,
-        name: &KeyspaceName,
-        change: impl AsyncFnOnce(&Client) -> Result<(), RingError>,
-    ) -> Result<(), Failure> {
-        let change = async |client: &Client| match change(client).await {
-            Ok(()) => find(client, name).await,
-            Err(error) => Err(failure(client, error).await),
-        };
-        self.show(&self.client.with_operators(change).await.map_err(|failure| failure.at(what))?)
-    }
+/// Applies a change to a keyspace, and prints the resulting properties.
+async fn change(
+    args: &ClientArgs,
+    command: &str,
+    name: &KeyspaceName,
+    apply: impl AsyncFnOnce(&Client) -> Result<(), RingError>,
+) -> Result<(), Failure> {
+    let apply = async |client: &Client, _: &_| {
+        explain(client, apply(client).await).await?;
+        find(client, name).await
+    };
+    print(&args.run_as_operator(apply).await.map_err(|failure| failure.at(command))?, args.json)
+}
 
-    fn show(&self, keyspace: &Keyspace) -> Result<(), Failure> {
-        if self.json { output::json(&document(keyspace)) } else { output::line(&words(keyspace)) }
-    }
+fn print(keyspace: &Keyspace, json: bool) -> Result<(), Failure> {
+    if json { output::json(&document(keyspace)) } else { output::line(&words(keyspace)) }
 }
 
 async fn drop_keyspace(client: &Client, name: &KeyspaceName, pause: PauseArgs) -> Result<(), Failure> {
@@ -218,42 +179,16 @@ async fn drop_keyspace(client: &Client, name: &KeyspaceName, pause: PauseArgs) -
         let keyspace = find(client, name).await?.name;
         pause.warn(&[Warning::KeyspaceDropped { keyspace }]).await;
     }
-    match client.drop_keyspace(name).await {
-        Ok(()) => Ok(()),
-        Err(error) => Err(failure(client, error).await),
-    }
+    explain(client, client.drop_keyspace(name).await).await
 }
 
 async fn keyspaces(client: &Client) -> Result<Vec<Keyspace>, Failure> {
-    match client.keyspaces().await {
-        Ok(keyspaces) => Ok(keyspaces),
-        Err(error) => Err(failure(client, error).await),
-    }
+    explain(client, client.keyspaces().await).await
 }
 
 async fn find(client: &Client, name: &KeyspaceName) -> Result<Keyspace, Failure> {
     let found = keyspaces(client).await?.into_iter().find(|keyspace| keyspace.name == *name);
     found.ok_or_else(|| Failure::usage(ChangeError::UnknownKeyspace(name.clone())))
-}
-
-pub(super) async fn failure(client: &Client, error: RingError) -> Failure {
-    let kind = match &error {
-        RingError::Refused(ChangeError::KeyspaceExists(_) | ChangeError::Outdated) => FailureKind::Conflict,
-        RingError::Refused(_) => FailureKind::Usage,
-        RingError::Unavailable { .. } => FailureKind::Unavailable,
-        RingError::NotAllowed => FailureKind::NotAllowed,
-        RingError::Unreachable => FailureKind::Unreachable,
-        RingError::OldMembers(old) => {
-            let Ok(cluster) = client.cluster().await else {
-                return Failure::new(FailureKind::Unavailable, error);
-            };
-            let names: Vec<String> = old.iter().map(|node| name_of(&cluster, node)).collect();
-            let line = format!("{error}: {}; upgrade them and try again", names.join(", "));
-            return Failure::new(FailureKind::Unavailable, line);
-        }
-        _ => FailureKind::Unknown,
-    };
-    Failure::new(kind, error)
 }
 
 /// A keyspace as JSON. The fields are named after the options.

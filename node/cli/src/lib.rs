@@ -6,29 +6,31 @@
 
 mod access;
 mod certs;
+mod client;
 mod cluster;
 mod data;
 mod demo;
 mod dev;
 mod failure;
+mod files;
 mod keyspace;
 mod node;
 mod output;
 mod parse;
-mod profile;
+
 mod store;
 mod suggestions;
 mod version;
 
-use anser_client::{Client, HostProfile};
-use clap::{CommandFactory, Parser, Subcommand};
-use cluster::{init, members, repair, status};
+use clap::{CommandFactory, Parser};
+use client::ClientArgs;
+use cluster::{init, members, repair};
 use data::{bench, keys, load};
 use failure::{Failure, exit_code};
-use std::path::PathBuf;
+
 use std::process::ExitCode;
 
-/// The top-level argument parser.
+/// The top-level commands.
 #[derive(Debug, Parser)]
 #[command(
     name = "anser",
@@ -45,14 +47,7 @@ Exit status: 0 success, 1 key not found, 2 invalid usage or input, 3 unavailable
 4 unknown (possibly applied), 5 conflict, 6 not allowed, 7 cluster unreachable, 70 internal error.",
     arg_required_else_help = true
 )]
-struct Cli {
-    #[command(subcommand)]
-    command: Command,
-}
-
-/// The top-level commands.
-#[derive(Debug, Subcommand)]
-enum Command {
+enum Cli {
     /// Run a development cluster on this machine
     Dev(dev::DevArgs),
     /// Demonstrate node failure, conflicts and repair on a temporary cluster
@@ -78,7 +73,7 @@ enum Command {
     Bench(bench::BenchArgs),
     /// Inspect the cluster and change its topology
     #[command(subcommand)]
-    Cluster(status::ClusterCommand),
+    Cluster(cluster::ClusterCommand),
     /// Manage keyspaces
     #[command(subcommand)]
     Keyspace(keyspace::KeyspaceCommand),
@@ -91,97 +86,40 @@ enum Command {
     #[command(subcommand)]
     Store(store::StoreCommand),
     /// Print shell completions
-    Completions(CompletionsArgs),
-}
-
-/// The connection option of every command that talks to a cluster.
-#[derive(Clone, Debug, clap::Args)]
-struct ClientArgs {
-    /// Connection profile [default: $ANSER_PROFILE, ./anser-dev/client.toml,
-    /// $XDG_CONFIG_HOME/anser/client.toml]
-    #[arg(long, value_name = "FILE", value_parser = parse::path())]
-    profile: Option<PathBuf>,
-}
-
-/// Arguments of `anser completions`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "\
+    #[command(after_help = "\
 Example:
   anser completions bash > ~/.local/share/bash-completion/completions/anser")]
-struct CompletionsArgs {
-    /// Shell to generate completions for
-    shell: clap_complete::Shell,
+    Completions {
+        /// Shell to generate completions for
+        shell: clap_complete::Shell,
+    },
 }
 
-impl Command {
-    pub fn run(self) -> Result<(), Failure> {
-        match self {
-            Command::Dev(args) => on_one_thread(async { Ok(dev::run(args).await?) }),
-            Command::Demo(args) => on_one_thread(async { Ok(demo::run(args).await?) }),
-            Command::Node(args) => Ok(args.run()?),
-            Command::Init(args) => on_one_thread(async { Ok(init::run(args).await?) }),
-            Command::Join(args) => on_one_thread(args.run()),
-            Command::Certs(command) => Ok(certs::run(command)?),
-            Command::Put(args) => on_one_thread(args.run()),
-            Command::Get(args) => on_one_thread(args.run()),
-            Command::Del(args) => on_one_thread(args.run()),
-            Command::Load(args) => on_one_thread(args.run()),
-            Command::Bench(args) => on_one_thread(args.run()),
-            Command::Cluster(command) => on_one_thread(command.run()),
-            Command::Keyspace(command) => on_one_thread(command.run()),
-            Command::Access(command) => on_one_thread(command.run()),
-            Command::Repair(args) => on_one_thread(args.run()),
-            Command::Store(command) => on_one_thread(command.run()),
-            Command::Completions(args) => args.run(),
-        }
-    }
-}
-
-impl ClientArgs {
-    /// Connects to the profile's cluster.
-    pub async fn connect(&self) -> Result<Client, Failure> {
-        let profile = profile::load(self.profile.as_deref())?;
-        Ok(Client::connect_to_hosts(profile).await?)
-    }
-
-    /// Connects, runs `act`, and closes the connections whether or not it succeeded.
-    pub async fn with<T>(&self, act: impl AsyncFnOnce(&Client) -> Result<T, Failure>) -> Result<T, Failure> {
-        within(self.connect().await?, act).await
-    }
-
-    /// Like [`Self::with`], but prefers the operator profile.
-    pub async fn with_operators<T>(
-        &self,
-        act: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
-        self.as_operator(async |client: &Client, _: &HostProfile| act(client).await).await
-    }
-
-    /// Like [`Self::with_operators`], but also passes the profile to `act`.
-    async fn as_operator<T>(
-        &self,
-        act: impl AsyncFnOnce(&Client, &HostProfile) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
-        let profile = profile::load_operators(self.profile.as_deref())?;
-        let client = Client::connect_to_hosts(profile.clone()).await?;
-        within(client, async |client: &Client| act(client, &profile).await).await
-    }
-}
-
-async fn within<T>(
-    client: Client,
-    act: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let done = act(&client).await;
-    client.close().await;
-    done
-}
-
-impl CompletionsArgs {
+impl Cli {
     fn run(self) -> Result<(), Failure> {
-        let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut Cli::command(), "anser", &mut script);
-        output::bytes(&script)
+        match self {
+            Cli::Dev(args) => on_one_thread(async { Ok(dev::run(args).await?) }),
+            Cli::Demo(args) => on_one_thread(async { Ok(demo::run(args).await?) }),
+            Cli::Node(args) => Ok(args.run()?),
+            Cli::Init(args) => on_one_thread(async { Ok(init::run(args).await?) }),
+            Cli::Join(args) => on_one_thread(args.run()),
+            Cli::Certs(command) => Ok(certs::run(command)?),
+            Cli::Put(args) => on_one_thread(args.run()),
+            Cli::Get(args) => on_one_thread(args.run()),
+            Cli::Del(args) => on_one_thread(args.run()),
+            Cli::Load(args) => on_one_thread(args.run()),
+            Cli::Bench(args) => on_one_thread(args.run()),
+            Cli::Cluster(command) => on_one_thread(command.run()),
+            Cli::Keyspace(command) => on_one_thread(command.run()),
+            Cli::Access(command) => on_one_thread(command.run()),
+            Cli::Repair(args) => on_one_thread(args.run()),
+            Cli::Store(command) => on_one_thread(command.run()),
+            Cli::Completions { shell } => {
+                let mut script = Vec::new();
+                clap_complete::generate(shell, &mut Cli::command(), "anser", &mut script);
+                output::bytes(&script)
+            }
+        }
     }
 }
 
@@ -202,7 +140,7 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return end_unparsed(&error),
     };
-    match cli.command.run() {
+    match cli.run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output::note(&format!("anser: {failure}"));

@@ -4,12 +4,11 @@
 //! A lost replica is rebuilt from all other replicas. If several replicas of a partition are lost together,
 //! their rebuilds wait for each other until an operator accepts the loss.
 
-use super::change;
-use super::status::name_of;
+use super::{change, explain, name_of};
 use crate::failure::Failure;
 use crate::output::json::Explained;
 use crate::output::warnings::{self, PauseArgs};
-use crate::{ClientArgs, keyspace, output};
+use crate::{ClientArgs, output};
 use anser_client::ring::{NodeName, Warning};
 use anser_client::{Client, ClusterReply, Losses};
 use anser_model::NodeId;
@@ -40,15 +39,12 @@ pub struct AcceptLossArgs {
     /// Permanently abandon these nodes
     #[arg(long, value_name = "NODE", num_args = 1.., value_parser = change::node)]
     without: Vec<NodeName>,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
 
 /// Output of `accept-loss --json`.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct LossesJson {
     /// Partitions whose rebuild is blocked, grouped by the nodes that have an intact replica.
     waiting: Vec<Left>,
@@ -82,25 +78,20 @@ struct GoneJson {
 
 impl AcceptLossArgs {
     pub async fn run(self) -> Result<(), Failure> {
-        let what = async |client: &Client| {
+        let what = async |client: &Client, _: &_| {
             let cluster = client.cluster().await?;
             let given_up = given_up(&cluster, &self.without)?;
-            let losses = match client.losses_without(&given_up).await {
-                Ok(losses) => losses,
-                Err(error) => return Err(keyspace::failure(client, error).await),
-            };
+            let losses = explain(client, client.losses_without(&given_up).await).await?;
             check_given_up(&cluster, &losses, &given_up)?;
             let accepts = self.yes && !losses.is_empty();
             if accepts {
                 check_left(&cluster, &losses)?;
                 PauseArgs::SKIP.warn(&losses.warnings).await;
-                if let Err(error) = client.accept_losses(&losses).await {
-                    return Err(keyspace::failure(client, error).await);
-                }
+                explain(client, client.accept_losses(&losses).await).await?;
             }
             Ok((cluster, losses, accepts))
         };
-        let done = self.client.with_operators(what).await;
+        let done = self.client.run_as_operator(what).await;
         let (cluster, losses, accepted) = done.map_err(|failure| failure.at("cluster accept-loss"))?;
         let shown = LossesJson {
             waiting: left(&cluster, &losses),
@@ -112,7 +103,7 @@ impl AcceptLossArgs {
             accepted,
             warnings: Explained::all(&losses.warnings),
         };
-        if self.json {
+        if self.client.json {
             return output::json(&shown);
         }
         if !accepted {
@@ -252,17 +243,7 @@ mod tests {
     #[test]
     fn nodes_of_an_older_release_are_not_reported_as_down() {
         let old = vec!["n1".to_owned()];
-        let (waiting, gone, away, given_up) = (vec![], vec![], vec![], vec![]);
-        let said = words(&LossesJson {
-            waiting,
-            gone,
-            away,
-            given_up,
-            old,
-            votes_lost: false,
-            accepted: false,
-            warnings: vec![],
-        });
+        let said = words(&LossesJson { old, ..LossesJson::default() });
         assert!(
             said.contains("older release") && said.contains(": n1\n") && !said.contains("down"),
             "{said}"

@@ -9,6 +9,7 @@
 
 use crate::failure::{Failure, FailureKind};
 use crate::{output, parse};
+use anser_client::HostProfile;
 use anser_model::ring::{Founding, MemberState, NodeName, Record, RosterEntry};
 use anser_model::{ClusterId, NodeId};
 use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
@@ -17,7 +18,7 @@ use anser_quic::{
     BadHostPort, ClientConnection, ClientEndpoint, ConnectError, Credentials, HostPort, Identity, Kind,
     Rejection,
 };
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -88,7 +89,6 @@ pub async fn run(args: InitArgs) -> Result<()> {
 
 /// A connected initial member.
 struct Founder {
-    name: String,
     connection: ClientConnection,
     description: NodeDescription,
 }
@@ -113,7 +113,7 @@ pub async fn found(
     if let Some((name, _)) = members.iter().find(|(name, _)| !names.insert(name)) {
         bail!("node {name} is listed twice; list each member once");
     }
-    let profile = crate::profile::read(profile)?;
+    let profile = HostProfile::from_file(profile).map_err(Failure::from)?;
     let credentials = Credentials::load(&profile.ca, &profile.cert, &profile.key)?;
     check_operator(credentials.identity())?;
     let cluster_name = credentials.identity().cluster.clone();
@@ -139,24 +139,13 @@ pub async fn found(
         .collect();
     for founder in founders.iter().filter(|founder| founder.is_to_found(&genesis)) {
         let request = AdminRequest::FoundCluster { record: genesis.encode(), addresses: addresses.clone() };
-        match ask(&founder.connection, &format!("node {}", founder.name), request).await? {
-            AdminReply::Founded => {}
-            AdminReply::AlreadyFounded => bail!("node {} already belongs to another cluster", founder.name),
-            AdminReply::BadGenesis
-            | AdminReply::Node(_)
-            | AdminReply::Changed { .. }
-            | AdminReply::NotChanged(_)
-            | AdminReply::Copies(_)
-            | AdminReply::Met
-            | AdminReply::Access(_)
-            | AdminReply::Stored { .. }
-            | AdminReply::LossAccepted => {
-                bail!(
-                    "node {} rejected the initial ring record; check that all nodes run the same version",
-                    founder.name
-                )
-            }
-        }
+        let name = &founder.description.name;
+        let reply = ask(&founder.connection, &format!("node {name}"), request).await?;
+        ensure!(reply != AdminReply::AlreadyFounded, "node {name} already belongs to another cluster");
+        ensure!(
+            reply == AdminReply::Founded,
+            "node {name} rejected the initial ring record; check that all nodes run the same version"
+        );
     }
     Ok(genesis)
 }
@@ -180,7 +169,7 @@ async fn meet(endpoint: &ClientEndpoint, name: String, host: HostPort) -> Result
     if description.name.as_str() != name {
         bail!("{host} is node {}, not {name}", description.name);
     }
-    Ok(Founder { name, connection, description })
+    Ok(Founder { connection, description })
 }
 
 /// Connects to a node, which may still be starting, and fetches its description.
@@ -199,27 +188,14 @@ pub(crate) async fn describe(
             Err(_) => tokio::time::sleep(TRY_EVERY).await,
         }
     };
-    match ask(&connection, whom, AdminRequest::DescribeNode).await? {
-        AdminReply::Node(mut description) => {
-            if description.address.ip().is_unspecified() {
-                // The node does not know its own address yet.
-                description.address = connection.address();
-            }
-            Ok((connection, *description))
-        }
-        AdminReply::Founded
-        | AdminReply::AlreadyFounded
-        | AdminReply::BadGenesis
-        | AdminReply::Changed { .. }
-        | AdminReply::NotChanged(_)
-        | AdminReply::Copies(_)
-        | AdminReply::Met
-        | AdminReply::Access(_)
-        | AdminReply::Stored { .. }
-        | AdminReply::LossAccepted => {
-            bail!("{whom} sent an unexpected reply; check that all nodes run the same version")
-        }
+    let AdminReply::Node(mut description) = ask(&connection, whom, AdminRequest::DescribeNode).await? else {
+        bail!("{whom} sent an unexpected reply; check that all nodes run the same version");
+    };
+    if description.address.ip().is_unspecified() {
+        // The node does not know its own address yet.
+        description.address = connection.address();
     }
+    Ok((connection, *description))
 }
 
 /// Dials all addresses of a host concurrently and returns the first connection. If all fail, a refusal is
@@ -289,11 +265,12 @@ fn held(founders: &[Founder]) -> Result<Option<Record>> {
     let mut found: Option<Record> = None;
     for founder in founders {
         let Some(bytes) = &founder.description.genesis else { continue };
-        let record = Record::decode(bytes)
-            .with_context(|| format!("invalid ring record from node {}", founder.name))?;
+        let name = &founder.description.name;
+        let record =
+            Record::decode(bytes).with_context(|| format!("invalid ring record from node {name}"))?;
         match &found {
             Some(other) if other.cluster != record.cluster => {
-                bail!("node {} belongs to a different cluster than the nodes listed before it", founder.name)
+                bail!("node {name} belongs to a different cluster than the nodes listed before it")
             }
             Some(_) | None => found = Some(record),
         }

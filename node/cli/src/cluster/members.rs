@@ -23,166 +23,141 @@ pub struct JoinArgs {
     moving: MovingArgs,
 }
 
-/// Arguments of `anser cluster weight`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "\
+/// The subcommands of `anser cluster` that change the topology.
+#[derive(Debug, clap::Subcommand)]
+pub enum TopologyCommand {
+    /// Change a node's share of the data
+    #[command(after_help = "\
 Within a data centre, each node stores a share of the replicas proportional to its weight.
 
 Example:
   anser cluster weight n3 200    n3 stores twice as much as a node of weight 100")]
-pub struct WeightArgs {
-    /// Name of the node
-    #[arg(value_name = "NODE", value_parser = node)]
-    node: NodeName,
-    /// New weight, from 1 to 1000
-    #[arg(value_name = "WEIGHT", value_parser = weight)]
-    weight: Weight,
-    #[command(flatten)]
-    moving: MovingArgs,
-}
-
-/// Arguments of `anser cluster drain`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "\
+    Weight {
+        /// Name of the node
+        #[arg(value_name = "NODE", value_parser = node)]
+        node: NodeName,
+        /// New weight, from 1 to 1000
+        #[arg(value_name = "WEIGHT", value_parser = weight)]
+        weight: Weight,
+        #[command(flatten)]
+        moving: MovingArgs,
+    },
+    /// Move all data off a node, keeping it as a member
+    #[command(after_help = "\
 The node hands over all its replicas but remains a member. It can then be stopped indefinitely.
 Draining is not needed before a restart.
 
 Example:
   anser cluster drain n3    undo with: anser cluster keep n3")]
-pub struct DrainArgs {
-    /// Name of the node to drain
-    #[arg(value_name = "NODE", value_parser = node)]
-    node: NodeName,
-    /// Allow the change even if too few nodes remain for the replication factor
-    #[arg(long)]
-    fewer_replicas: bool,
-    #[command(flatten)]
-    moving: MovingArgs,
-}
-
-/// Arguments of `anser cluster keep`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "\
+    Drain {
+        /// Name of the node to drain
+        #[arg(value_name = "NODE", value_parser = node)]
+        node: NodeName,
+        /// Allow the change even if too few nodes remain for the replication factor
+        #[arg(long)]
+        fewer_replicas: bool,
+        #[command(flatten)]
+        moving: MovingArgs,
+    },
+    /// Revert a drain or an unfinished removal
+    #[command(after_help = "\
 A drain can be reverted at any time, a removal only until it has finished.
 
 Example:
   anser cluster keep n3")]
-pub struct KeepArgs {
-    /// Name of the node to keep
-    #[arg(value_name = "NODE", value_parser = node)]
-    node: NodeName,
-    #[command(flatten)]
-    moving: MovingArgs,
-}
-
-/// Arguments of `anser cluster remove`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "\
+    Keep {
+        /// Name of the node to keep
+        #[arg(value_name = "NODE", value_parser = node)]
+        node: NodeName,
+        #[command(flatten)]
+        moving: MovingArgs,
+    },
+    /// Decommission a node, or remove a dead one
+    #[command(after_help = "\
 The node hands over its replicas and then leaves the cluster. It cannot rejoin with the same key.
 
 Examples:
   anser cluster remove n3           decommission n3; stop it when the command has finished
   anser cluster remove n3 --dead    n3 is permanently lost; re-replicate from the other nodes")]
-pub struct RemoveArgs {
-    /// Name of the node to remove
-    #[arg(value_name = "NODE", value_parser = node)]
-    node: NodeName,
-    /// The node is permanently lost; remove it without waiting for its data
-    #[arg(long)]
-    dead: bool,
-    /// Allow the change even if too few nodes remain for the replication factor
-    #[arg(long)]
-    fewer_replicas: bool,
-    #[command(flatten)]
-    moving: MovingArgs,
-}
-
-/// Arguments of `anser cluster replace`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "\
+    Remove {
+        /// Name of the node to remove
+        #[arg(value_name = "NODE", value_parser = node)]
+        node: NodeName,
+        /// The node is permanently lost; remove it without waiting for its data
+        #[arg(long)]
+        dead: bool,
+        /// Allow the change even if too few nodes remain for the replication factor
+        #[arg(long)]
+        fewer_replicas: bool,
+        #[command(flatten)]
+        moving: MovingArgs,
+    },
+    /// Replace a node with a new one
+    #[command(after_help = "\
 Adds the new node, as `anser join` does, and removes the old node in the same change.
 With --dead, the new node may reuse the old node's name and address.
 
 Examples:
   anser cluster replace n3 10.0.0.4:7400
   anser cluster replace n3 10.0.0.4:7400 --dead    n3 is permanently lost")]
-pub struct ReplaceArgs {
-    /// Name of the node to replace
-    #[arg(value_name = "OLD", value_parser = node)]
-    old: NodeName,
-    /// QUIC address of the replacement node, as HOST:PORT
-    #[arg(value_name = "ADDRESS")]
-    new: HostPort,
-    /// The old node is permanently lost; remove it without waiting for its data
-    #[arg(long)]
-    dead: bool,
-    #[command(flatten)]
-    moving: MovingArgs,
-}
-
-/// Arguments of `anser cluster apply`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "\
+    Replace {
+        /// Name of the node to replace
+        #[arg(value_name = "OLD", value_parser = node)]
+        old: NodeName,
+        /// QUIC address of the replacement node, as HOST:PORT
+        #[arg(value_name = "ADDRESS")]
+        new: HostPort,
+        /// The old node is permanently lost; remove it without waiting for its data
+        #[arg(long)]
+        dead: bool,
+        #[command(flatten)]
+        moving: MovingArgs,
+    },
+    /// Apply several topology changes atomically
+    #[command(after_help = "\
 Changes: join=HOST:PORT, weight=NODE:WEIGHT, drain=NODE, keep=NODE, remove=NODE, remove-dead=NODE.
 They are applied atomically, so data moves only once. If one is invalid, none is applied.
 
 Example:
   anser cluster apply remove=n2 weight=n3:200")]
-pub struct ApplyArgs {
-    /// Changes to apply
-    #[arg(value_name = "CHANGE", required = true)]
-    changes: Vec<Wish>,
-    /// Allow the change even if too few nodes remain for the replication factor
-    #[arg(long)]
-    fewer_replicas: bool,
-    #[command(flatten)]
-    moving: MovingArgs,
+    Apply {
+        /// Changes to apply
+        #[arg(value_name = "CHANGE", required = true)]
+        changes: Vec<Wish>,
+        /// Allow the change even if too few nodes remain for the replication factor
+        #[arg(long)]
+        fewer_replicas: bool,
+        #[command(flatten)]
+        moving: MovingArgs,
+    },
 }
 
 impl JoinArgs {
     pub async fn run(self) -> Result<(), Failure> {
-        self.moving.run("join", vec![Wish::Join(self.address)], false).await
+        self.moving.run("join", &[Wish::Join(self.address)], false).await
     }
 }
 
-impl WeightArgs {
+impl TopologyCommand {
     pub async fn run(self) -> Result<(), Failure> {
-        self.moving.run("cluster weight", vec![Wish::Weight(self.node, self.weight)], false).await
-    }
-}
-
-impl DrainArgs {
-    pub async fn run(self) -> Result<(), Failure> {
-        self.moving.run("cluster drain", vec![Wish::Drain(self.node)], self.fewer_replicas).await
-    }
-}
-
-impl KeepArgs {
-    pub async fn run(self) -> Result<(), Failure> {
-        self.moving.run("cluster keep", vec![Wish::Keep(self.node)], false).await
-    }
-}
-
-fn removed(node: NodeName, dead: bool) -> Wish {
-    if dead { Wish::RemoveDead(node) } else { Wish::Remove(node) }
-}
-
-impl RemoveArgs {
-    pub async fn run(self) -> Result<(), Failure> {
-        let wish = removed(self.node, self.dead);
-        self.moving.run("cluster remove", vec![wish], self.fewer_replicas).await
-    }
-}
-
-impl ReplaceArgs {
-    pub async fn run(self) -> Result<(), Failure> {
-        let wishes = vec![Wish::Join(self.new), removed(self.old, self.dead)];
-        self.moving.run("cluster replace", wishes, false).await
-    }
-}
-
-impl ApplyArgs {
-    pub async fn run(self) -> Result<(), Failure> {
-        self.moving.run("cluster apply", self.changes, self.fewer_replicas).await
+        let removal = |node, dead| if dead { Wish::RemoveDead(node) } else { Wish::Remove(node) };
+        match self {
+            Self::Weight { node, weight, moving } => {
+                moving.run("cluster weight", &[Wish::Weight(node, weight)], false).await
+            }
+            Self::Drain { node, fewer_replicas, moving } => {
+                moving.run("cluster drain", &[Wish::Drain(node)], fewer_replicas).await
+            }
+            Self::Keep { node, moving } => moving.run("cluster keep", &[Wish::Keep(node)], false).await,
+            Self::Remove { node, dead, fewer_replicas, moving } => {
+                moving.run("cluster remove", &[removal(node, dead)], fewer_replicas).await
+            }
+            Self::Replace { old, new, dead, moving } => {
+                moving.run("cluster replace", &[Wish::Join(new), removal(old, dead)], false).await
+            }
+            Self::Apply { changes, fewer_replicas, moving } => {
+                moving.run("cluster apply", &changes, fewer_replicas).await
+            }
+        }
     }
 }

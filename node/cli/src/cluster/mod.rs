@@ -10,4 +10,67 @@ mod plan;
 pub mod rebalance;
 pub mod repair;
 mod ring;
-pub mod status;
+mod status;
+
+use crate::failure::{Failure, FailureKind};
+use anser_client::keyspaces::ChangeError;
+use anser_client::{Client, ClusterReply, RingError};
+use anser_model::NodeId;
+
+/// Subcommands of `anser cluster`.
+#[derive(Debug, clap::Subcommand)]
+pub enum ClusterCommand {
+    /// Show the members and their liveness
+    Status(status::StatusArgs),
+    /// Show replica ownership and rebalancing progress
+    Ring(ring::RingArgs),
+    #[command(flatten)]
+    Topology(members::TopologyCommand),
+    /// Preview how much data topology changes would move
+    Plan(plan::PlanArgs),
+    /// Resume service after losing too many replicas or voters
+    AcceptLoss(accept_loss::AcceptLossArgs),
+}
+
+impl ClusterCommand {
+    pub async fn run(self) -> Result<(), Failure> {
+        match self {
+            ClusterCommand::Status(args) => args.run().await,
+            ClusterCommand::Ring(args) => args.run().await,
+            ClusterCommand::Topology(command) => command.run().await,
+            ClusterCommand::Plan(args) => args.run().await,
+            ClusterCommand::AcceptLoss(args) => args.run().await,
+        }
+    }
+}
+
+/// A member's name, or the short ID of a node that is no longer a member.
+pub fn name_of(cluster: &ClusterReply, node: &NodeId) -> String {
+    let member = cluster.members.iter().find(|member| member.node == *node);
+    member.map_or_else(|| node.short(), |member| member.name.to_string())
+}
+
+/// Converts the error of a ring operation. If older members block the operation, looks up their names.
+pub async fn explain<T>(client: &Client, result: Result<T, RingError>) -> Result<T, Failure> {
+    let error = match result {
+        Ok(value) => return Ok(value),
+        Err(error) => error,
+    };
+    let kind = match &error {
+        RingError::Refused(ChangeError::KeyspaceExists(_) | ChangeError::Outdated) => FailureKind::Conflict,
+        RingError::Refused(_) => FailureKind::Usage,
+        RingError::Unavailable { .. } => FailureKind::Unavailable,
+        RingError::NotAllowed => FailureKind::NotAllowed,
+        RingError::Unreachable => FailureKind::Unreachable,
+        RingError::OldMembers(old) => {
+            let Ok(cluster) = client.cluster().await else {
+                return Err(Failure::new(FailureKind::Unavailable, error));
+            };
+            let names: Vec<String> = old.iter().map(|node| name_of(&cluster, node)).collect();
+            let line = format!("{error}: {}; upgrade them and try again", names.join(", "));
+            return Err(Failure::new(FailureKind::Unavailable, line));
+        }
+        _ => FailureKind::Unknown,
+    };
+    Err(Failure::new(kind, error))
+}

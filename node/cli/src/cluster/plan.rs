@@ -1,10 +1,11 @@
 //! `anser cluster plan`: shows how much data a topology change would move, without applying it.
 
 use super::change::{self, Wish};
+use super::explain;
+use crate::ClientArgs;
 use crate::failure::Failure;
 use crate::output::json::Explained;
 use crate::output::{self, warnings};
-use crate::{ClientArgs, keyspace};
 use anser_client::ring::{NodeName, Warning};
 use anser_client::{Client, HostProfile, PlannedMember, RingError};
 use anser_node::config::ByteSize;
@@ -26,9 +27,6 @@ pub struct PlanArgs {
     /// Allow the change even if too few nodes remain for the replication factor
     #[arg(long)]
     fewer_replicas: bool,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -39,7 +37,7 @@ type Planned = BTreeMap<NodeName, PlannedMember>;
 impl PlanArgs {
     pub async fn run(self) -> Result<(), Failure> {
         let (planned, warnings) = self.plan().await.map_err(|failure| failure.at("cluster plan"))?;
-        if self.json {
+        if self.client.json {
             return output::json(&document(&planned, &warnings));
         }
         output::line(&words(&planned))?;
@@ -55,12 +53,9 @@ impl PlanArgs {
                 let planned = ring.plan(changes, self.fewer_replicas, &stored).map_err(RingError::Refused)?;
                 Ok((planned, warnings))
             };
-            match planned.await {
-                Ok(planned) => Ok(planned),
-                Err(error) => Err(keyspace::failure(client, error).await),
-            }
+            explain(client, planned.await).await
         };
-        self.client.as_operator(plan).await
+        self.client.run_as_operator(plan).await
     }
 }
 

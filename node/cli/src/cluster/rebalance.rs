@@ -4,12 +4,12 @@
 //! command does not stop the rebalancing.
 
 use super::change::{self, Wish};
-use super::{blockers, new_node};
+use super::{blockers, explain, new_node};
+use crate::ClientArgs;
 use crate::failure::{Failure, FailureKind};
 use crate::output::json::Explained;
 use crate::output::warnings::PauseArgs;
 use crate::output::{self, progress};
-use crate::{ClientArgs, keyspace};
 use anser_client::ring::{MemberChange, Ring, Warning};
 use anser_client::{Client, HostProfile, RingError};
 use serde::Serialize;
@@ -30,9 +30,6 @@ pub struct MovingArgs {
     /// Return once the change is committed, without waiting for rebalancing
     #[arg(long)]
     no_wait: bool,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     pause: PauseArgs,
     #[command(flatten)]
@@ -54,12 +51,12 @@ pub struct MovedJson {
 
 impl MovingArgs {
     /// Applies the changes and prints the result. `name` is the command's name, for error messages.
-    pub async fn run(self, name: &str, wishes: Vec<Wish>, fewer_replicas: bool) -> Result<(), Failure> {
+    pub async fn run(self, name: &str, wishes: &[Wish], fewer_replicas: bool) -> Result<(), Failure> {
         let change = async |client: &Client, profile: &HostProfile| {
-            change(client, profile, &wishes, fewer_replicas, self.no_wait, self.pause).await
+            change(client, profile, wishes, fewer_replicas, self.no_wait, self.pause).await
         };
-        let done = self.client.as_operator(change).await.map_err(|failure| failure.at(name))?;
-        if self.json {
+        let done = self.client.run_as_operator(change).await.map_err(|failure| failure.at(name))?;
+        if self.client.json {
             return output::json(&done);
         }
         let MovedJson { moved, left, seconds, .. } = done;
@@ -82,10 +79,7 @@ pub async fn change(
     no_wait: bool,
     pause: PauseArgs,
 ) -> Result<MovedJson, Failure> {
-    let planned = match client.ring().await {
-        Ok(planned) => planned,
-        Err(error) => return Err(keyspace::failure(client, error).await),
-    };
+    let planned = explain(client, client.ring().await).await?;
     let mut cluster = client.cluster().await?;
     let (changes, newcomers) = change::resolve(profile, &cluster, wishes).await?;
     // If the change is invalid, let the cluster refuse it: it may report a more fundamental reason.
@@ -98,10 +92,8 @@ pub async fn change(
     // A replacement may have the address of the dead node, and must not be introduced to it.
     cluster.members.retain(|member| !changes.contains(&(member.name.clone(), MemberChange::RemoveDead)));
     let begun = Instant::now();
-    if !changes.is_empty()
-        && let Err(error) = client.change_members(&planned, changes, fewer_replicas).await
-    {
-        return Err(keyspace::failure(client, error).await);
+    if !changes.is_empty() {
+        explain(client, client.change_members(&planned, changes, fewer_replicas).await).await?;
     }
     for newcomer in &newcomers {
         newcomer.introduce(&cluster).await?;

@@ -1,6 +1,6 @@
 //! `anser repair`: runs anti-entropy on all nodes and waits for it to finish.
 
-use super::status::name_of;
+use super::name_of;
 use crate::ClientArgs;
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
@@ -23,9 +23,6 @@ pub struct RepairArgs {
     /// Repair only this keyspace
     #[arg(value_name = "KEYSPACE", value_parser = crate::parse::keyspace)]
     keyspace: Option<KeyspaceName>,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -52,7 +49,7 @@ impl RepairArgs {
         let repair = async |client: &Client| {
             Ok((client.cluster().await?, client.repair(self.keyspace.as_ref(), show).await))
         };
-        let done = self.client.with(repair).await.map_err(|failure| failure.at("repair"));
+        let done = self.client.run(repair).await.map_err(|failure| failure.at("repair"));
         bar.finish_and_clear();
         let (cluster, repair) = done?;
         let repair = repair.map_err(|error| {
@@ -67,13 +64,13 @@ impl RepairArgs {
         let seconds = begun.elapsed().as_secs_f64();
         let names = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| name_of(&cluster, node)).collect();
         let (away, full): (Vec<String>, Vec<String>) = (names(&repair.away), names(&repair.full));
-        if self.json {
+        if self.client.json {
             let Repair { compared, repaired, bytes, .. } = repair;
             output::json(&RepairJson { compared, repaired, bytes, seconds, away: &away, full: &full })?;
         } else {
             output::line(&words(&cluster, &repair, seconds))?;
         }
-        if !away.is_empty() && !self.json {
+        if !away.is_empty() && !self.client.json {
             output::note(&format!(
                 "skipped because they are down: {}; anti-entropy repairs them when they return",
                 away.join(", ")

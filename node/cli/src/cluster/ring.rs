@@ -1,9 +1,9 @@
 //! `anser cluster ring`: shows replica ownership and the progress of rebalancing.
 
-use super::blockers;
+use super::{blockers, explain};
 use crate::failure::Failure;
 use crate::output::json::Explained;
-use crate::{ClientArgs, keyspace, output};
+use crate::{ClientArgs, output};
 use anser_client::Client;
 use anser_client::ring::{Blocker, Ring};
 use serde_json::{Value, json};
@@ -19,21 +19,18 @@ Examples:
   anser cluster ring
   anser cluster ring --json | jq '.rows[17]'    the nodes that store partition 17")]
 pub struct RingArgs {
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
 
 impl RingArgs {
     pub async fn run(self) -> Result<(), Failure> {
-        let what = async |client: &Client| match client.ring().await {
-            Ok(ring) => Ok((blockers::find(client, &client.cluster().await?, &ring).await, ring)),
-            Err(error) => Err(keyspace::failure(client, error).await),
+        let what = async |client: &Client| {
+            let ring = explain(client, client.ring().await).await?;
+            Ok((blockers::find(client, &client.cluster().await?, &ring).await, ring))
         };
-        let (blockers, ring) = self.client.with(what).await.map_err(|failure| failure.at("cluster ring"))?;
-        if self.json {
+        let (blockers, ring) = self.client.run(what).await.map_err(|failure| failure.at("cluster ring"))?;
+        if self.client.json {
             output::json(&document(&ring, &blockers))
         } else {
             output::line(&words(&ring, &blockers))

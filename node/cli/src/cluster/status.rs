@@ -1,42 +1,13 @@
 //! `anser cluster status`: lists the members as one node sees them.
 
-use super::accept_loss::AcceptLossArgs;
-use super::blockers;
-use super::members::{ApplyArgs, DrainArgs, KeepArgs, RemoveArgs, ReplaceArgs, WeightArgs};
-use super::plan::PlanArgs;
-use super::ring::RingArgs;
+use super::{blockers, name_of};
 use crate::failure::Failure;
 use crate::output::json::StatusJson;
 use crate::{ClientArgs, output};
 use anser_client::ring::Ring;
 use anser_client::{Client, ClusterReply, Differences};
-use anser_model::NodeId;
-use anser_node::runtime::{MOST, clock_words};
 
-/// Subcommands of `anser cluster`.
-#[derive(Debug, clap::Subcommand)]
-pub enum ClusterCommand {
-    /// Show the members and their liveness
-    Status(StatusArgs),
-    /// Show replica ownership and rebalancing progress
-    Ring(RingArgs),
-    /// Change a node's share of the data
-    Weight(WeightArgs),
-    /// Move all data off a node, keeping it as a member
-    Drain(DrainArgs),
-    /// Revert a drain or an unfinished removal
-    Keep(KeepArgs),
-    /// Decommission a node, or remove a dead one
-    Remove(RemoveArgs),
-    /// Replace a node with a new one
-    Replace(ReplaceArgs),
-    /// Apply several topology changes atomically
-    Apply(ApplyArgs),
-    /// Preview how much data topology changes would move
-    Plan(PlanArgs),
-    /// Resume service after losing too many replicas or voters
-    AcceptLoss(AcceptLossArgs),
-}
+use anser_node::runtime::{MOST, clock_words};
 
 /// Arguments of `anser cluster status`.
 #[derive(Debug, clap::Args)]
@@ -49,32 +20,12 @@ Examples:
   anser cluster status
   anser cluster status --json | jq '.members[] | select(.state != \"alive\")'")]
 pub struct StatusArgs {
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
 
-impl ClusterCommand {
-    pub async fn run(self) -> Result<(), Failure> {
-        match self {
-            ClusterCommand::Status(args) => args.run().await,
-            ClusterCommand::Ring(args) => args.run().await,
-            ClusterCommand::Weight(args) => args.run().await,
-            ClusterCommand::Drain(args) => args.run().await,
-            ClusterCommand::Keep(args) => args.run().await,
-            ClusterCommand::Remove(args) => args.run().await,
-            ClusterCommand::Replace(args) => args.run().await,
-            ClusterCommand::Apply(args) => args.run().await,
-            ClusterCommand::Plan(args) => args.run().await,
-            ClusterCommand::AcceptLoss(args) => args.run().await,
-        }
-    }
-}
-
 impl StatusArgs {
-    async fn run(self) -> Result<(), Failure> {
+    pub async fn run(self) -> Result<(), Failure> {
         let describe = async |client: &Client| {
             let cluster = client.cluster().await?;
             let ring = client.ring().await.ok();
@@ -86,20 +37,14 @@ impl StatusArgs {
             Ok((cluster, client.differences().await.ok().flatten(), ring, blockers))
         };
         let (cluster, differences, ring, blockers) =
-            self.client.with(describe).await.map_err(|failure| failure.at("cluster status"))?;
-        if self.json {
+            self.client.run(describe).await.map_err(|failure| failure.at("cluster status"))?;
+        if self.client.json {
             return output::json(&StatusJson::of(&cluster, differences.as_ref(), ring.as_ref(), &blockers));
         }
         let notes = differences.iter().flat_map(|differences| notes(&cluster, differences));
         let notes = notes.chain(ring.iter().flat_map(moves)).chain(blockers::lines(&blockers));
         output::line(&core::iter::once(table(&cluster)).chain(notes).collect::<Vec<_>>().join("\n"))
     }
-}
-
-/// A member's name, or the short ID of a node that is no longer a member.
-pub fn name_of(cluster: &ClusterReply, node: &NodeId) -> String {
-    let member = cluster.members.iter().find(|member| member.node == *node);
-    member.map_or_else(|| node.short(), |member| member.name.to_string())
 }
 
 /// One line per clock skew, and one for members that may run an older release.
@@ -142,9 +87,7 @@ fn moves(ring: &Ring) -> Vec<String> {
 
 /// A summary line, followed by a table with one row per member.
 fn table(cluster: &ClusterReply) -> String {
-    let mut rows =
-        vec![["NODE", "STATE", "DC", "ZONE", "ADDRESS", "WEIGHT", "REPLICAS", "ID"].map(str::to_owned)];
-    rows.extend(cluster.members.iter().map(|member| {
+    let rows = cluster.members.iter().map(|member| {
         [
             member.name.to_string(),
             member.state.name().to_owned(),
@@ -155,33 +98,24 @@ fn table(cluster: &ClusterReply) -> String {
             member.replicas.to_string(),
             member.node.short(),
         ]
-    }));
-    let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(String::len).max();
-    let seen_by = cluster.members.iter().find(|member| member.node == cluster.seen_by);
-    let mut text = format!(
-        "cluster {} ({}), ring version {}, {} partitions, as seen by {}",
+    });
+    format!(
+        "cluster {} ({}), ring version {}, {} partitions, as seen by {}\n{}",
         cluster.name,
         cluster.id.get(..8).unwrap_or(&cluster.id),
         cluster.step.0,
         cluster.partitions,
-        seen_by.map_or_else(|| cluster.seen_by.short(), |member| member.name.to_string()),
-    );
-    for row in &rows {
-        let cells = row.iter().enumerate();
-        let padded =
-            cells.map(|(column, cell)| format!("{cell:<width$}", width = width(column).unwrap_or(0)));
-        text.push('\n');
-        text.push_str(padded.collect::<Vec<_>>().join("  ").trim_end());
-    }
-    text
+        name_of(cluster, &cluster.seen_by),
+        output::table(&["NODE", "STATE", "DC", "ZONE", "ADDRESS", "WEIGHT", "REPLICAS", "ID"], rows),
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use anser_client::MemberView;
-    use anser_model::RingVersion;
     use anser_model::ring::{DcName, NodeName, ZoneName};
+    use anser_model::{NodeId, RingVersion};
     use anser_proto::gossip::PeerState;
 
     fn cluster() -> ClusterReply {

@@ -1,6 +1,6 @@
 //! `anser put`, `get` and `del`: operations on a single key.
 
-use super::quorum_advice::{self, TooFew as _};
+use super::quorum_advice;
 use crate::failure::{Failure, FailureKind};
 use crate::output::json::{FoundJson, WrittenJson};
 use crate::parse::{self, KeyArg};
@@ -39,9 +39,6 @@ pub struct WriteArgs {
     /// Timeout, including retries
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "2s")]
     timeout: Duration,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -118,9 +115,6 @@ pub struct GetArgs {
     /// Timeout, including retries
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "2s")]
     timeout: Duration,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -142,7 +136,7 @@ impl WriteArgs {
     }
 
     fn print(&self, done: &str, written: Written, left: Option<usize>) -> Result<(), Failure> {
-        if self.json {
+        if self.client.json {
             return output::json(&WrittenJson::new(written, left));
         }
         let receipt = written.receipt;
@@ -195,7 +189,7 @@ impl PutArgs {
                 Err(error) => Err(put_failure(client, &key, error).await),
             }
         };
-        let written = self.write.client.with(put).await.map_err(at)?;
+        let written = self.write.client.run(put).await.map_err(at)?;
         self.write.print("stored", written, None)
     }
 
@@ -237,7 +231,7 @@ impl DelArgs {
             let left = client.get(&key.keyspace, &key.key, options).await;
             Ok((deleted, left.ok().map(|found| found.versions.len())))
         };
-        let (written, left) = self.write.client.with(delete).await.map_err(at)?;
+        let (written, left) = self.write.client.run(delete).await.map_err(at)?;
         self.write.print("deleted", written, left)
     }
 }
@@ -251,24 +245,24 @@ impl GetArgs {
             Ok(found) => Ok(found),
             Err(error) => Err(get_failure(client, &key, error).await),
         };
-        let found = self.client.with(get).await.map_err(at)?;
+        let found = self.client.run(get).await.map_err(at)?;
         self.print(&key, &found).map_err(at)
     }
 
     fn print(&self, key: &KeyArg, found: &Found) -> Result<(), Failure> {
-        if self.json {
+        if self.client.json {
             output::json(&FoundJson::new(key.keyspace.as_str(), key.key.as_bytes(), found))?;
         }
         match found.versions.as_slice() {
             [] => Err(Failure::new(FailureKind::Missing, "the key does not exist")),
-            [_] if self.json => Ok(()),
+            [_] if self.client.json => Ok(()),
             [version] => {
                 output::bytes(&version.value)?;
                 let newline = output::to_terminal() && !version.value.ends_with(b"\n");
                 if newline { output::bytes(b"\n") } else { Ok(()) }
             }
             versions => {
-                if !self.json {
+                if !self.client.json {
                     for version in versions {
                         if self.all {
                             output::bytes(&[version.value.as_ref(), b"\n"].concat())?;
@@ -291,26 +285,27 @@ impl GetArgs {
 
 /// Converts a failed write, adding advice where there is any.
 async fn put_failure(client: &Client, key: &KeyArg, error: PutError) -> Failure {
-    if error.is_too_few() {
-        quorum_advice::shown(error.into(), client, key).await
-    } else if error == PutError::UnknownKeyspace {
-        no_keyspace(key)
-    } else if error == PutError::DiskFull {
-        let line = format!("{error}; each node logs how much space it reserves ([limits] disk_reserve)");
-        Failure::new(FailureKind::Unavailable, line)
-    } else {
-        error.into()
+    match error {
+        PutError::Unavailable { .. } | PutError::Unknown { needed: 1.., .. } => {
+            quorum_advice::add(error.into(), client, key).await
+        }
+        PutError::UnknownKeyspace => no_keyspace(key),
+        PutError::DiskFull => {
+            let line = format!("{error}; each node logs how much space it reserves ([limits] disk_reserve)");
+            Failure::new(FailureKind::Unavailable, line)
+        }
+        _ => error.into(),
     }
 }
 
 /// Converts a failed read, adding advice where there is any.
 async fn get_failure(client: &Client, key: &KeyArg, error: GetError) -> Failure {
-    if error.is_too_few() {
-        quorum_advice::shown(error.into(), client, key).await
-    } else if error == GetError::UnknownKeyspace {
-        no_keyspace(key)
-    } else {
-        error.into()
+    match error {
+        GetError::Unavailable { .. } | GetError::NotAnswered { needed: 1.., .. } => {
+            quorum_advice::add(error.into(), client, key).await
+        }
+        GetError::UnknownKeyspace => no_keyspace(key),
+        _ => error.into(),
     }
 }
 

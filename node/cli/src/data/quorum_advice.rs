@@ -3,31 +3,14 @@
 
 use crate::failure::Failure;
 use crate::parse::KeyArg;
-use anser_client::{Client, GetError, GetOptions, Level, PutError};
+use anser_client::{Client, GetOptions, Level};
 use std::time::Duration;
 
 /// Timeout of the probing read.
 const FOUND_WITHIN: Duration = Duration::from_secs(1);
 
-/// An error that may mean that too few replicas responded.
-pub(super) trait TooFew {
-    fn is_too_few(&self) -> bool;
-}
-
-impl TooFew for PutError {
-    fn is_too_few(&self) -> bool {
-        matches!(self, PutError::Unavailable { .. } | PutError::Unknown { needed: 1.., .. })
-    }
-}
-
-impl TooFew for GetError {
-    fn is_too_few(&self) -> bool {
-        matches!(self, GetError::Unavailable { .. } | GetError::NotAnswered { needed: 1.., .. })
-    }
-}
-
 /// Adds the suggestion to `failure` if a read of the key at `local_quorum` succeeds now.
-pub(super) async fn shown(failure: Failure, client: &Client, key: &KeyArg) -> Failure {
+pub(super) async fn add(failure: Failure, client: &Client, key: &KeyArg) -> Failure {
     let options = GetOptions { level: Some(Level::LocalQuorum), timeout: FOUND_WITHIN };
     match client.get(&key.keyspace, &key.key, options).await {
         Ok(_) => {

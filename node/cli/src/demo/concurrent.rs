@@ -1,6 +1,5 @@
 //! Runs many operations with bounded concurrency.
 
-use std::future::Future;
 use tokio::task::JoinSet;
 
 /// Maximum number of operations in flight.
@@ -16,11 +15,8 @@ where
     let mut running = JoinSet::new();
     let mut results = Vec::new();
     loop {
-        while running.len() < CONCURRENCY {
-            match items.next() {
-                Some(item) => drop(running.spawn(operation(item))),
-                None => break,
-            }
+        for item in items.by_ref().take(CONCURRENCY - running.len()) {
+            running.spawn(operation(item));
         }
         match running.join_next().await {
             Some(Ok(result)) => results.push(result),

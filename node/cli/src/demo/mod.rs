@@ -6,8 +6,8 @@ mod files;
 mod scenario;
 
 use crate::dev::{Cluster, DevArgs, free_base_port};
-use crate::{output, parse, profile};
-use anser_client::Client;
+use crate::{output, parse};
+use anser_client::{Client, HostProfile};
 use anyhow::{Context, Result, bail, ensure};
 use files::Files;
 use scenario::{Figures, Story};
@@ -90,17 +90,17 @@ async fn tell(cluster: &mut Cluster, files: Files) -> Result<Figures> {
         "\n1. Starting a cluster of {nodes} nodes: separate processes, connected by QUIC with mutual TLS."
     );
     cluster.ready().await?;
-    let client = Client::connect_to_hosts(profile::read(&cluster.layout.client_profile())?).await?;
+    let client = Client::connect_to_hosts(HostProfile::from_file(cluster.layout.client_profile())?).await?;
     let mut story = Story::new(client, Arc::new(files));
     story.load().await?;
     story.read_back("Every file reads back byte for byte").await?;
     let victim = nodes - 1;
-    story.note_kill(cluster.kill(victim).await?);
+    eprintln!("3. Killed node {} with SIGKILL.", cluster.kill(victim).await?);
     story.read_back("Every file still reads back from the remaining nodes").await?;
     story.write_on().await?;
     story.conflict().await?;
     cluster.start_again(victim).await?;
-    story.note_return();
+    eprintln!("5. Restarted the killed node. It has replayed its commit log and serves again.");
     story.heal().await?;
-    Ok(story.into_figures())
+    Ok(story.figures)
 }

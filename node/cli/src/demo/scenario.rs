@@ -55,16 +55,14 @@ pub(super) struct Story {
     client: Client,
     keyspace: KeyspaceName,
     files: Arc<Files>,
-    figures: Figures,
+    pub figures: Figures,
 }
 
 impl Story {
     pub(super) fn new(client: Client, files: Arc<Files>) -> Story {
-        let keyspace =
-            KeyspaceName::try_from("default".to_owned()).unwrap_or_else(|_| unreachable!("a good name"));
         let figures =
             Figures { files: files.len(), bytes: files.values().map(Bytes::len).sum(), ..Figures::default() };
-        Story { client, keyspace, files, figures }
+        Story { client, keyspace: KeyspaceName::default(), files, figures }
     }
 
     /// Stores every file.
@@ -130,11 +128,6 @@ impl Story {
         .await
     }
 
-    /// A node was killed.
-    pub(super) fn note_kill(&self, name: String) {
-        eprintln!("3. Node {name} is killed, with SIGKILL.");
-    }
-
     /// Writes new keys while a node is down.
     pub(super) async fn write_on(&mut self) -> Result<()> {
         let begun = Instant::now();
@@ -189,11 +182,6 @@ impl Story {
         Ok(())
     }
 
-    /// The node is back.
-    pub(super) fn note_return(&self) {
-        eprintln!("5. The killed node is started again; it reads its commit log and serves.");
-    }
-
     /// Runs a repair, then reads every key from all replicas.
     pub(super) async fn heal(&mut self) -> Result<()> {
         let begun = Instant::now();
@@ -218,10 +206,6 @@ impl Story {
         self.figures.keys_on_all_replicas = results.len();
         eprintln!("   All {} keys read back at consistency level `all`.", results.len());
         Ok(())
-    }
-
-    pub(super) fn into_figures(self) -> Figures {
-        self.figures
     }
 }
 

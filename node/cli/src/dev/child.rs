@@ -1,6 +1,7 @@
 //! The child process of one node: starting, restarting and stopping it, and reading its log.
 
-use super::layout::{NodePlan, replace};
+use super::layout::NodePlan;
+use crate::files::replace;
 use anyhow::{Context, Result};
 use std::fs;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -10,9 +11,9 @@ use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 
 /// Delay before the first restart. It doubles with each further crash.
-const BACKOFF_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_FIRST_MS: u64 = 200;
 /// Maximum delay before a restart.
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MAX_MS: u64 = 5000;
 /// After running for this long, a process counts as stable and its backoff is reset.
 const STEADY_AFTER: Duration = Duration::from_secs(10);
 /// A larger log is rotated to `log.1`.
@@ -37,14 +38,15 @@ const LAST_LINES: usize = 3;
 pub struct NodeProcess {
     plan: NodePlan,
     running: Option<(Child, Instant)>,
-    backoff: Duration,
+    /// Restarts since the process was last stable.
+    restarts: u32,
     restart_at: Option<Instant>,
 }
 
 impl NodeProcess {
     /// Starts the node.
     pub fn start(plan: NodePlan) -> Result<NodeProcess> {
-        let mut process = NodeProcess { plan, running: None, backoff: BACKOFF_MIN, restart_at: None };
+        let mut process = NodeProcess { plan, running: None, restarts: 0, restart_at: None };
         process.spawn()?;
         Ok(process)
     }
@@ -91,15 +93,16 @@ impl NodeProcess {
     pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
         let Some((child, since)) = &mut self.running else { return Ok(None) };
         let Some(status) = child.try_wait()? else { return Ok(None) };
-        self.backoff = if since.elapsed() > STEADY_AFTER { BACKOFF_MIN } else { self.backoff };
+        self.restarts = if since.elapsed() > STEADY_AFTER { 0 } else { self.restarts };
         self.running = None;
         Ok(Some(status))
     }
 
     /// Schedules a restart after the backoff delay.
     pub fn restart_later(&mut self) {
-        self.restart_at = Some(Instant::now() + self.backoff);
-        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+        let delay_ms = anser_model::backoff(BACKOFF_FIRST_MS, BACKOFF_MAX_MS, self.restarts);
+        self.restart_at = Some(Instant::now() + Duration::from_millis(delay_ms));
+        self.restarts = self.restarts.saturating_add(1);
     }
 
     /// Restarts the node if its delay has passed, and returns whether it did.

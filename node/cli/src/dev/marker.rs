@@ -1,7 +1,7 @@
 //! `dev.json`, which marks a directory as a development cluster and lists its nodes. A running `anser dev`
 //! watches the file for changes.
 
-use super::layout::replace;
+use crate::files::replace;
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -47,10 +47,15 @@ pub(super) struct Marker {
 }
 
 impl Shape {
+    /// The total number of nodes, which must be from 1 to `NODES_MAX`.
+    fn node_count(self) -> Result<u16> {
+        let count = self.dcs.checked_mul(self.nodes).filter(|count| (1..=NODES_MAX).contains(count));
+        count.with_context(|| format!("a development cluster must have 1 to {NODES_MAX} nodes"))
+    }
+
     /// The nodes of a new cluster of this shape. Names sort in the same order as ports.
     pub(super) fn places(self, base: u16) -> Result<Vec<Place>> {
-        let count = self.dcs.checked_mul(self.nodes).filter(|count| (1..=NODES_MAX).contains(count));
-        let Some(count) = count else { bail!("a development cluster has 1 to {NODES_MAX} nodes") };
+        let count = self.node_count()?;
         let digits = count.to_string().len();
         let place = |i| Place {
             name: format!("n{:0digits$}", i + 1),
@@ -115,9 +120,7 @@ impl Marker {
 
 /// The nodes to add and to remove in order to reach `shape`. Each data centre loses its last nodes first.
 pub(super) fn reshaped(places: &[Place], shape: Shape) -> Result<(Vec<Place>, Vec<Place>)> {
-    if !shape.dcs.checked_mul(shape.nodes).is_some_and(|count| (1..=NODES_MAX).contains(&count)) {
-        bail!("a development cluster has 1 to {NODES_MAX} nodes");
-    }
+    shape.node_count()?;
     let (mut come, mut go) = (Vec::new(), Vec::new());
     let mut last = places.iter().map(|place| place.name.clone()).max().unwrap_or_else(|| "n0".to_owned());
     let mut port = places.iter().map(|place| place.port).max().unwrap_or(0);

@@ -15,7 +15,7 @@ mod startup;
 mod summary;
 
 pub use child::NodeProcess;
-pub use layout::{Layout, replace, write_pair};
+pub use layout::Layout;
 pub use ports::free_base_port;
 
 use crate::cluster::init;

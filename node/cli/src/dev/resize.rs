@@ -11,9 +11,9 @@ use super::marker::{Marker, Place, Shape, reshaped};
 use super::{DevArgs, LOOK_EVERY, STOP_WITHIN, ports};
 use crate::cluster::change::Wish;
 use crate::cluster::rebalance::{self, MovedJson};
+use crate::output;
 use crate::output::warnings::PauseArgs;
-use crate::{output, profile};
-use anser_client::{Client, HostPort};
+use anser_client::{Client, HostPort, HostProfile};
 use anser_model::ring::NodeName;
 use anser_node::{http, runtime};
 use anyhow::{Context, Result, bail};
@@ -71,7 +71,7 @@ fn with(layout: &Layout, alter: impl FnOnce(&mut Vec<Place>)) -> Layout {
 }
 
 async fn change(layout: &Layout, wishes: &[Wish], fewer_replicas: bool, no_wait: bool) -> Result<MovedJson> {
-    let profile = profile::read(&layout.operator_profile())?;
+    let profile = HostProfile::from_file(layout.operator_profile())?;
     let client = Client::connect_to_hosts(profile.clone()).await?;
     let done = rebalance::change(&client, &profile, wishes, fewer_replicas, no_wait, PauseArgs::SKIP).await;
     client.close().await;
@@ -87,7 +87,7 @@ pub(super) async fn complete(layout: &Layout) -> Result<()> {
             .marker
             .write(&layout.dir)?;
     }
-    let client = Client::connect_to_hosts(profile::read(&layout.client_profile())?).await?;
+    let client = Client::connect_to_hosts(HostProfile::from_file(layout.client_profile())?).await?;
     let cluster = client.cluster().await?;
     client.close().await;
     let is_member = |name: &str| cluster.members.iter().any(|member| member.name.as_str() == name);

@@ -14,12 +14,11 @@ pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
         let nodes: Vec<_> = cluster.processes.iter().map(row).collect();
         return Ok(output::json(&serde_json::json!({ "nodes": nodes, "profile": profile }))?);
     }
-    let mut text = format!("{:<6} {:<6} {:>8}  {:<22} HTTP\n", "NODE", "DC", "PID", "QUIC");
-    for process in &cluster.processes {
-        let (plan, pid) = (process.plan(), process.pid().unwrap_or(0));
-        let quic = plan.quic.to_string();
-        writeln!(text, "{:<6} {:<6} {pid:>8}  {quic:<22} http://{}", plan.name, plan.dc, plan.http)?;
-    }
+    let rows = cluster.processes.iter().map(|process| {
+        let (plan, pid) = (process.plan(), process.pid().unwrap_or(0).to_string());
+        [plan.name.clone(), plan.dc.clone(), pid, plan.quic.to_string(), format!("http://{}", plan.http)]
+    });
+    let mut text = output::table(&["NODE", "DC", "PID", "QUIC", "HTTP"], rows) + "\n";
     let is_found = std::env::current_dir()?.join("anser-dev/client.toml") == profile;
     let another = std::env::var_os("ANSER_PROFILE").is_some_and(|named| !named.is_empty());
     let option = if is_found && !another {

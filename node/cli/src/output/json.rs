@@ -2,7 +2,7 @@
 //!
 //! Invariant: scripts rely on these documents, so fields may be added but never renamed.
 
-use crate::cluster::status::name_of;
+use crate::cluster::name_of;
 use anser_client::ring::{Blocker, Ring};
 use anser_client::{
     ClusterReply, Differences, Found, GetReceipt, MemberView, PutReceipt, ShownVersion, Written,

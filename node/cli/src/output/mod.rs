@@ -40,3 +40,28 @@ pub fn note(line: &str) {
 pub fn to_terminal() -> bool {
     std::io::stdout().is_terminal()
 }
+
+/// Formats a table with left-aligned columns.
+pub fn table<R: IntoIterator<Item = String>>(headings: &[&str], rows: impl Iterator<Item = R>) -> String {
+    let mut all: Vec<Vec<String>> = vec![headings.iter().map(|heading| (*heading).to_owned()).collect()];
+    all.extend(rows.map(|row| row.into_iter().collect()));
+    let width =
+        |column: usize| all.iter().filter_map(|row| row.get(column)).map(String::len).max().unwrap_or(0);
+    let line = |row: &Vec<String>| {
+        let cells =
+            row.iter().enumerate().map(|(column, cell)| format!("{cell:<width$}", width = width(column)));
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+    };
+    all.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_are_aligned() {
+        let rows = [["1", "a"], ["100", "b"]].map(|row| row.map(str::to_owned));
+        assert_eq!(table(&["N", "NAME"], rows.into_iter()), "N    NAME\n1    a\n100  b");
+    }
+}

@@ -8,7 +8,7 @@ mod survey;
 
 use crate::failure::Failure;
 use crate::parse;
-use anser_node::disk::inspect::InspectOptions;
+
 use std::path::PathBuf;
 
 /// Subcommands of `anser store`.
@@ -40,11 +40,5 @@ impl StoreCommand {
             StoreCommand::Check(args) => args.run().await,
             StoreCommand::Stat(args) => args.run().await,
         }
-    }
-}
-
-impl DirectoryArgs {
-    fn options(&self) -> InspectOptions {
-        InspectOptions { scratch: self.scratch.clone(), patience: None }
     }
 }

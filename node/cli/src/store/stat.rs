@@ -206,32 +206,21 @@ fn text(stat: &StatJson) -> String {
             table.last.clone(),
         ])
     });
-    parts.push(columns(&["SHARD", "SSTABLE", "KEYS", "BLOCKS", "SIZE", "FIRST KEY", "LAST KEY"], tables));
+    parts.push(output::table(
+        &["SHARD", "SSTABLE", "KEYS", "BLOCKS", "SIZE", "FIRST KEY", "LAST KEY"],
+        tables,
+    ));
     let segments = stat.segments.iter().map(|segment| {
         let numbers = [segment.segment, segment.pieces, segment.records, segment.unflushed];
         numbers.map(|number| number.to_string()).into_iter().chain([ByteSize(segment.bytes).to_string()])
     });
-    parts.push(columns(&["LOG SEGMENT", "PIECES", "RECORDS", "UNFLUSHED", "SIZE"], segments));
+    parts.push(output::table(&["LOG SEGMENT", "PIECES", "RECORDS", "UNFLUSHED", "SIZE"], segments));
     let partitions = stat.largest_partitions.iter();
     let partitions = partitions.map(|of| [of.partition.to_string(), of.keys.to_string()]);
-    parts.push(columns(&["PARTITION", "KEYS"], partitions));
+    parts.push(output::table(&["PARTITION", "KEYS"], partitions));
     let slots = stat.slots.iter().map(|slot| [slot.slot.to_string(), ByteSize(slot.bytes).to_string()]);
-    parts.push(columns(&["SLOT", "SIZE"], slots));
+    parts.push(output::table(&["SLOT", "SIZE"], slots));
     parts.join("\n\n")
-}
-
-/// Formats a table with left-aligned columns.
-fn columns<R: IntoIterator<Item = String>>(heads: &[&str], rows: impl Iterator<Item = R>) -> String {
-    let mut all: Vec<Vec<String>> = vec![heads.iter().map(|head| (*head).to_owned()).collect()];
-    all.extend(rows.map(|row| row.into_iter().collect()));
-    let width =
-        |column: usize| all.iter().filter_map(|row| row.get(column)).map(String::len).max().unwrap_or(0);
-    let line = |row: &Vec<String>| {
-        let cells =
-            row.iter().enumerate().map(|(column, cell)| format!("{cell:<width$}", width = width(column)));
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    };
-    all.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]
@@ -258,11 +247,5 @@ mod tests {
         let found: Vec<(u16, u64)> = found.iter().map(|of| (of.partition, of.keys)).collect();
         assert_eq!(found[..4], [(6, 6), (13, 6), (5, 5), (12, 5)]);
         assert_eq!(found.len(), PARTITIONS_SHOWN);
-    }
-
-    #[test]
-    fn columns_are_aligned() {
-        let rows = [["1", "a"], ["100", "b"]].map(|row| row.map(str::to_owned));
-        assert_eq!(columns(&["N", "NAME"], rows.into_iter()), "N    NAME\n1    a\n100  b");
     }
 }

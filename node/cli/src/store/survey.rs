@@ -4,7 +4,7 @@
 use super::DirectoryArgs;
 use crate::failure::{Failure, FailureKind};
 use crate::output::progress;
-use anser_node::disk::inspect::{Told, Whose, inspect};
+use anser_node::disk::inspect::{InspectOptions, Told, Whose, inspect};
 use anser_storage::store::Manifest;
 use anser_storage::store::check::{Finding, SegmentSeen, TableSeen};
 use indicatif::ProgressBar;
@@ -55,7 +55,7 @@ impl Survey {
         let begun = Instant::now();
         let mut survey = Survey::default();
         let bar = progress::bar(what, Some(0), true);
-        let options = directory.options();
+        let options = InspectOptions { scratch: directory.scratch.clone(), patience: None };
         let inspected = tokio::select! {
             inspected = inspect(&directory.dir, &options, |told| survey.take(told, &bar)) => inspected.map_err(Failure::usage),
             _ = told_to_end() => Err(Failure::new(FailureKind::Interrupted, "interrupted")),

@@ -65,9 +65,6 @@ pub struct BenchArgs {
     /// Timeout per operation, including retries
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "2s")]
     timeout: Duration,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -86,15 +83,15 @@ impl BenchArgs {
             )));
         }
         let client = self.client.connect().await.map_err(at)?;
-        crate::data::preflight::require_keyspace(&client, &self.keyspace).await.map_err(at)?;
+        super::preflight::require_keyspace(&client, &self.keyspace).await.map_err(at)?;
         let bench = Bench::new(client, &self).map_err(at)?;
         if self.load {
             bench.preload().await.map_err(at)?;
         }
         let measured = bench.measure().await;
         let checked = bench.verify().await;
-        let report = bench.report(measured, checked.verified)?;
-        if self.json {
+        let report = bench.report(measured, checked.verified);
+        if self.client.json {
             output::json(&report)?
         } else {
             output::line(&report.text())?

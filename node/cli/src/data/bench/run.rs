@@ -177,8 +177,8 @@ impl Bench {
         checked
     }
 
-    pub fn report(&self, measured: Measured, verified: u64) -> Result<Report, Failure> {
-        Ok(self.shared.measures().report(measured.seconds, measured.refused, verified))
+    pub fn report(&self, measured: Measured, verified: u64) -> Report {
+        self.shared.measures().report(measured.seconds, measured.refused, verified)
     }
 
     /// The failure that determines the exit status, if any operation failed.
@@ -293,19 +293,10 @@ impl Shared {
     /// Records a failure. The first one is kept, unless a later one is more serious: an unknown outcome or a
     /// bug.
     fn fail(&self, failure: Failure) {
-        let weight = |failure: &Failure| match failure.kind {
-            FailureKind::Bug => 2,
-            FailureKind::Unknown => 1,
-            FailureKind::Missing
-            | FailureKind::Usage
-            | FailureKind::Unavailable
-            | FailureKind::Conflict
-            | FailureKind::NotAllowed
-            | FailureKind::Unreachable
-            | FailureKind::Interrupted => 0,
-        };
+        let severity =
+            |failure: &Failure| (failure.kind == FailureKind::Bug, failure.kind == FailureKind::Unknown);
         let mut kept = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
-        if kept.as_ref().is_none_or(|kept| weight(kept) < weight(&failure)) {
+        if kept.as_ref().is_none_or(|kept| severity(kept) < severity(&failure)) {
             *kept = Some(failure);
         }
     }

@@ -107,9 +107,6 @@ pub struct LoadArgs {
     /// Timeout per row, including retries
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "10s")]
     timeout: Duration,
-    /// Print the summary as JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -192,7 +189,9 @@ impl LoadArgs {
     /// Prints the summary, and returns the command's result.
     fn end(&self, tally: &Tally, took: Duration, end: End, reader: Option<Ended>) -> Result<(), Failure> {
         reader.iter().flat_map(|reader| &reader.notes).for_each(|note| output::note(note));
-        if let (Some(Ended { read: Err(why), .. }), true, false) = (&reader, tally.is_empty(), self.json) {
+        if let (Some(Ended { read: Err(why), .. }), true, false) =
+            (&reader, tally.is_empty(), self.client.json)
+        {
             return Err(why.clone());
         }
         let broken = reader.as_ref().is_some_and(|reader| reader.read.is_err());
@@ -205,7 +204,7 @@ impl LoadArgs {
         }
         let (seconds, resume_from) = (took.as_secs_f64(), tally.resume_from(stopped));
         let (done, failed, repeated) = (tally.done, tally.failed, tally.repeated);
-        if self.json {
+        if self.client.json {
             let loaded = (!self.verify).then_some(done);
             let verified = self.verify.then_some(done);
             output::json(&LoadedJson { loaded, verified, failed, repeated, seconds, resume_from })?;

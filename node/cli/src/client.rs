@@ -1,0 +1,56 @@
+//! The options of all commands that talk to a cluster, and the connection that they open.
+
+use crate::failure::Failure;
+use crate::parse;
+use anser_client::{Client, HostProfile, ProfileError};
+use std::path::PathBuf;
+
+/// Options common to all client commands.
+#[derive(Debug, clap::Args)]
+pub struct ClientArgs {
+    /// Print the result as JSON
+    #[arg(long)]
+    pub json: bool,
+    /// Connection profile [default: $ANSER_PROFILE, ./anser-dev/client.toml,
+    /// $XDG_CONFIG_HOME/anser/client.toml]
+    #[arg(long, value_name = "FILE", value_parser = parse::path())]
+    profile: Option<PathBuf>,
+}
+
+impl ClientArgs {
+    fn profile_path(&self) -> Result<PathBuf, ProfileError> {
+        self.profile.clone().map_or_else(HostProfile::default_path, Ok)
+    }
+
+    /// Connects to the profile's cluster. The caller must close the client.
+    pub async fn connect(&self) -> Result<Client, Failure> {
+        Ok(Client::connect_to_hosts(HostProfile::from_file(self.profile_path()?)?).await?)
+    }
+
+    /// Connects, runs `action`, and closes the client whether or not it succeeded.
+    pub async fn run<T>(
+        &self,
+        action: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let client = self.connect().await?;
+        let result = action(&client).await;
+        client.close().await;
+        result
+    }
+
+    /// Like [`Self::run`], but if the profile is a `client.toml` with an `operator.toml` next to it, uses the
+    /// latter. `action` also receives the profile.
+    pub async fn run_as_operator<T>(
+        &self,
+        action: impl AsyncFnOnce(&Client, &HostProfile) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let path = self.profile_path()?;
+        let operator = path.with_file_name("operator.toml");
+        let has_both = path.ends_with("client.toml") && operator.exists();
+        let profile = HostProfile::from_file(if has_both { operator } else { path })?;
+        let client = Client::connect_to_hosts(profile.clone()).await?;
+        let result = action(&client, &profile).await;
+        client.close().await;
+        result
+    }
+}
