@@ -9,8 +9,8 @@ fn main() {
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") {
         println!("cargo::rerun-if-changed=../../.git/logs/HEAD");
     }
-    let told = std::env::var("ANSER_COMMIT").ok();
-    let commit = told.or_else(|| {
+    let from_env = std::env::var("ANSER_COMMIT").ok();
+    let commit = from_env.or_else(|| {
         let output = Command::new("git").args(["rev-parse", "--short=12", "HEAD"]).output().ok()?;
         let text = String::from_utf8(output.stdout).ok()?;
         Some(text.trim().to_owned()).filter(|text| !text.is_empty())

@@ -165,8 +165,8 @@ fn warn_unconfirmed(members: &[NodeName]) {
     if !members.is_empty() {
         let names: Vec<&str> = members.iter().map(NodeName::as_str).collect();
         output::note(&format!(
-            "not confirmed by {}: a member enforces the previous rights until it learns of the change from another \
-             member; check again with `anser access list`",
+            "not confirmed by {}: a member enforces the previous rights until it learns of the change from \
+             another member; check again with `anser access list`",
             names.join(", ")
         ));
     }

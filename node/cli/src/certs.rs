@@ -1,4 +1,4 @@
-//! `anser certs`: creates the cluster's certificate authority (CA), and issues and renews certificates.
+//! `anser certs`: creates the cluster's certificate ca (CA), and issues and renews certificates.
 
 use crate::files::{replace, write_pair};
 use crate::{output, parse};
@@ -10,9 +10,11 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, clap::Subcommand)]
 pub enum CertsCommand {
     /// Create the cluster's CA: ca.pem to distribute, and ca.key to keep secret
-    #[command(
-        after_help = "Example:\n  anser certs ca --cluster shop --dir ca\n\nKeep ca/ca.key off the nodes: it can issue any certificate."
-    )]
+    #[command(after_help = "\
+Example:
+  anser certs ca --cluster shop --dir ca
+
+Keep ca/ca.key off the nodes: it can issue any certificate.")]
     Ca {
         /// Cluster name; included in every certificate, so that clusters cannot be confused
         #[arg(long)]
@@ -63,7 +65,7 @@ pub fn run(command: CertsCommand) -> Result<()> {
             std::fs::create_dir_all(&dir)?;
             let (cert, key) = (dir.join("ca.pem"), dir.join("ca.key"));
             write_pair(&create_ca(&cluster)?, &cert, &key)?;
-            tell(&cert, &key)
+            print_created(&cert, &key)
         }
         CertsCommand::Node(leaf) => run_leaf(Kind::Node, &leaf),
         CertsCommand::Client(leaf) => run_leaf(Kind::Client, &leaf),
@@ -74,27 +76,27 @@ pub fn run(command: CertsCommand) -> Result<()> {
 
 fn run_leaf(kind: Kind, leaf: &LeafArgs) -> Result<()> {
     anser_model::ring::NodeName::new(leaf.name.clone())?;
-    let authority = leaf.authority()?;
-    let cluster = cluster_of_authority(&authority.certificate)?;
+    let ca = leaf.read_ca()?;
+    let cluster = cluster_of_authority(&ca.certificate)?;
     std::fs::create_dir_all(&leaf.dir)?;
     let (cert, key) = leaf.paths();
-    let pair = issue(&authority.certificate, &authority.key, &cluster, kind, &leaf.name, leaf.days)?;
+    let pair = issue(&ca.certificate, &ca.key, &cluster, kind, &leaf.name, leaf.days)?;
     write_pair(&pair, &cert, &key)?;
-    tell(&cert, &key)
+    print_created(&cert, &key)
 }
 
 fn run_renewal(leaf: &LeafArgs) -> Result<()> {
-    let authority = leaf.authority()?;
+    let ca = leaf.read_ca()?;
     let (cert, key) = leaf.paths();
     let pair = PemPair { certificate: read(&cert, "node")?, key: read(&key, "node")? };
-    let renewed = renew(&authority.certificate, &authority.key, &pair, leaf.days)?;
+    let renewed = renew(&ca.certificate, &ca.key, &pair, leaf.days)?;
     replace(&cert, renewed.as_bytes())?;
     Ok(output::line(&format!("renewed {}, valid for {} days", cert.display(), leaf.days))?)
 }
 
 impl LeafArgs {
     /// Reads the CA's certificate and key.
-    fn authority(&self) -> Result<PemPair> {
+    fn read_ca(&self) -> Result<PemPair> {
         let certificate = read(&self.ca.join("ca.pem"), "ca")?;
         Ok(PemPair { certificate, key: read(&self.ca.join("ca.key"), "ca")? })
     }
@@ -106,11 +108,11 @@ impl LeafArgs {
     }
 }
 
-fn read(path: &Path, made_by: &str) -> Result<String> {
+fn read(path: &Path, subcommand: &str) -> Result<String> {
     std::fs::read_to_string(path)
-        .with_context(|| format!("cannot read {}; create it with `anser certs {made_by}`", path.display()))
+        .with_context(|| format!("cannot read {}; create it with `anser certs {subcommand}`", path.display()))
 }
 
-fn tell(cert: &Path, key: &Path) -> Result<()> {
+fn print_created(cert: &Path, key: &Path) -> Result<()> {
     Ok(output::line(&format!("created {} and {}", cert.display(), key.display()))?)
 }

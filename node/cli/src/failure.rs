@@ -70,8 +70,8 @@ impl Failure {
 
     /// Prefixes the message with context, such as the name of the command.
     #[must_use]
-    pub fn at(self, what: impl fmt::Display) -> Failure {
-        Failure { kind: self.kind, line: one_line(&format!("{what}: {}", self.line)) }
+    pub fn at(self, context: impl fmt::Display) -> Failure {
+        Failure { kind: self.kind, line: one_line(&format!("{context}: {}", self.line)) }
     }
 }
 
@@ -91,23 +91,23 @@ impl From<anyhow::Error> for Failure {
 }
 
 /// An SDK error that maps to a [`FailureKind`].
-trait Kinded {
+trait HasKind {
     fn kind(&self) -> FailureKind;
 }
 
-impl<E: Kinded + fmt::Display> From<E> for Failure {
+impl<E: HasKind + fmt::Display> From<E> for Failure {
     fn from(error: E) -> Failure {
         Failure::new(error.kind(), error)
     }
 }
 
-impl Kinded for HostError {
+impl HasKind for HostError {
     fn kind(&self) -> FailureKind {
         self.error.kind()
     }
 }
 
-impl Kinded for ConnectError {
+impl HasKind for ConnectError {
     fn kind(&self) -> FailureKind {
         match self {
             ConnectError::NoAddress | ConnectError::Credentials(_) => FailureKind::Usage,
@@ -117,7 +117,7 @@ impl Kinded for ConnectError {
     }
 }
 
-impl Kinded for PutError {
+impl HasKind for PutError {
     fn kind(&self) -> FailureKind {
         match self {
             PutError::ValueTooLarge { .. }
@@ -139,7 +139,7 @@ impl Kinded for PutError {
     }
 }
 
-impl Kinded for GetError {
+impl HasKind for GetError {
     fn kind(&self) -> FailureKind {
         match self {
             GetError::UnknownKeyspace | GetError::UnmeetableLevel { .. } => FailureKind::Usage,

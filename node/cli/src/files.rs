@@ -13,7 +13,8 @@ pub fn write_pair(pair: &PemPair, cert: &Path, key: &Path) -> Result<()> {
     let file = options.write(true).create_new(true).mode(0o600).open(key);
     let mut file = file.with_context(|| match key.exists() {
         true => format!(
-            "{} already exists, and a key is never overwritten; use `anser certs renew` to renew its certificate",
+            "{} already exists, and a key is never overwritten; use `anser certs renew` to renew its \
+             certificate",
             key.display()
         ),
         false => format!("cannot create {}", key.display()),

@@ -96,22 +96,22 @@ pub struct PropertyArgs {
     #[arg(long, value_name = "LEVEL", value_parser = any_level)]
     write: Option<Level>,
     /// Quorum mode: sloppy (fallback nodes substitute for unreachable replicas) or strict
-    #[arg(long, value_name = "KIND", value_parser = |text: &str| chosen(&QUORUMS, text))]
+    #[arg(long, value_name = "KIND", value_parser = |text: &str| parse_choice(&QUORUMS, text))]
     quorum: Option<QuorumKind>,
     /// Handling of concurrent writes: siblings (keep all) or last_write_wins
-    #[arg(long, value_name = "WHAT", value_parser = |text: &str| chosen(&CONFLICTS, text))]
+    #[arg(long, value_name = "WHAT", value_parser = |text: &str| parse_choice(&CONFLICTS, text))]
     conflicts: Option<Conflicts>,
     /// When a write is acknowledged: fsync (once on disk) or interval (from memory; on disk within a second)
-    #[arg(long, value_name = "WHEN", value_parser = |text: &str| chosen(&DURABILITIES, text))]
+    #[arg(long, value_name = "WHEN", value_parser = |text: &str| parse_choice(&DURABILITIES, text))]
     durability: Option<Durability>,
     /// Effect of a write without a context: supersede, sibling or reject
-    #[arg(long, value_name = "WHAT", value_parser = |text: &str| chosen(&BLINDS, text))]
+    #[arg(long, value_name = "WHAT", value_parser = |text: &str| parse_choice(&BLINDS, text))]
     blind: Option<Blind>,
     /// Default time to live of values, such as 30d, or off
     #[arg(long, value_name = "DURATION", value_parser = ttl)]
     ttl: Option<u64>,
     /// SSTable compression: lz4, or off for values that are already compressed
-    #[arg(long, value_name = "HOW", value_parser = |text: &str| chosen(&COMPRESSIONS, text))]
+    #[arg(long, value_name = "HOW", value_parser = |text: &str| parse_choice(&COMPRESSIONS, text))]
     compression: Option<Compression>,
 }
 
@@ -136,7 +136,7 @@ impl KeyspaceCommand {
                 let all = client.run(keyspaces).await.map_err(|failure| failure.at("keyspace list"))?;
                 match client.json {
                     true => output::json(&all.iter().map(document).collect::<Vec<_>>()),
-                    false => output::line(&all.iter().map(words).collect::<Vec<_>>().join("\n")),
+                    false => output::line(&all.iter().map(summary).collect::<Vec<_>>().join("\n")),
                 }
             }
             KeyspaceCommand::Show { name, client } => {
@@ -170,7 +170,7 @@ async fn change(
 }
 
 fn print(keyspace: &Keyspace, json: bool) -> Result<(), Failure> {
-    if json { output::json(&document(keyspace)) } else { output::line(&words(keyspace)) }
+    if json { output::json(&document(keyspace)) } else { output::line(&summary(keyspace)) }
 }
 
 async fn drop_keyspace(client: &Client, name: &KeyspaceName, pause: PauseArgs) -> Result<(), Failure> {
@@ -202,17 +202,17 @@ fn document(keyspace: &Keyspace) -> Value {
         "replicas": replicas,
         "read": keyspace.read.to_string(),
         "write": keyspace.write.to_string(),
-        "quorum": word(&QUORUMS, &keyspace.quorum),
-        "conflicts": word(&CONFLICTS, &keyspace.conflicts),
-        "durability": word(&DURABILITIES, &keyspace.durability),
-        "blind": word(&BLINDS, &keyspace.blind),
-        "compression": word(&COMPRESSIONS, &keyspace.compression),
+        "quorum": choice_name(&QUORUMS, &keyspace.quorum),
+        "conflicts": choice_name(&CONFLICTS, &keyspace.conflicts),
+        "durability": choice_name(&DURABILITIES, &keyspace.durability),
+        "blind": choice_name(&BLINDS, &keyspace.blind),
+        "compression": choice_name(&COMPRESSIONS, &keyspace.compression),
         "ttl": keyspace.ttl_ms.map(|ms| duration::format(Duration::from_millis(ms))),
     })
 }
 
 /// A keyspace's name and properties on one line.
-fn words(keyspace: &Keyspace) -> String {
+fn summary(keyspace: &Keyspace) -> String {
     let document = document(keyspace);
     let pairs = document
         .as_object()
@@ -230,14 +230,14 @@ fn words(keyspace: &Keyspace) -> String {
     format!("{}: {}", keyspace.name, pairs.collect::<Vec<_>>().join(" "))
 }
 
-fn chosen<T: Copy>(table: &[(&str, T)], text: &str) -> Result<T, String> {
-    let found = table.iter().find(|(word, _)| *word == text);
-    let words: Vec<&str> = table.iter().map(|(word, _)| *word).collect();
-    found.map(|(_, value)| *value).ok_or_else(|| format!("expected {}", words.join(" or ")))
+fn parse_choice<T: Copy>(table: &[(&str, T)], text: &str) -> Result<T, String> {
+    let found = table.iter().find(|(name, _)| *name == text);
+    let names: Vec<&str> = table.iter().map(|(name, _)| *name).collect();
+    found.map(|(_, value)| *value).ok_or_else(|| format!("expected {}", names.join(" or ")))
 }
 
-fn word<'a, T: PartialEq>(table: &[(&'a str, T)], value: &T) -> &'a str {
-    table.iter().find(|(_, one)| one == value).map_or("", |(word, _)| *word)
+fn choice_name<'a, T: PartialEq>(table: &[(&'a str, T)], value: &T) -> &'a str {
+    table.iter().find(|(_, one)| one == value).map_or("", |(name, _)| *name)
 }
 
 /// Parses a replication setting: `3` or `dc1=3,dc2=2`.
@@ -299,8 +299,9 @@ mod tests {
     fn properties_are_printed_with_their_option_names_and_values() {
         let mut keyspace = Keyspace::first();
         assert_eq!(
-            words(&keyspace),
-            "default: blind=supersede compression=lz4 conflicts=siblings durability=fsync quorum=sloppy read=quorum replicas=3 write=quorum"
+            summary(&keyspace),
+            "default: blind=supersede compression=lz4 conflicts=siblings durability=fsync quorum=sloppy \
+             read=quorum replicas=3 write=quorum"
         );
         (keyspace.ttl_ms, keyspace.replicas) = (ttl("36h").ok(), replicas("dc1=3,dc2=2").unwrap());
         let shown = document(&keyspace);
@@ -309,8 +310,8 @@ mod tests {
 
     #[test]
     fn invalid_choice_lists_the_valid_values() {
-        assert_eq!(chosen(&QUORUMS, "strict"), Ok(QuorumKind::Strict));
-        assert_eq!(chosen(&QUORUMS, "Strict"), Err("expected sloppy or strict".to_owned()));
+        assert_eq!(parse_choice(&QUORUMS, "strict"), Ok(QuorumKind::Strict));
+        assert_eq!(parse_choice(&QUORUMS, "Strict"), Err("expected sloppy or strict".to_owned()));
         assert_eq!((ttl("off"), any_level("2")), (Ok(0), Ok(Level::Count(2))));
     }
 }

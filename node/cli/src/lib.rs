@@ -138,7 +138,7 @@ pub fn main() -> ExitCode {
     let _ignored = rustix::thread::disable_transparent_huge_pages(true);
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(error) => return end_unparsed(&error),
+        Err(error) => return report_parse_error(&error),
     };
     match cli.run() {
         Ok(()) => ExitCode::SUCCESS,
@@ -150,31 +150,32 @@ pub fn main() -> ExitCode {
 }
 
 /// Prints the requested help or version, or reports a usage error in one line like any other failure.
-fn end_unparsed(error: &clap::Error) -> ExitCode {
+fn report_parse_error(error: &clap::Error) -> ExitCode {
     use clap::error::ErrorKind::{DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand, DisplayVersion};
     let is_help =
         matches!(error.kind(), DisplayHelp | DisplayHelpOnMissingArgumentOrSubcommand | DisplayVersion);
     if is_help {
         let _ignored = error.print();
     } else {
-        output::note(&format!("anser: {}", wrong_usage(error)));
+        output::note(&format!("anser: {}", usage_error(error)));
     }
     ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
 }
 
 /// Condenses clap's error to one line. For a command name known from other stores, suggests the equivalent.
-fn wrong_usage(error: &clap::Error) -> String {
+fn usage_error(error: &clap::Error) -> String {
     use clap::error::{ContextKind, ContextValue};
-    let said = error.to_string();
+    let message = error.to_string();
     // Only the top-level usage line has three words: `Usage: anser <COMMAND>`.
-    let is_first = said.lines().any(|line| line.starts_with("Usage: ") && line.split(' ').count() == 3);
+    let is_top_level =
+        message.lines().any(|line| line.starts_with("Usage: ") && line.split(' ').count() == 3);
     if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
-        && is_first
-        && let Some(meant) = suggestions::meant_by(word)
+        && is_top_level
+        && let Some(suggestion) = suggestions::for_unknown_command(word)
     {
-        return format!("unknown command {word:?}; use `{meant}`, or see `anser help`");
+        return format!("unknown command {word:?}; use `{suggestion}`, or see `anser help`");
     }
-    let paragraphs = said.trim_start_matches("error: ").split("\n\n").map(Failure::usage);
+    let paragraphs = message.trim_start_matches("error: ").split("\n\n").map(Failure::usage);
     paragraphs.map(|paragraph| paragraph.line).collect::<Vec<_>>().join("; ")
 }
 
@@ -185,9 +186,9 @@ mod tests {
     #[test]
     fn usage_error_is_one_line() {
         for line in [&["anser", "got"][..], &["anser", "get"], &["anser", "put", "k", "--w", "0"]] {
-            let said = wrong_usage(&Cli::try_parse_from(line).unwrap_err());
-            assert_eq!(said.lines().count(), 1, "{said}");
-            assert!(said.contains("--help") && !said.starts_with("error"), "{said}");
+            let message = usage_error(&Cli::try_parse_from(line).unwrap_err());
+            assert_eq!(message.lines().count(), 1, "{message}");
+            assert!(message.contains("--help") && !message.starts_with("error"), "{message}");
         }
     }
 
@@ -199,8 +200,8 @@ mod tests {
             (&["anser", "delete", "k"], "`anser del KEY`"),
             (&["anser", "gett", "k"], "'get'"),
         ] {
-            let said = wrong_usage(&Cli::try_parse_from(line).unwrap_err());
-            assert!(said.contains(word) && said.lines().count() == 1, "{said}");
+            let message = usage_error(&Cli::try_parse_from(line).unwrap_err());
+            assert!(message.contains(word) && message.lines().count() == 1, "{message}");
         }
         for line in [&["anser", "help"][..], &["anser", "help", "put"]] {
             assert_eq!(Cli::try_parse_from(line).unwrap_err().exit_code(), 0, "{line:?}");

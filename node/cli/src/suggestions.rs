@@ -1,7 +1,7 @@
 //! Suggests the Anser equivalent of a command name known from other stores and tools.
 
 /// Foreign command names, and the command to suggest for them.
-const MEANT: [(&[&str], &str); 11] = [
+const SYNONYMS: [(&[&str], &str); 11] = [
     (&["set", "write", "insert", "add", "update", "upsert", "save", "create"], "anser put KEY VALUE"),
     (&["read", "fetch", "show", "cat", "query", "select", "find"], "anser get KEY"),
     (&["delete", "remove", "rm", "unset", "erase", "drop"], "anser del KEY"),
@@ -16,9 +16,9 @@ const MEANT: [(&[&str], &str); 11] = [
 ];
 
 /// The command to suggest for an unknown command name, if any.
-pub(super) fn meant_by(word: &str) -> Option<&'static str> {
+pub(super) fn for_unknown_command(word: &str) -> Option<&'static str> {
     let word = word.to_ascii_lowercase();
-    MEANT.iter().find(|(words, _)| words.contains(&word.as_str())).map(|(_, command)| *command)
+    SYNONYMS.iter().find(|(words, _)| words.contains(&word.as_str())).map(|(_, command)| *command)
 }
 
 #[cfg(test)]
@@ -30,11 +30,14 @@ mod tests {
     fn synonyms_are_not_commands_and_suggest_real_ones() {
         let cli = crate::Cli::command();
         let commands: Vec<&str> = cli.get_subcommands().map(clap::Command::get_name).collect();
-        for (words, meant) in MEANT {
+        for (words, suggestion) in SYNONYMS {
             assert!(words.iter().all(|word| !commands.contains(word)), "{words:?}");
-            assert!(meant.split(' ').nth(1).is_some_and(|command| commands.contains(&command)), "{meant}");
+            assert!(
+                suggestion.split(' ').nth(1).is_some_and(|command| commands.contains(&command)),
+                "{suggestion}"
+            );
         }
-        assert_eq!(meant_by("DELETE"), Some("anser del KEY"));
-        assert_eq!(meant_by("gett"), None);
+        assert_eq!(for_unknown_command("DELETE"), Some("anser del KEY"));
+        assert_eq!(for_unknown_command("gett"), None);
     }
 }

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 A lost replica is rebuilt from all other replicas, so that no acknowledged write is missed. Replicas
 that were lost together block each other's rebuild, and a keyspace with one replica cannot be rebuilt.
 
-Recover what you can first: start nodes that are down, and restore quarantined data directories.
+Try recovery first: start any nodes that are down, and restore quarantined data directories.
 
 Remove permanently lost nodes with `anser cluster remove NODE --dead`. That needs a majority of the
 voters. Without one, name all lost nodes with --without. They must stay switched off: if one returns,
@@ -47,7 +47,7 @@ pub struct AcceptLossArgs {
 #[derive(Debug, Default, Serialize)]
 struct LossesJson {
     /// Partitions whose rebuild is blocked, grouped by the nodes that have an intact replica.
-    waiting: Vec<Left>,
+    waiting: Vec<BlockedJson>,
     /// Keyspaces whose only replica was lost.
     gone: Vec<GoneJson>,
     away: Vec<String>,
@@ -64,7 +64,7 @@ struct LossesJson {
 
 /// The number of blocked partitions whose intact replicas are on the nodes in `whole`.
 #[derive(Debug, Serialize)]
-struct Left {
+struct BlockedJson {
     whole: Vec<String>,
     partitions: usize,
 }
@@ -78,23 +78,23 @@ struct GoneJson {
 
 impl AcceptLossArgs {
     pub async fn run(self) -> Result<(), Failure> {
-        let what = async |client: &Client, _: &_| {
+        let action = async |client: &Client, _: &_| {
             let cluster = client.cluster().await?;
             let given_up = given_up(&cluster, &self.without)?;
             let losses = explain(client, client.losses_without(&given_up).await).await?;
-            check_given_up(&cluster, &losses, &given_up)?;
+            check_abandoned(&cluster, &losses, &given_up)?;
             let accepts = self.yes && !losses.is_empty();
             if accepts {
-                check_left(&cluster, &losses)?;
+                check_all_members_reported(&cluster, &losses)?;
                 PauseArgs::SKIP.warn(&losses.warnings).await;
                 explain(client, client.accept_losses(&losses).await).await?;
             }
             Ok((cluster, losses, accepts))
         };
-        let done = self.client.run_as_operator(what).await;
+        let done = self.client.run_as_operator(action).await;
         let (cluster, losses, accepted) = done.map_err(|failure| failure.at("cluster accept-loss"))?;
-        let shown = LossesJson {
-            waiting: left(&cluster, &losses),
+        let report = LossesJson {
+            waiting: blocked(&cluster, &losses),
             gone: gone(&losses),
             away: names(&cluster, &losses.away),
             given_up: names(&cluster, &losses.given_up),
@@ -104,12 +104,12 @@ impl AcceptLossArgs {
             warnings: Explained::all(&losses.warnings),
         };
         if self.client.json {
-            return output::json(&shown);
+            return output::json(&report);
         }
         if !accepted {
             warnings::lines(&losses.warnings).try_for_each(|line| output::line(&line))?;
         }
-        output::line(&words(&shown))
+        output::line(&text(&report))
     }
 }
 
@@ -123,7 +123,7 @@ fn given_up(cluster: &ClusterReply, named: &[NodeName]) -> Result<BTreeSet<NodeI
 }
 
 /// Refuses to abandon a node that is up, or nodes that the remaining voters can remove in the normal way.
-fn check_given_up(
+fn check_abandoned(
     cluster: &ClusterReply,
     losses: &Losses,
     given_up: &BTreeSet<NodeId>,
@@ -144,11 +144,12 @@ fn check_given_up(
 }
 
 /// Refuses to accept a loss while a node that is down, or too old to ask, may hold the missing data.
-fn check_left(cluster: &ClusterReply, losses: &Losses) -> Result<(), Failure> {
+fn check_all_members_reported(cluster: &ClusterReply, losses: &Losses) -> Result<(), Failure> {
     let [away, old] = [&losses.away, &losses.old].map(|nodes| names(cluster, nodes));
     if !away.is_empty() {
         let all = [names(cluster, &losses.given_up), away.clone()].concat();
-        let line = format!("{} may hold the missing data; {}", away.join(", "), start_or_give_up(&all));
+        let line =
+            format!("{} may hold the missing data; {}", away.join(", "), start_or_abandon_advice(&all));
         return Err(Failure::usage(line));
     }
     if !old.is_empty() {
@@ -160,9 +161,10 @@ fn check_left(cluster: &ClusterReply, losses: &Losses) -> Result<(), Failure> {
     Ok(())
 }
 
-fn start_or_give_up(gone: &[String]) -> String {
+fn start_or_abandon_advice(gone: &[String]) -> String {
     format!(
-        "start the nodes that are down; if they are permanently lost and switched off, run: anser cluster accept-loss --yes --without {}",
+        "start the nodes that are down; if they are permanently lost and switched off, run: anser cluster \
+         accept-loss --yes --without {}",
         gone.join(" ")
     )
 }
@@ -173,12 +175,12 @@ fn names(cluster: &ClusterReply, nodes: &BTreeSet<NodeId>) -> Vec<String> {
     names
 }
 
-fn left(cluster: &ClusterReply, losses: &Losses) -> Vec<Left> {
-    let mut by_whole: BTreeMap<Vec<String>, usize> = BTreeMap::new();
+fn blocked(cluster: &ClusterReply, losses: &Losses) -> Vec<BlockedJson> {
+    let mut by_intact_nodes: BTreeMap<Vec<String>, usize> = BTreeMap::new();
     for whole in losses.waiting.values() {
-        *by_whole.entry(names(cluster, whole)).or_default() += 1;
+        *by_intact_nodes.entry(names(cluster, whole)).or_default() += 1;
     }
-    by_whole.into_iter().map(|(whole, partitions)| Left { whole, partitions }).collect()
+    by_intact_nodes.into_iter().map(|(whole, partitions)| BlockedJson { whole, partitions }).collect()
 }
 
 fn gone(losses: &Losses) -> Vec<GoneJson> {
@@ -186,17 +188,17 @@ fn gone(losses: &Losses) -> Vec<GoneJson> {
     gone.map(|(name, lost)| GoneJson { keyspace: name.to_string(), partitions: lost.len() }).collect()
 }
 
-fn words(shown: &LossesJson) -> String {
-    let LossesJson { waiting, gone, away, given_up, old, votes_lost, accepted, .. } = shown;
+fn text(report: &LossesJson) -> String {
+    let LossesJson { waiting, gone, away, given_up, old, votes_lost, accepted, .. } = report;
     let mut lines: Vec<String> = Vec::new();
-    for Left { whole, partitions } in waiting {
+    for BlockedJson { whole, partitions } in waiting {
         lines.push(match whole.as_slice() {
             [] => {
-                format!("{partitions} partitions are lost in at least one keyspace: no intact replica remains")
+                format!("{partitions} partitions have no intact replica in at least one keyspace")
             }
             whole => {
                 let whole = whole.join(", ");
-                format!("{partitions} partitions cannot be rebuilt because several replicas were lost; intact on {whole}")
+                format!("{partitions} partitions lost too many replicas to rebuild; intact on {whole}")
             }
         });
     }
@@ -220,7 +222,9 @@ fn words(shown: &LossesJson) -> String {
     lines.push(match (lines.is_empty(), accepted) {
         (true, _) => "no replicas are lost or blocked from rebuilding".to_owned(),
         (false, true) => {
-            "loss accepted: lost replicas will serve again once rebuilt from the surviving data, or empty if none survives".to_owned()
+            "loss accepted: lost replicas will serve again once rebuilt from the surviving data, or empty \
+             if none survives"
+                .to_owned()
         }
         (false, false) if away.is_empty() && !old.is_empty() => {
             "upgrade the nodes that run an older release first".to_owned()
@@ -229,9 +233,12 @@ fn words(shown: &LossesJson) -> String {
             "to resume with the surviving data, run: anser cluster accept-loss --yes".to_owned()
         }
         (false, false) if away.is_empty() => {
-            format!("to resume with the surviving data, run: anser cluster accept-loss --yes --without {}", given_up.join(" "))
+            format!(
+                "to resume with the surviving data, run: anser cluster accept-loss --yes --without {}",
+                given_up.join(" ")
+            )
         }
-        (false, false) => start_or_give_up(&[given_up.as_slice(), away].concat()),
+        (false, false) => start_or_abandon_advice(&[given_up.as_slice(), away].concat()),
     });
     lines.join("\n")
 }
@@ -243,10 +250,10 @@ mod tests {
     #[test]
     fn nodes_of_an_older_release_are_not_reported_as_down() {
         let old = vec!["n1".to_owned()];
-        let said = words(&LossesJson { old, ..LossesJson::default() });
+        let output = text(&LossesJson { old, ..LossesJson::default() });
         assert!(
-            said.contains("older release") && said.contains(": n1\n") && !said.contains("down"),
-            "{said}"
+            output.contains("older release") && output.contains(": n1\n") && !output.contains("down"),
+            "{output}"
         );
     }
 }

@@ -20,7 +20,8 @@ pub(super) fn lines(blockers: &[Blocker]) -> Vec<String> {
     blockers.iter().map(|blocker| format!("blocked: {blocker}")).collect()
 }
 
-/// The known reasons for a stall. Asks every member, which needs an operator's certificate and may take seconds.
+/// The known reasons for a stall. Asks every member, which needs an operator's certificate and may take
+/// seconds.
 pub(super) async fn diagnose(client: &Client, cluster: &ClusterReply, ring: &Ring) -> Vec<String> {
     let mut reasons = lines(&find(client, cluster, ring).await);
     if reasons.is_empty() && client.losses().await.is_ok_and(|losses| !losses.is_empty()) {

@@ -1,7 +1,7 @@
 //! Topology changes as an operator requests them: their syntax in `cluster apply`, and their validation and
 //! translation into ring changes.
 
-use super::new_node::Newcomer;
+use super::new_node::NewNode;
 use crate::failure::Failure;
 use anser_client::ring::{MemberChange, NodeName, Weight};
 use anser_client::{ClusterReply, HostPort, HostProfile};
@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 /// One requested topology change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum ChangeRequest {
     /// Sets a node's weight.
     Weight(NodeName, Weight),
     /// Moves all replicas off a node, which remains a member.
@@ -27,7 +27,7 @@ pub enum Wish {
 }
 
 /// The accepted forms of a change, for error messages.
-pub const WORDS: &str =
+pub const SYNTAX: &str =
     "weight=NODE:WEIGHT, drain=NODE, keep=NODE, remove=NODE, remove-dead=NODE or join=HOST:PORT";
 
 /// Parses a node name.
@@ -40,24 +40,25 @@ pub fn weight(text: &str) -> Result<Weight, String> {
     text.parse().ok().and_then(Weight::new).ok_or_else(|| "expected a weight from 1 to 1000".to_owned())
 }
 
-impl FromStr for Wish {
+impl FromStr for ChangeRequest {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Wish, String> {
-        let unknown = || format!("expected {WORDS}");
-        let (what, whom) = text.split_once('=').ok_or_else(unknown)?;
-        match what {
+    fn from_str(text: &str) -> Result<ChangeRequest, String> {
+        let unknown = || format!("expected {SYNTAX}");
+        let (kind, argument) = text.split_once('=').ok_or_else(unknown)?;
+        match kind {
             "weight" => {
-                let (name, strength) = whom.split_once(':').ok_or("expected weight=NODE:WEIGHT")?;
-                Ok(Wish::Weight(node(name)?, weight(strength)?))
+                let (name, value) = argument.split_once(':').ok_or("expected weight=NODE:WEIGHT")?;
+                Ok(ChangeRequest::Weight(node(name)?, weight(value)?))
             }
-            "drain" => node(whom).map(Wish::Drain),
-            "keep" => node(whom).map(Wish::Keep),
-            "remove" => node(whom).map(Wish::Remove),
-            "remove-dead" => node(whom).map(Wish::RemoveDead),
-            "join" => {
-                whom.parse().map(Wish::Join).map_err(|error| format!("{error}; expected join=HOST:PORT"))
-            }
+            "drain" => node(argument).map(ChangeRequest::Drain),
+            "keep" => node(argument).map(ChangeRequest::Keep),
+            "remove" => node(argument).map(ChangeRequest::Remove),
+            "remove-dead" => node(argument).map(ChangeRequest::RemoveDead),
+            "join" => argument
+                .parse()
+                .map(ChangeRequest::Join)
+                .map_err(|error| format!("{error}; expected join=HOST:PORT")),
             _ => Err(unknown()),
         }
     }
@@ -68,23 +69,23 @@ impl FromStr for Wish {
 pub async fn resolve(
     profile: &HostProfile,
     cluster: &ClusterReply,
-    wishes: &[Wish],
-) -> Result<(Vec<(NodeName, MemberChange)>, Vec<Newcomer>), Failure> {
-    let (mut changes, mut newcomers) = (Vec::new(), Vec::new());
-    for wish in wishes {
-        let change = match wish {
-            Wish::Weight(name, weight) => (name.clone(), MemberChange::Weight(*weight)),
-            Wish::Drain(name) => (name.clone(), MemberChange::Drain),
-            Wish::Keep(name) => (name.clone(), MemberChange::Keep),
-            Wish::Remove(name) => (name.clone(), MemberChange::Remove),
-            Wish::RemoveDead(name) => (name.clone(), MemberChange::RemoveDead),
-            Wish::Join(host) => {
-                let newcomer = Newcomer::meet(profile, host, cluster).await?;
-                let description = newcomer.description();
+    requests: &[ChangeRequest],
+) -> Result<(Vec<(NodeName, MemberChange)>, Vec<NewNode>), Failure> {
+    let (mut changes, mut new_nodes) = (Vec::new(), Vec::new());
+    for request in requests {
+        let change = match request {
+            ChangeRequest::Weight(name, weight) => (name.clone(), MemberChange::Weight(*weight)),
+            ChangeRequest::Drain(name) => (name.clone(), MemberChange::Drain),
+            ChangeRequest::Keep(name) => (name.clone(), MemberChange::Keep),
+            ChangeRequest::Remove(name) => (name.clone(), MemberChange::Remove),
+            ChangeRequest::RemoveDead(name) => (name.clone(), MemberChange::RemoveDead),
+            ChangeRequest::Join(host) => {
+                let new_node = NewNode::connect(profile, host, cluster).await?;
+                let description = new_node.description();
                 let (member, name) = (description.member, description.name.clone());
                 let (dc, zone, weight) =
                     (description.dc.clone(), description.zone.clone(), description.weight);
-                newcomers.push(newcomer);
+                new_nodes.push(new_node);
                 if cluster.members.iter().any(|known| known.node == member.node) {
                     // Already a member: an earlier run was interrupted.
                     continue;
@@ -94,12 +95,12 @@ pub async fn resolve(
         };
         changes.push(change);
     }
-    for newcomer in &newcomers {
-        let description = newcomer.description();
+    for new_node in &new_nodes {
+        let description = new_node.description();
         reuse_name(cluster, &description.name, description.member.node, &mut changes)?;
     }
     check_removals(cluster, &changes)?;
-    Ok((changes, newcomers))
+    Ok((changes, new_nodes))
 }
 
 /// Adjusts the changes if the joining `node` has the name of a member.
@@ -123,8 +124,9 @@ fn reuse_name(
     }
     let Some(removal) = removal else {
         return Err(Failure::usage(format!(
-            "a node named {name} already exists with a different key; if it is dead, run `anser cluster replace {name} \
-             ADDRESS --dead`; otherwise give the new node another name, or run `anser cluster remove {name}` first"
+            "a node named {name} already exists with a different key; if it is dead, run `anser cluster \
+             replace {name} ADDRESS --dead`; otherwise give the new node another name, or run `anser cluster \
+             remove {name}` first"
         )));
     };
     // Changes apply in order, and the name must be free before the join.
@@ -140,13 +142,15 @@ pub(super) fn check_removals(
     for (name, change) in changes {
         if *change == MemberChange::Remove && is_dead(cluster, name) {
             return Err(Failure::usage(format!(
-                "node {name} appears to be dead and cannot hand over its replicas; start it first or, if it is permanently \
-                 lost, remove it as dead (`--dead`, or remove-dead={name}), which re-replicates from the other nodes"
+                "node {name} appears to be dead and cannot hand over its replicas; start it first or, if it \
+                 is permanently lost, remove it as dead (`--dead`, or remove-dead={name}), which \
+                 re-replicates from the other nodes"
             )));
         }
         if *change == MemberChange::RemoveDead && !is_dead(cluster, name) && is_member(cluster, name) {
             return Err(Failure::usage(format!(
-                "node {name} does not appear to be dead; stop it first, or remove it normally so that it hands over its replicas"
+                "node {name} does not appear to be dead; stop it first, or remove it normally so that it \
+                 hands over its replicas"
             )));
         }
     }
@@ -168,14 +172,17 @@ mod tests {
     #[test]
     fn changes_are_parsed() {
         let name = |text| NodeName::new(text).unwrap();
-        let read = |text: &str| text.parse::<Wish>();
-        assert_eq!(read("weight=n3:200"), Ok(Wish::Weight(name("n3"), Weight::new(200).unwrap())));
-        assert_eq!(read("remove=n2"), Ok(Wish::Remove(name("n2"))));
-        assert_eq!(read("remove-dead=n2"), Ok(Wish::RemoveDead(name("n2"))));
-        assert_eq!(read("join=n4.shop.test:7400"), Ok(Wish::Join("n4.shop.test:7400".parse().unwrap())));
+        let read = |text: &str| text.parse::<ChangeRequest>();
+        assert_eq!(read("weight=n3:200"), Ok(ChangeRequest::Weight(name("n3"), Weight::new(200).unwrap())));
+        assert_eq!(read("remove=n2"), Ok(ChangeRequest::Remove(name("n2"))));
+        assert_eq!(read("remove-dead=n2"), Ok(ChangeRequest::RemoveDead(name("n2"))));
+        assert_eq!(
+            read("join=n4.shop.test:7400"),
+            Ok(ChangeRequest::Join("n4.shop.test:7400".parse().unwrap()))
+        );
         assert_eq!(
             (read("drain=n2"), read("keep=n2")),
-            (Ok(Wish::Drain(name("n2"))), Ok(Wish::Keep(name("n2"))))
+            (Ok(ChangeRequest::Drain(name("n2"))), Ok(ChangeRequest::Keep(name("n2"))))
         );
         for wrong in ["n2", "weight=n3", "weight=n3:0", "stop=n2", "join=n4", "remove="] {
             assert!(read(wrong).is_err(), "{wrong}");

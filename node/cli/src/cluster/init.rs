@@ -28,11 +28,11 @@ use tokio::task::JoinSet;
 /// Default number of partitions.
 pub const PARTITIONS_DEFAULT: u16 = 256;
 /// Timeout of one DNS lookup, connection attempt or request.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a node that is still starting.
-const CONNECT_WITHIN: Duration = Duration::from_secs(20);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay between connection attempts.
-const TRY_EVERY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Arguments of `anser init`.
 #[derive(Debug, clap::Args)]
@@ -67,7 +67,7 @@ fn parse_member(text: &str) -> Result<(String, HostPort), String> {
 }
 
 pub async fn run(args: InitArgs) -> Result<()> {
-    let record = found(&args.profile, args.members, args.partitions).await?;
+    let record = initialize(&args.profile, args.members, args.partitions).await?;
     if args.json {
         let members: Vec<_> = record.roster.iter().map(|entry| entry.name.as_str()).collect();
         let document = serde_json::json!({
@@ -88,15 +88,15 @@ pub async fn run(args: InitArgs) -> Result<()> {
 }
 
 /// A connected initial member.
-struct Founder {
+struct InitialMember {
     connection: ClientConnection,
     description: NodeDescription,
 }
 
-impl Founder {
+impl InitialMember {
     /// Whether to send the genesis to this node. A node whose data directory is not the one in the genesis
     /// has lost the later ring records too, and must learn them from its peers instead.
-    fn is_to_found(&self, genesis: &Record) -> bool {
+    fn needs_genesis(&self, genesis: &Record) -> bool {
         let member = self.description.member;
         self.description.genesis.is_none()
             && genesis.entry(&member.node).is_some_and(|entry| entry.member == member)
@@ -104,7 +104,7 @@ impl Founder {
 }
 
 /// Initializes a cluster of these members, or completes an interrupted initialization.
-pub async fn found(
+pub async fn initialize(
     profile: &Path,
     members: Vec<(String, HostPort)>,
     partitions: Option<u16>,
@@ -118,13 +118,13 @@ pub async fn found(
     check_operator(credentials.identity())?;
     let cluster_name = credentials.identity().cluster.clone();
     let endpoint = ClientEndpoint::new(credentials);
-    let mut founders = Vec::new();
+    let mut initial_members = Vec::new();
     for (name, address) in members {
-        founders.push(meet(&endpoint, name, address).await?);
+        initial_members.push(connect_member(&endpoint, name, address).await?);
     }
-    let genesis = match held(&founders)? {
+    let genesis = match existing_genesis(&initial_members)? {
         Some(genesis) => genesis,
-        None => new_genesis(cluster_name, &founders, partitions.unwrap_or(PARTITIONS_DEFAULT))?,
+        None => new_genesis(cluster_name, &initial_members, partitions.unwrap_or(PARTITIONS_DEFAULT))?,
     };
     if partitions.is_some_and(|wanted| wanted != genesis.partitions) {
         bail!(
@@ -132,15 +132,15 @@ pub async fn found(
             genesis.partitions
         );
     }
-    check_members(&genesis, &founders)?;
-    let addresses: Vec<(NodeId, SocketAddr)> = founders
+    check_members(&genesis, &initial_members)?;
+    let addresses: Vec<(NodeId, SocketAddr)> = initial_members
         .iter()
-        .map(|founder| (founder.description.member.node, founder.description.address))
+        .map(|initial| (initial.description.member.node, initial.description.address))
         .collect();
-    for founder in founders.iter().filter(|founder| founder.is_to_found(&genesis)) {
+    for initial in initial_members.iter().filter(|initial| initial.needs_genesis(&genesis)) {
         let request = AdminRequest::FoundCluster { record: genesis.encode(), addresses: addresses.clone() };
-        let name = &founder.description.name;
-        let reply = ask(&founder.connection, &format!("node {name}"), request).await?;
+        let name = &initial.description.name;
+        let reply = admin_request(&initial.connection, &format!("node {name}"), request).await?;
         ensure!(reply != AdminReply::AlreadyFounded, "node {name} already belongs to another cluster");
         ensure!(
             reply == AdminReply::Founded,
@@ -157,39 +157,42 @@ pub(crate) fn check_operator(identity: &Identity) -> Result<()> {
         return Ok(());
     }
     let line = format!(
-        "the profile has the certificate of {} {}; an operator certificate is required (`anser certs operator NAME`)",
+        "the profile has the certificate of {} {}; an operator certificate is required (`anser certs \
+         operator NAME`)",
         identity.kind, identity.name
     );
     Err(Failure::new(FailureKind::NotAllowed, line).into())
 }
 
 /// Connects to an initial member and checks its name.
-async fn meet(endpoint: &ClientEndpoint, name: String, host: HostPort) -> Result<Founder> {
+async fn connect_member(endpoint: &ClientEndpoint, name: String, host: HostPort) -> Result<InitialMember> {
     let (connection, description) = describe(endpoint, &format!("node {name}"), &host).await?;
     if description.name.as_str() != name {
         bail!("{host} is node {}, not {name}", description.name);
     }
-    Ok(Founder { connection, description })
+    Ok(InitialMember { connection, description })
 }
 
 /// Connects to a node, which may still be starting, and fetches its description.
 pub(crate) async fn describe(
     endpoint: &ClientEndpoint,
-    whom: &str,
+    label: &str,
     host: &HostPort,
 ) -> Result<(ClientConnection, NodeDescription)> {
-    let deadline = Instant::now() + CONNECT_WITHIN;
+    let deadline = Instant::now() + STARTUP_TIMEOUT;
     let connection = loop {
         match connect(endpoint, host).await {
             Ok(connection) => break connection,
             Err(error) if error.kind != FailureKind::Unreachable || Instant::now() > deadline => {
-                return Err(error.at(format_args!("cannot reach {whom} at {host}")).into());
+                return Err(error.at(format_args!("cannot reach {label} at {host}")).into());
             }
-            Err(_) => tokio::time::sleep(TRY_EVERY).await,
+            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
         }
     };
-    let AdminReply::Node(mut description) = ask(&connection, whom, AdminRequest::DescribeNode).await? else {
-        bail!("{whom} sent an unexpected reply; check that all nodes run the same version");
+    let AdminReply::Node(mut description) =
+        admin_request(&connection, label, AdminRequest::DescribeNode).await?
+    else {
+        bail!("{label} sent an unexpected reply; check that all nodes run the same version");
     };
     if description.address.ip().is_unspecified() {
         // The node does not know its own address yet.
@@ -201,11 +204,11 @@ pub(crate) async fn describe(
 /// Dials all addresses of a host concurrently and returns the first connection. If all fail, a refusal is
 /// reported in preference to a timeout.
 async fn connect(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientConnection, Failure> {
-    let found = host.resolve(ANSWER_WITHIN).await;
+    let found = host.resolve(REQUEST_TIMEOUT).await;
     let mut dials = JoinSet::new();
     for address in found.map_err(|error| Failure::new(FailureKind::Unreachable, error))? {
         let endpoint = endpoint.clone();
-        dials.spawn(async move { endpoint.connect(address, ANSWER_WITHIN).await });
+        dials.spawn(async move { endpoint.connect(address, REQUEST_TIMEOUT).await });
     }
     let mut failure = Failure::new(FailureKind::Unreachable, "the host name has no address");
     while let Some(dialled) = dials.join_next().await {
@@ -224,31 +227,32 @@ async fn connect(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientCon
     Err(failure)
 }
 
-/// Sends an admin request. `whom` names the node in error messages.
-pub(crate) async fn ask(
+/// Sends an admin request. `label` names the node in error messages.
+pub(crate) async fn admin_request(
     connection: &ClientConnection,
-    whom: &str,
+    label: &str,
     request: AdminRequest,
 ) -> Result<AdminReply> {
     let reply = connection
-        .call(Role::Membership, Body::Admin(request), ANSWER_WITHIN)
+        .call(Role::Membership, Body::Admin(request), REQUEST_TIMEOUT)
         .await
-        .with_context(|| format!("{whom} did not answer"))?;
+        .with_context(|| format!("{label} did not answer"))?;
     match reply {
         Body::AdminReply(reply) => Ok(reply),
         Body::Refused(anser_proto::Refusal::NotAllowed) => {
             let line = format!(
-                "{whom} allows only operators to do this; use a profile with an operator certificate"
+                "{label} allows only operators to do this; use a profile with an operator certificate"
             );
             Err(Failure::new(FailureKind::NotAllowed, line).into())
         }
-        other => bail!("{whom} sent an unexpected reply: {}", other.name()),
+        other => bail!("{label} sent an unexpected reply: {}", other.name()),
     }
 }
 
 /// Checks that the genesis lists exactly these nodes. Data directories may differ: such a node is rebuilt.
-fn check_members(genesis: &Record, founders: &[Founder]) -> Result<()> {
-    let given: BTreeSet<NodeId> = founders.iter().map(|founder| founder.description.member.node).collect();
+fn check_members(genesis: &Record, initial_members: &[InitialMember]) -> Result<()> {
+    let given: BTreeSet<NodeId> =
+        initial_members.iter().map(|initial| initial.description.member.node).collect();
     let named: BTreeSet<NodeId> = genesis.roster.iter().map(|entry| entry.member.node).collect();
     if named != given {
         let members: Vec<&str> = genesis.roster.iter().map(|entry| entry.name.as_str()).collect();
@@ -261,32 +265,32 @@ fn check_members(genesis: &Record, founders: &[Founder]) -> Result<()> {
 }
 
 /// The genesis that any of the nodes already holds. Fails if they hold those of different clusters.
-fn held(founders: &[Founder]) -> Result<Option<Record>> {
-    let mut found: Option<Record> = None;
-    for founder in founders {
-        let Some(bytes) = &founder.description.genesis else { continue };
-        let name = &founder.description.name;
+fn existing_genesis(initial_members: &[InitialMember]) -> Result<Option<Record>> {
+    let mut genesis: Option<Record> = None;
+    for initial in initial_members {
+        let Some(bytes) = &initial.description.genesis else { continue };
+        let name = &initial.description.name;
         let record =
             Record::decode(bytes).with_context(|| format!("invalid ring record from node {name}"))?;
-        match &found {
+        match &genesis {
             Some(other) if other.cluster != record.cluster => {
                 bail!("node {name} belongs to a different cluster than the nodes listed before it")
             }
-            Some(_) | None => found = Some(record),
+            Some(_) | None => genesis = Some(record),
         }
     }
-    Ok(found)
+    Ok(genesis)
 }
 
-fn new_genesis(cluster_name: String, founders: &[Founder], partitions: u16) -> Result<Record> {
-    let mut roster: Vec<RosterEntry> = founders
+fn new_genesis(cluster_name: String, initial_members: &[InitialMember], partitions: u16) -> Result<Record> {
+    let mut roster: Vec<RosterEntry> = initial_members
         .iter()
-        .map(|founder| RosterEntry {
-            member: founder.description.member,
-            name: founder.description.name.clone(),
-            dc: founder.description.dc.clone(),
-            zone: founder.description.zone.clone(),
-            weight: founder.description.weight,
+        .map(|initial| RosterEntry {
+            member: initial.description.member,
+            name: initial.description.name.clone(),
+            dc: initial.description.dc.clone(),
+            zone: initial.description.zone.clone(),
+            weight: initial.description.weight,
             state: MemberState::Member,
         })
         .collect();

@@ -1,8 +1,8 @@
 //! Arguments of the commands that change the topology: `join`, and `cluster weight`, `drain`, `keep`,
 //! `remove`, `replace` and `apply`.
 
-use super::change::{Wish, node, weight};
-use super::rebalance::MovingArgs;
+use super::change::{ChangeRequest, node, weight};
+use super::rebalance::RebalanceArgs;
 use crate::failure::Failure;
 use anser_client::HostPort;
 use anser_client::ring::{NodeName, Weight};
@@ -20,7 +20,7 @@ pub struct JoinArgs {
     #[arg(value_name = "ADDRESS")]
     address: HostPort,
     #[command(flatten)]
-    moving: MovingArgs,
+    options: RebalanceArgs,
 }
 
 /// The subcommands of `anser cluster` that change the topology.
@@ -40,7 +40,7 @@ Example:
         #[arg(value_name = "WEIGHT", value_parser = weight)]
         weight: Weight,
         #[command(flatten)]
-        moving: MovingArgs,
+        options: RebalanceArgs,
     },
     /// Move all data off a node, keeping it as a member
     #[command(after_help = "\
@@ -57,7 +57,7 @@ Example:
         #[arg(long)]
         fewer_replicas: bool,
         #[command(flatten)]
-        moving: MovingArgs,
+        options: RebalanceArgs,
     },
     /// Revert a drain or an unfinished removal
     #[command(after_help = "\
@@ -70,7 +70,7 @@ Example:
         #[arg(value_name = "NODE", value_parser = node)]
         node: NodeName,
         #[command(flatten)]
-        moving: MovingArgs,
+        options: RebalanceArgs,
     },
     /// Decommission a node, or remove a dead one
     #[command(after_help = "\
@@ -90,7 +90,7 @@ Examples:
         #[arg(long)]
         fewer_replicas: bool,
         #[command(flatten)]
-        moving: MovingArgs,
+        options: RebalanceArgs,
     },
     /// Replace a node with a new one
     #[command(after_help = "\
@@ -111,7 +111,7 @@ Examples:
         #[arg(long)]
         dead: bool,
         #[command(flatten)]
-        moving: MovingArgs,
+        options: RebalanceArgs,
     },
     /// Apply several topology changes atomically
     #[command(after_help = "\
@@ -123,40 +123,43 @@ Example:
     Apply {
         /// Changes to apply
         #[arg(value_name = "CHANGE", required = true)]
-        changes: Vec<Wish>,
+        changes: Vec<ChangeRequest>,
         /// Allow the change even if too few nodes remain for the replication factor
         #[arg(long)]
         fewer_replicas: bool,
         #[command(flatten)]
-        moving: MovingArgs,
+        options: RebalanceArgs,
     },
 }
 
 impl JoinArgs {
     pub async fn run(self) -> Result<(), Failure> {
-        self.moving.run("join", &[Wish::Join(self.address)], false).await
+        self.options.run("join", &[ChangeRequest::Join(self.address)], false).await
     }
 }
 
 impl TopologyCommand {
     pub async fn run(self) -> Result<(), Failure> {
-        let removal = |node, dead| if dead { Wish::RemoveDead(node) } else { Wish::Remove(node) };
+        let removal =
+            |node, dead| if dead { ChangeRequest::RemoveDead(node) } else { ChangeRequest::Remove(node) };
         match self {
-            Self::Weight { node, weight, moving } => {
-                moving.run("cluster weight", &[Wish::Weight(node, weight)], false).await
+            Self::Weight { node, weight, options } => {
+                options.run("cluster weight", &[ChangeRequest::Weight(node, weight)], false).await
             }
-            Self::Drain { node, fewer_replicas, moving } => {
-                moving.run("cluster drain", &[Wish::Drain(node)], fewer_replicas).await
+            Self::Drain { node, fewer_replicas, options } => {
+                options.run("cluster drain", &[ChangeRequest::Drain(node)], fewer_replicas).await
             }
-            Self::Keep { node, moving } => moving.run("cluster keep", &[Wish::Keep(node)], false).await,
-            Self::Remove { node, dead, fewer_replicas, moving } => {
-                moving.run("cluster remove", &[removal(node, dead)], fewer_replicas).await
+            Self::Keep { node, options } => {
+                options.run("cluster keep", &[ChangeRequest::Keep(node)], false).await
             }
-            Self::Replace { old, new, dead, moving } => {
-                moving.run("cluster replace", &[Wish::Join(new), removal(old, dead)], false).await
+            Self::Remove { node, dead, fewer_replicas, options } => {
+                options.run("cluster remove", &[removal(node, dead)], fewer_replicas).await
             }
-            Self::Apply { changes, fewer_replicas, moving } => {
-                moving.run("cluster apply", &changes, fewer_replicas).await
+            Self::Replace { old, new, dead, options } => {
+                options.run("cluster replace", &[ChangeRequest::Join(new), removal(old, dead)], false).await
+            }
+            Self::Apply { changes, fewer_replicas, options } => {
+                options.run("cluster apply", &changes, fewer_replicas).await
             }
         }
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection to a joining node.
-pub struct Newcomer {
+pub struct NewNode {
     host: HostPort,
     connection: ClientConnection,
     description: NodeDescription,
@@ -22,14 +22,14 @@ pub struct Newcomer {
     _endpoint: ClientEndpoint,
 }
 
-impl Newcomer {
+impl NewNode {
     /// Connects to the node at `host`. Refuses a node that runs too old a release, belongs to another cluster
     /// or duplicates a running member.
-    pub async fn meet(
+    pub async fn connect(
         profile: &HostProfile,
         host: &HostPort,
         cluster: &ClusterReply,
-    ) -> Result<Newcomer, Failure> {
+    ) -> Result<NewNode, Failure> {
         let credentials =
             Credentials::load(&profile.ca, &profile.cert, &profile.key).map_err(Failure::usage)?;
         init::check_operator(credentials.identity())?;
@@ -40,7 +40,8 @@ impl Newcomer {
             return Err(Failure::new(
                 FailureKind::Unavailable,
                 format!(
-                    "node {name} runs an older release than the cluster accepts; nothing changed; upgrade it and try again"
+                    "node {name} runs an older release than the cluster accepts; nothing changed; upgrade \
+                     it and try again"
                 ),
             ));
         }
@@ -56,11 +57,12 @@ impl Newcomer {
             member.filter(|member| member.state == PeerState::Alive).and_then(|member| member.address);
         if let Some(original) = running_at.filter(|address| *address != description.address) {
             return Err(Failure::usage(format!(
-                "the process at {host} is a duplicate of node {name}, which is running at {original} with the same key; nothing \
-                 changed; stop the duplicate, and give it its own name, a new key (`anser certs node`) and an empty data directory"
+                "the process at {host} is a duplicate of node {name}, which is running at {original} with \
+                 the same key; nothing changed; stop the duplicate, and give it its own name, a new key \
+                 (`anser certs node`) and an empty data directory"
             )));
         }
-        Ok(Newcomer { host: host.clone(), connection, description, _endpoint: endpoint })
+        Ok(NewNode { host: host.clone(), connection, description, _endpoint: endpoint })
     }
 
     /// The node's description of itself.
@@ -73,12 +75,13 @@ impl Newcomer {
         let members = cluster.members.iter();
         let addresses = members.filter_map(|member| Some((member.node, member.address?))).collect();
         let name = self.description.name.as_str();
-        match init::ask(&self.connection, "the node", AdminRequest::Meet { addresses }).await {
+        match init::admin_request(&self.connection, "the node", AdminRequest::Meet { addresses }).await {
             Ok(AdminReply::Met) => Ok(()),
             Ok(_) | Err(_) => Err(Failure::new(
                 FailureKind::Unknown,
                 format!(
-                    "node {name} is now a member, but could not be sent the other members' addresses; run `anser join {}` again",
+                    "node {name} is now a member, but could not be sent the other members' addresses; run \
+                     `anser join {}` again",
                     self.host
                 ),
             )),
@@ -88,16 +91,17 @@ impl Newcomer {
 
 /// A client that also knows the addresses of the joining nodes, if there are any. The change may remove every
 /// node of the profile.
-pub async fn client_including(profile: &HostProfile, newcomers: &[Newcomer]) -> Option<Client> {
-    if newcomers.is_empty() {
+pub async fn client_including(profile: &HostProfile, new_nodes: &[NewNode]) -> Option<Client> {
+    if new_nodes.is_empty() {
         return None;
     }
     let mut profile = profile.clone();
-    profile.hosts.extend(newcomers.iter().map(|newcomer| newcomer.host.clone()));
+    profile.hosts.extend(new_nodes.iter().map(|new_node| new_node.host.clone()));
     Client::connect_to_hosts(profile).await.ok()
 }
 
-/// Whether members will accept a node of this protocol version. They refuse an older one once all of them have been upgraded.
+/// Whether members will accept a node of this protocol version. They refuse an older one once all of them
+/// have been upgraded.
 async fn can_join(version: Version, endpoint: &ClientEndpoint, cluster: &ClusterReply) -> bool {
     if version == Version::NEWEST {
         return true;

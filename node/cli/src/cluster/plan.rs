@@ -1,6 +1,6 @@
 //! `anser cluster plan`: shows how much data a topology change would move, without applying it.
 
-use super::change::{self, Wish};
+use super::change::{self, ChangeRequest};
 use super::explain;
 use crate::ClientArgs;
 use crate::failure::Failure;
@@ -23,7 +23,7 @@ Example:
 pub struct PlanArgs {
     /// Changes to preview
     #[arg(value_name = "CHANGE", required = true)]
-    changes: Vec<Wish>,
+    changes: Vec<ChangeRequest>,
     /// Allow the change even if too few nodes remain for the replication factor
     #[arg(long)]
     fewer_replicas: bool,
@@ -40,7 +40,7 @@ impl PlanArgs {
         if self.client.json {
             return output::json(&document(&planned, &warnings));
         }
-        output::line(&words(&planned))?;
+        output::line(&text(&planned))?;
         warnings::lines(&warnings).try_for_each(|line| output::line(&line))
     }
 
@@ -73,7 +73,7 @@ fn document(planned: &Planned, warnings: &[Warning]) -> Value {
     })
 }
 
-fn words(planned: &Planned) -> String {
+fn text(planned: &Planned) -> String {
     if planned.is_empty() {
         return "no replicas would move".to_owned();
     }

@@ -3,7 +3,7 @@
 //! The change takes effect atomically, and replicas then move while clients read and write. Interrupting the
 //! command does not stop the rebalancing.
 
-use super::change::{self, Wish};
+use super::change::{self, ChangeRequest};
 use super::{blockers, explain, new_node};
 use crate::ClientArgs;
 use crate::failure::{Failure, FailureKind};
@@ -16,17 +16,17 @@ use serde::Serialize;
 use std::time::{Duration, Instant};
 
 /// Interval at which the ring is polled for progress.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// While no replica moves, the cause is diagnosed at this interval.
-const DIAGNOSE_EVERY: Duration = Duration::from_secs(5);
+const DIAGNOSE_INTERVAL: Duration = Duration::from_secs(5);
 /// A stall without a known cause is reported after this long.
-const STILL: Duration = Duration::from_secs(20);
+const STALL_REPORT_AFTER: Duration = Duration::from_secs(20);
 /// How long to retry while no node is reachable.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
 
 /// Options common to all topology changes.
 #[derive(Debug, clap::Args)]
-pub struct MovingArgs {
+pub struct RebalanceArgs {
     /// Return once the change is committed, without waiting for rebalancing
     #[arg(long)]
     no_wait: bool,
@@ -38,7 +38,7 @@ pub struct MovingArgs {
 
 /// The result of a topology change, as printed with `--json`.
 #[derive(Debug, Serialize)]
-pub struct MovedJson {
+pub struct RebalanceJson {
     /// Partition replicas that have moved.
     pub moved: usize,
     /// Partition replicas that have yet to move.
@@ -49,17 +49,22 @@ pub struct MovedJson {
     warnings: Vec<Explained<Warning>>,
 }
 
-impl MovingArgs {
+impl RebalanceArgs {
     /// Applies the changes and prints the result. `name` is the command's name, for error messages.
-    pub async fn run(self, name: &str, wishes: &[Wish], fewer_replicas: bool) -> Result<(), Failure> {
+    pub async fn run(
+        self,
+        name: &str,
+        requests: &[ChangeRequest],
+        fewer_replicas: bool,
+    ) -> Result<(), Failure> {
         let change = async |client: &Client, profile: &HostProfile| {
-            change(client, profile, wishes, fewer_replicas, self.no_wait, self.pause).await
+            change(client, profile, requests, fewer_replicas, self.no_wait, self.pause).await
         };
         let done = self.client.run_as_operator(change).await.map_err(|failure| failure.at(name))?;
         if self.client.json {
             return output::json(&done);
         }
-        let MovedJson { moved, left, seconds, .. } = done;
+        let RebalanceJson { moved, left, seconds, .. } = done;
         output::line(&match (moved, left) {
             (0, 0) => "done; no replicas had to move".to_owned(),
             (_, 0) => format!("moved {moved} partition replicas in {seconds:.1} s"),
@@ -74,14 +79,14 @@ impl MovingArgs {
 pub async fn change(
     client: &Client,
     profile: &HostProfile,
-    wishes: &[Wish],
+    requests: &[ChangeRequest],
     fewer_replicas: bool,
     no_wait: bool,
     pause: PauseArgs,
-) -> Result<MovedJson, Failure> {
+) -> Result<RebalanceJson, Failure> {
     let planned = explain(client, client.ring().await).await?;
     let mut cluster = client.cluster().await?;
-    let (changes, newcomers) = change::resolve(profile, &cluster, wishes).await?;
+    let (changes, new_nodes) = change::resolve(profile, &cluster, requests).await?;
     // If the change is invalid, let the cluster refuse it: it may report a more fundamental reason.
     let warnings = planned.warnings(&changes, fewer_replicas).unwrap_or_default();
     pause.warn(&warnings).await;
@@ -91,31 +96,33 @@ pub async fn change(
     }
     // A replacement may have the address of the dead node, and must not be introduced to it.
     cluster.members.retain(|member| !changes.contains(&(member.name.clone(), MemberChange::RemoveDead)));
-    let begun = Instant::now();
+    let started = Instant::now();
     if !changes.is_empty() {
         explain(client, client.change_members(&planned, changes, fewer_replicas).await).await?;
     }
-    for newcomer in &newcomers {
-        newcomer.introduce(&cluster).await?;
+    for joining in &new_nodes {
+        joining.introduce(&cluster).await?;
     }
-    let follower = new_node::client_including(profile, &newcomers).await;
-    let client = follower.as_ref().unwrap_or(client);
-    let all = ring(client).await?.moving();
-    let left = if no_wait { all } else { wait(client, all).await? };
-    if let Some(follower) = follower {
-        follower.close().await;
+    let wider_client = new_node::client_including(profile, &new_nodes).await;
+    let client = wider_client.as_ref().unwrap_or(client);
+    let total = ring(client).await?.moving();
+    let left = if no_wait { total } else { wait(client, total).await? };
+    if let Some(wider_client) = wider_client {
+        wider_client.close().await;
     }
-    let seconds = begun.elapsed().as_secs_f64();
-    Ok(MovedJson { moved: all - left.min(all), left, seconds, warnings: Explained::all(&warnings) })
+    let seconds = started.elapsed().as_secs_f64();
+    Ok(RebalanceJson { moved: total - left.min(total), left, seconds, warnings: Explained::all(&warnings) })
 }
 
 /// Fetches the ring from any node, retrying while none is reachable.
 async fn ring(client: &Client) -> Result<Ring, Failure> {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         match client.ring().await {
             Ok(ring) => return Ok(ring),
-            Err(RingError::Unreachable) if begun.elapsed() < SILENCE_MAX => tokio::time::sleep(LOOK).await,
+            Err(RingError::Unreachable) if started.elapsed() < UNREACHABLE_MAX => {
+                tokio::time::sleep(POLL_INTERVAL).await
+            }
             Err(error) => {
                 let line = format!(
                     "{error}; the change is committed, and rebalancing continues without this command"
@@ -127,20 +134,20 @@ async fn ring(client: &Client) -> Result<Ring, Failure> {
 }
 
 /// Waits until all replicas have moved and all decommissioned nodes have left.
-async fn wait(client: &Client, all: usize) -> Result<usize, Failure> {
-    let bar = progress::bar("rebalancing", Some(u64::try_from(all).unwrap_or(u64::MAX)), false);
-    let (mut last, mut moved_at, mut checked_at) = (all, Instant::now(), Instant::now());
+async fn wait(client: &Client, total: usize) -> Result<usize, Failure> {
+    let bar = progress::bar("rebalancing", Some(u64::try_from(total).unwrap_or(u64::MAX)), false);
+    let (mut last, mut moved_at, mut checked_at) = (total, Instant::now(), Instant::now());
     let mut reported = Vec::new();
     loop {
         let now = ring(client).await?;
-        bar.set_position(u64::try_from(all.saturating_sub(now.moving())).unwrap_or(u64::MAX));
+        bar.set_position(u64::try_from(total.saturating_sub(now.moving())).unwrap_or(u64::MAX));
         if now.is_settled() {
             bar.finish_and_clear();
             return Ok(0);
         }
         if now.moving() != last {
             (last, moved_at, checked_at) = (now.moving(), Instant::now(), Instant::now());
-        } else if checked_at.elapsed() > DIAGNOSE_EVERY {
+        } else if checked_at.elapsed() > DIAGNOSE_INTERVAL {
             let reasons = stall_reasons(client, &now, moved_at.elapsed()).await;
             if !reasons.is_empty() && reasons != reported {
                 bar.suspend(|| output::note(&reasons.join("\n")));
@@ -148,7 +155,7 @@ async fn wait(client: &Client, all: usize) -> Result<usize, Failure> {
             }
             checked_at = Instant::now();
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -160,8 +167,11 @@ async fn stall_reasons(client: &Client, ring: &Ring, stalled: Duration) -> Vec<S
     };
     if !reasons.is_empty() {
         reasons.push("still waiting; Ctrl-C ends this command, and the change stays in effect".to_owned());
-    } else if stalled > STILL {
-        reasons.push(format!("no replica has moved for {} s; see `anser cluster status`", STILL.as_secs()));
+    } else if stalled > STALL_REPORT_AFTER {
+        reasons.push(format!(
+            "no replica has moved for {} s; see `anser cluster status`",
+            STALL_REPORT_AFTER.as_secs()
+        ));
     }
     reasons
 }

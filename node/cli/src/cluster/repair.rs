@@ -40,7 +40,7 @@ struct RepairJson<'a> {
 
 impl RepairArgs {
     pub async fn run(self) -> Result<(), Failure> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let bar = progress::bar("repairing", None, false);
         let show = |repair: &Repair| {
             bar.set_position(repair.repaired);
@@ -61,14 +61,14 @@ impl RepairArgs {
                 if error == RepairError::NotAllowed { FailureKind::NotAllowed } else { FailureKind::Usage };
             Failure::new(kind, format!("{error}{hint}")).at("repair")
         })?;
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = started.elapsed().as_secs_f64();
         let names = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| name_of(&cluster, node)).collect();
         let (away, full): (Vec<String>, Vec<String>) = (names(&repair.away), names(&repair.full));
         if self.client.json {
             let Repair { compared, repaired, bytes, .. } = repair;
             output::json(&RepairJson { compared, repaired, bytes, seconds, away: &away, full: &full })?;
         } else {
-            output::line(&words(&cluster, &repair, seconds))?;
+            output::line(&text(&cluster, &repair, seconds))?;
         }
         if !away.is_empty() && !self.client.json {
             output::note(&format!(
@@ -87,7 +87,7 @@ impl RepairArgs {
     }
 }
 
-fn words(cluster: &ClusterReply, repair: &Repair, seconds: f64) -> String {
+fn text(cluster: &ClusterReply, repair: &Repair, seconds: f64) -> String {
     if repair.compared == 0 && !repair.away.is_empty() {
         return "no replicas could be compared".to_owned();
     }

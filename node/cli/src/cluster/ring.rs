@@ -25,15 +25,15 @@ pub struct RingArgs {
 
 impl RingArgs {
     pub async fn run(self) -> Result<(), Failure> {
-        let what = async |client: &Client| {
+        let action = async |client: &Client| {
             let ring = explain(client, client.ring().await).await?;
             Ok((blockers::find(client, &client.cluster().await?, &ring).await, ring))
         };
-        let (blockers, ring) = self.client.run(what).await.map_err(|failure| failure.at("cluster ring"))?;
+        let (blockers, ring) = self.client.run(action).await.map_err(|failure| failure.at("cluster ring"))?;
         if self.client.json {
             output::json(&document(&ring, &blockers))
         } else {
-            output::line(&words(&ring, &blockers))
+            output::line(&text(&ring, &blockers))
         }
     }
 }
@@ -61,7 +61,7 @@ fn document(ring: &Ring, blockers: &[Blocker]) -> Value {
     })
 }
 
-fn words(ring: &Ring, blockers: &[Blocker]) -> String {
+fn text(ring: &Ring, blockers: &[Blocker]) -> String {
     let moving = match ring.moving() {
         0 => "all replicas are in place".to_owned(),
         moving => format!("{moving} replicas left to move"),

@@ -42,21 +42,22 @@ impl StatusArgs {
             return output::json(&StatusJson::of(&cluster, differences.as_ref(), ring.as_ref(), &blockers));
         }
         let notes = differences.iter().flat_map(|differences| notes(&cluster, differences));
-        let notes = notes.chain(ring.iter().flat_map(moves)).chain(blockers::lines(&blockers));
+        let notes = notes.chain(ring.iter().flat_map(rebalancing_notes)).chain(blockers::lines(&blockers));
         output::line(&core::iter::once(table(&cluster)).chain(notes).collect::<Vec<_>>().join("\n"))
     }
 }
 
 /// One line per clock skew, and one for members that may run an older release.
 fn notes(cluster: &ClusterReply, differences: &Differences) -> Vec<String> {
-    let whose = if differences.clocks_agreed { MOST } else { "another member's" };
+    let reference = if differences.clocks_agreed { MOST } else { "another member's" };
     let clocks = differences.clocks_ahead_ms.iter();
     let mut notes: Vec<String> =
-        clocks.map(|(node, ahead_ms)| clock_words(&name_of(cluster, node), *ahead_ms, whose)).collect();
+        clocks.map(|(node, ahead_ms)| clock_words(&name_of(cluster, node), *ahead_ms, reference)).collect();
     if !differences.old.is_empty() {
         let old: Vec<String> = differences.old.iter().map(|node| name_of(cluster, node)).collect();
         notes.push(format!(
-            "not known to run the latest release: {}; the cluster keeps its current protocol version until all members do",
+            "not known to run the latest release: {}; the cluster keeps its current protocol version until \
+             all members do",
             old.join(", ")
         ));
     }
@@ -64,7 +65,7 @@ fn notes(cluster: &ClusterReply, differences: &Differences) -> Vec<String> {
 }
 
 /// Notes on the replica counts and on rebalancing.
-fn moves(ring: &Ring) -> Vec<String> {
+fn rebalancing_notes(ring: &Ring) -> Vec<String> {
     let (members, mut lines) = (ring.members(), Vec::new());
     if members.iter().any(|member| member.replicas != member.copies) {
         lines.push(

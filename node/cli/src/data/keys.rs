@@ -20,7 +20,7 @@ const VALUE_BYTES_MAX: u64 = anser_model::key::VALUE_BYTES_MAX as u64;
 const LISTED_CHARS_MAX: usize = 60;
 
 /// The auxiliary read before or after a write gets the write's timeout divided by this.
-const LOOK_PARTS: u32 = 4;
+const AUXILIARY_READ_DIVISOR: u32 = 4;
 
 /// Options common to `put` and `del`.
 #[derive(Debug, clap::Args)]
@@ -127,11 +127,11 @@ impl WriteArgs {
 
     /// Reads the key before a blind write, so that the write is ordered after the current versions even if
     /// they came from a machine whose clock is ahead.
-    async fn look_first(&self, client: &Client, key: &KeyArg) {
+    async fn read_before_write(&self, client: &Client, key: &KeyArg) {
         if self.context.is_none() {
-            let options = GetOptions { level: None, timeout: self.timeout / LOOK_PARTS };
+            let options = GetOptions { level: None, timeout: self.timeout / AUXILIARY_READ_DIVISOR };
             // If the read fails, the nodes' clocks order the write.
-            let _looked = client.get(&key.keyspace, &key.key, options).await;
+            let _ignored = client.get(&key.keyspace, &key.key, options).await;
         }
     }
 
@@ -154,7 +154,8 @@ impl WriteArgs {
         if let Some(left @ 1..) = left {
             let versions = if left == 1 { "a version".to_owned() } else { format!("{left} versions") };
             output::note(&format!(
-                "the key still has {versions} not covered by this delete; delete again without --context, or with the context from `get --json`"
+                "the key still has {versions} not covered by this delete; delete again without --context, \
+                 or with the context from `get --json`"
             ));
         }
         Ok(())
@@ -183,7 +184,7 @@ impl PutArgs {
         }
         let options = self.write.options(self.ttl);
         let put = async |client: &Client| {
-            self.write.look_first(client, &key).await;
+            self.write.read_before_write(client, &key).await;
             match client.put(&key.keyspace, &key.key, value, options).await {
                 Ok(written) => Ok(written),
                 Err(error) => Err(put_failure(client, &key, error).await),
@@ -222,12 +223,12 @@ impl DelArgs {
         let at = |failure: Failure| failure.at(format_args!("del {key}"));
         let options = self.write.options(None);
         let delete = async |client: &Client| {
-            self.write.look_first(client, &key).await;
+            self.write.read_before_write(client, &key).await;
             let deleted = match client.delete(&key.keyspace, &key.key, options).await {
                 Ok(deleted) => deleted,
                 Err(error) => return Err(put_failure(client, &key, error).await),
             };
-            let options = GetOptions { level: None, timeout: self.write.timeout / LOOK_PARTS };
+            let options = GetOptions { level: None, timeout: self.write.timeout / AUXILIARY_READ_DIVISOR };
             let left = client.get(&key.keyspace, &key.key, options).await;
             Ok((deleted, left.ok().map(|found| found.versions.len())))
         };
@@ -274,7 +275,8 @@ impl GetArgs {
                 Err(Failure::new(
                     FailureKind::Conflict,
                     format!(
-                        "the key has {} conflicting versions; resolve them by writing with the context from `get --json`",
+                        "the key has {} conflicting versions; resolve them by writing with the context from \
+                         `get --json`",
                         versions.len()
                     ),
                 ))

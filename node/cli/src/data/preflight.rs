@@ -9,7 +9,8 @@ pub(super) async fn require_keyspace(client: &Client, name: &KeyspaceName) -> Re
     match client.keyspaces().await {
         Ok(keyspaces) if keyspaces.iter().all(|keyspace| keyspace.name != *name) => {
             Err(Failure::usage(format!(
-                "there is no keyspace {name}; see `anser keyspace list`, or run `anser keyspace create {name}`"
+                "there is no keyspace {name}; see `anser keyspace list`, or run `anser keyspace create \
+                 {name}`"
             )))
         }
         Ok(_) | Err(_) => Ok(()),

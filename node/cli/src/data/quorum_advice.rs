@@ -7,11 +7,11 @@ use anser_client::{Client, GetOptions, Level};
 use std::time::Duration;
 
 /// Timeout of the probing read.
-const FOUND_WITHIN: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Adds the suggestion to `failure` if a read of the key at `local_quorum` succeeds now.
 pub(super) async fn add(failure: Failure, client: &Client, key: &KeyArg) -> Failure {
-    let options = GetOptions { level: Some(Level::LocalQuorum), timeout: FOUND_WITHIN };
+    let options = GetOptions { level: Some(Level::LocalQuorum), timeout: PROBE_TIMEOUT };
     match client.get(&key.keyspace, &key.key, options).await {
         Ok(_) => {
             let line =

@@ -10,7 +10,7 @@ use crate::{output, parse};
 use anser_client::{Client, HostProfile};
 use anyhow::{Context, Result, bail, ensure};
 use files::Files;
-use scenario::{Figures, Story};
+use scenario::{Measurements, Scenario};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
@@ -55,12 +55,12 @@ pub async fn run(args: DemoArgs) -> Result<()> {
         no_restart: true,
         json: false,
     };
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut cluster = Cluster::start(&dev).await?;
-    let told = tokio::select! {
-        told = tell(&mut cluster, files::collect(&directory)) => told,
+    let result = tokio::select! {
+        result = run_scenario(&mut cluster, files::collect(&directory)) => result,
         _ = interrupt.recv() => Err(anyhow::anyhow!("interrupted")),
         _ = terminate.recv() => Err(anyhow::anyhow!("terminated")),
     };
@@ -70,37 +70,37 @@ pub async fn run(args: DemoArgs) -> Result<()> {
     } else {
         std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
     }
-    let mut figures = told?;
+    let mut measurements = result?;
     stopped?;
-    figures.seconds = begun.elapsed().as_secs_f64();
+    measurements.seconds = started.elapsed().as_secs_f64();
     if args.json {
-        output::json(&figures)?;
+        output::json(&measurements)?;
     }
-    if !figures.nothing_lost() {
-        bail!("data was lost: {}", serde_json::to_string(&figures)?);
+    if !measurements.nothing_lost() {
+        bail!("data was lost: {}", serde_json::to_string(&measurements)?);
     }
-    eprintln!("\nNo data was lost. The demo took {:.1} s.", figures.seconds);
+    eprintln!("\nNo data was lost. The demo took {:.1} s.", measurements.seconds);
     Ok(())
 }
 
 /// Runs the steps of the scenario in order.
-async fn tell(cluster: &mut Cluster, files: Files) -> Result<Figures> {
+async fn run_scenario(cluster: &mut Cluster, files: Files) -> Result<Measurements> {
     let nodes = cluster.processes().len();
     eprintln!(
         "\n1. Starting a cluster of {nodes} nodes: separate processes, connected by QUIC with mutual TLS."
     );
     cluster.ready().await?;
     let client = Client::connect_to_hosts(HostProfile::from_file(cluster.layout.client_profile())?).await?;
-    let mut story = Story::new(client, Arc::new(files));
-    story.load().await?;
-    story.read_back("Every file reads back byte for byte").await?;
+    let mut scenario = Scenario::new(client, Arc::new(files));
+    scenario.load().await?;
+    scenario.read_back("Every file reads back byte for byte").await?;
     let victim = nodes - 1;
     eprintln!("3. Killed node {} with SIGKILL.", cluster.kill(victim).await?);
-    story.read_back("Every file still reads back from the remaining nodes").await?;
-    story.write_on().await?;
-    story.conflict().await?;
-    cluster.start_again(victim).await?;
+    scenario.read_back("Every file still reads back from the remaining nodes").await?;
+    scenario.write_while_down().await?;
+    scenario.conflict().await?;
+    cluster.restart_now(victim).await?;
     eprintln!("5. Restarted the killed node. It has replayed its commit log and serves again.");
-    story.heal().await?;
-    Ok(story.figures)
+    scenario.repair().await?;
+    Ok(scenario.measurements)
 }

@@ -14,7 +14,7 @@ const WRITES_WHILE_DOWN: usize = 500;
 
 /// The demo's measurements, as printed with `--json`.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Figures {
+pub(super) struct Measurements {
     /// Files stored.
     pub files: usize,
     /// Total size of the files.
@@ -39,7 +39,7 @@ pub(super) struct Figures {
     pub seconds: f64,
 }
 
-impl Figures {
+impl Measurements {
     /// Whether every step had the expected result.
     pub(super) fn nothing_lost(&self) -> bool {
         self.reads_wrong == 0
@@ -51,32 +51,36 @@ impl Figures {
 }
 
 /// The state of a running demo.
-pub(super) struct Story {
+pub(super) struct Scenario {
     client: Client,
     keyspace: KeyspaceName,
     files: Arc<Files>,
-    pub figures: Figures,
+    pub measurements: Measurements,
 }
 
-impl Story {
-    pub(super) fn new(client: Client, files: Arc<Files>) -> Story {
-        let figures =
-            Figures { files: files.len(), bytes: files.values().map(Bytes::len).sum(), ..Figures::default() };
-        Story { client, keyspace: KeyspaceName::default(), files, figures }
+impl Scenario {
+    pub(super) fn new(client: Client, files: Arc<Files>) -> Scenario {
+        let measurements = Measurements {
+            files: files.len(),
+            bytes: files.values().map(Bytes::len).sum(),
+            ..Measurements::default()
+        };
+        Scenario { client, keyspace: KeyspaceName::default(), files, measurements }
     }
 
     /// Stores every file.
     pub(super) async fn load(&mut self) -> Result<()> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let failures =
             self.put_all(self.files.iter().map(|(path, content)| (path.clone(), content.clone()))).await;
         ensure!(failures.is_empty(), "{} files could not be stored: {}", failures.len(), first(&failures));
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = started.elapsed().as_secs_f64();
         eprintln!(
-            "2. Stored {} files ({:.1} MB) on 3 replicas each, acknowledged once durable on 2: {seconds:.1} s, {:.0} files/s.",
-            self.figures.files,
-            self.figures.bytes as f64 / 1e6,
-            self.figures.files as f64 / seconds
+            "2. Stored {} files ({:.1} MB) on 3 replicas each, acknowledged once durable on 2: {seconds:.1} \
+             s, {:.0} files/s.",
+            self.measurements.files,
+            self.measurements.bytes as f64 / 1e6,
+            self.measurements.files as f64 / seconds
         );
         Ok(())
     }
@@ -95,16 +99,16 @@ impl Story {
         results.await.into_iter().flatten().collect()
     }
 
-    /// Reads and verifies every file, then prints `what`.
-    pub(super) async fn read_back(&mut self, what: &str) -> Result<()> {
-        let begun = Instant::now();
+    /// Reads and verifies every file, then prints `message`.
+    pub(super) async fn read_back(&mut self, message: &str) -> Result<()> {
+        let started = Instant::now();
         let wrong: Vec<String> =
             self.compare_all(GetOptions::default()).await.into_iter().filter_map(Result::err).collect();
-        let seconds = begun.elapsed().as_secs_f64();
-        self.figures.reads += self.files.len();
-        self.figures.reads_wrong += wrong.len();
+        let seconds = started.elapsed().as_secs_f64();
+        self.measurements.reads += self.files.len();
+        self.measurements.reads_wrong += wrong.len();
         ensure!(wrong.is_empty(), "{} files did not read back: {}", wrong.len(), first(&wrong));
-        eprintln!("   {what}: {:.0} reads/s.", self.files.len() as f64 / seconds);
+        eprintln!("   {message}: {:.0} reads/s.", self.files.len() as f64 / seconds);
         Ok(())
     }
 
@@ -129,15 +133,15 @@ impl Story {
     }
 
     /// Writes new keys while a node is down.
-    pub(super) async fn write_on(&mut self) -> Result<()> {
-        let begun = Instant::now();
+    pub(super) async fn write_while_down(&mut self) -> Result<()> {
+        let started = Instant::now();
         let writes: Files = (0..WRITES_WHILE_DOWN)
             .map(|i| (format!("while-down/{i}"), Bytes::from(format!("written while a node was down, {i}"))))
             .collect();
         let failures = self.put_all(writes.clone().into_iter()).await;
-        let seconds = begun.elapsed().as_secs_f64();
-        self.figures.writes_while_down = writes.len();
-        self.figures.writes_failed = failures.len();
+        let seconds = started.elapsed().as_secs_f64();
+        self.measurements.writes_while_down = writes.len();
+        self.measurements.writes_failed = failures.len();
         ensure!(failures.is_empty(), "{} writes failed: {}", failures.len(), first(&failures));
         let mut all = (*self.files).clone();
         all.extend(writes);
@@ -161,7 +165,7 @@ impl Story {
         client.put(keyspace, &key, "bread, milk", seen(&before.context)).await?;
         client.put(keyspace, &key, "bread, eggs", seen(&before.context)).await?;
         let both = client.get(keyspace, &key, GetOptions::default()).await?;
-        self.figures.siblings = both.versions.len();
+        self.measurements.siblings = both.versions.len();
         let shown: Vec<String> = both
             .versions
             .iter()
@@ -172,9 +176,9 @@ impl Story {
             shown.join(" and ")
         );
         client.put(keyspace, &key, "bread, milk, eggs", seen(&both.context)).await?;
-        let settled = client.get(keyspace, &key, GetOptions::default()).await?;
-        self.figures.siblings_settled = settled.versions.len();
-        let value = settled.value().context("the cart's siblings were not resolved")?;
+        let resolved = client.get(keyspace, &key, GetOptions::default()).await?;
+        self.measurements.siblings_settled = resolved.versions.len();
+        let value = resolved.value().context("the cart's siblings were not resolved")?;
         eprintln!(
             "   A third client reads both and writes the merged cart: {:?}.",
             String::from_utf8_lossy(value)
@@ -183,27 +187,28 @@ impl Story {
     }
 
     /// Runs a repair, then reads every key from all replicas.
-    pub(super) async fn heal(&mut self) -> Result<()> {
-        let begun = Instant::now();
+    pub(super) async fn repair(&mut self) -> Result<()> {
+        let started = Instant::now();
         let repair = self.client.repair(None, |_| {}).await.context("repair failed")?;
         ensure!(repair.away.is_empty() && repair.full.is_empty(), "the repair skipped a node");
-        self.figures.seconds_to_equal = begun.elapsed().as_secs_f64();
+        self.measurements.seconds_to_equal = started.elapsed().as_secs_f64();
         eprintln!(
-            "   Anti-entropy repair delivers the writes that it missed: all replicas are in sync after {:.1} s.",
-            self.figures.seconds_to_equal
+            "   Anti-entropy repair delivers the writes that it missed: all replicas are in sync after \
+             {:.1} s.",
+            self.measurements.seconds_to_equal
         );
         let everywhere = GetOptions { level: Some(Level::All), ..GetOptions::default() };
         let results = self.compare_all(everywhere).await;
-        self.figures.reads += results.len();
+        self.measurements.reads += results.len();
         let wrong: Vec<String> = results.iter().filter_map(|result| result.clone().err()).collect();
-        self.figures.reads_wrong += wrong.len();
+        self.measurements.reads_wrong += wrong.len();
         ensure!(
             wrong.is_empty(),
             "{} keys did not read back from all replicas: {}",
             wrong.len(),
             first(&wrong)
         );
-        self.figures.keys_on_all_replicas = results.len();
+        self.measurements.keys_on_all_replicas = results.len();
         eprintln!("   All {} keys read back at consistency level `all`.", results.len());
         Ok(())
     }

@@ -15,12 +15,12 @@ const BACKOFF_FIRST_MS: u64 = 200;
 /// Maximum delay before a restart.
 const BACKOFF_MAX_MS: u64 = 5000;
 /// After running for this long, a process counts as stable and its backoff is reset.
-const STEADY_AFTER: Duration = Duration::from_secs(10);
+const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// A larger log is rotated to `log.1`.
 const LOG_BYTES_MAX: u64 = 8 << 20;
 /// Settings that are unique to a node. Several nodes must not inherit them from the environment, where they
 /// may point to the data directory of an unrelated node.
-const OF_ONE_NODE: [&str; 8] = [
+const PER_NODE_SETTINGS: [&str; 8] = [
     "ANSER_NODE_NAME",
     "ANSER_NODE_DATA_DIR",
     "ANSER_LISTEN_QUIC",
@@ -31,7 +31,7 @@ const OF_ONE_NODE: [&str; 8] = [
     "ANSER_TLS_KEY",
 ];
 /// Bytes read from the end of a log. Error messages quote its `LAST_LINES` last lines.
-const LOG_END_BYTES: u64 = 16 << 10;
+const LOG_TAIL_BYTES: u64 = 16 << 10;
 const LAST_LINES: usize = 3;
 
 /// A node's process, which may be running or down.
@@ -67,7 +67,7 @@ impl NodeProcess {
         // stops the node.
         let binary = own_binary();
         let mut command = Command::new(&binary);
-        for name in OF_ONE_NODE.iter().filter(|_| !self.plan.alone) {
+        for name in PER_NODE_SETTINGS.iter().filter(|_| !self.plan.is_only_node) {
             command.env_remove(name);
         }
         let child = command
@@ -93,7 +93,7 @@ impl NodeProcess {
     pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
         let Some((child, since)) = &mut self.running else { return Ok(None) };
         let Some(status) = child.try_wait()? else { return Ok(None) };
-        self.restarts = if since.elapsed() > STEADY_AFTER { 0 } else { self.restarts };
+        self.restarts = if since.elapsed() > STABLE_AFTER { 0 } else { self.restarts };
         self.running = None;
         Ok(Some(status))
     }
@@ -115,7 +115,7 @@ impl NodeProcess {
     }
 
     /// Starts the node now if it is down.
-    pub fn start_again(&mut self) -> Result<()> {
+    pub fn restart_now(&mut self) -> Result<()> {
         if self.running.is_none() { self.spawn() } else { Ok(()) }
     }
 
@@ -144,8 +144,8 @@ impl NodeProcess {
     }
 
     /// The reason for the node's exit: its error message, or else its last log lines.
-    pub fn last_words(&self) -> String {
-        let text = self.log_end();
+    pub fn exit_reason(&self) -> String {
+        let text = self.log_tail();
         let lines: Vec<&str> = text.lines().rev().take(LAST_LINES).collect();
         let why = lines.iter().find_map(|line| line.strip_prefix("anser: "));
         why.map_or_else(|| lines.into_iter().rev().collect::<Vec<_>>().join(" "), str::to_owned)
@@ -153,7 +153,7 @@ impl NodeProcess {
 
     /// The message of the last log line, in text or JSON format.
     pub fn last_message(&self) -> Option<String> {
-        let text = self.log_end();
+        let text = self.log_tail();
         let line = text.lines().next_back()?;
         if let Ok(line) = serde_json::from_str::<serde_json::Value>(line) {
             return line.pointer("/fields/message")?.as_str().map(str::to_owned);
@@ -162,14 +162,14 @@ impl NodeProcess {
         line.split_once(": ").map(|(_, message)| message.to_owned())
     }
 
-    /// The last `LOG_END_BYTES` of the log.
-    fn log_end(&self) -> String {
+    /// The last `LOG_TAIL_BYTES` of the log.
+    fn log_tail(&self) -> String {
         let mut end = Vec::new();
         // A missing log counts as empty.
         let _ = fs::File::open(self.log_path()).and_then(|mut log| {
             let length = log.metadata()?.len();
-            log.seek(SeekFrom::Start(length.saturating_sub(LOG_END_BYTES)))?;
-            log.take(LOG_END_BYTES).read_to_end(&mut end)
+            log.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES)))?;
+            log.take(LOG_TAIL_BYTES).read_to_end(&mut end)
         });
         String::from_utf8_lossy(&end).into_owned()
     }
@@ -188,6 +188,6 @@ impl NodeProcess {
 
 /// The path of this executable. If a build has replaced the file, the original is still at `/proc/self/exe`.
 fn own_binary() -> PathBuf {
-    let there = std::env::current_exe().ok().filter(|path| path.exists());
-    there.unwrap_or_else(|| PathBuf::from("/proc/self/exe"))
+    let existing = std::env::current_exe().ok().filter(|path| path.exists());
+    existing.unwrap_or_else(|| PathBuf::from("/proc/self/exe"))
 }

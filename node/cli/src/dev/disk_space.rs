@@ -6,12 +6,12 @@ use anser_node::config::ByteSize;
 use anser_node::http;
 
 /// Prints a warning if the node has less free space than its reserve.
-pub(super) async fn tell_shortage(process: &NodeProcess) {
+pub(super) async fn warn_if_low(process: &NodeProcess) {
     let Ok((200, page)) = http::get(process.plan().http, "/metrics").await else { return };
     if let Some((free, reserve)) = shortage(&page) {
         output::note(&format!(
-            "writes are refused: only {free} is free on the disk of {}, and each node reserves {reserve}; free some space, \
-             or lower ANSER_LIMITS_DISK_RESERVE and ANSER_LIMITS_MEMORY",
+            "writes are refused: only {free} is free on the disk of {}, and each node reserves {reserve}; \
+             free some space, or lower ANSER_LIMITS_DISK_RESERVE and ANSER_LIMITS_MEMORY",
             process.plan().directory.display()
         ));
     }

@@ -11,7 +11,7 @@ use anyhow::Result;
 impl Cluster {
     /// Starts and stops processes to match `dev.json`.
     pub(super) fn follow_marker(&mut self) -> Result<()> {
-        self.bury()?;
+        self.remove_stopped_nodes()?;
         let dir = self.layout.dir.clone();
         // If the file is unreadable, try again on the next poll.
         let Ok(Some(marker)) = Marker::read(&dir) else { return Ok(()) };
@@ -37,7 +37,7 @@ impl Cluster {
     }
 
     /// Deletes the files of removed nodes whose processes have exited.
-    fn bury(&mut self) -> Result<()> {
+    fn remove_stopped_nodes(&mut self) -> Result<()> {
         let mut at = 0;
         while let Some(process) = self.leaving.get_mut(at) {
             process.ended()?;

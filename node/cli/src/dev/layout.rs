@@ -3,8 +3,8 @@
 //! Invariant: keys and certificates of an earlier run are reused, and `--fresh` never empties a directory
 //! that `dev` did not create.
 
-use super::marker::{Marker, Place, Shape};
-use super::removal::remove_gently;
+use super::marker::{Marker, NodeEntry, Shape};
+use super::removal::remove_gradually;
 use crate::files::{replace, write_pair};
 use anser_quic::{Kind, create_ca, issue};
 use anyhow::{Context, Result, bail};
@@ -33,7 +33,7 @@ pub struct NodePlan {
     /// TCP address of the HTTP server.
     pub http: SocketAddr,
     /// Whether this is the cluster's only node.
-    pub alone: bool,
+    pub is_only_node: bool,
 }
 
 /// A development cluster's directory and nodes.
@@ -52,19 +52,22 @@ impl Layout {
         fs::create_dir_all(dir).with_context(|| format!("cannot create the directory {}", dir.display()))?;
         let dir = dir.canonicalize()?;
         let new = Marker::new(Shape { dcs: dcs.unwrap_or(1), nodes: nodes.unwrap_or(3) });
-        let there =
+        let existing =
             if fresh && Marker::path(&dir).exists() { Some(new.clone()) } else { Marker::read(&dir)? };
-        let marker = match there {
-            Some(there) => {
-                let Shape { dcs: dcs_there, nodes: nodes_there } = there.shape;
-                if (dcs.unwrap_or(dcs_there), nodes.unwrap_or(nodes_there)) != (dcs_there, nodes_there) {
+        let marker = match existing {
+            Some(existing) => {
+                let Shape { dcs: existing_dcs, nodes: existing_nodes } = existing.shape;
+                if (dcs.unwrap_or(existing_dcs), nodes.unwrap_or(existing_nodes))
+                    != (existing_dcs, existing_nodes)
+                {
                     bail!(
-                        "{} contains a cluster of {dcs_there} x {nodes_there} nodes; to resize it, start it unchanged and run this \
-                         command in another terminal; to delete its data and start again, pass --fresh",
+                        "{} contains a cluster of {existing_dcs} x {existing_nodes} nodes; to resize it, \
+                         start it unchanged and run this command in another terminal; to delete its data and \
+                         start again, pass --fresh",
                         dir.display(),
                     );
                 }
-                there
+                existing
             }
             None if fs::read_dir(&dir)?.any(|entry| entry.is_ok_and(|entry| entry.file_name() != "lock")) => {
                 bail!(
@@ -79,8 +82,8 @@ impl Layout {
 
     /// The layout that `marker` describes.
     pub(super) fn of(dir: PathBuf, marker: Marker) -> Layout {
-        let alone = marker.places.len() == 1;
-        let nodes = marker.places.iter().map(|place| NodePlan::of(&dir, place, alone)).collect();
+        let is_only_node = marker.places.len() == 1;
+        let nodes = marker.places.iter().map(|entry| NodePlan::of(&dir, entry, is_only_node)).collect();
         Layout { dir, nodes, marker }
     }
 
@@ -103,7 +106,7 @@ impl Layout {
     /// Deletes the directory and certificate of a removed node.
     pub(super) fn remove_files(&self, name: &str) -> Result<()> {
         let directory = self.dir.join(name);
-        remove_gently(&directory).with_context(|| format!("cannot remove {}", directory.display()))?;
+        remove_gradually(&directory).with_context(|| format!("cannot remove {}", directory.display()))?;
         for ending in ["pem", "key"] {
             // A leftover certificate is harmless without the node's directory.
             let _ = fs::remove_file(self.dir.join("certs").join(format!("{name}.{ending}")));
@@ -128,12 +131,12 @@ impl Layout {
         if !ca_key.exists() {
             write_pair(&create_ca(CLUSTER_NAME)?, &ca_cert, &ca_key)?;
         }
-        let (authority, authority_key) = (fs::read_to_string(&ca_cert)?, fs::read_to_string(&ca_key)?);
+        let (ca, ca_private_key) = (fs::read_to_string(&ca_cert)?, fs::read_to_string(&ca_key)?);
         let nodes = self.nodes.iter().map(|node| (Kind::Node, node.name.as_str()));
         for (kind, name) in nodes.chain([(Kind::Client, "client"), (Kind::Operator, "operator")]) {
             let (cert, key) = (certs.join(format!("{name}.pem")), certs.join(format!("{name}.key")));
             if !cert.exists() {
-                let pair = issue(&authority, &authority_key, CLUSTER_NAME, kind, name, CERTIFICATE_DAYS)?;
+                let pair = issue(&ca, &ca_private_key, CLUSTER_NAME, kind, name, CERTIFICATE_DAYS)?;
                 write_pair(&pair, &cert, &key)?;
             }
         }
@@ -177,17 +180,17 @@ impl Layout {
 
 impl NodePlan {
     /// A node uses its port for QUIC, and the next one for bulk QUIC (UDP) and HTTP (TCP).
-    fn of(dir: &Path, place: &Place, alone: bool) -> NodePlan {
+    fn of(dir: &Path, entry: &NodeEntry, is_only_node: bool) -> NodePlan {
         let at = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         NodePlan {
-            directory: dir.join(&place.name),
-            name: place.name.clone(),
-            dc: format!("dc{}", place.dc),
-            zone: format!("z{}", place.zone),
-            quic: at(place.port),
-            bulk: at(place.port + 1),
-            http: at(place.port + 1),
-            alone,
+            directory: dir.join(&entry.name),
+            name: entry.name.clone(),
+            dc: format!("dc{}", entry.dc),
+            zone: format!("z{}", entry.zone),
+            quic: at(entry.port),
+            bulk: at(entry.port + 1),
+            http: at(entry.port + 1),
+            is_only_node,
         }
     }
 }

@@ -23,7 +23,7 @@ pub struct Shape {
 
 /// One node's entry in `dev.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Place {
+pub(super) struct NodeEntry {
     pub name: String,
     /// Data centre number, starting at 1.
     pub dc: u16,
@@ -40,7 +40,7 @@ pub(super) struct Marker {
     pub shape: Shape,
     /// The nodes. Empty in a directory of an older release, where they follow from the shape.
     #[serde(default)]
-    pub places: Vec<Place>,
+    pub places: Vec<NodeEntry>,
     /// Whether nodes have been added or removed since the cluster was initialized.
     #[serde(default)]
     pub is_reshaped: bool,
@@ -54,27 +54,27 @@ impl Shape {
     }
 
     /// The nodes of a new cluster of this shape. Names sort in the same order as ports.
-    pub(super) fn places(self, base: u16) -> Result<Vec<Place>> {
+    pub(super) fn places(self, base: u16) -> Result<Vec<NodeEntry>> {
         let count = self.node_count()?;
         let digits = count.to_string().len();
-        let place = |i| Place {
+        let entry = |i| NodeEntry {
             name: format!("n{:0digits$}", i + 1),
             dc: i / self.nodes + 1,
             zone: i % self.nodes + 1,
             port: 0,
         };
-        with_ports((0..count).map(place).collect(), base)
+        with_ports((0..count).map(entry).collect(), base)
     }
 }
 
 /// Assigns two consecutive ports to each node, starting at `base`.
-fn with_ports(mut places: Vec<Place>, base: u16) -> Result<Vec<Place>> {
+fn with_ports(mut places: Vec<NodeEntry>, base: u16) -> Result<Vec<NodeEntry>> {
     let ports = u16::try_from(2 * places.len()).unwrap_or(u16::MAX);
     if base == 0 || base.checked_add(ports).is_none() {
         bail!("--port {base} is out of range: {} nodes need {ports} consecutive ports", places.len());
     }
-    for (place, port) in places.iter_mut().zip((base..).step_by(2)) {
-        place.port = port;
+    for (entry, port) in places.iter_mut().zip((base..).step_by(2)) {
+        entry.port = port;
     }
     Ok(places)
 }
@@ -90,8 +90,8 @@ impl Marker {
         let path = Marker::path(dir);
         match fs::read(&path) {
             Ok(bytes) => {
-                let damaged = || format!("{} is corrupt; start again with --fresh", path.display());
-                serde_json::from_slice(&bytes).with_context(damaged).map(Some)
+                let corrupt = || format!("{} is corrupt; start again with --fresh", path.display());
+                serde_json::from_slice(&bytes).with_context(corrupt).map(Some)
             }
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
@@ -119,26 +119,26 @@ impl Marker {
 }
 
 /// The nodes to add and to remove in order to reach `shape`. Each data centre loses its last nodes first.
-pub(super) fn reshaped(places: &[Place], shape: Shape) -> Result<(Vec<Place>, Vec<Place>)> {
+pub(super) fn resize_plan(places: &[NodeEntry], shape: Shape) -> Result<(Vec<NodeEntry>, Vec<NodeEntry>)> {
     shape.node_count()?;
-    let (mut come, mut go) = (Vec::new(), Vec::new());
-    let mut last = places.iter().map(|place| place.name.clone()).max().unwrap_or_else(|| "n0".to_owned());
-    let mut port = places.iter().map(|place| place.port).max().unwrap_or(0);
-    let dcs = places.iter().map(|place| place.dc).max().unwrap_or(0).max(shape.dcs);
+    let (mut added, mut removed) = (Vec::new(), Vec::new());
+    let mut last = places.iter().map(|entry| entry.name.clone()).max().unwrap_or_else(|| "n0".to_owned());
+    let mut port = places.iter().map(|entry| entry.port).max().unwrap_or(0);
+    let dcs = places.iter().map(|entry| entry.dc).max().unwrap_or(0).max(shape.dcs);
     for dc in 1..=dcs {
-        let there: Vec<&Place> = places.iter().filter(|place| place.dc == dc).collect();
+        let existing: Vec<&NodeEntry> = places.iter().filter(|entry| entry.dc == dc).collect();
         let wanted = if dc <= shape.dcs { usize::from(shape.nodes) } else { 0 };
-        go.extend(there.iter().skip(wanted).map(|place| (*place).clone()));
-        let zones = there.iter().map(|place| place.zone).max().unwrap_or(0);
-        for (zone, _) in (zones + 1..).zip(there.len()..wanted) {
+        removed.extend(existing.iter().skip(wanted).map(|entry| (*entry).clone()));
+        let zones = existing.iter().map(|entry| entry.zone).max().unwrap_or(0);
+        for (zone, _) in (zones + 1..).zip(existing.len()..wanted) {
             port = port
                 .checked_add(2)
                 .context("no ports are left for more nodes; start `dev` with a lower --port")?;
             last = name_after(&last);
-            come.push(Place { name: last.clone(), dc, zone, port });
+            added.push(NodeEntry { name: last.clone(), dc, zone, port });
         }
     }
-    Ok((come, go))
+    Ok((added, removed))
 }
 
 /// The next node name. It sorts after `last`, so that names stay in the same order as ports.
@@ -155,14 +155,14 @@ fn name_after(last: &str) -> String {
 mod tests {
     use super::*;
 
-    fn names(places: &[Place]) -> Vec<(&str, u16, u16)> {
-        places.iter().map(|place| (place.name.as_str(), place.dc, place.port)).collect()
+    fn names(places: &[NodeEntry]) -> Vec<(&str, u16, u16)> {
+        places.iter().map(|entry| (entry.name.as_str(), entry.dc, entry.port)).collect()
     }
 
     #[test]
     fn names_sort_in_the_order_of_ports() {
         let places = Shape { dcs: 2, nodes: 6 }.places(7400).unwrap();
-        assert!(places.is_sorted_by_key(|place| &place.name));
+        assert!(places.is_sorted_by_key(|entry| &entry.name));
         assert_eq!(names(&places)[6], ("n07", 2, 7412));
         assert!(Shape { dcs: 1, nodes: 3 }.places(65_533).is_err());
         assert!(Shape { dcs: 0, nodes: 3 }.places(7400).is_err());
@@ -171,14 +171,14 @@ mod tests {
     #[test]
     fn a_cluster_grows_and_shrinks_at_its_end() {
         let three = Shape { dcs: 1, nodes: 3 }.places(7400).unwrap();
-        let (come, go) = reshaped(&three, Shape { dcs: 1, nodes: 5 }).unwrap();
-        assert_eq!((names(&come), go.len()), (vec![("n4", 1, 7406), ("n5", 1, 7408)], 0));
-        let five = [three, come].concat();
-        let (come, go) = reshaped(&five, Shape { dcs: 1, nodes: 4 }).unwrap();
-        assert_eq!((come.len(), names(&go)), (0, vec![("n5", 1, 7408)]));
-        let (come, go) = reshaped(&five, Shape { dcs: 2, nodes: 3 }).unwrap();
-        assert_eq!(names(&come), [("n6", 2, 7410), ("n7", 2, 7412), ("n8", 2, 7414)]);
-        assert_eq!(names(&go), [("n4", 1, 7406), ("n5", 1, 7408)]);
+        let (added, removed) = resize_plan(&three, Shape { dcs: 1, nodes: 5 }).unwrap();
+        assert_eq!((names(&added), removed.len()), (vec![("n4", 1, 7406), ("n5", 1, 7408)], 0));
+        let five = [three, added].concat();
+        let (added, removed) = resize_plan(&five, Shape { dcs: 1, nodes: 4 }).unwrap();
+        assert_eq!((added.len(), names(&removed)), (0, vec![("n5", 1, 7408)]));
+        let (added, removed) = resize_plan(&five, Shape { dcs: 2, nodes: 3 }).unwrap();
+        assert_eq!(names(&added), [("n6", 2, 7410), ("n7", 2, 7412), ("n8", 2, 7414)]);
+        assert_eq!(names(&removed), [("n4", 1, 7406), ("n5", 1, 7408)]);
         assert_eq!(["n9", "n99", "n08", "n91"].map(name_after), ["n91", "n991", "n09", "n92"]);
     }
 

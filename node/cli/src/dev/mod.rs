@@ -22,22 +22,22 @@ use crate::cluster::init;
 use crate::{output, parse};
 use anser_node::http;
 use anyhow::{Context, Result, bail};
-use startup::Waiting;
+use startup::StartupProgress;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Interval at which the processes are polled.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of retries of cluster initialization.
-const FOUND_AGAIN_MAX: u32 = 20;
+const INIT_RETRIES_MAX: u32 = 20;
 /// How long nodes get to shut down gracefully.
-const STOP_WITHIN: Duration = Duration::from_secs(9);
+const STOP_TIMEOUT: Duration = Duration::from_secs(9);
 /// If the cluster is not ready after this long, check for a resize that the previous run left unfinished.
-const COMPLETE_AFTER: Duration = Duration::from_secs(2);
+const RESUME_RESIZE_AFTER: Duration = Duration::from_secs(2);
 /// How long startup waits for rebuilds. The nodes serve meanwhile, and a rebuild without a source never ends.
-const REBUILT_WITHIN: Duration = Duration::from_secs(10);
+const REBUILD_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Arguments of `anser dev`.
 #[derive(Debug, clap::Args)]
@@ -89,8 +89,8 @@ impl Cluster {
     pub async fn start(args: &DevArgs) -> Result<Cluster> {
         let layout = Layout::plan(&args.dir, args.dcs, args.nodes, args.port, args.fresh)?;
         let lock = lock(&layout.dir)?;
-        orphans_end(&layout.dir).await?;
-        ports::are_free(&layout.nodes).await?;
+        wait_for_orphans(&layout.dir).await?;
+        ports::wait_until_free(&layout.nodes).await?;
         layout.make(args.fresh)?;
         let restart = !args.no_restart;
         let mut cluster =
@@ -109,45 +109,46 @@ impl Cluster {
     /// Initializes the cluster if necessary, and waits until every node serves. Fails if a node exits
     /// meanwhile.
     pub async fn ready(&mut self) -> Result<()> {
-        let mut waiting = Waiting::begin();
-        let rebuilt_by = Instant::now() + REBUILT_WITHIN;
-        let (mut founded, mut refused) = (self.layout.marker.is_reshaped, 0);
-        let (begun, mut completed) = (Instant::now(), false);
+        let mut progress = StartupProgress::start();
+        let rebuilt_by = Instant::now() + REBUILD_WAIT_MAX;
+        let (mut initialized, mut refused) = (self.layout.marker.is_reshaped, 0);
+        let (started, mut completed) = (Instant::now(), false);
         loop {
             for process in &mut self.processes {
                 if let Some(status) = process.ended()? {
                     // Another process may have taken one of its ports.
-                    ports::are_free(std::slice::from_ref(process.plan())).await?;
+                    ports::wait_until_free(std::slice::from_ref(process.plan())).await?;
                     bail!(
                         "node {} could not start ({status}): {}; its log is {}",
                         process.plan().name,
-                        process.last_words(),
+                        process.exit_reason(),
                         process.log_path().display()
                     );
                 }
             }
-            if !founded && self.all_answer().await {
-                match self.found().await {
-                    Ok(()) => founded = true,
+            if !initialized && self.all_answer().await {
+                match self.initialize().await {
+                    Ok(()) => initialized = true,
                     // A node that quarantines its data directory restarts, and is briefly unreachable.
-                    Err(_) if refused < FOUND_AGAIN_MAX => refused += 1,
+                    Err(_) if refused < INIT_RETRIES_MAX => refused += 1,
                     Err(error) => return Err(error),
                 }
             }
-            if founded
+            if initialized
                 && let Some(rebuilt) = self.all_serve().await
                 && (rebuilt.is_empty() || Instant::now() > rebuilt_by)
             {
                 rebuilt.iter().for_each(|line| eprintln!("{line}"));
                 return Ok(());
             }
-            if founded && !completed && begun.elapsed() > COMPLETE_AFTER && self.all_answer().await {
+            if initialized && !completed && started.elapsed() > RESUME_RESIZE_AFTER && self.all_answer().await
+            {
                 // On failure, retry. The nodes' readiness messages report a persistent problem.
                 completed = resize::complete(&self.layout).await.is_ok();
                 self.follow_marker()?;
             }
-            waiting.go_on(&self.processes, founded).await?;
-            tokio::time::sleep(LOOK_EVERY).await;
+            progress.report(&self.processes, initialized).await?;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -177,13 +178,13 @@ impl Cluster {
     }
 
     /// Initializes the cluster. Does nothing if it is already initialized.
-    async fn found(&self) -> Result<()> {
+    async fn initialize(&self) -> Result<()> {
         let members = self.layout.nodes.iter().map(|node| (node.name.clone(), node.quic.into())).collect();
-        init::found(&self.layout.operator_profile(), members, None).await.map(|_| ())
+        init::initialize(&self.layout.operator_profile(), members, None).await.map(|_| ())
     }
 
     /// One supervision pass: applies `dev.json`, restarts crashed nodes and rotates logs.
-    pub fn look_after(&mut self) -> Result<()> {
+    pub fn supervise(&mut self) -> Result<()> {
         self.follow_marker()?;
         for process in &mut self.processes {
             let name = process.plan().name.clone();
@@ -215,35 +216,35 @@ impl Cluster {
     pub async fn kill(&mut self, node: usize) -> Result<String> {
         let process = self.processes.get_mut(node).context("no such node")?;
         process.kill();
-        let deadline = Instant::now() + STOP_WITHIN;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         while process.ended()?.is_none() {
             if Instant::now() > deadline {
                 bail!("node {} did not exit", process.plan().name);
             }
-            tokio::time::sleep(LOOK_EVERY / 10).await;
+            tokio::time::sleep(POLL_INTERVAL / 10).await;
         }
         Ok(process.plan().name.clone())
     }
 
     /// Starts a node that is down, and waits until it serves.
-    pub async fn start_again(&mut self, node: usize) -> Result<()> {
-        self.processes.get_mut(node).context("no such node")?.start_again()?;
+    pub async fn restart_now(&mut self, node: usize) -> Result<()> {
+        self.processes.get_mut(node).context("no such node")?.restart_now()?;
         self.ready().await
     }
 
     /// Stops all nodes, and kills those that do not exit in time.
     pub async fn stop(mut self) -> Result<()> {
         self.processes.iter_mut().for_each(NodeProcess::terminate);
-        let deadline = Instant::now() + STOP_WITHIN;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         while self.processes.iter().any(|process| process.pid().is_some()) {
             for process in &mut self.processes {
                 process.ended()?;
             }
             if Instant::now() > deadline {
                 self.processes.iter_mut().for_each(NodeProcess::kill);
-                bail!("a node did not stop within {} s and was killed", STOP_WITHIN.as_secs());
+                bail!("a node did not stop within {} s and was killed", STOP_TIMEOUT.as_secs());
             }
-            tokio::time::sleep(LOOK_EVERY / 4).await;
+            tokio::time::sleep(POLL_INTERVAL / 4).await;
         }
         Ok(())
     }
@@ -269,8 +270,8 @@ fn lock(dir: &Path) -> Result<File> {
 
 /// Waits for the nodes of a killed `dev` to exit and release their data directories. If a directory stays
 /// locked, the new node reports that itself.
-async fn orphans_end(dir: &Path) -> Result<()> {
-    let deadline = Instant::now() + STOP_WITHIN;
+async fn wait_for_orphans(dir: &Path) -> Result<()> {
+    let deadline = Instant::now() + STOP_TIMEOUT;
     let mut reported = false;
     for entry in std::fs::read_dir(dir)? {
         let directory = entry?.path();
@@ -283,7 +284,7 @@ async fn orphans_end(dir: &Path) -> Result<()> {
                     directory.display()
                 ));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())
@@ -313,13 +314,13 @@ pub async fn run(args: DevArgs) -> Result<()> {
     }
     summary::print(&cluster, args.json)?;
     if let Some(process) = cluster.processes.first() {
-        disk_space::tell_shortage(process).await;
+        disk_space::warn_if_low(process).await;
     }
     output::line("ready")?;
-    let mut look = tokio::time::interval(LOOK_EVERY);
+    let mut poll = tokio::time::interval(POLL_INTERVAL);
     loop {
         tokio::select! {
-            _ = look.tick() => cluster.look_after()?,
+            _ = poll.tick() => cluster.supervise()?,
             _ = interrupt.recv() => break,
             _ = terminate.recv() => break,
         }

@@ -7,9 +7,9 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::{Duration, Instant};
 
 /// How long to wait for the nodes of a killed `dev` to release their ports.
-const FREED_WITHIN: Duration = Duration::from_secs(3);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay between checks.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Finds a base port at which all ports for `nodes` nodes are currently free.
 pub fn free_base_port(nodes: u16) -> Result<u16> {
@@ -26,8 +26,8 @@ pub fn free_base_port(nodes: u16) -> Result<u16> {
 }
 
 /// Waits briefly until all ports of these nodes can be bound.
-pub(super) async fn are_free(nodes: &[NodePlan]) -> Result<()> {
-    let deadline = Instant::now() + FREED_WITHIN;
+pub(super) async fn wait_until_free(nodes: &[NodePlan]) -> Result<()> {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
     while let Some((taken, error)) = first_taken(nodes) {
         if error.kind() != ErrorKind::AddrInUse {
             bail!("cannot listen on {taken} ({error}); choose other ports with --port");
@@ -35,7 +35,7 @@ pub(super) async fn are_free(nodes: &[NodePlan]) -> Result<()> {
         if Instant::now() > deadline {
             bail!("{taken} is in use by another program; choose other ports with --port");
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

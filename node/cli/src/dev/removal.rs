@@ -13,12 +13,12 @@ const STEP_BYTES: u64 = 16 << 20;
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Deletes a directory recursively, without following symbolic links.
-pub(super) fn remove_gently(directory: &Path) -> io::Result<()> {
+pub(super) fn remove_gradually(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let kind = entry.file_type()?;
         if kind.is_dir() {
-            remove_gently(&entry.path())?;
+            remove_gradually(&entry.path())?;
             continue;
         }
         if kind.is_file() {
@@ -53,7 +53,7 @@ mod tests {
         std::os::unix::fs::symlink(&kept, directory.join("link")).unwrap();
         let large = fs::File::create(directory.join("data/log/db")).unwrap();
         large.set_len(3 * STEP_BYTES + 1).unwrap();
-        remove_gently(&directory).unwrap();
+        remove_gradually(&directory).unwrap();
         assert!(!directory.exists());
         assert_eq!(fs::read(&kept).unwrap(), b"x");
     }

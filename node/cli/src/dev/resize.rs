@@ -7,10 +7,10 @@
 //! completed by the next resize or the next start.
 
 use super::layout::Layout;
-use super::marker::{Marker, Place, Shape, reshaped};
-use super::{DevArgs, LOOK_EVERY, STOP_WITHIN, ports};
-use crate::cluster::change::Wish;
-use crate::cluster::rebalance::{self, MovedJson};
+use super::marker::{Marker, NodeEntry, Shape, resize_plan};
+use super::{DevArgs, POLL_INTERVAL, STOP_TIMEOUT, ports};
+use crate::cluster::change::ChangeRequest;
+use crate::cluster::rebalance::{self, RebalanceJson};
 use crate::output;
 use crate::output::warnings::PauseArgs;
 use anser_client::{Client, HostPort, HostProfile};
@@ -30,50 +30,58 @@ pub(super) fn is_running(dir: &Path) -> bool {
 /// Adds and removes nodes to reach the requested shape, and waits for rebalancing to finish.
 pub(super) async fn run(args: &DevArgs) -> Result<()> {
     let dir = args.dir.canonicalize()?;
-    let there = Marker::read(&dir)?.context("the cluster is still starting; try again once it is ready")?;
-    let shape =
-        Shape { dcs: args.dcs.unwrap_or(there.shape.dcs), nodes: args.nodes.unwrap_or(there.shape.nodes) };
-    let layout = Layout::of(dir.clone(), there);
+    let existing =
+        Marker::read(&dir)?.context("the cluster is still starting; try again once it is ready")?;
+    let shape = Shape {
+        dcs: args.dcs.unwrap_or(existing.shape.dcs),
+        nodes: args.nodes.unwrap_or(existing.shape.nodes),
+    };
+    let layout = Layout::of(dir.clone(), existing);
     let removed = removed(&layout).await;
-    let stays = |place: &&Place| !removed.contains(&place.name);
-    let staying: Vec<Place> = layout.marker.places.iter().filter(stays).cloned().collect();
-    let (come, go) = reshaped(&staying, shape)?;
-    let grown = with(&layout, |places| places.extend(come.clone()));
-    let is_new = |name: &String| come.iter().any(|place| place.name == *name);
+    let stays = |entry: &&NodeEntry| !removed.contains(&entry.name);
+    let staying: Vec<NodeEntry> = layout.marker.places.iter().filter(stays).cloned().collect();
+    let (added, dropped) = resize_plan(&staying, shape)?;
+    let grown = with(&layout, |places| places.extend(added.clone()));
+    let is_new = |name: &String| added.iter().any(|entry| entry.name == *name);
     let new: Vec<_> = grown.nodes.iter().filter(|plan| is_new(&plan.name)).cloned().collect();
-    ports::are_free(&new).await?;
+    ports::wait_until_free(&new).await?;
     grown.write_files()?;
     grown.marker.write(&dir)?;
-    let joins = new.iter().map(|plan| Wish::Join(HostPort::from(plan.quic)));
-    let leaves = go.iter().map(|place| NodeName::new(&place.name).map(Wish::Remove));
-    let wishes = joins.map(Ok).chain(leaves).collect::<Result<Vec<Wish>, _>>()?;
-    let changed = change(&layout, &wishes, args.fewer_replicas, false).await;
-    let gone = |place: &Place| {
-        let leaves = changed.is_ok() && go.iter().any(|one| one.name == place.name);
-        leaves || removed.contains(&place.name) || changed.is_err() && is_new(&place.name)
+    let joins = new.iter().map(|plan| ChangeRequest::Join(HostPort::from(plan.quic)));
+    let leaves = dropped.iter().map(|entry| NodeName::new(&entry.name).map(ChangeRequest::Remove));
+    let requests = joins.map(Ok).chain(leaves).collect::<Result<Vec<ChangeRequest>, _>>()?;
+    let changed = change(&layout, &requests, args.fewer_replicas, false).await;
+    let gone = |entry: &NodeEntry| {
+        let leaves = changed.is_ok() && dropped.iter().any(|one| one.name == entry.name);
+        leaves || removed.contains(&entry.name) || changed.is_err() && is_new(&entry.name)
     };
-    let mut settled = with(&grown, |places| places.retain(|place| !gone(place)));
+    let mut resized = with(&grown, |places| places.retain(|entry| !gone(entry)));
     if changed.is_ok() {
-        settled.marker.shape = shape;
+        resized.marker.shape = shape;
     }
-    settled.write_files()?;
-    settled.marker.write(&dir)?;
+    resized.write_files()?;
+    resized.marker.write(&dir)?;
     let moved = changed?;
-    wait_for_end(&settled, go.iter().map(|place| &place.name)).await?;
-    tell(&settled, &moved, args.json)
+    wait_for_removal(&resized, dropped.iter().map(|entry| &entry.name)).await?;
+    print_result(&resized, &moved, args.json)
 }
 
 /// A copy of the layout with an altered list of nodes.
-fn with(layout: &Layout, alter: impl FnOnce(&mut Vec<Place>)) -> Layout {
+fn with(layout: &Layout, alter: impl FnOnce(&mut Vec<NodeEntry>)) -> Layout {
     let mut marker = Marker { is_reshaped: true, ..layout.marker.clone() };
     alter(&mut marker.places);
     Layout::of(layout.dir.clone(), marker)
 }
 
-async fn change(layout: &Layout, wishes: &[Wish], fewer_replicas: bool, no_wait: bool) -> Result<MovedJson> {
+async fn change(
+    layout: &Layout,
+    requests: &[ChangeRequest],
+    fewer_replicas: bool,
+    no_wait: bool,
+) -> Result<RebalanceJson> {
     let profile = HostProfile::from_file(layout.operator_profile())?;
     let client = Client::connect_to_hosts(profile.clone()).await?;
-    let done = rebalance::change(&client, &profile, wishes, fewer_replicas, no_wait, PauseArgs::SKIP).await;
+    let done = rebalance::change(&client, &profile, requests, fewer_replicas, no_wait, PauseArgs::SKIP).await;
     client.close().await;
     Ok(done?)
 }
@@ -83,7 +91,7 @@ async fn change(layout: &Layout, wishes: &[Wish], fewer_replicas: bool, no_wait:
 pub(super) async fn complete(layout: &Layout) -> Result<()> {
     let removed = removed(layout).await;
     if !removed.is_empty() {
-        with(layout, |places| places.retain(|place| !removed.contains(&place.name)))
+        with(layout, |places| places.retain(|entry| !removed.contains(&entry.name)))
             .marker
             .write(&layout.dir)?;
     }
@@ -91,9 +99,10 @@ pub(super) async fn complete(layout: &Layout) -> Result<()> {
     let cluster = client.cluster().await?;
     client.close().await;
     let is_member = |name: &str| cluster.members.iter().any(|member| member.name.as_str() == name);
-    let strangers =
+    let non_members =
         layout.nodes.iter().filter(|plan| !is_member(&plan.name) && !removed.contains(&plan.name));
-    let joins: Vec<Wish> = strangers.map(|plan| Wish::Join(HostPort::from(plan.quic))).collect();
+    let joins: Vec<ChangeRequest> =
+        non_members.map(|plan| ChangeRequest::Join(HostPort::from(plan.quic))).collect();
     if !joins.is_empty() {
         change(layout, &joins, false, true).await?;
     }
@@ -115,18 +124,18 @@ async fn removed(layout: &Layout) -> Vec<String> {
 }
 
 /// Waits until the running `dev` has stopped these nodes and deleted their directories.
-async fn wait_for_end(layout: &Layout, names: impl Iterator<Item = &String> + Clone) -> Result<()> {
-    let deadline = Instant::now() + 2 * STOP_WITHIN;
+async fn wait_for_removal(layout: &Layout, names: impl Iterator<Item = &String> + Clone) -> Result<()> {
+    let deadline = Instant::now() + 2 * STOP_TIMEOUT;
     while names.clone().any(|name| layout.dir.join(name).exists()) {
         if Instant::now() > deadline {
             bail!("the removed nodes were not stopped; is the other `anser dev` still running?");
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-fn tell(layout: &Layout, moved: &MovedJson, json: bool) -> Result<()> {
+fn print_result(layout: &Layout, moved: &RebalanceJson, json: bool) -> Result<()> {
     let names: Vec<&str> = layout.nodes.iter().map(|plan| plan.name.as_str()).collect();
     if json {
         return Ok(output::json(

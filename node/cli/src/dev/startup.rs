@@ -7,59 +7,59 @@ use anyhow::{Result, bail};
 use std::time::{Duration, Instant};
 
 /// Interval between progress reports.
-const ASK_EVERY: Duration = Duration::from_secs(4);
+const REPORT_INTERVAL: Duration = Duration::from_secs(4);
 /// Startup fails if all nodes respond but their status does not change for this long.
-const SAME_WITHIN: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Overall limit of startup. A node does not respond while it opens a large store.
-const READY_WITHIN: Duration = Duration::from_secs(600);
+const READY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The progress of a cluster's startup.
-pub(super) struct Waiting {
-    begun: Instant,
-    asked: Instant,
+pub(super) struct StartupProgress {
+    started: Instant,
+    reported: Instant,
     changed: Instant,
-    said: Vec<String>,
+    statuses: Vec<String>,
 }
 
-impl Waiting {
-    pub(super) fn begin() -> Waiting {
+impl StartupProgress {
+    pub(super) fn start() -> StartupProgress {
         let now = Instant::now();
-        Waiting { begun: now, asked: now, changed: now, said: Vec::new() }
+        StartupProgress { started: now, reported: now, changed: now, statuses: Vec::new() }
     }
 
     /// Periodically prints the status of nodes that are not ready, and fails on timeout. Before the cluster
     /// is `initialized`, only unresponsive nodes are reported.
-    pub(super) async fn go_on(&mut self, processes: &[NodeProcess], founded: bool) -> Result<()> {
-        if self.asked.elapsed() < ASK_EVERY {
+    pub(super) async fn report(&mut self, processes: &[NodeProcess], initialized: bool) -> Result<()> {
+        if self.reported.elapsed() < REPORT_INTERVAL {
             return Ok(());
         }
-        let (mut said, mut all_answer) = (Vec::new(), true);
+        let (mut statuses, mut all_answer) = (Vec::new(), true);
         for process in processes {
-            let Some((doing, answers)) = doing(process).await else { continue };
-            if answers && !founded {
+            let Some((status, answers)) = status(process).await else { continue };
+            if answers && !initialized {
                 continue;
             }
             all_answer &= answers;
-            said.push(format!("{}: {doing}", process.plan().name));
+            statuses.push(format!("{}: {status}", process.plan().name));
         }
-        let seconds = self.begun.elapsed().as_secs();
-        if said != self.said || said.is_empty() || !all_answer {
+        let seconds = self.started.elapsed().as_secs();
+        if statuses != self.statuses || statuses.is_empty() || !all_answer {
             self.changed = Instant::now();
         }
-        if self.changed.elapsed() > SAME_WITHIN || self.begun.elapsed() > READY_WITHIN {
-            bail!("not all nodes are serving after {seconds} s: {}", said.join("; "));
+        if self.changed.elapsed() > STALL_TIMEOUT || self.started.elapsed() > READY_TIMEOUT {
+            bail!("not all nodes are serving after {seconds} s: {}", statuses.join("; "));
         }
-        for line in said.iter().filter(|line| !self.said.contains(line)) {
+        for line in statuses.iter().filter(|line| !self.statuses.contains(line)) {
             output::note(&format!("{line} ({seconds} s)"));
         }
-        self.said = said;
-        self.asked = Instant::now();
+        self.statuses = statuses;
+        self.reported = Instant::now();
         Ok(())
     }
 }
 
 /// The status of a node that is not ready, and whether it responds to HTTP.
-async fn doing(process: &NodeProcess) -> Option<(String, bool)> {
+async fn status(process: &NodeProcess) -> Option<(String, bool)> {
     match http::get(process.plan().http, "/ready").await {
         Ok((200, _)) => None,
         Ok((_, page)) => {

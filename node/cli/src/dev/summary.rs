@@ -96,8 +96,8 @@ mod tests {
         ];
         for word in words {
             let quoted = quoted(OsStr::from_bytes(word));
-            let said = Command::new("bash").arg("-c").arg(format!("printf %s {quoted}")).output().unwrap();
-            assert_eq!(said.stdout, word, "{quoted}");
+            let output = Command::new("bash").arg("-c").arg(format!("printf %s {quoted}")).output().unwrap();
+            assert_eq!(output.stdout, word, "{quoted}");
         }
     }
 }

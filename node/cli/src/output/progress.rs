@@ -4,7 +4,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::IsTerminal;
 
 /// A progress bar that counts items or bytes up to `length`, or a spinner if the length is unknown.
-pub fn bar(what: &'static str, length: Option<u64>, in_bytes: bool) -> ProgressBar {
+pub fn bar(label: &'static str, length: Option<u64>, in_bytes: bool) -> ProgressBar {
     if !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();
     }
@@ -17,6 +17,6 @@ pub fn bar(what: &'static str, length: Option<u64>, in_bytes: bool) -> ProgressB
     let bar = ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr());
     let style = ProgressStyle::with_template(template);
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> "));
-    bar.set_prefix(what);
+    bar.set_prefix(label);
     bar
 }

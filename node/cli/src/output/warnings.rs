@@ -33,7 +33,8 @@ impl PauseArgs {
         lines(warnings).for_each(|line| output::note(&line));
         if self.pauses() && !warnings.is_empty() {
             output::note(&format!(
-                "continuing in {} seconds; press Ctrl-C to cancel with nothing changed (--yes skips this pause)",
+                "continuing in {} seconds; press Ctrl-C to cancel with nothing changed (--yes skips this \
+                 pause)",
                 PAUSE.as_secs()
             ));
             tokio::time::sleep(PAUSE).await;

@@ -1,7 +1,7 @@
 //! `anser store check`: verifies all checksums in a data directory.
 
 use super::DirectoryArgs;
-use super::survey::{DamageJson, Survey};
+use super::survey::{ProblemJson, Survey};
 use crate::failure::Failure;
 use crate::output;
 use anser_node::config::ByteSize;
@@ -46,7 +46,7 @@ struct CheckJson<'a> {
     bytes: u64,
     seconds: f64,
     damaged: usize,
-    damages: &'a [DamageJson],
+    damages: &'a [ProblemJson],
 }
 
 impl CheckArgs {
@@ -58,13 +58,13 @@ impl CheckArgs {
         } else {
             output::line(&text(&survey))?;
         }
-        survey.sound().map_err(at)
+        survey.require_intact().map_err(at)
     }
 }
 
 fn json(survey: &Survey) -> CheckJson<'_> {
     CheckJson {
-        sound: survey.is_sound(),
+        sound: survey.is_intact(),
         node: survey.whose.map(|whose| whose.node.to_string()),
         directory: survey.whose.map(|whose| whose.directory.to_string()),
         tables: survey.tables.len(),
@@ -90,7 +90,7 @@ fn text(survey: &Survey) -> String {
     }
     lines.push(format!(
         "{}: {} SSTables with {} blocks, {} log records in {} segments, {} slots, {} verified in {:.1} s",
-        if survey.is_sound() { "intact" } else { "corrupt" },
+        if survey.is_intact() { "intact" } else { "corrupt" },
         survey.tables.len(),
         survey.blocks,
         survey.log_records(),
@@ -109,14 +109,14 @@ mod tests {
     #[test]
     fn prints_one_line_per_problem_and_a_summary() {
         let damage =
-            DamageJson { place: "table 3 of shard 0".into(), what: "gone".into(), meaning: "it is bad" };
+            ProblemJson { place: "table 3 of shard 0".into(), what: "gone".into(), meaning: "it is bad" };
         let survey = Survey { damages: vec![damage], damaged: 3, bytes: 5, ..Survey::default() };
         let text = text(&survey);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[..2], ["table 3 of shard 0: gone; it is bad", "and 2 more"]);
         assert!(lines[2].starts_with("corrupt: 0 SSTables") && lines.len() == 3, "{text}");
-        let failure = survey.sound().unwrap_err();
+        let failure = survey.require_intact().unwrap_err();
         assert_eq!(crate::failure::exit_code(&failure), 2);
-        assert!(Survey::default().sound().is_ok());
+        assert!(Survey::default().require_intact().is_ok());
     }
 }

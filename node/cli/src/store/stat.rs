@@ -98,7 +98,7 @@ impl StatArgs {
         } else {
             output::line(&text(&stat))?;
         }
-        survey.sound().map_err(at)
+        survey.require_intact().map_err(at)
     }
 }
 
@@ -140,8 +140,8 @@ impl TableJson {
             keys: seen.keys,
             blocks: seen.blocks,
             bytes: seen.entry.bytes,
-            first: shown(&seen.first),
-            last: shown(&seen.last),
+            first: format_key(&seen.first),
+            last: format_key(&seen.last),
         }
     }
 }
@@ -154,7 +154,7 @@ impl SegmentJson {
 }
 
 /// Formats a store key as `partition/keyspace ID/key`.
-fn shown(key: &Bytes) -> String {
+fn format_key(key: &Bytes) -> String {
     let Some((partition, keyspace, key)) = StoreKey::parse(key.clone()).and_then(|key| key.parts()) else {
         return String::new();
     };
@@ -187,7 +187,8 @@ fn largest(by_partition: BTreeMap<u16, u64>) -> Vec<PartitionJson> {
 fn text(stat: &StatJson) -> String {
     let unknown = || "unknown".to_owned();
     let mut parts = vec![format!(
-        "data directory {} of node {}: {} shards, format {}, {} on disk, {} manifest changes, {} obsolete trees, {} dropped Merkle trees not yet reclaimed",
+        "data directory {} of node {}: {} shards, format {}, {} on disk, {} manifest changes, {} obsolete \
+         trees, {} dropped Merkle trees not yet reclaimed",
         stat.directory.clone().unwrap_or_else(unknown),
         stat.node.clone().unwrap_or_else(unknown),
         stat.shards.map_or_else(unknown, |shards| shards.to_string()),
@@ -236,9 +237,9 @@ mod tests {
                 .as_bytes()
                 .clone()
         };
-        assert_eq!(shown(&key(b"a\xff".to_vec())), "5/1/a\\xff");
-        assert_eq!(shown(&key(vec![b'k'; 41])), format!("5/1/{}...", "k".repeat(40)));
-        assert_eq!(shown(&Bytes::new()), "");
+        assert_eq!(format_key(&key(b"a\xff".to_vec())), "5/1/a\\xff");
+        assert_eq!(format_key(&key(vec![b'k'; 41])), format!("5/1/{}...", "k".repeat(40)));
+        assert_eq!(format_key(&Bytes::new()), "");
     }
 
     #[test]

@@ -14,11 +14,11 @@ use std::time::Instant;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Maximum number of problems that are listed. Further ones are only counted.
-const DAMAGES_MAX: usize = 1000;
+const PROBLEMS_MAX: usize = 1000;
 
 /// One corrupt item, as reported to the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct DamageJson {
+pub struct ProblemJson {
     /// The location of the corruption.
     pub place: String,
     /// The nature of the corruption.
@@ -41,8 +41,8 @@ pub struct Survey {
     pub blocks: u64,
     /// Total bytes verified.
     pub bytes: u64,
-    /// The first `DAMAGES_MAX` problems.
-    pub damages: Vec<DamageJson>,
+    /// The first `PROBLEMS_MAX` problems.
+    pub damages: Vec<ProblemJson>,
     /// The total number of problems.
     pub damaged: usize,
     pub seconds: f64,
@@ -50,34 +50,35 @@ pub struct Survey {
 
 impl Survey {
     /// Inspects a directory. SIGINT, SIGTERM or SIGHUP cancels the inspection and removes the temporary copy.
-    pub async fn of(directory: &DirectoryArgs, what: &'static str) -> Result<Survey, Failure> {
-        quiet_other_threads();
-        let begun = Instant::now();
+    pub async fn of(directory: &DirectoryArgs, label: &'static str) -> Result<Survey, Failure> {
+        silence_panics_of_other_threads();
+        let started = Instant::now();
         let mut survey = Survey::default();
-        let bar = progress::bar(what, Some(0), true);
+        let bar = progress::bar(label, Some(0), true);
         let options = InspectOptions { scratch: directory.scratch.clone(), patience: None };
         let inspected = tokio::select! {
-            inspected = inspect(&directory.dir, &options, |told| survey.take(told, &bar)) => inspected.map_err(Failure::usage),
-            _ = told_to_end() => Err(Failure::new(FailureKind::Interrupted, "interrupted")),
+            inspected = inspect(&directory.dir, &options, |report| survey.take(report, &bar)) => inspected.map_err(Failure::usage),
+            _ = termination_signal() => Err(Failure::new(FailureKind::Interrupted, "interrupted")),
         };
         bar.finish_and_clear();
         inspected?;
-        survey.seconds = begun.elapsed().as_secs_f64();
+        survey.seconds = started.elapsed().as_secs_f64();
         Ok(survey)
     }
 
     /// Whether no corruption was found.
-    pub fn is_sound(&self) -> bool {
+    pub fn is_intact(&self) -> bool {
         self.damaged == 0
     }
 
     /// Fails if any corruption was found.
-    pub fn sound(&self) -> Result<(), Failure> {
+    pub fn require_intact(&self) -> Result<(), Failure> {
         match self.damaged {
             0 => Ok(()),
             damaged => Err(Failure::usage(format!(
-                "{damaged} corrupt items; leave the directory in place: on startup, the node discards untrusted data and \
-                 rebuilds it from other replicas; restore a backup only if no other replica exists"
+                "{damaged} corrupt items; leave the directory in place: on startup, the node discards \
+                 untrusted data and rebuilds it from other replicas; restore a backup only if no other \
+                 replica exists"
             ))),
         }
     }
@@ -87,8 +88,8 @@ impl Survey {
         self.segments.iter().map(|segment| segment.records).sum()
     }
 
-    fn take(&mut self, told: Told, bar: &ProgressBar) {
-        match told {
+    fn take(&mut self, report: Told, bar: &ProgressBar) {
+        match report {
             Told::Whose(whose) => self.whose = Some(whose),
             Told::OnDisk(bytes) => self.on_disk = bytes,
             Told::Damage(damage) => self.damage(damage.place.into(), damage.what, damage.meaning),
@@ -127,14 +128,14 @@ impl Survey {
 
     fn damage(&mut self, place: String, what: String, meaning: &'static str) {
         self.damaged += 1;
-        if self.damages.len() < DAMAGES_MAX {
-            self.damages.push(DamageJson { place, what, meaning });
+        if self.damages.len() < PROBLEMS_MAX {
+            self.damages.push(ProblemJson { place, what, meaning });
         }
     }
 }
 
 /// Waits for SIGINT, SIGTERM or, unless it is ignored, SIGHUP.
-async fn told_to_end() {
+async fn termination_signal() {
     let hangup = SignalKind::hangup();
     let mut signals = [SignalKind::interrupt(), SignalKind::terminate(), hangup]
         .into_iter()
@@ -142,8 +143,8 @@ async fn told_to_end() {
         .filter_map(|kind| signal(kind).ok())
         .collect::<Vec<_>>();
     std::future::poll_fn(|context| {
-        let told = signals.iter_mut().any(|signal| signal.poll_recv(context).is_ready());
-        if told { Poll::Ready(()) } else { Poll::Pending }
+        let received = signals.iter_mut().any(|signal| signal.poll_recv(context).is_ready());
+        if received { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
 }
@@ -158,7 +159,7 @@ fn ignores_hangup() -> bool {
 
 /// Silences panics outside the main thread. sled panics on corrupt data, also in its own threads, and those
 /// panics are reported as corruption.
-fn quiet_other_threads() {
+fn silence_panics_of_other_threads() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         if std::thread::current().name() == Some("main") {

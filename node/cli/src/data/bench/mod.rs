@@ -89,18 +89,18 @@ impl BenchArgs {
             bench.preload().await.map_err(at)?;
         }
         let measured = bench.measure().await;
-        let checked = bench.verify().await;
-        let report = bench.report(measured, checked.verified);
+        let verification = bench.verify().await;
+        let report = bench.report(measured, verification.verified);
         if self.client.json {
             output::json(&report)?
         } else {
             output::line(&report.text())?
         }
         bench.close().await;
-        if let Some(wrong) = checked.wrong.first() {
+        if let Some(wrong) = verification.wrong.first() {
             let line = format!(
                 "{} keys failed verification: {wrong}; this is a bug, please report it",
-                checked.wrong.len()
+                verification.wrong.len()
             );
             return Err(at(Failure::new(FailureKind::Bug, line)));
         }

@@ -16,26 +16,26 @@ const SECONDS_MAX: usize = 24 * 3600;
 
 /// Latencies and error count of one kind of operation, or of one second.
 #[derive(Debug)]
-pub struct Measure {
+pub struct Stats {
     latency: Histogram<u64>,
     errors: u64,
 }
 
 /// The measurements of a run.
 #[derive(Debug)]
-pub struct Measures {
+pub struct Recorder {
     empty: Histogram<u64>,
-    by_op: BTreeMap<Op, Measure>,
+    by_op: BTreeMap<Op, Stats>,
     /// Number of gets that found no value.
     pub missing: u64,
     /// The current second; `seconds` holds the completed ones.
-    second: Measure,
-    seconds: Vec<Second>,
+    second: Stats,
+    seconds: Vec<SecondReport>,
 }
 
 /// Summary of the operations that completed in one second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-struct Second {
+struct SecondReport {
     ops: u64,
     errors: u64,
     p99: u64,
@@ -55,7 +55,7 @@ pub struct Report {
     latency_us: Latency,
     by_op: BTreeMap<&'static str, OpReport>,
     /// Latencies are in microseconds.
-    each_second: Vec<Second>,
+    each_second: Vec<SecondReport>,
 }
 
 #[derive(Debug, Serialize)]
@@ -76,21 +76,21 @@ struct Latency {
     mean: f64,
 }
 
-impl Measures {
-    pub fn new() -> Result<Measures, Failure> {
+impl Recorder {
+    pub fn new() -> Result<Recorder, Failure> {
         let empty = Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS).map_err(Failure::bug)?;
-        let second = Measure { latency: empty.clone(), errors: 0 };
-        Ok(Measures { empty, by_op: BTreeMap::new(), missing: 0, second, seconds: Vec::new() })
+        let second = Stats { latency: empty.clone(), errors: 0 };
+        Ok(Recorder { empty, by_op: BTreeMap::new(), missing: 0, second, seconds: Vec::new() })
     }
 
     /// Records an operation that completed at `ended`, relative to the start of the run. Failed operations
     /// are counted, but their latency is not recorded.
-    pub fn note(&mut self, op: Op, ended: Duration, latency_us: u64, done: bool) {
+    pub fn record(&mut self, op: Op, ended: Duration, latency_us: u64, done: bool) {
         let second = usize::try_from(ended.as_secs()).unwrap_or(usize::MAX).min(SECONDS_MAX);
         while self.seconds.len() < second {
             self.end_second();
         }
-        let fresh = || Measure { latency: self.empty.clone(), errors: 0 };
+        let fresh = || Stats { latency: self.empty.clone(), errors: 0 };
         let of_op = self.by_op.entry(op).or_insert_with(fresh);
         for measure in [of_op, &mut self.second] {
             if done {
@@ -134,11 +134,11 @@ impl Measures {
     }
 }
 
-impl Measure {
-    fn summary(&self) -> Second {
+impl Stats {
+    fn summary(&self) -> SecondReport {
         let latency = &self.latency;
         let (p99, max) = (latency.value_at_quantile(0.99), latency.max());
-        Second { ops: latency.len(), errors: self.errors, p99, max }
+        SecondReport { ops: latency.len(), errors: self.errors, p99, max }
     }
 }
 
@@ -187,13 +187,13 @@ mod tests {
 
     #[test]
     fn json_report_has_the_documented_fields() {
-        let mut measures = Measures::new().unwrap();
+        let mut recorder = Recorder::new().unwrap();
         for latency_us in 1..=1000 {
-            measures.note(Op::Put, Duration::ZERO, latency_us, true);
+            recorder.record(Op::Put, Duration::ZERO, latency_us, true);
         }
-        measures.note(Op::Get, Duration::from_millis(2500), 50, true);
-        measures.note(Op::Get, Duration::from_millis(2400), 0, false);
-        let json = serde_json::to_value(measures.report(2.0, 3, 4)).unwrap();
+        recorder.record(Op::Get, Duration::from_millis(2500), 50, true);
+        recorder.record(Op::Get, Duration::from_millis(2400), 0, false);
+        let json = serde_json::to_value(recorder.report(2.0, 3, 4)).unwrap();
         assert_eq!(json["ops"], 1001);
         assert_eq!((&json["errors"], &json["refused"], &json["verified"]), (&1.into(), &3.into(), &4.into()));
         assert_eq!((&json["seconds"], &json["ops_per_second"]), (&2.0.into(), &500.5.into()));
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn empty_run_is_reported() {
-        let report = Measures::new().unwrap().report(0.0, 0, 0);
+        let report = Recorder::new().unwrap().report(0.0, 0, 0);
         assert_eq!(report.errors(), 0);
         assert!(report.text().starts_with("0 operations in 0.0 s"));
     }

@@ -1,9 +1,9 @@
 //! Executes a benchmark: preloading, the measured workers, and the final verification.
 
 use super::BenchArgs;
-use super::report::{Measures, Report};
+use super::report::{Recorder, Report};
 use super::sample::{self, Sample, Verdict};
-use super::workload::{Chooser, Op, Workload};
+use super::workload::{KeyChooser, Op, Workload};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use anser_client::{
@@ -40,9 +40,9 @@ struct Shared {
     rate: Option<f64>,
     put: PutOptions,
     get: GetOptions,
-    chooser: Chooser,
+    chooser: KeyChooser,
     writes: AtomicU64,
-    measures: Mutex<Measures>,
+    recorder: Mutex<Recorder>,
     sample: Mutex<Sample>,
     failure: Mutex<Option<Failure>>,
 }
@@ -55,7 +55,7 @@ pub(super) struct Measured {
 
 /// The result of the verification.
 #[derive(Default)]
-pub(super) struct Checked {
+pub(super) struct Verification {
     pub verified: u64,
     pub wrong: Vec<String>,
 }
@@ -78,9 +78,9 @@ impl Bench {
             rate: args.rate,
             put,
             get,
-            chooser: Chooser::new(distribution, args.keys),
+            chooser: KeyChooser::new(distribution, args.keys),
             writes: AtomicU64::new(run << 32),
-            measures: Mutex::new(Measures::new()?),
+            recorder: Mutex::new(Recorder::new()?),
             sample: Mutex::default(),
             failure: Mutex::default(),
         };
@@ -118,10 +118,10 @@ impl Bench {
     pub async fn measure(&self) -> Measured {
         let shared = &self.shared;
         let refused = shared.client.counts().refused;
-        let begun = Instant::now();
-        let load = Arc::new(Load {
-            begun,
-            until: begun + Duration::from_secs_f64(shared.seconds),
+        let started = Instant::now();
+        let schedule = Arc::new(Schedule {
+            started,
+            until: started + Duration::from_secs_f64(shared.seconds),
             rate: shared.rate,
             tickets: AtomicU64::new(0),
             stop: AtomicBool::new(false),
@@ -129,7 +129,7 @@ impl Bench {
         let mut workers = JoinSet::new();
         for worker in 0..shared.concurrency {
             let random = Rng::with_seed(shared.writes.load(Ordering::Relaxed) ^ u64::from(worker));
-            workers.spawn(Arc::clone(shared).work(Arc::clone(&load), random));
+            workers.spawn(Arc::clone(shared).work(Arc::clone(&schedule), random));
         }
         let joined = async {
             while let Some(worker) = workers.join_next().await {
@@ -142,43 +142,43 @@ impl Bench {
         tokio::select! {
             () = &mut joined => {}
             _ = tokio::signal::ctrl_c() => {
-                load.stop.store(true, Ordering::Relaxed);
+                schedule.stop.store(true, Ordering::Relaxed);
                 joined.await;
             }
         }
         Measured {
-            seconds: begun.elapsed().as_secs_f64(),
+            seconds: started.elapsed().as_secs_f64(),
             refused: shared.client.counts().refused.saturating_sub(refused),
         }
     }
 
     /// Reads the sampled keys back and checks them.
-    pub async fn verify(&self) -> Checked {
+    pub async fn verify(&self) -> Verification {
         let shared = &self.shared;
         let keys = shared.sample().keys();
-        let mut checked = Checked::default();
-        let begun = Instant::now();
+        let mut verification = Verification::default();
+        let started = Instant::now();
         for key in keys {
-            if begun.elapsed() > VERIFY_MAX {
+            if started.elapsed() > VERIFY_MAX {
                 output::note("anser: verification took too long and was cut short");
                 break;
             }
             match shared.verify(key).await {
-                Ok(Verdict::Sound) => checked.verified += 1,
+                Ok(Verdict::Valid) => verification.verified += 1,
                 Ok(Verdict::Lost) => {
-                    checked.wrong.push(format!("{} is missing an acknowledged write", name(key)))
+                    verification.wrong.push(format!("{} is missing an acknowledged write", name(key)))
                 }
                 Ok(Verdict::Altered) => {
-                    checked.wrong.push(format!("{} has a value that was never written", name(key)))
+                    verification.wrong.push(format!("{} has a value that was never written", name(key)))
                 }
                 Err(failure) => shared.fail(failure.at(format_args!("read back {}", name(key)))),
             }
         }
-        checked
+        verification
     }
 
     pub fn report(&self, measured: Measured, verified: u64) -> Report {
-        self.shared.measures().report(measured.seconds, measured.refused, verified)
+        self.shared.recorder().report(measured.seconds, measured.refused, verified)
     }
 
     /// The failure that determines the exit status, if any operation failed.
@@ -193,21 +193,21 @@ impl Bench {
 }
 
 /// Hands out the start times of operations in the measured phase.
-struct Load {
-    begun: Instant,
+struct Schedule {
+    started: Instant,
     until: Instant,
     rate: Option<f64>,
     tickets: AtomicU64,
     stop: AtomicBool,
 }
 
-impl Load {
+impl Schedule {
     /// The start time of the next operation, or `None` if the run is over.
     fn next_due(&self) -> Option<Instant> {
         let due = match self.rate {
             Some(rate) => {
                 let ticket = self.tickets.fetch_add(1, Ordering::Relaxed);
-                self.begun + Duration::try_from_secs_f64(ticket as f64 / rate).ok()?
+                self.started + Duration::try_from_secs_f64(ticket as f64 / rate).ok()?
             }
             None => Instant::now(),
         };
@@ -216,15 +216,15 @@ impl Load {
 }
 
 impl Shared {
-    async fn work(self: Arc<Self>, load: Arc<Load>, mut random: Rng) {
-        while let Some(due) = load.next_due() {
+    async fn work(self: Arc<Self>, schedule: Arc<Schedule>, mut random: Rng) {
+        while let Some(due) = schedule.next_due() {
             if due > Instant::now() {
                 tokio::time::sleep_until(due.into()).await;
             }
             let op = self.workload.op(random.u8(..100));
             let done = self.operate(op, &mut random).await;
             let latency_us = u64::try_from(due.elapsed().as_micros()).unwrap_or(u64::MAX);
-            self.measures().note(op, load.begun.elapsed(), latency_us, done.is_ok());
+            self.recorder().record(op, schedule.started.elapsed(), latency_us, done.is_ok());
             if let Err(failure) = done {
                 self.fail(failure);
             }
@@ -248,7 +248,7 @@ impl Shared {
         let write = self.writes.fetch_add(1, Ordering::Relaxed);
         let options = PutOptions { context, ..self.put.clone() };
         let value = sample::value(key, write, self.value_bytes);
-        self.sample().begin(key, write);
+        self.sample().start(key, write);
         let done = self.client.put(&self.keyspace, &key_of(key)?, value, options).await;
         let failed = done.as_ref().is_err_and(|error| error.certainty() == Certainty::Failed);
         self.sample().end(key, write, done.is_ok(), failed);
@@ -258,9 +258,9 @@ impl Shared {
     async fn read(&self, key: u64) -> Result<Found, Failure> {
         let found = self.get(key).await.map_err(|error| Failure::from(error).at(name(key)))?;
         if found.versions.is_empty() {
-            self.measures().missing += 1;
+            self.recorder().missing += 1;
         }
-        if found.versions.iter().any(|version| !sample::is_sound(key, &version.value)) {
+        if found.versions.iter().any(|version| !sample::is_valid(key, &version.value)) {
             return Err(Failure::bug("a get returned a value that was never written").at(name(key)));
         }
         Ok(found)
@@ -273,17 +273,18 @@ impl Shared {
 
     /// Reads a key until it verifies, at most `VERIFY_TRIES` times.
     async fn verify(&self, key: u64) -> Result<Verdict, Failure> {
-        let mut last = Ok(Verdict::Sound);
+        let mut last = Ok(Verdict::Valid);
         for _ in 0..VERIFY_TRIES {
             last = match self.get(key).await {
                 Ok(found) => {
-                    let shown: Vec<_> = found.versions.iter().map(|version| version.value.as_ref()).collect();
-                    Ok(self.sample().judge(key, &shown))
+                    let returned: Vec<_> =
+                        found.versions.iter().map(|version| version.value.as_ref()).collect();
+                    Ok(self.sample().verify(key, &returned))
                 }
                 Err(error) => Err(Failure::from(error)),
             };
             match last {
-                Ok(Verdict::Sound) => break,
+                Ok(Verdict::Valid) => break,
                 Ok(Verdict::Lost | Verdict::Altered) | Err(_) => tokio::time::sleep(VERIFY_PAUSE).await,
             }
         }
@@ -301,8 +302,8 @@ impl Shared {
         }
     }
 
-    fn measures(&self) -> MutexGuard<'_, Measures> {
-        self.measures.lock().unwrap_or_else(PoisonError::into_inner)
+    fn recorder(&self) -> MutexGuard<'_, Recorder> {
+        self.recorder.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn sample(&self) -> MutexGuard<'_, Sample> {

@@ -32,15 +32,15 @@ pub fn value(key: u64, write: u64, bytes: usize) -> Vec<u8> {
 
 /// Whether a value is one that the benchmark could have written to this key. Values shorter than the header
 /// always pass.
-pub fn is_sound(key: u64, shown: &[u8]) -> bool {
-    let write = shown.get(8..HEAD_BYTES).and_then(|bytes| bytes.try_into().ok()).map(u64::from_le_bytes);
-    write.is_none_or(|write| value(key, write, shown.len()) == shown)
+pub fn is_valid(key: u64, returned: &[u8]) -> bool {
+    let write = returned.get(8..HEAD_BYTES).and_then(|bytes| bytes.try_into().ok()).map(u64::from_le_bytes);
+    write.is_none_or(|write| value(key, write, returned.len()) == returned)
 }
 
 /// The timing and outcome of one write.
 #[derive(Clone, Copy, Debug)]
-struct Noted {
-    begun: Instant,
+struct WriteRecord {
+    started: Instant,
     /// `None` while the write is in flight, or if its outcome is unknown: it may still be applied.
     ended: Option<Instant>,
     acknowledged: bool,
@@ -50,7 +50,7 @@ struct Noted {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The key has an allowed value.
-    Sound,
+    Valid,
     /// The key has neither the newest acknowledged write nor one that may have superseded it.
     Lost,
     /// The key has a value that was never written to it.
@@ -60,19 +60,19 @@ pub enum Verdict {
 /// The writes to the sampled keys.
 #[derive(Debug, Default)]
 pub struct Sample {
-    keys: BTreeMap<u64, BTreeMap<u64, Noted>>,
+    keys: BTreeMap<u64, BTreeMap<u64, WriteRecord>>,
 }
 
 impl Sample {
     /// Records the start of a write.
-    pub fn begin(&mut self, key: u64, write: u64) {
+    pub fn start(&mut self, key: u64, write: u64) {
         let full = self.keys.len() >= KEYS_MAX;
         let chosen = key.is_multiple_of(ONE_KEY_IN) && !full;
         if !chosen && !self.keys.contains_key(&key) {
             return;
         }
         let writes = self.keys.entry(key).or_default();
-        writes.insert(write, Noted { begun: Instant::now(), ended: None, acknowledged: false });
+        writes.insert(write, WriteRecord { started: Instant::now(), ended: None, acknowledged: false });
         if writes.len() > WRITES_MAX {
             writes.pop_first();
         }
@@ -83,32 +83,36 @@ impl Sample {
         let Some(writes) = self.keys.get_mut(&key) else { return };
         if failed {
             writes.remove(&write);
-        } else if let Some(noted) = writes.get_mut(&write) {
-            noted.acknowledged = acknowledged;
-            noted.ended = acknowledged.then(Instant::now);
+        } else if let Some(record) = writes.get_mut(&write) {
+            record.acknowledged = acknowledged;
+            record.ended = acknowledged.then(Instant::now);
         }
     }
 
     /// The sampled keys with an acknowledged write.
     pub fn keys(&self) -> Vec<u64> {
-        let written = |writes: &BTreeMap<u64, Noted>| writes.values().any(|noted| noted.acknowledged);
+        let written = |writes: &BTreeMap<u64, WriteRecord>| writes.values().any(|record| record.acknowledged);
         self.keys.iter().filter(|(_, writes)| written(writes)).map(|(key, _)| *key).collect()
     }
 
     /// Verifies the values read from a key. No write to it may be in flight.
-    pub fn judge(&self, key: u64, shown: &[impl AsRef<[u8]>]) -> Verdict {
-        if shown.iter().any(|value| !is_sound(key, value.as_ref())) {
+    pub fn verify(&self, key: u64, returned: &[impl AsRef<[u8]>]) -> Verdict {
+        if returned.iter().any(|value| !is_valid(key, value.as_ref())) {
             return Verdict::Altered;
         }
-        let Some(writes) = self.keys.get(&key) else { return Verdict::Sound };
-        let newest = writes.values().filter(|noted| noted.acknowledged).map(|noted| noted.begun).max();
-        let Some(newest) = newest else { return Verdict::Sound };
-        let may_stand = |noted: &Noted| noted.ended.is_none_or(|ended| ended >= newest);
-        let stands = |value: &[u8]| {
-            let mut candidates = writes.iter().filter(|(_, noted)| may_stand(noted));
+        let Some(writes) = self.keys.get(&key) else { return Verdict::Valid };
+        let newest = writes.values().filter(|record| record.acknowledged).map(|record| record.started).max();
+        let Some(newest) = newest else { return Verdict::Valid };
+        let is_allowed = |record: &WriteRecord| record.ended.is_none_or(|ended| ended >= newest);
+        let matches_allowed_write = |value: &[u8]| {
+            let mut candidates = writes.iter().filter(|(_, record)| is_allowed(record));
             candidates.any(|(write, _)| self::value(key, *write, value.len()) == value)
         };
-        if shown.iter().any(|value| stands(value.as_ref())) { Verdict::Sound } else { Verdict::Lost }
+        if returned.iter().any(|value| matches_allowed_write(value.as_ref())) {
+            Verdict::Valid
+        } else {
+            Verdict::Lost
+        }
     }
 }
 
@@ -117,7 +121,7 @@ mod tests {
     use super::*;
 
     fn write(sample: &mut Sample, write: u64) {
-        sample.begin(4, write);
+        sample.start(4, write);
         sample.end(4, write, true, false);
     }
 
@@ -128,48 +132,48 @@ mod tests {
         std::thread::sleep(std::time::Duration::from_millis(2));
         write(&mut sample, 2);
         assert_eq!(sample.keys(), [4]);
-        assert_eq!(sample.judge(4, &[value(4, 2, 100)]), Verdict::Sound);
-        assert_eq!(sample.judge(4, &[value(4, 1, 100)]), Verdict::Lost);
-        assert_eq!(sample.judge(4, &[] as &[Vec<u8>]), Verdict::Lost);
-        assert_eq!(sample.judge(4, &[value(8, 2, 100)]), Verdict::Altered);
+        assert_eq!(sample.verify(4, &[value(4, 2, 100)]), Verdict::Valid);
+        assert_eq!(sample.verify(4, &[value(4, 1, 100)]), Verdict::Lost);
+        assert_eq!(sample.verify(4, &[] as &[Vec<u8>]), Verdict::Lost);
+        assert_eq!(sample.verify(4, &[value(8, 2, 100)]), Verdict::Altered);
     }
 
     #[test]
     fn concurrent_and_unknown_writes_may_be_returned() {
         let mut sample = Sample::default();
-        sample.begin(4, 1);
-        sample.begin(4, 2);
+        sample.start(4, 1);
+        sample.start(4, 2);
         sample.end(4, 2, true, false);
         sample.end(4, 1, true, false);
-        sample.begin(4, 3);
+        sample.start(4, 3);
         sample.end(4, 3, false, false);
-        for shown in 1..=3 {
-            assert_eq!(sample.judge(4, &[value(4, shown, 100)]), Verdict::Sound);
+        for returned in 1..=3 {
+            assert_eq!(sample.verify(4, &[value(4, returned, 100)]), Verdict::Valid);
         }
-        sample.begin(4, 5);
+        sample.start(4, 5);
         sample.end(4, 5, false, true);
-        assert_eq!(sample.judge(4, &[value(4, 5, 100)]), Verdict::Lost);
+        assert_eq!(sample.verify(4, &[value(4, 5, 100)]), Verdict::Lost);
     }
 
     #[test]
     fn flipped_bit_is_detected() {
-        let mut shown = value(4, 1, 100);
-        assert!(is_sound(4, &shown));
-        shown[50] ^= 1;
-        assert!(!is_sound(4, &shown));
+        let mut returned = value(4, 1, 100);
+        assert!(is_valid(4, &returned));
+        returned[50] ^= 1;
+        assert!(!is_valid(4, &returned));
         assert_eq!(value(1, 2, 3).len(), 3);
-        assert!(is_sound(1, &value(1, 2, 3)));
+        assert!(is_valid(1, &value(1, 2, 3)));
     }
 
     #[test]
     fn the_sample_is_bounded() {
         let mut sample = Sample::default();
         for key in 0..10_000 {
-            sample.begin(key, key);
+            sample.start(key, key);
         }
         assert_eq!(sample.keys.len(), KEYS_MAX);
         for write in 0..10_000 {
-            sample.begin(0, write);
+            sample.start(0, write);
         }
         assert_eq!(sample.keys[&0].len(), WRITES_MAX);
     }

@@ -94,16 +94,16 @@ impl Workload {
 
 /// Chooses key numbers according to a distribution.
 #[derive(Debug)]
-pub struct Chooser {
+pub struct KeyChooser {
     distribution: Distribution,
     keys: AtomicU64,
     zipfian: Zipfian,
 }
 
-impl Chooser {
+impl KeyChooser {
     /// A chooser over the keys `0..keys`.
-    pub fn new(distribution: Distribution, keys: u64) -> Chooser {
-        Chooser { distribution, keys: AtomicU64::new(keys), zipfian: Zipfian::new(keys) }
+    pub fn new(distribution: Distribution, keys: u64) -> KeyChooser {
+        KeyChooser { distribution, keys: AtomicU64::new(keys), zipfian: Zipfian::new(keys) }
     }
 
     /// The next operation's key.
@@ -153,7 +153,8 @@ impl Zipfian {
     }
 }
 
-/// The sum of `rank^-theta` over `1..=ranks`. The tail is a midpoint integral, so the time does not grow with `ranks`.
+/// The sum of `rank^-theta` over `1..=ranks`. The tail is a midpoint integral, so the time does not grow with
+/// `ranks`.
 fn zeta_of(ranks: u64) -> f64 {
     let summed = ranks.min(ZETA_TERMS_MAX);
     let head: f64 = (1..=summed).map(|rank| (rank as f64).powf(-ZIPFIAN_THETA)).sum();
@@ -196,7 +197,7 @@ mod tests {
     }
 
     fn counts(distribution: Distribution, keys: u64, draws: u64) -> Vec<u64> {
-        let chooser = Chooser::new(distribution, keys);
+        let chooser = KeyChooser::new(distribution, keys);
         let mut random = Rng::with_seed(7);
         let mut counts = vec![0; keys as usize];
         for _ in 0..draws {
@@ -231,7 +232,7 @@ mod tests {
 
     #[test]
     fn inserted_keys_are_chosen() {
-        let chooser = Chooser::new(Distribution::Latest, 10);
+        let chooser = KeyChooser::new(Distribution::Latest, 10);
         assert_eq!(chooser.insert(), 10);
         let mut random = Rng::with_seed(1);
         assert!((0..100).any(|_| chooser.choose(&mut random) == 10));

@@ -10,50 +10,50 @@ use std::hash::{BuildHasher, RandomState};
 pub(super) const KEYS_REMEMBERED_MAX: usize = 7_340_032;
 
 /// A randomly seeded 128-bit hash of a key, so that no input can provoke collisions.
-type Print = (u64, u64);
+type Fingerprint = (u64, u64);
 
 /// The set of keys seen so far.
 #[derive(Default)]
-pub(super) struct Keys {
-    seen: HashSet<Print>,
+pub(super) struct SeenKeys {
+    seen: HashSet<Fingerprint>,
     hashers: (RandomState, RandomState),
     /// Whether any key was not remembered because of the limit.
     pub full: bool,
 }
 
-impl Keys {
-    fn print(&self, key: &Key) -> Print {
+impl SeenKeys {
+    fn fingerprint(&self, key: &Key) -> Fingerprint {
         (self.hashers.0.hash_one(key.as_bytes()), self.hashers.1.hash_one(key.as_bytes()))
     }
 
     /// Records a key, and returns whether it was seen before.
-    pub fn came(&mut self, key: &Key) -> bool {
-        self.came_within(key, KEYS_REMEMBERED_MAX)
+    pub fn is_duplicate(&mut self, key: &Key) -> bool {
+        self.is_duplicate_within(key, KEYS_REMEMBERED_MAX)
     }
 
-    fn came_within(&mut self, key: &Key, keys_max: usize) -> bool {
-        let print = self.print(key);
+    fn is_duplicate_within(&mut self, key: &Key, keys_max: usize) -> bool {
+        let fingerprint = self.fingerprint(key);
         if self.seen.len() < keys_max {
-            return !self.seen.insert(print);
+            return !self.seen.insert(fingerprint);
         }
-        let came = self.seen.contains(&print);
-        self.full |= !came;
-        came
+        let is_duplicate = self.seen.contains(&fingerprint);
+        self.full |= !is_duplicate;
+        is_duplicate
     }
 }
 
 /// The position of the last row of each duplicated key.
 #[derive(Default)]
 pub(super) struct LastRows {
-    keys: Keys,
-    last: HashMap<Print, u64>,
+    keys: SeenKeys,
+    last: HashMap<Fingerprint, u64>,
 }
 
 impl LastRows {
     /// Records a row. Rows must be given in file order.
     pub fn take(&mut self, key: &Key, number: u64) {
-        if self.keys.came(key) {
-            self.last.insert(self.keys.print(key), number);
+        if self.keys.is_duplicate(key) {
+            self.last.insert(self.keys.fingerprint(key), number);
         }
     }
 
@@ -63,8 +63,8 @@ impl LastRows {
     }
 
     /// Whether a later row has the same key as row `number`.
-    pub fn comes_again(&self, key: &Key, number: u64) -> bool {
-        self.last.get(&self.keys.print(key)).is_some_and(|last| *last > number)
+    pub fn has_later_row(&self, key: &Key, number: u64) -> bool {
+        self.last.get(&self.keys.fingerprint(key)).is_some_and(|last| *last > number)
     }
 
     /// Whether any key was not remembered because of the limit.
@@ -83,9 +83,9 @@ mod tests {
 
     #[test]
     fn keys_are_remembered_up_to_the_bound() {
-        let mut keys = Keys::default();
-        let came = ["a", "b", "a", "c", "b", "c"].map(|text| keys.came_within(&key(text), 2));
-        assert_eq!((came, keys.full), ([false, false, true, false, true, false], true));
+        let mut keys = SeenKeys::default();
+        let is_duplicate = ["a", "b", "a", "c", "b", "c"].map(|text| keys.is_duplicate_within(&key(text), 2));
+        assert_eq!((is_duplicate, keys.full), ([false, false, true, false, true, false], true));
     }
 
     #[test]
@@ -96,7 +96,7 @@ mod tests {
         }
         rows.end();
         let again =
-            [("a", 1), ("b", 2), ("a", 3), ("a", 4)].map(|(text, at)| rows.comes_again(&key(text), at));
+            [("a", 1), ("b", 2), ("a", 3), ("a", 4)].map(|(text, at)| rows.has_later_row(&key(text), at));
         assert_eq!(again, [true, false, true, false]);
     }
 }

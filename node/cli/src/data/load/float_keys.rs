@@ -1,31 +1,33 @@
 //! Detects integer keys that a spreadsheet or data frame has reformatted as floating-point numbers.
 //!
-//! Such keys are stored as written, since `1.0` may be a version number, but a later `get 101` would not find `101.0`.
+//! Such keys are stored as written, since `1.0` may be a version number, but a later `get 101` would not find
+//! `101.0`.
 
-use super::source::{Place, shown};
+use super::source::{Position, excerpt};
 use anser_client::Key;
 
 /// Counts suspicious keys and remembers the first.
 #[derive(Default)]
 pub(super) struct FloatKeys {
     count: u64,
-    first: Option<(Place, String)>,
+    first: Option<(Position, String)>,
 }
 
 impl FloatKeys {
-    pub fn check(&mut self, place: Place, key: &Key) {
+    pub fn check(&mut self, position: Position, key: &Key) {
         if let Some(text) = std::str::from_utf8(key.as_bytes()).ok().filter(|text| is_reformatted(text)) {
             self.count += 1;
-            self.first.get_or_insert_with(|| (place, shown(text)));
+            self.first.get_or_insert_with(|| (position, excerpt(text)));
         }
     }
 
     /// One warning for the whole file, if any key was suspicious.
     pub fn warning(self) -> Option<String> {
-        let (place, key) = self.first?;
+        let (position, key) = self.first?;
         Some(format!(
-            "warning: {place}: the key {key} looks like an integer that was exported as a decimal number ({} such keys in total); \
-             keys are used exactly as written, so export that column as text if this is unintended",
+            "warning: {position}: the key {key} looks like an integer that was exported as a decimal number \
+             ({} such keys in total); keys are used exactly as written, so export that column as text if \
+             this is unintended",
             self.count
         ))
     }

@@ -55,7 +55,7 @@ impl<'a> Lines<'a> {
     }
 
     /// The next line that is not blank.
-    pub fn next_full(&mut self) -> Result<Option<Line>, Failure> {
+    pub fn next_non_blank(&mut self) -> Result<Option<Line>, Failure> {
         while let Some(line) = self.next()? {
             if !line.is_blank() {
                 return Ok(Some(line));
@@ -143,7 +143,7 @@ mod tests {
         let mut source = text.as_bytes();
         let mut lines = Lines::of(&mut source);
         let mut all = Vec::new();
-        while let Some(line) = lines.next_full().unwrap() {
+        while let Some(line) = lines.next_non_blank().unwrap() {
             all.push((line.number, String::from_utf8(line.bytes).unwrap()));
         }
         all
@@ -177,7 +177,7 @@ mod tests {
         let mut source = "\n a\nb\nc".as_bytes();
         let mut lines = Lines::of(&mut source);
         assert_eq!(lines.first_byte().unwrap(), Some(b'a'));
-        let seen = [lines.next_full().unwrap().unwrap(), lines.next_full().unwrap().unwrap()];
+        let seen = [lines.next_non_blank().unwrap().unwrap(), lines.next_non_blank().unwrap().unwrap()];
         lines.put_back(seen.into_iter());
         assert_eq!(lines.first_byte().unwrap(), Some(b'a'));
         let mut rest = String::new();

@@ -26,16 +26,16 @@ use anser_client::{GetOptions, KeyspaceName, Level, PutOptions};
 use duplicates::KEYS_REMEMBERED_MAX;
 use encoding_rs::Encoding;
 use input::Input;
-use reader::{Ended, Reader};
+use reader::{Reader, ReaderResult};
 use serde::Serialize;
-use source::{Format, Reading};
+use source::{Format, ParseOptions};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tally::Tally;
 use tokio::sync::{Notify, watch};
-use workers::{End, Loading, Task};
+use workers::{Import, StopReason, Task};
 
 /// Arguments of `anser load`.
 #[derive(Debug, clap::Args)]
@@ -128,18 +128,18 @@ struct LoadedJson {
 impl LoadArgs {
     pub async fn run(self) -> Result<(), Failure> {
         let at = |failure: Failure| failure.at(format_args!("load {}", self.file.display()));
-        let (loading, reader) = self.begin().await.map_err(at)?;
-        let end = loading.run(self.concurrency).await;
-        loading.bar.finish_and_clear();
+        let (import, reader) = self.start().await.map_err(at)?;
+        let end = import.run(self.concurrency).await;
+        import.bar.finish_and_clear();
         // After an early stop, the reader may be blocked on its input, so do not wait for it.
-        let ended = (end == End::Whole || reader.is_finished()).then(|| reader.join());
-        loading.client.close().await;
+        let ended = (end == StopReason::Finished || reader.is_finished()).then(|| reader.join());
+        import.client.close().await;
         let ended = ended.transpose().map_err(|_| at(Failure::bug("the reader thread panicked")))?;
-        loading.tally(|tally| self.end(tally, loading.begun.elapsed(), end, ended)).map_err(at)
+        import.tally(|tally| self.end(tally, import.started.elapsed(), end, ended)).map_err(at)
     }
 
     /// Connects to the cluster and starts the reader thread.
-    async fn begin(&self) -> Result<(Arc<Loading>, JoinHandle<Ended>), Failure> {
+    async fn start(&self) -> Result<(Arc<Import>, JoinHandle<ReaderResult>), Failure> {
         if self.format == Some(Format::Json) && (self.separator.is_some() || self.plain_quotes) {
             return Err(Failure::usage("--separator and --plain-quotes apply only to CSV and TSV"));
         }
@@ -147,7 +147,7 @@ impl LoadArgs {
         let bar = progress::bar(if self.verify { "verifying" } else { "loading" }, input.length(), true);
         let client = self.client.connect().await?;
         require_keyspace(&client, &self.keyspace).await?;
-        let reading = Reading {
+        let options = ParseOptions {
             format: self.format,
             key_field: self.key_field.clone(),
             separator: self.separator,
@@ -155,26 +155,26 @@ impl LoadArgs {
         };
         let reader = Reader {
             input,
-            reading: reading.of_file(&self.file),
+            options: options.of_file(&self.file),
             encoding: self.encoding,
             from: self.from,
-            compares: self.verify,
+            verify: self.verify,
             bar: bar.clone(),
         };
         let (rows, reader) = reader.start();
-        let loading = Loading {
+        let import = Import {
             client,
             keyspace: self.keyspace.clone(),
             task: self.task(),
             tally: Mutex::new(Tally::default()),
             rows: tokio::sync::Mutex::new(rows),
-            under_way: Mutex::default(),
+            in_flight: Mutex::default(),
             released: Notify::new(),
             stop: watch::Sender::new(false),
             bar,
-            begun: Instant::now(),
+            started: Instant::now(),
         };
-        Ok((Arc::new(loading), reader))
+        Ok((Arc::new(import), reader))
     }
 
     fn task(&self) -> Task {
@@ -187,20 +187,26 @@ impl LoadArgs {
     }
 
     /// Prints the summary, and returns the command's result.
-    fn end(&self, tally: &Tally, took: Duration, end: End, reader: Option<Ended>) -> Result<(), Failure> {
+    fn end(
+        &self,
+        tally: &Tally,
+        took: Duration,
+        end: StopReason,
+        reader: Option<ReaderResult>,
+    ) -> Result<(), Failure> {
         reader.iter().flat_map(|reader| &reader.notes).for_each(|note| output::note(note));
-        if let (Some(Ended { read: Err(why), .. }), true, false) =
+        if let (Some(ReaderResult { read: Err(reason), .. }), true, false) =
             (&reader, tally.is_empty(), self.client.json)
         {
-            return Err(why.clone());
+            return Err(reason.clone());
         }
         let broken = reader.as_ref().is_some_and(|reader| reader.read.is_err());
-        let stopped = end != End::Whole || broken;
+        let stopped = end != StopReason::Finished || broken;
         for line in tally.report().chain(tally.advice(stopped, broken)) {
             output::note(&line);
         }
         if let (Some(reader), false) = (&reader, stopped) {
-            self.note_what_is_odd(tally, reader);
+            self.print_remarks(tally, reader);
         }
         let (seconds, resume_from) = (took.as_secs_f64(), tally.resume_from(stopped));
         let (done, failed, repeated) = (tally.done, tally.failed, tally.repeated);
@@ -210,37 +216,39 @@ impl LoadArgs {
             output::json(&LoadedJson { loaded, verified, failed, repeated, seconds, resume_from })?;
         } else {
             let rate = done as f64 / seconds.max(f64::EPSILON);
-            let what = if self.verify { "verified" } else { "loaded" };
+            let verb = if self.verify { "verified" } else { "loaded" };
             output::line(&format!(
-                "{what} {done} rows in {seconds:.2} s ({rate:.0} rows/s), {failed} failed"
+                "{verb} {done} rows in {seconds:.2} s ({rate:.0} rows/s), {failed} failed"
             ))?;
         }
         match end {
-            End::Interrupted => Err(Failure::new(FailureKind::Interrupted, "interrupted")),
-            End::Bug => Err(Failure::bug("a worker panicked, and the outcome of its row is unknown")),
-            End::Whole | End::GivenUp => reader.map_or(Ok(()), |reader| reader.read).and(tally.end()),
+            StopReason::Interrupted => Err(Failure::new(FailureKind::Interrupted, "interrupted")),
+            StopReason::Bug => Err(Failure::bug("a worker panicked, and the outcome of its row is unknown")),
+            StopReason::Finished | StopReason::TooManyFailures => {
+                reader.map_or(Ok(()), |reader| reader.read).and(tally.end())
+            }
         }
     }
 
     /// Reports conditions that are not errors but are probably unintended.
-    fn note_what_is_odd(&self, tally: &Tally, reader: &Ended) {
+    fn print_remarks(&self, tally: &Tally, reader: &ReaderResult) {
         if tally.repeated > 0 {
             output::note(&format!(
                 "{} rows have a duplicate key; the last row of each key wins",
                 tally.repeated
             ));
         }
-        if reader.keys_forgotten {
-            let others = if self.verify {
+        if reader.key_limit_reached {
+            let consequence = if self.verify {
                 "rows with later keys were all compared"
             } else {
                 "duplicates of later keys were not counted"
             };
             output::note(&format!(
-                "duplicate detection covers only the first {KEYS_REMEMBERED_MAX} keys; {others}"
+                "duplicate detection covers only the first {KEYS_REMEMBERED_MAX} keys; {consequence}"
             ));
         }
-        match (tally.is_empty(), reader.passed_over) {
+        match (tally.is_empty(), reader.last_skipped) {
             (false, _) => {}
             (true, None) => output::note("the file has no rows"),
             (true, Some(last)) => {

@@ -1,10 +1,10 @@
 //! The thread that parses the input and queues its rows for the workers.
 
-use super::duplicates::{Keys, LastRows};
+use super::duplicates::{LastRows, SeenKeys};
 use super::float_keys::FloatKeys;
 use super::input::Input;
 use super::row::Row;
-use super::source::{self, Place, Reading, Record};
+use super::source::{self, ParseOptions, Position, Record};
 use crate::failure::Failure;
 use encoding_rs::Encoding;
 use indicatif::ProgressBar;
@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 const READ_AHEAD_ROWS: usize = 64;
 
 /// A row in the workers' queue.
-pub(super) struct Next {
-    pub place: Place,
+pub(super) struct QueuedRow {
+    pub position: Position,
     /// The parsed row, or the reason why it is invalid.
     pub row: Result<Row, String>,
     /// Whether the key is a duplicate: of an earlier row when storing, or of a later row when verifying.
@@ -26,74 +26,75 @@ pub(super) struct Next {
 /// The input and the options for reading it.
 pub(super) struct Reader {
     pub input: Input,
-    pub reading: Reading,
+    pub options: ParseOptions,
     pub encoding: Option<&'static Encoding>,
     /// Rows before this line or element are skipped.
     pub from: u64,
     /// Whether rows are verified. That needs a first pass to find the last row of each key.
-    pub compares: bool,
+    pub verify: bool,
     pub bar: ProgressBar,
 }
 
 /// The result of the reader thread.
-pub(super) struct Ended {
+pub(super) struct ReaderResult {
     pub read: Result<(), Failure>,
     /// The last row that was skipped because of `--from`.
-    pub passed_over: Option<Place>,
+    pub last_skipped: Option<Position>,
     /// Whether there were too many keys to detect all duplicates.
-    pub keys_forgotten: bool,
+    pub key_limit_reached: bool,
     /// Remarks on how the file was interpreted.
     pub notes: Vec<String>,
 }
 
 impl Reader {
     /// Spawns the reader thread.
-    pub fn start(self) -> (mpsc::Receiver<Next>, JoinHandle<Ended>) {
+    pub fn start(self) -> (mpsc::Receiver<QueuedRow>, JoinHandle<ReaderResult>) {
         let (sender, rows) = mpsc::channel(READ_AHEAD_ROWS);
         (rows, std::thread::spawn(move || self.read(&sender)))
     }
 
-    fn read(self, sender: &mpsc::Sender<Next>) -> Ended {
-        let mut ended = Ended { read: Ok(()), passed_over: None, keys_forgotten: false, notes: Vec::new() };
-        ended.read = self.read_rows(sender, &mut ended);
-        ended
+    fn read(self, sender: &mpsc::Sender<QueuedRow>) -> ReaderResult {
+        let mut result =
+            ReaderResult { read: Ok(()), last_skipped: None, key_limit_reached: false, notes: Vec::new() };
+        result.read = self.read_rows(sender, &mut result);
+        result
     }
 
-    fn read_rows(self, sender: &mpsc::Sender<Next>, ended: &mut Ended) -> Result<(), Failure> {
-        let Reader { mut input, reading, encoding, from, compares, bar } = self;
-        let (mut keys, mut last_rows) = (Keys::default(), LastRows::default());
-        if compares {
+    fn read_rows(self, sender: &mpsc::Sender<QueuedRow>, result: &mut ReaderResult) -> Result<(), Failure> {
+        let Reader { mut input, options, encoding, from, verify, bar } = self;
+        let (mut keys, mut last_rows) = (SeenKeys::default(), LastRows::default());
+        if verify {
             let (first, second) = input.twice()?;
-            let mut sink = |Record { place, row }| {
+            let mut sink = |Record { position, row }| {
                 if let Ok(row) = row {
-                    last_rows.take(&row.key, place.number());
+                    last_rows.take(&row.key, position.number());
                 }
                 !sender.is_closed()
             };
             // The second pass encounters the same error, and reports it.
-            let _told_later =
-                source::read(&mut first.text(encoding, &bar)?, &reading, &mut Vec::new(), &mut sink);
+            let _reported_later =
+                source::read(&mut first.text(encoding, &bar)?, &options, &mut Vec::new(), &mut sink);
             last_rows.end();
             input = second;
         }
         let mut float_keys = FloatKeys::default();
-        let mut sink = |Record { place, row }: Record| {
-            if place.number() < from {
-                ended.passed_over = Some(place);
+        let mut sink = |Record { position, row }: Record| {
+            if position.number() < from {
+                result.last_skipped = Some(position);
                 return true;
             }
             if let Ok(row) = &row {
-                float_keys.check(place, &row.key);
+                float_keys.check(position, &row.key);
             }
-            let repeated = row.as_ref().is_ok_and(|row| match compares {
-                true => last_rows.comes_again(&row.key, place.number()),
-                false => keys.came(&row.key),
+            let repeated = row.as_ref().is_ok_and(|row| match verify {
+                true => last_rows.has_later_row(&row.key, position.number()),
+                false => keys.is_duplicate(&row.key),
             });
-            sender.blocking_send(Next { place, row, repeated }).is_ok()
+            sender.blocking_send(QueuedRow { position, row, repeated }).is_ok()
         };
-        let read = source::read(&mut input.text(encoding, &bar)?, &reading, &mut ended.notes, &mut sink);
-        ended.notes.extend(float_keys.warning());
-        ended.keys_forgotten = keys.full || last_rows.is_full();
+        let read = source::read(&mut input.text(encoding, &bar)?, &options, &mut result.notes, &mut sink);
+        result.notes.extend(float_keys.warning());
+        result.key_limit_reached = keys.full || last_rows.is_full();
         read
     }
 }

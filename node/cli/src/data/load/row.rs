@@ -63,8 +63,8 @@ pub(super) struct Row {
 pub(super) fn of_json(text: &str, key_field: Option<&str>) -> Result<Row, String> {
     let text = text.trim();
     let object: Object<'_> = serde_json::from_str(text).map_err(|error| {
-        let why = error.to_string().replace(" at line 1 column ", " at column ");
-        format!("not a JSON object: {why}")
+        let reason = error.to_string().replace(" at line 1 column ", " at column ");
+        format!("not a JSON object: {reason}")
     })?;
     let key = key_of(&object, key_field.unwrap_or("key"))?;
     let value = match key_field {
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn invalid_rows_are_explained() {
-        for (text, said) in [
+        for (text, expected) in [
             ("{", "not a JSON object"),
             ("[1]", "not a JSON object"),
             (r#"{"value":1}"#, "--key-field"),
@@ -185,8 +185,8 @@ mod tests {
             (r#"{"key":"a","value":1,"key":"b"}"#, "duplicate field"),
             (r#"{"Key ":"a","value":1}"#, "but found \"Key \""),
         ] {
-            let why = of_json(text, None).unwrap_err();
-            assert!(why.contains(said), "{text}: {why}");
+            let reason = of_json(text, None).unwrap_err();
+            assert!(reason.contains(expected), "{text}: {reason}");
         }
     }
 

@@ -16,34 +16,34 @@ use std::path::Path;
 /// A row of the input and its position.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Record {
-    pub place: Place,
+    pub position: Position,
     /// The parsed row, or the reason why it is invalid.
     pub row: Result<Row, String>,
 }
 
 /// The position at which a record starts, counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Place {
+pub(super) enum Position {
     /// A line number.
     Line(u64),
     /// The number of an element in a JSON document.
     Element(u64),
 }
 
-impl Place {
+impl Position {
     /// The number that `--from` takes for this position.
     pub fn number(self) -> u64 {
         match self {
-            Place::Line(number) | Place::Element(number) => number,
+            Position::Line(number) | Position::Element(number) => number,
         }
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Line(number) => write!(f, "line {number}"),
-            Place::Element(number) => write!(f, "element {number}"),
+            Position::Line(number) => write!(f, "line {number}"),
+            Position::Element(number) => write!(f, "element {number}"),
         }
     }
 }
@@ -61,7 +61,7 @@ pub enum Format {
 
 /// The parsing options from the command line.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Reading {
+pub(super) struct ParseOptions {
     pub format: Option<Format>,
     pub key_field: Option<String>,
     pub separator: Option<char>,
@@ -69,9 +69,9 @@ pub(super) struct Reading {
     pub plain_quotes: bool,
 }
 
-impl Reading {
+impl ParseOptions {
     /// Takes the format from the file name, unless `--format` was given.
-    pub fn of_file(mut self, path: &Path) -> Reading {
+    pub fn of_file(mut self, path: &Path) -> ParseOptions {
         self.format = self.format.or_else(|| by_name(path));
         self
     }
@@ -91,26 +91,27 @@ fn by_name(path: &Path) -> Option<Format> {
 /// Receives records, and returns false to stop the parser.
 pub(super) type Sink<'a> = &'a mut dyn FnMut(Record) -> bool;
 
-/// Reads all records of a text. Adds to `notes` the lines that were skipped and the names that were matched loosely.
+/// Reads all records of a text. Adds to `notes` the lines that were skipped and the names that were matched
+/// loosely.
 pub(super) fn read(
     source: &mut dyn BufRead,
-    reading: &Reading,
+    options: &ParseOptions,
     notes: &mut Vec<String>,
     sink: Sink<'_>,
 ) -> Result<(), Failure> {
     let mut lines = Lines::of(source);
     let Some(first) = lines.first_byte()? else { return Ok(()) };
-    let format = match reading.format {
+    let format = match options.format {
         Some(format) => format,
-        None if reading.separator.is_some() => Format::Csv,
-        None => by_content(first, &mut lines, reading.key_field.as_deref())?,
+        None if options.separator.is_some() => Format::Csv,
+        None => by_content(first, &mut lines, options.key_field.as_deref())?,
     };
     let tabs = format == Format::Tsv;
     match format {
-        Format::Json => json::read(lines, reading.key_field.as_deref(), sink),
+        Format::Json => json::read(lines, options.key_field.as_deref(), sink),
         Format::Csv | Format::Tsv => {
-            let dialect = Dialect { separator: reading.separator, tabs, plain_quotes: reading.plain_quotes };
-            table::read(lines, dialect, reading.key_field.as_deref(), notes, sink)
+            let dialect = Dialect { separator: options.separator, tabs, plain_quotes: options.plain_quotes };
+            table::read(lines, dialect, options.key_field.as_deref(), notes, sink)
         }
     }
 }
@@ -123,11 +124,11 @@ fn by_content(first: u8, lines: &mut Lines<'_>, key_field: Option<&str>) -> Resu
     if like_json(first) {
         return Ok(Format::Json);
     }
-    let head: Vec<Line> = [lines.next_full()?, lines.next_full()?].into_iter().flatten().collect();
-    let begins = |line: &Line| line.bytes.iter().copied().find(|byte| !byte.is_ascii_whitespace());
-    let is_json = head.iter().filter_map(begins).any(like_json);
+    let head: Vec<Line> = [lines.next_non_blank()?, lines.next_non_blank()?].into_iter().flatten().collect();
+    let first_byte = |line: &Line| line.bytes.iter().copied().find(|byte| !byte.is_ascii_whitespace());
+    let is_json = head.iter().filter_map(first_byte).any(like_json);
     let has_columns = head.first().is_some_and(|line| line.text().is_ok_and(table::has_columns));
-    let shown = head.first().map(|line| shown(&String::from_utf8_lossy(&line.bytes))).unwrap_or_default();
+    let excerpt = head.first().map(|line| excerpt(&String::from_utf8_lossy(&line.bytes))).unwrap_or_default();
     lines.put_back(head.into_iter());
     match (is_json, has_columns) {
         (true, _) => Ok(Format::Json),
@@ -136,13 +137,14 @@ fn by_content(first: u8, lines: &mut Lines<'_>, key_field: Option<&str>) -> Resu
             Ok(Format::Csv)
         }
         (false, false) => Err(Failure::usage(format!(
-            "the input starts with {shown}, which is neither JSON nor a header row; specify the format with --format"
+            "the input starts with {excerpt}, which is neither JSON nor a header row; specify the format \
+             with --format"
         ))),
     }
 }
 
 /// A quoted and truncated excerpt of the input, for messages.
-pub(super) fn shown(text: &str) -> String {
+pub(super) fn excerpt(text: &str) -> String {
     const SHOWN_CHARS_MAX: usize = 40;
     let text = text.trim();
     let more = if text.chars().count() > SHOWN_CHARS_MAX { "…" } else { "" };

@@ -1,12 +1,12 @@
 //! Counts the outcomes of rows, and derives the failure report, the resume position and the exit status.
 
-use super::source::Place;
+use super::source::Position;
 use crate::failure::{Failure, FailureKind};
 
 /// Maximum number of failures that are listed.
 const LISTED_MAX: usize = 10;
 /// The import stops after this many consecutive failures: the cluster is down, or the file is the wrong one.
-const FAILURES_IN_A_ROW_MAX: u64 = 200;
+const CONSECUTIVE_FAILURES_MAX: u64 = 200;
 
 /// The outcomes of the rows processed so far.
 #[derive(Debug, Default)]
@@ -17,21 +17,21 @@ pub(super) struct Tally {
     pub repeated: u64,
     /// Workers that panicked.
     pub bugs: u64,
-    taken: Option<(Place, Place)>,
-    first_failed: Option<Place>,
-    in_a_row: u64,
+    taken: Option<(Position, Position)>,
+    first_failed: Option<Position>,
+    consecutive_failures: u64,
     listed: Vec<String>,
     worst: Option<Failure>,
     /// Whether any failure was caused by the input. `transient_failure` is set if a retry may fix any.
-    by_file: bool,
-    may_pass: bool,
+    input_failure: bool,
+    transient_failure: bool,
 }
 
 impl Tally {
     /// Records that a worker has started on a row.
-    pub fn take(&mut self, place: Place, repeated: bool) {
-        let (first, last) = self.taken.unwrap_or((place, place));
-        self.taken = Some((first.min(place), last.max(place)));
+    pub fn take(&mut self, position: Position, repeated: bool) {
+        let (first, last) = self.taken.unwrap_or((position, position));
+        self.taken = Some((first.min(position), last.max(position)));
         self.repeated += u64::from(repeated);
     }
 
@@ -43,36 +43,36 @@ impl Tally {
     /// Records a row that was stored or verified.
     pub fn done(&mut self) {
         self.done += 1;
-        self.in_a_row = 0;
+        self.consecutive_failures = 0;
     }
 
     /// Records a row that failed, or whose outcome is unknown.
-    pub fn failed(&mut self, place: Place, failure: Failure) {
+    pub fn failed(&mut self, position: Position, failure: Failure) {
         self.failed += 1;
-        self.in_a_row += 1;
-        self.first_failed = Some(self.first_failed.map_or(place, |first| first.min(place)));
+        self.consecutive_failures += 1;
+        self.first_failed = Some(self.first_failed.map_or(position, |first| first.min(position)));
         match failure.kind {
-            FailureKind::Usage => self.by_file = true,
+            FailureKind::Usage => self.input_failure = true,
             FailureKind::Missing | FailureKind::Conflict | FailureKind::Bug => {}
             FailureKind::Unavailable
             | FailureKind::Unknown
             | FailureKind::NotAllowed
             | FailureKind::Unreachable
-            | FailureKind::Interrupted => self.may_pass = true,
+            | FailureKind::Interrupted => self.transient_failure = true,
         }
         if self.listed.len() < LISTED_MAX {
-            self.listed.push(format!("{place}: {failure}"));
+            self.listed.push(format!("{position}: {failure}"));
         }
         let unknown = failure.kind == FailureKind::Unknown;
         let known_before = self.worst.as_ref().is_some_and(|worst| worst.kind != FailureKind::Unknown);
         if self.worst.is_none() || (unknown && known_before) {
-            self.worst = Some(failure.at(place));
+            self.worst = Some(failure.at(position));
         }
     }
 
-    /// Whether so many consecutive rows have failed that the import should stop.
-    pub fn is_hopeless(&self) -> bool {
-        self.in_a_row >= FAILURES_IN_A_ROW_MAX
+    /// Whether the import should stop because of too many consecutive failures.
+    pub fn should_abort(&self) -> bool {
+        self.consecutive_failures >= CONSECUTIVE_FAILURES_MAX
     }
 
     /// One line for each of the first failures, and one for the number of the rest.
@@ -85,7 +85,7 @@ impl Tally {
     /// The `--from` value that misses no row; `None` if all rows succeeded or none was started.
     pub fn resume_from(&self, stopped: bool) -> Option<u64> {
         let next = self.taken.filter(|_| stopped).map(|(_, last)| last.number() + 1);
-        match (self.first_failed.map(Place::number), next) {
+        match (self.first_failed.map(Position::number), next) {
             (Some(failed), Some(next)) => Some(failed.min(next)),
             (failed, next) => failed.or(next),
         }
@@ -95,11 +95,11 @@ impl Tally {
     /// that differs.
     pub fn advice(&self, stopped: bool, file_is_broken: bool) -> Option<String> {
         let from = self.resume_from(stopped)?;
-        let helps = stopped || self.by_file || self.may_pass;
+        let helps = stopped || self.input_failure || self.transient_failure;
         let first = self.taken.map(|(first, _)| first.number());
-        let mended = if self.by_file || file_is_broken { " after fixing the file" } else { "" };
+        let condition = if self.input_failure || file_is_broken { " after fixing the file" } else { "" };
         (helps && first.is_some_and(|first| first < from))
-            .then(|| format!("to resume, run again with --from {from}{mended}"))
+            .then(|| format!("to resume, run again with --from {from}{condition}"))
     }
 
     /// The result of the import: the first unknown outcome if there is one, and otherwise the first failure.
@@ -125,7 +125,7 @@ mod tests {
     fn taken(rows: u64) -> Tally {
         let mut tally = Tally::default();
         for line in 1..=rows {
-            tally.take(Place::Line(line), false);
+            tally.take(Position::Line(line), false);
         }
         tally
     }
@@ -143,17 +143,17 @@ mod tests {
     #[test]
     fn resumes_at_the_first_failed_row() {
         let mut tally = taken(9);
-        tally.failed(Place::Line(7), failure(FailureKind::Usage));
-        tally.failed(Place::Line(4), failure(FailureKind::Unavailable));
+        tally.failed(Position::Line(7), failure(FailureKind::Usage));
+        tally.failed(Position::Line(4), failure(FailureKind::Unavailable));
         assert_eq!(tally.resume_from(false), Some(4));
         assert_eq!(tally.resume_from(true), Some(4));
     }
 
     #[test]
     fn resuming_is_advised_only_where_it_helps() {
-        let advice = |place, kind, stopped| {
+        let advice = |position, kind, stopped| {
             let mut tally = taken(9);
-            tally.failed(Place::Line(place), failure(kind));
+            tally.failed(Position::Line(position), failure(kind));
             tally.advice(stopped, false)
         };
         let at_4 = "to resume, run again with --from 4";
@@ -167,23 +167,23 @@ mod tests {
     #[test]
     fn an_unknown_row_decides_the_exit_status() {
         let mut tally = Tally::default();
-        tally.failed(Place::Line(1), failure(FailureKind::Usage));
+        tally.failed(Position::Line(1), failure(FailureKind::Usage));
         assert_eq!(tally.end().unwrap_err().kind, FailureKind::Usage);
-        tally.failed(Place::Line(2), failure(FailureKind::Unknown));
-        tally.failed(Place::Line(3), failure(FailureKind::Usage));
+        tally.failed(Position::Line(2), failure(FailureKind::Unknown));
+        tally.failed(Position::Line(3), failure(FailureKind::Usage));
         assert_eq!(tally.end().unwrap_err().kind, FailureKind::Unknown);
     }
 
     #[test]
     fn report_is_bounded_and_only_consecutive_failures_abort() {
         let mut tally = Tally::default();
-        for line in 0..FAILURES_IN_A_ROW_MAX {
-            assert!(!tally.is_hopeless());
-            tally.failed(Place::Line(line), failure(FailureKind::Unreachable));
+        for line in 0..CONSECUTIVE_FAILURES_MAX {
+            assert!(!tally.should_abort());
+            tally.failed(Position::Line(line), failure(FailureKind::Unreachable));
         }
-        assert!(tally.is_hopeless());
+        assert!(tally.should_abort());
         assert_eq!(tally.report().count(), LISTED_MAX + 1);
         tally.done();
-        assert!(!tally.is_hopeless());
+        assert!(!tally.should_abort());
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of format detection and parsing, on input as people and programs write it.
 
 use super::input::Input;
-use super::source::{Format, Place, Reading, Record, read};
+use super::source::{Format, ParseOptions, Position, Record, read};
 use crate::failure::Failure;
 use encoding_rs::Encoding;
 use flate2::{Compression, write::GzEncoder};
@@ -11,27 +11,27 @@ use std::io::{Cursor, Write};
 /// Each row's number with `KEY=VALUE` or its error, and the result of reading.
 type Rows = (Vec<(u64, Result<String, String>)>, Result<(), Failure>);
 
-fn rows_of(bytes: &[u8], reading: &Reading, encoding: Option<&'static Encoding>) -> Rows {
+fn rows_of(bytes: &[u8], options: &ParseOptions, encoding: Option<&'static Encoding>) -> Rows {
     let mut all = Vec::new();
-    let mut sink = |Record { place, row }: Record| {
+    let mut sink = |Record { position, row }: Record| {
         let row = row.map(|row| format!("{}={}", row.key, String::from_utf8_lossy(&row.value)));
-        all.push((place.number(), row));
+        all.push((position.number(), row));
         true
     };
     let input = Input::Stream(Box::new(Cursor::new(bytes.to_vec())));
     let text = input.text(encoding, &ProgressBar::hidden());
-    let ended = text.and_then(|mut text| read(&mut *text, reading, &mut Vec::new(), &mut sink));
-    (all, ended)
+    let result = text.and_then(|mut text| read(&mut *text, options, &mut Vec::new(), &mut sink));
+    (all, result)
 }
 
-fn reading(format: Option<Format>, key_field: Option<&str>) -> Reading {
-    Reading { format, key_field: key_field.map(str::to_owned), ..Reading::default() }
+fn options(format: Option<Format>, key_field: Option<&str>) -> ParseOptions {
+    ParseOptions { format, key_field: key_field.map(str::to_owned), ..ParseOptions::default() }
 }
 
 /// The rows of an input that can be read to its end.
 fn rows(text: &str, format: Format, key_field: Option<&str>) -> Vec<(u64, Result<String, String>)> {
-    let (rows, ended) = rows_of(text.as_bytes(), &reading(Some(format), key_field), None);
-    ended.unwrap();
+    let (rows, result) = rows_of(text.as_bytes(), &options(Some(format), key_field), None);
+    result.unwrap();
     rows
 }
 
@@ -43,25 +43,25 @@ fn fine(number: u64, row: &str) -> (u64, Result<String, String>) {
 const TABLE: [(u64, &str); 2] =
     [(2, r#"a1={"id":"a1","name":"Ada"}"#), (3, r#"a2={"id":"a2","name":"Zoë; x"}"#)];
 
-fn is_table(bytes: &[u8], reading: &Reading, encoding: Option<&'static Encoding>) {
-    let (rows, ended) = rows_of(bytes, reading, encoding);
+fn is_table(bytes: &[u8], options: &ParseOptions, encoding: Option<&'static Encoding>) {
+    let (rows, result) = rows_of(bytes, options, encoding);
     let text = String::from_utf8_lossy(bytes);
-    ended.unwrap_or_else(|failure| panic!("{text:?}: {failure}"));
+    result.unwrap_or_else(|failure| panic!("{text:?}: {failure}"));
     assert_eq!(rows, TABLE.map(|(line, row)| fine(line, row)), "{text:?}");
 }
 
 /// The error that stops reading, or that of the only invalid row.
-fn refusal(text: &str, reading: &Reading) -> String {
-    let (rows, ended) = rows_of(text.as_bytes(), reading, None);
+fn refusal(text: &str, options: &ParseOptions) -> String {
+    let (rows, result) = rows_of(text.as_bytes(), options, None);
     let mut bad = rows.into_iter().filter_map(|(line, row)| Some(format!("line {line}: {}", row.err()?)));
-    let said = ended.err().map(|failure| failure.line).or_else(|| bad.next());
+    let expected = result.err().map(|failure| failure.line).or_else(|| bad.next());
     assert_eq!(bad.next(), None, "{text:?}");
-    said.unwrap_or_else(|| panic!("{text:?} was read"))
+    expected.unwrap_or_else(|| panic!("{text:?} was read"))
 }
 
 #[test]
 fn csv_dialects_give_the_same_rows() {
-    let csv = reading(Some(Format::Csv), None);
+    let csv = options(Some(Format::Csv), None);
     for text in [
         "id,name\na1,Ada\na2,Zoë; x\n",
         "id,name\r\na1,Ada\r\na2,Zoë; x",
@@ -78,13 +78,13 @@ fn csv_dialects_give_the_same_rows() {
         is_table(text.as_bytes(), &csv, None);
     }
     let tabs = "id\tname\na1\tAda\na2\tZoë; x\n";
-    is_table(tabs.as_bytes(), &reading(Some(Format::Tsv), None), None);
-    is_table(tabs.as_bytes(), &reading(None, None), None);
+    is_table(tabs.as_bytes(), &options(Some(Format::Tsv), None), None);
+    is_table(tabs.as_bytes(), &options(None, None), None);
 }
 
 #[test]
 fn encoding_and_compression_are_detected_from_the_content() {
-    let (text, any) = ("id,name\na1,Ada\na2,Zoë; x\n", reading(None, None));
+    let (text, any) = ("id,name\na1,Ada\na2,Zoë; x\n", options(None, None));
     let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let marked = [&[0xff, 0xfe][..], &wide].concat();
     is_table(&marked, &any, None);
@@ -94,7 +94,10 @@ fn encoding_and_compression_are_detected_from_the_content() {
     let latin: Vec<u8> = text.chars().map(|char| char as u8).collect();
     is_table(&latin, &any, Encoding::for_label(b"windows-1252"));
     let (rows, _) = rows_of(&latin, &any, None);
-    assert!(rows[0].1.is_ok() && rows[1].1.as_ref().is_err_and(|why| why.contains("--encoding")), "{rows:?}");
+    assert!(
+        rows[0].1.is_ok() && rows[1].1.as_ref().is_err_and(|reason| reason.contains("--encoding")),
+        "{rows:?}"
+    );
 
     let gzip = |bytes: &[u8]| {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
@@ -109,29 +112,29 @@ fn encoding_and_compression_are_detected_from_the_content() {
     let frames = [&skipped[..], &frame(&text.as_bytes()[..12]), &frame(&text.as_bytes()[12..])].concat();
     is_table(&frames, &any, None);
     for cut in [&gzip(text.as_bytes())[..20], &frames[..frames.len() - 6]] {
-        let (_, ended) = rows_of(cut, &any, None);
-        assert!(ended.unwrap_err().line.contains("cannot read the input"));
+        let (_, result) = rows_of(cut, &any, None);
+        assert!(result.unwrap_err().line.contains("cannot read the input"));
     }
 }
 
 #[test]
 fn binary_formats_are_refused_by_name() {
-    for (bytes, said) in [
+    for (bytes, expected) in [
         (&b"PK\x03\x04\x14\x00\x06\x00"[..], "save the sheet as CSV"),
         (b"BZh91AY&SY", "bzcat"),
         (b"SQLite format 3\0", "SQLite"),
         (b"\x7fELF\x02\x01\x01\x00\x00\x00", "not a text file"),
     ] {
-        let (rows, ended) = rows_of(bytes, &reading(Some(Format::Csv), None), None);
+        let (rows, result) = rows_of(bytes, &options(Some(Format::Csv), None), None);
         assert_eq!(rows, []);
-        assert!(ended.unwrap_err().line.contains(said), "{said}");
+        assert!(result.unwrap_err().line.contains(expected), "{expected}");
     }
 }
 
 #[test]
 fn ambiguous_tables_are_refused_with_the_line_number() {
-    let csv = reading(Some(Format::Csv), None);
-    for (text, said) in [
+    let csv = options(Some(Format::Csv), None);
+    for (text, expected) in [
         ("id,name,name\n1,2,3\n", "columns 2 and 3 are both named \"name\""),
         ("id,name\na1,Ada,x\n", "line 2: the row has 3 fields"),
         ("id,name\n\n\na1\n", "line 4: the row has 1 fields"),
@@ -151,22 +154,22 @@ fn ambiguous_tables_are_refused_with_the_line_number() {
         ("id,name\na1,\"open\na2,\"x\"\n", "line 2: unclosed quote"),
     ] {
         let refusal = refusal(text, &csv);
-        assert!(refusal.contains(said), "{text:?}: {refusal}");
+        assert!(refusal.contains(expected), "{text:?}: {refusal}");
     }
-    let named = |name| refusal("Id,name\n1,x\n", &reading(Some(Format::Csv), Some(name)));
-    assert!(refusal("Id,ID\n1,2\n", &reading(None, Some("id"))).contains("matches both"));
+    let named = |name| refusal("Id,name\n1,x\n", &options(Some(Format::Csv), Some(name)));
+    assert!(refusal("Id,ID\n1,2\n", &options(None, Some("id"))).contains("matches both"));
     assert!(named("x").contains("the columns are Id, name"));
-    assert!(refusal("words\nand more\n", &reading(None, None)).contains("--format"));
+    assert!(refusal("words\nand more\n", &options(None, None)).contains("--format"));
 }
 
 #[test]
 fn explicit_options_resolve_ambiguity() {
-    let semicolons = Reading { separator: Some(';'), ..reading(None, None) };
-    let (rows, ended) = rows_of(b"id;price, EUR\na1;1,5\n", &semicolons, None);
-    assert_eq!((rows, ended), (vec![fine(2, r#"a1={"id":"a1","price, EUR":"1,5"}"#)], Ok(())));
-    let plain = Reading { plain_quotes: true, ..reading(Some(Format::Tsv), None) };
-    let (rows, ended) = rows_of(b"id\tname\na1\t\"the 12\na2\tx\n", &plain, None);
-    assert_eq!((&rows[0], rows.len(), ended), (&fine(2, r#"a1={"id":"a1","name":"\"the 12"}"#), 2, Ok(())));
+    let semicolons = ParseOptions { separator: Some(';'), ..options(None, None) };
+    let (rows, result) = rows_of(b"id;price, EUR\na1;1,5\n", &semicolons, None);
+    assert_eq!((rows, result), (vec![fine(2, r#"a1={"id":"a1","price, EUR":"1,5"}"#)], Ok(())));
+    let plain = ParseOptions { plain_quotes: true, ..options(Some(Format::Tsv), None) };
+    let (rows, result) = rows_of(b"id\tname\na1\t\"the 12\na2\tx\n", &plain, None);
+    assert_eq!((&rows[0], rows.len(), result), (&fine(2, r#"a1={"id":"a1","name":"\"the 12"}"#), 2, Ok(())));
 }
 
 #[test]
@@ -200,8 +203,8 @@ fn json_lines_with_blank_and_bad_lines_between() {
 fn invalid_first_line_does_not_hide_later_rows() {
     for first in ["{\"key\":", "nonsense, and more"] {
         let text = format!("{first}\n{{\"key\":\"b\",\"value\":2}}\n");
-        let (all, ended) = rows_of(text.as_bytes(), &reading(None, None), None);
-        assert!(all[0].1.is_err() && ended.is_ok(), "{all:?}");
+        let (all, result) = rows_of(text.as_bytes(), &options(None, None), None);
+        assert!(all[0].1.is_err() && result.is_ok(), "{all:?}");
         assert_eq!(all[1], fine(2, "b=2"));
     }
 }
@@ -224,10 +227,10 @@ fn document_is_an_array_or_contains_one() {
 
 #[test]
 fn truncated_document_is_reported_after_its_complete_rows() {
-    let json = reading(Some(Format::Json), Some("a"));
-    let (rows, ended) = rows_of(b"[\n{\"a\":1},\n{\"a\":2},\n{\"a", &json, None);
+    let json = options(Some(Format::Json), Some("a"));
+    let (rows, result) = rows_of(b"[\n{\"a\":1},\n{\"a\":2},\n{\"a", &json, None);
     assert_eq!(rows, [fine(1, "1={\"a\":1}"), fine(2, "2={\"a\":2}")]);
-    let line = ended.unwrap_err().line;
+    let line = result.unwrap_err().line;
     assert!(line.contains("is truncated") && line.contains("line 4"), "{line}");
     assert!(refusal("// rows\n{\n \"a\": 1\n}\n", &json).contains("not JSON"));
     assert!(refusal("{\"rows\": [\n {\"a\":1},\n {\"a\"", &json).contains("is truncated"));
@@ -240,7 +243,7 @@ fn empty_input_has_no_records() {
             let is_table = format == Some(Format::Csv);
             if !(is_table && text == "[]") {
                 assert_eq!(
-                    rows_of(text.as_bytes(), &reading(format, None), None),
+                    rows_of(text.as_bytes(), &options(format, None), None),
                     (vec![], Ok(())),
                     "{text:?}"
                 );
@@ -248,17 +251,17 @@ fn empty_input_has_no_records() {
         }
     }
     assert_eq!(rows("id,name\n", Format::Csv, None), []);
-    assert_eq!(Place::Line(3).to_string(), "line 3");
+    assert_eq!(Position::Line(3).to_string(), "line 3");
 }
 
 /// The keys and the notes of an input without invalid rows.
 fn keys_and_notes(text: &str, key_field: Option<&str>) -> (String, String) {
     let (mut keys, mut notes) = (Vec::new(), Vec::new());
     let mut sink = |record: Record| {
-        keys.push(record.row.unwrap_or_else(|why| panic!("{text:?}: {why}")).key.to_string());
+        keys.push(record.row.unwrap_or_else(|reason| panic!("{text:?}: {reason}")).key.to_string());
         true
     };
-    let read = read(&mut text.as_bytes(), &reading(None, key_field), &mut notes, &mut sink);
+    let read = read(&mut text.as_bytes(), &options(None, key_field), &mut notes, &mut sink);
     read.unwrap_or_else(|failure| panic!("{text:?}: {failure}"));
     (keys.join(" "), notes.join("; "))
 }
@@ -300,5 +303,5 @@ fn possible_headers_and_rows_are_never_skipped() {
     ] {
         assert_eq!(keys_and_notes(text, key_field), (keys.to_owned(), String::new()), "{text:?}");
     }
-    assert!(refusal("key,name\nid,Ada\na2,Bob\n", &reading(None, Some("id"))).contains("no column"));
+    assert!(refusal("key,name\nid,Ada\na2,Bob\n", &options(None, Some("id"))).contains("no column"));
 }

@@ -1,8 +1,8 @@
 //! The concurrent workers that store or verify rows.
 
-use super::reader::Next;
+use super::reader::QueuedRow;
 use super::row::Row;
-use super::source::Place;
+use super::source::Position;
 use super::tally::Tally;
 use super::verify;
 use crate::failure::Failure;
@@ -24,35 +24,35 @@ pub(super) enum Task {
 }
 
 /// The state shared by all workers.
-pub(super) struct Loading {
+pub(super) struct Import {
     pub client: Client,
     pub keyspace: KeyspaceName,
     pub task: Task,
     pub tally: Mutex<Tally>,
-    pub rows: tokio::sync::Mutex<mpsc::Receiver<Next>>,
-    pub under_way: Mutex<BTreeSet<Key>>,
+    pub rows: tokio::sync::Mutex<mpsc::Receiver<QueuedRow>>,
+    pub in_flight: Mutex<BTreeSet<Key>>,
     pub released: Notify,
     pub stop: watch::Sender<bool>,
     pub bar: ProgressBar,
-    pub begun: Instant,
+    pub started: Instant,
 }
 
 /// The reason why the workers stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum StopReason {
     /// All rows were processed, and the reader has finished.
-    Whole,
+    Finished,
     /// Too many consecutive rows failed.
-    GivenUp,
+    TooManyFailures,
     /// The user pressed Ctrl-C.
     Interrupted,
     /// A worker panicked, so the outcome of its row is unknown.
     Bug,
 }
 
-impl Loading {
+impl Import {
     /// Processes all rows with `workers_max` concurrent workers.
-    pub async fn run(self: &Arc<Self>, workers_max: u16) -> End {
+    pub async fn run(self: &Arc<Self>, workers_max: u16) -> StopReason {
         let mut workers = JoinSet::new();
         for _ in 0..workers_max {
             workers.spawn(Arc::clone(self).work());
@@ -64,17 +64,17 @@ impl Loading {
         let stopped = self.stop.send_replace(true);
         self.join(&mut workers).await;
         match (self.tally(|tally| tally.bugs), interrupted, stopped) {
-            (1.., _, _) => End::Bug,
-            (0, true, _) => End::Interrupted,
-            (0, false, true) => End::GivenUp,
-            (0, false, false) => End::Whole,
+            (1.., _, _) => StopReason::Bug,
+            (0, true, _) => StopReason::Interrupted,
+            (0, false, true) => StopReason::TooManyFailures,
+            (0, false, false) => StopReason::Finished,
         }
     }
 
     /// Waits for all workers. A panic in one stops the rest, which could otherwise wait for ever for its key.
     async fn join(&self, workers: &mut JoinSet<()>) {
-        while let Some(ended) = workers.join_next().await {
-            if let Err(error) = ended {
+        while let Some(result) = workers.join_next().await {
+            if let Err(error) = result {
                 output::note(&format!("anser: internal error: {error}"));
                 self.tally(|tally| tally.bugs += 1);
                 self.stop.send_replace(true);
@@ -91,40 +91,40 @@ impl Loading {
                 _ = stop.wait_for(|stop| *stop) => None,
                 next = self.take() => next,
             };
-            let Some(Next { place, row, repeated }) = next else { return };
-            self.tally(|tally| tally.take(place, repeated));
+            let Some(QueuedRow { position, row, repeated }) = next else { return };
+            self.tally(|tally| tally.take(position, repeated));
             match row {
                 Ok(row) => {
                     if !(repeated && matches!(self.task, Task::Verify(_))) {
-                        let done = self.treat(&row).await.map_err(|failure| failure.at(&row.key));
-                        self.count(place, done);
+                        let done = self.process(&row).await.map_err(|failure| failure.at(&row.key));
+                        self.count(position, done);
                     }
                     self.release(&row.key);
                 }
-                Err(why) => self.count(place, Err(Failure::usage(why))),
+                Err(reason) => self.count(position, Err(Failure::usage(reason))),
             }
         }
     }
 
     /// Records a row's outcome, and stops the import after too many consecutive failures.
-    fn count(&self, place: Place, done: Result<(), Failure>) {
-        let hopeless = self.tally(|tally| {
+    fn count(&self, position: Position, done: Result<(), Failure>) {
+        let abort = self.tally(|tally| {
             match done {
                 Ok(()) => tally.done(),
-                Err(failure) => tally.failed(place, failure),
+                Err(failure) => tally.failed(position, failure),
             }
-            let rate = tally.done as f64 / self.begun.elapsed().as_secs_f64().max(f64::EPSILON);
+            let rate = tally.done as f64 / self.started.elapsed().as_secs_f64().max(f64::EPSILON);
             if !self.bar.is_hidden() {
                 self.bar.set_message(format!("{} rows, {rate:.0} rows/s", tally.done));
             }
-            tally.is_hopeless()
+            tally.should_abort()
         });
-        if hopeless {
+        if abort {
             self.stop.send_replace(true);
         }
     }
 
-    async fn treat(&self, row: &Row) -> Result<(), Failure> {
+    async fn process(&self, row: &Row) -> Result<(), Failure> {
         match &self.task {
             Task::Store(options) => {
                 let put = self.client.put(&self.keyspace, &row.key, row.value.clone(), options.clone());
@@ -139,11 +139,11 @@ impl Loading {
 
     /// Takes the next row, waiting while another row with its key is in flight. Thus the last row of a key
     /// wins, and duplicates never become siblings.
-    async fn take(&self) -> Option<Next> {
+    async fn take(&self) -> Option<QueuedRow> {
         let mut rows = self.rows.lock().await;
         let next = rows.recv().await?;
         if let Ok(row) = &next.row {
-            while !self.under_way().insert(row.key.clone()) {
+            while !self.in_flight().insert(row.key.clone()) {
                 self.released.notified().await;
             }
         }
@@ -151,12 +151,12 @@ impl Loading {
     }
 
     fn release(&self, key: &Key) {
-        self.under_way().remove(key);
+        self.in_flight().remove(key);
         self.released.notify_one();
     }
 
-    fn under_way(&self) -> MutexGuard<'_, BTreeSet<Key>> {
-        self.under_way.lock().unwrap_or_else(PoisonError::into_inner)
+    fn in_flight(&self) -> MutexGuard<'_, BTreeSet<Key>> {
+        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn tally<R>(&self, change: impl FnOnce(&mut Tally) -> R) -> R {

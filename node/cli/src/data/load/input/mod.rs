@@ -63,9 +63,10 @@ impl Input {
         let file = match self {
             Input::File(file) => file,
             Input::Stream(stream) => {
-                let no_copy = |why: std::io::Error| {
+                let no_copy = |reason: std::io::Error| {
                     Failure::usage(format!(
-                        "--verify reads its input twice and cannot buffer it in {}: {why}; set TMPDIR or pass a file",
+                        "--verify reads its input twice and cannot buffer it in {}: {reason}; set TMPDIR or \
+                         pass a file",
                         std::env::temp_dir().display()
                     ))
                 };
@@ -91,28 +92,28 @@ impl Input {
             }
             Input::Stream(stream) => stream,
         };
-        decode(unpack(Box::new(BufReader::new(bar.wrap_read(raw))))?, encoding)
+        decode(decompress(Box::new(BufReader::new(bar.wrap_read(raw))))?, encoding)
     }
 }
 
 /// Returns the first bytes of a source, and a source that still includes them.
-fn look(mut source: Source) -> Result<(Vec<u8>, Source), Failure> {
+fn peek(mut source: Source) -> Result<(Vec<u8>, Source), Failure> {
     let mut head = Vec::new();
     source.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(unreadable)?;
     Ok((head.clone(), Box::new(Cursor::new(head).chain(source))))
 }
 
-fn unpack(mut source: Source) -> Result<Source, Failure> {
+fn decompress(mut source: Source) -> Result<Source, Failure> {
     for _ in 0..LAYERS_MAX {
-        let (head, whole) = look(source)?;
+        let (head, input) = peek(source)?;
         source = match head.as_slice() {
-            [0x1f, 0x8b, ..] => Box::new(BufReader::new(MultiGzDecoder::new(whole))),
+            [0x1f, 0x8b, ..] => Box::new(BufReader::new(MultiGzDecoder::new(input))),
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
-                Box::new(BufReader::new(Frames::of(whole)))
+                Box::new(BufReader::new(Frames::of(input)))
             }
-            _ => match foreign(&head) {
-                Some(what) => return Err(Failure::usage(what)),
-                None => return Ok(whole),
+            _ => match unsupported_format(&head) {
+                Some(advice) => return Err(Failure::usage(advice)),
+                None => return Ok(input),
             },
         };
     }
@@ -120,7 +121,7 @@ fn unpack(mut source: Source) -> Result<Source, Failure> {
 }
 
 /// Recognizes an unsupported binary format, and returns advice on converting it.
-fn foreign(head: &[u8]) -> Option<&'static str> {
+fn unsupported_format(head: &[u8]) -> Option<&'static str> {
     match head {
         [b'P', b'K', 3 | 5, 4 | 6, ..] => Some(
             "this is a spreadsheet or another zip archive; save the sheet as CSV, or extract the archive",
@@ -146,11 +147,11 @@ fn foreign(head: &[u8]) -> Option<&'static str> {
 }
 
 /// Converts a source to UTF-8 and strips its byte order mark, which takes precedence over `--encoding`.
-fn decode(source: Source, said: Option<&'static Encoding>) -> Result<Source, Failure> {
-    let (head, mut source) = look(source)?;
-    let (encoding, mark_bytes) = match (Encoding::for_bom(&head), said, head.as_slice()) {
+fn decode(source: Source, declared: Option<&'static Encoding>) -> Result<Source, Failure> {
+    let (head, mut source) = peek(source)?;
+    let (encoding, mark_bytes) = match (Encoding::for_bom(&head), declared, head.as_slice()) {
         (Some(marked), _, _) => marked,
-        (None, Some(said), _) => (said, 0),
+        (None, Some(declared), _) => (declared, 0),
         // ASCII text in UTF-16 without a byte order mark.
         (None, None, [1..=255, 0, 1..=255, 0, ..]) => (UTF_16LE, 0),
         (None, None, [0, 1..=255, 0, 1..=255, ..]) => (UTF_16BE, 0),

@@ -7,7 +7,7 @@ use encoding_rs::{Decoder, DecoderResult, Encoding};
 use std::io::{BufRead, Read, Result};
 
 /// A byte that never occurs in UTF-8.
-const NO_TEXT: u8 = 0xff;
+const INVALID_UTF8: u8 = 0xff;
 /// Size of the output buffer.
 const CHUNK_BYTES: usize = 16 * 1024;
 
@@ -41,7 +41,7 @@ impl<R: BufRead> AsUtf8<R> {
                 DecoderResult::InputEmpty => self.ended = last,
                 DecoderResult::OutputFull => {}
                 DecoderResult::Malformed(..) => {
-                    self.text.insert(written, NO_TEXT);
+                    self.text.insert(written, INVALID_UTF8);
                     written += 1;
                 }
             }

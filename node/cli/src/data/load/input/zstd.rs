@@ -18,7 +18,7 @@ impl<R: BufRead> Frames<R> {
     }
 
     /// Advances to the next data frame. Returns false at the end of the input.
-    fn begin(&mut self) -> Result<bool> {
+    fn next_frame(&mut self) -> Result<bool> {
         while !self.source.fill_buf()?.is_empty() {
             match self.decoder.reset(&mut self.source) {
                 Ok(()) => {
@@ -43,7 +43,7 @@ impl<R: BufRead> Frames<R> {
 
 impl<R: BufRead> Read for Frames<R> {
     fn read(&mut self, out: &mut [u8]) -> Result<usize> {
-        while self.in_frame || self.begin()? {
+        while self.in_frame || self.next_frame()? {
             while self.decoder.can_collect() == 0 && !self.decoder.is_finished() {
                 let step = BlockDecodingStrategy::UptoBlocks(1);
                 self.decoder.decode_blocks(&mut self.source, step).map_err(Error::other)?;
@@ -52,8 +52,8 @@ impl<R: BufRead> Read for Frames<R> {
             if read > 0 || out.is_empty() {
                 return Ok(read);
             }
-            let said = self.decoder.get_checksum_from_data();
-            if said.is_some() && said != self.decoder.get_calculated_checksum() {
+            let stored = self.decoder.get_checksum_from_data();
+            if stored.is_some() && stored != self.decoder.get_calculated_checksum() {
                 return Err(Error::new(ErrorKind::InvalidData, "zstd checksum mismatch"));
             }
             self.in_frame = false;

@@ -1,9 +1,9 @@
 //! Streams a top-level JSON array, keeping only one element in memory.
 
-use super::broken;
+use super::syntax_error;
 use crate::data::load::lines::LINE_BYTES_MAX;
 use crate::data::load::row;
-use crate::data::load::source::{Place, Record, Sink};
+use crate::data::load::source::{Position, Record, Sink};
 use crate::failure::Failure;
 use serde::Deserializer;
 use serde::de::{SeqAccess, Visitor};
@@ -15,10 +15,10 @@ use std::io::{BufRead, Error, Read, Result as IoResult};
 /// Passes each element of the array to `sink`.
 pub(super) fn read(source: impl BufRead, key_field: Option<&str>, sink: Sink<'_>) -> Result<(), Failure> {
     let (left, stopped) = (Cell::new(LINE_BYTES_MAX), Cell::new(false));
-    let mut document = serde_json::Deserializer::from_reader(Rationed { source, left: &left });
+    let mut document = serde_json::Deserializer::from_reader(Limited { source, left: &left });
     let elements = Elements { key_field, sink, left: &left, stopped: &stopped };
     match document.deserialize_seq(elements).and_then(|()| document.end()) {
-        Err(error) if !stopped.get() => Err(broken(error)),
+        Err(error) if !stopped.get() => Err(syntax_error(error)),
         Ok(()) | Err(_) => Ok(()),
     }
 }
@@ -42,7 +42,7 @@ impl<'de> Visitor<'de> for Elements<'_> {
         while let Some(element) = elements.next_element::<Box<RawValue>>()? {
             number += 1;
             let row = row::of_json(element.get(), self.key_field);
-            if !(self.sink)(Record { place: Place::Element(number), row }) {
+            if !(self.sink)(Record { position: Position::Element(number), row }) {
                 self.stopped.set(true);
                 break;
             }
@@ -53,12 +53,12 @@ impl<'de> Visitor<'de> for Elements<'_> {
 }
 
 /// A reader that fails once `left` bytes are used up. The limit is reset after each element.
-struct Rationed<'a, R> {
+struct Limited<'a, R> {
     source: R,
     left: &'a Cell<usize>,
 }
 
-impl<R: BufRead> Read for Rationed<'_, R> {
+impl<R: BufRead> Read for Limited<'_, R> {
     fn read(&mut self, out: &mut [u8]) -> IoResult<usize> {
         let read = self.source.read(out)?;
         let left = self.left.get().checked_sub(read);

@@ -8,7 +8,7 @@ mod array;
 
 use super::lines::{Line, Lines, unreadable};
 use super::row::{self, Object};
-use super::source::{Place, Record, Sink};
+use super::source::{Position, Record, Sink};
 use crate::failure::Failure;
 use serde_json::value::RawValue;
 use std::io::Read;
@@ -22,17 +22,17 @@ pub(super) fn read(mut lines: Lines<'_>, key_field: Option<&str>, sink: Sink<'_>
     if first == Some(b'[') {
         return array::read(lines.rest(), key_field, sink);
     }
-    if begins_document(&mut lines, key_field)? {
+    if is_document(&mut lines, key_field)? {
         if first != Some(b'{') {
             return Err(Failure::usage("this is not JSON; for a table, pass --format csv"));
         }
-        let document = whole(lines.rest(), DOCUMENT_BYTES_MAX)?;
+        let document = read_all(lines.rest(), DOCUMENT_BYTES_MAX)?;
         return read_document(&document, key_field, sink);
     }
-    while let Some(line) = lines.next_full()? {
-        let text = line.text().map_err(|why| format!("{why}; use value_base64 for binary values"));
+    while let Some(line) = lines.next_non_blank()? {
+        let text = line.text().map_err(|reason| format!("{reason}; use value_base64 for binary values"));
         let row = text.and_then(|text| row::of_json(text, key_field));
-        if !sink(Record { place: Place::Line(line.number), row }) {
+        if !sink(Record { position: Position::Line(line.number), row }) {
             break;
         }
     }
@@ -41,32 +41,33 @@ pub(super) fn read(mut lines: Lines<'_>, key_field: Option<&str>, sink: Sink<'_>
 
 /// Distinguishes a document from JSON Lines whose first line may be invalid. The input is a document if
 /// neither of its first two lines is an object, or if its only line is an object that contains an array.
-fn begins_document(lines: &mut Lines<'_>, key_field: Option<&str>) -> Result<bool, Failure> {
-    let Some(first) = lines.next_full()? else { return Ok(false) };
+fn is_document(lines: &mut Lines<'_>, key_field: Option<&str>) -> Result<bool, Failure> {
+    let Some(first) = lines.next_non_blank()? else { return Ok(false) };
     let text = first.text().unwrap_or_default();
     if row::of_json(text, key_field).is_ok() {
         lines.put_back([first].into_iter());
         return Ok(false);
     }
-    let second = lines.next_full()?;
+    let second = lines.next_non_blank()?;
     let is_object =
         |line: &Line| line.text().is_ok_and(|text| serde_json::from_str::<Object<'_>>(text).is_ok());
-    let begins = match (is_object(&first), &second) {
+    let is_document = match (is_object(&first), &second) {
         (true, None) => elements(text).is_some(),
         (true, Some(_)) => false,
         (false, None) => false,
         (false, Some(second)) => !is_object(second),
     };
     lines.put_back([Some(first), second].into_iter().flatten());
-    Ok(begins)
+    Ok(is_document)
 }
 
-fn whole(source: impl Read, bytes_max: u64) -> Result<String, Failure> {
+fn read_all(source: impl Read, bytes_max: u64) -> Result<String, Failure> {
     let mut document = Vec::new();
     source.take(bytes_max + 1).read_to_end(&mut document).map_err(unreadable)?;
     if document.len() as u64 > bytes_max {
         return Err(Failure::usage(format!(
-            "the JSON document is larger than {} MiB; use JSON Lines or a top-level array, which may have any size",
+            "the JSON document is larger than {} MiB; use JSON Lines or a top-level array, which may have \
+             any size",
             bytes_max / (1024 * 1024)
         )));
     }
@@ -80,8 +81,8 @@ fn whole(source: impl Read, bytes_max: u64) -> Result<String, Failure> {
 /// Reads the elements of the document's only array if it is one wrapper object, and otherwise its objects.
 fn read_document(document: &str, key_field: Option<&str>, sink: Sink<'_>) -> Result<(), Failure> {
     let mut values = serde_json::Deserializer::from_str(document).into_iter::<&RawValue>();
-    let first = values.next().transpose().map_err(broken)?.map(RawValue::get).unwrap_or_default();
-    let second = values.next().transpose().map_err(broken)?;
+    let first = values.next().transpose().map_err(syntax_error)?.map(RawValue::get).unwrap_or_default();
+    let second = values.next().transpose().map_err(syntax_error)?;
     let elements = if second.is_none() { elements(first) } else { None };
     if let (Some(elements), Err(_)) = (elements, row::of_json(first, key_field)) {
         return each(elements.into_iter().map(|element| Ok(element.get())), key_field, sink);
@@ -96,8 +97,8 @@ fn each<'a>(
     sink: Sink<'_>,
 ) -> Result<(), Failure> {
     for (text, number) in rows.zip(1..) {
-        let row = row::of_json(text.map_err(broken)?, key_field);
-        if !sink(Record { place: Place::Element(number), row }) {
+        let row = row::of_json(text.map_err(syntax_error)?, key_field);
+        if !sink(Record { position: Position::Element(number), row }) {
             break;
         }
     }
@@ -115,9 +116,10 @@ fn elements(text: &str) -> Option<Vec<&RawValue>> {
 }
 
 /// The failure for a syntax error, after which no more rows can be read.
-fn broken(error: serde_json::Error) -> Failure {
-    let what = if error.is_eof() { "the JSON document is truncated" } else { "the JSON document is invalid" };
-    Failure::usage(format!("{what}: {error}"))
+fn syntax_error(error: serde_json::Error) -> Failure {
+    let problem =
+        if error.is_eof() { "the JSON document is truncated" } else { "the JSON document is invalid" };
+    Failure::usage(format!("{problem}: {error}"))
 }
 
 #[cfg(test)]
@@ -126,8 +128,8 @@ mod tests {
 
     #[test]
     fn oversized_document_is_refused_not_truncated() {
-        assert_eq!(whole("{\n}".as_bytes(), 3).unwrap(), "{\n}");
-        let refused = whole("{\n}\n".as_bytes(), 3).unwrap_err();
+        assert_eq!(read_all("{\n}".as_bytes(), 3).unwrap(), "{\n}");
+        let refused = read_all("{\n}\n".as_bytes(), 3).unwrap_err();
         assert!(refused.line.contains("JSON Lines"), "{refused}");
     }
 }

@@ -20,22 +20,22 @@ impl Field {
 
 /// Splits one row, which may span several lines.
 #[derive(Debug)]
-pub(super) struct Cutter {
+pub(super) struct Splitter {
     separator: char,
     plain_quotes: bool,
-    place: In,
+    state: State,
     field: Field,
     fields: Vec<Field>,
     line: u64,
     /// The line within the row, counted from 1, on which the last quoted field was opened.
-    pub opened_in: u64,
+    pub opened_on_line: u64,
     /// Set if text follows a closing quote.
-    pub torn: Option<Torn>,
+    pub stray_quote: Option<StrayQuote>,
 }
 
 /// The location of a closing quote that is followed by text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Torn {
+pub(super) enum StrayQuote {
     /// On the line on which the field was opened. The end of the row is still known.
     SameLine,
     /// On a later line. The quote may really open another field, so the row boundaries are unknown.
@@ -43,49 +43,60 @@ pub(super) enum Torn {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum In {
+enum State {
     /// Before a field, or in its leading spaces.
     Start,
     Text,
-    Quotes,
+    Quoted,
     /// After a quote in a quoted field: either the closing quote or the first half of `""`.
-    Mark,
+    Quote,
     /// In the spaces after a quoted field.
     End,
 }
 
-impl Cutter {
-    pub fn new(separator: char, plain_quotes: bool) -> Cutter {
+impl Splitter {
+    pub fn new(separator: char, plain_quotes: bool) -> Splitter {
         let (field, fields) = (Field::default(), Vec::new());
-        Cutter { separator, plain_quotes, place: In::Start, field, fields, line: 0, opened_in: 0, torn: None }
+        Splitter {
+            separator,
+            plain_quotes,
+            state: State::Start,
+            field,
+            fields,
+            line: 0,
+            opened_on_line: 0,
+            stray_quote: None,
+        }
     }
 
     /// Consumes a line, including its terminator. Returns whether the row continues on the next line.
     pub fn take(&mut self, line: &str) -> bool {
         self.line += 1;
         for char in line.chars() {
-            self.place = match (self.place, char) {
-                (In::Quotes, '"') => In::Mark,
-                (In::Quotes, _) => self.add(char, In::Quotes),
-                (In::Mark, '"') => self.add(char, In::Quotes),
+            self.state = match (self.state, char) {
+                (State::Quoted, '"') => State::Quote,
+                (State::Quoted, _) => self.add(char, State::Quoted),
+                (State::Quote, '"') => self.add(char, State::Quoted),
                 (_, '\n' | '\r') => break,
                 (_, char) if char == self.separator => self.end_field(),
-                (In::Start, '"') if !self.plain_quotes => {
-                    self.opened_in = self.line;
+                (State::Start, '"') if !self.plain_quotes => {
+                    self.opened_on_line = self.line;
                     self.field = Field { text: String::new(), quoted: true };
-                    In::Quotes
+                    State::Quoted
                 }
-                (In::Start, ' ') => self.add(char, In::Start),
-                (In::Start | In::Text, _) => self.add(char, In::Text),
-                (In::Mark | In::End, ' ') => In::End,
-                (In::Mark | In::End, _) => {
-                    let is_same = self.opened_in == self.line && self.torn != Some(Torn::LaterLine);
-                    self.torn = Some(if is_same { Torn::SameLine } else { Torn::LaterLine });
-                    self.add(char, In::Text)
+                (State::Start, ' ') => self.add(char, State::Start),
+                (State::Start | State::Text, _) => self.add(char, State::Text),
+                (State::Quote | State::End, ' ') => State::End,
+                (State::Quote | State::End, _) => {
+                    let is_same =
+                        self.opened_on_line == self.line && self.stray_quote != Some(StrayQuote::LaterLine);
+                    self.stray_quote =
+                        Some(if is_same { StrayQuote::SameLine } else { StrayQuote::LaterLine });
+                    self.add(char, State::Text)
                 }
             };
         }
-        self.place == In::Quotes
+        self.state == State::Quoted
     }
 
     /// Finishes the row and returns its fields.
@@ -94,14 +105,14 @@ impl Cutter {
         self.fields
     }
 
-    fn add(&mut self, char: char, place: In) -> In {
+    fn add(&mut self, char: char, state: State) -> State {
         self.field.text.push(char);
-        place
+        state
     }
 
-    fn end_field(&mut self) -> In {
+    fn end_field(&mut self) -> State {
         self.fields.push(std::mem::take(&mut self.field));
-        In::Start
+        State::Start
     }
 }
 
@@ -109,11 +120,11 @@ impl Cutter {
 mod tests {
     use super::*;
 
-    fn cut(line: &str) -> (Vec<String>, Option<Torn>) {
-        let mut cutter = Cutter::new(',', false);
-        assert!(!cutter.take(line), "{line}");
-        let torn = cutter.torn;
-        (cutter.end().into_iter().map(|field| field.text).collect(), torn)
+    fn split(line: &str) -> (Vec<String>, Option<StrayQuote>) {
+        let mut splitter = Splitter::new(',', false);
+        assert!(!splitter.take(line), "{line}");
+        let stray_quote = splitter.stray_quote;
+        (splitter.end().into_iter().map(|field| field.text).collect(), stray_quote)
     }
 
     #[test]
@@ -126,25 +137,25 @@ mod tests {
             ("a, \"b,c\" ,d", vec!["a", "b,c", "d"]),
             ("5\" pipe, x ", vec!["5\" pipe", " x "]),
         ] {
-            assert_eq!(cut(line), (fields.into_iter().map(str::to_owned).collect(), None), "{line}");
+            assert_eq!(split(line), (fields.into_iter().map(str::to_owned).collect(), None), "{line}");
         }
     }
 
     #[test]
     fn text_after_a_closing_quote_is_detected() {
-        assert_eq!(cut("a,\"the 12\" model\n").1, Some(Torn::SameLine));
-        assert_eq!(cut("a,\"b\" \"c\"\n").1, Some(Torn::SameLine));
-        let mut cutter = Cutter::new(',', false);
-        assert!(cutter.take("\"a\",\"open\n") && !cutter.take("\"b\",\"c\"\n"));
-        assert_eq!((cutter.torn, cutter.opened_in), (Some(Torn::LaterLine), 2));
+        assert_eq!(split("a,\"the 12\" model\n").1, Some(StrayQuote::SameLine));
+        assert_eq!(split("a,\"b\" \"c\"\n").1, Some(StrayQuote::SameLine));
+        let mut splitter = Splitter::new(',', false);
+        assert!(splitter.take("\"a\",\"open\n") && !splitter.take("\"b\",\"c\"\n"));
+        assert_eq!((splitter.stray_quote, splitter.opened_on_line), (Some(StrayQuote::LaterLine), 2));
     }
 
     #[test]
     fn quoted_field_may_span_lines() {
-        let mut cutter = Cutter::new(';', false);
-        assert!(cutter.take("a;\"two\r\n"));
-        assert!(!cutter.take("lines\";b\n"));
-        assert_eq!(cutter.end()[1], Field { text: "two\r\nlines".to_owned(), quoted: true });
-        assert!(!Cutter::new('\t', true).take("a\t\"the 12\n"), "plain quotes do not open a field");
+        let mut splitter = Splitter::new(';', false);
+        assert!(splitter.take("a;\"two\r\n"));
+        assert!(!splitter.take("lines\";b\n"));
+        assert_eq!(splitter.end()[1], Field { text: "two\r\nlines".to_owned(), quoted: true });
+        assert!(!Splitter::new('\t', true).take("a\t\"the 12\n"), "plain quotes do not open a field");
     }
 }

@@ -1,10 +1,10 @@
 //! Interprets a table's header: its separator, its columns and the key column.
 
 use super::Dialect;
-use super::fields::{Cutter, Field};
+use super::fields::{Field, Splitter};
 use crate::data::load::lines::{Line, Lines};
 use crate::data::load::row;
-use crate::data::load::source::shown;
+use crate::data::load::source::excerpt;
 use crate::failure::Failure;
 
 /// The separators that are detected automatically.
@@ -20,9 +20,9 @@ pub(super) struct Column {
 
 /// The fields of one line.
 pub(super) fn split(line: &str, separator: char) -> Vec<Field> {
-    let mut cutter = Cutter::new(separator, false);
-    cutter.take(line);
-    cutter.end()
+    let mut splitter = Splitter::new(separator, false);
+    splitter.take(line);
+    splitter.end()
 }
 
 fn count(line: &str, separator: char) -> usize {
@@ -36,7 +36,7 @@ pub(in crate::data::load) fn has_columns(line: &str) -> bool {
 
 /// Consumes a first line such as `sep=;`, which spreadsheets use, and returns its separator.
 pub(super) fn declared_separator(lines: &mut Lines<'_>) -> Result<Option<char>, Failure> {
-    let Some(first) = lines.next_full()? else { return Ok(None) };
+    let Some(first) = lines.next_non_blank()? else { return Ok(None) };
     let text = first.text().unwrap_or_default();
     if let Some(declared) = text.trim_end_matches(['\r', '\n']).trim_matches('"').strip_prefix("sep=") {
         return Ok(declared.chars().next());
@@ -48,22 +48,23 @@ pub(super) fn declared_separator(lines: &mut Lines<'_>) -> Result<Option<char>, 
 /// Detects the separator from the header. If the header contains several, the first row decides.
 pub(super) fn separator(lines: &mut Lines<'_>, dialect: &Dialect) -> Result<char, Failure> {
     let default = if dialect.tabs { '\t' } else { ',' };
-    let Some(first) = lines.next_full()? else { return Ok(default) };
+    let Some(first) = lines.next_non_blank()? else { return Ok(default) };
     let text = String::from_utf8_lossy(&first.bytes).trim_start_matches('\u{feff}').to_owned();
-    let there: Vec<char> = SEPARATORS.into_iter().filter(|separator| count(&text, *separator) > 1).collect();
-    let found = match there.as_slice() {
+    let candidates: Vec<char> =
+        SEPARATORS.into_iter().filter(|separator| count(&text, *separator) > 1).collect();
+    let found = match candidates.as_slice() {
         [] => Ok(default),
         [only] => Ok(*only),
-        [..] if dialect.tabs && there.contains(&'\t') => Ok('\t'),
+        [..] if dialect.tabs && candidates.contains(&'\t') => Ok('\t'),
         several => {
-            let second = lines.next_full()?;
+            let second = lines.next_non_blank()?;
             let found = fitting(&text, second.as_ref(), several);
             lines.put_back(second.into_iter());
             found.ok_or_else(|| {
                 Failure::usage(format!(
                     "line {}: {} can be split by {}; choose one with --separator",
                     first.number,
-                    shown(&text),
+                    excerpt(&text),
                     several.iter().map(|char| format!("{char:?}")).collect::<Vec<_>>().join(" or ")
                 ))
             })
@@ -75,13 +76,14 @@ pub(super) fn separator(lines: &mut Lines<'_>, dialect: &Dialect) -> Result<char
 
 /// The separator that gives the header and the first row the same number of fields. Returns `None` if several
 /// do, and the first candidate if none does.
-fn fitting(header: &str, row: Option<&Line>, there: &[char]) -> Option<char> {
-    let Some(row) = row else { return there.first().copied() };
+fn fitting(header: &str, row: Option<&Line>, candidates: &[char]) -> Option<char> {
+    let Some(row) = row else { return candidates.first().copied() };
     let row = String::from_utf8_lossy(&row.bytes);
-    let mut fitting = there.iter().filter(|separator| count(header, **separator) == count(&row, **separator));
+    let mut fitting =
+        candidates.iter().filter(|separator| count(header, **separator) == count(&row, **separator));
     match (fitting.next(), fitting.next()) {
         (Some(only), None) => Some(*only),
-        (None, _) => there.first().copied(),
+        (None, _) => candidates.first().copied(),
         (Some(_), Some(_)) => None,
     }
 }
@@ -95,7 +97,8 @@ pub(super) fn columns(fields: &[Field]) -> Result<Vec<Column>, String> {
     for (name, at) in names.iter().zip(1..).filter(|(name, _)| !name.is_empty()) {
         if let Some(before) = names.iter().take(at - 1).position(|other| other == name) {
             return Err(format!(
-                "columns {} and {at} are both named {name:?}; rename one, or add a header row if it is missing",
+                "columns {} and {at} are both named {name:?}; rename one, or add a header row if it is \
+                 missing",
                 before + 1
             ));
         }
@@ -115,7 +118,8 @@ pub(super) fn key_column(columns: &[Column], named: Option<&str>) -> Result<usiz
         return match names().next() {
             // A numeric name suggests a file without a header, whose first row would be lost.
             Some(name) if name.parse::<f64>().is_ok() => Err(format!(
-                "the first column is named {name:?}; if this is a data row, add a header above it; otherwise pass --key-field {name}"
+                "the first column is named {name:?}; if this is a data row, add a header above it; \
+                 otherwise pass --key-field {name}"
             )),
             Some(_) | None => Ok(0),
         };

@@ -10,13 +10,13 @@ mod rows;
 
 use super::lines::Lines;
 use super::row::{self, Row};
-use super::source::{Place, Record, Sink, shown};
+use super::source::{Position, Record, Sink, excerpt};
 use crate::failure::Failure;
 use fields::Field;
 use header::Column;
 pub(super) use header::has_columns;
 pub(super) use preamble::HeaderSearch;
-use rows::{Cut, Rows};
+use rows::{Rows, SplitRow};
 
 /// The syntax options of a table.
 #[derive(Clone, Copy, Debug)]
@@ -41,8 +41,8 @@ pub(super) fn read(
     notes.extend(HeaderSearch { separator, key_field }.skip_preamble(&mut lines)?);
     let separator = separator.map_or_else(|| header::separator(&mut lines, &dialect), Ok)?;
     let mut rows = Rows { lines, separator, plain_quotes: dialect.plain_quotes };
-    let Some(Cut { line, fields }) = rows.next()? else { return Ok(()) };
-    let bad_header = |why: String| Failure::usage(format!("line {line}: {why}"));
+    let Some(SplitRow { line, fields }) = rows.next()? else { return Ok(()) };
+    let bad_header = |reason: String| Failure::usage(format!("line {line}: {reason}"));
     let names = fields.map_err(bad_header)?;
     let columns = header::columns(&names).map_err(bad_header)?;
     let key = header::key_column(&columns, key_field).map_err(bad_header)?;
@@ -56,20 +56,20 @@ pub(super) fn read(
             "line {line} was read as the header; if it is a comment, name the key column with --key-field"
         ));
     }
-    let table = Table { columns, key, header_line: line, sure: dialect.separator.is_some() };
+    let table = Table { columns, key, header_line: line, separator_given: dialect.separator.is_some() };
     let mut is_first = true;
-    while let Some(Cut { line, fields }) = rows.next()? {
+    while let Some(SplitRow { line, fields }) = rows.next()? {
         if std::mem::take(&mut is_first) && fields.as_ref().is_ok_and(|fields| table.is_below_title(fields)) {
             return Err(bad_header(format!(
-                "the header has one column, but line {line} has several fields; if it is a title, name the key column with \
-                 --key-field; otherwise set --separator"
+                "the header has one column, but line {line} has several fields; if it is a title, name the \
+                 key column with --key-field; otherwise set --separator"
             )));
         }
         if table.columns.len() > 1 && fields.as_ref() == Ok(&names) {
             continue;
         }
         let row = fields.and_then(|fields| table.row(&fields));
-        if !sink(Record { place: Place::Line(line), row }) {
+        if !sink(Record { position: Position::Line(line), row }) {
             break;
         }
     }
@@ -82,7 +82,7 @@ struct Table {
     key: usize,
     header_line: u64,
     /// Whether the separator was given explicitly.
-    sure: bool,
+    separator_given: bool,
 }
 
 impl Table {
@@ -96,13 +96,13 @@ impl Table {
 
     /// Whether a row's only field contains characters that may be its real separator.
     fn may_be_several(&self, row: &[Field]) -> bool {
-        matches!(row, [only] if !self.sure && !only.quoted && only.text.contains([';', '\t']))
+        matches!(row, [only] if !self.separator_given && !only.quoted && only.text.contains([';', '\t']))
     }
 
     fn row(&self, fields: &[Field]) -> Result<Row, String> {
-        let (there, more) = fields.split_at(fields.len().min(self.columns.len()));
+        let (declared, more) = fields.split_at(fields.len().min(self.columns.len()));
         let too_many = more.iter().any(|field| !field.trimmed().is_empty());
-        if too_many || there.len() < self.columns.len() {
+        if too_many || declared.len() < self.columns.len() {
             let advice = if too_many { "; quote any field that contains the separator" } else { "" };
             return Err(format!(
                 "the row has {} fields, but the header (line {}) has {}{advice}",
@@ -111,14 +111,15 @@ impl Table {
                 self.columns.len()
             ));
         }
-        if self.may_be_several(there) {
+        if self.may_be_several(declared) {
             return Err(format!(
-                "the row may have several fields, but the header (line {}) has one; specify the separator with --separator",
+                "the row may have several fields, but the header (line {}) has one; specify the separator \
+                 with --separator",
                 self.header_line
             ));
         }
-        let mut named = Vec::with_capacity(there.len());
-        for ((column, field), number) in self.columns.iter().zip(there).zip(1..) {
+        let mut named = Vec::with_capacity(declared.len());
+        for ((column, field), number) in self.columns.iter().zip(declared).zip(1..) {
             let text = if column.padded { field.trimmed() } else { &field.text };
             // Only the first column may be unnamed, as the index of a data frame is.
             match (column.name.is_empty() && number > 1, field.trimmed().is_empty()) {
@@ -128,12 +129,12 @@ impl Table {
                     return Err(format!(
                         "column {number} has no name in the header (line {}) but contains {}; add a name",
                         self.header_line,
-                        shown(text)
+                        excerpt(text)
                     ));
                 }
             }
         }
-        let key = there.get(self.key).map(Field::trimmed).unwrap_or_default();
+        let key = declared.get(self.key).map(Field::trimmed).unwrap_or_default();
         if key.is_empty() {
             let name = self.columns.get(self.key).map(|column| column.name.as_str()).unwrap_or_default();
             return Err(format!(

@@ -1,13 +1,13 @@
 //! Finds title and comment lines above a table's header.
 //!
-//! Invariant: lines are skipped only if none of them could be the header or a row of the table below. In any other file the
-//! first line is the header, and the usual checks report a mismatch.
+//! Invariant: lines are skipped only if none of them could be the header or a row of the table below. In any
+//! other file the first line is the header, and the usual checks report a mismatch.
 
 use super::fields::Field;
 use super::header::{SEPARATORS, split};
 use crate::data::load::lines::{Line, Lines};
 use crate::data::load::row::same_name;
-use crate::data::load::source::shown;
+use crate::data::load::source::excerpt;
 use crate::failure::Failure;
 
 /// The header is searched for in this many non-blank lines.
@@ -28,24 +28,24 @@ impl HeaderSearch<'_> {
     pub fn skip_preamble(self, lines: &mut Lines<'_>) -> Result<Option<String>, Failure> {
         let mut skipped = Vec::new();
         for _ in 0..self.preamble_length(lines)? {
-            skipped.extend(lines.next_full()?);
+            skipped.extend(lines.next_non_blank()?);
         }
         let (first, range) = match skipped.as_slice() {
             [] => return Ok(None),
             [only] => (only, format!("line {}", only.number)),
             [first, .., last] => (first, format!("lines {} to {}", first.number, last.number)),
         };
-        Ok(Some(format!("skipped {range} above the header: {}", shown(&text(first)))))
+        Ok(Some(format!("skipped {range} above the header: {}", excerpt(&text(first)))))
     }
 
     /// The number of non-blank lines above the header. Consumes none of them.
     pub fn preamble_length(self, lines: &mut Lines<'_>) -> Result<usize, Failure> {
         let (mut above, mut bytes, mut length) = (Vec::new(), 0, 0);
         while above.len() < SEARCH_LINES_MAX && bytes < SEARCH_BYTES_MAX {
-            let Some(line) = lines.next_full()? else { break };
+            let Some(line) = lines.next_non_blank()? else { break };
             if let Some(separator) = self.header_separator(&line) {
                 if !above.is_empty() {
-                    let row = lines.next_full()?;
+                    let row = lines.next_non_blank()?;
                     if self.is_unambiguous(&above, &line, row.as_ref(), separator) {
                         length = above.len();
                     }
@@ -61,7 +61,8 @@ impl HeaderSearch<'_> {
         Ok(length)
     }
 
-    /// The separator with which a line could be the header: it names the key field, or else has several columns.
+    /// The separator with which a line could be the header: it names the key field, or else has several
+    /// columns.
     fn header_separator(self, line: &Line) -> Option<char> {
         if is_comment(line) {
             return None;
@@ -92,7 +93,8 @@ impl HeaderSearch<'_> {
             });
         }
         let width = |line: &Line| split(&text(line), separator).len();
-        // A single column of unquoted text, such as `Smith, John`, must not pass for a title above two columns.
+        // A single column of unquoted text, such as `Smith, John`, must not pass for a title above two
+        // columns.
         let is_prose = names.iter().any(|name| name.text.starts_with(' '));
         above.iter().all(|line| !is_comment(line) || fields(line, separator).len() < names.len())
             && names.iter().all(|name| name.trimmed().parse::<f64>().is_err())

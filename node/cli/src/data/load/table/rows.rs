@@ -3,13 +3,13 @@
 //! After an unclosed quote the start of the next row is unknown, so reading stops with the line of that
 //! quote. Invariant: a row is never silently absorbed into an earlier field.
 
-use super::fields::{Cutter, Field, Torn};
+use super::fields::{Field, Splitter, StrayQuote};
 use crate::data::load::lines::{LINE_BYTES_MAX, Line, Lines};
 use crate::failure::Failure;
 
 /// A row split into fields.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Cut {
+pub(super) struct SplitRow {
     /// The line on which the row starts.
     pub line: u64,
     /// The fields, or the reason why the row is invalid.
@@ -25,60 +25,66 @@ pub(super) struct Rows<'a> {
 
 impl Rows<'_> {
     /// The next row that is not blank.
-    pub fn next(&mut self) -> Result<Option<Cut>, Failure> {
-        while let Some(first) = self.lines.next_full()? {
-            let cut = self.cut(first)?;
+    pub fn next(&mut self) -> Result<Option<SplitRow>, Failure> {
+        while let Some(first) = self.lines.next_non_blank()? {
+            let split = self.split(first)?;
             // Spreadsheets write rows of bare separators.
             let is_blank = |fields: &Vec<Field>| fields.iter().all(|field| field.trimmed().is_empty());
-            if !cut.fields.as_ref().is_ok_and(is_blank) {
-                return Ok(Some(cut));
+            if !split.fields.as_ref().is_ok_and(is_blank) {
+                return Ok(Some(split));
             }
         }
         Ok(None)
     }
 
-    fn cut(&mut self, first: Line) -> Result<Cut, Failure> {
-        let begun = first.number;
-        let mut cutter = Cutter::new(self.separator, self.plain_quotes);
+    fn split(&mut self, first: Line) -> Result<SplitRow, Failure> {
+        let first_line = first.number;
+        let mut splitter = Splitter::new(self.separator, self.plain_quotes);
         let (mut bytes, mut bad, mut line) = (0, None, first);
         loop {
-            let goes_on = match line.text() {
-                Ok(text) => cutter.take(text),
-                Err(why) => {
-                    bad.get_or_insert(why);
-                    cutter.take(&String::from_utf8_lossy(&line.bytes))
+            let continues = match line.text() {
+                Ok(text) => splitter.take(text),
+                Err(reason) => {
+                    bad.get_or_insert(reason);
+                    splitter.take(&String::from_utf8_lossy(&line.bytes))
                 }
             };
             bytes += line.bytes.len();
-            let opened_in = begun + cutter.opened_in - 1;
-            if cutter.torn == Some(Torn::LaterLine) {
-                return Err(never_closed(
-                    opened_in,
+            let opened_on_line = first_line + splitter.opened_on_line - 1;
+            if splitter.stray_quote == Some(StrayQuote::LaterLine) {
+                return Err(unclosed_quote(
+                    opened_on_line,
                     &format!("the next quote, on line {}, is followed by text", line.number),
                 ));
             }
-            if !goes_on {
+            if !continues {
                 break;
             }
             if bytes > LINE_BYTES_MAX {
-                return Err(never_closed(opened_in, "no closing quote in the next 64 MiB"));
+                return Err(unclosed_quote(opened_on_line, "no closing quote in the next 64 MiB"));
             }
             line = match self.lines.next()? {
                 Some(next) => next,
-                None => return Err(never_closed(opened_in, "no closing quote before the end of the file")),
+                None => {
+                    return Err(unclosed_quote(
+                        opened_on_line,
+                        "no closing quote before the end of the file",
+                    ));
+                }
             };
         }
-        if cutter.torn.is_some() {
+        if splitter.stray_quote.is_some() {
             bad.get_or_insert_with(|| {
                 "text follows a closing quote; inside a quoted field, write a quote twice (\"\")".to_owned()
             });
         }
-        Ok(Cut { line: begun, fields: bad.map_or_else(|| Ok(cutter.end()), Err) })
+        Ok(SplitRow { line: first_line, fields: bad.map_or_else(|| Ok(splitter.end()), Err) })
     }
 }
 
-fn never_closed(line: u64, why: &str) -> Failure {
+fn unclosed_quote(line: u64, reason: &str) -> Failure {
     Failure::usage(format!(
-        "line {line}: unclosed quote: {why}; close it, or pass --plain-quotes if quotes are ordinary characters"
+        "line {line}: unclosed quote: {reason}; close it, or pass --plain-quotes if quotes are ordinary \
+         characters"
     ))
 }
