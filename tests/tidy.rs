@@ -1,14 +1,15 @@
-//! The architecture, checked by machine: which crate may lean on which, who may name what, how long files and functions get.
+//! Checks the architecture and code style: dependencies between crates and modules, file headers, and the
+//! length of files, functions and comment lines.
 //!
-//! A rule that is wrong for one place has its exception, with the reason, in the lists here.
+//! Exceptions are listed in this file, each with its reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The arrows: a crate and the crates of ours that it may lean on.
-const ARROWS: [(&str, &[&str]); 17] = [
+/// Each workspace crate, and the workspace crates that it may depend on.
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
     ("anser-model", &[]),
     ("anser-proto", &["anser-model"]),
     ("anser-quic", &["anser-model", "anser-proto"]),
@@ -80,7 +81,7 @@ const ARROWS: [(&str, &[&str]); 17] = [
     ),
 ];
 
-/// Crates that only these of ours may name.
+/// External crates, and the only workspace crates that may depend on them.
 const RESERVED: [(&str, &[&str]); 10] = [
     ("quinn", &["anser-quic"]),
     ("rustls", &["anser-quic"]),
@@ -94,7 +95,7 @@ const RESERVED: [(&str, &[&str]); 10] = [
     ("tokio", &["anser-quic", "anser-client", "anser-host", "anser-node", "anser-cli", "anser"]),
 ];
 
-/// Crates that can reach no clock, socket, disk, thread or executor.
+/// The `no_std` crates, which cannot use clocks, sockets, files, threads or executors.
 const PURE: [&str; 10] = [
     "wire/model",
     "wire/proto",
@@ -108,10 +109,11 @@ const PURE: [&str; 10] = [
     "actors/hints",
 ];
 
-/// Longest file, in lines, tests beside the code counted; the reason stands with each exception.
+/// Maximum length of a file, including its tests.
 const FILE_LINES_MAX: usize = 500;
+/// The files that may be longer, and why.
 const LONG_FILES: [(&str, &str); 0] = [];
-/// Longest function, in lines.
+/// Maximum length of a function.
 const FUNCTION_LINES_MAX: usize = 70;
 /// The functions that may be longer, and why.
 const LONG_FUNCTIONS: [(&str, &str); 0] = [];
@@ -139,11 +141,11 @@ fn sources() -> Vec<PathBuf> {
     files
 }
 
-fn shown(path: &Path) -> String {
+fn relative(path: &Path) -> String {
     path.strip_prefix(root()).unwrap_or(path).display().to_string()
 }
 
-/// For each package of ours, its dependencies that are not for tests only.
+/// The dependencies of each workspace package, excluding dev-dependencies.
 fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version", "1", "--no-deps", "--offline"])
@@ -156,110 +158,108 @@ fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
     packages
         .iter()
         .map(|package| {
-            let needs = package["dependencies"].as_array().expect("dependencies").iter();
-            let needs = needs.filter(|need| need["kind"] != "dev");
-            let names = needs.map(|need| need["name"].as_str().expect("a name").to_owned());
+            let used = package["dependencies"].as_array().expect("dependencies").iter();
+            let used = used.filter(|dependency| dependency["kind"] != "dev");
+            let names = used.map(|dependency| dependency["name"].as_str().expect("a name").to_owned());
             (package["name"].as_str().expect("a name").to_owned(), names.collect())
         })
         .collect()
 }
 
 #[test]
-fn arrows_point_one_way() {
+fn crates_have_only_allowed_dependencies() {
     let dependencies = dependencies();
-    let arrows: BTreeMap<&str, &[&str]> = ARROWS.into();
-    for (package, needs) in &dependencies {
-        let allowed =
-            arrows.get(package.as_str()).unwrap_or_else(|| panic!("{package} is not in the table of arrows"));
-        for need in needs.iter().filter(|need| need.starts_with("anser")) {
-            assert!(allowed.contains(&need.as_str()), "{package} must not lean on {need}");
+    let allowed_by_package: BTreeMap<&str, &[&str]> = ALLOWED_DEPENDENCIES.into();
+    for (package, used) in &dependencies {
+        let allowed = allowed_by_package
+            .get(package.as_str())
+            .unwrap_or_else(|| panic!("{package} is missing from ALLOWED_DEPENDENCIES"));
+        for dependency in used.iter().filter(|dependency| dependency.starts_with("anser")) {
+            assert!(allowed.contains(&dependency.as_str()), "{package} must not depend on {dependency}");
         }
         for (reserved, owners) in RESERVED {
-            let named = needs.contains(reserved) && !owners.contains(&package.as_str());
-            assert!(!named, "{package} must not name {reserved}: that is for {owners:?}");
+            let forbidden = used.contains(reserved) && !owners.contains(&package.as_str());
+            assert!(!forbidden, "{package} must not depend on {reserved}; only {owners:?} may");
         }
     }
-    for package in arrows.keys() {
-        assert!(dependencies.contains_key(*package), "{package} of the table of arrows does not exist");
+    for package in allowed_by_package.keys() {
+        assert!(dependencies.contains_key(*package), "{package} in ALLOWED_DEPENDENCIES does not exist");
     }
 }
 
 #[test]
-fn pure_crates_have_no_standard_library() {
+fn pure_crates_are_no_std() {
     for directory in PURE {
         let text = fs::read_to_string(root().join(directory).join("src/lib.rs")).expect("lib.rs");
-        assert!(
-            text.contains("#![cfg_attr(not(test), no_std)]"),
-            "{directory} can reach the standard library"
-        );
+        assert!(text.contains("#![cfg_attr(not(test), no_std)]"), "{directory} is not no_std");
     }
 }
 
 #[test]
-fn every_file_says_what_it_is_and_is_short() {
+fn every_file_has_a_header_and_is_short() {
     let exceptions: BTreeMap<&str, &str> = LONG_FILES.into();
     for path in sources() {
         let text = fs::read_to_string(&path).expect("a source file");
-        let name = shown(&path);
-        assert!(text.starts_with("//!"), "{name} does not start with what it is (//!)");
+        let name = relative(&path);
+        assert!(text.starts_with("//!"), "{name} does not start with a module comment (//!)");
         let lines = text.lines().count();
-        let fine = lines <= FILE_LINES_MAX || exceptions.contains_key(name.as_str());
-        assert!(fine, "{name} has {lines} lines; the limit is {FILE_LINES_MAX}");
+        let allowed = lines <= FILE_LINES_MAX || exceptions.contains_key(name.as_str());
+        assert!(allowed, "{name} has {lines} lines; the limit is {FILE_LINES_MAX}");
     }
 }
 
 #[test]
-fn functions_fit_a_screen() {
+fn functions_are_short() {
     let exceptions: BTreeMap<&str, &str> = LONG_FUNCTIONS.into();
     for path in sources() {
         let text = fs::read_to_string(&path).expect("a source file");
-        let mut begun: Option<(usize, usize, String)> = None;
+        let mut current: Option<(usize, usize, String)> = None;
         for (number, line) in text.lines().enumerate() {
             let indent = line.len() - line.trim_start().len();
-            match &begun {
+            match &current {
                 Some((start, at, name)) if indent == *at && line.trim_start().starts_with('}') => {
                     let lines = number - start + 1;
-                    let place = format!("{}::{name}", shown(&path));
-                    let fine = lines <= FUNCTION_LINES_MAX || exceptions.contains_key(place.as_str());
-                    assert!(fine, "{place} has {lines} lines; the limit is {FUNCTION_LINES_MAX}");
-                    begun = None;
+                    let function = format!("{}::{name}", relative(&path));
+                    let allowed = lines <= FUNCTION_LINES_MAX || exceptions.contains_key(function.as_str());
+                    assert!(allowed, "{function} has {lines} lines; the limit is {FUNCTION_LINES_MAX}");
+                    current = None;
                 }
                 Some(_) => {}
-                None => begun = function_name(line).map(|name| (number, indent, name)),
+                None => current = function_name(line).map(|name| (number, indent, name)),
             }
         }
     }
 }
 
-/// The name of the function whose head begins on this line, unless it also ends there.
+/// The name of the function whose signature starts on this line, unless the function also ends on it.
 fn function_name(line: &str) -> Option<String> {
     let code = line.trim_start();
     let (before, after) = code.split_once("fn ")?;
     let modifiers = ["pub", "pub(crate)", "pub(super)", "async", "const"];
-    let is_head = before.split_whitespace().all(|word| modifiers.contains(&word));
+    let is_signature = before.split_whitespace().all(|word| modifiers.contains(&word));
     let ends_here = code.ends_with('}') || code.ends_with(';');
     let name = after.split(['(', '<']).next()?;
-    (is_head && !ends_here).then(|| name.to_owned())
+    (is_signature && !ends_here).then(|| name.to_owned())
 }
 
 #[test]
-fn every_actor_is_in_the_table() {
+fn every_actor_is_in_the_readme() {
     let table = fs::read_to_string(root().join("actors/README.md")).expect("actors/README.md");
     for entry in fs::read_dir(root().join("actors")).expect("actors/").flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if entry.path().join("Cargo.toml").exists() {
-            assert!(table.contains(&format!("`{name}`")), "actors/README.md does not tell of `{name}`");
+            assert!(table.contains(&format!("`{name}`")), "actors/README.md does not mention `{name}`");
         }
     }
 }
 
 #[test]
-fn nothing_is_left_for_later_in_the_code() {
+fn code_has_no_todo_or_debug_macros() {
     let words = ["todo!(", "unimplemented!(", "dbg!("].map(str::to_owned);
     for path in sources().into_iter().filter(|path| !path.ends_with("tests/tidy.rs")) {
         let text = fs::read_to_string(&path).expect("a source file");
         for word in &words {
-            assert!(!text.contains(word.as_str()), "{} has {word}", shown(&path));
+            assert!(!text.contains(word.as_str()), "{} has {word}", relative(&path));
         }
     }
 }
