@@ -233,7 +233,7 @@ fn summary(keyspace: &Keyspace) -> String {
 fn parse_choice<T: Copy>(table: &[(&str, T)], text: &str) -> Result<T, String> {
     let found = table.iter().find(|(name, _)| *name == text);
     let names: Vec<&str> = table.iter().map(|(name, _)| *name).collect();
-    found.map(|(_, value)| *value).ok_or_else(|| format!("expected {}", names.join(" or ")))
+    found.map(|(_, value)| *value).ok_or_else(|| format!("expected one of {}", names.join(", ")))
 }
 
 fn choice_name<'a, T: PartialEq>(table: &[(&'a str, T)], value: &T) -> &'a str {
@@ -311,7 +311,7 @@ mod tests {
     #[test]
     fn invalid_choice_lists_the_valid_values() {
         assert_eq!(parse_choice(&QUORUMS, "strict"), Ok(QuorumKind::Strict));
-        assert_eq!(parse_choice(&QUORUMS, "Strict"), Err("expected sloppy or strict".to_owned()));
+        assert_eq!(parse_choice(&QUORUMS, "Strict"), Err("expected one of sloppy, strict".to_owned()));
         assert_eq!((ttl("off"), any_level("2")), (Ok(0), Ok(Level::Count(2))));
     }
 }

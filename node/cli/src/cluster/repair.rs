@@ -96,7 +96,7 @@ fn text(cluster: &ClusterReply, repair: &Repair, seconds: f64) -> String {
         keys => format!("repaired {keys} keys ({} bytes)", repair.bytes),
     };
     format!(
-        "compared {} replicas of {} partitions in {seconds:.1} s: {found}",
-        repair.compared, cluster.partitions
+        "compared the replicas of {} partitions in {seconds:.1} s ({} comparisons): {found}",
+        cluster.partitions, repair.compared
     )
 }
