@@ -91,7 +91,7 @@ pub enum Seen {
         rids: Vec<u64>,
         /// The token's timestamps. Not serialized: mint requests never leave the coordinator's node.
         #[serde(skip)]
-        clocks: TokenClocks,
+        ages: TokenClocks,
     },
     /// The older versions that the minting replica holds at that moment. Used for superseding blind writes
     /// while any member runs protocol 1. (A protocol 1 node also supersedes newer versions.)

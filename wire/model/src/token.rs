@@ -42,7 +42,7 @@ pub struct Token {
     context: Context,
     rids: Vec<u64>,
     /// `None` in a version 1 token.
-    clocks: Option<TokenClocks>,
+    ages: Option<TokenClocks>,
 }
 
 /// The timestamps of the key state from which a token was made.
@@ -80,13 +80,13 @@ impl Token {
         Token {
             context: state.context().clone(),
             rids,
-            clocks: Some(TokenClocks { newest: state.newest(), swept }),
+            ages: Some(TokenClocks { newest: state.newest(), swept }),
         }
     }
 
     /// Downgrades the token to version 1, which every release can read.
     pub fn of_version_1(self) -> Token {
-        Token { clocks: None, ..self }
+        Token { ages: None, ..self }
     }
 
     /// The token for the writer of `rid`, given the state after its write.
@@ -102,9 +102,9 @@ impl Token {
             // covers it.
             version.dots.iter().for_each(|dot| token.context.remove_from(dot));
             if state.swept().is_some_and(|swept| swept.rid == *unseen)
-                && let Some(clocks) = &mut token.clocks
+                && let Some(ages) = &mut token.ages
             {
-                clocks.swept = Hlc::default();
+                ages.swept = Hlc::default();
             }
         }
         token.limit_request_ids(state, rid);
@@ -131,14 +131,14 @@ impl Token {
         let mut bytes = Vec::with_capacity(
             1 + 3 + 34 * self.context.len() + 3 + HASH_BYTES * self.rids.len() + 18 + MAC_BYTES,
         );
-        let version = if self.clocks.is_some() { VERSION_WITH_CLOCKS } else { VERSION };
+        let version = if self.ages.is_some() { VERSION_WITH_CLOCKS } else { VERSION };
         bytes.push(version);
         self.context.encode_into(&mut bytes);
         put_length(&mut bytes, self.rids.len());
         for hash in &self.rids {
             bytes.extend_from_slice(&hash.to_le_bytes());
         }
-        if let Some(TokenClocks { newest, swept }) = self.clocks {
+        if let Some(TokenClocks { newest, swept }) = self.ages {
             bytes.extend_from_slice(&newest.0.to_le_bytes());
             put_varint(&mut bytes, newest.0.saturating_sub(swept.0));
         }
@@ -173,7 +173,7 @@ impl Token {
 
     /// The versions that a write with this token supersedes.
     pub fn into_seen(self) -> Seen {
-        Seen::Token { context: self.context, rids: self.rids, clocks: self.clocks.unwrap_or_default() }
+        Seen::Token { context: self.context, rids: self.rids, ages: self.ages.unwrap_or_default() }
     }
 }
 
@@ -185,8 +185,8 @@ fn read(version: u8, content: &[u8]) -> Option<Token> {
     for _ in 0..count {
         rids.push(reader.u64()?);
     }
-    let clocks = if version == VERSION_WITH_CLOCKS { Some(read_clocks(&mut reader)?) } else { None };
-    reader.rest().is_empty().then_some(Token { context, rids, clocks })
+    let ages = if version == VERSION_WITH_CLOCKS { Some(read_clocks(&mut reader)?) } else { None };
+    reader.rest().is_empty().then_some(Token { context, rids, ages })
 }
 
 fn read_clocks(reader: &mut ByteReader<'_>) -> Option<TokenClocks> {

@@ -75,8 +75,8 @@ impl KeyState {
                     stays
                 });
             }
-            Seen::Token { context, rids, clocks } => {
-                self.raise_watermark_to(clocks.swept);
+            Seen::Token { context, rids, ages } => {
+                self.raise_watermark_to(ages.swept);
                 let settled = &mut self.settled;
                 self.live.retain(|(rid, version)| {
                     let hash = rid.hash64();

@@ -205,7 +205,7 @@ impl History {
                 let value = Body::Value(Bytes::from(seq.to_string()));
                 let behind = if self.rule == Rule::Present { 0 } else { *behind };
                 let newest = match &seen {
-                    Seen::Token { clocks, .. } => clocks.newest,
+                    Seen::Token { ages, .. } => ages.newest,
                     Seen::Present | Seen::Nothing | Seen::Older => Hlc::default(),
                 };
                 let write = Write {
@@ -273,10 +273,10 @@ impl History {
                 if watermarks {
                     self.watermarks.insert(dot, Stamp { issued: write.issued, rid: write.rid });
                 }
-                if let Seen::Token { clocks, .. } = &write.seen
-                    && clocks.swept > Hlc::default()
+                if let Seen::Token { ages, .. } = &write.seen
+                    && ages.swept > Hlc::default()
                 {
-                    let stamp = Stamp { issued: clocks.swept, rid: RequestId { writer: 0, seq: 0 } };
+                    let stamp = Stamp { issued: ages.swept, rid: RequestId { writer: 0, seq: 0 } };
                     self.watermarks.insert(dot, stamp);
                 }
                 let mut present = if maybe_evicted || watermarks { BTreeSet::new() } else { known };

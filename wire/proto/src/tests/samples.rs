@@ -188,7 +188,7 @@ fn replicate() -> Vec<Body> {
         write: Box::new(write(body, seen)),
     };
     let requests = [
-        mint(value(), Seen::Token { context, rids: vec![1, u64::MAX], clocks: TokenClocks::default() }),
+        mint(value(), Seen::Token { context, rids: vec![1, u64::MAX], ages: TokenClocks::default() }),
         mint(anser_model::Body::Tombstone, Seen::Present),
         mint(value(), Seen::Nothing),
         mint(value(), Seen::Older),

@@ -95,9 +95,7 @@ fn state_with_a_watermark_matches_golden_bytes() {
     assert_eq!(hex(&state), GOLDEN_LIVE);
     assert_eq!(KeyState::decode(&state.encode()), Ok(state.clone()));
     let (context, rids) = (state.context().clone(), Vec::from([RequestId { writer: 7, seq: 2 }.hash64()]));
-    state
-        .mint(actor(1), 2, &write(3, Seen::Token { context, rids, clocks: TokenClocks::default() }))
-        .unwrap();
+    state.mint(actor(1), 2, &write(3, Seen::Token { context, rids, ages: TokenClocks::default() })).unwrap();
     assert_eq!(hex(&state), GOLDEN_GONE);
     assert_eq!(KeyState::decode(&state.encode()), Ok(state));
 }
