@@ -1,7 +1,8 @@
-//! Accepting: handshake, certificate, hello; then a node's connection is installed, a client's becomes a session.
+//! Accepts incoming connections. After the TLS handshake and the hello, a node's connection is installed in
+//! its link, and a client's becomes a session.
 //!
-//! Keeps: handshakes under way are bounded; past half of that, whoever has not shown that its address is its own is asked to
-//! first. Every refusal is told to the other side in words, logged and counted.
+//! Invariant: concurrent handshakes are bounded. Above half of the limit, a dialler must first validate its
+//! address (QUIC Retry). Every rejection is sent to the dialler with its reason, logged and counted.
 
 use crate::dial::Streams;
 use crate::duplicates;
@@ -20,12 +21,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Handshakes under way at a time, at one endpoint.
+/// Most concurrent handshakes at one endpoint.
 const HANDSHAKES_MAX: usize = 256;
-/// How long one may take, in milliseconds.
+/// Timeout of a handshake, including the hello.
 const HANDSHAKE_MS: u64 = 5000;
 
-/// Accepts at one endpoint until it is closed, or its own task ends.
+/// Accepts connections at the main or the bulk endpoint until that endpoint is closed or its driver task
+/// ends.
 pub(crate) async fn accept(shared: Arc<Shared>, bulk: bool) {
     let _told = shared.hearing.ended.clone().drop_guard();
     let slots = Arc::new(Semaphore::new(HANDSHAKES_MAX));
@@ -59,16 +61,16 @@ pub(crate) async fn accept(shared: Arc<Shared>, bulk: bool) {
 }
 
 fn tell(shared: &Shared, address: SocketAddr, why: &'static str) {
-    // A seed list may name its reader.
+    // A seed list may include the node itself, which is not worth a warning.
     if why != Rejection::Oneself.words()
         && let Some(unsaid) = shared.rejection_log.admit((address.ip(), why))
     {
-        tracing::warn!(%address, why, unsaid, "a connection was not taken");
+        tracing::warn!(%address, why, unsaid, "rejected an incoming connection");
     }
     shared.inbound.rejected(why);
 }
 
-/// One connection, up to its installation; or why not, in words.
+/// Takes one connection through its handshake and installs it. The error is the reason for logs and metrics.
 async fn admit(shared: &Arc<Shared>, incoming: Incoming, bulk: bool) -> Result<(), &'static str> {
     let connecting = incoming.accept().map_err(|error| words_of(&error))?;
     let connection = connecting.await.map_err(|error| words_of(&error))?;

@@ -1,6 +1,6 @@
-//! Calls outstanding on a client's connection.
+//! Tracks the outstanding calls on a client's connection, and matches replies to them.
 //!
-//! Keeps: every call ends exactly once: answered, known not to have been sent, or lost.
+//! Invariant: every call ends exactly once: answered, definitely not sent, or lost.
 
 use crate::lane::Port;
 use crate::queue::Queue;
@@ -17,33 +17,33 @@ pub const OUTSTANDING_MAX: usize = 8192;
 /// Only the progress of messages in flight for this long extends calls, so failover on a fast network is not delayed.
 const SLOW_MESSAGE_MS: u64 = 100;
 
-/// Why a call brought no answer.
+/// Why a call returned no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// Nothing of it left this process: it was certainly not carried out.
+    /// No byte of the request left this process, so it was definitely not executed.
     #[error("not sent: the connection is closed")]
     NotSent,
-    /// Too many calls are outstanding. Nothing of it left this process.
+    /// The limit on outstanding calls or queued bytes was reached. The request was not sent.
     #[error("not sent: too many calls are outstanding")]
     Busy,
-    /// The connection was lost after (some of) it was sent: it may have been carried out.
+    /// The connection was lost after some or all of the request was sent. It may have been executed.
     #[error("the connection was lost")]
     Lost,
-    /// No answer in time: it may have been carried out.
-    #[error("no answer in time")]
+    /// No reply arrived before the deadline. The request may have been executed.
+    #[error("timed out waiting for a reply")]
     TimedOut,
 }
 
 /// How a call ended.
 pub(crate) enum Outcome {
     Answered(Body),
-    /// It never left this process.
+    /// The request never left this process.
     Unsent,
-    /// The connection is gone.
+    /// The connection was lost.
     Lost,
 }
 
-/// The calls of one connection.
+/// The outstanding calls of one connection, by sequence number.
 pub(crate) struct Calls {
     me: NodeId,
     node: NodeId,
@@ -60,7 +60,7 @@ struct Waiting {
     calls: HashMap<u64, oneshot::Sender<Outcome>>,
 }
 
-/// One call; dropping it gives up waiting.
+/// One outstanding call. Dropping it abandons the call.
 pub(crate) struct Call {
     pub seq: u64,
     pub answer: oneshot::Receiver<Outcome>,
@@ -76,7 +76,7 @@ impl Calls {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes room for a call.
+    /// Registers a call under the next sequence number.
     pub fn begin(self: &Arc<Calls>) -> Result<Call, CallError> {
         let (sender, answer) = oneshot::channel();
         let mut waiting = self.lock();
@@ -92,7 +92,7 @@ impl Calls {
         Ok(Call { seq, answer, calls: Arc::clone(self) })
     }
 
-    /// The message that asks.
+    /// Addresses a request to the node.
     pub fn envelope(&self, seq: u64, to: Role, body: Body, deadline: Tick) -> Envelope {
         Envelope {
             from: Address { node: self.me, role: Role::Session, slot: 0 },
@@ -115,12 +115,12 @@ impl Calls {
 
     fn finish(&self, seq: u64, outcome: Outcome) {
         if let Some(sender) = self.lock().calls.remove(&seq) {
-            // Whoever gave up waiting does not care.
+            // The caller may have stopped waiting.
             let _ = sender.send(outcome);
         }
     }
 
-    /// The connection is gone: these were not sent, all others are lost.
+    /// Ends all calls after the connection has closed: those in `unsent` as not sent, the rest as lost.
     pub fn end(&self, unsent: Vec<Envelope>) {
         let mut waiting = self.lock();
         waiting.ended = true;
@@ -137,14 +137,14 @@ impl Calls {
     }
 }
 
-/// The time of a process's clients: microseconds since its first endpoint was made.
+/// A client's clock: microseconds since its endpoint was created.
 fn tick_since(born: Instant) -> Tick {
     Tick(u64::try_from(born.elapsed().as_micros()).unwrap_or(u64::MAX))
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
-        // One that has ended was taken out by whoever ended it.
+        // A call that has ended was already removed.
         if !self.answer.is_terminated() {
             self.calls.lock().calls.remove(&self.seq);
         }

@@ -1,6 +1,7 @@
-//! Makes certificates: an authority for a cluster, and leaves for its nodes, clients and operators.
+//! Issues certificates: a cluster's CA, and leaf certificates for its nodes, clients and operators.
 //!
-//! Deliberately absent: files. Every text in and out is PEM. Keys are Ed25519, made here and never derived.
+//! All input and output is PEM text. Keys are Ed25519, randomly generated and never derived. Deliberately
+//! absent: file I/O.
 
 use crate::identity::{Identity, Kind, NAME_BYTES_MAX, dns_name, is_name, uri};
 use rcgen::{
@@ -11,58 +12,58 @@ use rustls_pki_types::{CertificateDer, pem::PemObject};
 use std::time::{Duration, SystemTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// How long an authority is valid, in days.
+/// Validity of a CA certificate, in days.
 pub const AUTHORITY_DAYS: u32 = 3650;
-/// The usual validity of a leaf, in days.
+/// Default validity of a leaf certificate, in days.
 pub const LEAF_DAYS: u32 = 365;
-/// Longest validity that is asked for, in days.
+/// Longest validity that can be requested, in days.
 pub const DAYS_MAX: u32 = 36_500;
-/// How far a certificate is dated back, in seconds: clocks differ.
+/// Certificates are backdated by this many seconds to tolerate clock skew.
 const BACKDATED_S: u64 = 3600;
 const DAY_S: u64 = 86_400;
-/// What follows the cluster's name in its authority's.
+/// A CA's common name is the cluster name followed by this suffix.
 const AUTHORITY_SUFFIX: &str = " authority";
 
 /// A certificate and its private key, in PEM.
 #[derive(Clone)]
 pub struct PemPair {
-    /// The certificate.
+    /// The X.509 certificate.
     pub certificate: String,
     /// The private key, PKCS#8.
     pub key: String,
 }
 
-/// Why no certificate was made. Nothing changed.
+/// Why a certificate could not be issued.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// Not a name.
-    #[error("{0:?} is no name: 1 to {NAME_BYTES_MAX} of the characters a-z, 0-9 and -")]
+    /// The name of the cluster or holder is invalid.
+    #[error("{0:?} is not a valid name: use 1 to {NAME_BYTES_MAX} of the characters a-z, 0-9 and -")]
     Name(String),
-    /// Not a validity.
-    #[error("a certificate is valid for 1 to {DAYS_MAX} days, not {0}")]
+    /// The requested validity is out of range.
+    #[error("the validity must be 1 to {DAYS_MAX} days, not {0}")]
     Days(u32),
-    /// The authority's certificate or key can't be used.
-    #[error("the authority's {what} can't be used: {why}")]
+    /// The CA's certificate or key is unusable.
+    #[error("cannot use the CA's {what}: {why}")]
     Authority {
-        /// The certificate or the key.
+        /// `"certificate"` or `"key"`.
         what: &'static str,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
-    /// The leaf to renew can't be used.
-    #[error("the {what} to renew can't be used: {why}")]
+    /// The certificate to renew, or its key, is unusable.
+    #[error("cannot use the {what} to renew: {why}")]
     Leaf {
-        /// The certificate or the key.
+        /// `"certificate"` or `"key"`.
         what: &'static str,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
-    /// The library failed.
-    #[error("making the certificate failed: {0}")]
+    /// Key generation or signing failed.
+    #[error("cannot generate the certificate: {0}")]
     Making(String),
 }
 
-/// Makes a cluster's authority.
+/// Creates a self-signed CA for `cluster`.
 pub fn create_ca(cluster: &str) -> Result<PemPair, CertificateError> {
     let mut params = dated(AUTHORITY_DAYS)?;
     params.distinguished_name.push(DnType::CommonName, format!("{}{AUTHORITY_SUFFIX}", name(cluster)?));
@@ -73,7 +74,8 @@ pub fn create_ca(cluster: &str) -> Result<PemPair, CertificateError> {
     Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
-/// Issues a leaf. A node's serves both ends of a connection, a client's and an operator's only the dialling one.
+/// Issues a leaf certificate with a new key. A node's certificate allows both server and client
+/// authentication; a client's or operator's allows only the latter.
 pub fn issue(
     ca_certificate: &str,
     ca_key: &str,
@@ -89,8 +91,8 @@ pub fn issue(
     Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
-/// A new certificate in place of `leaf`'s, for the same holder and the same key: the holder stays who it is. The old one
-/// may have expired.
+/// Issues a new certificate for the holder and key of `leaf`, so that its identity is unchanged. The old
+/// certificate may have expired.
 pub fn renew(
     ca_certificate: &str,
     ca_key: &str,
@@ -113,7 +115,7 @@ pub fn renew_until(
     if cluster_of_authority(ca_certificate)? != holder.cluster {
         return Err(unusable(
             "certificate",
-            format!("it is of cluster {}, not of the authority's", holder.cluster),
+            format!("it belongs to cluster {}, and the CA to another cluster", holder.cluster),
         ));
     }
     let key = KeyPair::from_pem(&leaf.key).map_err(|error| unusable("key", error.to_string()))?;
@@ -122,7 +124,7 @@ pub fn renew_until(
     let certificate = params.signed_by(&key, &issuer).map_err(making)?.pem();
     match identity_of(&certificate) {
         Ok(renewed) if renewed == holder => Ok(certificate),
-        Ok(_) | Err(_) => Err(unusable("key", "it is not the certificate's".to_owned())),
+        Ok(_) | Err(_) => Err(unusable("key", "it does not match the certificate".to_owned())),
     }
 }
 
@@ -135,7 +137,7 @@ fn issuer(ca_certificate: &str, ca_key: &str) -> Result<Issuer<'static, KeyPair>
 
 fn identity_of(certificate: &str) -> Result<Identity, String> {
     let der =
-        CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|_| "it is not PEM".to_owned())?;
+        CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|_| "not in PEM format".to_owned())?;
     Identity::of_certificate(&der).map_err(|error| error.to_string())
 }
 
@@ -162,19 +164,22 @@ fn leaf_params(
     Ok(params)
 }
 
-/// The cluster whose authority this is, by its certificate.
+/// Reads the cluster name from a CA certificate.
 pub fn cluster_of_authority(certificate: &str) -> Result<String, CertificateError> {
     let unusable = |why: &str| CertificateError::Authority { what: "certificate", why: why.to_owned() };
     let der =
-        CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|_| unusable("it is not PEM"))?;
-    let (_, read) = X509Certificate::from_der(der.as_ref()).map_err(|_| unusable("it is not readable"))?;
+        CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|_| unusable("not in PEM format"))?;
+    let (_, read) =
+        X509Certificate::from_der(der.as_ref()).map_err(|_| unusable("not a valid X.509 certificate"))?;
     let names = read.subject().iter_common_name().filter_map(|name| name.as_str().ok());
     let cluster =
         names.filter_map(|name| name.strip_suffix(AUTHORITY_SUFFIX)).find(|cluster| is_name(cluster));
-    cluster.map(str::to_owned).ok_or_else(|| unusable("it names no cluster; make one with `anser certs ca`"))
+    cluster
+        .map(str::to_owned)
+        .ok_or_else(|| unusable("it contains no cluster name; create a CA with `anser certs ca`"))
 }
 
-/// A leaf whose time is over.
+/// Issues a leaf certificate that has already expired.
 #[cfg(test)]
 pub(crate) fn issue_expired(ca: &PemPair, cluster: &str, kind: Kind, holder: &str) -> PemPair {
     let issuer = Issuer::from_ca_cert_pem(&ca.certificate, KeyPair::from_pem(&ca.key).unwrap()).unwrap();
@@ -185,10 +190,10 @@ pub(crate) fn issue_expired(ca: &PemPair, cluster: &str, kind: Kind, holder: &st
     PemPair { certificate: params.signed_by(&key, &issuer).unwrap().pem(), key: key.serialize_pem() }
 }
 
-/// A leaf whose key is made of a seed: the same holder in every process.
+/// Issues a leaf certificate whose key is derived from `seed`, so that every run has the same identity.
 #[cfg(test)]
 pub(crate) fn issue_seeded(ca: &PemPair, cluster: &str, kind: Kind, holder: &str, seed: [u8; 32]) -> PemPair {
-    /// What stands before the seed in an Ed25519 key's PKCS#8.
+    /// The bytes that precede the seed in the PKCS#8 encoding of an Ed25519 key.
     const PKCS8_HEAD: [u8; 16] = [48, 46, 2, 1, 0, 48, 5, 6, 3, 43, 101, 112, 4, 34, 4, 32];
     let der = rustls_pki_types::PrivatePkcs8KeyDer::from([&PKCS8_HEAD[..], &seed].concat());
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ED25519).unwrap();
@@ -224,7 +229,7 @@ mod tests {
     use rustls_pki_types::{CertificateDer, pem::PemObject};
 
     #[test]
-    fn a_leaf_names_its_holder_and_its_key() {
+    fn leaf_certificate_carries_holder_and_key() {
         let ca = create_ca("prod").unwrap();
         for kind in Kind::ALL {
             let leaf = issue(&ca.certificate, &ca.key, "prod", kind, "n1", 10).unwrap();
@@ -234,14 +239,14 @@ mod tests {
             assert_eq!((cluster.as_str(), read, name.as_str()), ("prod", kind, "n1"));
             let other = issue(&ca.certificate, &ca.key, "prod", kind, "n1", 10).unwrap();
             let other = CertificateDer::from_pem_slice(other.certificate.as_bytes()).unwrap();
-            assert_ne!(Identity::of_certificate(&other).unwrap().node, node, "another key, another node");
+            assert_ne!(Identity::of_certificate(&other).unwrap().node, node, "a new key gives a new node ID");
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs() as i64;
             assert!((now + 9 * 86_400..=now + 10 * 86_400).contains(&passport.expires_at_s));
         }
     }
 
     #[test]
-    fn a_renewed_leaf_is_the_same_holder() {
+    fn renewal_keeps_the_identity() {
         let ca = create_ca("prod").unwrap();
         let old = issue_expired(&ca, "prod", Kind::Node, "n1");
         let renewed = renew(&ca.certificate, &ca.key, &old, 10).unwrap();
@@ -253,26 +258,26 @@ mod tests {
         };
         let other = issue(&ca.certificate, &ca.key, "prod", Kind::Node, "n1", 10).unwrap();
         let mixed = PemPair { key: other.key, ..old.clone() };
-        assert!(refusal(&ca, &mixed).contains("not the certificate's"));
+        assert!(refusal(&ca, &mixed).contains("does not match the certificate"));
         assert!(refusal(&create_ca("test").unwrap(), &old).contains("cluster prod"));
         let broken = PemPair { certificate: "nonsense".to_owned(), ..old };
-        assert!(refusal(&ca, &broken).contains("not PEM"));
+        assert!(refusal(&ca, &broken).contains("not in PEM format"));
     }
 
     #[test]
-    fn bad_orders_are_refused() {
+    fn invalid_parameters_are_rejected() {
         let ca = create_ca("prod").unwrap();
         let order = |cluster, name, days| {
             issue(&ca.certificate, &ca.key, cluster, Kind::Node, name, days).err().unwrap().to_string()
         };
-        assert!(order("prod", "", 1).contains("no name"));
-        assert!(order("Prod", "a", 1).contains("no name"));
-        assert!(order("prod", "a.b", 1).contains("no name"));
+        assert!(order("prod", "", 1).contains("not a valid name"));
+        assert!(order("Prod", "a", 1).contains("not a valid name"));
+        assert!(order("prod", "a.b", 1).contains("not a valid name"));
         assert!(order("prod", "a", 0).contains("days"));
         assert!(create_ca("a/b").is_err());
         let broken = issue(&ca.certificate, "nonsense", "prod", Kind::Node, "a", 1).err().unwrap();
-        assert!(broken.to_string().contains("authority's key"), "{broken}");
+        assert!(broken.to_string().contains("CA's key"), "{broken}");
         let broken = issue("nonsense", &ca.key, "prod", Kind::Node, "a", 1).err().unwrap();
-        assert!(broken.to_string().contains("authority's certificate"), "{broken}");
+        assert!(broken.to_string().contains("CA's certificate"), "{broken}");
     }
 }

@@ -1,6 +1,7 @@
-//! A client's side: one socket, any number of connections, many calls outstanding on each.
+//! A client's endpoint and its connections to nodes. Each connection multiplexes many concurrent calls.
 //!
-//! Keeps: a failed call says whether anything left this process. Deliberately absent: retries, and the choice of the node.
+//! Invariant: a failed call reports whether the request may have left this process. Deliberately absent:
+//! retries and node selection, which belong to the SDK.
 
 use crate::call::{CallError, Calls, OUTSTANDING_MAX, Outcome};
 use crate::credentials::Credentials;
@@ -23,24 +24,26 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Bytes of calls that wait for the lane, and of large ones that wait for their streams.
+/// Most queued bytes in each of a connection's two queues.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Large calls that wait for their streams.
+/// Most large requests waiting for a stream.
 const WAITING_LARGE_MAX: usize = 256;
-/// Bytes of large answers under way on one connection.
+/// Most bytes of large replies being received on one connection.
 const LARGE_ANSWERS_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// A slow transfer may pause this long, but at most for one in [`STALL_PARTS`] of its call's time limit.
 const STALL_MAX: Duration = Duration::from_secs(2);
 const STALL_PARTS: u32 = 4;
-/// How long an end waits until the other ends know, in milliseconds.
+/// How long `close` waits for the nodes to be notified.
 const CLOSE_MS: u64 = 1000;
 
-/// One socket for many connections. Its first connection must be made inside the runtime that is to drive it. Cheap to clone.
+/// One UDP socket per address family, shared by any number of connections. Cheap to clone.
+///
+/// The Tokio runtime in which the first connection is made drives the socket.
 #[derive(Clone)]
 pub struct ClientEndpoint(Arc<EndpointInner>);
 
 struct EndpointInner {
-    /// Those that new connections show and believe.
+    /// Used for new connections.
     credentials: Mutex<Credentials>,
     boot: u64,
     born: Instant,
@@ -48,7 +51,7 @@ struct EndpointInner {
     v6: Mutex<Option<Endpoint>>,
 }
 
-/// One connection to one node. Cheap to clone; the last clone dropped closes it.
+/// A connection to one node. Cheap to clone; dropping the last clone closes it.
 #[derive(Clone)]
 pub struct ClientConnection(Arc<ConnectionInner>);
 
@@ -62,7 +65,7 @@ struct ConnectionInner {
 }
 
 impl ClientEndpoint {
-    /// For a client or an operator. Sockets are opened when first needed.
+    /// Creates an endpoint with a client's or operator's credentials. Sockets are opened on first use.
     pub fn new(credentials: Credentials) -> ClientEndpoint {
         ClientEndpoint(Arc::new(EndpointInner {
             credentials: Mutex::new(credentials),
@@ -73,7 +76,7 @@ impl ClientEndpoint {
         }))
     }
 
-    /// On an endpoint that is open already.
+    /// Wraps an endpoint that is already open.
     #[cfg(test)]
     pub(crate) fn over(credentials: Credentials, boot: u64, endpoint: Endpoint) -> ClientEndpoint {
         ClientEndpoint(Arc::new(EndpointInner {
@@ -85,17 +88,17 @@ impl ClientEndpoint {
         }))
     }
 
-    /// The credentials.
+    /// The credentials that new connections use.
     pub fn credentials(&self) -> Credentials {
         self.0.credentials.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Has connections from now on show and believe others. Those that there are stay.
+    /// Uses `credentials` for new connections. Open connections are unaffected.
     pub fn renew(&self, credentials: Credentials) {
         *self.0.credentials.lock().unwrap_or_else(PoisonError::into_inner) = credentials;
     }
 
-    /// Connects: certificates and hellos were judged on both sides when this returns.
+    /// Connects to a node. On success, both sides have accepted each other's certificate and hello.
     pub async fn connect(
         &self,
         address: SocketAddr,
@@ -122,17 +125,17 @@ impl ClientEndpoint {
         Ok(ClientConnection::start(dialled, identity.node, self.0.born))
     }
 
-    /// Closes all connections and waits, a second at most, until the other ends know.
+    /// Closes all connections, and waits up to a second per socket for the nodes to be notified.
     pub async fn close(&self) {
         let open =
             [&self.0.v4, &self.0.v6].map(|cell| cell.lock().unwrap_or_else(PoisonError::into_inner).take());
         for endpoint in open.into_iter().flatten() {
-            endpoint.close(CLOSE_ENDING, b"the client is done");
+            endpoint.close(CLOSE_ENDING, b"the client is closing");
             let _ = tokio::time::timeout(Duration::from_millis(CLOSE_MS), endpoint.wait_idle()).await;
         }
     }
 
-    /// The endpoint of an address's family, opened if it is not yet.
+    /// The endpoint for the address family of `to`, opened on first use.
     fn endpoint(&self, to: SocketAddr) -> std::io::Result<Endpoint> {
         let (cell, from) = match to {
             SocketAddr::V4(_) => (&self.0.v4, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))),
@@ -176,7 +179,8 @@ impl ClientConnection {
         ClientConnection(inner)
     }
 
-    /// Asks, and waits for the answer. Dropping the future gives up waiting; the request may be carried out all the same.
+    /// Sends a request and waits up to `deadline` for its reply. Dropping the future abandons the call, but
+    /// the request may still be executed.
     pub async fn call(&self, to: Role, body: Body, deadline: Duration) -> Result<Body, CallError> {
         self.call_while_progressing(to, body, deadline, deadline).await
     }
@@ -224,19 +228,19 @@ impl ClientConnection {
         stall.saturating_sub(elapsed(progress)).min(limit.saturating_sub(elapsed(started)))
     }
 
-    /// What a call without an answer came to. A writer takes no request whose deadline is past, nor any once the connection is
-    /// lost: one that was not taken by then never will be.
+    /// The error for an unanswered call. Writers take no request after its deadline or after the connection
+    /// is lost, so a request that is still queued will never be sent.
     fn unanswered(&self, seq: u64, otherwise: CallError) -> CallError {
         let taken = self.0.lane.taken().max(self.0.large.taken());
         if seq > taken { CallError::NotSent } else { otherwise }
     }
 
-    /// Who is at the other end, by its certificate.
+    /// The node's ID, from its certificate.
     pub fn node(&self) -> NodeId {
         self.0.node
     }
 
-    /// What both ends speak.
+    /// The negotiated protocol version.
     pub fn version(&self) -> Version {
         version_of(&self.0.connection)
     }
@@ -246,40 +250,40 @@ impl ClientConnection {
         has_trusted_issuer(&self.0.connection, credentials)
     }
 
-    /// Its address.
+    /// The node's address.
     pub fn address(&self) -> SocketAddr {
         self.0.connection.remote_address()
     }
 
-    /// Whether it is gone: no call can succeed any more.
+    /// Whether the connection is closed, so that every further call fails.
     pub fn is_closed(&self) -> bool {
         self.0.connection.close_reason().is_some()
     }
 
-    /// The smoothed round trip time.
+    /// The smoothed round-trip time.
     pub fn rtt(&self) -> Duration {
         self.0.connection.rtt()
     }
 
-    /// Calls outstanding.
+    /// The number of calls that await a reply.
     pub fn outstanding(&self) -> usize {
         self.0.calls.outstanding()
     }
 
-    /// Closes it; calls outstanding end as lost.
+    /// Closes the connection. Outstanding calls fail.
     pub fn close(&self) {
-        self.0.connection.close(CLOSE_ENDING, b"the client is done");
+        self.0.connection.close(CLOSE_ENDING, b"the client is closing");
     }
 }
 
 impl Drop for ConnectionInner {
     fn drop(&mut self) {
         self.liveness.stop();
-        self.connection.close(CLOSE_ENDING, b"the client is done");
+        self.connection.close(CLOSE_ENDING, b"the client is closing");
     }
 }
 
-/// Accepts large answers until the connection ends, then ends the calls.
+/// Receives large replies until the connection closes, then fails the outstanding calls.
 async fn watch(connection: Connection, calls: Arc<Calls>, queues: [Arc<Queue>; 2], liveness: Arc<Liveness>) {
     let budget = Arc::new(Semaphore::new(LARGE_ANSWERS_BYTES_MAX / PERMIT_BYTES));
     while let Ok(stream) = connection.accept_uni().await {
@@ -287,7 +291,7 @@ async fn watch(connection: Connection, calls: Arc<Calls>, queues: [Arc<Queue>; 2
         tokio::spawn(reader::read_large(stream, connection.clone(), port, Arc::clone(&budget)));
     }
     liveness.stop();
-    // The lanes take nothing more; what they had not taken was not sent.
+    // The writers have stopped, so the requests that are still queued were not sent.
     let unsent: Vec<_> = queues.iter().flat_map(|queue| queue.drain()).collect();
     calls.end(unsent);
     for queue in &queues {

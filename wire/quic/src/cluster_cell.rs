@@ -1,10 +1,11 @@
-//! What the node learns of its cluster while it runs, and its network goes by.
+//! The cluster ID and cluster protocol version, which the node updates at run time and handshakes check.
 
 use anser_model::ClusterId;
 use anser_proto::Version;
 use std::sync::{PoisonError, RwLock};
 
-/// The cluster's id, once the node knows it: set at boot or at the founding. And what all its members speak.
+/// A shared cell with the cluster's ID and protocol version. The ID is set at startup, or when the cluster is
+/// initialized or joined.
 #[derive(Debug)]
 pub struct ClusterCell {
     id: RwLock<Option<ClusterId>>,
@@ -18,27 +19,28 @@ impl Default for ClusterCell {
 }
 
 impl ClusterCell {
-    /// A cell that holds this.
+    /// Creates a cell with the lowest protocol version.
     pub fn new(cluster: Option<ClusterId>) -> ClusterCell {
         ClusterCell { id: RwLock::new(cluster), speaks: RwLock::new(Version::ONE) }
     }
 
-    /// The id, if known.
+    /// The cluster ID, if known.
     pub fn get(&self) -> Option<ClusterId> {
         *self.id.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on this is the id.
+    /// Sets the cluster ID.
     pub fn set(&self, cluster: ClusterId) {
         *self.id.write().unwrap_or_else(PoisonError::into_inner) = Some(cluster);
     }
 
-    /// What every member speaks.
+    /// The cluster protocol version, which every member supports.
     pub fn speaks(&self) -> Version {
         *self.speaks.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on every member speaks this: a node that doesn't is not talked to, since it could not read what is said.
+    /// Sets the cluster protocol version. Handshakes with older nodes fail from now on, since those could not
+    /// decode the messages.
     pub fn set_speaks(&self, version: Version) {
         *self.speaks.write().unwrap_or_else(PoisonError::into_inner) = version;
     }

@@ -1,4 +1,4 @@
-//! What a node's network is started with, its bounds, and why it may not start.
+//! The configuration of a node's network, its limits, and its startup errors.
 
 use crate::cluster_cell::ClusterCell;
 use crate::credentials::Credentials;
@@ -10,47 +10,51 @@ use std::sync::Arc;
 /// The process's monotonic clock.
 pub type Clock = Arc<dyn Fn() -> Tick + Send + Sync>;
 
-/// What a node's network is started with.
+/// The configuration of a [`NodeNetwork`](crate::NodeNetwork).
 #[derive(Clone)]
 pub struct NetworkConfig {
-    /// The node's credentials.
+    /// The node's certificate, key and trusted CAs.
     pub credentials: Credentials,
-    /// Where to listen for nodes, clients and operators. Port 0 takes a free one.
+    /// Address of the main endpoint, for nodes, clients and operators. Port 0 picks a free port.
     pub quic: SocketAddr,
-    /// Where to listen for bulk. Peers learn the port in the hello; the host is that of the other endpoint.
+    /// Address of the bulk endpoint. Peers learn its port from the hello, and use the host of the main
+    /// endpoint.
     pub bulk: SocketAddr,
-    /// The node and its data folder.
+    /// The IDs of the node and its data directory.
     pub member: Member,
-    /// The cluster's id, once known.
+    /// The cluster's ID and protocol version, once known.
     pub cluster: Arc<ClusterCell>,
-    /// Random, drawn at the process's start.
+    /// A random ID of this process, by which peers detect a restart.
     pub boot: u64,
-    /// The clock of deadlines.
+    /// The clock that deadlines refer to.
     pub clock: Clock,
-    /// Bounds.
+    /// Limits on sessions and queues.
     pub limits: Limits,
 }
 
-/// The bounds of a node's network.
+/// Limits on the sessions and queues of a node's network.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Sessions at a time.
+    /// Most concurrent sessions.
     pub sessions_max: usize,
-    /// Requests of one session under way; more are refused as busy.
+    /// Most in-flight requests per session. Further requests are refused as busy.
     pub session_requests_max: usize,
-    /// Bytes of one session's requests under way, and of answers it has not taken yet; past it requests are refused as busy.
+    /// Most bytes of a session's in-flight requests, and of its unsent replies. Further requests are refused
+    /// as busy.
     pub session_bytes_max: usize,
-    /// Messages that wait for one peer's lanes, where requests past it are refused as busy, and for one session.
+    /// Most messages in a peer's control or data queue, or in a session's queue. Further requests are refused
+    /// as busy.
     pub lane_messages_max: usize,
-    /// Bytes that wait there.
+    /// Most bytes in a peer's control or data queue.
     pub lane_bytes_max: usize,
-    /// Messages that wait for one peer's bulk connection.
+    /// Most messages in a peer's bulk queue.
     pub bulk_messages_max: usize,
-    /// Bytes that wait there.
+    /// Most bytes in a peer's bulk queue.
     pub bulk_bytes_max: usize,
-    /// Bytes of large messages being received, over all peers; sessions have the same apart.
+    /// Most bytes of large messages being received from all peers. Sessions share a second budget of this
+    /// size.
     pub bulk_receive_bytes_max: usize,
-    /// How long messages wait for a peer that is not connected, in milliseconds.
+    /// How long messages stay queued for a peer that is not connected, in milliseconds.
     pub unconnected_wait_ms: u64,
 }
 
@@ -71,23 +75,23 @@ impl Default for Limits {
     }
 }
 
-/// Why a network did not start.
+/// Why a network could not start, or could not switch to new credentials.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// The address can't be bound.
-    #[error("can't listen on {address}/udp ({what}): {why}")]
+    /// The address could not be bound.
+    #[error("cannot listen on {address}/udp ({what}): {why}")]
     Socket {
-        /// Which address.
+        /// The configured address.
         address: SocketAddr,
-        /// What it is for.
+        /// The endpoint: `"data"` or `"bulk"`.
         what: &'static str,
-        /// What the system said.
+        /// The operating system's error.
         why: std::io::Error,
     },
-    /// The credentials can't be used for TLS.
-    #[error("the credentials can't be used: {0}")]
+    /// TLS cannot be configured with the credentials.
+    #[error("cannot use the credentials: {0}")]
     Credentials(String),
-    /// The credentials are not a node's, or those of another node than `member`.
-    #[error("the certificate is not this node's: {0}")]
+    /// The certificate is not a node's, or belongs to another node or cluster.
+    #[error("the certificate does not belong to this node: {0}")]
     NotThisNode(&'static str),
 }

@@ -1,16 +1,16 @@
-//! The files of an end's credentials, which are exchanged while it runs.
+//! Detects changes to the credential files of a running node or client.
 //!
-//! Keeps: files count once two looks find the same, since they are copied one after the other. Deliberately absent: when to look, and what
-//! becomes of the credentials.
+//! Invariant: a change is reported only after two consecutive polls have read the same contents, because the
+//! files are replaced one at a time. Deliberately absent: the polling schedule, and applying the credentials.
 
 use crate::credentials::{Credentials, CredentialsError};
 use std::fs;
 use std::path::PathBuf;
 
-/// What the files hold, as far as they can be read.
+/// The contents of each file; `None` if it is unreadable.
 type Held = [Option<Vec<u8>>; 3];
 
-/// Three PEM files: the authority's certificates, the end's own, and its private key.
+/// Watches three PEM files: the trusted CA certificates, the holder's certificate, and its private key.
 #[derive(Clone, Debug)]
 pub struct CredentialFiles {
     paths: [PathBuf; 3],
@@ -19,17 +19,15 @@ pub struct CredentialFiles {
 }
 
 impl CredentialFiles {
-    /// Those that credentials are about to be loaded from: what changes from now on is news. Reads them.
+    /// Reads the current contents as the baseline. Call it before loading the credentials, so that no change
+    /// is missed.
     pub fn new(ca: PathBuf, certificate: PathBuf, key: PathBuf) -> CredentialFiles {
         let paths = [ca, certificate, key];
         let held = read(&paths);
         CredentialFiles { paths, taken: held.clone(), seen: held }
     }
 
-    /// Reads them again. The credentials, if there are others than before; said once.
-    ///
-    /// # Errors
-    /// They can't be used.
+    /// Reads the files again. Returns the new credentials, or the error from loading them, once per change.
     pub fn look(&mut self) -> Option<Result<Credentials, CredentialsError>> {
         let held = read(&self.paths);
         let is_news = self.settles(held);
@@ -37,7 +35,7 @@ impl CredentialFiles {
         is_news.then(|| Credentials::load(ca, certificate, key))
     }
 
-    /// Whether what is held now is other than what was taken, and was held before.
+    /// Records a poll. Returns whether the contents have changed and were the same at the previous poll.
     fn settles(&mut self, held: Held) -> bool {
         let is_news = held != self.taken && held == self.seen;
         if is_news {
@@ -57,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_taken_up_once_they_stay_the_same() {
+    fn change_is_reported_once_the_files_are_stable() {
         let held = |certificate: &str| [Some(b"ca".to_vec()), Some(certificate.as_bytes().to_vec()), None];
         let mut files = CredentialFiles { paths: Default::default(), taken: held("old"), seen: held("old") };
         let looks = ["old", "ne", "new", "new", "new", "old", "newer", "newer"];

@@ -1,9 +1,8 @@
-//! What one end shows and whom it believes: the authority's certificate, its own certificate and its private key; and the versions
-//! that it speaks.
+//! The TLS credentials of a node or client: the trusted CAs, its certificate and its private key.
 //!
-//! Keeps: the certificate carries an identity and belongs to the key. Whether the authority signed it is the other end's
-//! judgement, so that a wrong pair is named by who refuses it. The secrets that must outlive a restart (stateless resets)
-//! are derived from the private key.
+//! Invariant: the certificate carries an identity and matches the key. Its issuer is checked only by the
+//! remote side, whose rejection then names the problem. Secrets that must survive a restart, such as the
+//! stateless reset key, are derived from the private key.
 
 use crate::identity::{BadIdentity, Identity, Passport};
 use anser_proto::Version;
@@ -15,7 +14,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-/// One end's credentials. Cheap to clone.
+/// The trusted CAs, certificate and private key of a node, client or operator. Cheap to clone.
 #[derive(Clone)]
 pub struct Credentials(Arc<Inner>, &'static [Version]);
 
@@ -63,7 +62,7 @@ pub enum CredentialsError {
     },
 }
 
-/// One PEM text and where it came from.
+/// PEM text, and the file name to use in errors.
 struct Source<'a> {
     file: &'a str,
     pem: &'a [u8],
@@ -76,8 +75,8 @@ impl Source<'_> {
 
     fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, CredentialsError> {
         let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.pem).collect();
-        let read = read.map_err(|error| self.bad(format!("it is not PEM: {error:?}")))?;
-        if read.is_empty() { Err(self.bad("it holds no certificate in PEM")) } else { Ok(read) }
+        let read = read.map_err(|error| self.bad(format!("not in PEM format: {error:?}")))?;
+        if read.is_empty() { Err(self.bad("contains no certificate in PEM format")) } else { Ok(read) }
     }
 }
 
@@ -99,10 +98,10 @@ impl Credentials {
         )
     }
 
-    /// From three PEM texts.
+    /// Parses three PEM texts.
     pub fn from_pem(ca: &str, certificate: &str, key: &str) -> Result<Credentials, CredentialsError> {
         Credentials::build(
-            &Source { file: "authority", pem: ca.as_bytes() },
+            &Source { file: "CA certificate", pem: ca.as_bytes() },
             &Source { file: "certificate", pem: certificate.as_bytes() },
             &Source { file: "private key", pem: key.as_bytes() },
         )
@@ -115,17 +114,17 @@ impl Credentials {
     ) -> Result<Credentials, CredentialsError> {
         let mut roots = RootCertStore::empty();
         for root in ca.certificates()? {
-            roots.add(root).map_err(|error| ca.bad(format!("it can't be an authority: {error}")))?;
+            roots.add(root).map_err(|error| ca.bad(format!("not usable as a CA certificate: {error}")))?;
         }
         let chain = certificate.certificates()?;
-        let leaf = chain.first().ok_or_else(|| certificate.bad("it holds no certificate"))?;
+        let leaf = chain.first().ok_or_else(|| certificate.bad("contains no certificate"))?;
         let passport = Passport::of_certificate(leaf)
             .map_err(|why| CredentialsError::Identity { file: certificate.file.to_owned(), why })?;
-        let der =
-            PrivateKeyDer::from_pem_slice(key.pem).map_err(|_| key.bad("it holds no private key in PEM"))?;
+        let der = PrivateKeyDer::from_pem_slice(key.pem)
+            .map_err(|_| key.bad("contains no private key in PEM format"))?;
         let secret = blake3::derive_key("anser-quic 2026 secrets of an endpoint", der.secret_der());
-        let signer =
-            any_supported_type(&der).map_err(|error| key.bad(format!("the key can't be used: {error}")))?;
+        let signer = any_supported_type(&der)
+            .map_err(|error| key.bad(format!("cannot use the private key: {error}")))?;
         let leaf = CertifiedKey::new(chain, signer);
         leaf.keys_match().map_err(|_| CredentialsError::OtherKey {
             key: key.file.to_owned(),
@@ -135,23 +134,23 @@ impl Credentials {
         Ok(Credentials(Arc::new(inner), &Version::ALL))
     }
 
-    /// The same as a build has them that speaks these versions.
+    /// Restricts the protocol versions, to imitate an older release.
     #[cfg(test)]
     pub(crate) fn speaking(self, versions: &'static [Version]) -> Credentials {
         Credentials(self.0, versions)
     }
 
-    /// The versions that this end speaks, the newest first.
+    /// The protocol versions offered in handshakes, newest first.
     pub(crate) fn versions(&self) -> &'static [Version] {
         self.1
     }
 
-    /// Who they say the holder is.
+    /// The identity in the certificate.
     pub fn identity(&self) -> &Identity {
         &self.0.passport.identity
     }
 
-    /// Seconds since 1970 from which the certificate is no longer valid.
+    /// The certificate's expiry time, in seconds since the Unix epoch.
     pub fn expires_at_s(&self) -> i64 {
         self.0.passport.expires_at_s
     }
@@ -169,7 +168,7 @@ impl Credentials {
         Arc::clone(&self.0.leaf)
     }
 
-    /// A secret for one purpose, the same at every start.
+    /// Derives a secret from the private key. It differs by `purpose` and survives restarts.
     pub(crate) fn secret(&self, purpose: &str) -> [u8; 32] {
         *blake3::keyed_hash(&self.0.secret, purpose.as_bytes()).as_bytes()
     }
@@ -188,7 +187,7 @@ mod tests {
     use crate::identity::Kind;
 
     #[test]
-    fn errors_name_the_file_and_what_is_wrong() {
+    fn errors_name_the_file_and_the_problem() {
         let directory = tempfile::tempdir().unwrap();
         let ca = create_ca("prod").unwrap();
         let leaf = issue(&ca.certificate, &ca.key, "prod", Kind::Node, "n1", 10).unwrap();
@@ -224,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_the_keys_own_and_stay_the_same() {
+    fn secrets_depend_only_on_key_and_purpose() {
         let ca = create_ca("prod").unwrap();
         let make = || issue(&ca.certificate, &ca.key, "prod", Kind::Node, "n1", 10).unwrap();
         let (one, two) = (make(), make());

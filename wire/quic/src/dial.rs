@@ -1,4 +1,5 @@
-//! One dial, of a node or a client: handshake, certificates, hellos. Deliberately absent: another try.
+//! One outgoing connection attempt by a node or client: TLS handshake, certificate check and exchange of
+//! hellos. Deliberately absent: retries.
 
 use crate::handshake::{self, Judge};
 use crate::identity::Identity;
@@ -10,21 +11,21 @@ use quinn::{ClientConfig, Connection, Endpoint, RecvStream, SendStream};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Whom to dial, and how.
+/// The node to dial.
 pub(crate) struct Target {
     pub address: SocketAddr,
-    /// Who must be there, if known.
+    /// The ID that the node must have, if known.
     pub expected: Option<NodeId>,
     pub timeout: Duration,
 }
 
-/// The stream that the hellos were said on.
+/// The two directions of the stream that carried the hellos.
 pub(crate) struct Streams {
     pub send: SendStream,
     pub recv: RecvStream,
 }
 
-/// A connection that is up.
+/// An established connection, with the identity and hello of the remote node.
 pub(crate) struct Dialled {
     pub connection: Connection,
     pub streams: Streams,
@@ -32,7 +33,7 @@ pub(crate) struct Dialled {
     pub hello: Hello,
 }
 
-/// Dials once: handshake, certificates, hellos.
+/// Makes one connection attempt, within the target's timeout.
 pub(crate) async fn dial(
     endpoint: &Endpoint,
     config: ClientConfig,

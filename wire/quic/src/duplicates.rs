@@ -1,7 +1,7 @@
-//! Tells a restarted node from a second process with the same key, such as a cloned machine.
+//! Distinguishes a restarted node from a second process with the same key, such as a cloned machine.
 //!
-//! Invariant: while a peer's process is connected and sends packets, no message of another process with its key is delivered.
-//! Deliberately absent: a check of the data directory, whose ID is the same in a copy.
+//! Invariant: while a peer's process is connected and sends packets, no message of another process with its
+//! key is delivered. Deliberately absent: a check of the data directory, whose ID is the same in a clone.
 
 use crate::handshake;
 use crate::identity::Identity;
@@ -29,7 +29,7 @@ pub(crate) async fn admit(
     let address = connection.remote_address();
     let original = running_original(shared, address, identity, hello).await;
     let why = if shared.fence.reported_by().is_some() {
-        // Not `DuplicateNode`, which tells the dialler that it is the duplicate.
+        // Not `DuplicateNode`, which would make the dialler conclude that it is the duplicate.
         Rejection::OtherNode
     } else if let Some(original) = original {
         if shared.rejection_log.admit((address.ip(), "uses a running node's key")).is_some() {
@@ -87,7 +87,7 @@ pub(crate) fn on_refused(shared: &Shared, peer: SocketAddr) {
     }
 }
 
-/// Why a process that `peer` refused serves nothing, and what to do.
+/// The operator's message for a process that `peer` refused as a duplicate.
 pub(crate) fn explanation(peer: SocketAddr) -> String {
     format!(
         "this process is a duplicate and serves nothing: the node at {peer} is connected to another running process with the same key; \

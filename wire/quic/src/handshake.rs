@@ -1,7 +1,8 @@
-//! The hello: the first words on every connection, and the judgement of them.
+//! Exchanges and validates the hello, the first message in each direction on every connection.
 //!
-//! Keeps: a peer is up only after both sides took each other's hello. The dialler's TLS handshake ends before the other side
-//! has judged its certificate, so nothing else can tell.
+//! Invariant: a connection is up only after both sides have accepted each other's hello. TLS alone is not
+//! enough, because the dialler's handshake completes before the acceptor has verified the dialler's
+//! certificate.
 
 use crate::identity::{Identity, Kind};
 use crate::rejection::{CLOSE_REFUSED, ConnectError, Rejection, words_of};
@@ -11,29 +12,29 @@ use anser_proto::hello::{HELLO_BYTES_MAX, Hello, Purpose};
 use quinn::{Connection, RecvStream, SendStream};
 use std::time::Duration;
 
-/// How long the other side may take for its hello, in milliseconds.
+/// How long to wait for the remote side's hello.
 const HELLO_MS: u64 = 2000;
 
-/// Why no hello came.
+/// Why the exchange of hellos failed.
 pub(crate) enum HelloError {
-    /// The connection ended.
+    /// The connection or stream closed.
     Lost,
-    /// It is refused.
+    /// The hello is malformed or late.
     Refused(Rejection),
 }
 
-/// What a hello is judged by: this end.
+/// The local facts that a remote certificate and hello are checked against.
 #[derive(Clone, Copy)]
 pub(crate) struct Judge<'a> {
     pub cluster_name: &'a str,
     pub cluster: Option<ClusterId>,
     pub me: NodeId,
-    /// What a node must speak at least.
+    /// The lowest protocol version accepted from a node.
     pub speaks: Version,
 }
 
 impl Judge<'_> {
-    /// Whether whoever dialled may talk to us: certificate and hello fit together, and fit us.
+    /// Checks that a dialler's hello matches its certificate and this cluster.
     pub fn dialler(self, identity: &Identity, hello: &Hello) -> Result<(), Rejection> {
         self.cluster(identity, hello)?;
         match (identity.kind, hello.purpose, hello.member) {
@@ -50,7 +51,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Whether whom we dialled is a node that answers for the purpose we dialled it for.
+    /// Checks that the acceptor is a node of this cluster, and confirms the purpose that it was dialled for.
     pub fn dialled(self, identity: &Identity, hello: &Hello, asked: Purpose) -> Result<(), Rejection> {
         self.cluster(identity, hello)?;
         match (identity.kind, hello.member) {
@@ -60,7 +61,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Whether the other end, if it is a node, speaks enough on a connection of this version.
+    /// Rejects a node whose negotiated version is too old. Clients and operators may use any version.
     pub fn version(self, identity: &Identity, version: Version) -> Result<(), Rejection> {
         match identity.kind {
             Kind::Node if version < self.speaks => Err(Rejection::OtherProtocol),
@@ -88,7 +89,7 @@ impl Judge<'_> {
     }
 }
 
-/// Says hello.
+/// Writes a hello, prefixed with its length.
 pub(crate) async fn say(stream: &mut SendStream, hello: &Hello) -> Result<(), HelloError> {
     let bytes = hello.encode().map_err(|_| HelloError::Refused(Rejection::BadHello))?;
     let length = u16::try_from(bytes.len()).map_err(|_| HelloError::Refused(Rejection::BadHello))?;
@@ -96,7 +97,7 @@ pub(crate) async fn say(stream: &mut SendStream, hello: &Hello) -> Result<(), He
     stream.write_all(&bytes).await.map_err(|_| HelloError::Lost)
 }
 
-/// Hears the other side's hello.
+/// Reads the remote side's hello.
 pub(crate) async fn hear(stream: &mut RecvStream) -> Result<Hello, HelloError> {
     let heard = async {
         let mut length = [0; 2];
@@ -115,17 +116,18 @@ pub(crate) async fn hear(stream: &mut RecvStream) -> Result<Hello, HelloError> {
     }
 }
 
-/// Closes a connection for a reason that the other side is to know.
+/// Closes a connection and sends the reason to the remote side.
 pub(crate) fn refuse(connection: &Connection, why: Rejection) {
     connection.close(CLOSE_REFUSED, why.words().as_bytes());
 }
 
-/// Why a connection ended before it was up.
+/// The reason, for logs and metrics, why a connection closed during its handshake.
 pub(crate) fn lost(connection: &Connection) -> &'static str {
     connection.close_reason().as_ref().map_or("handshake failed", words_of)
 }
 
-/// What the dialler makes of a hello that did not come about.
+/// Converts a failed exchange of hellos into the dialler's error, and closes the connection if the hello was
+/// invalid.
 pub(crate) fn dial_failure(connection: &Connection, error: HelloError) -> ConnectError {
     let address = connection.remote_address();
     match error {
@@ -135,7 +137,9 @@ pub(crate) fn dial_failure(connection: &Connection, error: HelloError) -> Connec
         }
         HelloError::Lost => match connection.close_reason() {
             Some(reason) => ConnectError::of_connection(address, &reason),
-            None => ConnectError::Closed { address, why: "the stream of the hello was closed".to_owned() },
+            None => {
+                ConnectError::Closed { address, why: "the stream was closed before the hello".to_owned() }
+            }
         },
     }
 }
@@ -150,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn certificate_and_hello_must_fit_each_other_and_us() {
+    fn hello_must_match_the_certificate_and_the_cluster() {
         let identity = |kind| Identity { cluster: "prod".into(), kind, name: "n2".into(), node: node(2) };
         let member = |id| Some(Member { node: node(id), directory: DirectoryId([7; 16]) });
         let hello = |purpose, member| Hello {

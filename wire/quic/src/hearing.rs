@@ -1,8 +1,11 @@
-//! Whether a node's network still hears. Each endpoint is asked, over a socket of its own, which versions of QUIC it speaks: that
-//! costs it next to nothing, and takes its socket, its task and its thread to answer.
+//! Detects that one of the node's own endpoints has stopped responding.
 //!
-//! Keeps: what nobody can mend here is told, and ends the wait of whoever can end the process. An endpoint that never answered
-//! is not judged: a firewall may be in the way. Unanswered questions count, not seconds, in which a process may have stood still.
+//! A separate socket sends each endpoint a packet that triggers QUIC version negotiation. The reply costs
+//! almost nothing, but needs the endpoint's socket, task and thread.
+//!
+//! Invariant: a failure that only a restart can fix is reported to the caller, which can end the process. An
+//! endpoint that has never replied is not considered failed, since a firewall may block the probes. Missed
+//! probes are counted instead of seconds, since the whole process may have been paused.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -12,33 +15,34 @@ use tokio::net::UdpSocket;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// How often an endpoint is asked.
+/// Interval between probes, and the timeout of each.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// After so many questions without an answer nothing is heard there, and after so many it is given up.
+/// An endpoint is unresponsive after the first number of consecutive missed probes, and has failed after the
+/// second.
 const LOST_QUESTIONS: u32 = 5;
 const GIVEN_UP_QUESTIONS: u32 = 10;
-/// A question must be as long as a first packet of a connection to be answered.
+/// Endpoints ignore packets that are shorter than a connection's first packet.
 const QUESTION_BYTES: usize = 1200;
-/// A long header (RFC 9000, 17.2), a version that is reserved so that nobody speaks it, and connection ids of no bytes.
+/// A long header (RFC 9000, section 17.2) with a reserved version and empty connection IDs.
 const QUESTION_HEAD: [u8; 7] = [0xc0, 0x1a, 0x2a, 0x3a, 0x4a, 0, 0];
 
-/// The state of a node's endpoints.
+/// The health of a node's two endpoints.
 #[derive(Default)]
 pub(crate) struct Hearing {
-    /// An endpoint takes no more connections: it was closed, or its own task has ended.
+    /// Cancelled when an endpoint stops accepting connections: it was closed, or its driver task ended.
     pub ended: CancellationToken,
-    /// Questions that one of them did not answer since it last did.
+    /// Consecutive missed probes of the main and the bulk endpoint.
     unanswered: [AtomicU32; 2],
 }
 
 impl Hearing {
-    /// Whether nothing is heard at one of them.
+    /// Whether either endpoint has ended or is missing probes.
     pub fn is_lost(&self) -> bool {
         let is_silent = |count: &AtomicU32| count.load(Ordering::Relaxed) >= LOST_QUESTIONS;
         self.ended.is_cancelled() || self.unanswered.iter().any(is_silent)
     }
 
-    /// Watches the endpoints at these addresses, on another thread than theirs, until one is lost for good.
+    /// Probes the endpoints at these addresses until one has failed. Must not run on their threads.
     pub async fn lost(&self, [main, bulk]: [SocketAddr; 2]) {
         let [of_main, of_bulk] = &self.unanswered;
         tokio::select! {
@@ -49,7 +53,7 @@ impl Hearing {
     }
 }
 
-/// Asks an endpoint until it is given up.
+/// Probes one endpoint until it has failed.
 async fn silent(endpoint: SocketAddr, unanswered: &AtomicU32) {
     let mut ever_answered = false;
     while unanswered.load(Ordering::Relaxed) < GIVEN_UP_QUESTIONS {

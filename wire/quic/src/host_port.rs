@@ -1,7 +1,8 @@
-//! Where a node listens, as people write it: `HOST:PORT`, the host being a name or an address.
+//! Parses and resolves `HOST:PORT`, where the host is a DNS name or an IP address.
 //!
-//! Keeps: a name is looked up anew whenever somebody is to be dialled, since it may move; and on a thread of its own, since
-//! the system's resolver may take many seconds: no other thread, and no end of a process, waits for it.
+//! Invariant: names are never cached, since their addresses may change. Each lookup has its own thread,
+//! because the system resolver can take many seconds and must delay neither other threads nor the process's
+//! exit.
 
 use std::fmt;
 use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -9,16 +10,18 @@ use std::str::FromStr;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 
-/// The longest name, in bytes.
+/// The longest DNS name, in bytes.
 const NAME_BYTES_MAX: usize = 253;
-/// Most look-ups under way in a process. Who comes later waits.
+/// Most concurrent lookups in a process. Further lookups wait.
 const LOOKUPS_MAX: usize = 16;
-/// Most addresses taken of one name.
+/// Most addresses used per name.
 const ADDRESSES_MAX: usize = 64;
 
 static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
 
-/// A host and a port.
+/// A DNS name or IP address with a port, such as `db1.example.com:7400`, `10.0.0.1:7400` or `[::1]:7400`.
+///
+/// Create one with [`str::parse`], or from a [`SocketAddr`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Deserialize)]
 #[serde(try_from = "String")]
 pub struct HostPort(Place);
@@ -29,26 +32,26 @@ enum Place {
     Name { host: String, port: u16 },
 }
 
-/// Why a text is no host and port.
+/// The error from parsing an invalid [`HostPort`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no HOST:PORT: {why}")]
+#[error("{text:?} is not a valid HOST:PORT: {why}")]
 pub struct BadHostPort {
     text: String,
     why: &'static str,
 }
 
-/// Why a name has no address now.
+/// The error from a failed DNS lookup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no address is found for {place}: {why}")]
+#[error("no address found for {place}: {why}")]
 pub struct Unresolved {
-    /// What was looked up.
+    /// The name that was looked up.
     pub place: HostPort,
-    /// What the system said.
+    /// The resolver's error, or a timeout.
     pub why: String,
 }
 
 impl HostPort {
-    /// The address, if it is not a name.
+    /// The socket address if the host is an IP address, or `None` if it is a name.
     pub fn address(&self) -> Option<SocketAddr> {
         match &self.0 {
             Place::Address(address) => Some(*address),
@@ -56,7 +59,10 @@ impl HostPort {
         }
     }
 
-    /// Its addresses now: at least one, in the system's order. An address is its own, at once.
+    /// Returns the current addresses, at least one, in the resolver's order. An IP address needs no lookup.
+    ///
+    /// # Errors
+    /// The lookup failed, returned no address, or took longer than `within`.
     pub async fn resolve(&self, within: Duration) -> Result<Vec<SocketAddr>, Unresolved> {
         let (host, port) = match &self.0 {
             Place::Address(address) => return Ok(vec![*address]),
@@ -64,9 +70,11 @@ impl HostPort {
         };
         let unresolved = |why: String| Unresolved { place: self.clone(), why };
         match tokio::time::timeout(within, look_up(host, port)).await {
-            Ok(Ok(addresses)) if addresses.is_empty() => Err(unresolved("the name has none".to_owned())),
+            Ok(Ok(addresses)) if addresses.is_empty() => {
+                Err(unresolved("the lookup returned an empty result".to_owned()))
+            }
             Ok(found) => found.map_err(|error| unresolved(words(&error))),
-            Err(_) => Err(unresolved("the name server does not answer in time".to_owned())),
+            Err(_) => Err(unresolved("the lookup timed out".to_owned())),
         }
     }
 }
@@ -76,27 +84,27 @@ async fn look_up(host: String, port: u16) -> std::io::Result<Vec<SocketAddr>> {
     let (sender, found) = oneshot::channel();
     std::thread::Builder::new().name("names".to_owned()).spawn(move || {
         let addresses = (host.as_str(), port).to_socket_addrs();
-        // Who no longer waits has no use for it.
+        // The caller may have timed out.
         let _ = sender.send(addresses.map(|addresses| addresses.take(ADDRESSES_MAX).collect()));
         drop(permit);
     })?;
     found.await.map_err(std::io::Error::other)?
 }
 
-/// What the system said, without what is said here already.
+/// The resolver's message without the prefix that [`Unresolved`] would repeat.
 fn words(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.trim_start_matches("failed to lookup address information: ").to_owned()
 }
 
-/// What is wrong with a host's name, if anything.
+/// The reason why `host` is not a valid name, if any.
 fn fault_of(host: &str) -> Option<&'static str> {
     let fine = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'_' | b'.');
     let last = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
     if last.is_empty() || host.len() > NAME_BYTES_MAX || !host.bytes().all(fine) {
-        Some("it names no host")
+        Some("the host name is missing or invalid")
     } else if last.bytes().all(|c| c.is_ascii_digit()) {
-        Some("it is no address")
+        Some("no address has this form; an IPv4 address is four numbers from 0 to 255")
     } else {
         None
     }
@@ -112,9 +120,9 @@ impl FromStr for HostPort {
         let bad = |why| BadHostPort { text: text.to_owned(), why };
         let (host, port) = text.rsplit_once(':').ok_or(bad("the port is missing"))?;
         if text.parse::<Ipv6Addr>().is_ok() {
-            return Err(bad("write an IPv6 address in brackets, and a port behind it, as in [::1]:7400"));
+            return Err(bad("put an IPv6 address in brackets, followed by the port, as in [::1]:7400"));
         }
-        let port = port.parse().map_err(|_| bad("the port is a number from 0 to 65535"))?;
+        let port = port.parse().map_err(|_| bad("the port must be a number from 0 to 65535"))?;
         match fault_of(host) {
             Some(why) => Err(bad(why)),
             None => Ok(HostPort(Place::Name { host: host.to_owned(), port })),
@@ -150,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_are_read_as_people_write_them() {
+    fn parses_names_and_addresses_and_explains_errors() {
         for good in
             ["127.0.0.1:7400", "[::1]:7400", "localhost:1", "n1.shop.test:7400", "db_1:9", "n1.test.:7"]
         {
@@ -161,9 +169,9 @@ mod tests {
             ("here", "port is missing"),
             ("here:", "number"),
             ("here:65536", "number"),
-            (":7400", "names no host"),
-            ("a b:7400", "names no host"),
-            ("http://n1:7400", "names no host"),
+            (":7400", "missing or invalid"),
+            ("a b:7400", "missing or invalid"),
+            ("missing or invalid", "names no host"),
             ("::1", "brackets"),
             ("fe80::1:7400", "brackets"),
             ("10.0.0.256:7400", "no address"),
@@ -174,14 +182,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_is_looked_up_and_one_that_has_no_address_is_told() {
+    async fn resolves_a_name_and_reports_a_failed_lookup() {
         let within = Duration::from_secs(20);
         let found = "localhost:7400".parse::<HostPort>().unwrap().resolve(within).await.unwrap();
         assert!(
             found.iter().all(|address| address.ip().is_loopback() && address.port() == 7400),
             "{found:?}"
         );
-        // A name that the system refuses to ask anybody for: a part of it is too long.
+        // One label is too long, so the resolver fails without sending a query.
         let place = format!("{}.test:7400", "x".repeat(64));
         let error = place.parse::<HostPort>().unwrap().resolve(within).await.unwrap_err().to_string();
         assert!(error.contains(&place) && !error.contains("failed to"), "{error}");

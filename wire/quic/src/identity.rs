@@ -1,7 +1,9 @@
-//! Who somebody is, as a certificate says it: cluster, kind, name, and the hash of the public key.
+//! The identity in a certificate: cluster, kind, name, and the hash of the public key.
 //!
-//! Keeps: an identity is only ever made from a certificate; whether that is to be believed, the verifier decides.
-//! The names stand in two subject alternative names: DNS `<name>.<cluster>` and URI `anser://<cluster>/<kind>/<name>`.
+//! It is stored in two subject alternative names: the DNS name `<name>.<cluster>` and the URI
+//! `anser://<cluster>/<kind>/<name>`.
+//!
+//! Invariant: identities come only from certificates. Deliberately absent: verification of the issuer.
 
 use anser_model::NodeId;
 use anser_proto::access::Sender;
@@ -13,14 +15,14 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 pub const NAME_BYTES_MAX: usize = 63;
 const SCHEME: &str = "anser://";
 
-/// What a certificate is for.
+/// The role of a certificate's holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// A node of the cluster.
     Node,
-    /// A client: reads and writes.
+    /// An application, which reads and writes keys.
     Client,
-    /// An operator: a client that may also administer.
+    /// A client that may also administer the cluster.
     Operator,
 }
 
@@ -28,7 +30,7 @@ impl Kind {
     /// Every kind.
     pub const ALL: [Kind; 3] = [Kind::Node, Kind::Client, Kind::Operator];
 
-    /// The name, as certificates have it.
+    /// The name used in a certificate's URI.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Node => "node",
@@ -44,16 +46,16 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Who somebody is.
+/// The identity of a certificate's holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster's name.
     pub cluster: String,
-    /// What the certificate is for.
+    /// The holder's role.
     pub kind: Kind,
     /// The holder's name.
     pub name: String,
-    /// The hash of the public key. For clients and operators it names their key, not a node.
+    /// The hash of the public key. It is a node's ID; for a client or operator it only identifies the key.
     pub node: NodeId,
 }
 
@@ -61,26 +63,29 @@ pub struct Identity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadIdentity {
     /// Not an X.509 certificate.
-    #[error("it is not a readable X.509 certificate")]
+    #[error("not a valid X.509 certificate")]
     Unreadable,
-    /// Without a name of ours, or with two.
-    #[error("it must carry exactly one name of the form anser://<cluster>/node|client|operator/<name>")]
+    /// The `anser://` URI is missing, malformed or repeated.
+    #[error(
+        "the certificate must have exactly one URI of the form anser://<cluster>/node|client|operator/<name>"
+    )]
     NoName,
-    /// The DNS name differs from the other one.
-    #[error("it must carry exactly one DNS name, <name>.<cluster>")]
+    /// The DNS name is missing, is repeated, or does not match the URI.
+    #[error("the certificate must have exactly one DNS name, <name>.<cluster>")]
     DnsName,
 }
 
-/// A certificate's identity, and until when it is valid.
+/// The identity and expiry time in a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Passport {
-    /// Who.
+    /// The holder.
     pub identity: Identity,
-    /// Seconds since 1970 from which it is no longer valid.
+    /// The expiry time, in seconds since the Unix epoch.
     pub expires_at_s: i64,
 }
 
-/// Whether a text may name a cluster, node, client or operator: 1 to 63 of the characters a-z, 0-9 and -.
+/// Whether `text` is a valid name for a cluster, node, client or operator: 1 to 63 of the characters a-z, 0-9
+/// and -.
 pub fn is_name(text: &str) -> bool {
     let fine = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-';
     (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(fine)
@@ -101,7 +106,7 @@ impl Identity {
         dns_name(&self.cluster, &self.name)
     }
 
-    /// Reads a certificate.
+    /// Parses a DER certificate, without verifying it.
     pub fn of_certificate(der: &CertificateDer<'_>) -> Result<Identity, BadIdentity> {
         Passport::of_certificate(der).map(|passport| passport.identity)
     }
@@ -113,7 +118,7 @@ impl Passport {
         i128::from(UnixTime::now().as_secs()) > i128::from(self.expires_at_s)
     }
 
-    /// Reads a certificate.
+    /// Parses a DER certificate, without verifying it.
     pub fn of_certificate(der: &CertificateDer<'_>) -> Result<Passport, BadIdentity> {
         let (_, certificate) =
             X509Certificate::from_der(der.as_ref()).map_err(|_| BadIdentity::Unreadable)?;
@@ -163,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uris_are_read_strictly() {
+    fn uris_are_parsed_strictly() {
         assert_eq!(parse_uri("anser://prod/node/a-1"), Some(("prod", Kind::Node, "a-1")));
         assert_eq!(parse_uri("anser://prod/operator/eve"), Some(("prod", Kind::Operator, "eve")));
         for bad in [

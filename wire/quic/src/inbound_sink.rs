@@ -1,4 +1,4 @@
-//! What a network needs of its node: somebody who takes what comes in.
+//! The callbacks through which the network passes messages and connection events to its node.
 
 use crate::identity::Identity;
 use anser_model::NodeId;
@@ -8,19 +8,21 @@ use anser_proto::{Envelope, Version};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Where a batch comes from.
+/// The origin of a batch of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Source {
-    /// A peer; every `from.node` in the batch is this, by its certificate.
+    /// A peer. Every `from.node` in the batch is this ID, taken from the peer's certificate.
     Node(NodeId),
-    /// A session; every `from` in the batch is its address at this node.
+    /// A session. Every `from` in the batch is the session's address at this node.
     Session(u32),
-    /// This network itself: refusals of requests that this node wanted sent.
+    /// The local network, refusing requests that it could not send.
     Own,
 }
 
-/// Takes what comes in from other nodes and from clients: the network calls its node. Called on the network's threads and, for
-/// refusals, within `send`: it must not wait.
+/// Receives messages and connection events from the network.
+///
+/// Methods must not block: they run on the network's threads and, for refusals, inside
+/// [`NetworkHandle::send`](crate::NetworkHandle::send).
 pub trait InboundSink: Send + Sync + 'static {
     /// Decides whether a message may be delivered. The default considers only the kind of certificate; a node must also apply its
     /// ring record, with [`access::authorize`].
@@ -41,27 +43,29 @@ pub trait InboundSink: Send + Sync + 'static {
     /// A message or a connection was denied, for a [`Denial::reason`].
     fn denied(&self, _reason: &'static str) {}
 
-    /// Messages came in: all that one wakeup brought.
+    /// Delivers the messages that were read in one wakeup.
     fn deliver(&self, from: Source, batch: Vec<Envelope>);
 
-    /// A peer's control connection is up: certificates and hellos were judged on both sides.
+    /// A peer's control connection is up: both sides have accepted each other's certificate and hello.
     fn peer_up(&self, node: NodeId, rtt: Duration);
 
-    /// A peer's control connection is gone.
+    /// A peer's control connection has closed.
     fn peer_down(&self, node: NodeId);
 
-    /// A node showed its certificate on a control connection, at this address. Comes before `learned`.
+    /// Reports the certificate of a node on a new control connection. Called before [`InboundSink::learned`].
     fn met(&self, _identity: &Identity, _address: SocketAddr, _hello: &Hello) {}
 
-    /// A node said hello on a control connection, from this address. The connection speaks this version. Comes before `peer_up`.
+    /// Reports the address and negotiated version of a node on a new control connection. Called before
+    /// [`InboundSink::peer_up`].
     fn learned(&self, node: NodeId, address: SocketAddr, version: Version, hello: &Hello);
 
     /// A client or operator connected.
     fn session_opened(&self, session: u32, identity: &Identity);
 
-    /// It is gone.
+    /// A session has closed.
     fn session_closed(&self, session: u32);
 
-    /// Somebody was refused, or refused us; the words are of a closed set.
+    /// One side rejected a connection. `why` is a [`Rejection::words`](crate::Rejection::words) or
+    /// `"handshake failed"`.
     fn rejected(&self, why: &'static str);
 }

@@ -1,10 +1,11 @@
-//! A connection between nodes that is up: it is installed in its link, its streams are read and written until it ends.
+//! Installs an established connection between nodes in its link, and runs its readers and writers until it
+//! closes.
 //!
-//! Keeps: a connection that gives way to another is still read for a while, so that nothing said on it is lost; one whose
-//! other end is another process is closed at once. The streams of hellos go on as lanes, which they are on both sides.
+//! Invariant: a replaced connection is still read for a while, so that no message on it is lost, unless the
+//! peer has restarted. On both sides the hello stream continues as a lane.
 //!
-//! Only the two processes that made a connection have its keys: what arrives on it was meant for this one, and frames need no
-//! number of a start. What is still queued when a peer restarts goes to its new process, which judges it anew.
+//! Frames need no boot ID, because only the two processes that made a connection have its keys. Messages that
+//! are still queued when a peer restarts go to its new process, which validates them itself.
 
 use crate::dial::{Dialled, Streams};
 use crate::gate::Remote;
@@ -26,19 +27,19 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Lanes that a node opens beside the hello's stream on a data connection.
+/// Lanes opened on a data connection in addition to the hello stream.
 const EXTRA_DATA_LANES: usize = 1;
-/// How long a connection that gave way is still read.
+/// How long a replaced connection is still read.
 const LINGER_MS: u64 = 2000;
 
-/// Installs a connection that we dialled.
+/// Installs a connection that this node dialled.
 pub(crate) fn dialled(shared: &Arc<Shared>, purpose: Purpose, dialled: Dialled) {
     let Dialled { connection, streams, identity, hello } = dialled;
     debug_assert_eq!(hello.purpose, purpose);
     node(shared, connection, streams, &identity, &hello, shared.me);
 }
 
-/// Installs a connection to a node.
+/// Installs a connection with a node, whichever side dialled it.
 pub(crate) fn node(
     shared: &Arc<Shared>,
     connection: Connection,
@@ -103,9 +104,10 @@ fn traffic(purpose: Purpose) -> Traffic {
     }
 }
 
-/// A peer is up: its data connection will be needed, and its bulk port is known now.
+/// Prepares the other links of a peer that has come up: its data connection will be needed, and its bulk port
+/// is now known.
 fn warm_up(shared: &Arc<Shared>, peer: &Arc<Peer>) {
-    // One side is enough; the other may dial too once it has something to say.
+    // Only one side dials in advance. The other dials if it has a message to send first.
     if shared.me < peer.node {
         peer.data.wanted.store(true, Ordering::Release);
     }
@@ -121,7 +123,7 @@ fn give_way(link: &Link, before: Kept, restarted: bool) {
     before.liveness.stop();
     link.queue.wake_all();
     if restarted {
-        before.connection.close(CLOSE_REPLACED, b"another process of the same node");
+        before.connection.close(CLOSE_REPLACED, b"the node has restarted");
     } else {
         tokio::spawn(close_later(before.connection));
     }
@@ -129,7 +131,7 @@ fn give_way(link: &Link, before: Kept, restarted: bool) {
 
 async fn close_later(connection: Connection) {
     let _ = tokio::time::timeout(Duration::from_millis(LINGER_MS), connection.closed()).await;
-    connection.close(CLOSE_REPLACED, b"another connection is kept");
+    connection.close(CLOSE_REPLACED, b"replaced by another connection");
 }
 
 /// Starts the writers.
@@ -161,7 +163,7 @@ fn write(
     }
 }
 
-/// Reads a connection until it ends, then sees to what that means.
+/// Reads a connection until it closes, then uninstalls it.
 async fn read(
     shared: Arc<Shared>,
     peer: Arc<Peer>,
@@ -192,7 +194,7 @@ async fn read(
         }
     }
     if let Some(reason) = connection.close_reason() {
-        tracing::debug!(peer = %peer.node.short(), purpose = ?link.purpose, %reason, "a connection ended");
+        tracing::debug!(peer = %peer.node.short(), purpose = ?link.purpose, %reason, "peer connection closed");
     }
     ended(&shared, &peer, &link, &connection);
 }

@@ -1,9 +1,8 @@
-//! Writers: a lane that coalesces all that is queued into one write, and one that gives every message its own stream.
+//! Writes queued messages to a connection. A lane is a long-lived stream whose writer batches small messages
+//! into one write; a stream per small message would cost two to three times the CPU.
 //!
-//! Keeps: what a writer has taken from its queue counts as sent, whether or not the connection then dies; what is still
-//! queued was not sent. Requests whose deadline is past are not sent any more.
-//!
-//! Small messages have no stream each: that takes two to three times the CPU.
+//! Invariant: a message counts as sent once a writer has taken it from the queue, even if the connection then
+//! fails. A message that is still queued was not sent. Requests past their deadline are never sent.
 
 mod stream_writer;
 
@@ -17,35 +16,35 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 use stream_writer::StreamWriter;
 
-/// About how much one write holds.
+/// The approximate size limit of one write.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
-/// How long a draining lane waits until the other end has everything.
+/// How long a draining lane waits for the remote side to acknowledge all data.
 const DRAIN_MS: u64 = 700;
 
-/// What a connection's lanes belong to: a peer's link, a session, or a client's connection.
+/// Connects the readers and writers of a connection to its owner: a peer's link, a session or a client.
 pub(crate) trait Port: Send + Sync + 'static {
-    /// The time.
+    /// The owner's clock.
     fn now(&self) -> Tick;
-    /// Reads one frame's content, sender stamped.
+    /// Decodes a frame's content, and fills in the authenticated sender.
     fn decode(&self, content: &[u8], now: Tick) -> Result<Envelope, FrameError>;
-    /// Takes what one wakeup brought.
+    /// Delivers the messages that were read in one wakeup.
     fn deliver(&self, batch: Vec<Envelope>, bytes: usize);
     /// Sends a message that is too large for a lane.
     fn large(&self, envelope: Envelope);
-    /// These will not be sent.
+    /// Reports messages that will not be sent.
     fn unsent(&self, batch: Vec<Envelope>, why: Refusal);
-    /// So much was handed to the transport.
+    /// Counts the messages and bytes passed to QUIC.
     fn wrote(&self, messages: usize, bytes: usize);
     /// The largest frame accepted from the other end.
     fn inbound_bytes_max(&self, _version: Version) -> usize {
         frame::FRAME_BYTES_MAX
     }
-    /// Whether the other end's slow frames give up their share of the receive budget when it runs out. Frames of members do not,
-    /// since replication would never finish on a slow link.
+    /// Whether the remote side's slow frames give up their share of the receive budget when it runs out.
+    /// Frames of members do not, since replication would never finish on a slow link.
     fn yields_budget(&self) -> bool {
         false
     }
-    /// Whether an operation's large messages are still wanted. Only a client can tell that they are not.
+    /// Whether an operation's large messages are still wanted. Only clients abandon operations.
     fn awaits(&self, _op: OpId) -> bool {
         true
     }
@@ -55,7 +54,7 @@ pub(crate) trait Port: Send + Sync + 'static {
     fn send_notice(&self, _notice: Envelope) {}
 }
 
-/// How far a connection's life has come, as its writers see it.
+/// Whether a connection's writers are running, draining or stopped. It only advances in that order.
 #[derive(Debug, Default)]
 pub(crate) struct Liveness(AtomicU8);
 
@@ -64,12 +63,12 @@ const DRAINING: u8 = 1;
 const STOPPED: u8 = 2;
 
 impl Liveness {
-    /// Send what is queued, then end.
+    /// Makes the writers end once their queues are empty.
     pub fn drain(&self) {
         self.0.fetch_max(DRAINING, Ordering::AcqRel);
     }
 
-    /// Send nothing more. What is queued stays there.
+    /// Makes the writers end without taking further messages from their queues.
     pub fn stop(&self) {
         self.0.store(STOPPED, Ordering::Release);
     }
@@ -83,7 +82,7 @@ impl Liveness {
     }
 }
 
-/// A writer's surroundings.
+/// Drains one queue into a connection.
 #[derive(Clone)]
 pub(crate) struct Writer {
     pub port: Arc<dyn Port>,
@@ -92,19 +91,19 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Writes frames to one stream until the connection ends or is to send no more.
+    /// Writes frames to one stream until the connection closes, or the writer is stopped or drained.
     pub async fn run_lane(self, stream: SendStream) {
         self.write_frames(stream).await;
         self.hand_over();
     }
 
-    /// Writes each message to a stream of its own until the connection ends or is to send no more.
+    /// Like [`Writer::run_lane`], but gives each message its own stream.
     pub async fn run_streams(self, connection: Connection) {
         StreamWriter::new(&self, &connection).run().await;
         self.hand_over();
     }
 
-    /// A wake meant for this writer may have come while it ended: it is another's now.
+    /// Passes a wakeup that this writer may have consumed on to the next writer.
     fn hand_over(&self) {
         if !self.queue.is_empty() {
             self.queue.wake();
@@ -145,7 +144,7 @@ impl Writer {
         let now = self.port.now();
         let mut buffer = BytesMut::with_capacity(weight.min(2 * WRITE_BYTES_MAX));
         let mut messages = 0;
-        // By reference: envelopes are large, and few go any further.
+        // By reference, because envelopes are large and few need to be cloned.
         for envelope in batch.iter() {
             if is_late(envelope, now) {
                 self.port.unsent(vec![envelope.clone()], Refusal::NotSent);

@@ -1,6 +1,7 @@
-//! A link to a peer for one purpose: a queue, and at most one connection that drains it.
+//! A link to a peer for one purpose: a send queue, and at most one active connection that drains it.
 //!
-//! Keeps: of the connections that two nodes dial for one purpose, both keep the same one: that of the smaller node id.
+//! Invariant: when two nodes dial each other simultaneously, both keep the connection that the node with the
+//! lower ID dialled.
 
 use crate::lane::Liveness;
 use crate::queue::Queue;
@@ -13,24 +14,24 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Waits between failed dials, in milliseconds: they double from the first to the last.
+/// The backoff after a failed dial doubles from the first value up to the second.
 pub(crate) const BACKOFF_MIN_MS: u64 = 50;
 const BACKOFF_MAX_MS: u64 = 2000;
 const BACKOFF_DOUBLINGS_MAX: u32 = 6;
-/// From this age on a connection is no longer one of two dialled at the same time.
+/// A connection of this age is no longer considered part of a simultaneous dial.
 const SETTLED_MS: u64 = 2000;
 
-/// One purpose's queue and connection.
+/// The send queue, active connection and dial state for one peer and purpose.
 pub(crate) struct Link {
     pub purpose: Purpose,
     pub queue: Arc<Queue>,
     state: Mutex<LinkState>,
     connected: AtomicBool,
-    /// Whether a task dials.
+    /// Whether a dial task is running.
     pub dialling: AtomicBool,
-    /// Whether a connection is wanted though nothing is queued.
+    /// Whether to connect even though the queue is empty.
     pub wanted: AtomicBool,
-    /// A connection was installed, or there is a reason to dial at once.
+    /// Notified when a connection is installed or the backoff is reset.
     pub changed: Notify,
 }
 
@@ -51,20 +52,20 @@ pub(crate) struct Kept {
     pub since: Instant,
 }
 
-/// What became of a new connection.
+/// The result of offering a new connection to a link.
 pub(crate) enum Installed {
-    /// It is the one to send on.
+    /// The new connection is now the active one.
     Kept {
-        /// The one before.
+        /// The connection that it replaced.
         before: Option<Kept>,
-        /// Whether that one's other end is another process.
+        /// Whether the replaced connection was with another process of the peer.
         restarted: bool,
     },
-    /// Another one stays; this one is only read from, and closed soon.
+    /// The existing connection stays active. The new one is only read, and closed soon.
     Lingers,
 }
 
-/// What of two connections decides between them.
+/// The properties that decide between two connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Standing {
     by_smaller: bool,
@@ -79,10 +80,10 @@ enum Choice {
     Older,
 }
 
-/// Which of two connections to one peer for one purpose is kept.
+/// Chooses between two connections with the same peer and purpose.
 ///
-/// Two dialled at the same time: that of the smaller node. Otherwise the newer: nobody dials who has one already, so the
-/// other end has lost the older, or is another process.
+/// After a simultaneous dial, the connection dialled by the lower node ID wins. Otherwise the newer one wins:
+/// a node dials only when it needs a new connection, for example after losing the old one or restarting.
 fn choose(older: Standing, newer: Standing) -> Choice {
     if older.boot != newer.boot {
         Choice::NewerOfOtherProcess
@@ -114,12 +115,12 @@ impl Link {
         self.connected.load(Ordering::Acquire)
     }
 
-    /// The connection that is sent on.
+    /// The connection that messages are sent on.
     pub fn kept(&self) -> Option<Kept> {
         self.lock().kept.clone()
     }
 
-    /// Takes a connection that is up, or tells that another one stays.
+    /// Makes a new connection the active one, unless the existing one wins.
     pub fn install(&self, new: Kept, me: NodeId, peer: NodeId) -> Installed {
         let standing = |kept: &Kept| Standing {
             by_smaller: kept.dialled_by == me.min(peer),
@@ -136,7 +137,7 @@ impl Link {
         };
         let before = state.kept.replace(new);
         state.failures = 0;
-        // Should it end at once, the next dial is not at once.
+        // Avoids a tight dial loop if the connection closes immediately.
         state.not_before = Some(Instant::now() + Duration::from_millis(BACKOFF_MIN_MS));
         self.connected.store(true, Ordering::Release);
         drop(state);
@@ -144,7 +145,7 @@ impl Link {
         Installed::Kept { before, restarted }
     }
 
-    /// A connection is gone. Whether it was the one sent on.
+    /// Removes a closed connection and stops its writers. Returns whether it was the active one.
     pub fn uninstall(&self, connection: &Connection) -> bool {
         let mut state = self.lock();
         let is_kept =
@@ -156,7 +157,7 @@ impl Link {
         is_kept
     }
 
-    /// A dial failed: the next one waits.
+    /// Records a failed dial, and backs off with jitter.
     pub fn note_failure(&self) {
         let mut state = self.lock();
         let wait_ms = backoff_ms(state.failures);
@@ -165,18 +166,18 @@ impl Link {
         state.not_before = Some(Instant::now() + Duration::from_millis(wait_ms - jitter_ms));
     }
 
-    /// How long the next dial has to wait.
+    /// The time until the next dial is allowed.
     pub fn wait(&self) -> Duration {
         let not_before = self.lock().not_before;
         not_before.map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()))
     }
 
-    /// Waits until a connection is installed or dialling may succeed now, so long at most.
+    /// Waits up to `most` for a connection to be installed or the backoff to be reset.
     pub async fn changed_or(&self, most: Duration) {
         let _ = tokio::time::timeout(most, self.changed.notified()).await;
     }
 
-    /// Forgets the failures, and wakes who waits because of them: there is a reason to try at once.
+    /// Allows an immediate dial, and wakes the dial task.
     pub fn forget_failures(&self) {
         let mut state = self.lock();
         state.failures = 0;
@@ -195,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_two_dialled_at_once_both_ends_keep_that_of_the_smaller_node() {
+    fn both_sides_of_a_simultaneous_dial_keep_the_lower_nodes_connection() {
         let standing = |by_smaller, boot, settled| Standing { by_smaller, boot, settled };
         let new = |by_smaller| standing(by_smaller, 1, false);
         let cases = [
@@ -214,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_double_up_to_a_bound() {
+    fn backoff_doubles_up_to_its_limit() {
         let waits: Vec<u64> = (0..8).map(backoff_ms).collect();
         assert_eq!(waits, [50, 100, 200, 400, 800, 1600, 2000, 2000]);
         assert_eq!(backoff_ms(u32::MAX), 2000);

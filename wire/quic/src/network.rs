@@ -1,10 +1,11 @@
-//! A node's network, as the node sees it: how it is started, sent through and closed.
+//! The public interface of a node's network: start, send and close.
 //!
-//! The data endpoint lives on the runtime that `start` is called in, the bulk endpoint on a thread of its own, so that large
-//! transfers never stand before small messages. (Priorities on one endpoint are not enough: a small message
-//! then takes eight times as long beside them.) Keeps: [`NetworkHandle::send`] never waits and never grows a
-//! queue past its bound; what can't be sent is either refused to its sender or, where it is no request,
-//! dropped.
+//! The main endpoint runs on the caller's runtime and the bulk endpoint on its own thread, so that large
+//! transfers never delay small messages. Stream priorities on one endpoint are not enough: a small message
+//! then takes eight times as long during a transfer.
+//!
+//! Invariant: [`NetworkHandle::send`] never blocks and never grows a queue past its limit. A request that
+//! cannot be sent is refused to its sender; any other such message is dropped.
 
 use crate::config::{BindError, NetworkConfig};
 use crate::credentials::Credentials;
@@ -17,25 +18,26 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A node's network; dropping it closes it at once.
+/// Owns a node's two endpoints. Dropping it closes them without sending the queued messages.
 pub struct NodeNetwork {
     handle: NetworkHandle,
     quic: SocketAddr,
     bulk: SocketAddr,
 }
 
-/// A way to send, for any thread.
+/// A handle for sending and monitoring from any thread. Cheap to clone.
 #[derive(Clone)]
 pub struct NetworkHandle(Arc<Shared>);
 
 impl NodeNetwork {
-    /// Binds and starts. Call it inside the runtime (or arbiter) that the data endpoint is to live on.
+    /// Binds both endpoints and starts their tasks. Call it inside the runtime or arbiter that should drive
+    /// the main endpoint.
     pub fn start(config: NetworkConfig, inbound: Arc<dyn InboundSink>) -> Result<NodeNetwork, BindError> {
         let (shared, quic, bulk) = crate::start::start(config, inbound)?;
         Ok(NodeNetwork { handle: NetworkHandle(shared), quic, bulk })
     }
 
-    /// Starts on endpoints that are open already, both driven by the runtime that this is called in.
+    /// Starts on endpoints that are already open. The current runtime drives both.
     #[cfg(test)]
     pub(crate) fn start_on(
         config: NetworkConfig,
@@ -48,22 +50,23 @@ impl NodeNetwork {
         Ok(NodeNetwork { handle: NetworkHandle(shared), quic, bulk: bulk_address })
     }
 
-    /// A way to send.
+    /// Returns a new handle.
     pub fn handle(&self) -> NetworkHandle {
         self.handle.clone()
     }
 
-    /// Where the data endpoint listens.
+    /// The bound address of the main endpoint.
     pub fn quic_address(&self) -> SocketAddr {
         self.quic
     }
 
-    /// Where the bulk endpoint listens.
+    /// The bound address of the bulk endpoint.
     pub fn bulk_address(&self) -> SocketAddr {
         self.bulk
     }
 
-    /// Takes no more connections, sends what is queued, closes everything with a reason. Bounded to a few seconds.
+    /// Shuts down gracefully: stops accepting, sends the queued messages and notifies peers and clients.
+    /// Takes at most two seconds.
     pub async fn close(&self) {
         crate::start::close(&self.handle.0).await;
     }
@@ -76,20 +79,20 @@ impl Drop for NodeNetwork {
 }
 
 impl NetworkHandle {
-    /// Sends messages to other nodes and to sessions. A request that can't be sent comes back as
+    /// Sends messages to other nodes and to sessions. A request that cannot be sent is returned as
     /// [`anser_proto::Body::Refused`] through [`InboundSink::deliver`], from [`crate::Source::Own`].
     pub fn send(&self, batch: Vec<Envelope>) {
         self.0.send(batch);
     }
 
-    /// A peer listens here. Nobody is dialled before there is something to say.
+    /// Sets a peer's address. The peer is not dialled until there is a message for it.
     pub fn set_address(&self, node: NodeId, address: SocketAddr) {
         if node != self.0.me && self.0.peer_or_new(node).set_address(address) {
             self.0.address_changed(node);
         }
     }
 
-    /// Dials a node nobody has named yet; [`InboundSink::learned`] tells who it is. One attempt.
+    /// Makes one attempt to connect to a node whose ID is unknown. [`InboundSink::learned`] reports the ID.
     pub fn dial_seed(&self, address: SocketAddr) {
         let shared = Arc::clone(&self.0);
         self.0.main.runtime.spawn(crate::node_dial::dial_seed(shared, address));
@@ -101,24 +104,25 @@ impl NetworkHandle {
         self.0.fence.reported_by().map(crate::duplicates::explanation)
     }
 
-    /// Counters.
+    /// The traffic counters.
     pub fn stats(&self) -> &Stats {
         &self.0.stats
     }
 
-    /// The round trip times of the connected peers.
+    /// The round-trip times of the connected peers.
     pub fn rtts(&self) -> Vec<(NodeId, Duration)> {
         let peers = self.0.all_peers();
         peers.iter().filter_map(|peer| Some((peer.node, peer.control.kept()?.connection.rtt()))).collect()
     }
 
-    /// Whether nothing is heard at an endpoint though nobody closed it: its task has ended, or it does not read its socket.
+    /// Whether an endpoint has stopped responding without being closed: its task has ended, or it does not
+    /// read its socket.
     pub fn is_deaf(&self) -> bool {
         self.0.hearing.is_lost() && !self.0.is_closing()
     }
 
-    /// Watches for that, on another thread than the network's. Ends when nothing but a new process can mend it, or when the
-    /// network is closed.
+    /// Probes the endpoints, and completes when one has failed so that only a restart helps, or when the
+    /// network is closed. Must not run on the network's threads.
     pub async fn deaf(&self) {
         let addresses = [&self.0.main, &self.0.bulk].map(|half| half.endpoint.local_addr());
         match addresses {
@@ -127,12 +131,12 @@ impl NetworkHandle {
         }
     }
 
-    /// Sessions now.
+    /// The number of open sessions.
     pub fn sessions(&self) -> usize {
         self.0.sessions.len()
     }
 
-    /// Seconds since 1970 from which this node's certificate is no longer valid.
+    /// The expiry time of this node's certificate, in seconds since the Unix epoch.
     pub fn certificate_expires_at_s(&self) -> i64 {
         self.0.trust().credentials.expires_at_s()
     }
@@ -142,8 +146,8 @@ impl NetworkHandle {
         self.0.trust().credentials.is_expired()
     }
 
-    /// Goes by other credentials of this node from now on, and has connections that are up give way to new ones over some minutes. On an
-    /// error all is as it was.
+    /// Switches to new credentials of this node, and replaces the open connections over a few minutes.
+    /// Nothing changes on an error.
     pub fn renew(&self, credentials: Credentials) -> Result<(), BindError> {
         crate::renewal::renew(&self.0, credentials)
     }

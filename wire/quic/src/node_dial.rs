@@ -1,7 +1,8 @@
-//! A node's dials: for a link until it has a connection or nobody needs one, and to seeds.
+//! Dials peers and seeds. A link is redialled until it is connected or no longer needed.
 //!
-//! Keeps: each link has at most one dial at a time, with growing, jittered waits between failures. Deliberately absent: giving
-//! up a dial because the other end's came first; both complete, and `Link::install` keeps one.
+//! Invariant: each link has at most one dial task, which backs off exponentially with jitter. Deliberately
+//! absent: aborting a dial because the peer's dial finished first. Both complete, and `Link::install` keeps
+//! one.
 
 use crate::dial::{Dialled, Target, dial};
 use crate::duplicates;
@@ -18,10 +19,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How long one dial between nodes may take, hello included.
+/// Timeout of one dial between nodes, including the hello.
 const DIAL_MS: u64 = 1500;
 
-/// Dials for a link until it is connected or nothing needs it. The caller has set `link.dialling`.
+/// Spawns the dial task of a link. The caller has set `link.dialling`.
 pub(crate) fn connect(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
     let task = keep_dialling(Arc::clone(shared), Arc::clone(peer), Arc::clone(link));
     shared.half(link.purpose).runtime.spawn(task);
@@ -40,7 +41,7 @@ async fn keep_dialling(shared: Arc<Shared>, peer: Arc<Peer>, link: Arc<Link>) {
             }
         }
         link.dialling.store(false, Ordering::Release);
-        // Something may have been queued between the look and the store.
+        // A message may have been queued between the last check and the store.
         if !link_needs(&shared, &link) || link.dialling.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -55,7 +56,7 @@ fn link_needs(shared: &Shared, link: &Link) -> bool {
 async fn dial_link(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
     link.wanted.store(false, Ordering::Release);
     if link.purpose != Purpose::Control && !peer.control.is_connected() {
-        // A peer is up by its control connection, and the port of its bulk endpoint comes with the hello there.
+        // The control connection determines whether the peer is up, and its hello carries the bulk port.
         peer.control.wanted.store(true, Ordering::Release);
         shared.poke(peer, &peer.control);
     }
@@ -79,7 +80,7 @@ async fn dial_link(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
     }
 }
 
-/// Dials for a link that is connected, whose connection gives way to the new one. If there is none, it stays.
+/// Replaces a link's connection with a new one. The old connection stays if the dial fails.
 pub(crate) async fn replace(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
     let Some(address) = peer.address(link.purpose) else { return };
     let (shared, node, purpose) = (Arc::clone(shared), peer.node, link.purpose);
@@ -93,7 +94,7 @@ pub(crate) async fn replace(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<L
     let _ended = dialled.await;
 }
 
-/// Waits until a peer is to be dialled elsewhere.
+/// Completes when the peer's address is no longer `address`.
 async fn moved(peer: &Peer, link: &Link, address: SocketAddr) {
     loop {
         let changed = link.changed.notified();
@@ -104,7 +105,7 @@ async fn moved(peer: &Peer, link: &Link, address: SocketAddr) {
     }
 }
 
-/// Dials a node that nobody has named yet.
+/// Dials a node whose ID is unknown.
 pub(crate) async fn dial_seed(shared: Arc<Shared>, address: SocketAddr) {
     match dial_node(&shared, Purpose::Control, address, None).await {
         Ok(dialled) => install::dialled(&shared, Purpose::Control, dialled),
@@ -138,14 +139,14 @@ async fn dial_node(
 
 fn tell(shared: &Shared, address: SocketAddr, error: &ConnectError) {
     match error.rejection() {
-        // A seed list may name its reader.
+        // A seed list may include the node itself.
         Some(Rejection::Oneself) => {}
         Some(why) => {
             if let Some(unsaid) = shared.rejection_log.admit((address.ip(), why.words())) {
-                tracing::warn!(%error, unsaid, "dialled in vain");
+                tracing::warn!(%error, unsaid, "cannot connect to a peer");
             }
             shared.inbound.rejected(why.words());
         }
-        None => tracing::debug!(%error, "dialled in vain"),
+        None => tracing::debug!(%error, "cannot connect to a peer"),
     }
 }

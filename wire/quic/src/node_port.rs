@@ -1,6 +1,6 @@
-//! What comes in from another node: judged message by message, and handed to this one.
+//! Handles the messages that arrive from a peer.
 //!
-//! Keeps: nodes say only what is theirs to say.
+//! Invariant: every message is authorized before it is delivered to the node.
 
 use crate::gate::Remote;
 use crate::inbound_sink::Source;
@@ -25,7 +25,7 @@ pub(crate) async fn read_datagrams(connection: Connection, port: Arc<NodePort>) 
     }
 }
 
-/// What a peer's lanes belong to.
+/// The handler of one connection with a peer.
 pub(crate) struct NodePort {
     pub shared: Arc<Shared>,
     pub node: NodeId,

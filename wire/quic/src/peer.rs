@@ -1,4 +1,4 @@
-//! A peer: where it listens, and the three links to it: control, data, bulk.
+//! The state kept for each peer: its address, and its control, data and bulk links.
 
 use crate::config::Limits;
 use crate::link::Link;
@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Another node.
+/// Another node, and the three links to it.
 pub(crate) struct Peer {
     pub node: NodeId,
     address: Mutex<Option<SocketAddr>>,
@@ -35,7 +35,7 @@ impl Peer {
         [&self.control, &self.data, &self.bulk]
     }
 
-    /// Where to dial for a purpose, if known.
+    /// The address to dial for `purpose`, if known.
     pub fn address(&self, purpose: Purpose) -> Option<SocketAddr> {
         let address = (*self.address.lock().unwrap_or_else(PoisonError::into_inner))?;
         match (purpose, self.bulk_port.load(Ordering::Relaxed)) {
@@ -45,12 +45,12 @@ impl Peer {
         }
     }
 
-    /// It listens here. Whether that is news.
+    /// Sets the peer's address. Returns whether it changed.
     pub fn set_address(&self, address: SocketAddr) -> bool {
         self.address.lock().unwrap_or_else(PoisonError::into_inner).replace(address) != Some(address)
     }
 
-    /// It dialled from here: where it listens, unless we were told better.
+    /// Uses the remote address of a connection as the peer's address, unless one is already known.
     pub fn suggest_address(&self, address: SocketAddr) {
         self.address.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(address);
     }

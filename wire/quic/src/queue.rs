@@ -1,8 +1,8 @@
-//! A bounded queue of messages for one lane or more, filled from any thread.
+//! A bounded send queue that any thread can fill and one or more writers drain.
 //!
-//! Keeps: it never grows past its bounds. Requests are refused once it is full; answers and gossip, whose room their
-//! requests have paid for, have several times that room before they are dropped. Deliberately absent: order between lanes
-//! that share a queue.
+//! Invariant: it never grows past its limits. Requests are refused once it is full. Other messages, such as
+//! replies to requests that were already admitted, may use several times the capacity before they are
+//! dropped. Deliberately absent: ordering between lanes that share a queue.
 
 use anser_model::RingVersion;
 use anser_proto::{Address, Body, Envelope, OpId, Tick};
@@ -12,11 +12,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-/// How many times a full queue's bounds what is no request may still take.
+/// Messages other than requests may fill the queue to this multiple of its limits.
 const ANSWERS_ROOM: usize = 4;
-/// What a message is counted as beside its payload, in bytes.
+/// The bytes that a message is charged in addition to its payload.
 const ENVELOPE_BYTES: usize = 128;
-/// Most messages taken at once.
+/// Most messages in one batch.
 const TAKEN_MAX: usize = 1024;
 /// Most cancellations that wait for the writer. A dropped one is repeated after the page's next notice.
 const CANCELLED_MAX: usize = 64;
@@ -52,7 +52,7 @@ impl Header {
     }
 }
 
-/// The queue.
+/// A send queue, bounded by message count and bytes.
 #[derive(Debug)]
 pub(crate) struct Queue {
     inner: Mutex<Inner>,
@@ -76,7 +76,7 @@ struct Waiting {
     since: Tick,
 }
 
-/// What a message counts as, in bytes.
+/// The bytes that a message is charged against limits.
 pub(crate) fn weight(envelope: &Envelope) -> usize {
     ENVELOPE_BYTES + envelope.body.payload_bytes()
 }
@@ -96,12 +96,12 @@ impl Queue {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a message in, or gives it back when full. Wakes nobody: `wake` does, once for many.
+    /// Queues a message, or returns it if the queue is full. Call [`Queue::wake`] afterwards, once per batch.
     pub fn push(&self, envelope: Envelope, now: Tick) -> Result<(), Box<Envelope>> {
         let room = if envelope.body.is_request() { 1 } else { ANSWERS_ROOM };
         let weight = weight(&envelope);
         let mut inner = self.lock();
-        // A lone message always has room, however large: its size is bounded by the frame's.
+        // An empty queue accepts a message of any size; the frame limit bounds it.
         let fits = inner.waiting.len() < self.messages_max * room
             && (inner.waiting.is_empty() || inner.bytes + weight <= self.bytes_max * room);
         if !fits {
@@ -112,23 +112,23 @@ impl Queue {
         Ok(())
     }
 
-    /// Wakes a writer.
+    /// Wakes one writer.
     pub fn wake(&self) {
         self.ready.notify_one();
     }
 
-    /// Wakes every writer that waits, to look whether it is still wanted.
+    /// Wakes all waiting writers, so that they notice a change of their state.
     pub fn wake_all(&self) {
         self.ready.notify_waiters();
     }
 
-    /// To be made before the queue is looked at, and awaited when it is empty.
+    /// The next wakeup. Create it before checking the queue, and await it if the queue is empty.
     pub fn ready(&self) -> Notified<'_> {
         self.ready.notified()
     }
 
-    /// Takes messages out, the oldest first, at least one if there is one, of about `bytes_max`. Another writer is woken if
-    /// some are left.
+    /// Moves the oldest messages into `into`, up to `bytes_max` but at least one, and returns their weight.
+    /// Wakes another writer if messages remain.
     pub fn take(&self, bytes_max: usize, into: &mut Vec<Envelope>) -> usize {
         let mut inner = self.lock();
         let mut bytes = 0;
@@ -151,12 +151,12 @@ impl Queue {
         bytes
     }
 
-    /// The highest operation's number that was ever taken: an operation above it is still in here, or was refused.
+    /// The highest sequence number that a writer has taken. No operation with a higher number was sent.
     pub fn taken(&self) -> u64 {
         self.taken.load(Ordering::Relaxed)
     }
 
-    /// Takes out what has waited since before `before`, and requests whose deadline is past.
+    /// Removes the messages queued at or before `before`, and the requests past their deadline.
     pub fn expire(&self, before: Tick, now: Tick) -> Vec<Envelope> {
         self.extract(|waiting| {
             waiting.since <= before
@@ -164,7 +164,7 @@ impl Queue {
         })
     }
 
-    /// Takes out the matching messages.
+    /// Removes the matching messages.
     pub fn remove(&self, matches: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
         self.extract(|waiting| matches(&waiting.envelope))
     }
@@ -206,14 +206,14 @@ impl Queue {
         expired.into_iter().map(|waiting| waiting.envelope).collect()
     }
 
-    /// Takes everything out.
+    /// Removes all messages.
     pub fn drain(&self) -> Vec<Envelope> {
         let mut inner = self.lock();
         inner.bytes = 0;
         std::mem::take(&mut inner.waiting).into_iter().map(|waiting| waiting.envelope).collect()
     }
 
-    /// How many bytes wait.
+    /// The total weight of the queued messages.
     pub fn bytes(&self) -> usize {
         self.lock().bytes
     }
@@ -229,7 +229,7 @@ mod tests {
     use crate::samples::{gossip, request};
 
     #[test]
-    fn a_full_queue_refuses_requests_and_leaves_room_for_answers() {
+    fn full_queue_refuses_requests_but_accepts_other_messages() {
         let queue = Queue::new(4, 1024 * 1024);
         for seq in 0..4 {
             queue.push(request(seq, 10), Tick(0)).unwrap();
@@ -239,11 +239,11 @@ mod tests {
         for _ in 0..12 {
             queue.push(gossip(), Tick(0)).unwrap();
         }
-        assert!(queue.push(gossip(), Tick(0)).is_err(), "never past its bound");
+        assert!(queue.push(gossip(), Tick(0)).is_err(), "other messages are bounded too");
     }
 
     #[test]
-    fn bytes_are_bounded_too_but_a_lone_message_always_fits() {
+    fn bytes_are_bounded_but_a_single_message_always_fits() {
         let queue = Queue::new(100, 1000);
         queue.push(request(1, 5000), Tick(0)).unwrap();
         assert!(queue.push(request(2, 1), Tick(0)).is_err());
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_in_order_about_as_much_as_asked() {
+    fn take_returns_the_oldest_messages_up_to_the_byte_limit() {
         let queue = Queue::new(100, 1_000_000);
         for seq in 1..=10 {
             queue.push(request(seq, 1), Tick(0)).unwrap();
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waited_too_long_or_is_too_late_comes_out() {
+    fn expire_removes_old_messages_and_late_requests() {
         let queue = Queue::new(100, 1_000_000);
         let late = Envelope { deadline: Tick(50), ..request(2, 0) };
         queue.push(request(1, 0), Tick(10)).unwrap();

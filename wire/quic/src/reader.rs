@@ -1,7 +1,7 @@
-//! Readers: frames out of a lane's chunks, and large frames out of streams of their own.
+//! Reads a lane, and splits its byte stream into length-prefixed frames.
 //!
-//! Keeps: memory is bounded by what has arrived, never by what a length prefix claims, and what one wakeup brought is handed
-//! on in one batch. A malformed frame closes its connection with a reason.
+//! Invariant: memory use follows the bytes received, never the length that a prefix claims. The messages of
+//! one wakeup are delivered in one batch. A malformed frame closes its connection with a reason.
 
 mod stream_reader;
 
@@ -13,21 +13,21 @@ use quinn::{Connection, RecvStream};
 use std::sync::Arc;
 pub(crate) use stream_reader::read_large;
 
-/// Chunks taken in one read: a packet's worth each.
+/// Most chunks per read. A chunk is about one packet.
 const CHUNKS: usize = 32;
-/// The unit of the budget of large frames: a permit is so many bytes.
+/// The bytes per permit of the receive budget for large frames.
 pub(crate) const PERMIT_BYTES: usize = 1024;
-/// Room kept for a frame that spans chunks; more is given back.
+/// The largest buffer capacity that is kept for reuse after a frame that spanned chunks.
 const PARTIAL_KEPT_BYTES: usize = 64 * 1024;
 
-/// Cuts a stream of chunks into frames. Frames whole within a chunk are not copied.
+/// Splits a stream of chunks into frames. A frame that lies within one chunk is not copied.
 #[derive(Debug, Default)]
 pub(crate) struct Frames {
     partial: BytesMut,
 }
 
 impl Frames {
-    /// Takes a chunk, calls `each` with the content of every frame that is complete with it.
+    /// Consumes a chunk, and calls `each` with the content of every frame that it completes.
     pub fn feed(
         &mut self,
         mut chunk: &[u8],
@@ -53,7 +53,8 @@ impl Frames {
         Ok(())
     }
 
-    /// Adds to the partial frame what it lacks: first of its prefix, then of its content.
+    /// Appends the missing bytes of the partial frame's prefix or, if that is complete, of its content.
+    /// Returns the rest of the chunk.
     fn fill<'a>(&mut self, chunk: &'a [u8], max: usize) -> Result<&'a [u8], FrameError> {
         let whole = match length(&self.partial, max)? {
             Some(length) => LENGTH_BYTES + length,
@@ -88,10 +89,10 @@ fn length(bytes: &[u8], max: usize) -> Result<Option<usize>, FrameError> {
     }
 }
 
-/// A frame's content, and what follows the frame.
+/// A frame's content, and the bytes after the frame.
 type Cut<'a> = (&'a [u8], &'a [u8]);
 
-/// Cuts off the first frame, if it is complete.
+/// Splits off the first frame, if it is complete.
 fn split(bytes: &[u8], max: usize) -> Result<Option<Cut<'_>>, FrameError> {
     Ok(length(bytes, max)?.and_then(|length| bytes.get(LENGTH_BYTES..)?.split_at_checked(length)))
 }
@@ -116,7 +117,7 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, po
             });
         }
         if !batch.is_empty() {
-            // The next wakeup brings about as many.
+            // The next batch will probably be of a similar size.
             let next = Vec::with_capacity(batch.len());
             port.deliver(std::mem::replace(&mut batch, next), bytes);
         }
@@ -127,9 +128,9 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, po
     }
 }
 
-/// Closes a connection on which a malformed frame came.
+/// Logs a malformed frame and closes its connection.
 fn close_malformed(connection: &Connection, error: FrameError) {
-    tracing::warn!(peer = %connection.remote_address(), %error, "closing a connection");
+    tracing::warn!(peer = %connection.remote_address(), %error, "closing a connection after a malformed frame");
     connection.close(CLOSE_MALFORMED, error.to_string().as_bytes());
 }
 
@@ -149,7 +150,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_come_out_however_the_stream_is_cut(
+        fn frames_are_reassembled_for_any_chunk_size(
             contents in prop::collection::vec(prop::collection::vec(any::<u8>(), 1..200), 0..20),
             cut in 1usize..64,
         ) {
@@ -163,7 +164,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_end_in_frames_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..500)) {
+        fn arbitrary_bytes_yield_frames_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..500)) {
             let mut frames = Frames::default();
             let _ = frames.feed(&bytes, 300, |_| Ok(()));
             prop_assert!(frames.partial.len() <= 500);
@@ -171,14 +172,14 @@ mod tests {
     }
 
     #[test]
-    fn a_hostile_length_is_refused_before_anything_is_held() {
+    fn length_prefix_is_checked_and_allocates_nothing() {
         let mut frames = Frames::default();
         let error = frames.feed(&u32::MAX.to_le_bytes(), 32 * 1024, |_| Ok(())).unwrap_err();
         assert!(matches!(error, FrameError::TooLong(_)));
         assert!(frames.partial.capacity() < 1024);
         let claimed = (20 * 1024u32).to_le_bytes();
         frames.feed(&claimed, 32 * 1024, |_| Ok(())).unwrap();
-        assert!(frames.partial.capacity() < 1024, "a claim holds no memory");
+        assert!(frames.partial.capacity() < 1024, "a prefix alone allocates nothing");
         assert_eq!(frames.feed(&[0; 4], 100, |_| Ok(())), Err(FrameError::TooLong(20 * 1024)));
         assert_eq!(Frames::default().feed(&[0; 4], 100, |_| Ok(())), Err(FrameError::Empty));
     }

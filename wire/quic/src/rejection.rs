@@ -1,48 +1,48 @@
-//! Why two ends part: the reasons why one refuses the other, and what a dialler is told.
+//! The reasons for rejecting a connection, the dialler's errors, and the close codes.
 //!
-//! A reason travels as text in the close frame, of TLS alerts as well as of our own codes, so that the refused side can
-//! say in plain words what is wrong with it.
+//! A reason is sent as text in the close frame, with TLS alerts as well as with application close codes, so
+//! that the rejected side can report it.
 
 use quinn::{ConnectionError, VarInt};
 use std::net::SocketAddr;
 
-/// Why one end refused the other. A closed set: metrics have them by [`Rejection::words`].
+/// Why one side rejected a connection. It is displayed as [`Rejection::words`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Rejection {
-    /// The certificate is not signed by this cluster's authority.
+    /// The certificate was not issued by a trusted CA.
     #[error("other authority")]
     OtherAuthority,
-    /// No certificate at all.
+    /// No certificate was presented.
     #[error("no certificate")]
     NoCertificate,
-    /// The certificate is not valid now: expired, or not yet valid.
+    /// The certificate has expired or is not yet valid.
     #[error("expired certificate")]
     Expired,
-    /// The certificate can't be read, or carries no name of ours.
+    /// The certificate is malformed or carries no Anser identity.
     #[error("bad certificate")]
     BadCertificate,
-    /// Another cluster: its name in the certificate, or its id in the hello.
+    /// The cluster name in the certificate or hello, or the cluster ID in the hello, differs.
     #[error("other cluster")]
     OtherCluster,
-    /// The certificate is not a node's.
+    /// A node's certificate was required, but a client's or operator's was presented.
     #[error("not a node")]
     NotANode,
-    /// A node, but not the one that was dialled.
+    /// The node is not the one that was dialled, or its hello names another node than its certificate.
     #[error("other node than expected")]
     OtherNode,
-    /// It is this very node.
+    /// The node dialled itself.
     #[error("oneself")]
     Oneself,
     /// Another running process with the same node key is connected.
     #[error("duplicate node")]
     DuplicateNode,
-    /// Another version of the protocol.
+    /// There is no common protocol version, or the node's version is below the cluster protocol version.
     #[error("other protocol")]
     OtherProtocol,
-    /// The first words were malformed, late, or not those of its kind.
+    /// The hello was malformed, late, or invalid for the kind of certificate.
     #[error("bad hello")]
     BadHello,
-    /// As many sessions as a node takes.
+    /// The node has reached [`Limits::sessions_max`](crate::Limits::sessions_max).
     #[error("too many sessions")]
     TooManySessions,
     /// The name in the certificate is revoked.
@@ -68,7 +68,7 @@ impl Rejection {
         Rejection::Revoked,
     ];
 
-    /// The reason in plain words: what travels, and what metrics are labelled with.
+    /// The text in close frames and metric labels. It must not change between releases.
     pub fn words(self) -> &'static str {
         match self {
             Rejection::OtherAuthority => "other authority",
@@ -87,7 +87,8 @@ impl Rejection {
         }
     }
 
-    /// The reason in a close frame's text and TLS alert, if it has one of ours.
+    /// Recognizes the reason by a close frame's text or, failing that, by its TLS alert (RFC 8446, section
+    /// 6).
     fn of_close(code: u64, reason: &str) -> Option<Rejection> {
         const CRYPTO: u64 = 0x100;
         let said = Rejection::ALL.into_iter().find(|known| reason.ends_with(known.words()));
@@ -102,51 +103,51 @@ impl Rejection {
     }
 }
 
-/// Why a dial brought no connection. Nothing was sent that matters.
+/// Why a connection attempt failed. No request was sent.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The other side refused us.
-    #[error("{address} refused this side: {why}")]
+    /// The remote side rejected this side.
+    #[error("{address} rejected the connection: {why}")]
     RefusedByPeer {
-        /// Who was dialled.
+        /// The dialled address.
         address: SocketAddr,
-        /// Its reason.
+        /// The remote side's reason.
         why: Rejection,
     },
-    /// We refused the other side.
-    #[error("{address} is not to be talked to: {why}")]
+    /// This side rejected the remote side.
+    #[error("rejected the node at {address}: {why}")]
     RefusedByUs {
-        /// Who was dialled.
+        /// The dialled address.
         address: SocketAddr,
-        /// Our reason.
+        /// This side's reason.
         why: Rejection,
     },
-    /// Nobody answered in time.
-    #[error("{address} did not answer in time")]
+    /// The handshake did not complete within the timeout.
+    #[error("connecting to {address} timed out")]
     TimedOut {
-        /// Who was dialled.
+        /// The dialled address.
         address: SocketAddr,
     },
-    /// The connection was closed before it was up.
+    /// The connection closed during the handshake.
     #[error("{address} closed the connection: {why}")]
     Closed {
-        /// Who was dialled.
+        /// The dialled address.
         address: SocketAddr,
-        /// What it, or the transport, said.
+        /// The reason given by the remote side or by QUIC.
         why: String,
     },
-    /// The socket can't be opened, or the address can't be dialled.
-    #[error("{address} can't be dialled: {why}")]
+    /// The local socket could not be opened, or the attempt could not be started.
+    #[error("cannot connect to {address}: {why}")]
     Socket {
-        /// Who was dialled.
+        /// The dialled address.
         address: SocketAddr,
-        /// What the system said.
+        /// The underlying error.
         why: String,
     },
 }
 
 impl ConnectError {
-    /// The reason, if one side refused the other.
+    /// The reason, if one side rejected the other.
     pub fn rejection(&self) -> Option<Rejection> {
         match self {
             ConnectError::RefusedByPeer { why, .. } | ConnectError::RefusedByUs { why, .. } => Some(*why),
@@ -154,7 +155,7 @@ impl ConnectError {
         }
     }
 
-    /// Whether one side's certificate is the trouble: dialling again will not help.
+    /// Whether either side's certificate was rejected, so that retrying will not help.
     pub fn is_not_allowed(&self) -> bool {
         self.rejection().is_some_and(|why| match why {
             Rejection::OtherAuthority
@@ -173,7 +174,7 @@ impl ConnectError {
         })
     }
 
-    /// What a lost or failed connection means to its dialler.
+    /// Classifies the failure of a connection during its handshake.
     pub(crate) fn of_connection(address: SocketAddr, error: &ConnectionError) -> ConnectError {
         let closed = || ConnectError::Closed { address, why: error.to_string() };
         match error {
@@ -212,17 +213,17 @@ impl ConnectError {
     }
 }
 
-/// Why an incoming connection did not get through its handshake, in words for metrics and logs.
+/// The reason, for logs and metrics, why an incoming connection failed its handshake.
 pub(crate) fn words_of(error: &ConnectionError) -> &'static str {
     let address = SocketAddr::from(([0, 0, 0, 0], 0));
     ConnectError::of_connection(address, error).rejection().map_or("handshake failed", Rejection::words)
 }
 
-/// Closed in good order: the process ends.
+/// The process or client is shutting down.
 pub(crate) const CLOSE_ENDING: VarInt = VarInt::from_u32(0);
-/// Another connection for the same purpose is kept.
+/// Another connection replaces this one.
 pub(crate) const CLOSE_REPLACED: VarInt = VarInt::from_u32(1);
-/// A malformed frame.
+/// A malformed frame was received.
 pub(crate) const CLOSE_MALFORMED: VarInt = VarInt::from_u32(2);
-/// Refused; the reason says why.
+/// The connection was rejected; the close frame's text is a [`Rejection`].
 pub(crate) const CLOSE_REFUSED: VarInt = VarInt::from_u32(3);

@@ -1,9 +1,10 @@
-//! Takes up other credentials of the same node while it runs: new connections show and believe them at once, and those that are up give way
-//! to new ones, one after the other.
+//! Switches a running node to new credentials. New connections use them immediately, and open connections are
+//! replaced one at a time.
 //!
-//! Keeps: nothing that is said gets lost. A connection between nodes ends once the next one is up, so it stays where the other end does not
-//! believe the new certificate; a session ends when it has nothing under way, and its client connects again. Deliberately absent: when
-//! files have changed, which the node looks after; closing connections from a removed CA (`revalidation`).
+//! Invariant: no message is lost. A connection between nodes closes only once its replacement is up, so it
+//! stays if the peer does not trust the new certificate. A session closes when it is idle, and its client
+//! reconnects. Deliberately absent: watching the files, which the node does, and closing connections from a
+//! removed CA (`revalidation`).
 
 use crate::config::BindError;
 use crate::credentials::Credentials;
@@ -16,18 +17,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// All connections between nodes are replaced within about so long, but with no longer pauses than this.
+/// Replacements of connections between nodes are spread over the first duration, at most the second apart.
 const REPLACE_WITHIN: Duration = Duration::from_secs(120);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Those that could not be are tried again after so long.
+/// The delay before failed replacements are retried.
 const AGAIN: Duration = Duration::from_secs(60);
-/// Between the ends of two sessions: their clients come back at once.
+/// The interval between retiring two sessions. It spreads out the clients' reconnections.
 const SESSIONS_PAUSE: Duration = Duration::from_millis(10);
 
-/// Goes by other credentials from now on. Nothing changes if they are another node's or cluster's, or can't be used.
+/// Switches to `credentials`. Nothing changes if they are unusable, or belong to another node or cluster.
 pub(crate) fn renew(shared: &Arc<Shared>, credentials: Credentials) -> Result<(), BindError> {
     if credentials.identity().cluster != shared.cluster_name {
-        return Err(BindError::NotThisNode("it is of another cluster"));
+        return Err(BindError::NotThisNode("it belongs to another cluster"));
     }
     let trust = Arc::new(Trust::new(credentials, shared.me)?);
     let server = trust.acceptor()?;
@@ -50,7 +51,7 @@ async fn end_sessions(shared: Arc<Shared>) {
     }
 }
 
-/// Replaces the connections to nodes that were made by other credentials, until there are none.
+/// Replaces the connections with peers that predate the renewal, until none is left.
 async fn replace_links(shared: Arc<Shared>, trust: Arc<Trust>) {
     let renewed = Instant::now();
     let is_old = |link: &Link| link.kept().is_some_and(|kept| kept.since < renewed);
@@ -63,7 +64,7 @@ async fn replace_links(shared: Arc<Shared>, trust: Arc<Trust>) {
         };
         for (peer, link) in old {
             sleep(pause.min(PAUSE_MAX)).await;
-            // Others may have been taken up since, and see to it.
+            // A later renewal has its own task.
             if shared.is_closing() || !Arc::ptr_eq(&trust, &shared.trust()) {
                 return;
             }

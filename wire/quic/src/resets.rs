@@ -1,9 +1,9 @@
-//! Connection ids, and the resets that tell a peer at once that the process it talked to is gone.
+//! Stateless resets and connection IDs, which let a peer detect a restart with its first packet.
 
 use std::time::Duration;
 
-/// The key of stateless resets: the same at every start, so that a peer's first packet to a connection that the restarted
-/// process does not know is answered with a reset it believes.
+/// The stateless reset key. It survives restarts, so a peer accepts the reset with which the new process
+/// answers a packet of an old connection.
 pub(crate) struct ResetKey(pub [u8; 32]);
 
 const RESET_KEY_BYTES: usize = 32;
@@ -23,7 +23,7 @@ impl quinn::crypto::HmacKey for ResetKey {
     fn verify(&self, data: &[u8], signature: &[u8]) -> Result<(), quinn::crypto::CryptoError> {
         let hash = blake3::keyed_hash(&self.0, data);
         let expected: Option<[u8; RESET_KEY_BYTES]> = signature.try_into().ok();
-        // Comparing hashes takes the same time wherever they differ.
+        // `blake3::Hash` compares in constant time.
         if expected.is_some_and(|expected| hash == blake3::Hash::from_bytes(expected)) {
             Ok(())
         } else {
@@ -32,8 +32,8 @@ impl quinn::crypto::HmacKey for ResetKey {
     }
 }
 
-/// Connection ids nobody can guess: a keyed hash of a count. Any id of their length may have been made by the process before
-/// this one, so all of them are answered with resets.
+/// Generates unpredictable connection IDs: a keyed hash of the boot ID and a counter. Every ID of the right
+/// length may stem from a previous process, so every unknown ID gets a reset.
 pub(crate) struct ConnectionIds {
     key: [u8; 32],
     boot: u64,

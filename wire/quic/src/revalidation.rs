@@ -63,7 +63,7 @@ impl Watched {
 /// Checks all connections periodically until the network closes.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut watched: HashMap<usize, Watched> = HashMap::new();
-    // The token ends the wait early: this task must not keep the sockets of a closed network bound.
+    // The token cancels the wait, because this task must not keep the sockets of a closed network bound.
     while tokio::time::timeout(INTERVAL, shared.stop_bulk.cancelled()).await.is_err() {
         let mut previous = std::mem::take(&mut watched);
         for (connection, link) in connections(&shared) {

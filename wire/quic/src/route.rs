@@ -1,6 +1,8 @@
-//! The way out: which queue a message goes to, and what happens to one that can't be sent.
+//! Routes each outgoing message to a datagram, a link's queue or a session, and handles messages that cannot
+//! be sent.
 //!
-//! Keeps: what is refused as not sent or busy has not left this process. Datagrams that do not fit go by the control lane.
+//! Invariant: a request that is refused as not sent or busy has not left this process. Gossip that does not
+//! fit a datagram uses the control lane.
 
 use crate::inbound_sink::Source;
 use crate::link::Link;
@@ -22,13 +24,13 @@ fn is_bulk(body: &Body) -> bool {
     body.payload_bytes() > if body.is_page() { LANE_PAGE_BYTES_MAX } else { LANE_FRAME_BYTES_MAX }
 }
 
-/// The answer to a request that was not carried out; nothing, if it was no request.
+/// The refusal of `envelope`, or `None` if it is not a request.
 pub(crate) fn refusal(envelope: &Envelope, why: Refusal) -> Option<Envelope> {
     envelope.body.is_request().then(|| envelope.refusal(why))
 }
 
 impl Shared {
-    /// Routes a batch. Never waits.
+    /// Routes a batch. Never blocks.
     pub fn send(self: &Arc<Shared>, batch: Vec<Envelope>) {
         let now = self.now();
         let mut touched: Vec<(Arc<Peer>, Arc<Link>)> = Vec::new();
@@ -59,7 +61,7 @@ impl Shared {
         }
     }
 
-    /// Queues one message, or sends it as a datagram. The link whose writer is to be woken.
+    /// Queues one message or sends it as a datagram. Returns the link whose writer must be woken.
     fn send_to<'a>(&self, peer: &'a Peer, envelope: Envelope, now: Tick) -> Option<&'a Arc<Link>> {
         let link = match envelope.body.class() {
             Class::Datagram => {
@@ -81,7 +83,7 @@ impl Shared {
         }
     }
 
-    /// Sends it now, if there is a connection and it fits.
+    /// Sends a datagram if the peer is connected and the message fits. Returns whether it was sent.
     fn send_datagram(&self, peer: &Peer, envelope: &Envelope, now: Tick) -> bool {
         if !peer.control.is_connected() {
             return false;
@@ -92,7 +94,7 @@ impl Shared {
         if frame::encode(envelope, now, &mut buffer).is_err() || buffer.len() - LENGTH_BYTES > limit {
             return false;
         }
-        // A datagram has its own length.
+        // A datagram needs no length prefix.
         buffer.advance(LENGTH_BYTES);
         let bytes = buffer.len();
         let sent = kept.connection.send_datagram(buffer.freeze()).is_ok();
@@ -102,7 +104,7 @@ impl Shared {
         sent
     }
 
-    /// A message too large for a lane goes by the bulk connection.
+    /// Queues a message that is too large for a lane on the bulk link.
     pub fn send_large(self: &Arc<Shared>, node: NodeId, envelope: Envelope) {
         let Some(peer) = self.peer(node) else {
             self.unsent(vec![envelope], Refusal::NotSent);
@@ -114,7 +116,7 @@ impl Shared {
         }
     }
 
-    /// Carries out the page cancellations in a peer's batch, and removes them from it.
+    /// Applies the page cancellations in a peer's batch, and removes them from it.
     pub fn cancel_pages(&self, node: NodeId, batch: &mut Vec<Envelope>) {
         let is_cancellation =
             |envelope: &mut Envelope| matches!(envelope.body, Body::Synced(SyncReply::PageCancelled));
@@ -125,7 +127,7 @@ impl Shared {
         }
     }
 
-    /// Something waits in a link's queue: wakes its writer, or sees to a connection.
+    /// Wakes a link's writer or, if the link is not connected, starts its dial task.
     pub fn poke(self: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
         if link.is_connected() {
             link.queue.wake();
@@ -134,7 +136,7 @@ impl Shared {
         }
     }
 
-    /// A peer listens elsewhere now: what waits for it is tried there at once.
+    /// Dials a peer's new address without backoff, for each link that has queued messages.
     pub fn address_changed(self: &Arc<Shared>, node: NodeId) {
         let Some(peer) = self.peer(node) else { return };
         for link in peer.links() {
@@ -145,7 +147,7 @@ impl Shared {
         }
     }
 
-    /// These will not be sent: requests are answered so, the rest is dropped.
+    /// Handles messages that will not be sent: refuses the requests and drops the rest.
     pub fn unsent(&self, batch: Vec<Envelope>, why: Refusal) {
         let all = batch.len();
         let refusals: Vec<Envelope> = batch.iter().filter_map(|envelope| refusal(envelope, why)).collect();
@@ -156,7 +158,7 @@ impl Shared {
         }
     }
 
-    /// Gives up on what has waited too long for a connection.
+    /// Discards the messages that have waited too long for a connection.
     pub fn sweep(&self) {
         let now = self.now();
         let wait_us = self.limits.unconnected_wait_ms.saturating_mul(1000);

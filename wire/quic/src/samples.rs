@@ -6,7 +6,7 @@ use anser_proto::replicate::{Place, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use bytes::Bytes;
 
-/// A replica's request of about so many bytes, from node 0 to node 0.
+/// A replica request of about `bytes` bytes, from node 0 to node 0.
 pub(crate) fn request(seq: u64, bytes: usize) -> Envelope {
     let place = Place { keyspace: KeyspaceId(1), partition: PartitionId(2), gc_generation: GcGeneration(3) };
     let state = Bytes::from(vec![7; bytes.saturating_sub(1)]);
@@ -14,12 +14,12 @@ pub(crate) fn request(seq: u64, bytes: usize) -> Envelope {
     envelope(seq, Body::Replicate(ReplicaRequest::StoreState { place, key, state }))
 }
 
-/// A probe.
+/// A gossip probe.
 pub(crate) fn gossip() -> Envelope {
     envelope(1, Body::Gossip(Gossip::Probe { rumours: Vec::new(), mark: Mark::default() }))
 }
 
-/// Anything, from node 0 to node 0.
+/// Wraps `body` in an envelope from node 0 to node 0.
 pub(crate) fn envelope(seq: u64, body: Body) -> Envelope {
     let address = Address { node: NodeId([0; 16]), role: Role::Coordinator, slot: 0 };
     Envelope {

@@ -1,7 +1,8 @@
-//! Sessions: connections of clients and operators. Their requests go in with the session's address, answers come back by it.
+//! Serves a session: the connection of a client or operator. Requests are delivered with the session's
+//! address as their sender, and replies are routed back by that address.
 //!
-//! Keeps: a session says only what its certificate allows; its requests under way, and the answers that it has not taken yet,
-//! are bounded in count and bytes, and more requests are refused as busy. Deliberately absent: what requests mean.
+//! Invariant: every request is authorized. In-flight requests and unsent replies are bounded in count and
+//! bytes; further requests are refused as busy. Deliberately absent: interpreting requests.
 
 use crate::dial::Streams;
 use crate::gate::Remote;
@@ -22,7 +23,8 @@ use anser_proto::{Address, Envelope, Refusal, Role, Tick};
 use quinn::{Connection, RecvStream, SendStream};
 use std::sync::Arc;
 
-/// Opens a session on a connection whose hello was taken; says ours, and starts its tasks.
+/// Opens a session after the client's hello was accepted: sends this node's hello and starts the session's
+/// tasks.
 pub(crate) async fn open(
     shared: &Arc<Shared>,
     connection: &Connection,
@@ -79,7 +81,7 @@ async fn read(
     };
     tokio::select! {
         () = large => {}
-        () = session.retired() => connection.close(CLOSE_REPLACED, b"the node has another certificate: connect again"),
+        () = session.retired() => connection.close(CLOSE_REPLACED, b"the node renewed its certificate; reconnect"),
     }
     lane.abort();
     session.liveness.stop();
@@ -88,7 +90,7 @@ async fn read(
     shared.inbound.session_closed(session.number);
 }
 
-/// What a session's lane and large messages belong to.
+/// The handler of a session's connection.
 struct SessionPort {
     shared: Arc<Shared>,
     session: Arc<Session>,
@@ -96,7 +98,8 @@ struct SessionPort {
 }
 
 impl SessionPort {
-    /// Whether a request is handed in; if not, it is answered here.
+    /// Applies authorization and admission control. Returns whether to deliver the message; otherwise refuses
+    /// or drops it.
     fn takes(&self, envelope: &Envelope, now: Tick) -> bool {
         let why = if let Err(refusal) = self.remote.authorize(&self.shared, envelope) {
             refusal
@@ -113,7 +116,8 @@ impl SessionPort {
         match refusal(envelope, why) {
             Some(refusal) => {
                 self.shared.stats.count_refused(1);
-                // Not by `answer`: the request that it echoes, if any, is still under way.
+                // Bypasses `Session::answer`, because an earlier request with the same ID may still be in
+                // flight.
                 match self.session.lane.push(refusal, now) {
                     Ok(()) => self.session.lane.wake(),
                     Err(_) => self.shared.stats.count_dropped(1),

@@ -1,6 +1,6 @@
-//! The table of a node's sessions: their connections, and the replies queued for each.
+//! The table of a node's sessions, with the connection, reply queues and in-flight requests of each.
 //!
-//! Keeps: they are bounded in number, and each in what it has under way.
+//! Invariant: the number of sessions is bounded.
 
 use crate::config::Limits;
 use crate::lane::Liveness;
@@ -16,19 +16,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// A session that is to end does so when nothing was under way for so long, by looks; but within this time in any case.
+/// A retiring session closes once polls have found it idle for this long, or after [`RETIRES_WITHIN`] at the
+/// latest.
 const IDLE: Duration = Duration::from_millis(200);
 const LOOKS_EVERY: Duration = Duration::from_millis(20);
 const RETIRES_WITHIN: Duration = Duration::from_secs(60);
 
-/// The sessions of a node.
+/// A node's open sessions, by number.
 #[derive(Default)]
 pub(crate) struct Sessions {
     table: RwLock<HashMap<u32, Arc<Session>>>,
     next: AtomicU32,
 }
 
-/// One session.
+/// The state of one client's or operator's connection.
 pub(crate) struct Session {
     pub number: u32,
     pub connection: Connection,
@@ -36,7 +37,7 @@ pub(crate) struct Session {
     pub large: Arc<Queue>,
     pub liveness: Arc<Liveness>,
     under_way: Mutex<UnderWay>,
-    /// It is to end when nothing is under way.
+    /// Notified when the session should close as soon as it is idle.
     retires: Notify,
 }
 
@@ -58,7 +59,7 @@ impl Sessions {
         if table.len() >= limits.sessions_max {
             return None;
         }
-        // Numbers come back only after four billion sessions; one that is still there is passed over.
+        // Numbers wrap around after four billion sessions; those still in use are skipped.
         let free = (0..=table.len()).map(|_| self.next.fetch_add(1, Ordering::Relaxed));
         let number = free.into_iter().find(|number| !table.contains_key(number))?;
         let session = Arc::new(Session {
@@ -78,7 +79,7 @@ impl Sessions {
         self.table.write().unwrap_or_else(PoisonError::into_inner).remove(&number);
     }
 
-    /// Sends an answer to its session; drops it if that is gone.
+    /// Queues a reply for its session, or drops it if the session has closed.
     pub fn answer(&self, envelope: Envelope, now: Tick, stats: &Stats) {
         match self.get(envelope.to.slot) {
             Some(session) => session.answer(envelope, now, stats),
@@ -102,12 +103,12 @@ impl Session {
         }
     }
 
-    /// Has it end soon.
+    /// Asks the session to close as soon as it is idle.
     pub fn retire(&self) {
         self.retires.notify_one();
     }
 
-    /// Waits until it is to end and has had nothing under way for a moment; at most a while longer.
+    /// Completes when the session was retired, and has been idle briefly or has used up its time.
     pub async fn retired(&self) {
         self.retires.notified().await;
         let (mut idle, mut waited) = (Duration::ZERO, Duration::ZERO);
@@ -119,12 +120,12 @@ impl Session {
         }
     }
 
-    /// Whether so many answers wait for the client to take them that it is to ask for no more.
+    /// Whether the unsent replies exceed the limit, so that new requests must be refused.
     pub fn reads_slowly(&self, limits: &Limits) -> bool {
         self.lane.bytes() + self.large.bytes() > limits.session_bytes_max
     }
 
-    /// Sends what is queued, then nothing more.
+    /// Makes the writers end after sending the queued replies.
     pub fn drain(&self) {
         self.liveness.drain();
         self.wake_all();

@@ -1,9 +1,13 @@
-//! Sockets and transport settings: what was measured to matter, in one place.
+//! UDP socket and QUIC transport settings. The deviations from quinn's defaults are based on measurements:
 //!
-//! Initial round trip 20 ms (the default third of a second makes the first lost packet cost that much), idle timeouts kept
-//! alive by the dialler, explicit stream limits (the default of 100 blocks silently), large socket buffers, path MTU
-//! discovery. The key of stateless resets outlives a restart, so that peers notice it at once. Deliberately absent:
-//! migration, resumption, 0-RTT, and BBR (Cubic did better).
+//! - an initial round-trip time of 20 ms, since with the default the first lost packet costs a third of a
+//!   second;
+//! - idle timeouts, with keep-alives from the dialler;
+//! - explicit stream limits, since the default of 100 blocks silently;
+//! - large socket buffers, and path MTU discovery;
+//! - a stateless reset key that survives restarts, so that peers detect a restart immediately.
+//!
+//! Deliberately absent: migration, resumption, 0-RTT, and BBR (Cubic performed better).
 
 use crate::credentials::Credentials;
 use crate::resets::{ConnectionIds, ResetKey};
@@ -13,32 +17,32 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between nodes: how long silence may last.
+/// Idle timeout of control and data connections.
 const NODE_IDLE_MS: u32 = 3000;
-/// The same for bulk connections. They detect no failures, and losing one restarts the message in flight.
+/// Idle timeout of bulk connections. They detect no failures, and losing one restarts the message in flight.
 const BULK_IDLE_MS: u32 = 10_000;
-/// Between nodes: how often the dialler breaks the silence.
+/// Keep-alive interval between nodes.
 const NODE_KEEP_ALIVE_MS: u64 = 500;
-/// What an accepting node allows at most; the dialler's lower value holds for both.
+/// The acceptor's idle timeout. QUIC applies the lower of both sides' values, which is the dialler's.
 const ACCEPTED_IDLE_MS: u32 = 30_000;
-/// How long a client waits before it takes a silent node for lost.
+/// Idle timeout of a client's connection.
 const CLIENT_IDLE_MS: u32 = 4000;
-/// How often a client breaks the silence.
+/// Keep-alive interval of a client.
 const CLIENT_KEEP_ALIVE_MS: u64 = 1000;
 const INITIAL_RTT_MS: u64 = 20;
-/// Largest UDP payload looked for on a path.
+/// The upper bound of path MTU discovery.
 const UDP_PAYLOAD_MAX: u16 = 6500;
 /// The send and receive buffer size requested for each UDP socket.
 pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 const DATAGRAM_BUFFER_BYTES: usize = 1024 * 1024;
-/// Streams a peer may hold open: lanes, and one for each large message under way.
+/// Most streams that the remote side may have open: its lanes, and one per large message in flight.
 const BIDI_STREAMS_MAX: u32 = 8;
 const UNI_STREAMS_MAX: u32 = 64;
 const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 const SEND_WINDOW_BYTES: u64 = 8 * 1024 * 1024;
 
-/// Whose end of which connection.
+/// The local role in a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     /// A node dials a node.
@@ -47,11 +51,11 @@ pub(crate) enum End {
     NodeDialsBulk,
     /// A client dials a node.
     ClientDials,
-    /// A node accepts.
+    /// A node accepts a connection.
     Accepts,
 }
 
-/// The transport's settings at one end.
+/// The transport settings for one role.
 pub(crate) fn transport(end: End) -> Arc<TransportConfig> {
     let (idle_ms, keep_alive_ms) = match end {
         End::NodeDials => (NODE_IDLE_MS, Some(NODE_KEEP_ALIVE_MS)),
@@ -78,7 +82,7 @@ pub(crate) fn transport(end: End) -> Arc<TransportConfig> {
     Arc::new(config)
 }
 
-/// Opens an endpoint on the runtime that this is called in. Only a node gives its `boot` and accepts.
+/// Opens an endpoint on the current runtime. Only nodes accept connections, and pass `accepts`.
 pub(crate) fn open_endpoint(
     address: SocketAddr,
     credentials: &Credentials,
@@ -89,7 +93,7 @@ pub(crate) fn open_endpoint(
     quinn::Endpoint::new(config, accepts, open_socket(address)?, Arc::new(TokioRuntime))
 }
 
-/// An endpoint's settings, whatever its socket.
+/// The endpoint settings that do not depend on the socket.
 pub(crate) fn endpoint_config(credentials: &Credentials, boot: u64) -> io::Result<EndpointConfig> {
     let mut config = EndpointConfig::new(Arc::new(ResetKey(credentials.secret("stateless reset"))));
     config.max_udp_payload_size(UDP_PAYLOAD_MAX).map_err(io::Error::other)?;
@@ -98,7 +102,7 @@ pub(crate) fn endpoint_config(credentials: &Credentials, boot: u64) -> io::Resul
     Ok(config)
 }
 
-/// A server's settings.
+/// The QUIC and TLS settings for accepting connections.
 pub(crate) fn server_config(credentials: &Credentials) -> Result<quinn::ServerConfig, rustls::Error> {
     let tls = crate::verify::acceptor_config(credentials)?;
     let tls = quinn::crypto::rustls::QuicServerConfig::try_from(tls)
@@ -109,7 +113,7 @@ pub(crate) fn server_config(credentials: &Credentials) -> Result<quinn::ServerCo
     Ok(config)
 }
 
-/// A dialler's settings.
+/// The QUIC and TLS settings for dialling.
 pub(crate) fn client_config(
     credentials: &Credentials,
     end: End,
@@ -125,7 +129,7 @@ pub(crate) fn client_config(
 fn open_socket(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
     let domain = socket2::Domain::for_address(address);
     let socket = socket2::Socket::new(domain, socket2::Type::DGRAM, Some(socket2::Protocol::UDP))?;
-    // Best effort: a system that gives less serves all the same.
+    // Best effort: smaller buffers also work.
     let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
     let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
     socket.set_nonblocking(true)?;

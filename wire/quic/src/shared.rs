@@ -1,6 +1,6 @@
-//! What all parts of a node's network share: who we are, the peers, the sessions, the two endpoints.
+//! The state shared by all tasks of a node's network: identity, peers, sessions and endpoints.
 //!
-//! Deliberately absent: a lock that is held while anything is waited for, or while the node is told something.
+//! Invariant: no lock is held across an await or a call to the [`InboundSink`].
 
 use crate::cluster_cell::ClusterCell;
 use crate::config::{Clock, Limits};
@@ -37,7 +37,7 @@ pub(crate) struct Shared {
     pub me: NodeId,
     pub member: Member,
     pub cluster_name: String,
-    /// What we show, whom we believe, and how we dial by that.
+    /// Replaced when the credentials are renewed.
     pub trust: RwLock<Arc<Trust>>,
     pub cluster: Arc<ClusterCell>,
     pub boot: u64,
@@ -50,22 +50,23 @@ pub(crate) struct Shared {
     /// Limits the log of denials, per certificate key.
     pub denial_log: LogLimiter<(NodeId, &'static str)>,
     pub fence: Fence,
-    /// Control, data and sessions.
+    /// For control, data and session connections.
     pub main: Half,
-    /// Large messages, on a thread of its own.
+    /// For large messages between nodes; runs on its own thread.
     pub bulk: Half,
     pub bulk_port: u16,
     pub sessions: Sessions,
-    /// Bytes of large frames that may be under way from nodes, and from sessions.
+    /// Budgets for the large frames being received from nodes, and from sessions.
     pub node_budget: Arc<Semaphore>,
     pub session_budget: Arc<Semaphore>,
-    /// The lanes: what a drain waits for.
+    /// The writer tasks, which a graceful shutdown waits for.
     pub lanes: TaskTracker,
     /// Ends the bulk thread.
     pub stop_bulk: CancellationToken,
     pub closing: AtomicBool,
     pub hearing: Hearing,
-    /// Dials for a link: `node_dial::connect`. A value, since what comes in on the connection may have to be sent on in turn.
+    /// Spawns a link's dial task. A function pointer breaks the module cycle: sending needs dialling, and a
+    /// dialled connection sends.
     pub connect: fn(&Arc<Shared>, &Arc<Peer>, &Arc<Link>),
     pub peers: RwLock<HashMap<NodeId, Arc<Peer>>>,
 }
@@ -79,7 +80,7 @@ impl Shared {
         self.closing.load(Ordering::Acquire)
     }
 
-    /// The half that serves a purpose.
+    /// The endpoint that serves `purpose`.
     pub fn half(&self, purpose: Purpose) -> &Half {
         match purpose {
             Purpose::Control | Purpose::Data | Purpose::Session => &self.main,
@@ -87,7 +88,7 @@ impl Shared {
         }
     }
 
-    /// Our hello.
+    /// This node's hello.
     pub fn hello(&self, purpose: Purpose) -> Hello {
         Hello {
             cluster_name: self.cluster_name.clone(),
@@ -99,7 +100,7 @@ impl Shared {
         }
     }
 
-    /// What hellos are judged by.
+    /// A validator with the current cluster ID and protocol version.
     pub fn judge(&self) -> Judge<'_> {
         Judge {
             cluster_name: &self.cluster_name,
@@ -125,7 +126,7 @@ impl Shared {
         self.peers.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
-    /// The peer, made if it is new.
+    /// Returns the peer, and creates it if it is unknown.
     pub fn peer_or_new(&self, node: NodeId) -> Arc<Peer> {
         let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(peers.entry(node).or_insert_with(|| Arc::new(Peer::new(node, &self.limits))))

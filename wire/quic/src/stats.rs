@@ -1,4 +1,4 @@
-//! What a network counts: bytes and messages by kind of traffic and direction. The node turns them into metrics.
+//! Traffic counters by kind and direction. The node exports them as metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -22,7 +22,7 @@ impl Traffic {
     pub const ALL: [Traffic; 5] =
         [Traffic::Datagram, Traffic::Control, Traffic::Data, Traffic::Bulk, Traffic::Session];
 
-    /// The name, as metrics have it.
+    /// The metric label value.
     pub fn name(self) -> &'static str {
         match self {
             Traffic::Datagram => "datagram",
@@ -34,7 +34,7 @@ impl Traffic {
     }
 }
 
-/// Which way.
+/// The direction of traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Direction {
     /// To this node.
@@ -44,10 +44,10 @@ pub enum Direction {
 }
 
 impl Direction {
-    /// Both.
+    /// Both directions.
     pub const ALL: [Direction; 2] = [Direction::Received, Direction::Sent];
 
-    /// The name, as metrics have it.
+    /// The metric label value.
     pub fn name(self) -> &'static str {
         match self {
             Direction::Received => "received",
@@ -56,7 +56,7 @@ impl Direction {
     }
 }
 
-/// The counters of one network. All only grow.
+/// The monotonic counters of one network.
 #[derive(Debug, Default)]
 pub struct Stats {
     cells: [[Cell; 2]; 5],
@@ -86,22 +86,23 @@ impl Stats {
         }
     }
 
-    /// Bytes of frames.
+    /// The number of frame bytes.
     pub fn bytes(&self, traffic: Traffic, direction: Direction) -> u64 {
         self.cell(traffic, direction).bytes.load(Ordering::Relaxed)
     }
 
-    /// Messages.
+    /// The number of messages.
     pub fn messages(&self, traffic: Traffic, direction: Direction) -> u64 {
         self.cell(traffic, direction).messages.load(Ordering::Relaxed)
     }
 
-    /// Messages dropped: answers and gossip that could not be sent in time, and datagrams that made no sense.
+    /// The number of dropped messages: replies and gossip that could not be sent in time, and malformed
+    /// datagrams.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    /// Requests refused to their senders by this network: busy, not sent or not allowed.
+    /// The number of requests that this network refused as busy, not sent or not allowed.
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! What a node shows and whom it believes, and how it dials and accepts by that.
+//! A node's credentials, and the dial and accept configurations built from them.
 
 use crate::config::BindError;
 use crate::credentials::Credentials;
@@ -6,27 +6,27 @@ use crate::identity::Kind;
 use crate::settings::{self, End};
 use anser_model::NodeId;
 
-/// See the module.
+/// The TLS state of a node. A renewal replaces it as a unit.
 pub(crate) struct Trust {
     pub credentials: Credentials,
     pub dialler: quinn::ClientConfig,
 }
 
 impl Trust {
-    /// By these credentials, if they are those of `me`.
+    /// Fails unless `credentials` belong to the node `me`.
     pub fn new(credentials: Credentials, me: NodeId) -> Result<Trust, BindError> {
         let identity = credentials.identity();
         if identity.kind != Kind::Node {
-            return Err(BindError::NotThisNode("it is a client's or an operator's"));
+            return Err(BindError::NotThisNode("it is a client or operator certificate"));
         }
         if identity.node != me {
-            return Err(BindError::NotThisNode("its key is another node's"));
+            return Err(BindError::NotThisNode("its key belongs to another node"));
         }
         let dialler = settings::client_config(&credentials, End::NodeDials).map_err(unusable)?;
         Ok(Trust { credentials, dialler })
     }
 
-    /// How it accepts connections.
+    /// The configuration for accepting connections.
     pub fn acceptor(&self) -> Result<quinn::ServerConfig, BindError> {
         settings::server_config(&self.credentials).map_err(unusable)
     }

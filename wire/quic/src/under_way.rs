@@ -1,15 +1,16 @@
-//! The requests of one session that were handed in and not answered yet.
+//! Admission control for one session: tracks the requests that were delivered and not yet answered.
 //!
-//! Keeps: their count and bytes are bounded, and one whose answer got lost does not take room for ever.
+//! Invariant: their count and bytes are bounded, and a request whose reply was lost does not use capacity for
+//! ever.
 
 use crate::config::Limits;
 use anser_proto::{OpId, Tick};
 use foldhash::HashMap;
 
-/// How long past its deadline a request without an answer keeps its place.
+/// How long past its deadline an unanswered request still counts.
 const GRACE_MS: u64 = 5000;
 
-/// Which, and how much.
+/// The size and deadline of each in-flight request, and their total size.
 #[derive(Debug, Default)]
 pub(crate) struct UnderWay {
     requests: HashMap<OpId, (usize, Tick)>,
@@ -17,10 +18,10 @@ pub(crate) struct UnderWay {
 }
 
 impl UnderWay {
-    /// Takes a request in, if there is room.
+    /// Registers a request if the limits allow it. Returns whether they did.
     pub fn admit(&mut self, op: OpId, bytes: usize, deadline: Tick, now: Tick, limits: &Limits) -> bool {
         if !self.has_room(bytes, limits) {
-            // Answers may have got lost: a request far past its deadline makes room.
+            // Replies can be lost, so evict the requests that are long past their deadline.
             self.requests.retain(|_, (_, deadline)| deadline.plus_ms(GRACE_MS) > now);
             self.bytes = self.requests.values().map(|(bytes, _)| bytes).sum();
             if !self.has_room(bytes, limits) {
@@ -39,12 +40,11 @@ impl UnderWay {
             && (self.requests.is_empty() || self.bytes + bytes <= limits.session_bytes_max)
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 
-    /// Its answer is on its way.
+    /// Releases the capacity of an answered request.
     pub fn finish(&mut self, op: OpId) {
         if let Some((bytes, _)) = self.requests.remove(&op) {
             self.bytes = self.bytes.saturating_sub(bytes);
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_under_way_are_bounded_and_the_lost_ones_make_room() {
+    fn in_flight_requests_are_bounded_and_expired_ones_are_evicted() {
         let limits = Limits { session_requests_max: 2, session_bytes_max: 100, ..Limits::default() };
         let op = |seq| OpId { generation: 0, seq };
         let mut under_way = UnderWay::default();
@@ -69,7 +69,10 @@ mod tests {
         under_way.finish(op(1));
         assert!(under_way.admit(op(3), 60, Tick(10), Tick(0), &limits));
         assert_eq!(under_way.bytes, 100);
-        assert!(under_way.admit(op(4), 500, Tick(10), Tick(10).plus_ms(GRACE_MS), &limits), "all too late");
+        assert!(
+            under_way.admit(op(4), 500, Tick(10), Tick(10).plus_ms(GRACE_MS), &limits),
+            "all earlier requests have expired"
+        );
         assert_eq!((under_way.requests.len(), under_way.bytes), (1, 500));
     }
 }

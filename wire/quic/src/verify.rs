@@ -1,10 +1,11 @@
-//! Who may talk to whom: both ends judge the other's certificate in every handshake.
+//! The rustls configuration and certificate verifiers. Both sides verify each other in every handshake.
 //!
-//! Keeps: the chain ends at the own authority, the cluster is one's own, whoever accepts is a node. TLS 1.3 only, no
-//! resumption (a resumed session would show an old certificate), no 0-RTT (it can be replayed). Deliberately absent:
-//! host names; a node is its key, so the dialler checks the node it expects once the handshake is done.
+//! Invariant: the chain ends at a trusted CA, the cluster name matches, and the acceptor is a node. Only TLS
+//! 1.3 is used, without resumption (which would reuse an old certificate) or 0-RTT (which can be replayed).
+//! Deliberately absent: host name checks. A node is identified by its key, which the dialler checks after the
+//! handshake.
 //!
-//! Both ends name the versions that they speak (ALPN), and the acceptor takes the first of its own that the dialler named.
+//! ALPN negotiates the protocol version: the acceptor picks its newest version that the dialler also offers.
 
 use crate::credentials::Credentials;
 use crate::identity::{Identity, Kind, Passport};
@@ -25,13 +26,13 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The protocol's name in the handshake, before its version.
+/// The prefix of the ALPN protocol names, followed by the version.
 const ALPN: &str = "anser/";
 
-/// The server name in every handshake. It is not looked at: the certificate says who somebody is.
+/// The server name in every handshake. It is ignored, since the certificate carries the identity.
 pub(crate) const SERVER_NAME: &str = "anser.invalid";
 
-/// Judges the node that was dialled.
+/// Verifies the acceptor's certificate.
 #[derive(Debug)]
 struct NodeVerifier {
     roots: Arc<RootCertStore>,
@@ -39,14 +40,14 @@ struct NodeVerifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// Judges whoever dials.
+/// Verifies the dialler's certificate.
 #[derive(Debug)]
 struct DiallerVerifier {
     chain: Arc<dyn ClientCertVerifier>,
     cluster: String,
 }
 
-/// The handshake's settings of a dialler.
+/// The TLS configuration of a dialler.
 pub(crate) fn dialler_config(credentials: &Credentials) -> Result<rustls::ClientConfig, Error> {
     let provider = provider();
     let verifier = NodeVerifier {
@@ -65,7 +66,7 @@ pub(crate) fn dialler_config(credentials: &Credentials) -> Result<rustls::Client
     Ok(config)
 }
 
-/// The handshake's settings of an accepting node.
+/// The TLS configuration of an accepting node.
 pub(crate) fn acceptor_config(credentials: &Credentials) -> Result<rustls::ServerConfig, Error> {
     let provider = provider();
     let chain = WebPkiClientVerifier::builder_with_provider(credentials.roots(), Arc::clone(&provider))
@@ -83,18 +84,18 @@ pub(crate) fn acceptor_config(credentials: &Credentials) -> Result<rustls::Serve
     Ok(config)
 }
 
-/// The names of versions in the handshake.
+/// The ALPN protocol names of `versions`.
 fn names_of(versions: &[Version]) -> Vec<Vec<u8>> {
     versions.iter().map(|version| format!("{ALPN}{version}").into_bytes()).collect()
 }
 
-/// What a connection speaks, once its handshake is done.
+/// The negotiated protocol version of an established connection.
 pub(crate) fn version_of(connection: &quinn::Connection) -> Version {
     let data = connection.handshake_data();
     let data = data.and_then(|any| any.downcast::<quinn::crypto::rustls::HandshakeData>().ok());
     let name = data.and_then(|data| data.protocol).unwrap_or_default();
     let known = Version::ALL.into_iter().zip(names_of(&Version::ALL)).find(|(_, known)| *known == name);
-    // No handshake ends with a name that only one of its ends knows.
+    // The default is unreachable, since ALPN only selects a name that both sides offered.
     known.map_or(Version::ONE, |(version, _)| version)
 }
 
@@ -102,12 +103,12 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// What the other end's certificate says, once its handshake is done.
+/// The identity in the remote side's certificate.
 pub(crate) fn identity_of(connection: &quinn::Connection) -> Result<Identity, Rejection> {
     passport_of(connection).map(|passport| passport.identity)
 }
 
-/// The identity and expiry time in the other end's certificate.
+/// The identity and expiry time in the remote side's certificate.
 pub(crate) fn passport_of(connection: &quinn::Connection) -> Result<Passport, Rejection> {
     let chain = chain_of(connection);
     let leaf = chain.first().ok_or(Rejection::NoCertificate)?;
@@ -118,7 +119,8 @@ fn chain_of(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
     connection.peer_identity().and_then(|any| any.downcast().ok()).map(|chain| *chain).unwrap_or_default()
 }
 
-/// Whether a CA of `credentials` issued the other end's certificate, even if that certificate has expired since the handshake.
+/// Whether a CA of `credentials` issued the remote side's certificate, even if that certificate has expired
+/// since the handshake.
 pub(crate) fn has_trusted_issuer(connection: &quinn::Connection, credentials: &Credentials) -> bool {
     let chain = chain_of(connection);
     let Some((leaf, intermediates)) = chain.split_first() else { return false };
@@ -130,7 +132,7 @@ pub(crate) fn has_trusted_issuer(connection: &quinn::Connection, credentials: &C
     verifier.is_ok_and(|verifier| verifier.verify_client_cert(leaf, intermediates, at).is_ok())
 }
 
-/// What is wrong with a holder's certificate whose chain is good.
+/// Checks the identity in a certificate whose chain is valid.
 fn judge(leaf: &CertificateDer<'_>, cluster: &str, must_be_node: bool) -> Result<(), Rejection> {
     let identity = Identity::of_certificate(leaf).map_err(|_| Rejection::BadCertificate)?;
     if identity.cluster != cluster {
@@ -143,7 +145,7 @@ fn judge(leaf: &CertificateDer<'_>, cluster: &str, must_be_node: bool) -> Result
     }
 }
 
-/// A failed chain, in our words.
+/// Classifies a failed chain verification.
 fn chain_failure(error: &Error) -> Rejection {
     match error {
         Error::InvalidCertificate(
@@ -156,13 +158,13 @@ fn chain_failure(error: &Error) -> Rejection {
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
         ) => Rejection::NotANode,
         Error::InvalidCertificate(CertificateError::BadEncoding) => Rejection::BadCertificate,
-        // What no own authority signed shows as an unknown issuer or, where only the name is the same, as a bad
-        // signature of one kind or another.
+        // A certificate from another CA fails with an unknown issuer or, if that CA has the same name, with
+        // one of several signature errors.
         _ => Rejection::OtherAuthority,
     }
 }
 
-/// As an error whose text ends with the reason: the text travels to the other end.
+/// Wraps the reason in an error whose text ends with it. That text is sent to the remote side.
 fn refused(why: Rejection) -> Error {
     Error::Other(OtherError(Arc::new(why)))
 }

@@ -1,4 +1,4 @@
-//! Clients and operators.
+//! Calls from clients and operators: multiplexing, authorization, limits and errors.
 
 use super::harness::{Authority, Node, PATIENCE, Settings, put, value_of};
 use crate::{CallError, ConnectError, Kind, Limits, OUTSTANDING_MAX, Rejection};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 #[tokio::test]
-async fn thousands_of_calls_share_one_lane_and_get_their_own_answers() {
+async fn concurrent_calls_share_one_lane_and_get_their_own_replies() {
     let authority = Authority::new("prod");
     let node = authority.node("a");
     let connection = authority.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
@@ -33,7 +33,7 @@ async fn thousands_of_calls_share_one_lane_and_get_their_own_answers() {
 }
 
 #[tokio::test]
-async fn large_values_go_both_ways_beside_small_ones() {
+async fn values_of_all_sizes_travel_in_both_directions() {
     let authority = Authority::new("prod");
     let node = authority.node("a");
     let connection = authority.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
@@ -45,7 +45,7 @@ async fn large_values_go_both_ways_beside_small_ones() {
 }
 
 #[tokio::test]
-async fn a_session_says_only_what_its_certificate_allows() {
+async fn session_requests_are_authorized_by_certificate_kind() {
     let authority = Authority::new("prod");
     let node = authority.node("a");
     let describe = || Body::Admin(AdminRequest::DescribeNode);
@@ -65,7 +65,7 @@ async fn a_session_says_only_what_its_certificate_allows() {
 }
 
 #[tokio::test]
-async fn calls_on_a_lost_connection_say_whether_they_left() {
+async fn failed_calls_report_whether_they_were_sent() {
     let authority = Authority::new("prod");
     let mut settings = Settings::new(authority.credentials(Kind::Node, "a"));
     settings.mute = true;
@@ -87,11 +87,11 @@ async fn calls_on_a_lost_connection_say_whether_they_left() {
     assert_eq!(after, Err(CallError::NotSent));
 }
 
-/// Some of the calls end only with it, and all refusals must have come by then.
+/// The deadline of the calls. Admitted calls time out, and all refusals must arrive before then.
 const REFUSED_WITHIN: Duration = Duration::from_secs(10);
 
 #[tokio::test]
-async fn calls_outstanding_are_bounded() {
+async fn outstanding_calls_are_bounded() {
     let authority = Authority::new("prod");
     let mut settings = Settings::new(authority.credentials(Kind::Node, "a"));
     settings.mute = true;
@@ -133,7 +133,7 @@ async fn sessions_are_bounded() {
 }
 
 #[tokio::test]
-async fn calls_past_the_sessions_bytes_are_each_answered_or_refused() {
+async fn calls_over_the_session_byte_limit_are_answered_or_refused() {
     let authority = Authority::new("prod");
     let mut settings = Settings::new(authority.credentials(Kind::Node, "a"));
     settings.limits = Limits { session_bytes_max: 1 << 20, ..Limits::default() };
@@ -152,12 +152,12 @@ async fn calls_past_the_sessions_bytes_are_each_answered_or_refused() {
             other => answered += usize::from(value_of(other).len() == value.len()),
         }
     }
-    assert_eq!(answered + refused, 20, "each is answered, whole or refused");
+    assert_eq!(answered + refused, 20, "each call gets a complete reply or a refusal");
     assert!(answered > 0);
 }
 
 #[tokio::test]
-async fn nobody_there_is_told_in_time() {
+async fn connecting_to_a_silent_address_times_out() {
     let authority = Authority::new("prod");
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let begun = Instant::now();

@@ -1,4 +1,5 @@
-//! Bytes that make no sense, from strangers and from those who should know better.
+//! Malformed input: random packets from unauthenticated senders, and invalid frames from authenticated
+//! clients.
 
 use super::harness::{Authority, LOOPBACK, PATIENCE, put, value_of};
 use crate::dial::{Dialled, Target, dial};
@@ -34,7 +35,7 @@ fn noise(length: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn noise_on_the_ports_changes_nothing() {
+async fn random_packets_do_not_disturb_sessions() {
     let authority = Authority::new("prod");
     let node = authority.node("a");
     let connection = authority.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
@@ -42,7 +43,7 @@ async fn noise_on_the_ports_changes_nothing() {
     for round in 0..2000 {
         let mut bytes = noise(round % 1400);
         if let (Some(first), true) = (bytes.first_mut(), round % 2 == 0) {
-            // Looks like the first packet of a connection.
+            // Imitates a long header, as in the first packet of a connection.
             *first |= 0xc0;
         }
         for address in [node.address(), node.network.bulk_address()] {
@@ -58,7 +59,7 @@ async fn noise_on_the_ports_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_malformed_frame_closes_its_connection_and_no_other() {
+async fn malformed_frame_closes_only_its_own_connection() {
     let authority = Authority::new("prod");
     let node = authority.node("a");
     let credentials = authority.credentials(Kind::Client, "c");

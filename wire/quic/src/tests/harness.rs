@@ -1,4 +1,4 @@
-//! Nodes and clients for the tests of this crate.
+//! Test CAs, nodes and clients, and a sink that records a node's events.
 
 use crate::samples;
 use crate::{
@@ -20,15 +20,16 @@ use tokio::time::Instant;
 
 pub(super) const LOOPBACK: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
-/// How long a request waits for a connection, unless the test is about that: a busy machine takes its time to make one.
+/// How long a request waits for a connection, unless the test is about that. Generous, since the machine may
+/// be busy.
 const CONNECTED_WITHIN_MS: u64 = 10_000;
-/// How long a test waits for anything.
+/// The timeout of every wait in a test.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
 static BORN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 pub(super) fn now() -> Tick {
-    // Not 0, so that waiting times can be taken from it.
+    // Starts above zero, so that durations can be subtracted from it.
     Tick(BORN.elapsed().as_micros() as u64).plus_ms(10_000)
 }
 
@@ -46,7 +47,7 @@ impl Authority {
         self.credentials_of(self.cluster, kind, name)
     }
 
-    /// Signed by this authority, of any cluster.
+    /// Issues credentials from this CA with any cluster name.
     pub fn credentials_of(&self, cluster: &str, kind: Kind, name: &str) -> Credentials {
         let leaf = issue(&self.ca.certificate, &self.ca.key, cluster, kind, name, 10).unwrap();
         Credentials::from_pem(&self.ca.certificate, &leaf.certificate, &leaf.key).unwrap()
@@ -60,13 +61,13 @@ impl Authority {
         Node::start(Settings::patient(self.credentials(Kind::Node, name)))
     }
 
-    /// One whose requests wait no longer for a connection than in production.
+    /// A node with the production limit on waiting for a connection.
     pub fn impatient_node(&self, name: &str) -> Node {
         Node::start(Settings::new(self.credentials(Kind::Node, name)))
     }
 }
 
-/// What a test's node is started with.
+/// The configuration of a test node.
 pub(super) struct Settings {
     pub credentials: Credentials,
     pub boot: u64,
@@ -83,14 +84,14 @@ impl Settings {
         Settings { credentials, boot: 1, quic: LOOPBACK, bulk: LOOPBACK, limits, cluster, mute: false }
     }
 
-    /// Of a node whose requests wait for a connection, however long it takes.
+    /// Settings under which requests wait up to [`CONNECTED_WITHIN_MS`] for a connection.
     pub fn patient(credentials: Credentials) -> Settings {
         let limits = Limits { unconnected_wait_ms: CONNECTED_WITHIN_MS, ..Limits::default() };
         Settings { limits, ..Settings::new(credentials) }
     }
 }
 
-/// A node that answers replica requests with `Durable` and a client's put with the value that it holds.
+/// A node that answers replica requests with `Durable`, and echoes the value of a client's put.
 pub(super) struct Node {
     pub id: NodeId,
     pub network: NodeNetwork,
@@ -98,7 +99,7 @@ pub(super) struct Node {
     pub told: Arc<Told>,
 }
 
-/// What a node was told.
+/// An [`InboundSink`] that records events and, unless muted, answers requests.
 #[derive(Default)]
 pub(super) struct Told {
     handle: Mutex<Option<NetworkHandle>>,
@@ -110,7 +111,7 @@ pub(super) struct Told {
 pub(super) struct Seen {
     pub answers: Vec<(Source, Envelope)>,
     pub requests: usize,
-    /// Those of nodes by their numbers, clients' puts by their values.
+    /// The [`mark`] of each received request.
     pub taken: Vec<u64>,
     pub batches: usize,
     pub gossip: usize,
@@ -207,7 +208,7 @@ impl InboundSink for Told {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // The network holds the told, which holds the network.
+        // Breaks the reference cycle between the network and its sink.
         self.told.handle.lock().unwrap().take();
     }
 }
@@ -217,7 +218,7 @@ impl Node {
         Node::start_by(settings, NodeNetwork::start)
     }
 
-    /// Started in some other way.
+    /// Starts a node whose network is created by `start`.
     pub fn start_by(
         settings: Settings,
         start: impl FnOnce(NetworkConfig, Arc<dyn InboundSink>) -> Result<NodeNetwork, BindError>,
@@ -249,7 +250,7 @@ impl Node {
         self.handle.set_address(other.id, other.address());
     }
 
-    /// A replica request of so many bytes to another node.
+    /// A replica request of `bytes` bytes to another node.
     pub fn request(&self, to: NodeId, seq: u64, bytes: usize) -> Envelope {
         let request = samples::request(seq, bytes);
         Envelope {
@@ -265,7 +266,7 @@ impl Node {
         Envelope { from, to: Address { node: to, ..from }, ..samples::gossip() }
     }
 
-    /// Sends so many small requests and waits for as many answers.
+    /// Sends `count` small requests and waits for their replies.
     pub async fn ask(&self, to: NodeId, count: usize) {
         let before = self.told.see(|seen| seen.answers.len());
         self.handle.send((0..count as u64).map(|seq| self.request(to, seq, 100)).collect());
@@ -280,7 +281,7 @@ impl Node {
 }
 
 impl Node {
-    /// As `ask`, where earlier answers are of no interest.
+    /// Sends one request and waits for its reply, after discarding earlier replies.
     pub async fn ask_after_refusal(&self, to: NodeId) {
         self.told.see(|seen| seen.answers.clear());
         self.ask(to, 1).await;
@@ -288,18 +289,18 @@ impl Node {
 }
 
 impl Told {
-    /// Waits until something is seen.
+    /// Waits until the recorded events satisfy a condition.
     pub async fn until(&self, mut seen: impl FnMut(&mut Seen) -> bool) {
         let waited = async {
             while !self.see(&mut seen) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        assert!(tokio::time::timeout(PATIENCE, waited).await.is_ok(), "waited in vain");
+        assert!(tokio::time::timeout(PATIENCE, waited).await.is_ok(), "timed out waiting for an event");
     }
 }
 
-/// What a test tells a request by.
+/// Identifies a request: a client's put by the first bytes of its value, any other by its sequence number.
 fn mark(request: &Envelope) -> u64 {
     if let Body::Client(ClientRequest::Put(put)) = &request.body
         && let anser_model::Body::Value(value) = &put.body
@@ -336,7 +337,7 @@ pub(super) fn put(value: Vec<u8>) -> Body {
     })))
 }
 
-/// The value in a node's answer to a put.
+/// The value that a node echoed in its reply to a put.
 pub(super) fn value_of(body: Body) -> Bytes {
     match body {
         Body::ClientReply(ClientReply { outcome: Outcome::Get(get), .. }) => get.versions[0].value.clone(),
@@ -345,7 +346,7 @@ pub(super) fn value_of(body: Body) -> Bytes {
 }
 
 impl Node {
-    /// Whether the connection kept to a peer was dialled by the smaller of the two nodes.
+    /// Whether the node with the lower ID dialled the active connection; `None` if there is no connection.
     pub fn kept(&self, peer: NodeId, purpose: anser_proto::hello::Purpose) -> Option<bool> {
         let known = self.handle.peer(peer)?;
         let link = known.links().into_iter().find(|link| link.purpose == purpose)?;

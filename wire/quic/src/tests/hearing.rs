@@ -1,4 +1,4 @@
-//! Endpoints that fall silent.
+//! The watchdog that detects unresponsive endpoints.
 
 use super::harness::{Authority, PATIENCE};
 use crate::hearing::Hearing;
@@ -6,18 +6,18 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
-/// Some questions long.
+/// Long enough for several probes.
 const A_WHILE: Duration = Duration::from_secs(8);
 
 #[tokio::test]
-async fn an_endpoint_that_answers_is_not_given_up() {
+async fn responsive_endpoint_does_not_fail() {
     let node = Authority::new("prod").node("n1");
     assert!(timeout(A_WHILE, node.handle.deaf()).await.is_err());
     assert!(!node.handle.is_deaf());
 }
 
 #[tokio::test]
-async fn one_that_falls_silent_is_and_one_that_never_spoke_is_not_judged() {
+async fn endpoint_fails_only_if_it_has_replied_before() {
     let [silent, mute] =
         [UdpSocket::bind("127.0.0.1:0").await.unwrap(), UdpSocket::bind("127.0.0.1:0").await.unwrap()];
     let addresses = [&silent, &mute].map(|socket| socket.local_addr().unwrap());

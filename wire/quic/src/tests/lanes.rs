@@ -1,4 +1,4 @@
-//! What travels between two nodes, and how.
+//! Messages between two nodes: lanes, bulk streams and datagrams.
 
 use super::harness::{Authority, Node, PATIENCE};
 use crate::stats::{Direction, Traffic};
@@ -20,14 +20,14 @@ async fn ten_thousand_pipelined_requests_are_each_answered_once() {
     }
     let batches = b.told.see(|seen| (seen.requests, seen.batches));
     assert_eq!(batches.0, 10_001);
-    assert!(batches.1 < 2000, "one call for all that a wakeup brings: {batches:?}");
+    assert!(batches.1 < 2000, "the messages of one wakeup are delivered together: {batches:?}");
     assert_eq!(a.handle.stats().messages(Traffic::Data, Direction::Sent), 10_001);
     assert_eq!(a.handle.stats().messages(Traffic::Data, Direction::Received), 10_001);
     assert!(!a.handle.rtts().is_empty());
 }
 
 #[tokio::test]
-async fn large_messages_go_by_the_bulk_connection_and_arrive_whole() {
+async fn large_messages_use_the_bulk_connection() {
     let (a, b) = pair().await;
     let sizes = [31 * 1024, 32 * 1024, 33 * 1024, 1 << 20, 16 << 20];
     let batch = sizes.iter().zip(0..).map(|(bytes, seq)| a.request(b.id, seq, *bytes)).collect();
@@ -39,7 +39,7 @@ async fn large_messages_go_by_the_bulk_connection_and_arrive_whole() {
 }
 
 #[tokio::test]
-async fn gossip_waits_for_the_connection_once_then_goes_in_datagrams() {
+async fn gossip_uses_datagrams_once_connected() {
     let (a, b) = pair().await;
     a.handle.send(vec![a.gossip(b.id)]);
     b.told.until(|seen| seen.gossip == 1).await;
@@ -55,7 +55,7 @@ async fn gossip_waits_for_the_connection_once_then_goes_in_datagrams() {
 }
 
 #[tokio::test]
-async fn a_node_may_not_speak_as_a_client_or_to_one() {
+async fn node_may_not_send_client_requests_or_address_sessions() {
     let (a, b) = pair().await;
     let client = super::harness::put(b"v".to_vec());
     let mut to_session = a.request(b.id, 2, 10);
@@ -69,17 +69,21 @@ async fn a_node_may_not_speak_as_a_client_or_to_one() {
 }
 
 #[tokio::test]
-async fn a_frame_says_nothing_about_who_sent_it() {
+async fn sender_is_taken_from_the_certificate_not_the_frame() {
     let (a, b) = pair().await;
     let mut forged = a.request(b.id, 1, 10);
     forged.from.node = b.id;
     a.handle.send(vec![forged]);
     a.told.until(|seen| seen.answers.len() == 1).await;
-    assert_eq!(a.told.see(|seen| seen.answers[0].1.to.node), a.id, "answered to the sender's certificate");
+    assert_eq!(
+        a.told.see(|seen| seen.answers[0].1.to.node),
+        a.id,
+        "the reply goes to the authenticated sender"
+    );
 }
 
 #[tokio::test]
-async fn closing_sends_what_is_queued_and_tells_the_peers() {
+async fn close_sends_queued_messages_and_notifies_peers() {
     let (a, b) = pair().await;
     a.ask(b.id, 1).await;
     a.handle.send((0..5000).map(|seq| a.request(b.id, seq, 200)).collect());

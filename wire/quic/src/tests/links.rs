@@ -1,4 +1,4 @@
-//! Connections between nodes: who keeps which.
+//! Links between nodes: simultaneous dials, seeds, restarts and address changes.
 
 use super::harness::{Authority, LOOPBACK, Node, Settings};
 use crate::link::Link;
@@ -7,11 +7,11 @@ use anser_proto::hello::Purpose;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-/// A busy machine may need longer for a connection than a request waits for one; not each time.
+/// On a busy machine a request can expire before the connection is up, but not in every attempt.
 const TRIES: usize = 5;
 
 #[tokio::test]
-async fn two_that_dial_each_other_at_once_keep_one_connection_and_lose_nothing() {
+async fn simultaneous_dials_keep_one_connection_and_lose_no_message() {
     let authority = Authority::new("prod");
     for _ in 0..5 {
         let (a, b) = (authority.node("a"), authority.node("b"));
@@ -25,13 +25,13 @@ async fn two_that_dial_each_other_at_once_keep_one_connection_and_lose_nothing()
         for purpose in [Purpose::Control, Purpose::Data] {
             let (ours, theirs) = (a.kept(b.id, purpose), b.kept(a.id, purpose));
             assert_eq!(ours.is_some(), theirs.is_some());
-            assert_eq!(ours, theirs, "both keep that of the same dialler");
+            assert_eq!(ours, theirs, "both sides keep the same connection");
         }
     }
 }
 
 #[tokio::test]
-async fn a_seed_is_learned_and_can_be_talked_to_from_both_sides() {
+async fn dialling_a_seed_connects_both_directions() {
     let authority = Authority::new("prod");
     let (a, b) = (authority.node("a"), authority.node("b"));
     a.handle.dial_seed(b.address());
@@ -44,7 +44,7 @@ async fn a_seed_is_learned_and_can_be_talked_to_from_both_sides() {
 }
 
 #[tokio::test]
-async fn a_new_process_of_a_node_takes_over_once_the_old_one_has_stopped() {
+async fn restarted_node_takes_over_once_the_old_process_has_stopped() {
     let authority = Authority::new("prod");
     let a = authority.node("a");
     let credentials = authority.credentials(Kind::Node, "b");
@@ -64,14 +64,15 @@ async fn a_new_process_of_a_node_takes_over_once_the_old_one_has_stopped() {
     assert!(second.told.see(|seen| seen.requests) >= 10, "the newer process answers");
 }
 
-/// Asks a peer that is not where it is thought to be, then tells where it is. `begin` prepares the links.
+/// Sends a request to a peer's stale address, then corrects the address and expects a reply. `prepare` sets
+/// up each link.
 async fn ask_who_moved(gone: SocketAddr, begin: impl Fn(&Link)) {
     for _ in 0..TRIES {
         if answers_who_moved(gone, &begin).await {
             return;
         }
     }
-    panic!("the request comes back before the peer is dialled where it is");
+    panic!("the request expired before the new address was dialled");
 }
 
 async fn answers_who_moved(gone: SocketAddr, begin: impl Fn(&Link)) -> bool {
@@ -87,15 +88,15 @@ async fn answers_who_moved(gone: SocketAddr, begin: impl Fn(&Link)) -> bool {
 }
 
 #[tokio::test]
-async fn a_new_address_is_dialled_at_once_however_often_the_old_one_failed() {
-    // Nobody listens there any more. The next dial waits for longer than a request does.
+async fn address_change_resets_the_backoff() {
+    // The port is closed, and the backoff is longer than a request waits for a connection.
     let gone = UdpSocket::bind(LOOPBACK).unwrap().local_addr().unwrap();
     ask_who_moved(gone, |link| (0..10).for_each(|_| link.note_failure())).await;
 }
 
 #[tokio::test]
-async fn a_dial_to_where_a_peer_was_does_not_hold_up_the_next() {
-    // Somebody has the address who never answers: a dial takes its whole time, which is longer than a request waits.
+async fn address_change_aborts_the_dial_in_progress() {
+    // The socket never replies, so a dial runs into its timeout, which is longer than a request waits.
     let silent = UdpSocket::bind(LOOPBACK).unwrap();
     ask_who_moved(silent.local_addr().unwrap(), |_| {}).await;
 }

@@ -1,4 +1,4 @@
-//! The network on real sockets of the loopback device, and on a simulated network in virtual time.
+//! Tests of the network on loopback sockets, and on a simulated network in virtual time.
 
 mod arrows;
 mod client;

@@ -1,4 +1,4 @@
-//! Who is refused, by whom, and in which words.
+//! Rejected connections: which side rejects, and with which reason.
 
 use super::harness::{Authority, LOOPBACK, Node, PATIENCE, Settings};
 use crate::dial::{Dialled, Target, dial};
@@ -11,7 +11,7 @@ use rustls::client::ResolvesClientCert;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Dials as a client does, but with this TLS configuration.
+/// Dials as a client, after `change` has modified the TLS configuration.
 async fn dial_with(
     credentials: &Credentials,
     address: SocketAddr,
@@ -73,7 +73,7 @@ fn shows(leaf: &Credentials) -> impl FnOnce(&mut rustls::ClientConfig) + use<> {
 }
 
 #[tokio::test]
-async fn a_node_refuses_whom_its_authority_does_not_vouch_for() {
+async fn node_rejects_invalid_client_certificates_and_protocols() {
     let (ours, theirs) = (Authority::new("prod"), Authority::new("prod"));
     let node = ours.node("a");
     let good = ours.credentials(Kind::Client, "c");
@@ -98,7 +98,7 @@ async fn a_node_refuses_whom_its_authority_does_not_vouch_for() {
 }
 
 #[tokio::test]
-async fn a_client_refuses_a_node_of_another_authority_or_cluster() {
+async fn client_rejects_a_node_of_another_ca_or_cluster() {
     let (ours, theirs) = (Authority::new("prod"), Authority::new("prod"));
     let node = ours.node("a");
     let stranger = theirs.credentials(Kind::Client, "c");
@@ -109,7 +109,7 @@ async fn a_client_refuses_a_node_of_another_authority_or_cluster() {
 }
 
 #[tokio::test]
-async fn only_a_node_may_accept() {
+async fn acceptor_must_have_a_node_certificate() {
     let authority = Authority::new("prod");
     for kind in [Kind::Client, Kind::Operator] {
         let impostor = authority.credentials(kind, "n1");
@@ -123,7 +123,7 @@ async fn only_a_node_may_accept() {
 }
 
 #[tokio::test]
-async fn an_expired_certificate_is_refused_as_such() {
+async fn expired_certificate_is_rejected_as_expired() {
     let authority = Authority::new("prod");
     let node = authority.node("a");
     let good = authority.credentials(Kind::Client, "c");
@@ -134,9 +134,9 @@ async fn an_expired_certificate_is_refused_as_such() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_the_one_dialled_gets_nothing() {
+async fn unexpected_node_receives_no_messages() {
     let authority = Authority::new("prod");
-    // One request waits so long in vain; the other finds its connection by then, also on a busy machine.
+    // The first request expires after this time. The second must connect within it, even on a busy machine.
     let limits = Limits { unconnected_wait_ms: 3_000, ..Limits::default() };
     let a = Node::start(Settings { limits, ..Settings::new(authority.credentials(Kind::Node, "a")) });
     let (b, c) = (authority.node("b"), authority.node("c"));
@@ -150,7 +150,7 @@ async fn a_node_that_is_not_the_one_dialled_gets_nothing() {
 }
 
 #[tokio::test]
-async fn nodes_of_two_clusters_with_one_name_part_at_the_hello() {
+async fn hello_separates_clusters_with_the_same_name() {
     let authority = Authority::new("prod");
     let node = |name, cluster| {
         let mut settings = Settings::new(authority.credentials(Kind::Node, name));
@@ -168,7 +168,7 @@ async fn nodes_of_two_clusters_with_one_name_part_at_the_hello() {
 }
 
 #[tokio::test]
-async fn only_its_own_nodes_certificate_starts_a_network() {
+async fn start_fails_with_a_foreign_certificate_or_a_port_in_use() {
     let authority = Authority::new("prod");
     let start = |credentials: Credentials, node, quic| {
         let config = crate::NetworkConfig {

@@ -1,4 +1,4 @@
-//! A node that takes up other certificates and another authority while it runs.
+//! Certificate renewal and CA rotation on running nodes.
 
 use super::harness::{Authority, Node, PATIENCE, Settings, put};
 use crate::{BindError, ClientEndpoint, Credentials, Kind, PemPair, Rejection, issue, renew};
@@ -6,7 +6,7 @@ use anser_proto::Role;
 use anser_proto::hello::Purpose;
 use std::time::Duration;
 
-/// A holder whose key stays.
+/// A key pair that is reissued under different CAs.
 pub(super) struct Holder(pub PemPair);
 
 impl Holder {
@@ -15,7 +15,7 @@ impl Holder {
         Holder(issue(&ca.certificate, &ca.key, cluster, kind, name, 10).unwrap())
     }
 
-    /// With a new certificate of `by`, believing these.
+    /// Credentials with a new certificate from `by`, which trust the CAs in `trusted`.
     pub fn credentials(&self, by: &Authority, believes: &[&Authority]) -> Credentials {
         let certificate = renew(&by.ca.certificate, &by.ca.key, &self.0, 20).unwrap();
         let roots: String = believes.iter().map(|authority| authority.ca.certificate.as_str()).collect();
@@ -23,7 +23,7 @@ impl Holder {
     }
 }
 
-/// When the connection to a peer was made.
+/// When the active connection with a peer was installed.
 fn since(node: &Node, peer: &Node, purpose: Purpose) -> tokio::time::Instant {
     let peer = node.handle.peer(peer.id).unwrap();
     let link = peer.links().into_iter().find(|link| link.purpose == purpose).unwrap();
@@ -31,7 +31,7 @@ fn since(node: &Node, peer: &Node, purpose: Purpose) -> tokio::time::Instant {
 }
 
 #[tokio::test]
-async fn an_authority_is_exchanged_while_nodes_talk() {
+async fn ca_is_rotated_without_interrupting_traffic() {
     let (old, new) = (Authority::new("prod"), Authority::new("prod"));
     let holders = [Holder::new(&old, Kind::Node, "a"), Holder::new(&old, Kind::Node, "b")];
     let [a, b] = holders.each_ref().map(|one| Node::start(Settings::patient(one.credentials(&old, &[&old]))));
@@ -45,7 +45,7 @@ async fn an_authority_is_exchanged_while_nodes_talk() {
     };
     let session = connect(&old).await.unwrap();
 
-    // First all believe both, then show the new one's certificates, and then believe that one alone.
+    // Three phases: trust both CAs, present certificates from the new CA, trust only the new CA.
     for (by, believes) in [(&old, vec![&old, &new]), (&new, vec![&old, &new]), (&new, vec![&new])] {
         for (node, holder) in [&a, &b].into_iter().zip(&holders) {
             node.handle.renew(holder.credentials(by, &believes)).unwrap();
@@ -66,18 +66,21 @@ async fn an_authority_is_exchanged_while_nodes_talk() {
     };
     tokio::time::timeout(PATIENCE, replaced).await.unwrap();
     for node in [&a, &b] {
-        node.told.see(|seen| assert!(seen.down.is_empty(), "nobody was ever away"));
+        node.told.see(|seen| assert!(seen.down.is_empty(), "no peer was ever reported down"));
     }
 
     a.told.until(|seen| seen.closed.len() == 1).await;
-    assert!(session.call(Role::Coordinator, put(vec![1]), PATIENCE).await.is_err(), "it is to connect again");
+    assert!(
+        session.call(Role::Coordinator, put(vec![1]), PATIENCE).await.is_err(),
+        "the client must reconnect"
+    );
     let refused = connect(&old).await.err().unwrap();
     assert_eq!(refused.rejection(), Some(Rejection::OtherAuthority));
     connect(&new).await.unwrap().call(Role::Coordinator, put(vec![1]), PATIENCE).await.unwrap();
 }
 
 #[tokio::test]
-async fn only_credentials_of_the_same_node_and_cluster_are_taken_up() {
+async fn renewal_rejects_credentials_of_another_node_or_cluster() {
     let (authority, elsewhere) = (Authority::new("prod"), Authority::new("test"));
     let holder = Holder::new(&authority, Kind::Node, "a");
     let a = Node::start(Settings::patient(holder.credentials(&authority, &[&authority])));

@@ -1,4 +1,4 @@
-//! A peer that dies and comes back. How soon that is noticed is shown in virtual time.
+//! Restarted and duplicated nodes, on real sockets. `simulated::restarts` checks the timing.
 
 use super::harness::{Authority, Node, PATIENCE, Settings, put};
 use crate::{CallError, Credentials, Kind};
@@ -6,7 +6,7 @@ use anser_proto::{Body, Role};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// A node on a thread and a runtime of its own, that can be killed.
+/// A node with its own thread and runtime, so that it can be killed.
 struct Doomed {
     node: Node,
     stop: tokio_util::sync::CancellationToken,
@@ -28,7 +28,7 @@ fn start(credentials: Credentials, quic: SocketAddr, boot: u64) -> Doomed {
     Doomed { node, stop, thread }
 }
 
-/// Ends without a word, as a killed process does: the tasks stop first, then the sockets close.
+/// Stops a node without notifying its peers: first the tasks, then the sockets. Returns its address.
 fn kill(doomed: Doomed) -> SocketAddr {
     let address = doomed.node.address();
     doomed.stop.cancel();
@@ -36,14 +36,14 @@ fn kill(doomed: Doomed) -> SocketAddr {
     drop(doomed.node);
     let deadline = Instant::now() + PATIENCE;
     while std::net::UdpSocket::bind(address).is_err() {
-        assert!(Instant::now() < deadline, "the port stays taken");
+        assert!(Instant::now() < deadline, "the port is still in use");
         std::thread::sleep(Duration::from_millis(1));
     }
     address
 }
 
 #[tokio::test]
-async fn a_restarted_peer_is_noticed_and_talked_to() {
+async fn restarted_peer_is_reconnected() {
     let authority = Authority::new("prod");
     let credentials = authority.credentials(Kind::Node, "b");
     let a = authority.node("a");
@@ -53,7 +53,7 @@ async fn a_restarted_peer_is_noticed_and_talked_to() {
     let address = tokio::task::spawn_blocking(move || kill(b)).await.unwrap();
     let b = start(credentials, address, 2);
     let begun = Instant::now();
-    // Each try may be swallowed by a connection to the process that is gone: its fate is unknown, and the next try tells.
+    // A request sent on the old connection is lost without a reply, so keep sending.
     for seq in 0.. {
         a.handle.send(vec![a.request(b.node.id, seq, 10)]);
         let waited =
@@ -69,7 +69,7 @@ async fn a_restarted_peer_is_noticed_and_talked_to() {
 }
 
 #[tokio::test]
-async fn a_clients_calls_to_a_killed_node_end_and_a_restart_is_noticed() {
+async fn call_to_a_restarted_node_is_lost_and_a_new_connection_works() {
     let authority = Authority::new("prod");
     let credentials = authority.credentials(Kind::Node, "b");
     let b = start(credentials.clone(), super::harness::LOOPBACK, 1);
@@ -86,7 +86,7 @@ async fn a_clients_calls_to_a_killed_node_end_and_a_restart_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_second_process_with_a_running_nodes_key_is_refused_and_stays_out() {
+async fn duplicate_of_a_running_node_is_rejected_and_fenced() {
     let authority = Authority::new("prod");
     let credentials = authority.credentials(Kind::Node, "b");
     let a = authority.node("a");
@@ -113,7 +113,7 @@ async fn a_second_process_with_a_running_nodes_key_is_refused_and_stays_out() {
 }
 
 #[tokio::test]
-async fn a_killed_node_that_restarts_at_another_address_is_no_duplicate() {
+async fn node_that_restarts_at_another_address_is_not_a_duplicate() {
     let authority = Authority::new("prod");
     let credentials = authority.credentials(Kind::Node, "b");
     let a = authority.node("a");

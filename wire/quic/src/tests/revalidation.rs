@@ -74,7 +74,7 @@ async fn expiry_closes_sessions_and_keeps_links() {
 }
 
 #[tokio::test]
-async fn revocation_closes_connections_and_refuses_new_ones_in_words_that_each_release_knows() {
+async fn revocation_closes_connections_and_rejects_new_ones_with_a_reason_known_to_the_client() {
     let authority = Authority::new("prod");
     let (node, peer) = (authority.node("a"), authority.node("leaked"));
     peer.knows(&node);

@@ -1,4 +1,4 @@
-//! What can't be sent comes back, and nothing grows meanwhile.
+//! Requests that cannot be sent are refused to their sender, and queues stay bounded.
 
 use super::harness::{Authority, Node, Settings, now};
 use crate::{Kind, Limits, Source};
@@ -16,7 +16,7 @@ fn refused(node: &Node, why: Refusal) -> usize {
 }
 
 #[tokio::test]
-async fn a_request_to_an_unknown_node_comes_back_at_once() {
+async fn request_to_an_unknown_node_is_refused_immediately() {
     let node = Authority::new("prod").node("a");
     let nobody = NodeId([9; 16]);
     node.handle.send(vec![node.request(nobody, 7, 10), node.gossip(nobody)]);
@@ -29,7 +29,7 @@ async fn a_request_to_an_unknown_node_comes_back_at_once() {
 }
 
 #[tokio::test]
-async fn a_request_to_a_silent_node_waits_a_little_then_comes_back() {
+async fn request_to_a_silent_node_is_refused_after_the_wait_limit() {
     let authority = Authority::new("prod");
     let node = authority.impatient_node("a");
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -45,7 +45,7 @@ async fn a_request_to_a_silent_node_waits_a_little_then_comes_back() {
 }
 
 #[tokio::test]
-async fn a_full_queue_refuses_as_busy_and_never_grows() {
+async fn full_queue_refuses_requests_as_busy() {
     let authority = Authority::new("prod");
     let mut settings = Settings::new(authority.credentials(Kind::Node, "a"));
     settings.limits = Limits { lane_messages_max: 10, ..Limits::default() };
@@ -63,7 +63,7 @@ async fn a_full_queue_refuses_as_busy_and_never_grows() {
 }
 
 #[tokio::test]
-async fn what_waits_for_a_node_is_sent_once_it_is_up() {
+async fn queued_request_is_sent_once_the_node_is_up() {
     let authority = Authority::new("prod");
     let node = authority.node("a");
     let late = authority.credentials(Kind::Node, "b");

@@ -1,4 +1,4 @@
-//! Builds of different versions in one cluster: each connection speaks the newest that both its ends know.
+//! Version negotiation: each connection uses the newest protocol version that both sides support.
 
 use super::harness::{Authority, Node, PATIENCE, Settings, put, value_of};
 use crate::{ClientEndpoint, Kind, Rejection};
@@ -11,7 +11,7 @@ const SECOND: &[Version] = &[Version::TWO, Version::ONE];
 const ALL: &[Version] = &Version::ALL;
 
 #[tokio::test]
-async fn nodes_speak_the_newest_version_that_both_know_whoever_dials() {
+async fn nodes_negotiate_the_newest_common_version_in_either_direction() {
     let authority = Authority::new("prod");
     for (ours, theirs, expected) in [
         (ALL, ALL, Version::NEWEST),
@@ -36,7 +36,7 @@ async fn nodes_speak_the_newest_version_that_both_know_whoever_dials() {
 }
 
 #[tokio::test]
-async fn clients_and_nodes_of_either_build_understand_each_other() {
+async fn clients_and_nodes_of_different_releases_interoperate() {
     let authority = Authority::new("prod");
     for (client, node, expected) in [
         (ALL, ALL, Version::NEWEST),
@@ -56,7 +56,7 @@ async fn clients_and_nodes_of_either_build_understand_each_other() {
 }
 
 #[tokio::test]
-async fn once_every_member_speaks_a_version_no_older_node_is_let_in_and_older_clients_are() {
+async fn cluster_protocol_version_excludes_older_nodes_but_not_older_clients() {
     let authority = Authority::new("prod");
     let settings = Settings::new(authority.credentials(Kind::Node, "a"));
     settings.cluster.set_speaks(Version::TWO);
@@ -70,7 +70,7 @@ async fn once_every_member_speaks_a_version_no_older_node_is_let_in_and_older_cl
     a.knows(&old);
     a.handle.send(vec![a.request(old.id, 1, 10)]);
     a.told.until(|seen| seen.answers.len() == 1).await;
-    assert_eq!(old.told.see(|seen| seen.requests), 0, "nothing is said to it either");
+    assert_eq!(old.told.see(|seen| seen.requests), 0, "the old node receives no requests either");
     let client = ClientEndpoint::new(authority.credentials(Kind::Client, "someone").speaking(FIRST));
     assert_eq!(client.connect(a.address(), PATIENCE).await.unwrap().version(), Version::ONE);
 }

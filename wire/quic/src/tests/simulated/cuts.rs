@@ -1,4 +1,4 @@
-//! Silence is noticed in time, and after a cut both ends find each other again.
+//! Network partitions: idle timeouts detect them, and both sides reconnect afterwards.
 
 use super::wire::Weather;
 use super::{host, ms, pass, until_answered, virtually};
@@ -6,23 +6,24 @@ use crate::tests::harness::{PATIENCE, put};
 use anser_proto::Role;
 use std::time::Duration;
 
-/// Between nodes, 3 s of silence end a connection. They count from the last packet that came, or from the first that was
-/// sent after it, which is a keep-alive of every 500 ms.
+/// The range in which the 3 s idle timeout between nodes fires. It counts from the last packet received, or
+/// from the first packet sent after that, which may be a keep-alive up to 500 ms later.
 const SILENCE: (Duration, Duration) = (ms(2400), ms(3600));
-/// A client gives a silent node 4 s.
+/// The same for the 4 s idle timeout of a client.
 const CLIENT_SILENCE: (Duration, Duration) = (ms(2900), ms(4100));
-/// The longest wait between dials is 2 s, and the dial under way may take 1.5 s.
+/// The longest backoff is 2 s, and a dial in progress may take 1.5 s.
 const MENDED: Duration = ms(3600);
 
 #[test]
-fn a_silent_peer_is_down_after_the_idle_time_out_and_up_soon_after_the_cut() {
+fn partitioned_peer_is_down_after_the_idle_timeout_and_up_soon_after_healing() {
     let mut longest = Duration::ZERO;
     for seed in 0..8 {
         virtually(seed, Weather::FINE, async |stage| {
             let (a, b) = stage.two();
             a.ask(b.id, 20).await;
             pass(ms(1000 + seed * 37)).await;
-            // Every second time only one way is cut: b hears nothing, and is heard until it has given up.
+            // Odd seeds cut one direction only: b receives nothing, but a receives b's packets until b times
+            // out.
             if seed % 2 == 0 {
                 stage.part(&a, &b)
             } else {
@@ -52,17 +53,17 @@ fn a_silent_peer_is_down_after_the_idle_time_out_and_up_soon_after_the_cut() {
 }
 
 #[test]
-fn a_client_takes_a_silent_node_for_lost_after_its_idle_time_out() {
+fn client_detects_a_silent_node_after_its_idle_timeout() {
     virtually(5, Weather::FINE, async |stage| {
         let b = stage.start(2, 1);
         let (_client, connection) = stage.connect(&b).await;
         connection.call(Role::Coordinator, put(vec![1; 8]), PATIENCE).await.unwrap();
         pass(ms(10_000)).await;
-        assert!(!connection.is_closed(), "keep-alives break the silence");
+        assert!(!connection.is_closed(), "keep-alives prevent the idle timeout");
         stage.wire.cut(host(2), host(super::CLIENT));
         let cut = stage.now();
         let lost = connection.call(Role::Coordinator, put(vec![2; 8]), PATIENCE).await;
-        assert_eq!(lost, Err(crate::CallError::Lost), "it arrived, and its answer did not");
+        assert_eq!(lost, Err(crate::CallError::Lost), "the request arrived, but the reply did not");
         let silence = stage.now() - cut;
         assert!((CLIENT_SILENCE.0..=CLIENT_SILENCE.1).contains(&silence), "{silence:?}");
         assert_eq!(b.taken().len(), 2);

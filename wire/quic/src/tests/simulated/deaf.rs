@@ -1,9 +1,9 @@
-//! Sockets that can't be read any more.
+//! Sockets that fail on every read.
 
 use super::{Stage, Weather, ms, pass, until_answered, virtually};
 
 #[test]
-fn a_network_whose_endpoint_has_ended_says_so() {
+fn network_reports_an_endpoint_whose_socket_has_failed() {
     for socket in [0, 1] {
         virtually(1, Weather::FINE, async |stage: Stage| {
             let (a, b) = stage.two();

@@ -1,4 +1,4 @@
-//! What is lost on the way: on lanes nothing (while the connection holds), of gossip what the network loses.
+//! Packet loss: lanes lose nothing while the connection lasts, and datagrams are not retransmitted.
 
 use super::wire::{Fate, Weather};
 use super::{credentials, ms, pass, virtually};
@@ -11,16 +11,17 @@ const REQUESTS: u64 = 300;
 /// Every tenth request is too large for a lane.
 const LARGE_BYTES: usize = 100_000;
 
-/// How many of the gossip arrived; all requests must have been taken once and answered once.
+/// Returns how many gossip messages arrived, and checks that each request was received and answered exactly
+/// once.
 fn arrived(seed: u64, weather: Weather) -> usize {
     virtually(seed, weather, async |stage| {
         let b = stage.start(2, 1);
-        // Under such losses it may take long until there is a connection for bulk.
+        // With heavy loss, the bulk connection can take long to come up.
         let limits = Limits { unconnected_wait_ms: 20_000, ..Limits::default() };
         let a = stage.start_with(1, Settings { limits, ..Settings::new(credentials(Kind::Node, 1)) });
         a.knows(&b);
         a.ask(b.id, 1).await;
-        // What is said before that waits for a lane.
+        // Until the peer is up, gossip is queued for the control lane.
         a.told.until(|seen| !seen.up.is_empty()).await;
         b.told.see(|seen| seen.taken.clear());
         for seq in 0..REQUESTS {
@@ -36,7 +37,7 @@ fn arrived(seed: u64, weather: Weather) -> usize {
                 *source == Source::Node(b.id) && matches!(answer.body, Body::Replicated(_))
             };
             assert!(seen.answers.iter().all(fine) && seen.answers.len() == REQUESTS as usize);
-            assert!(seen.down.is_empty(), "nobody was taken for dead");
+            assert!(seen.down.is_empty(), "no peer was reported down");
         });
         let sent = a.handle.stats().messages(Traffic::Datagram, Direction::Sent);
         assert_eq!(sent, GOSSIP as u64, "each as one datagram");
@@ -47,11 +48,11 @@ fn arrived(seed: u64, weather: Weather) -> usize {
 }
 
 #[test]
-fn lost_gossip_is_not_said_again_and_lanes_lose_nothing() {
+fn lost_gossip_is_not_retransmitted_and_lanes_lose_nothing() {
     for seed in 0..3 {
         assert_eq!(arrived(seed, Weather::FINE), GOSSIP);
         let doubled = Weather { doubled: 300, late: 100, ..Weather::FINE };
-        assert_eq!(arrived(seed, doubled), GOSSIP, "none is heard twice");
+        assert_eq!(arrived(seed, doubled), GOSSIP, "no message is delivered twice");
         let arrived = arrived(seed, Weather { lost: 100, ..Weather::FOUL });
         assert!((GOSSIP * 80 / 100..GOSSIP * 97 / 100).contains(&arrived), "{seed}: {arrived}");
     }

@@ -1,9 +1,9 @@
-//! The production network over a simulated one, in virtual time: what takes seconds of silence takes none, and a story is a
-//! function of its seed.
+//! Runs the production transport over a simulated network in virtual time. Timeouts take no real time, and
+//! the seed determines a scenario.
 //!
-//! Seeded are the network's dice, quinn's own (`rng_seed`), our waits between dials, connection ids, and the keys of the
-//! nodes. What can't be seeded is what TLS draws from the system (key shares, nonces) and quinn's first connection id of a
-//! dial: they change what a datagram's bytes are, but neither its size nor when it is sent.
+//! The seed covers the network's faults, quinn's randomness (`rng_seed`), dial jitter, connection IDs and
+//! node keys. It does not cover TLS key shares and nonces, or quinn's first connection ID of a dial. Those
+//! change the bytes of a datagram, but not its size or timing.
 
 mod cuts;
 mod deaf;
@@ -25,9 +25,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wire::{Socket, Weather, Wire};
 
-/// The port of data; bulk has the next.
+/// The port of the main endpoint. The bulk endpoint uses the next one.
 const PORT: u16 = 7400;
-/// The host that clients are on.
+/// The host number of clients.
 const CLIENT: u8 = 200;
 
 static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::new("prod"));
@@ -42,7 +42,7 @@ fn host(number: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, number))
 }
 
-/// Runs a story in virtual time.
+/// Runs a scenario in virtual time.
 fn virtually<T>(seed: u64, weather: Weather, story: impl AsyncFnOnce(Stage) -> T) -> T {
     fastrand::seed(seed);
     let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -60,7 +60,7 @@ const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// A simulated network and whoever starts on it.
+/// A simulated network on which a scenario starts nodes and clients.
 struct Stage {
     seed: u64,
     wire: Wire,
@@ -75,14 +75,14 @@ struct Process {
 }
 
 impl Process {
-    /// Ends it without a word, as SIGKILL does.
+    /// Stops the process without notifying its peers, like SIGKILL.
     fn kill(self) {
         for socket in &self.sockets {
             socket.kill();
         }
     }
 
-    /// The numbers of the requests it took, in order.
+    /// The marks of the requests that it received, sorted.
     fn taken(&self) -> Vec<u64> {
         let mut taken = self.node.told.see(|seen| seen.taken.clone());
         taken.sort_unstable();
@@ -127,7 +127,7 @@ impl Stage {
         Process { node: Node::start_by(settings, start), number, sockets }
     }
 
-    /// Two nodes that know where the other one listens.
+    /// Starts two nodes that know each other's address.
     fn two(&self) -> (Process, Process) {
         let (a, b) = (self.start(1, 1), self.start(2, 1));
         a.knows(&b);
@@ -145,7 +145,7 @@ impl Stage {
         (client, connection)
     }
 
-    /// Nothing passes between two nodes any more.
+    /// Drops all packets between two nodes from now on.
     fn part(&self, a: &Process, b: &Process) {
         self.wire.cut(host(a.number), host(b.number));
         self.wire.cut(host(b.number), host(a.number));
@@ -157,7 +157,7 @@ impl Stage {
     }
 }
 
-/// Asks every 20 ms until there is an answer of the other node's; how long that took.
+/// Sends a request every 20 ms until `b` replies. Returns the time that this took.
 async fn until_answered(a: &Process, b: &Process, first: u64) -> Duration {
     let begun = Instant::now();
     for seq in first.. {

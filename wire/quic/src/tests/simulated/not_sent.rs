@@ -1,4 +1,4 @@
-//! "Not sent" is only said when nothing left: whatever was said so of, nobody ever took.
+//! Checks under faults that a request reported as "not sent" was never received.
 
 use super::wire::Weather;
 use super::{ms, pass, virtually};
@@ -7,18 +7,18 @@ use crate::{CallError, Source};
 use anser_proto::{Body, Envelope, Refusal, Role};
 use std::collections::BTreeSet;
 
-/// Rounds of a story; in each the peer is cut off, or killed and started anew, or left alone.
+/// Rounds per scenario. In each, the peer is partitioned, restarted or left alone.
 const ROUNDS: u64 = 12;
-/// Bursts of requests in a round, and requests in a burst at most.
+/// Bursts of requests per round, and the most requests per burst.
 const BURSTS: u64 = 40;
 const BURST_MAX: u64 = 6;
 
-/// What the sender was told of its requests.
+/// The outcome of each request, by sequence number.
 #[derive(Default)]
 struct Books {
     not_sent: BTreeSet<u64>,
     answered: BTreeSet<u64>,
-    /// What any process of the peer took.
+    /// The requests that any process of the peer received.
     taken: BTreeSet<u64>,
     sent: u64,
 }
@@ -35,7 +35,7 @@ impl Books {
         }
     }
 
-    /// Nothing that was taken, or answered, was called not sent.
+    /// No request reported as not sent was received, and every answered request was.
     fn check(&self, seed: u64) {
         assert!(
             self.not_sent.is_disjoint(&self.taken),
@@ -46,7 +46,7 @@ impl Books {
     }
 }
 
-/// A request, small or large, whose asker is patient or not.
+/// A request with a random size and deadline.
 fn request(a: &Node, b: &Node, seq: u64, dice: &mut fastrand::Rng) -> Envelope {
     let bytes = if dice.u64(..10) == 0 { 60_000 } else { 100 };
     let patience_ms = if dice.bool() { dice.u64(1..300) } else { dice.u64(300..4000) };
@@ -90,7 +90,7 @@ fn story(seed: u64) -> Books {
 }
 
 #[test]
-fn whatever_is_called_not_sent_was_never_taken() {
+fn peer_request_reported_as_not_sent_was_never_received() {
     let (mut not_sent, mut lost) = (0, 0);
     for seed in 0..6 {
         let books = story(seed);
@@ -98,11 +98,14 @@ fn whatever_is_called_not_sent_was_never_taken() {
         not_sent += books.not_sent.len();
         lost += books.sent - (books.not_sent.len() + books.answered.len()) as u64;
     }
-    assert!(not_sent > 20 && lost > 20, "{not_sent} not sent, {lost} lost: too little trouble to tell");
+    assert!(
+        not_sent > 20 && lost > 20,
+        "{not_sent} not sent, {lost} lost: too few failures for a meaningful test"
+    );
 }
 
 #[test]
-fn a_clients_call_that_is_called_not_sent_was_never_taken() {
+fn client_call_reported_as_not_sent_was_never_received() {
     let (mut not_sent, mut lost) = (0, 0);
     for seed in 0..6 {
         virtually(seed, Weather::FOUL, async |stage| {
@@ -136,14 +139,17 @@ fn a_clients_call_that_is_called_not_sent_was_never_taken() {
                     Ok(_) => answered += 1,
                     Err(CallError::NotSent) => {
                         not_sent += 1;
-                        assert!(!b.taken().contains(&mark), "{seed}: {mark} was taken");
+                        assert!(!b.taken().contains(&mark), "{seed}: {mark} was received");
                     }
                     Err(CallError::Lost | CallError::TimedOut) => lost += 1,
-                    Err(CallError::Busy) => panic!("there is room"),
+                    Err(CallError::Busy) => panic!("the queues cannot be full"),
                 }
             }
             assert!(answered > 0 || end < 50, "{seed}");
         });
     }
-    assert!(not_sent > 20 && lost > 20, "{not_sent} not sent, {lost} lost: too little trouble to tell");
+    assert!(
+        not_sent > 20 && lost > 20,
+        "{not_sent} not sent, {lost} lost: too few failures for a meaningful test"
+    );
 }

@@ -1,4 +1,4 @@
-//! How soon a restarted process is talked to.
+//! The time needed to reconnect to a restarted node.
 
 use super::wire::Weather;
 use super::{ms, pass, until_answered, virtually};
@@ -7,14 +7,15 @@ use crate::tests::harness::{PATIENCE, put};
 use anser_proto::Role;
 use std::time::Duration;
 
-/// In fine weather: the first packet to the process that is gone is answered with a reset, and the dial is at once.
+/// Without faults, the first packet of the old connection gets a stateless reset, and the redial is
+/// immediate.
 const NOTICED_AT_ONCE: Duration = ms(250);
-/// In foul weather packets of that talk are lost and said again; a dial that lost too many is given up after 1.5 s.
+/// With faults, packets are retransmitted, and a dial that loses too many times out after 1.5 s.
 const NOTICED_IN_FOUL_WEATHER: Duration = ms(2500);
-/// While nobody was there, the waits between dials have grown to 2 s, and a dial may take 1.5 s.
+/// After a long downtime the backoff has reached 2 s, and a dial may take 1.5 s.
 const DIALLED_AGAIN: Duration = ms(3600);
 
-/// How long the answer to the first request after a restart took.
+/// The time from a peer's restart to its first reply.
 fn restart(seed: u64, weather: Weather, down_ms: u64) -> Duration {
     virtually(seed, weather, async |stage| {
         let (a, b) = stage.two();
@@ -32,7 +33,7 @@ fn restart(seed: u64, weather: Weather, down_ms: u64) -> Duration {
 }
 
 #[test]
-fn a_restarted_peer_is_talked_to_within_a_bound() {
+fn restarted_peer_is_reconnected_within_a_bound() {
     let longest =
         |weather, down_ms, seeds| (0..seeds).map(|seed| restart(seed, weather, down_ms)).max().unwrap();
     let found = [
@@ -46,7 +47,7 @@ fn a_restarted_peer_is_talked_to_within_a_bound() {
 }
 
 #[test]
-fn a_clients_call_to_a_restarted_node_ends_as_lost_at_once() {
+fn client_call_to_a_restarted_node_is_lost_immediately() {
     virtually(3, Weather::FINE, async |stage| {
         let b = stage.start(2, 1);
         let (client, connection) = stage.connect(&b).await;

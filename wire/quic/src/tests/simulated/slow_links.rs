@@ -143,7 +143,8 @@ fn streams_finish_in_order() {
 fn cancelled_pages_release_the_link_and_its_flow_control_credit() {
     virtually(3, Weather::FINE, async |stage| {
         let (a, b) = slow_pair(&stage).await;
-        // Together they exceed the connection's window. The first is buffered whole, the second in part, the third is queued.
+        // Together they exceed the connection's window. The first is buffered completely, the second in part,
+        // and the third is queued.
         for round in 0..5 {
             let pages = [(1, HUGE / 2), (2, HUGE), (3, HUGE)]
                 .map(|(seq, bytes)| page(&a, &b, 10 * round + seq, bytes));
@@ -169,7 +170,7 @@ fn expired_writes_release_the_link() {
 }
 
 #[test]
-fn overloaded_link_still_delivers_whole_writes() {
+fn overloaded_link_still_delivers_complete_writes() {
     virtually(5, Weather::FINE, async |stage| {
         let (a, b) = slow_pair(&stage).await;
         for seq in 0..200 {

@@ -1,9 +1,11 @@
-//! One seed, one trace: each datagram's time, ends, size and fate, and what the nodes were told.
+//! Determinism: a seed fixes the time, addresses, size and outcome of every datagram, and the events at every
+//! node.
 
 use super::wire::{Passage, Weather};
 use super::{ms, pass, virtually};
 
-/// A story with everything in it. What was sent, and what was heard, in words.
+/// A scenario with every kind of traffic and fault. Returns the datagrams, and a summary of each node's
+/// events.
 fn story(seed: u64) -> (Vec<Passage>, Vec<String>) {
     virtually(seed, Weather::FOUL, async |stage| {
         let (a, b) = stage.two();
@@ -46,7 +48,7 @@ fn story(seed: u64) -> (Vec<Passage>, Vec<String>) {
 }
 
 #[test]
-fn one_seed_is_one_trace() {
+fn same_seed_gives_the_same_trace() {
     let (passages, heard) = story(1);
     assert!(passages.len() > 500, "{}", passages.len());
     for _ in 0..10 {
@@ -56,5 +58,5 @@ fn one_seed_is_one_trace() {
         }
         assert_eq!((passages.len(), &heard), (again.len(), &heard_again));
     }
-    assert_ne!(story(2).0, passages, "another seed, another trace");
+    assert_ne!(story(2).0, passages, "another seed gives another trace");
 }

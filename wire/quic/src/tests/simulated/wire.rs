@@ -1,7 +1,7 @@
-//! A simulated network: sockets that quinn takes for UDP ones, with seeded loss, delay, doubling and cuts. Some are
-//! late, so that others overtake them. Whatever is sent is written down.
+//! A simulated UDP network for quinn, with seeded loss, delay, duplication, reordering and partitions. It
+//! records every datagram.
 //!
-//! Deliberately absent: any knowledge of what a datagram says, and a socket that is ever too busy to send.
+//! Deliberately absent: inspecting datagrams, and sockets that block on sending.
 
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
@@ -16,40 +16,38 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// The largest datagram that passes: what an Ethernet leaves of its 1500 bytes.
+/// The largest UDP payload with an Ethernet MTU of 1,500 bytes.
 const PAYLOAD_MAX: usize = 1472;
 
-/// What datagrams meet on their way.
+/// The rates of faults, per thousand datagrams.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Weather {
-    /// Of a thousand, lost.
     pub lost: u64,
-    /// Of a thousand, doubled.
     pub doubled: u64,
-    /// Of a thousand, late: others overtake them.
+    /// Delayed, so that later datagrams overtake them.
     pub late: u64,
 }
 
-/// The shortest and the longest way of most, in microseconds.
+/// The range of the normal one-way delay, in microseconds.
 const WAY_US: (u64, u64) = (200, 1000);
-/// The longest way of those that are late.
+/// The longest delay of a late datagram.
 const LATE_US_MAX: u64 = 15_000;
 /// One-way delay of a throttled link, and the longest wait in its drop-tail queue.
 const WAN_DELAY: Duration = Duration::from_millis(40);
 const WAN_QUEUE: Duration = Duration::from_millis(200);
 
 impl Weather {
-    /// A local network on a good day.
+    /// A healthy local network.
     pub const FINE: Weather = Weather { lost: 0, doubled: 0, late: 0 };
-    /// On a bad one.
+    /// A local network with loss, duplication and reordering.
     pub const FOUL: Weather = Weather { lost: 50, doubled: 20, late: 50 };
 }
 
-/// What became of a datagram.
+/// The outcome of sending a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Lost,
-    /// The way was cut, or nobody was there.
+    /// The path is cut, or no socket has the address.
     Cut,
     TooLarge,
     Arrives,
@@ -74,7 +72,7 @@ struct Inner {
     born: Instant,
     dice: fastrand::Rng,
     weather: Weather,
-    /// From where to where nothing passes.
+    /// The source and destination hosts between which all datagrams are dropped.
     cuts: BTreeSet<(IpAddr, IpAddr)>,
     sockets: BTreeMap<SocketAddr, Weak<Socket>>,
     passages: Vec<Passage>,
@@ -102,7 +100,7 @@ impl Wire {
         self.0.lock().unwrap()
     }
 
-    /// A socket at an address, in place of the one that was there.
+    /// Binds a socket, and replaces any previous one at the address.
     pub fn bind(&self, address: SocketAddr) -> Arc<Socket> {
         let socket = Arc::new(Socket {
             address,
@@ -115,7 +113,7 @@ impl Wire {
         socket
     }
 
-    /// From now on nothing passes this way; what is under way arrives.
+    /// Drops further datagrams in this direction. Those in flight still arrive.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.lock().cuts.insert((from, to));
     }
@@ -129,7 +127,7 @@ impl Wire {
         self.lock().cuts.clear();
     }
 
-    /// All that was sent so far.
+    /// All datagrams sent so far.
     pub fn passages(&self) -> Vec<Passage> {
         self.lock().passages.clone()
     }
@@ -178,7 +176,7 @@ impl Inner {
     }
 }
 
-/// One end of the network.
+/// A simulated UDP socket.
 pub(super) struct Socket {
     address: SocketAddr,
     wire: Wire,
@@ -189,7 +187,7 @@ pub(super) struct Socket {
 
 #[derive(Default)]
 struct Inbox {
-    /// What is on its way here, by its arrival; of two that arrive at once, the one that was sent first.
+    /// Datagrams in flight, ordered by arrival time and then by the order of sending.
     coming: BTreeMap<(Instant, u64), (SocketAddr, Vec<u8>)>,
     sent: u64,
     timer: Option<Pin<Box<Sleep>>>,
@@ -197,12 +195,12 @@ struct Inbox {
 }
 
 impl Socket {
-    /// The process behind it is gone: it says and hears nothing more.
+    /// Drops all further traffic in both directions, as if the process had died.
     pub fn kill(&self) {
         self.dead.store(true, Ordering::Relaxed);
     }
 
-    /// From now on the system refuses to read from it.
+    /// Makes every further read fail.
     pub fn break_down(&self) {
         self.broken.store(true, Ordering::Relaxed);
         if let Some(reader) = self.inbox.lock().unwrap().reader.take() {
