@@ -1,7 +1,11 @@
-//! Writes a key, reads it back and settles it: `cargo run -p anser-client --example put_get -- anser-dev/certs`, with
-//! the addresses of a cluster that `anser dev` started.
+//! A read-modify-write with a causal context, against a cluster that `anser dev` started:
 //!
-//! Takes the folder with `ca.pem`, `client.pem` and `client.key`, and any number of addresses.
+//! ```sh
+//! cargo run -p anser-client --example put_get -- anser-dev/certs 127.0.0.1:7400
+//! ```
+//!
+//! The arguments are a directory with `ca.pem`, `client.pem` and `client.key`, and one or more node
+//! addresses.
 
 use anser_client::{Client, ContextArg, GetOptions, Key, KeyspaceName, Profile, PutOptions};
 use std::error::Error;
@@ -10,7 +14,7 @@ use std::path::PathBuf;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
-    let directory = PathBuf::from(arguments.next().ok_or("usage: put_get FOLDER ADDRESS...")?);
+    let directory = PathBuf::from(arguments.next().ok_or("usage: put_get DIRECTORY ADDRESS...")?);
     let addresses = arguments.map(|address| address.parse()).collect::<Result<Vec<_>, _>>()?;
     let client = Client::connect(Profile {
         addresses,
@@ -25,12 +29,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let written = client.put(&keyspace, &key, "hello", PutOptions::default()).await?;
     println!("durable on {} of {} replicas", written.receipt.durable, written.receipt.replicas);
 
-    // A write with a context settles exactly the versions that the context was given with.
+    // A write with the context of a read supersedes exactly the versions that the read returned.
     let found = client.get(&keyspace, &key, GetOptions::default()).await?;
     println!("found {} version(s)", found.versions.len());
     let options = PutOptions { context: ContextArg::Token(found.context), ..PutOptions::default() };
     match client.put(&keyspace, &key, "hello again", options).await {
-        Ok(_) => println!("settled"),
+        Ok(_) => println!("updated"),
         Err(error) => println!("{:?}: {error}", error.certainty()),
     }
     client.close().await;

@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 
 /// How long a member has to report its access list.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
-/// The pause before a member is asked again.
+/// The interval between two requests to one member.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The cluster's access list.
@@ -45,13 +45,17 @@ pub struct Access {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AccessChanged {
-    /// The members that did not confirm the change within three seconds, sorted by name. Each enforces the previous rights until
-    /// it hears from another member.
+    /// The members that did not confirm the change within three seconds, sorted by name. Each enforces the
+    /// previous rights until it learns of the change from another member.
     pub unconfirmed: Vec<NodeName>,
 }
 
 impl Client {
     /// Returns the revocations and grants, and the members that are not known to enforce them.
+    ///
+    /// # Errors
+    /// [`RingError::NotAllowed`] without an operator's certificate, or [`RingError::Unreachable`] if no
+    /// member replies within three seconds.
     pub async fn access(&self) -> Result<Access, RingError> {
         let reports = collect(&self.shared, RingVersion(0)).await?;
         let newest = newest(&reports).ok_or(RingError::Unreachable)?;
@@ -68,7 +72,11 @@ impl Client {
         change(&self.shared, name, AccessAction::Revoke).await
     }
 
-    /// Sets a name's permission for one keyspace. From its first grant on, a name has only the permissions granted to it.
+    /// Sets a name's permission for one keyspace. From its first grant on, a name has only the permissions
+    /// granted to it.
+    ///
+    /// # Errors
+    /// See [`RingError`]. The requirements are those of [`Client::revoke`].
     pub async fn grant(
         &self,
         name: &CertificateName,
@@ -79,6 +87,9 @@ impl Client {
     }
 
     /// Removes a name's revocation or grants, so that it may read and write every keyspace again.
+    ///
+    /// # Errors
+    /// See [`RingError`]. The requirements are those of [`Client::revoke`].
     pub async fn reset_access(&self, name: &CertificateName) -> Result<AccessChanged, RingError> {
         change(&self.shared, name, AccessAction::Reset).await
     }
@@ -115,7 +126,7 @@ async fn collect(
     answers.into_iter().filter(|answer| answer.is_ok() || !is_accepted).collect()
 }
 
-/// Asks one member until it has reached ring version `step`. The caller bounds the time.
+/// Polls one member until it has reached ring version `step`. The caller bounds the time.
 async fn poll(
     shared: Arc<Shared>,
     peer: Arc<Peer>,

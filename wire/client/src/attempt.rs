@@ -1,6 +1,6 @@
-//! What one attempt's end means: from what the transport or the node said, to what the pursuit takes in.
+//! Classifies the reply or transport error of one attempt for the retry policy.
 //!
-//! Keeps I-7: whatever is not known to have left nothing behind counts as *may have happened*.
+//! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
 
 use crate::pursuit::Answer;
 use anser_model::Hlc;
@@ -8,7 +8,7 @@ use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::{Body, Refusal};
 use anser_quic::CallError;
 
-/// What an attempt came to, and the node's clock if it told.
+/// Returns the attempt's result, and the node's clock if the reply carries it.
 pub(crate) fn answer(result: Result<Body, CallError>) -> (Answer, Option<Hlc>) {
     match result {
         Ok(Body::ClientReply(ClientReply { clock, outcome })) => (of_outcome(outcome), Some(clock)),
@@ -24,11 +24,11 @@ pub(crate) fn answer(result: Result<Body, CallError>) -> (Answer, Option<Hlc>) {
             | Body::AdminReply(_)
             | Body::Sync(_)
             | Body::Synced(_),
-        ) => (unsure("a node answered something else"), None),
+        ) => (unsure("a node sent an unexpected reply"), None),
         Err(CallError::NotSent) => (Answer::NotSent, None),
         Err(CallError::Busy) => (Answer::Overloaded, None),
-        Err(CallError::Lost) => (unsure("the connection was lost before the answer"), None),
-        Err(CallError::TimedOut) => (unsure("no answer in time"), None),
+        Err(CallError::Lost) => (unsure("the connection was lost before the reply arrived"), None),
+        Err(CallError::TimedOut) => (unsure("timed out waiting for a reply"), None),
     }
 }
 
@@ -47,7 +47,7 @@ fn of_outcome(outcome: Outcome) -> Answer {
             Failure::NotReady => Answer::NotReady,
             Failure::Unavailable { needed, alive } => Answer::Unavailable { needed, alive },
             Failure::Unknown { acked, needed } => {
-                Answer::Unsure { acked, needed, why: "the level was not met in time" }
+                Answer::Unsure { acked, needed, why: "the consistency level was not met in time" }
             }
             Failure::UnknownKeyspace
             | Failure::UnmeetableLevel { .. }
@@ -76,10 +76,10 @@ fn of_refusal(refusal: Refusal) -> Answer {
         Refusal::TooManySiblings => Answer::Denied(Failure::TooManySiblings),
         Refusal::DiskFull => Answer::Denied(Failure::DiskFull),
         Refusal::BadClock | Refusal::ClockBehind(_) => {
-            unsure("a node refused the write's clock without telling its own")
+            unsure("a node rejected the write's timestamp without reporting its own clock")
         }
         Refusal::DiskFailed => unsure("a node's disk failed"),
-        Refusal::Crashed => unsure("a node's actor was restarted before the answer"),
+        Refusal::Crashed => unsure("an actor on a node restarted before it replied"),
     }
 }
 
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_left_nothing_behind_is_said_to_have() {
+    fn only_attempts_without_effect_count_as_not_applied() {
         let harmless = [
             Err(CallError::NotSent),
             Err(CallError::Busy),

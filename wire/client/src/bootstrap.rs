@@ -1,4 +1,5 @@
-//! The first connection: every host of the profile is looked up and dialled, a little apart, until one tells the ring.
+//! Makes the first connection. Resolves and dials the profile's hosts with staggered starts, until one
+//! returns the ring.
 
 use crate::attempt;
 use crate::error::{ConnectError, HostError, Tried};
@@ -19,36 +20,36 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// How long after an address the next one is dialled, unless that one failed before.
+/// The delay between the starts of consecutive hosts, and of consecutive groups of one host's addresses.
 const STAGGER: Duration = Duration::from_millis(150);
-/// A name's addresses are dialled so many at a time.
+/// The addresses of one name are dialled in groups of this size.
 const FAMILIES: u32 = 2;
-/// How long a look-up, a dial, and a question for the ring are given, each.
+/// The timeout of each step: DNS lookup, dial, and request for the ring.
 pub(crate) const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a node that does not serve yet is asked again.
+/// The interval between requests to a node that is not ready or is overloaded.
 const NOT_READY_RETRY: Duration = Duration::from_millis(100);
 
-/// What was found.
+/// The result of a successful bootstrap.
 pub(crate) struct Bootstrap {
     pub endpoint: ClientEndpoint,
-    /// Where its credentials are from.
+    /// The files that the credentials were loaded from.
     pub files: CredentialFiles,
     pub view: View,
     pub clock: Hlc,
 }
 
-/// The addresses that were dialled, and the place of each one's host in the profile.
+/// The dialled addresses, each with the index of its host in the profile.
 type Dialled = BTreeMap<SocketAddr, u32>;
 
-/// What a dial came to, or the look-up before it.
+/// The result of one bootstrap task.
 enum News {
-    /// The addresses of a host, with its place in the profile.
+    /// A DNS lookup finished for the host with this index in the profile.
     Found(u32, Result<Vec<SocketAddr>, Unresolved>),
-    /// An address's answer.
+    /// A request for the ring finished.
     Asked(SocketAddr, Box<Result<Answered, Unanswered>>),
 }
 
-/// Connects to the first address that answers.
+/// Connects to the first address that returns the ring.
 pub(crate) async fn connect(profile: &HostProfile) -> Result<Bootstrap, HostError> {
     let no_name = |error| HostError { error, unresolved: Vec::new() };
     if profile.hosts.is_empty() {
@@ -74,7 +75,7 @@ pub(crate) async fn connect(profile: &HostProfile) -> Result<Bootstrap, HostErro
                 for (address, place) in new.zip(0u32..) {
                     let endpoint = endpoint.clone();
                     dials.spawn(async move {
-                        // A name often has an address of each family, and one of them leads nowhere.
+                        // A name often has an IPv4 and an IPv6 address, of which only one works.
                         tokio::time::sleep(STAGGER.saturating_mul(place / FAMILIES)).await;
                         News::Asked(address, Box::new(ask(&endpoint, address).await))
                     });
@@ -90,7 +91,7 @@ pub(crate) async fn connect(profile: &HostProfile) -> Result<Bootstrap, HostErro
                     }
                 }
             }
-            // A task that panicked: the others may do.
+            // A task panicked; another address may still succeed.
             Err(_) => {}
         }
     }
@@ -103,20 +104,20 @@ pub(crate) async fn connect(profile: &HostProfile) -> Result<Bootstrap, HostErro
     Err(HostError { error, unresolved })
 }
 
-/// Why an address did not tell the ring.
+/// Why an address did not return the ring.
 pub(crate) struct Unanswered {
     why: String,
     not_allowed: bool,
 }
 
-/// An address's answer.
+/// A node's ring and clock, and the connection that they arrived on.
 pub(crate) struct Answered {
     pub connection: ClientConnection,
     pub ring: RingReply,
     pub clock: Hlc,
 }
 
-/// Dials an address and asks for the ring; waits while the node does not serve yet.
+/// Dials an address and requests the ring. Retries while the node is not ready or is overloaded.
 pub(crate) async fn ask(endpoint: &ClientEndpoint, address: SocketAddr) -> Result<Answered, Unanswered> {
     let plain = |why: &str| Unanswered { why: why.to_owned(), not_allowed: false };
     let connection = endpoint.connect(address, ADDRESS_TIMEOUT).await.map_err(unanswered)?;
@@ -133,9 +134,9 @@ pub(crate) async fn ask(endpoint: &ClientEndpoint, address: SocketAddr) -> Resul
                 tokio::time::sleep(NOT_READY_RETRY).await;
             }
             Answer::NotReady => {
-                return Err(plain("it does not serve yet, or was removed; its /ready page has the reason"));
+                return Err(plain("the node is not serving yet, or was removed; its /ready page has the reason"));
             }
-            Answer::Overloaded => return Err(plain("it has no room")),
+            Answer::Overloaded => return Err(plain("the node is overloaded")),
             Answer::NotSent => return Err(plain("the connection was lost")),
             Answer::Unsure { why, .. } => return Err(plain(why)),
             // The node learned of the revocation only after the handshake.
@@ -143,19 +144,19 @@ pub(crate) async fn ask(endpoint: &ClientEndpoint, address: SocketAddr) -> Resul
                 return Err(unanswered(DialError::RefusedByPeer { address, why: Rejection::Revoked }));
             }
             Answer::Denied(failure) => return Err(plain(&format!("refused: {failure:?}"))),
-            Answer::Done(_) | Answer::Unavailable { .. } => return Err(plain("it answered something else")),
+            Answer::Done(_) | Answer::Unavailable { .. } => return Err(plain("the node sent an unexpected reply")),
         }
     }
 }
 
-/// Why a dial failed, beside the address.
+/// Describes a failed dial, without the address.
 fn unanswered(error: DialError) -> Unanswered {
     let (why, not_allowed) = match error {
-        DialError::RefusedByPeer { why, .. } => (format!("this client was refused: {why}"), denies(why)),
+        DialError::RefusedByPeer { why, .. } => (format!("the node rejected this client: {why}"), denies(why)),
         DialError::RefusedByUs { why, .. } => {
-            (format!("its certificate was refused here: {why}"), denies(why))
+            (format!("this client rejected the node: {why}"), denies(why))
         }
-        DialError::TimedOut { .. } => ("unreachable: no answer".to_owned(), false),
+        DialError::TimedOut { .. } => ("unreachable: timed out".to_owned(), false),
         DialError::Closed { why, .. } | DialError::Socket { why, .. } => (why, false),
     };
     Unanswered { why, not_allowed }
@@ -180,7 +181,8 @@ pub(crate) fn denies(why: Rejection) -> bool {
     }
 }
 
-/// The view of the first answer, with the connection that it came on. At home is the first node of the profile, whoever answers first.
+/// Builds the first view, and keeps the connection. The home data centre is that of the profile's first node,
+/// whichever node replied first.
 fn first_view(address: SocketAddr, found: Answered, dialled: &Dialled) -> Result<(View, Hlc), Unanswered> {
     let Answered { connection, mut ring, clock } = found;
     let node = connection.node();

@@ -1,7 +1,7 @@
-//! Has the ring changed: an operator's wish goes to one node after the other, until one says what came of it.
+//! Submits a ring change to one node after another, until one reports its outcome.
 //!
-//! Keeps: all attempts of a change carry one id, so that a retry is the same change; nobody hears that nothing changed once a node may have
-//! begun to have it decided.
+//! Invariant: all attempts carry one change ID, so a retry is never applied twice. Once a node may have
+//! proposed the change, every error is [`RingError::Unknown`].
 
 use crate::client::Shared;
 use crate::peer::Peer;
@@ -14,55 +14,56 @@ use anser_proto::{Body, Refusal, Role, Version};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a change may take in all, and at one node.
+/// The timeouts of a change: over all attempts, and per attempt.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
 const ATTEMPT_MAX: Duration = Duration::from_secs(4);
-/// Between two rounds over all nodes.
+/// The pause between two passes over the nodes.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Why the ring was not changed, or not told.
+/// The error of an administrative call that reads or changes the ring: keyspaces, members or access rights.
+///
+/// After every variant except [`RingError::Unknown`], nothing has changed. A change is retried on different
+/// nodes for about 10 seconds before it fails.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RingError {
-    /// It makes no sense, or not any more. Nothing changed.
+    /// The change is invalid, or no longer applies to the current ring.
     #[error("{0}")]
     Refused(ChangeError),
-    /// Some members run a build before this one, and know only the first keyspace. Nothing changed.
-    #[error("some members run a build before this one, and know nothing of this")]
+    /// These members run an older release that does not support the change. Upgrade them first.
+    #[error("some members run an older release that does not support this; upgrade them first")]
     OldMembers(Vec<NodeId>),
-    /// The certificate does not allow it. Nothing changed.
-    #[error("only an operator's certificate allows this; use another profile")]
+    /// The call needs an operator's certificate, or the certificate is no longer accepted.
+    #[error("this requires a valid operator certificate; use another profile")]
     NotAllowed,
-    /// Too few of the nodes that decide on such changes are up, or those that are have lost their votes. Nothing changed.
+    /// Ring changes need a majority of the voters. Too few are up, or too many of those that are up have lost
+    /// their vote along with their data directory.
     #[error("unavailable: {}", no_majority(*alive, *voters))]
     Unavailable {
-        /// Those that seem alive.
+        /// The number of voters that appear to be up.
         alive: usize,
-        /// All of them.
+        /// The total number of voters.
         voters: usize,
     },
-    /// No node answered. Nothing changed.
-    #[error("the cluster cannot be reached; nothing changed, check that its nodes run")]
+    /// No node replied.
+    #[error("the cluster cannot be reached; nothing changed; check that its nodes are running")]
     Unreachable,
-    /// A node was asked, and the end was not seen. **It may or may not have been made.**
-    #[error("unknown: no answer in time; it may or may not have been made, list the keyspaces to know")]
+    /// A node received the change, but its outcome was not observed. **It may or may not have been applied.**
+    #[error("unknown: timed out; the change may or may not have been applied; check the keyspaces or the ring before retrying")]
     Unknown,
 }
 
 fn no_majority(alive: usize, voters: usize) -> String {
-    if alive > voters / 2 {
-        return format!(
-            "{alive} of the {voters} nodes that decide on this are up, but too few of them have a vote: those that lost their data \
-             folders do not; nothing changed, see `anser cluster accept-loss`"
-        );
-    }
-    format!(
-        "{alive} of the {voters} nodes that decide on this are up; nothing changed, try again later, or see \
-         `anser cluster accept-loss` if most of them never come back"
-    )
+    let advice = if alive > voters / 2 {
+        ", but too few can vote, because a node that loses its data directory loses its vote; nothing changed; \
+         see `anser cluster accept-loss`"
+    } else {
+        "; nothing changed; try again later, or see `anser cluster accept-loss` if most of them will never return"
+    };
+    format!("{alive} of the {voters} voters are up{advice}")
 }
 
-/// Has a change made.
+/// Commits a change.
 pub(crate) async fn change(shared: &Shared, change: Change) -> Result<(), RingError> {
     commit(shared, change).await.map(|_| ())
 }
@@ -95,7 +96,7 @@ pub(crate) async fn commit(shared: &Shared, change: Change) -> Result<RingVersio
             match heard(answer) {
                 Heard::Done(step) => return Ok(step),
                 Heard::Refused(error) if !is_open => return Err(error),
-                // An earlier attempt may have made it, and others altered it since.
+                // An earlier attempt may have been applied, and another change may have followed it.
                 Heard::Refused(_) => return Err(RingError::Unknown),
                 Heard::Open => is_open = true,
                 Heard::Nothing(error) => last = error.unwrap_or(last),
@@ -117,14 +118,14 @@ async fn older_than(shared: &Shared, required: Version) -> Vec<NodeId> {
     old
 }
 
-/// What an attempt came to.
+/// The result of one attempt at a change.
 enum Heard {
     Done(RingVersion),
-    /// It is of no use to ask others.
+    /// Refused; other nodes would refuse it too.
     Refused(RingError),
-    /// It may yet be made.
+    /// The change may still be applied.
     Open,
-    /// Nothing happened.
+    /// The attempt had no effect.
     Nothing(Option<RingError>),
 }
 
@@ -147,14 +148,14 @@ fn heard(answer: Result<Body, anser_quic::CallError>) -> Heard {
     }
 }
 
-/// Whom to ask: first those that are connected.
+/// The nodes to try, connected ones first.
 pub(crate) fn order(shared: &Shared) -> Vec<Arc<Peer>> {
     let mut order = route::any_order(&shared.view(), &mut shared.random());
     order.sort_by_key(|peer| !peer.is_connected());
     order
 }
 
-/// Whether a node runs a build that knows nothing of records after the first.
+/// Whether a node runs release 0.1.0, which supports only the initial ring record.
 pub(crate) async fn is_old(shared: &Shared, peer: &Arc<Peer>) -> bool {
     peer.version(&shared.endpoint).await.is_some_and(|version| version < Version::TWO)
 }
@@ -164,9 +165,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_up_without_a_vote_is_not_waited_for() {
+    fn unavailable_error_distinguishes_down_voters_from_lost_votes() {
         let said = |alive| RingError::Unavailable { alive, voters: 3 }.to_string();
         assert!(said(1).starts_with("unavailable: 1 of the 3") && said(1).contains("try again later"));
-        assert!(said(3).contains("have a vote") && said(3).ends_with("see `anser cluster accept-loss`"));
+        assert!(said(3).contains("have a vote") && said(3).ends_with("too few can vote"));
     }
 }

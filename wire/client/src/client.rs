@@ -1,4 +1,5 @@
-//! The client: one handle, cheap to clone, for any number of operations at once.
+//! The [`Client`] handle: connecting, and reading and writing keys. Administrative calls are in the module of
+//! their topic.
 
 use crate::changes::RingError;
 use crate::clock::Clock;
@@ -28,32 +29,35 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// How long a question about the cluster may take.
+/// The timeout of a request for the cluster's status.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often a write is issued anew for its stamp: one from a clock that runs ahead is refused, and then the right one may be behind what
-/// it must supersede.
+/// Most reissues of a write whose timestamp was rejected. The first corrects a clock that runs ahead; the
+/// corrected timestamp may then be behind the version that it must supersede.
 const STAMPS_ANEW_MAX: u32 = 2;
 
-/// How long the closing of connections may take. Long enough for the word to be sent; its echo is not worth waiting for.
+/// How long `close` waits: enough to send the close frames, without waiting for their acknowledgement.
 const CLOSE_MAX: Duration = Duration::from_millis(5);
 
-/// A client of one cluster. Clones share its connections, its clock and its request ids.
+/// A client of one cluster. It supports any number of concurrent operations.
+///
+/// Create one per process and clone it: clones are cheap, and share connections, clock and request IDs. See
+/// the [crate documentation](crate) for an example.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// What all clones of a client share.
+/// The state shared by all clones of a client and its background tasks.
 pub(crate) struct Shared {
     pub endpoint: ClientEndpoint,
     pub hosts: Vec<HostPort>,
     pub clock: Clock,
-    /// Wakes the keeper: a node failed.
+    /// Wakes the monitor task, after a failure or a newer ring version.
     pub trouble: Arc<Notify>,
-    /// Whether any operation was done since the keeper last looked.
+    /// Whether an operation has run since the last refresh of the view.
     pub used: AtomicBool,
-    /// Whether a node has told of a newer ring since the view was learnt; and the newest step that one told of.
+    /// Whether the view should be refreshed soon, for example because a receipt had a newer ring version.
     pub outdated: AtomicBool,
     step: AtomicU64,
     view: RwLock<Arc<View>>,
@@ -65,23 +69,35 @@ pub(crate) struct Shared {
     refused: AtomicU64,
 }
 
-/// What a client counted since it connected.
+/// A client's counters since it connected. Returned by [`Client::counts`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Attempts of all operations: one each where nothing fails.
+    /// Attempts of reads, writes and cluster status requests. Without failures there is one per operation.
     pub attempts: u64,
-    /// Attempts that nodes refused for want of room or readiness, and that were tried again.
+    /// Attempts that were refused because a node was overloaded or not ready.
     pub refused: u64,
 }
 
 impl Client {
-    /// Connects: tries every address of the profile, and learns the ring from the first that answers. Runs on a tokio
-    /// runtime, and keeps tasks on it that end with the last clone. Where the certificates' files change later, it goes by the new ones.
+    /// Connects to a cluster. Tries the profile's addresses concurrently, and discovers the other nodes from
+    /// the first that replies.
+    ///
+    /// Must be called in a Tokio runtime. The client spawns background tasks, which end after its last clone
+    /// is dropped. They track the ring, and reload the profile's certificate files when those change.
+    ///
+    /// # Errors
+    /// - [`ConnectError::NoAddress`] or [`ConnectError::Credentials`] if the profile is unusable.
+    /// - [`ConnectError::NotAllowed`] if no address worked and a certificate was rejected.
+    /// - [`ConnectError::Unreachable`] if no address worked for other reasons.
     pub async fn connect(profile: Profile) -> Result<Client, ConnectError> {
         Client::connect_to_hosts(profile.into()).await.map_err(|HostError { error, .. }| error)
     }
 
-    /// The same, where nodes may be given by name.
+    /// Like [`Client::connect`], but also accepts DNS names.
+    ///
+    /// # Errors
+    /// A [`HostError`] with the error that [`Client::connect`] would return, and the names that did not
+    /// resolve.
     pub async fn connect_to_hosts(profile: HostProfile) -> Result<Client, HostError> {
         let no_name = |error| HostError { error, unresolved: Vec::new() };
         let writer = random_writer().map_err(|why| no_name(ConnectError::Credentials(why)))?;
@@ -109,7 +125,15 @@ impl Client {
         Ok(Client { shared })
     }
 
-    /// Writes a value.
+    /// Writes a value, and returns once the consistency level is met.
+    ///
+    /// [`PutOptions::context`] determines the versions that the write supersedes. Failed attempts are retried
+    /// on other nodes until [`PutOptions::timeout`]. All attempts carry one request ID, by which replicas
+    /// recognize a retry.
+    ///
+    /// # Errors
+    /// After [`PutError::Unknown`] the write may or may not have been applied. After any other [`PutError`]
+    /// it was not applied and never will be. [`PutError::certainty`] makes this distinction.
     pub async fn put(
         &self,
         keyspace: &KeyspaceName,
@@ -125,7 +149,12 @@ impl Client {
         self.write(keyspace, key, Value::Value(value), options).await
     }
 
-    /// Deletes a key; also one that is not there.
+    /// Deletes a key by writing a tombstone. Succeeds even if the key does not exist.
+    ///
+    /// With a context, only the versions in that context are deleted; concurrent writes survive.
+    ///
+    /// # Errors
+    /// The same as for [`Client::put`].
     pub async fn delete(
         &self,
         keyspace: &KeyspaceName,
@@ -135,7 +164,12 @@ impl Client {
         self.write(keyspace, key, Value::Tombstone, options).await
     }
 
-    /// Reads a key. That it does not exist is no error: [`Found::versions`] is empty then.
+    /// Reads all current versions of a key. A missing key is not an error: [`Found::versions`] is empty.
+    ///
+    /// Failed attempts are retried on other nodes until [`GetOptions::timeout`].
+    ///
+    /// # Errors
+    /// See [`GetError`]. A read is always safe to retry.
     pub async fn get(
         &self,
         keyspace: &KeyspaceName,
@@ -157,7 +191,10 @@ impl Client {
         }
     }
 
-    /// The cluster, as the node that answers first sees it.
+    /// Returns the members and their liveness, as seen by the first node that replies.
+    ///
+    /// # Errors
+    /// A [`ClusterError`] if no node replies within two seconds, or the certificate is no longer accepted.
     pub async fn cluster(&self) -> Result<ClusterReply, ClusterError> {
         let order = route::any_order(&self.shared.view(), &mut self.shared.random());
         let body = |_retry| Body::Client(ClientRequest::DescribeCluster);
@@ -168,8 +205,11 @@ impl Client {
         }
     }
 
-    /// What differs between the members and should not, as the node that answers first sees it; none if only nodes of builds before
-    /// this one do.
+    /// Returns the members with an older protocol version or a skewed clock, as seen by one node. Returns
+    /// `None` if no node of release 0.2.0 or later is reachable.
+    ///
+    /// # Errors
+    /// The same as for [`Client::cluster`].
     pub async fn differences(&self) -> Result<Option<Differences>, ClusterError> {
         let mut order = Vec::new();
         for peer in route::any_order(&self.shared.view(), &mut self.shared.random()) {
@@ -195,8 +235,11 @@ impl Client {
         crate::disk_space::full_members(&self.shared, members).await
     }
 
-    /// Tells the nodes that this client goes: no operation succeeds any more. Dropping the last clone closes the connections
-    /// too, but if the process ends at once, the nodes notice only after a while.
+    /// Closes the connections of this client and all its clones, and notifies the nodes. Do not use the
+    /// client afterwards.
+    ///
+    /// Dropping the last clone also closes the connections, but if the process exits immediately, the nodes
+    /// notice only after an idle timeout.
     pub async fn close(&self) {
         let _sent = tokio::time::timeout(CLOSE_MAX, self.shared.endpoint.close()).await;
     }
@@ -279,7 +322,7 @@ impl Client {
         losses::accept(&self.shared, losses).await
     }
 
-    /// What it counted so far.
+    /// Returns the client's counters.
     pub fn counts(&self) -> Counts {
         Counts {
             attempts: self.shared.attempts.load(Ordering::Relaxed),
@@ -287,8 +330,9 @@ impl Client {
         }
     }
 
-    /// A put or a delete. If a node that judges its stamp finds it wrong, it is issued anew, as another request with the stamp that
-    /// this node asks for; or, where it is older than what may have been forgotten, with the present one, which the answer told.
+    /// Executes a put or delete. If a node rejects the timestamp, the write is reissued under a new request
+    /// ID: with the timestamp that the node asks for or, if it was too old for tombstone GC, with the current
+    /// time as learned from the reply.
     async fn write(
         &self,
         keyspace: &KeyspaceName,
@@ -333,7 +377,8 @@ impl Client {
         timeout: Duration,
     ) -> Result<Outcome, Ending> {
         let shared = &self.shared;
-        // All at once, right after the stamp: nodes take ids and stamps in different orders for a wrong clock.
+        // Reserve all candidate IDs in one step, right after the timestamp: nodes infer a wrong clock if IDs
+        // and timestamps are in different orders.
         let first = RequestId {
             writer: shared.writer,
             seq: shared.seq.fetch_add(route::DRAWS_MAX, Ordering::Relaxed),
@@ -362,24 +407,24 @@ impl Client {
 }
 
 impl Shared {
-    /// The present view.
+    /// The current view of the cluster.
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Puts a newer view in its place.
+    /// Replaces the view.
     pub fn set_view(&self, view: View) {
         *self.view.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(view);
     }
 
-    /// Randomness for one operation: it spreads load and staggers retries. Not secret.
+    /// A random generator for one operation, to spread load and add jitter. Not for secrets.
     pub fn random(&self) -> fastrand::Rng {
         const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
         let draw = self.draws.fetch_add(1, Ordering::Relaxed).wrapping_mul(ODD);
         fastrand::Rng::with_seed(RequestId { writer: self.writer, seq: draw }.hash64())
     }
 
-    /// A receipt names the step that it was made at: with a new one, copies may have moved.
+    /// Schedules a refresh of the view if a receipt has a new ring version, since replicas may have moved.
     fn note_step(&self, outcome: &Outcome) {
         let step = match outcome {
             Outcome::Put(put) => put.receipt.step.0,
@@ -393,7 +438,9 @@ impl Shared {
         }
     }
 
-    /// Asks one peer after the other, as the pursuit decides, until it is done or over.
+    /// Runs one operation: tries the peers in `order` as the retry policy decides. `body` builds the request,
+    /// given whether an earlier attempt may have been applied. `measure` selects the latency estimate to use
+    /// and update.
     async fn pursue(
         &self,
         order: &[Arc<Peer>],
@@ -456,9 +503,9 @@ impl Shared {
     }
 }
 
-/// The name under which this run of the client writes.
+/// The random ID that distinguishes this client instance's request IDs from all others.
 fn random_writer() -> Result<u128, String> {
     let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).map_err(|error| format!("no randomness: {error}"))?;
+    getrandom::fill(&mut bytes).map_err(|error| format!("cannot get random bytes from the operating system: {error}"))?;
     Ok(u128::from_le_bytes(bytes))
 }

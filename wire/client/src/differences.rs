@@ -1,19 +1,20 @@
-//! What differs between the members of a cluster, and should not for long.
+//! The report of protocol version and clock differences between members.
 
 use anser_model::NodeId;
 use anser_proto::client::DifferencesReply;
 
-/// What differs between the members, as one of them sees it. Empty lists are as it should be.
+/// Protocol version and clock differences between members, as seen by one node. Both lists are empty in a
+/// healthy cluster. Returned by [`Client::differences`](crate::Client::differences).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Differences {
-    /// Members that are not known to speak the newest version of the protocol that the answering node does: they keep the cluster from
-    /// it.
+    /// Members that are not known to support the replying node's newest protocol version. They keep the
+    /// cluster protocol version from rising.
     pub old: Vec<NodeId>,
-    /// Members whose clocks are off by more than a second, and how many milliseconds they are ahead: of most members' clocks, or of the
-    /// answering node's if no majority agrees.
+    /// Members whose clocks are off by more than a second, with their offsets in milliseconds (positive if
+    /// ahead). The reference is the majority's time or, without a majority, the replying node's.
     pub clocks_ahead_ms: Vec<(NodeId, i64)>,
-    /// Whether a majority of the members' clocks agrees.
+    /// Whether the clocks of a majority of the members agree.
     pub clocks_agreed: bool,
 }
 

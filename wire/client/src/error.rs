@@ -1,7 +1,7 @@
-//! Why an operation did not succeed, one closed enum an operation, and whether anything changed.
+//! The errors of connecting, reading and writing: one enum per operation.
 //!
-//! Keeps I-7: *failed* is never said of a write that a copy may hold. Any attempt whose end was not seen makes the whole
-//! write unknown, whatever later attempts were told.
+//! Invariant (I-7): a write that a replica may hold is never reported as failed. One attempt with an
+//! unobserved outcome makes the whole write unknown, whatever later attempts return.
 
 use crate::pursuit::{Cause, Ending};
 use anser_model::state::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
@@ -9,59 +9,60 @@ use anser_proto::client::Failure;
 use anser_quic::Unresolved;
 use std::net::SocketAddr;
 
-/// Whether an operation that did not succeed changed anything.
+/// Whether an operation that returned an error may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Certainty {
-    /// Nothing changed, and nothing will.
+    /// The operation was not applied, and never will be.
     Failed,
-    /// It may or may not have been applied, now or a little later.
+    /// The operation may have been applied, or may still be applied shortly.
     Unknown,
 }
 
-/// An address that was tried, and what came of it.
+/// A failed attempt to connect to one address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tried {
-    /// The address.
+    /// The node's address.
     pub address: SocketAddr,
-    /// Why it did not answer.
+    /// The reason for the failure, as text for people.
     pub why: String,
 }
 
-/// Why there is no connection to the cluster. Nothing changed.
+/// The error of [`Client::connect`](crate::Client::connect).
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The profile names no address.
-    #[error("the profile names no address; add one to [cluster] addresses")]
+    /// The profile has no addresses.
+    #[error("the profile has no address; add one to [cluster] addresses")]
     NoAddress,
-    /// The profile's certificates or key can't be read or used.
-    #[error("the profile's credentials can't be used: {0}")]
+    /// The profile's CA, certificate or key file is unreadable or invalid. The text names the file.
+    #[error("cannot use the profile's credentials: {0}")]
     Credentials(String),
-    /// A node refused the client's certificate, or the node's own is not of the profile's authority; no other answered.
+    /// No address worked, and at least one failed because the node rejected the client's certificate, or the
+    /// client rejected the node's. Retrying will not help.
     #[error(
-        "not allowed: {why}; use a valid, unrevoked certificate of the cluster's own authority (tried {})",
+        "not allowed: {why}; use a valid, unrevoked certificate from this cluster's CA (tried {})",
         addresses(tried)
     )]
     NotAllowed {
-        /// What was wrong with it.
+        /// The reason for the first rejection.
         why: String,
-        /// Every address.
+        /// Every address that was tried.
         tried: Vec<Tried>,
     },
-    /// No address answered.
-    #[error("the cluster cannot be reached; tried {}; check that its nodes run", list(tried))]
+    /// No address worked: the nodes are down, unreachable, overloaded or not serving yet.
+    #[error("the cluster cannot be reached; tried {}; check that its nodes are running", list(tried))]
     Unreachable {
-        /// Every address.
+        /// Every address that was tried.
         tried: Vec<Tried>,
     },
 }
 
-/// Why there is no connection to a cluster whose nodes were given by [`HostPort`](crate::HostPort). Nothing changed.
+/// The error of [`Client::connect_to_hosts`](crate::Client::connect_to_hosts).
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{}", told(error, unresolved))]
 pub struct HostError {
-    /// What came of the addresses that were tried.
+    /// The error from connecting to the addresses that were found.
     pub error: ConnectError,
-    /// The names that had none.
+    /// The names that did not resolve.
     pub unresolved: Vec<Unresolved>,
 }
 
@@ -82,122 +83,129 @@ fn told(error: &ConnectError, unresolved: &[Unresolved]) -> String {
     }
 }
 
-/// The addresses that were tried, for one line.
+/// The tried addresses, separated by commas.
 fn addresses(tried: &[Tried]) -> String {
     tried.iter().map(|tried| tried.address.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// The addresses that were tried and what came of it, for one line.
+/// The tried addresses with their errors, separated by commas.
 fn list(tried: &[Tried]) -> String {
     let each: Vec<String> = tried.iter().map(|tried| format!("{} ({})", tried.address, tried.why)).collect();
     each.join(", ")
 }
 
-/// How many replicas answered, if a coordinator told.
+/// The replica counts for a message, or nothing if no coordinator reported any.
 fn counted(answered: u32, needed: u32) -> String {
     if needed == 0 { String::new() } else { format!(" ({answered} of the {needed} replicas needed)") }
 }
 
-/// What to ask for instead of a level that can't be met.
+/// The message for a consistency level that the key's replica set can never meet.
 fn unmeetable(asked: u32, there: u32) -> String {
     match there {
-        0 => "the key has no replica in the data centre of the node that was asked; ask for a level that is not local, as quorum"
+        0 => "the key has no replica in the coordinator's data centre; use a consistency level that is not local, such as quorum"
             .to_owned(),
-        there => format!("the level needs {asked} replicas, the key has {there}; ask for at most {there}"),
+        there => format!("the consistency level needs {asked} replicas, but the key has {there}; ask for at most {there}"),
     }
 }
 
-/// Why a put or a delete did not succeed.
+/// The error of [`Client::put`](crate::Client::put) and [`Client::delete`](crate::Client::delete).
+///
+/// After every variant except [`PutError::Unknown`], nothing was written. The client has already retried
+/// transient errors until the operation's timeout.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PutError {
-    /// Past the value limit. Nothing changed.
+    /// The value exceeds the protocol's size limit, or the node's `max_value` setting.
     #[error("the value is too large; the limit is {limit} bytes")]
     ValueTooLarge {
         /// The limit, in bytes.
         limit: u64,
     },
-    /// No such keyspace. Nothing changed.
-    #[error("there is no such keyspace; `default` always exists")]
+    /// The keyspace does not exist.
+    #[error("there is no such keyspace; create it, or use `default`")]
     UnknownKeyspace,
-    /// The level can't be met by this keyspace's replicas, whoever is up. Nothing changed.
+    /// The consistency level needs more replicas than the key has, even with all nodes up.
     #[error("{}", unmeetable(*asked, *there))]
     UnmeetableLevel {
-        /// Replicas asked for.
+        /// The number of replicas that the level needs.
         asked: u32,
-        /// Replicas of the key.
+        /// The number of the key's replicas that count towards the level.
         there: u32,
     },
-    /// The context token was refused. Nothing changed.
+    /// The context token is invalid for this key. The text gives the reason.
     #[error("{0}")]
     BadContext(String),
-    /// The keyspace refuses writes without context. Nothing changed.
-    #[error("the keyspace takes no write without context; read the key and write with the context it gives")]
+    /// The keyspace refuses blind writes. Read the key, and write with the returned context.
+    #[error("this keyspace refuses writes without a context; read the key and write with the returned context")]
     ContextNeeded,
-    /// The key's siblings would exceed their limit in number or in total size. Nothing changed.
+    /// The key's siblings would exceed their limit in number or total size. Read the key, and write with the
+    /// returned context to resolve them.
     #[error(
         "the key's conflicting versions would exceed the limit of {SIBLINGS_MAX} versions or {} MiB in total; nothing was written; \
          read the key and write with its context to resolve them",
         SIBLING_BYTES_MAX >> 20
     )]
     TooManySiblings,
-    /// The client's clock is too far off the cluster's, even after following it. Nothing changed.
-    #[error("the clock here is too far off the node's (which is at {node_ms} ms since 1970); set the clock")]
+    /// A node rejected the write's timestamp, even after the client had adjusted to the node's clock.
+    #[error("the local clock differs too much from the node's ({node_ms} ms since 1970); nothing was written; synchronize the clocks")]
     BadClock {
-        /// The node's clock, in milliseconds since 1970.
+        /// The node's time, in milliseconds since the Unix epoch.
         node_ms: u64,
     },
-    /// The write's clock is so old that its retries could not be told from new writes. Nothing changed.
-    #[error("the write is too old to be taken; write it anew")]
+    /// The write's timestamp is too old for nodes to distinguish a retry from a new write. Issue the write
+    /// again.
+    #[error("the write's timestamp is too old; nothing was written; issue the write again")]
     TooOld,
-    /// The certificate does not allow it. Nothing changed.
+    /// The certificate is revoked or no longer valid, or lacks the write permission for the keyspace.
     #[error(
         "the certificate does not allow this: it is revoked, no longer valid, or lacks a grant for the keyspace; \
          use another profile, or ask an operator to check `anser access list`"
     )]
     NotAllowed,
-    /// Too few replicas are up; none was asked. Nothing changed.
+    /// Too few replicas are up to meet the consistency level, so the write was not attempted.
     #[error(
-        "unavailable: the level needs {needed} replicas and {alive} are up; nothing was written, try again later"
+        "unavailable: the consistency level needs {needed} replicas and {alive} are up; nothing was written; try again later"
     )]
     Unavailable {
-        /// Answers the level needs.
+        /// The number of replicas that the level needs.
         needed: u32,
-        /// Replicas that seem alive.
+        /// The number of replicas that appear to be up.
         alive: u32,
     },
-    /// The nodes had no room for it until the time-out. Nothing changed.
-    #[error("overloaded: the nodes had no room for it in time; nothing was written, try again later")]
+    /// Request queues stayed full until the timeout. Retry later, or reduce concurrency.
+    #[error("overloaded: request queues stayed full until the timeout; nothing was written; try again later or reduce concurrency")]
     Overloaded,
-    /// The disks of the key's replicas are nearly full. Nothing changed; reads and deletes go on.
+    /// The disks of the key's replicas are nearly full. Reads and deletes still work.
     #[error(
-        "unavailable: the disks of the key's replicas are nearly full; nothing was written, make room on them or delete"
+        "unavailable: the disks of the key's replicas are nearly full; nothing was written; free disk space or delete keys"
     )]
     DiskFull,
-    /// The nodes that were reached did not serve until the time-out. Nothing changed.
-    #[error("unavailable: the nodes do not serve yet; nothing was written, try again later")]
+    /// The reachable nodes were not ready to serve before the timeout, for example because they are starting.
+    #[error("unavailable: the nodes are not serving yet; nothing was written; try again later")]
     NotReady,
-    /// No node could be reached until the time-out. Nothing changed.
-    #[error("the cluster cannot be reached; tried {tried} nodes; nothing was written, check that they run")]
+    /// No node could be reached before the timeout.
+    #[error("the cluster cannot be reached; tried {tried} nodes; nothing was written; check that they are running")]
     Unreachable {
-        /// How many nodes were tried.
+        /// The number of candidate nodes.
         tried: usize,
     },
-    /// It was asked, and its end was not seen. **It may or may not have been applied.**
+    /// The write was sent, but its outcome was not observed. **It may or may not have been applied**, and may
+    /// still be applied shortly. Read the key to find out.
     #[error(
-        "unknown: {why}{}; it may or may not have been applied, read the key to know",
+        "unknown: {why}{}; the write may or may not have been applied; read the key to find out",
         counted(*acked, *needed))]
     Unknown {
-        /// Acknowledgements that a coordinator told of.
+        /// The highest number of acknowledgements that a coordinator reported.
         acked: u32,
-        /// Acknowledgements the level needs; 0 if no coordinator said.
+        /// The number of acknowledgements that the level needs; 0 if no coordinator reported it.
         needed: u32,
-        /// What was seen last.
+        /// The last failure observed, as text for people.
         why: String,
     },
 }
 
 impl PutError {
-    /// Whether anything may have changed.
+    /// Whether the write may have been applied: [`Certainty::Unknown`] for [`PutError::Unknown`], and
+    /// [`Certainty::Failed`] for every other variant.
     pub fn certainty(&self) -> Certainty {
         match self {
             PutError::Unknown { .. } => Certainty::Unknown,
@@ -218,7 +226,7 @@ impl PutError {
         }
     }
 
-    /// What a write's end means to its caller.
+    /// Converts the retry policy's final error.
     pub(crate) fn of(ending: Ending) -> PutError {
         let Ending { maybe, acked, needed, cause } = ending;
         if maybe {
@@ -250,76 +258,80 @@ impl PutError {
             Failure::Unavailable { needed, alive } => PutError::Unavailable { needed, alive },
             Failure::NotAllowed => PutError::NotAllowed,
             Failure::Unknown { acked, needed } => {
-                PutError::Unknown { acked, needed, why: "the level was not met in time".to_owned() }
+                PutError::Unknown { acked, needed, why: "the consistency level was not met in time".to_owned() }
             }
         }
     }
 }
 
-/// Why a get did not succeed. A get changes nothing that a user could see.
+/// The error of [`Client::get`](crate::Client::get).
+///
+/// A read has no visible effect, so it is always safe to retry. The client has already retried transient
+/// errors until the operation's timeout.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GetError {
-    /// No such keyspace.
-    #[error("there is no such keyspace; `default` always exists")]
+    /// The keyspace does not exist.
+    #[error("there is no such keyspace; create it, or use `default`")]
     UnknownKeyspace,
-    /// The level can't be met by this keyspace's replicas, whoever is up.
+    /// The consistency level needs more replicas than the key has, even with all nodes up.
     #[error("{}", unmeetable(*asked, *there))]
     UnmeetableLevel {
-        /// Replicas asked for.
+        /// The number of replicas that the level needs.
         asked: u32,
-        /// Replicas of the key.
+        /// The number of the key's replicas that count towards the level.
         there: u32,
     },
-    /// The certificate does not allow it.
+    /// The certificate is revoked or no longer valid, or lacks the read permission for the keyspace.
     #[error(
         "the certificate does not allow this: it is revoked, no longer valid, or lacks a grant for the keyspace; \
          use another profile, or ask an operator to check `anser access list`"
     )]
     NotAllowed,
-    /// Too few replicas are up; none was asked.
+    /// Too few replicas are up to meet the consistency level, so the read was not attempted.
     #[error(
-        "unavailable: the level needs {needed} replicas and {alive} are up; try again later, or ask for a lower level"
+        "unavailable: the consistency level needs {needed} replicas and {alive} are up; try again later, or use a lower level"
     )]
     Unavailable {
-        /// Answers the level needs.
+        /// The number of replicas that the level needs.
         needed: u32,
-        /// Replicas that seem alive.
+        /// The number of replicas that appear to be up.
         alive: u32,
     },
-    /// The nodes had no room for it until the time-out.
-    #[error("overloaded: the nodes had no room for it in time; try again later")]
+    /// Request queues stayed full until the timeout. Retry later, or reduce concurrency.
+    #[error("overloaded: request queues stayed full until the timeout; try again later or reduce concurrency")]
     Overloaded,
-    /// The nodes that were reached did not serve until the time-out.
-    #[error("unavailable: the nodes do not serve yet; try again later")]
+    /// The reachable nodes were not ready to serve before the timeout, for example because they are starting.
+    #[error("unavailable: the nodes are not serving yet; try again later")]
     NotReady,
-    /// No node could be reached until the time-out.
-    #[error("the cluster cannot be reached; tried {tried} nodes; check that they run")]
+    /// No node could be reached before the timeout.
+    #[error("the cluster cannot be reached; tried {tried} nodes; check that they are running")]
     Unreachable {
-        /// How many nodes were tried.
+        /// The number of candidate nodes.
         tried: usize,
     },
-    /// It was asked, and not answered in time.
-    #[error("no answer: {why}{}; try again, or ask for a lower level", counted(*answered, *needed))]
+    /// The read was sent, but did not complete before the timeout, or its reply would be too large.
+    #[error("no answer: {why}{}; try again, or use a lower consistency level", counted(*answered, *needed))]
     NotAnswered {
-        /// Replicas that a coordinator had answers of; in a strict keyspace perhaps those that hold what it would have shown.
+        /// The number of replicas that replied to a coordinator. In a strict keyspace it may instead count
+        /// the replicas that hold the result.
         answered: u32,
-        /// So many are needed; 0 if no coordinator said.
+        /// The number of replies that the level needs; 0 if no coordinator reported it.
         needed: u32,
-        /// What was seen last.
+        /// The last failure observed, as text for people.
         why: String,
     },
-    /// The node answered what makes no sense for a read: a bug.
-    #[error("a node answered a read with {0}; this is a bug, please report it")]
+    /// A node sent a reply that is invalid for a read. This is a bug.
+    #[error("a node sent an invalid reply to a read: {0}; this is a bug, please report it")]
     Nonsense(String),
 }
 
 impl GetError {
-    /// Always [`Certainty::Failed`]: a get changes nothing. Here so that both kinds of error can be asked alike.
+    /// Always [`Certainty::Failed`], since a read has no visible effect. It mirrors [`PutError::certainty`].
     pub fn certainty(&self) -> Certainty {
         Certainty::Failed
     }
 
-    /// What a read's end means to its caller.
+    /// Converts the retry policy's final error.
     pub(crate) fn of(ending: Ending) -> GetError {
         let Ending { maybe: _, acked, needed, cause } = ending;
         match cause {
@@ -343,7 +355,7 @@ impl GetError {
             Failure::Unknown { acked, needed } => GetError::NotAnswered {
                 answered: acked,
                 needed,
-                why: "the level was not met in time".to_owned(),
+                why: "the consistency level was not met in time".to_owned(),
             },
             Failure::TooManySiblings => GetError::NotAnswered {
                 answered: 0,
@@ -360,7 +372,8 @@ impl GetError {
     }
 }
 
-/// Why the cluster was not described. Nothing changed.
+/// The error of [`Client::cluster`](crate::Client::cluster) and
+/// [`Client::differences`](crate::Client::differences), which fail like a read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ClusterError(#[from] pub GetError);
@@ -374,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_may_have_happened_is_never_said_to_have_failed() {
+    fn possibly_applied_write_is_never_reported_as_failed() {
         let causes = [
             Cause::Denied(Failure::TooManySiblings),
             Cause::Denied(Failure::TooOld),
@@ -392,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_no_node_took_failed() {
+    fn write_that_no_node_accepted_is_reported_as_failed() {
         for cause in [
             Cause::Denied(Failure::BadContext("x".to_owned())),
             Cause::Overloaded,
@@ -406,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_told_to_ask_for_none_of_the_replicas() {
+    fn unmeetable_level_error_never_suggests_zero_replicas() {
         let said = PutError::UnmeetableLevel { asked: 1, there: 0 }.to_string();
         assert!(said.contains("not local") && !said.contains("at most"), "{said}");
         let said = GetError::UnmeetableLevel { asked: 4, there: 3 }.to_string();

@@ -1,5 +1,5 @@
-//! The task beside the operations: it learns newer rings, and finds out when a node that failed answers again, so that no
-//! operation pays for that.
+//! A background task that refreshes the ring and probes failed nodes, so that no operation has to pay for
+//! either.
 
 use crate::attempt;
 use crate::bootstrap;
@@ -14,18 +14,18 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-/// How often the ring is asked for while the client is used.
+/// The interval between refreshes of the ring while the client is in use.
 const REFRESH: Duration = Duration::from_secs(5);
-/// The same where a node has told of a newer one.
+/// The same interval once the view is known to be outdated.
 const REFRESH_AT_NEWS: Duration = Duration::from_millis(500);
-/// How often a node that failed is probed.
+/// The interval between probes of a failed node.
 const PROBE: Duration = Duration::from_millis(250);
-/// How long a probe or a question for the ring may take.
+/// The timeout of a probe, or of a request for the ring.
 const ASK: Duration = Duration::from_millis(800);
-/// Most nodes probed at once.
+/// Most concurrent probes.
 const PROBES_MAX: usize = 16;
 
-/// Starts it. It ends soon after the last handle of the client is gone.
+/// Spawns the task. It ends soon after the last clone of the client is dropped.
 pub(crate) fn spawn(shared: &Arc<Shared>) {
     let trouble = Arc::clone(&shared.trouble);
     let shared = Arc::downgrade(shared);
@@ -53,7 +53,8 @@ pub(crate) fn refresh_soon(shared: &Shared) {
     shared.trouble.notify_one();
 }
 
-/// Looks after the view once; how long to pause then, or none if the client is gone.
+/// Refreshes the view if that is due, and probes the failed nodes. Returns the pause before the next round,
+/// or `None` if the client was dropped.
 async fn look(shared: &Weak<Shared>, refreshed: &mut Instant) -> Option<Duration> {
     let shared = shared.upgrade()?;
     let view = shared.view();
@@ -83,13 +84,14 @@ async fn look(shared: &Weak<Shared>, refreshed: &mut Instant) -> Option<Duration
     Some(if is_waiting { PROBE } else { REFRESH })
 }
 
-/// Whether a node answers again: its peer takes note of that itself.
+/// Sends a request only for its side effect: a reply resets the peer's failure count.
 async fn probe(shared: Arc<Shared>, peer: Arc<Peer>) {
     let body = Body::Client(ClientRequest::DescribeCluster);
     let _noted = peer.call(&shared.endpoint, Role::Membership, body, ASK).await;
 }
 
-/// Asks for the ring: a member, and if none answers, the profile's hosts, wherever they are now.
+/// Requests the ring from the members or, if none replies, from the profile's hosts, which are resolved
+/// again.
 async fn refresh(shared: &Shared, view: &View) {
     for peer in route::any_order(view, &mut shared.random()) {
         let body = Body::Client(ClientRequest::DescribeRing);
@@ -112,7 +114,7 @@ async fn refresh(shared: &Shared, view: &View) {
     }
 }
 
-/// A newer view takes the old one's place. A reply that can't be read changes nothing: the next may be better.
+/// Replaces the view if `ring` is newer. An undecodable reply is ignored until the next refresh.
 fn learn(shared: &Shared, view: &View, ring: RingReply) {
     if let Ok(Some(newer)) = View::learn(Some(view), ring) {
         shared.set_view(newer);

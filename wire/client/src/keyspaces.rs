@@ -1,4 +1,4 @@
-//! Which keyspaces there are.
+//! Keyspaces and their properties. See [`Client::keyspaces`] and [`Client::create_keyspace`].
 
 use crate::attempt;
 use crate::changes::{RingError, is_old, order};
@@ -12,7 +12,7 @@ use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::{Body, Role};
 use std::time::Duration;
 
-/// How long a node may take to tell them.
+/// The timeout of a request to one node.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// The keyspaces, as the first node that answers knows them.
@@ -20,7 +20,7 @@ pub(crate) async fn list(shared: &Shared) -> Result<Vec<Keyspace>, RingError> {
     let mut last = RingError::Unreachable;
     for peer in order(shared) {
         if is_old(shared, &peer).await {
-            // It knows the first one alone, as all do then.
+            // While a member runs release 0.1.0, `default` is the only keyspace.
             return Ok(shared.view().record.keyspaces.clone());
         }
         let body = Body::Client(ClientRequest::DescribeKeyspaces);

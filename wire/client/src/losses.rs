@@ -1,7 +1,8 @@
-//! Copies that were lost and wait for each other, and going on without what was lost.
+//! Finds and accepts permanent data loss.
 //!
-//! A lost copy is refilled from all others, so that no acknowledged write is missing. Where too many were lost at once, that never comes to
-//! an end: an operator has to say that what is left is all there is. The same where nobody else ever had a copy.
+//! A lost replica is rebuilt from enough other replicas to recover every acknowledged write. If too many
+//! replicas were lost together, or the lost replica was the only one, the rebuild never finishes. An operator
+//! must then accept the remaining data as complete.
 
 use crate::changes::{self, RingError};
 use crate::client::Shared;
@@ -14,25 +15,27 @@ use anser_proto::{Body, Refusal, Role, Version};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a node may take to answer.
+/// The timeout of a request to one node.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
-/// What was lost for good, as far as the nodes that answer know.
+/// Data that cannot be recovered automatically, according to the nodes that replied. Returned by
+/// [`Client::losses`], and passed to [`Client::accept_losses`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Losses {
-    /// Partitions whose lost copies wait for each other, or were all on nodes that are given up; and who still has a whole copy of each.
+    /// The partitions whose lost replicas have too few sources to be rebuilt, or whose replicas were all on
+    /// `given_up` members. Each maps to the nodes that still have an intact replica.
     pub waiting: BTreeMap<u16, BTreeSet<NodeId>>,
-    /// Keyspaces without another replica, and the partitions of which the only copy was lost: they answer nothing until this is accepted,
-    /// and are empty then.
+    /// By keyspace, the partitions whose only replica was lost. They serve no requests until the loss is
+    /// accepted, and are empty afterwards.
     pub gone: BTreeMap<KeyspaceName, BTreeSet<u16>>,
-    /// Members that did not answer. They may hold what is missing.
+    /// Members that did not reply. They may hold the missing data.
     pub away: BTreeSet<NodeId>,
-    /// Members that did not answer, and never will, as the operator says.
+    /// Members that did not reply, and that the caller declared permanently lost.
     pub given_up: BTreeSet<NodeId>,
-    /// Members of a build before this one, which can't tell what they hold.
+    /// Members of release 0.1.0, which cannot report their replicas.
     pub old: BTreeSet<NodeId>,
-    /// Whether the majority of the votes was lost too: the ring can't change until this is accepted.
+    /// Whether a majority of the voters was lost too. The ring cannot change until the loss is accepted.
     pub votes_lost: bool,
     /// The keyspaces that lose their last replicas with the members in `given_up`.
     pub warnings: Vec<Warning>,
@@ -96,7 +99,7 @@ pub(crate) async fn find(shared: &Shared, given_up: &BTreeSet<NodeId>) -> Result
     Ok(losses)
 }
 
-/// See [`Losses::waiting`].
+/// Computes [`Losses::waiting`].
 fn waiting(
     record: &Record,
     known: &BTreeMap<NodeId, CopiesDescription>,

@@ -1,25 +1,31 @@
-//! What may be asked of a single operation, and what it answers.
+//! The options and results of reads and writes.
 
 use anser_model::Level;
 use anser_proto::client::{ContextArg, GetReceipt, PutReceipt, ShownVersion};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// How long an operation may take over all its attempts, unless told.
+/// The default timeout of an operation, over all its attempts.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
-/// The longest that an operation may take. Nodes refuse retries older than six minutes, so that tombstone GC is safe.
+/// The longest timeout of an operation; longer ones are reduced to it. Nodes refuse retries older than six
+/// minutes, so that tombstone GC is safe.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
-/// Options of a put or a delete.
+/// The options of [`Client::put`](crate::Client::put) and [`Client::delete`](crate::Client::delete).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PutOptions {
-    /// What the write settles.
+    /// The versions that the write supersedes:
+    ///
+    /// - [`ContextArg::Blind`], the default: all older versions, unless the keyspace has another rule for
+    ///   blind writes.
+    /// - [`ContextArg::Token`]: exactly the versions in a [`Found::context`] or [`Written::context`].
+    /// - [`ContextArg::Sibling`]: none.
     pub context: ContextArg,
-    /// The level; the keyspace's own if none.
+    /// The consistency level. `None` uses the keyspace's default.
     pub level: Option<Level>,
-    /// After how long the version is not shown any more.
+    /// The time after which the value expires. `None` uses the keyspace's default, if it has one.
     pub ttl: Option<Duration>,
-    /// How long it may take over all attempts; at most [`TIMEOUT_MAX`].
+    /// The timeout over all attempts: [`TIMEOUT_DEFAULT`] by default, and at most [`TIMEOUT_MAX`].
     pub timeout: Duration,
 }
 
@@ -29,12 +35,12 @@ impl Default for PutOptions {
     }
 }
 
-/// Options of a get.
+/// The options of [`Client::get`](crate::Client::get).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GetOptions {
-    /// The level; the keyspace's own if none.
+    /// The consistency level. `None` uses the keyspace's default.
     pub level: Option<Level>,
-    /// How long it may take over all attempts; at most [`TIMEOUT_MAX`].
+    /// The timeout over all attempts: [`TIMEOUT_DEFAULT`] by default, and at most [`TIMEOUT_MAX`].
     pub timeout: Duration,
 }
 
@@ -44,29 +50,34 @@ impl Default for GetOptions {
     }
 }
 
-/// A write that met its level.
+/// The result of a successful put or delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// A token of the state it left: writing with it settles this write.
+    /// The causal context of this write. A write that passes it as [`ContextArg::Token`] supersedes this one,
+    /// but no sibling that the writer has not read.
     pub context: String,
-    /// Who holds it.
+    /// How many replicas had acknowledged the write when it returned.
     pub receipt: PutReceipt,
 }
 
-/// A read that met its level.
+/// The result of a successful get.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// None: the key does not exist. One: its version. Several: versions that conflict.
+    /// The key's current versions: none if the key does not exist, and several (siblings) if concurrent
+    /// writes conflict.
     pub versions: Vec<ShownVersion>,
-    /// A token of what was shown: writing with it settles all of `versions`. There is one also for a key that does not
-    /// exist.
+    /// The causal context of this read. A write that passes it as [`ContextArg::Token`] supersedes all of
+    /// `versions`. A missing key also has a context.
     pub context: String,
-    /// Who answered.
+    /// How many replicas replied.
     pub receipt: GetReceipt,
 }
 
 impl Found {
-    /// The value, if there is exactly one version.
+    /// Returns the value if there is exactly one version.
+    ///
+    /// It returns `None` both for a missing key **and for siblings**. Use [`Found::versions`] to distinguish
+    /// them.
     pub fn value(&self) -> Option<&Bytes> {
         match self.versions.as_slice() {
             [version] => Some(&version.value),

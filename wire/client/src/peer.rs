@@ -1,5 +1,4 @@
-//! One node, as the client sees it: its address, the connection to it once there is one, how fast it answers, and
-//! whether it lately failed to.
+//! The client's state for one node: its address, its connection, its recent latency and its failures.
 
 use crate::bootstrap::denies;
 use anser_model::NodeId;
@@ -10,18 +9,16 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-/// The longest that a dial may take, over the longest links.
+/// The timeout of a dial; enough for the longest network paths.
 const DIAL_MAX: Duration = Duration::from_secs(1);
-/// The longest that an operation waits for a dial before it tries another node; the dial goes on beside it.
+/// How long an operation waits for a dial before it tries another node. The dial continues in the background.
 const DIAL_PATIENCE: Duration = Duration::from_millis(250);
-/// New latencies weigh one part in so many.
+/// A new sample has the inverse of this weight in the moving average of the latency.
 const LATENCY_WEIGHT: u64 = 8;
 
-/// A node and the way to it.
+/// One node. It is dialled on first use.
 pub(crate) struct Peer {
-    /// Who it is.
     pub node: NodeId,
-    /// Where it listens.
     pub address: SocketAddr,
     link: RwLock<Option<ClientConnection>>,
     dialling: Arc<tokio::sync::Mutex<()>>,
@@ -31,19 +28,17 @@ pub(crate) struct Peer {
     rejection: RwLock<Option<Rejection>>,
 }
 
-/// What a node is asked to do, as far as its time goes.
+/// The kind of operation that a latency sample belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
-    /// Answer from memory or a table.
     Read,
-    /// The same, by one that was passed over for being slow: what it took back then counts no more.
+    /// A read from a replica that is being avoided as slow. Its latency replaces the average.
     Trial,
-    /// Have it durable on several nodes.
+    /// Includes replication and disk syncs, so it has its own average.
     Write,
 }
 
 impl Peer {
-    /// A node that is not connected yet.
     pub fn new(node: NodeId, address: SocketAddr) -> Peer {
         Peer {
             node,
@@ -56,12 +51,12 @@ impl Peer {
         }
     }
 
-    /// Gives it a connection that is there already.
+    /// Uses `link` for further calls.
     pub fn adopt(&self, connection: ClientConnection) {
         self.set_link(connection);
     }
 
-    /// How fast it was lately; zero if not known.
+    /// The moving average of the latency; zero if there is no sample yet.
     pub fn latency(&self, work: Work) -> Duration {
         Duration::from_micros(self.cell(work).load(Ordering::Relaxed))
     }
@@ -74,17 +69,17 @@ impl Peer {
         }
     }
 
-    /// Whether there is a connection to it.
+    /// Whether there is an open connection.
     pub fn is_connected(&self) -> bool {
         self.link().is_some()
     }
 
-    /// How often it failed to answer since it last did.
+    /// The number of failed dials and calls since the last reply.
     pub fn failures(&self) -> u32 {
         self.failures.load(Ordering::Relaxed)
     }
 
-    /// Takes the time of some work in.
+    /// Adds a latency sample.
     pub fn note_latency(&self, work: Work, took: Duration) {
         let new = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         let old = self.cell(work).load(Ordering::Relaxed);
@@ -96,7 +91,7 @@ impl Peer {
         self.cell(work).store(next, Ordering::Relaxed);
     }
 
-    /// Asks it, after dialling if need be; all within `slice`.
+    /// Sends a request and waits for the reply, after dialling if necessary. `slice` is the timeout for both.
     pub async fn call(
         self: &Arc<Self>,
         endpoint: &ClientEndpoint,
@@ -120,7 +115,7 @@ impl Peer {
             Some(link) => (link, slice),
             None => {
                 let begun = Instant::now();
-                // Boxed, so that the future of each operation is smaller by what few of them need.
+                // Boxed, because few operations dial and the dial's future would enlarge all of them.
                 let link = Box::pin(self.dial(endpoint, slice.min(DIAL_PATIENCE))).await;
                 if link.is_none() && self.rejection() == Some(Rejection::Revoked) {
                     return Ok(Body::Refused(Refusal::NotAllowed));
@@ -141,7 +136,7 @@ impl Peer {
         result
     }
 
-    /// What both ends speak, after dialling if need be; none if it can't be reached.
+    /// The negotiated protocol version, after dialling if necessary; `None` if the node is unreachable.
     pub async fn version(self: &Arc<Self>, endpoint: &ClientEndpoint) -> Option<Version> {
         match self.link() {
             Some(link) => Some(link.version()),
@@ -180,7 +175,7 @@ impl Peer {
         *self.link.write().unwrap_or_else(PoisonError::into_inner) = Some(link);
     }
 
-    /// Connects. Of many who want to, one dials and the others wait for it, none longer than `patience`.
+    /// Connects, and waits at most `patience`. Concurrent callers share one dial.
     async fn dial(
         self: &Arc<Self>,
         endpoint: &ClientEndpoint,
@@ -193,7 +188,7 @@ impl Peer {
                 return Some(link);
             }
             if self.failures() > failures {
-                return None; // Whoever dialled meanwhile found nobody.
+                return None; // The dial that this caller waited for has failed.
             }
             let (peer, endpoint) = (Arc::clone(self), endpoint.clone());
             let dial = tokio::spawn(async move {
@@ -222,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_trial_clears_a_node_that_was_slow_once() {
+    fn one_trial_resets_the_read_latency() {
         let (peer, ms) = (Peer::new(NodeId([1; 16]), ([127, 0, 0, 1], 1).into()), Duration::from_millis);
         peer.note_latency(Work::Read, ms(80));
         peer.note_latency(Work::Read, ms(8));

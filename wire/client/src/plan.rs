@@ -1,4 +1,4 @@
-//! What a change of members would move, before it is made.
+//! Previews a membership change: its warnings, and the replicas that it would move.
 
 use crate::changes::RingError;
 use crate::client::Shared;
@@ -10,24 +10,28 @@ use anser_proto::{Body, Refusal, Role, Version};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a node may take to answer.
+/// The timeout of a request to one node.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
-/// What a change does to one node.
+/// The effect of a planned change on one node. Returned by [`Ring::plan`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PlannedMember {
-    /// Copies of partitions that it takes, of all keyspaces' placements.
+    /// The number of partition replicas that the node would receive. Keyspaces with the same replication
+    /// setting count once.
     pub takes: usize,
-    /// Copies that it gives.
+    /// The number of partition replicas that the node would give up.
     pub gives: usize,
-    /// About how many bytes it takes.
+    /// An estimate of the bytes that the node would receive.
     pub bytes: u64,
 }
 
 impl Ring {
-    /// The data that these changes would lose and the data centres that they would create, or why they would be refused.
-    /// [`Client::change_members`](crate::Client::change_members) does not ask for confirmation, so check this first.
+    /// Returns the data that these changes would lose and the data centres that they would create.
+    /// [`Client::change_members`] does not ask for confirmation, so check this first.
+    ///
+    /// # Errors
+    /// The reason why the cluster would refuse the changes.
     pub fn warnings(
         &self,
         changes: &[(NodeName, MemberChange)],
@@ -45,8 +49,11 @@ impl Ring {
         Ok(next.map(|next| self.record.warnings(&next)).unwrap_or_default())
     }
 
-    /// What these changes would move, by node: or why they can't be made. `stored` is how much each node holds, as
-    /// [`Client::stored`](crate::Client::stored) tells it.
+    /// Computes the replicas that these changes would move, by node. `stored`, from [`Client::stored`], is
+    /// used to estimate their size.
+    ///
+    /// # Errors
+    /// The reason why the cluster would refuse the changes.
     pub fn plan(
         &self,
         changes: Vec<(NodeName, MemberChange)>,

@@ -1,101 +1,106 @@
-//! The pursuit of one operation over several nodes: whom to try next, for how long, when to wait, when to give up.
+//! The retry policy of one operation: which node to try next, with which timeout, when to back off and when
+//! to give up.
 //!
-//! It decides and touches nothing: time comes in as what is left of it. Keeps I-7 (*failed* is never said once an attempt
-//! may have been carried out): from the first attempt whose end was not seen, `maybe` stays set. Deliberately absent:
-//! sockets, and what the operation is.
+//! It performs no I/O and reads no clock; the caller passes in the remaining time.
+//!
+//! Invariant (I-7): once an attempt's outcome is unknown, `maybe_applied` stays set, so the operation is
+//! never reported as failed. Deliberately absent: any knowledge of the operation's type.
 
 use anser_proto::client::{Failure, Outcome};
 use std::fmt;
 use std::time::Duration;
 
-/// An attempt gets this share of the time that is left, so that a node that went silent is survived within one call.
+/// An attempt gets this share of the remaining time, so that one operation can fail over from an unresponsive
+/// node.
 const ATTEMPT_SHARE: f64 = 0.4;
-/// The first attempt gets no more, however long the time-out: a silent node is noticed by then. It doubles with each node
-/// that was silent, since then it is more likely the work that is slow.
+/// The longest first attempt, whatever the operation's timeout. The limit doubles after each attempt with an
+/// unknown outcome, since the cause is then more likely a slow operation than a failed node.
 const ATTEMPT_FIRST_MAX: Duration = Duration::from_millis(800);
-/// Where it is known how long a node usually takes, the first attempt gets so many times that: a retry carries the same
-/// request id, so one too early costs some work and nothing else.
+/// If the node's latency is known, the first attempt gets this multiple of it. A premature retry only wastes
+/// work, because it has the same request ID.
 const ATTEMPT_FIRST_USUAL: u32 = 20;
-/// But no less than this.
+/// The lower bound of that limit.
 const ATTEMPT_FIRST_MIN: Duration = Duration::from_millis(150);
 /// The initial cap on an attempt. It doubles after each attempt that reaches it: the size of a key's state is not known in
 /// advance, and a fixed cap would make a large one unreadable with any timeout.
 const ATTEMPT_CAP_FIRST: Duration = Duration::from_secs(5);
 /// The highest cap: coordinators end an operation after this time.
 const ATTEMPT_CAP_MAX: Duration = Duration::from_secs(60);
-/// Below this, what is left is not shared any more: the last attempt gets all of it.
+/// With no more than this time left, the last attempt gets all of it.
 const ATTEMPT_SHARED_MIN: Duration = Duration::from_millis(250);
-/// What an attempt is given at least for each MiB that it carries.
+/// The minimum timeout of an attempt, per MiB of payload.
 const ATTEMPT_A_MIB: Duration = Duration::from_millis(100);
 /// If the timeout allows, a large write gets this many times as long. Its siblings are replicated with it, and a premature retry
 /// sends and logs all of them again.
 const SIBLINGS_ALLOWANCE: u32 = 5;
-/// With less time than this left, no attempt is begun.
+/// No attempt starts with less time left.
 const ATTEMPT_MIN: Duration = Duration::from_millis(2);
-/// The first wait after a refusal; it doubles with each.
+/// The first backoff. It doubles each time.
 const BACKOFF_FIRST: Duration = Duration::from_millis(4);
-/// The longest wait between attempts.
+/// The longest backoff.
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
-/// How often it must be said that too few replicas are up before it is believed: the first to say so may be cut off itself.
+/// The number of reports of too few live replicas that end the operation. The first reporter may itself be
+/// partitioned.
 const UNAVAILABLE_TIMES: usize = 2;
 
-/// What came of one attempt.
+/// The result of one attempt.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Answer {
-    /// It was carried out.
+    /// The operation succeeded.
     Done(Outcome),
-    /// The node was not reached. Nothing happened.
+    /// The request did not reach the node. Not applied.
     NotSent,
-    /// The node, or the way to it, has no room. Nothing happened.
+    /// A queue in the client or the node was full. Not applied.
     Overloaded,
-    /// The node does not serve now. Nothing happened.
+    /// The node is not serving. Not applied.
     NotReady,
-    /// The node says that too few replicas are up. Nothing happened.
+    /// The node sees too few live replicas. Not applied.
     Unavailable { needed: u32, alive: u32 },
-    /// Its end was not seen, or the level was not met: it may have happened.
+    /// No reply arrived, or the consistency level was not met. Possibly applied.
     Unsure { acked: u32, needed: u32, why: &'static str },
-    /// Refused, and every node would. Nothing happened.
+    /// Refused for a reason that holds on every node. Not applied.
     Denied(Failure),
 }
 
-/// What to do next.
+/// The policy's next step.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Move {
-    /// Try the candidate of this index, for so long; `retry` says that an earlier attempt may have been carried out.
+    /// Try the candidate with this index, with the timeout `slice`. `retry` is set if an earlier attempt may
+    /// have been applied.
     Try { candidate: usize, slice: Duration, retry: bool },
-    /// Wait so long, then ask again.
+    /// Back off, then ask the policy again.
     Wait(Duration),
-    /// Over.
+    /// The operation has ended without success.
     GiveUp(Ending),
 }
 
-/// Why a pursuit ended without success.
+/// The final error of an operation, before it becomes a `PutError` or `GetError`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Ending {
-    /// Whether an attempt may have been carried out.
+    /// Whether any attempt may have been applied.
     pub maybe: bool,
-    /// Most acknowledgements that a coordinator told of.
+    /// The highest number of acknowledgements that a coordinator reported.
     pub acked: u32,
-    /// Acknowledgements needed, by the same coordinator; 0 if none told.
+    /// The number that the same coordinator needed; 0 if none reported.
     pub needed: u32,
-    /// What was seen last.
+    /// The last failure observed.
     pub cause: Cause,
 }
 
-/// What a pursuit saw last.
+/// The last failure that an operation observed. It is displayed only as the reason for an unknown outcome.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Cause {
-    /// A refusal that every node would give.
+    /// A refusal that holds on every node.
     Denied(Failure),
-    /// No room, until the end.
+    /// A queue was full.
     Overloaded,
-    /// Not serving, until the end.
+    /// The node was not serving.
     NotReady,
-    /// Too few replicas up.
+    /// Too few replicas were up.
     Unavailable { needed: u32, alive: u32 },
     /// No candidate was reached.
     Unreachable { tried: usize },
-    /// Some candidate was asked, and its answer was not seen in time.
+    /// An attempt's outcome is unknown, for this reason.
     Silent(String),
 }
 
@@ -103,22 +108,22 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Cause::Denied(failure) => {
-                write!(f, "an attempt went unanswered, and the next was refused ({failure:?})")
+                write!(f, "one attempt was not confirmed, and a retry was refused ({failure:?})")
             }
-            Cause::Overloaded => f.write_str("an attempt went unanswered, and the nodes then had no room"),
-            Cause::NotReady => f.write_str("an attempt went unanswered, and no node served then"),
+            Cause::Overloaded => f.write_str("one attempt was not confirmed, and the nodes were then overloaded"),
+            Cause::NotReady => f.write_str("one attempt was not confirmed, and the nodes were then not serving"),
             Cause::Unavailable { needed, alive } => {
-                write!(f, "an attempt went unanswered, and then {alive} of {needed} replicas were up")
+                write!(f, "one attempt was not confirmed, and then {alive} of {needed} replicas were up")
             }
             Cause::Unreachable { .. } => {
-                f.write_str("an attempt went unanswered, and no node was reached then")
+                f.write_str("one attempt was not confirmed, and then no node was reachable")
             }
             Cause::Silent(why) => f.write_str(why),
         }
     }
 }
 
-/// One operation's way through its candidates.
+/// The retry state of one operation. It cycles through the candidates in order.
 #[derive(Debug)]
 pub(crate) struct Pursuit {
     candidates: usize,
@@ -136,7 +141,7 @@ pub(crate) struct Pursuit {
 }
 
 impl Pursuit {
-    /// Of an operation with so many candidates, the best first, that carries so many bytes.
+    /// Creates the policy for an operation with `candidates` nodes, best first, and `bytes` of payload.
     pub fn new(candidates: usize, bytes: usize) -> Pursuit {
         let slice_min = ATTEMPT_A_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
         let cause = Cause::Unreachable { tried: candidates };
@@ -157,7 +162,7 @@ impl Pursuit {
         }
     }
 
-    /// Of an operation that its first candidate usually carries out in this time; zero if that is not known.
+    /// Shortens the first attempt according to the first candidate's latency, which is zero if unknown.
     pub fn usually(mut self, time: Duration) -> Pursuit {
         if !time.is_zero() {
             self.first_max = (time * ATTEMPT_FIRST_USUAL).clamp(ATTEMPT_FIRST_MIN, ATTEMPT_FIRST_MAX);
@@ -165,7 +170,7 @@ impl Pursuit {
         self
     }
 
-    /// What to do, with so much time left. `jitter` is random, from 0 to 1.
+    /// Decides the next step, given the remaining time and a random `jitter` from 0 to 1.
     pub fn next(&mut self, left: Duration, jitter: f64) -> Move {
         if self.denied || self.candidates == 0 || left < ATTEMPT_MIN {
             return Move::GiveUp(self.ending.clone());
@@ -189,7 +194,7 @@ impl Pursuit {
         Move::Try { candidate: self.at % self.candidates, slice, retry: self.ending.maybe }
     }
 
-    /// Takes in what came of the attempt; the outcome, if it is done.
+    /// Records the result of an attempt. Returns the outcome if the operation succeeded.
     pub fn answered(&mut self, answer: Answer) -> Option<Outcome> {
         match answer {
             Answer::Done(outcome) => return Some(outcome),
@@ -228,12 +233,12 @@ impl Pursuit {
         None
     }
 
-    /// How many attempts were refused for want of room or readiness.
+    /// The number of attempts that were refused as overloaded or not ready.
     pub fn refused(&self) -> u64 {
         self.refused
     }
 
-    /// To the next candidate; once all were tried, after a wait.
+    /// Advances to the next candidate, with a backoff after each full pass.
     fn move_on(&mut self) {
         self.at += 1;
         self.wait_due = self.at.is_multiple_of(self.candidates.max(1));

@@ -1,17 +1,17 @@
-//! Takes up new certificates, and another authority, when the profile's files have changed.
+//! A background task that reloads the profile's CA, certificate and key when their files change.
 //!
-//! Invariant: open connections stay, unless the node's CA was removed. Unusable files change nothing, since they may be only
-//! partly copied.
+//! Invariant: open connections stay, unless the node's CA was removed. Unusable files change nothing, since
+//! they may be only partly copied.
 
 use crate::client::Shared;
 use anser_quic::CredentialFiles;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often it looks.
+/// The interval between two reads of the files.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Starts to look after them. Ends soon after the last handle of the client is gone.
+/// Spawns the task. It ends soon after the last clone of the client is dropped.
 pub(crate) fn spawn(shared: &Arc<Shared>, mut files: CredentialFiles) {
     let shared = Arc::downgrade(shared);
     tokio::spawn(async move {

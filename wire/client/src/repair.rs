@@ -1,4 +1,4 @@
-//! Has all copies of a cluster made equal now, and waits for it.
+//! Starts anti-entropy repair on every node, and polls its progress until it completes.
 
 use crate::attempt;
 use crate::client::Shared;
@@ -11,58 +11,58 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a node may take to answer.
+/// The timeout of a request to one node.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// Between two questions.
+/// The interval between polls.
 const ASK_EVERY: Duration = Duration::from_millis(250);
-/// A node that has not answered so many times counts as away.
+/// A node counts as down after this many consecutive failed polls.
 const SILENT_MAX: u32 = 8;
-/// One whose disk was full so many times is not waited for.
+/// A node is no longer awaited after it has reported a full disk in this many consecutive polls.
 const FULL_MAX: u32 = 40;
 
-/// How far it is, or what it came to.
+/// The progress or final result of [`Client::repair`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Repair {
-    /// Pairs of nodes that are still compared, or catch up.
+    /// The number of pairs of nodes whose repair has not finished.
     pub left: usize,
-    /// Members that could not be compared, since they are away.
+    /// Members that could not be repaired because they are down.
     pub away: BTreeSet<NodeId>,
-    /// Members whose disks took no more: their copies catch up once there is room.
+    /// Members whose disks are full. Background anti-entropy repairs them once they have space.
     pub full: BTreeSet<NodeId>,
-    /// How many copies of partitions were compared, each with that of every other node.
+    /// The number of partition comparisons: each replica counts once per node that it was compared with.
     pub compared: u64,
-    /// How many keys copies had lacked, or had less of.
+    /// The number of keys that were missing or stale on a replica, and were repaired.
     pub repaired: u64,
-    /// Bytes of keys and values that were read for them.
+    /// The bytes of keys and values that were fetched for those repairs.
     pub bytes: u64,
 }
 
-/// Why copies are not compared.
+/// The error of [`Client::repair`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RepairError {
-    /// No such keyspace.
+    /// The keyspace does not exist.
     #[error("there is no such keyspace")]
     UnknownKeyspace,
-    /// Not all members can: some run a build before this one.
-    #[error("some members run a build before this one, and can't compare copies")]
+    /// Some members run release 0.1.0, which has no repair, or no node was ready to start one.
+    #[error("some members run an older release that does not support repair")]
     OldMembers,
     /// The certificate is revoked, or lacks the write permission.
     #[error("the certificate does not allow this; name a keyspace that it may write, or use another profile")]
     NotAllowed,
 }
 
-/// A node's part in it.
+/// The progress of one node.
 struct Part {
     peer: Arc<Peer>,
-    /// What it said first, and last.
+    /// The node's first reply; its counters are the baseline.
     first: RepairReply,
     known: RepairReply,
     has_begun: bool,
     silent: u32,
     full: u32,
-    /// Whether it said last that it can't: not all members speak of that.
+    /// Whether the last poll was refused as not ready, which a node does until all members support repair.
     is_unready: bool,
 }
 
@@ -100,7 +100,6 @@ impl Part {
         Part { peer, first, known, has_begun: false, silent: 0, full: 0, is_unready: false }
     }
 
-    /// Whether it is not waited for any more.
     fn is_full(&self) -> bool {
         self.full >= FULL_MAX
     }

@@ -1,4 +1,4 @@
-//! Who holds what, and what moves.
+//! The ring: members, replica placement and rebalancing. See [`Client::ring`] and [`Client::change_members`].
 
 use crate::attempt;
 use crate::changes::{RingError, is_old, order};
@@ -14,70 +14,71 @@ use anser_proto::{Body, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a node may take to tell it.
+/// The timeout of a request to one node.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// Who holds what, as the first node that answers knows it.
+/// A snapshot of the cluster's members and replica placement. Returned by [`Client::ring`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ring {
     pub(crate) record: Record,
 }
 
-/// A member's part in it.
+/// A member's share of the ring. Returned by [`Ring::members`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RingMember {
-    /// Its name.
+    /// The node's name.
     pub name: NodeName,
-    /// Its strength: how much it shall hold, beside others of its data centre.
+    /// The node's capacity, relative to the other nodes in its data centre.
     pub weight: u16,
-    /// How many copies of partitions it holds, of the keyspace `default`.
+    /// The number of its partition replicas in the keyspace `default`.
     pub copies: usize,
     /// Its partition replicas over all keyspaces. Keyspaces with the same replication setting share replica sets and count once.
     pub replicas: usize,
-    /// Whether it shall hold none.
+    /// Whether the node should hold no replicas: it was drained, is leaving or is away.
     pub is_drained: bool,
-    /// Whether it is no member any more once it holds none.
+    /// Whether the node is being decommissioned. It leaves the cluster once its replicas have moved.
     pub is_leaving: bool,
-    /// Whether it holds none since it is dead for long, until it is back.
+    /// Whether the node has been down for so long that its replicas are reassigned until it returns.
     pub is_away: bool,
 }
 
 impl Ring {
-    /// The step that it is of: one more with each change.
+    /// The ring version. It increases by one with every change.
     pub fn step(&self) -> u64 {
         self.record.step.0
     }
 
-    /// The step that changed members or keyspaces last. A change that was planned on this ring names it, and is refused if there is another by
-    /// then.
+    /// The last ring version that changed members or keyspaces. [`Client::change_members`] is refused if the
+    /// cluster has a different one by then.
     pub fn since(&self) -> RingVersion {
         self.record.since
     }
 
-    /// How many copies are still to move.
+    /// The number of partition replicas that still have to move.
     pub fn moving(&self) -> usize {
         self.record.moves_left()
     }
 
-    /// Whether all copies are where they shall be, and whoever was to leave has left.
+    /// Whether rebalancing has finished and every decommissioned node has left.
     pub fn is_settled(&self) -> bool {
         self.moving() == 0 && self.record.roster.iter().all(|entry| entry.state != MemberState::Leaving)
     }
 
-    /// Why the ring cannot settle while the members that `cluster` reports as dead stay down. Empty if they block nothing.
+    /// Why rebalancing cannot finish while the members that `cluster` reports as dead stay down. Empty if
+    /// they block nothing.
     pub fn blockers(&self, cluster: &ClusterReply) -> Vec<Blocker> {
         let dead = cluster.members.iter().filter(|member| member.state == PeerState::Dead);
         let dead: BTreeSet<NodeId> = dead.map(|member| member.node).collect();
         self.record.blockers(|node| !dead.contains(node))
     }
 
-    /// How many partitions there are.
+    /// The number of partitions.
     pub fn partitions(&self) -> u16 {
         self.record.partitions
     }
 
-    /// By partition, the nodes that hold the keyspace `default`, in the order in which they are preferred.
+    /// The replica set of each partition in the keyspace `default`, in preference order.
     pub fn rows(&self) -> Vec<Vec<NodeName>> {
         let name = |node: NodeId| Some(self.record.entry(&node)?.name.clone());
         let row = |partition| self.row(partition).filter_map(name).collect();
@@ -134,7 +135,7 @@ pub(crate) async fn describe(shared: &Shared) -> Result<Ring, RingError> {
     let mut last = RingError::Unreachable;
     for peer in order(shared) {
         if is_old(shared, &peer).await {
-            // It knows the first record alone, as all do then.
+            // While a member runs release 0.1.0, the ring record never changes.
             return Ok(Ring { record: shared.view().record.clone() });
         }
         let body = Body::Client(ClientRequest::DescribeRecord);

@@ -1,11 +1,12 @@
-//! Whom to ask: nodes of the home data centre first, of these replicas first, and those that fail last. The order is decided here;
-//! nothing is asked.
+//! Orders the nodes that an operation tries. Healthy nodes come first; among them the home data centre, and
+//! within it the key's replicas. Performs no I/O.
 //!
-//! A level that says "local" means the data centre of the node that is asked: a client that went from one to the other would not
-//! find what it has just written.
+//! A local consistency level refers to the coordinator's data centre, so a client that alternated between
+//! data centres could miss its own writes.
 //!
-//! Among equals the operation's [run](crate::runs) decides; for gets, among those that answer about equally fast. Who mints a put is told by
-//! its request id, the same in all retries, so that a retry meets the copy that knows it: a put takes an id that tells what its run does.
+//! Nodes of equal rank are used in [rotation](crate::runs); for gets, only those with similar latency. The
+//! replica that mints a put follows from its request ID, so that a retry reaches the replica that knows the
+//! write. A put therefore picks a request ID that maps to the current replica in the rotation.
 
 use crate::peer::{Peer, Work};
 use crate::runs::Run;
@@ -16,16 +17,17 @@ use std::sync::Arc;
 
 /// Most candidates of one operation.
 const CANDIDATES_MAX: usize = 8;
-/// Most request ids that are drawn for one put. With three replicas every third one suits.
+/// Most request IDs tried for one put. With three replicas, one in three maps to the wanted replica.
 pub(crate) const DRAWS_MAX: u64 = 32;
-/// A replica counts as slower than another from this factor on, in halves...
+/// A replica counts as slow if its latency exceeds the fastest one's times this many halves, plus
+/// [`SLOWER_US`].
 const SLOWER_HALVES: u64 = 3;
-/// ...and this difference, in microseconds: between near nodes, spread matters more than speed.
+/// Between nearby nodes, spreading the load matters more than a small difference in latency.
 const SLOWER_US: u64 = 1000;
-/// One get in so many asks a slow replica all the same: else one that was slow once would never be asked again.
+/// One get in this many tries a slow replica, to detect its recovery.
 const TRIAL_ONE_IN: u32 = 1024;
 
-/// A candidate, as the order sees it.
+/// The properties of a node that determine its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Candidate {
     node: NodeId,
@@ -35,7 +37,8 @@ struct Candidate {
     latency_us: u64,
 }
 
-/// The request id of a put, one of [`DRAWS_MAX`] from `first` on, and its candidates, the best first.
+/// Returns a put's request ID, one of the [`DRAWS_MAX`] that start at `first`, and its candidates, best
+/// first.
 pub(crate) fn put_order(
     view: &View,
     keyspace: &KeyspaceName,
@@ -48,7 +51,7 @@ pub(crate) fn put_order(
     (rid, peers(view, &candidates))
 }
 
-/// The candidates of a get, the best first; or, now and then, a slow one first, which is a [`Work::Trial`].
+/// Returns a get's candidates, best first. Occasionally a slow replica comes first, as a [`Work::Trial`].
 pub(crate) fn get_order(
     view: &View,
     keyspace: &KeyspaceName,
@@ -62,7 +65,7 @@ pub(crate) fn get_order(
     (if is_trial { Work::Trial } else { Work::Read }, peers(view, &candidates))
 }
 
-/// The candidates of a question that any node can answer.
+/// The candidates for a request that any node can answer.
 pub(crate) fn any_order(view: &View, random: &mut Rng) -> Vec<Arc<Peer>> {
     let run = Run(random.usize(..));
     let mut candidates = candidates(view, view.peers.iter().map(|peer| peer.node), run);
@@ -70,7 +73,8 @@ pub(crate) fn any_order(view: &View, random: &mut Rng) -> Vec<Arc<Peer>> {
     peers(view, &candidates)
 }
 
-/// The key's replicas that readers ask; none if the view doesn't know the keyspace (a node may).
+/// The replicas that serve reads of the key. Empty if the view lacks the keyspace, which the nodes may
+/// already know.
 fn replicas(view: &View, keyspace: &KeyspaceName, key: &Key) -> impl Iterator<Item = NodeId> {
     let record = &view.record;
     let row = record
@@ -79,7 +83,7 @@ fn replicas(view: &View, keyspace: &KeyspaceName, key: &Key) -> impl Iterator<It
     row.into_iter().flatten().map(|member| member.node)
 }
 
-/// The replicas, and enough others to coordinate where none of those is reached.
+/// The replicas, followed by other nodes that can coordinate if no replica is reachable.
 fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> Vec<Candidate> {
     let candidate = |peer: &Arc<Peer>, replica| Candidate {
         node: peer.node,
@@ -103,13 +107,14 @@ fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> 
 }
 
 impl Candidate {
-    /// What is asked sooner is less: what failed lately comes last, and then what is in another data centre.
+    /// The sort key; lower is tried sooner.
     fn rank(&self) -> (bool, bool, bool) {
         (self.failures > 0, !self.home, !self.replica)
     }
 }
 
-/// Sorts by a rank. Equals take turns, run by run; by their ids, since each key has its replicas in another order.
+/// Sorts by `rank`, and rotates each group of equals by `run`. Groups are first sorted by node ID, because
+/// every key lists its replicas in a different order.
 fn take_turns<R: Ord>(candidates: &mut [Candidate], run: Run, rank: impl Fn(&Candidate) -> R) {
     candidates.sort_unstable_by_key(|candidate| (rank(candidate), candidate.node));
     for equals in candidates.chunk_by_mut(|a, b| rank(a) == rank(b)) {
@@ -117,11 +122,13 @@ fn take_turns<R: Ord>(candidates: &mut [Candidate], run: Run, rank: impl Fn(&Can
     }
 }
 
-/// By rank, and else in the minters' order for the id that it gives: one that the replica mints whose turn it is, if that is drawn.
+/// Picks a request ID that the current replica in the rotation would mint, or else `first`. Sorts the
+/// candidates by rank, and then by that ID's minting order.
 fn order_puts(candidates: &mut [Candidate], run: Run, first: RequestId) -> RequestId {
     take_turns(candidates, run, Candidate::rank);
     let Some(wanted) = candidates.first().copied().filter(|best| best.replica) else { return first };
-    // A coordinator asks its own data centre first; also those there that only this client takes for failing.
+    // A coordinator prefers the replicas in its own data centre, including those that only this client
+    // considers failed.
     let near =
         candidates.iter().filter(|other| other.replica && other.home == wanted.home).map(|other| other.node);
     let suits = |rid: &RequestId| near.clone().min_by_key(minter_rank(*rid)) == Some(wanted.node);
@@ -132,21 +139,21 @@ fn order_puts(candidates: &mut [Candidate], run: Run, first: RequestId) -> Reque
     rid
 }
 
-/// Who takes longer than this is clearly slower than the fastest of the best rank.
+/// The latency above which a candidate is slow, compared with the fastest one of the best rank.
 fn slow_from_us(candidates: &[Candidate]) -> u64 {
     let best = candidates.iter().map(|candidate| (candidate.rank(), candidate.latency_us)).min();
     let (_, fastest_us) = best.unwrap_or_default();
     (fastest_us / 2).saturating_mul(SLOWER_HALVES).saturating_add(SLOWER_US)
 }
 
-/// By rank, and the slow ones behind the others of theirs.
+/// Sorts by rank, with slow candidates last within their rank.
 fn order_gets(candidates: &mut [Candidate], run: Run) {
     let bound_us = slow_from_us(candidates);
     let slow = |candidate: &Candidate| if candidate.latency_us > bound_us { candidate.latency_us } else { 0 };
     take_turns(candidates, run, |candidate| (candidate.rank(), slow(candidate)));
 }
 
-/// Puts one first that is passed over only for being slow. Whether there is one.
+/// Moves to the front a random candidate that is avoided only for being slow. Returns whether there was one.
 fn try_a_slow_one(ordered: &mut [Candidate], random: &mut Rng) -> bool {
     let (best, bound_us) = (ordered.first().map(Candidate::rank), slow_from_us(ordered));
     let equals = ordered.iter().take_while(|candidate| Some(candidate.rank()) == best);
@@ -194,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_take_turns_by_runs_whatever_order_a_key_has_them_in() {
+    fn rotation_is_independent_of_the_order_of_the_replica_set() {
         for row in [[1, 2, 3], [3, 1, 2], [2, 1, 3]] {
             let all = row.map(|id| candidate(id, true, 0, 100));
             assert_eq!([0, 1, 2, 3].map(|run| firsts(&all, run)), [(1, 1), (2, 2), (3, 3), (1, 1)]);
@@ -202,20 +209,20 @@ mod tests {
     }
 
     #[test]
-    fn puts_keep_the_minters_order_and_leave_failing_nodes_for_last() {
+    fn puts_follow_the_minting_order_and_try_failed_nodes_last() {
         let all = [(3, true, 0), (1, true, 2), (2, true, 0), (5, true, 0), (4, false, 0)]
             .map(|(id, replica, failures)| candidate(id, replica, failures, 1));
         for writer in 0..50 {
             let (rid, order) = put(&all, 1, writer);
             let minters = anser_model::minter_order(rid, &[1, 2, 3, 5].map(|id| NodeId([id; 16])));
-            assert_eq!(minters[0], NodeId([3; 16]), "who is asked passes it on to nobody");
+            assert_eq!(minters[0], NodeId([3; 16]), "the first candidate need not forward the put");
             let sound = minters.iter().map(|node| node.0[0]).filter(|id| *id != 1);
             assert_eq!(order, sound.chain([4, 1]).collect::<Vec<_>>());
         }
     }
 
     #[test]
-    fn a_put_for_which_no_id_suits_goes_to_the_minter_of_its_first_one() {
+    fn put_without_a_matching_id_goes_to_the_minter_of_its_first_id() {
         let all: Vec<Candidate> = (0..100).map(|id| candidate(id, true, 0, 1)).collect();
         let nodes: Vec<NodeId> = all.iter().map(|candidate| candidate.node).collect();
         for run in 0..all.len() {
@@ -233,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_other_data_centres_come_after_those_at_home() {
+    fn home_data_centre_comes_first() {
         let away = |candidate| Candidate { home: false, ..candidate };
         let all = [
             away(candidate(1, true, 0, 100)),
@@ -246,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trial_is_for_replicas_that_are_slow_and_nothing_else() {
+    fn trial_picks_only_healthy_slow_replicas() {
         let mut random = Rng::with_seed(1);
         let (fast, failing, other) =
             (candidate(1, true, 0, 300), candidate(5, true, 1, 9_000), candidate(4, false, 0, 9_000));
@@ -263,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_never_measured_is_tried() {
+    fn replica_without_latency_samples_is_tried() {
         assert_eq!(get(&[candidate(3, true, 0, 500), candidate(2, true, 0, 0)], 1), [3, 2]);
         assert_eq!(get(&[candidate(3, true, 0, 50_000), candidate(2, true, 0, 0)], 1), [2, 3]);
     }

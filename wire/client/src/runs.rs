@@ -1,28 +1,34 @@
-//! Runs: operations that follow each other ask the same nodes first, so that they travel in the same packets.
+//! Rotates among equally good replicas in *runs*: consecutive operations go to the same node, so that they
+//! share packets.
 //!
-//! A packet costs both ends more than a request in it, and so does each that it leads to between the nodes. Replicas take turns, so load is
-//! spread evenly, by runs instead of by requests. Deliberately absent: waiting for more requests.
+//! A packet costs both sides more CPU than a request in it, and so do the packets that it causes between
+//! nodes. Load is therefore spread per run instead of per request. Deliberately absent: delaying a request to
+//! batch it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Small operations of one run. With longer ones, 64 at once keep one node busy while the others wait.
+/// The number of small operations per run. With longer runs, 64 concurrent operations would keep one node
+/// busy while the other nodes idle.
 const RUN_OPERATIONS: usize = 32;
-/// With so many operations under way runs are twice as long: there is still one for each of three replicas.
+/// From this many operations in flight, runs are twice as long. There is still one run for each of three
+/// replicas.
 const CROWD_OPERATIONS: usize = 3 * 2 * RUN_OPERATIONS;
-/// So many bytes of values count as an operation more: large ones fill their packets by themselves, and are better spread.
+/// Each multiple of this size in a value counts as one more operation. Large values fill their own packets,
+/// and are better spread.
 const OPERATION_BYTES: usize = 1024;
-/// After so many runs the turns go on anywhere, so that no pattern of requests stays in step with them.
+/// After this many runs the rotation jumps to a random position, so that no request pattern stays in step
+/// with it.
 const ROUND_RUNS: usize = 12;
 
-/// The runs of one client.
+/// The rotation state of one client.
 #[derive(Debug)]
 pub(crate) struct Runs {
-    /// Operations so far, in halves: one in a crowd counts as one half.
+    /// The operations so far, in halves. An operation counts as one half from [`CROWD_OPERATIONS`] in flight.
     halves: AtomicUsize,
     under_way: AtomicUsize,
 }
 
-/// An operation counts as under way until this is dropped.
+/// Counts an operation as in flight until it is dropped.
 pub(crate) struct UnderWay<'a>(&'a Runs);
 
 impl Drop for UnderWay<'_> {
@@ -31,45 +37,46 @@ impl Drop for UnderWay<'_> {
     }
 }
 
-/// One of them, by its number.
+/// The number of a run, which selects the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Run(pub usize);
 
 impl Runs {
-    /// They begin anywhere, by the client's random name: clients that ask once are spread too.
+    /// Starts at a position derived from the client's random ID, so that clients with a single request are
+    /// spread too.
     pub fn new(writer: u128) -> Runs {
         Runs { halves: AtomicUsize::new(writer as usize), under_way: AtomicUsize::new(0) }
     }
 
-    /// One more operation is under way.
+    /// Counts an operation as in flight.
     pub fn begin(&self) -> UnderWay<'_> {
         self.under_way.fetch_add(1, Ordering::Relaxed);
         UnderWay(self)
     }
 
-    /// The run of one more operation.
+    /// Assigns an operation to the current run.
     pub fn join(&self) -> Run {
         let halves = if self.under_way.load(Ordering::Relaxed) < CROWD_OPERATIONS { 2 } else { 1 };
         let run = self.halves.fetch_add(halves, Ordering::Relaxed) / (2 * RUN_OPERATIONS);
         Run(Run(run / ROUND_RUNS).mixed().0.wrapping_add(run))
     }
 
-    /// So many bytes of values are sent, or have come.
+    /// Advances the rotation for `bytes` of values that were sent or received.
     pub fn carried(&self, bytes: usize) {
         if bytes >= OPERATION_BYTES {
-            // Not further than into the next run, or values of one size would skip the same nodes each time.
+            // Advance at most into the next run, or values of one size would always skip the same nodes.
             self.halves.fetch_add(2 * (bytes / OPERATION_BYTES).min(RUN_OPERATIONS - 1), Ordering::Relaxed);
         }
     }
 }
 
 impl Run {
-    /// One whose turns have nothing to do with this one's.
+    /// A run number that is uncorrelated with this one.
     pub fn mixed(self) -> Run {
         Run(fastrand::Rng::with_seed(self.0 as u64).usize(..))
     }
 
-    /// Whose turn it is, of so many; 0 of none.
+    /// This run's index among `among` nodes; 0 if there are none.
     pub fn choose(self, among: usize) -> usize {
         self.0.checked_rem(among).unwrap_or(0)
     }
@@ -80,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_take_turns_and_large_values_have_short_runs() {
+    fn replicas_rotate_and_large_values_shorten_runs() {
         for (bytes, run) in [(100, 32), (3 << 10, 8), (95 << 10, 1), (16 << 20, 1)] {
             let (runs, first) = (Runs::new(0), Runs::new(0).join().choose(3));
             for nth in 0..run * ROUND_RUNS {
@@ -91,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_are_twice_as_long_while_many_operations_are_under_way() {
+    fn runs_are_twice_as_long_with_many_operations_in_flight() {
         let runs = Runs::new(0);
         let lengths =
             || [(); 128].map(|()| runs.join()).chunk_by(Run::eq).map(<[Run]>::len).collect::<Vec<_>>();
@@ -102,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn every_second_large_value_does_not_go_to_the_same_of_two() {
+    fn alternating_large_values_are_spread_over_two_nodes() {
         let runs = Runs::new(0);
         let turns = (0..4_000).map(|_| runs.join().choose(2)).inspect(|_| runs.carried(1 << 20));
         let to_second: usize = turns.step_by(2).sum();

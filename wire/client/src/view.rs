@@ -1,5 +1,6 @@
-//! What the client knows of the cluster: the ring record, and a peer for every member. A view never changes; a newer one
-//! takes its place, with the peers that are the same (and their connections) carried over.
+//! The client's view of the cluster: the ring record, and a [`Peer`] for every member.
+//!
+//! A view is immutable. A newer view replaces it, and takes over the unchanged peers with their connections.
 
 use crate::peer::Peer;
 use anser_model::NodeId;
@@ -7,19 +8,18 @@ use anser_model::ring::{BadRecord, DcName, Record};
 use anser_proto::client::RingReply;
 use std::sync::Arc;
 
-/// One view.
+/// An immutable snapshot of the cluster.
 pub(crate) struct View {
-    /// The ring.
     pub record: Record,
-    /// The members with a known address, sorted by node.
+    /// The members with a known address, sorted by node ID.
     pub peers: Vec<Arc<Peer>>,
-    /// The data centre whose nodes are asked first: that of the first node in the profile.
+    /// The preferred data centre: that of the first node in the profile.
     pub home: Option<DcName>,
     learned: RingReply,
 }
 
 impl View {
-    /// The view that `reply` gives; none if it is no newer than `before`.
+    /// Builds a view from `reply`. Returns `None` if the reply is unchanged, or older than `before`.
     pub fn learn(before: Option<&View>, reply: RingReply) -> Result<Option<View>, BadRecord> {
         if before.is_some_and(|before| before.learned == reply) {
             return Ok(None);
@@ -49,13 +49,12 @@ impl View {
         Ok(Some(View { record, peers, home, learned: reply }))
     }
 
-    /// Whether a node is in the home data centre, or that is not known.
+    /// Whether a node is in the home data centre. True for every node if there is no home.
     pub fn is_home(&self, node: &NodeId) -> bool {
         let dc = self.record.entry(node).map(|entry| &entry.dc);
         self.home.is_none() || dc == self.home.as_ref()
     }
 
-    /// The peer of a node.
     pub fn peer(&self, node: &NodeId) -> Option<&Arc<Peer>> {
         let at = self.peers.binary_search_by_key(node, |peer| peer.node).ok()?;
         self.peers.get(at)

@@ -1,4 +1,4 @@
-//! The pursuit, decision by decision.
+//! Tests of the retry policy's decisions.
 
 use super::*;
 use anser_model::Hlc;
@@ -20,7 +20,7 @@ fn gives_up(step: Move) -> Ending {
 }
 
 #[test]
-fn a_silent_node_leaves_time_for_the_others() {
+fn unresponsive_node_leaves_time_for_the_other_candidates() {
     let mut pursuit = Pursuit::new(3, 0);
     let mut left = Duration::from_secs(2);
     let mut tried = 0;
@@ -36,7 +36,7 @@ fn a_silent_node_leaves_time_for_the_others() {
 }
 
 #[test]
-fn a_large_value_has_the_time_it_takes() {
+fn attempt_timeout_grows_with_the_payload() {
     let slice = |bytes| match Pursuit::new(3, bytes).next(SECOND * 2, 0.0) {
         Move::Try { slice, .. } => slice,
         step => panic!("{step:?}"),
@@ -47,7 +47,7 @@ fn a_large_value_has_the_time_it_takes() {
 }
 
 #[test]
-fn a_long_time_out_does_not_make_a_silent_node_cost_much() {
+fn first_attempts_are_short_even_with_a_long_timeout() {
     let mut pursuit = Pursuit::new(3, 0);
     let mut slices = Vec::new();
     for _ in 0..5 {
@@ -62,7 +62,7 @@ fn a_long_time_out_does_not_make_a_silent_node_cost_much() {
 }
 
 #[test]
-fn a_node_known_to_be_quick_is_noticed_soon_when_it_goes_silent() {
+fn known_latency_shortens_the_first_attempt() {
     for (usual_ms, slice_ms) in [(0, 800), (1, 150), (10, 200), (500, 800)] {
         let mut pursuit = Pursuit::new(3, 0).usually(Duration::from_millis(usual_ms));
         let slice = match pursuit.next(SECOND * 10, 0.0) {
@@ -74,7 +74,7 @@ fn a_node_known_to_be_quick_is_noticed_soon_when_it_goes_silent() {
 }
 
 #[test]
-fn unreachable_nodes_leave_the_write_undone() {
+fn write_to_unreachable_nodes_is_not_applied() {
     let mut pursuit = Pursuit::new(2, 0);
     assert_eq!(candidate(pursuit.next(SECOND, 0.0)), (0, false));
     pursuit.answered(Answer::NotSent);
@@ -88,7 +88,7 @@ fn unreachable_nodes_leave_the_write_undone() {
 }
 
 #[test]
-fn after_an_unseen_end_every_attempt_is_a_retry_and_every_end_unknown() {
+fn unknown_outcome_marks_later_attempts_and_the_final_error() {
     let mut pursuit = Pursuit::new(2, 0);
     pursuit.answered(Answer::Unsure { acked: 1, needed: 2, why: "silent" });
     assert_eq!(candidate(pursuit.next(SECOND, 0.0)), (1, true));
@@ -99,7 +99,7 @@ fn after_an_unseen_end_every_attempt_is_a_retry_and_every_end_unknown() {
 }
 
 #[test]
-fn overload_is_waited_out_longer_and_longer_but_boundedly() {
+fn backoff_after_overload_grows_up_to_its_limit() {
     let mut pursuit = Pursuit::new(3, 0);
     let mut last = Duration::ZERO;
     for _ in 0..20 {
@@ -118,7 +118,7 @@ fn overload_is_waited_out_longer_and_longer_but_boundedly() {
 }
 
 #[test]
-fn two_nodes_must_say_that_too_few_replicas_are_up() {
+fn two_nodes_must_report_too_few_replicas() {
     let mut pursuit = Pursuit::new(3, 0);
     pursuit.answered(Answer::Unavailable { needed: 2, alive: 1 });
     assert_eq!(candidate(pursuit.next(SECOND, 0.0)), (1, false));
@@ -128,7 +128,7 @@ fn two_nodes_must_say_that_too_few_replicas_are_up() {
 }
 
 #[test]
-fn a_denial_ends_it_at_once() {
+fn denial_ends_the_operation_immediately() {
     let mut pursuit = Pursuit::new(3, 0);
     pursuit.answered(Answer::Denied(Failure::UnknownKeyspace));
     let ending = gives_up(pursuit.next(SECOND, 0.0));
@@ -136,13 +136,13 @@ fn a_denial_ends_it_at_once() {
 }
 
 #[test]
-fn an_outcome_is_handed_over() {
+fn outcome_is_returned() {
     let outcome = Outcome::Failed(Failure::BadClock { node_ms: Hlc::from_ms(1).ms() });
     assert_eq!(Pursuit::new(1, 0).answered(Answer::Done(outcome.clone())), Some(outcome));
 }
 
 #[test]
-fn without_candidates_there_is_nothing_to_pursue() {
+fn operation_without_candidates_is_unreachable() {
     assert_eq!(gives_up(Pursuit::new(0, 0).next(SECOND, 0.0)).cause, Cause::Unreachable { tried: 0 });
 }
 

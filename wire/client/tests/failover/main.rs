@@ -1,5 +1,6 @@
-//! The client against nodes that are gone, silent, full, or of another opinion, over the real transport.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing)] // Clippy knows no test in helpers of an integration test.
+//! Tests the client over the real transport against nodes that are down, unresponsive, overloaded or refuse
+//! requests.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing)] // Clippy does not treat an integration test's helpers as tests.
 
 mod nodes;
 
@@ -18,10 +19,11 @@ async fn put(client: &Client, timeout: Duration) -> Result<Written, PutError> {
 }
 
 const SHORT: Duration = Duration::from_secs(5);
-/// Of so many puts in a row each of three nodes is asked some.
+/// Enough consecutive puts for the rotation to reach each of three nodes.
 const TO_ALL: usize = 200;
 
-/// A count of the writes that all nodes together were asked.
+/// A counter of the writes received by all nodes, and a function that increments it and returns the previous
+/// count.
 fn turns() -> (Arc<AtomicUsize>, impl Fn() -> usize + Clone + Send + Sync) {
     let turns = Arc::new(AtomicUsize::new(0));
     let next = Arc::clone(&turns);
@@ -29,7 +31,7 @@ fn turns() -> (Arc<AtomicUsize>, impl Fn() -> usize + Clone + Send + Sync) {
 }
 
 #[tokio::test]
-async fn a_silent_node_is_passed_over_within_one_call_with_the_same_request() {
+async fn put_fails_over_from_an_unresponsive_node_with_the_same_request_id() {
     let nodes = Nodes::start(3);
     let (_turns, turn) = turns();
     nodes.script(move |_, _| if turn() == 0 { None } else { stored() });
@@ -47,7 +49,7 @@ async fn a_silent_node_is_passed_over_within_one_call_with_the_same_request() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_ready_costs_no_certainty() {
+async fn attempts_after_refusals_are_not_marked_as_retries() {
     let nodes = Nodes::start(3);
     let (_turns, turn) = turns();
     nodes.script(move |_, _| match turn() {
@@ -64,7 +66,7 @@ async fn a_node_that_is_not_ready_costs_no_certainty() {
 }
 
 #[tokio::test]
-async fn silence_to_the_end_is_unknown_and_ends_in_time() {
+async fn put_without_any_reply_is_unknown_and_respects_its_timeout() {
     let nodes = Nodes::start(3);
     nodes.script(|_, _| None);
     let client = nodes.client("client").await.unwrap();
@@ -75,7 +77,7 @@ async fn silence_to_the_end_is_unknown_and_ends_in_time() {
 }
 
 #[tokio::test]
-async fn a_refusal_after_a_silent_attempt_is_still_unknown() {
+async fn refusal_after_an_unanswered_attempt_is_still_unknown() {
     let nodes = Nodes::start(3);
     let (_turns, turn) = turns();
     nodes.script(move |_, _| (turn() > 0).then_some(Outcome::Failed(Failure::TooManySiblings)));
@@ -85,7 +87,7 @@ async fn a_refusal_after_a_silent_attempt_is_still_unknown() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_not_asked_for_twice() {
+async fn permanent_refusal_is_not_retried() {
     let nodes = Nodes::start(3);
     let (turns, turn) = turns();
     nodes.script(move |_, _| {
@@ -99,7 +101,7 @@ async fn a_refusal_is_not_asked_for_twice() {
 }
 
 #[tokio::test]
-async fn a_wrong_clock_here_is_corrected_by_the_node_s() {
+async fn client_adopts_the_nodes_clock_after_a_rejected_timestamp() {
     const NODE_MS: u64 = 1_000_000;
     let nodes = Nodes::start(1);
     nodes.script(|_, put| {
@@ -115,7 +117,7 @@ async fn a_wrong_clock_here_is_corrected_by_the_node_s() {
 }
 
 #[tokio::test]
-async fn puts_in_a_row_go_to_one_node_and_all_nodes_have_their_turn() {
+async fn consecutive_puts_share_a_node_and_rotate_over_all_nodes() {
     let nodes = Nodes::start(3);
     let client = nodes.client("client").await.unwrap();
     for _ in 0..TO_ALL {
@@ -123,14 +125,14 @@ async fn puts_in_a_row_go_to_one_node_and_all_nodes_have_their_turn() {
     }
     let mut writes = nodes.writes();
     writes.sort_by_key(|(_, write)| write.rid.seq);
-    assert!(writes.is_sorted_by_key(|(_, write)| write.issued), "nodes tell a wrong clock by this");
+    assert!(writes.is_sorted_by_key(|(_, write)| write.issued), "nodes detect a wrong clock by this order");
     let runs = writes.chunk_by(|(one, _), (other, _)| one == other).count();
     let asked: std::collections::BTreeSet<_> = writes.iter().map(|(node, _)| node).collect();
     assert!(runs < TO_ALL / 5 && asked.len() == 3, "{runs} runs at {asked:?}");
 }
 
 #[tokio::test]
-async fn a_killed_node_is_survived_and_its_address_is_named_when_all_are_gone() {
+async fn client_survives_a_killed_node_and_lists_the_addresses_when_all_are_down() {
     let mut nodes = Nodes::start(3);
     let client = nodes.client("client").await.unwrap();
     for _ in 0..TO_ALL {
@@ -149,12 +151,12 @@ async fn a_killed_node_is_survived_and_its_address_is_named_when_all_are_gone() 
             assert_eq!(tried.iter().map(|tried| tried.address).collect::<Vec<_>>(), addresses);
         }
         Err(other) => panic!("{other}"),
-        Ok(_) => panic!("nobody is there"),
+        Ok(_) => panic!("connected although all nodes are down"),
     }
 }
 
 #[tokio::test]
-async fn a_client_of_another_authority_is_told_so() {
+async fn certificate_from_another_ca_is_not_allowed() {
     let nodes = Nodes::start(2);
     let error = nodes.client("stranger").await.err().unwrap();
     assert!(matches!(error, ConnectError::NotAllowed { .. }), "{error}");
@@ -162,7 +164,7 @@ async fn a_client_of_another_authority_is_told_so() {
 }
 
 #[tokio::test]
-async fn nothing_is_said_to_be_equal_where_no_node_can_compare() {
+async fn repair_fails_if_no_node_can_run_it() {
     let nodes = Nodes::start(3);
     let client = nodes.client("client").await.unwrap();
     assert_eq!(client.repair(None, |_| {}).await, Err(RepairError::OldMembers));

@@ -1,4 +1,4 @@
-//! Nodes that answer by a script, over the real transport.
+//! Mock nodes that answer by a script, over the real transport.
 
 use anser_client::{Client, ConnectError, Profile};
 use anser_model::ring::{DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
@@ -20,10 +20,10 @@ use std::time::{Duration, Instant};
 /// The name of the tests' cluster.
 const CLUSTER: &str = "test";
 
-/// What a node answers to a write, or nothing.
+/// A node's reply to a write; `None` for no reply.
 pub type Script = dyn Fn(&PutRequest) -> Option<Outcome> + Send + Sync;
 
-/// What one node was asked.
+/// One mock node's script, and the writes that it received.
 #[derive(Default)]
 struct Seen {
     writes: Mutex<Vec<PutRequest>>,
@@ -32,7 +32,7 @@ struct Seen {
     script: Mutex<Option<Box<Script>>>,
 }
 
-/// Some nodes, their authority, and a folder with a client's credentials.
+/// The mock nodes, and a directory with client credentials.
 pub struct Nodes {
     seen: Vec<Arc<Seen>>,
     ids: Vec<NodeId>,
@@ -40,7 +40,7 @@ pub struct Nodes {
     directory: tempfile::TempDir,
 }
 
-/// A write that met its level.
+/// The reply to a successful write.
 pub fn stored() -> Option<Outcome> {
     let receipt =
         PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
@@ -48,7 +48,7 @@ pub fn stored() -> Option<Outcome> {
 }
 
 impl Nodes {
-    /// Starts so many nodes, each a replica of every key, that store all they are asked to.
+    /// Starts `count` nodes. Each is a replica of every key, and acknowledges every write.
     pub fn start(count: usize) -> Nodes {
         let ca = create_ca(CLUSTER).unwrap();
         let directory = tempfile::tempdir().unwrap();
@@ -112,12 +112,12 @@ impl Nodes {
         RingReply { record: Record::genesis(founding).unwrap().encode(), addresses }
     }
 
-    /// Where they listen.
+    /// The nodes' addresses.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.networks.iter().map(NodeNetwork::quic_address).collect()
     }
 
-    /// All nodes answer writes by this from now on; which node it is comes first.
+    /// Sets the script of all nodes. Its first argument is the node's index.
     pub fn script(
         &self,
         script: impl Fn(usize, &PutRequest) -> Option<Outcome> + Clone + Send + Sync + 'static,
@@ -128,7 +128,7 @@ impl Nodes {
         }
     }
 
-    /// All writes that all nodes were asked, with the node's place.
+    /// The writes that the nodes received, each with the node's index.
     pub fn writes(&self) -> Vec<(usize, PutRequest)> {
         let of = |(at, seen): (usize, &Arc<Seen>)| {
             let writes = seen.writes.lock().unwrap().clone();
@@ -137,12 +137,12 @@ impl Nodes {
         self.seen.iter().enumerate().flat_map(of).collect()
     }
 
-    /// One node dies, without a word.
+    /// Stops one node without a graceful shutdown.
     pub fn kill(&mut self, at: usize) {
         drop(self.networks.remove(at));
     }
 
-    /// A client with this cluster's credentials, or a stranger's.
+    /// Connects with the credentials `client` (from this cluster's CA) or `stranger` (from another CA).
     pub async fn client(&self, name: &str) -> Result<Client, ConnectError> {
         Client::connect(self.profile(name, self.addresses())).await
     }
