@@ -65,7 +65,7 @@ fn tell(shared: &Shared, address: SocketAddr, why: &'static str) {
     if why != Rejection::Oneself.words()
         && let Some(unsaid) = shared.rejection_log.admit((address.ip(), why))
     {
-        tracing::warn!(%address, why, unsaid, "rejected an incoming connection");
+        tracing::warn!(%address, reason = why, unsaid, "rejected an incoming connection");
     }
     shared.inbound.rejected(why);
 }

@@ -3,7 +3,7 @@
 //! Invariant: every call ends exactly once: answered, definitely not sent, or lost.
 
 use crate::lane::Port;
-use crate::queue::Queue;
+use crate::outbox::Outbox;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::frame::{self, FrameError};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
@@ -14,7 +14,8 @@ use tokio::time::Instant;
 
 /// Most calls outstanding on one connection.
 pub const OUTSTANDING_MAX: usize = 8192;
-/// Only the progress of messages in flight for this long extends calls, so failover on a fast network is not delayed.
+/// Only the progress of messages in flight for this long extends calls, so failover on a fast network is not
+/// delayed.
 const SLOW_MESSAGE_MS: u64 = 100;
 
 /// Why a call returned no reply.
@@ -46,9 +47,9 @@ pub(crate) enum Outcome {
 /// The outstanding calls of one connection, by sequence number.
 pub(crate) struct Calls {
     me: NodeId,
-    node: NodeId,
+    pub node: NodeId,
     born: Instant,
-    large: Arc<Queue>,
+    pub outbox: Outbox,
     waiting: Mutex<Waiting>,
 }
 
@@ -68,8 +69,8 @@ pub(crate) struct Call {
 }
 
 impl Calls {
-    pub fn new(me: NodeId, node: NodeId, born: Instant, large: Arc<Queue>) -> Calls {
-        Calls { me, node, born, large, waiting: Mutex::default() }
+    pub fn new(me: NodeId, node: NodeId, born: Instant, outbox: Outbox) -> Calls {
+        Calls { me, node, born, outbox, waiting: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
@@ -137,11 +138,6 @@ impl Calls {
     }
 }
 
-/// A client's clock: microseconds since its endpoint was created.
-fn tick_since(born: Instant) -> Tick {
-    Tick(u64::try_from(born.elapsed().as_micros()).unwrap_or(u64::MAX))
-}
-
 impl Drop for Call {
     fn drop(&mut self) {
         // A call that has ended was already removed.
@@ -152,8 +148,9 @@ impl Drop for Call {
 }
 
 impl Port for Calls {
+    /// Microseconds since the client's endpoint was created.
     fn now(&self) -> Tick {
-        tick_since(self.born)
+        Tick(u64::try_from(self.born.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
     fn decode(&self, content: &[u8], now: Tick) -> Result<Envelope, FrameError> {
@@ -170,8 +167,8 @@ impl Port for Calls {
     }
 
     fn large(&self, envelope: Envelope) {
-        match self.large.push(envelope, self.now()) {
-            Ok(()) => self.large.wake(),
+        match self.outbox.large.push(envelope, self.now()) {
+            Ok(()) => self.outbox.large.wake(),
             Err(envelope) => self.finish(envelope.op.seq, Outcome::Unsent),
         }
     }

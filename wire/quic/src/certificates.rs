@@ -42,18 +42,10 @@ pub enum CertificateError {
     /// The requested validity is out of range.
     #[error("the validity must be 1 to {DAYS_MAX} days, not {0}")]
     Days(u32),
-    /// The CA's certificate or key is unusable.
-    #[error("cannot use the CA's {what}: {why}")]
-    Authority {
-        /// `"certificate"` or `"key"`.
-        what: &'static str,
-        /// The reason.
-        why: String,
-    },
-    /// The certificate to renew, or its key, is unusable.
-    #[error("cannot use the {what} to renew: {why}")]
-    Leaf {
-        /// `"certificate"` or `"key"`.
+    /// The CA, or the certificate or key to renew, is unusable.
+    #[error("cannot use the {what}: {why}")]
+    Unusable {
+        /// The input, such as `"CA's key"`.
         what: &'static str,
         /// The reason.
         why: String,
@@ -109,30 +101,29 @@ pub fn renew_until(
     leaf: &PemPair,
     expires: SystemTime,
 ) -> Result<String, CertificateError> {
-    let unusable = |what, why: String| CertificateError::Leaf { what, why };
     let issuer = issuer(ca_certificate, ca_key)?;
-    let holder = identity_of(&leaf.certificate).map_err(|why| unusable("certificate", why))?;
+    let holder = identity_of(&leaf.certificate).map_err(|why| unusable("certificate to renew", why))?;
     if cluster_of_authority(ca_certificate)? != holder.cluster {
-        return Err(unusable(
-            "certificate",
-            format!("it belongs to cluster {}, and the CA to another cluster", holder.cluster),
-        ));
+        let why = format!("it belongs to cluster {}, and the CA to another cluster", holder.cluster);
+        return Err(unusable("certificate to renew", why));
     }
-    let key = KeyPair::from_pem(&leaf.key).map_err(|error| unusable("key", error.to_string()))?;
+    let key = KeyPair::from_pem(&leaf.key).map_err(|error| unusable("key to renew", error))?;
     let mut params = leaf_params(&holder.cluster, holder.kind, &holder.name, LEAF_DAYS)?;
     params.not_after = expires.into();
     let certificate = params.signed_by(&key, &issuer).map_err(making)?.pem();
     match identity_of(&certificate) {
         Ok(renewed) if renewed == holder => Ok(certificate),
-        Ok(_) | Err(_) => Err(unusable("key", "it does not match the certificate".to_owned())),
+        Ok(_) | Err(_) => Err(unusable("key to renew", "it does not match the certificate")),
     }
 }
 
 fn issuer(ca_certificate: &str, ca_key: &str) -> Result<Issuer<'static, KeyPair>, CertificateError> {
-    let authority =
-        |what| move |error: rcgen::Error| CertificateError::Authority { what, why: error.to_string() };
-    let ca_key = KeyPair::from_pem(ca_key).map_err(authority("key"))?;
-    Issuer::from_ca_cert_pem(ca_certificate, ca_key).map_err(authority("certificate"))
+    let ca_key = KeyPair::from_pem(ca_key).map_err(|error| unusable("CA's key", error))?;
+    Issuer::from_ca_cert_pem(ca_certificate, ca_key).map_err(|error| unusable("CA's certificate", error))
+}
+
+fn unusable(what: &'static str, why: impl ToString) -> CertificateError {
+    CertificateError::Unusable { what, why: why.to_string() }
 }
 
 fn identity_of(certificate: &str) -> Result<Identity, String> {
@@ -166,7 +157,7 @@ fn leaf_params(
 
 /// Reads the cluster name from a CA certificate.
 pub fn cluster_of_authority(certificate: &str) -> Result<String, CertificateError> {
-    let unusable = |why: &str| CertificateError::Authority { what: "certificate", why: why.to_owned() };
+    let unusable = |why| unusable("CA's certificate", why);
     let der =
         CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|_| unusable("not in PEM format"))?;
     let (_, read) =

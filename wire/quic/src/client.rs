@@ -7,14 +7,14 @@ use crate::call::{CallError, Calls, OUTSTANDING_MAX, Outcome};
 use crate::credentials::Credentials;
 use crate::dial::{Dialled, Target, dial};
 use crate::handshake::Judge;
-use crate::lane::{Liveness, Port, Writer};
+use crate::lane::Port;
+use crate::outbox::Outbox;
 use crate::queue::Queue;
 use crate::reader::{self, PERMIT_BYTES};
 use crate::rejection::{CLOSE_ENDING, ConnectError};
 use crate::settings::{self, End};
 use crate::verify::{has_trusted_issuer, version_of};
 use anser_model::NodeId;
-use anser_proto::frame::LANE_FRAME_BYTES_MAX;
 use anser_proto::hello::{Hello, Purpose};
 use anser_proto::{Body, Role, Tick, Version};
 use quinn::{Connection, Endpoint};
@@ -57,11 +57,7 @@ pub struct ClientConnection(Arc<ConnectionInner>);
 
 struct ConnectionInner {
     connection: Connection,
-    node: NodeId,
     calls: Arc<Calls>,
-    lane: Arc<Queue>,
-    large: Arc<Queue>,
-    liveness: Arc<Liveness>,
 }
 
 impl ClientEndpoint {
@@ -154,29 +150,16 @@ impl ClientEndpoint {
 impl ClientConnection {
     fn start(dialled: Dialled, me: NodeId, born: Instant) -> ClientConnection {
         let Dialled { connection, streams, identity, hello: _ } = dialled;
-        let lane = Arc::new(Queue::new(OUTSTANDING_MAX, WAITING_BYTES_MAX));
-        let large = Arc::new(Queue::new(WAITING_LARGE_MAX, WAITING_BYTES_MAX));
-        let calls = Arc::new(Calls::new(me, identity.node, born, Arc::clone(&large)));
-        let liveness = Arc::new(Liveness::default());
-        let port = || Arc::clone(&calls) as Arc<dyn Port>;
-        let writer = |queue: &Arc<Queue>| Writer {
-            port: port(),
-            queue: Arc::clone(queue),
-            liveness: Arc::clone(&liveness),
-        };
-        tokio::spawn(writer(&lane).run_lane(streams.send));
-        tokio::spawn(writer(&large).run_streams(connection.clone()));
-        tokio::spawn(reader::read_lane(streams.recv, connection.clone(), port()));
-        let inner = Arc::new(ConnectionInner {
-            connection: connection.clone(),
-            node: identity.node,
-            calls: Arc::clone(&calls),
-            lane: Arc::clone(&lane),
-            large: Arc::clone(&large),
-            liveness: Arc::clone(&liveness),
-        });
-        tokio::spawn(watch(connection, calls, [lane, large], liveness));
-        ClientConnection(inner)
+        let queue = |messages_max| Queue::new(messages_max, WAITING_BYTES_MAX);
+        let outbox = Outbox::new(queue(OUTSTANDING_MAX), queue(WAITING_LARGE_MAX));
+        let calls = Arc::new(Calls::new(me, identity.node, born, outbox));
+        let port = Arc::clone(&calls) as Arc<dyn Port>;
+        let [lane, large] = calls.outbox.writers(&port);
+        tokio::spawn(lane.run_lane(streams.send));
+        tokio::spawn(large.run_streams(connection.clone()));
+        tokio::spawn(reader::read_lane(streams.recv, connection.clone(), port));
+        tokio::spawn(watch(connection.clone(), Arc::clone(&calls)));
+        ClientConnection(Arc::new(ConnectionInner { connection, calls }))
     }
 
     /// Sends a request and waits up to `deadline` for its reply. Dropping the future abandons the call, but
@@ -185,8 +168,9 @@ impl ClientConnection {
         self.call_while_progressing(to, body, deadline, deadline).await
     }
 
-    /// Like [`ClientConnection::call`], but keeps waiting up to `limit` while a large message on this connection makes progress:
-    /// the request, its reply, or a message ahead of them. A retry would send the same bytes over the same slow link again.
+    /// Like [`ClientConnection::call`], but keeps waiting up to `limit` while a large message on this
+    /// connection makes progress: the request, its reply, or a message ahead of them. A retry would send the
+    /// same bytes over the same slow link again.
     pub async fn call_while_progressing(
         &self,
         to: Role,
@@ -197,8 +181,7 @@ impl ClientConnection {
         let inner = &self.0;
         let now = inner.calls.now();
         let until = now.plus_us(u64::try_from(deadline.as_micros()).unwrap_or(u64::MAX));
-        let large = body.payload_bytes() > LANE_FRAME_BYTES_MAX;
-        let queue = if large { &inner.large } else { &inner.lane };
+        let queue = inner.calls.outbox.queue_for(&body);
         let mut call = inner.calls.begin()?;
         let envelope = inner.calls.envelope(call.seq, to, body, until);
         if queue.push(envelope, now).is_err() {
@@ -231,13 +214,13 @@ impl ClientConnection {
     /// The error for an unanswered call. Writers take no request after its deadline or after the connection
     /// is lost, so a request that is still queued will never be sent.
     fn unanswered(&self, seq: u64, otherwise: CallError) -> CallError {
-        let taken = self.0.lane.taken().max(self.0.large.taken());
-        if seq > taken { CallError::NotSent } else { otherwise }
+        let Outbox { lane, large, .. } = &self.0.calls.outbox;
+        if seq > lane.taken().max(large.taken()) { CallError::NotSent } else { otherwise }
     }
 
     /// The node's ID, from its certificate.
     pub fn node(&self) -> NodeId {
-        self.0.node
+        self.0.calls.node
     }
 
     /// The negotiated protocol version.
@@ -260,11 +243,6 @@ impl ClientConnection {
         self.0.connection.close_reason().is_some()
     }
 
-    /// The smoothed round-trip time.
-    pub fn rtt(&self) -> Duration {
-        self.0.connection.rtt()
-    }
-
     /// The number of calls that await a reply.
     pub fn outstanding(&self) -> usize {
         self.0.calls.outstanding()
@@ -278,23 +256,18 @@ impl ClientConnection {
 
 impl Drop for ConnectionInner {
     fn drop(&mut self) {
-        self.liveness.stop();
+        self.calls.outbox.liveness.stop();
         self.connection.close(CLOSE_ENDING, b"the client is closing");
     }
 }
 
 /// Receives large replies until the connection closes, then fails the outstanding calls.
-async fn watch(connection: Connection, calls: Arc<Calls>, queues: [Arc<Queue>; 2], liveness: Arc<Liveness>) {
+async fn watch(connection: Connection, calls: Arc<Calls>) {
     let budget = Arc::new(Semaphore::new(LARGE_ANSWERS_BYTES_MAX / PERMIT_BYTES));
-    while let Ok(stream) = connection.accept_uni().await {
-        let port = Arc::clone(&calls) as Arc<dyn Port>;
-        tokio::spawn(reader::read_large(stream, connection.clone(), port, Arc::clone(&budget)));
-    }
-    liveness.stop();
+    reader::read_large(&connection, Arc::clone(&calls) as Arc<dyn Port>, &budget).await;
+    let outbox = &calls.outbox;
+    outbox.liveness.stop();
     // The writers have stopped, so the requests that are still queued were not sent.
-    let unsent: Vec<_> = queues.iter().flat_map(|queue| queue.drain()).collect();
-    calls.end(unsent);
-    for queue in &queues {
-        queue.wake_all();
-    }
+    calls.end([&outbox.lane, &outbox.large].into_iter().flat_map(|queue| queue.drain()).collect());
+    outbox.wake_all();
 }

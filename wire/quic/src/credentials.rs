@@ -4,7 +4,7 @@
 //! remote side, whose rejection then names the problem. Secrets that must survive a restart, such as the
 //! stateless reset key, are derived from the private key.
 
-use crate::identity::{BadIdentity, Identity, Passport};
+use crate::identity::{Identity, Passport};
 use anser_proto::Version;
 use rustls::RootCertStore;
 use rustls::crypto::ring::sign::any_supported_type;
@@ -25,41 +25,12 @@ struct Inner {
     secret: [u8; 32],
 }
 
-/// Why credentials were not loaded; the text names the file.
+/// A credentials file is unreadable or invalid. The message names the file and the problem.
 #[derive(Debug, thiserror::Error)]
-pub enum CredentialsError {
-    /// The file can't be read.
-    #[error("{file}: {why}")]
-    Unreadable {
-        /// Which file.
-        file: String,
-        /// What the system said.
-        why: std::io::Error,
-    },
-    /// It is not what it should be.
-    #[error("{file}: {why}")]
-    Content {
-        /// Which file.
-        file: String,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// The certificate carries no identity.
-    #[error("{file}: {why}")]
-    Identity {
-        /// Which file.
-        file: String,
-        /// What is wrong with it.
-        why: BadIdentity,
-    },
-    /// The key is not the certificate's.
-    #[error("{key}: it is not the private key of the certificate in {certificate}")]
-    OtherKey {
-        /// The key's file.
-        key: String,
-        /// The certificate's file.
-        certificate: String,
-    },
+#[error("{file}: {why}")]
+pub struct CredentialsError {
+    file: String,
+    why: String,
 }
 
 /// PEM text, and the file name to use in errors.
@@ -69,14 +40,14 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    fn bad(&self, why: impl Into<String>) -> CredentialsError {
-        CredentialsError::Content { file: self.file.to_owned(), why: why.into() }
+    fn error(&self, why: impl ToString) -> CredentialsError {
+        CredentialsError { file: self.file.to_owned(), why: why.to_string() }
     }
 
     fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, CredentialsError> {
         let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.pem).collect();
-        let read = read.map_err(|error| self.bad(format!("not in PEM format: {error:?}")))?;
-        if read.is_empty() { Err(self.bad("contains no certificate in PEM format")) } else { Ok(read) }
+        let read = read.map_err(|error| self.error(format!("not in PEM format: {error:?}")))?;
+        if read.is_empty() { Err(self.error("contains no certificate in PEM format")) } else { Ok(read) }
     }
 }
 
@@ -87,7 +58,7 @@ impl Credentials {
             let file = path.display().to_string();
             match fs::read(path) {
                 Ok(pem) => Ok((file, pem)),
-                Err(why) => Err(CredentialsError::Unreadable { file, why }),
+                Err(why) => Err(CredentialsError { file, why: why.to_string() }),
             }
         };
         let (ca, certificate, key) = (read(ca)?, read(certificate)?, read(key)?);
@@ -114,21 +85,19 @@ impl Credentials {
     ) -> Result<Credentials, CredentialsError> {
         let mut roots = RootCertStore::empty();
         for root in ca.certificates()? {
-            roots.add(root).map_err(|error| ca.bad(format!("not usable as a CA certificate: {error}")))?;
+            roots.add(root).map_err(|error| ca.error(format!("not usable as a CA certificate: {error}")))?;
         }
         let chain = certificate.certificates()?;
-        let leaf = chain.first().ok_or_else(|| certificate.bad("contains no certificate"))?;
-        let passport = Passport::of_certificate(leaf)
-            .map_err(|why| CredentialsError::Identity { file: certificate.file.to_owned(), why })?;
+        let leaf = chain.first().ok_or_else(|| certificate.error("contains no certificate"))?;
+        let passport = Passport::of_certificate(leaf).map_err(|why| certificate.error(why))?;
         let der = PrivateKeyDer::from_pem_slice(key.pem)
-            .map_err(|_| key.bad("contains no private key in PEM format"))?;
+            .map_err(|_| key.error("contains no private key in PEM format"))?;
         let secret = blake3::derive_key("anser-quic 2026 secrets of an endpoint", der.secret_der());
         let signer = any_supported_type(&der)
-            .map_err(|error| key.bad(format!("cannot use the private key: {error}")))?;
+            .map_err(|error| key.error(format!("cannot use the private key: {error}")))?;
         let leaf = CertifiedKey::new(chain, signer);
-        leaf.keys_match().map_err(|_| CredentialsError::OtherKey {
-            key: key.file.to_owned(),
-            certificate: certificate.file.to_owned(),
+        leaf.keys_match().map_err(|_| {
+            key.error(format!("not the private key of the certificate in {}", certificate.file))
         })?;
         let inner = Inner { passport, roots: Arc::new(roots), leaf: Arc::new(leaf), secret };
         Ok(Credentials(Arc::new(inner), &Version::ALL))

@@ -43,10 +43,7 @@ pub(crate) async fn dial(
 ) -> Result<Dialled, ConnectError> {
     let address = target.address;
     let attempt = attempt(endpoint, config, &target, hello, judge);
-    match tokio::time::timeout(target.timeout, attempt).await {
-        Ok(result) => result,
-        Err(_) => Err(ConnectError::TimedOut { address }),
-    }
+    tokio::time::timeout(target.timeout, attempt).await.unwrap_or(Err(ConnectError::TimedOut { address }))
 }
 
 async fn attempt(

@@ -19,7 +19,8 @@ const IN_FLIGHT: Duration = Duration::from_millis(250);
 const WAIT_MAX: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Admits a new connection with a node, or closes it. Waits only if another process of that node is connected from another address.
+/// Admits a new connection with a node, or closes it. Waits only if another process of that node is connected
+/// from another address.
 pub(crate) async fn admit(
     shared: &Shared,
     connection: &Connection,
@@ -48,7 +49,8 @@ pub(crate) async fn admit(
     Err(why)
 }
 
-/// The address of another live process of the same node. Keep-alives make a live process send a packet twice a second.
+/// The address of another live process of the same node. Keep-alives make a live process send a packet twice
+/// a second.
 async fn running_original(
     shared: &Shared,
     address: SocketAddr,

@@ -1,14 +1,15 @@
 //! Whether this process has withdrawn from the cluster because it duplicates a running node.
 //!
-//! Invariant: the fence lasts until the process ends. A duplicate that kept dialling would take over at the original's next restart;
-//! so would one that exited and was restarted by its supervisor.
+//! Invariant: the fence lasts until the process ends. A duplicate that kept dialling would take over at the
+//! original's next restart; so would one that exited and was restarted by its supervisor.
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A process that got its first peer this long ago is the original: a peer that refuses it has met the duplicate first.
+/// A process that got its first peer this long ago is the original: a peer that refuses it has met the
+/// duplicate first.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(5);
 
 /// Set once, by the first refusal that reaches a process before it is established.

@@ -1,6 +1,7 @@
 //! Applies the node's authorization decisions to messages and new connections, and logs denials.
 //!
-//! Invariant: the log is rate-limited per certificate and reason. Deliberately absent: the rules (`anser_proto::access`).
+//! Invariant: the log is rate-limited per certificate and reason. Deliberately absent: the rules
+//! (`anser_proto::access`).
 
 use crate::identity::Identity;
 use crate::rejection::Rejection;

@@ -99,7 +99,7 @@ pub(crate) async fn say(stream: &mut SendStream, hello: &Hello) -> Result<(), He
 
 /// Reads the remote side's hello.
 pub(crate) async fn hear(stream: &mut RecvStream) -> Result<Hello, HelloError> {
-    let heard = async {
+    let read = async {
         let mut length = [0; 2];
         stream.read_exact(&mut length).await.map_err(|_| HelloError::Lost)?;
         let length = usize::from(u16::from_le_bytes(length));
@@ -110,10 +110,8 @@ pub(crate) async fn hear(stream: &mut RecvStream) -> Result<Hello, HelloError> {
         stream.read_exact(&mut bytes).await.map_err(|_| HelloError::Lost)?;
         Hello::decode(&bytes).map_err(|_| HelloError::Refused(Rejection::BadHello))
     };
-    match tokio::time::timeout(Duration::from_millis(HELLO_MS), heard).await {
-        Ok(heard) => heard,
-        Err(_) => Err(HelloError::Refused(Rejection::BadHello)),
-    }
+    let timed = tokio::time::timeout(Duration::from_millis(HELLO_MS), read).await;
+    timed.unwrap_or(Err(HelloError::Refused(Rejection::BadHello)))
 }
 
 /// Closes a connection and sends the reason to the remote side.

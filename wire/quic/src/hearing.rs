@@ -8,7 +8,7 @@
 //! probes are counted instead of seconds, since the whole process may have been paused.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::net::UdpSocket;
@@ -73,16 +73,14 @@ async fn silent(endpoint: SocketAddr, unanswered: &AtomicU32) {
 }
 
 async fn ask(endpoint: SocketAddr) -> io::Result<()> {
-    let (anywhere, here): (SocketAddr, SocketAddr) = match endpoint {
-        SocketAddr::V4(_) => {
-            ((Ipv4Addr::UNSPECIFIED, 0).into(), (Ipv4Addr::LOCALHOST, endpoint.port()).into())
-        }
-        SocketAddr::V6(_) => {
-            ((Ipv6Addr::UNSPECIFIED, 0).into(), (Ipv6Addr::LOCALHOST, endpoint.port()).into())
-        }
+    let (any, loopback): (IpAddr, IpAddr) = match endpoint {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::LOCALHOST.into()),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED.into(), Ipv6Addr::LOCALHOST.into()),
     };
-    let socket = UdpSocket::bind(anywhere).await?;
-    socket.connect(if endpoint.ip().is_unspecified() { here } else { endpoint }).await?;
+    let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
+    let target =
+        if endpoint.ip().is_unspecified() { SocketAddr::new(loopback, endpoint.port()) } else { endpoint };
+    socket.connect(target).await?;
     let mut question = QUESTION_HEAD.to_vec();
     question.resize(QUESTION_BYTES, 0);
     socket.send(&question).await?;

@@ -101,11 +101,6 @@ impl Identity {
         }
     }
 
-    /// The DNS name in its certificate.
-    pub fn dns_name(&self) -> String {
-        dns_name(&self.cluster, &self.name)
-    }
-
     /// Parses a DER certificate, without verifying it.
     pub fn of_certificate(der: &CertificateDer<'_>) -> Result<Identity, BadIdentity> {
         Passport::of_certificate(der).map(|passport| passport.identity)

@@ -24,8 +24,8 @@ pub enum Source {
 /// Methods must not block: they run on the network's threads and, for refusals, inside
 /// [`NetworkHandle::send`](crate::NetworkHandle::send).
 pub trait InboundSink: Send + Sync + 'static {
-    /// Decides whether a message may be delivered. The default considers only the kind of certificate; a node must also apply its
-    /// ring record, with [`access::authorize`].
+    /// Decides whether a message may be delivered. The default considers only the kind of certificate; a node
+    /// must also apply its ring record, with [`access::authorize`].
     fn authorize(&self, sender: &Identity, envelope: &Envelope) -> Result<(), Denial> {
         access::check_kind(sender.sender(), envelope)
     }
@@ -35,7 +35,8 @@ pub trait InboundSink: Send + Sync + 'static {
         false
     }
 
-    /// Whether a node is in the ring. Frames are buffered before they are authorized, so other nodes get tighter limits.
+    /// Whether a node is in the ring. Frames are buffered before they are authorized, so other nodes get
+    /// tighter limits.
     fn is_member(&self, _node: &NodeId) -> bool {
         true
     }

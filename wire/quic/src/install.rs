@@ -51,8 +51,8 @@ pub(crate) fn node(
     let node = identity.node;
     let peer = shared.peer_or_new(node);
     peer.suggest_address(connection.remote_address());
-    if let Some(port) = hello.bulk_port {
-        peer.set_bulk_port(port);
+    if let Some(bulk_port) = hello.bulk_port {
+        peer.set_bulk_port(bulk_port);
     }
     let link = match hello.purpose {
         Purpose::Control => Arc::clone(&peer.control),
@@ -144,23 +144,20 @@ fn write(
     liveness: Arc<Liveness>,
 ) {
     let writer = Writer { port, queue: Arc::clone(&link.queue), liveness };
-    match link.purpose {
-        Purpose::Bulk => {
-            shared.lanes.spawn(writer.run_streams(connection.clone()));
-        }
-        Purpose::Control | Purpose::Data | Purpose::Session => {
-            let extra = if link.purpose == Purpose::Data { EXTRA_DATA_LANES } else { 0 };
-            for _ in 0..extra {
-                let (writer, connection) = (writer.clone(), connection.clone());
-                shared.lanes.spawn(async move {
-                    if let Ok(stream) = connection.open_uni().await {
-                        writer.run_lane(stream).await;
-                    }
-                });
-            }
-            shared.lanes.spawn(writer.run_lane(hello_stream));
-        }
+    if link.purpose == Purpose::Bulk {
+        shared.lanes.spawn(writer.run_streams(connection.clone()));
+        return;
     }
+    let extra = if link.purpose == Purpose::Data { EXTRA_DATA_LANES } else { 0 };
+    for _ in 0..extra {
+        let (writer, connection) = (writer.clone(), connection.clone());
+        shared.lanes.spawn(async move {
+            if let Ok(stream) = connection.open_uni().await {
+                writer.run_lane(stream).await;
+            }
+        });
+    }
+    shared.lanes.spawn(writer.run_lane(hello_stream));
 }
 
 /// Reads a connection until it closes, then uninstalls it.
@@ -173,24 +170,16 @@ async fn read(
     port: Arc<NodePort>,
 ) {
     let dyn_port = || Arc::clone(&port) as Arc<dyn Port>;
-    match link.purpose {
-        Purpose::Bulk => drop(hello_stream),
-        Purpose::Control | Purpose::Data | Purpose::Session => {
-            tokio::spawn(reader::read_lane(hello_stream, connection.clone(), dyn_port()));
+    if link.purpose == Purpose::Bulk {
+        drop(hello_stream);
+        reader::read_large(&connection, dyn_port(), &shared.node_budget).await;
+    } else {
+        tokio::spawn(reader::read_lane(hello_stream, connection.clone(), dyn_port()));
+        if link.purpose == Purpose::Control {
+            tokio::spawn(read_datagrams(connection.clone(), Arc::clone(&port)));
         }
-    }
-    if link.purpose == Purpose::Control {
-        tokio::spawn(read_datagrams(connection.clone(), Arc::clone(&port)));
-    }
-    while let Ok(stream) = connection.accept_uni().await {
-        match link.purpose {
-            Purpose::Bulk => {
-                let budget = Arc::clone(&shared.node_budget);
-                tokio::spawn(reader::read_large(stream, connection.clone(), dyn_port(), budget));
-            }
-            Purpose::Control | Purpose::Data | Purpose::Session => {
-                tokio::spawn(reader::read_lane(stream, connection.clone(), dyn_port()));
-            }
+        while let Ok(stream) = connection.accept_uni().await {
+            tokio::spawn(reader::read_lane(stream, connection.clone(), dyn_port()));
         }
     }
     if let Some(reason) = connection.close_reason() {
@@ -200,10 +189,6 @@ async fn read(
 }
 
 fn ended(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>, connection: &Connection) {
-    let Some(kept) = link.kept().filter(|kept| kept.connection.stable_id() == connection.stable_id()) else {
-        return;
-    };
-    kept.liveness.stop();
     if !link.uninstall(connection) {
         return;
     }

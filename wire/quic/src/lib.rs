@@ -1,18 +1,20 @@
-//! QUIC with mutual TLS: identities, certificates, endpoints, lanes. The only crate that names quinn and rustls.
+//! QUIC with mutual TLS: identities, certificates, endpoints, lanes. The only crate that names quinn and
+//! rustls.
 //!
-//! A node holds a [`NodeNetwork`]: one endpoint for control, data and sessions, and one for bulk on a thread of its own.
-//! A client holds a [`ClientEndpoint`] and any number of [`ClientConnection`]s. Between two nodes there is at most one
-//! connection kept for each purpose; messages travel in frames on long-lived streams (lanes), small gossip in datagrams,
-//! frames too large for a lane on a stream of their own. Keeps: whoever speaks is who its certificate says; no queue grows
-//! past its bound; a request is only ever answered "not sent" when nothing of it left the process. Deliberately absent:
-//! order across streams, retries of requests, and any knowledge of what messages mean beyond their class.
+//! A node holds a [`NodeNetwork`]: one endpoint for control, data and sessions, and one for bulk on a thread
+//! of its own. A client holds a [`ClientEndpoint`] and any number of [`ClientConnection`]s. Between two nodes
+//! there is at most one connection kept for each purpose; messages travel in frames on long-lived streams
+//! (lanes), small gossip in datagrams, frames too large for a lane on a stream of their own. Keeps: whoever
+//! speaks is who its certificate says; no queue grows past its bound; a request is only ever answered "not
+//! sent" when nothing of it left the process. Deliberately absent: order across streams, retries of requests,
+//! and any knowledge of what messages mean beyond their class.
 //!
 //! A module uses only those before it in this table:
 //!
 //! | about | modules |
 //! |---|---|
 //! | who is there, and who may talk to whom | `identity`, `certificates`, `credentials`, `credential_files`, `rejection`, `verify`, `handshake` |
-//! | frames on a connection | `queue`, `lane`, `reader` |
+//! | frames on a connection | `queue`, `lane`, `outbox`, `reader` |
 //! | a connection, from the socket on | `host_port`, `resets`, `settings`, `dial` |
 //! | a client's network | `call`, `client` |
 //! | what a node's network knows | `cluster_cell`, `config`, `inbound_sink`, `stats`, `log_limiter`, `fence`, `hearing`, `link`, `peer`, `under_way`, `sessions`, `trust`, `shared` |
@@ -42,6 +44,7 @@ mod log_limiter;
 mod network;
 mod node_dial;
 mod node_port;
+mod outbox;
 mod peer;
 mod queue;
 mod reader;

@@ -5,7 +5,7 @@
 
 use crate::lane::Liveness;
 use crate::queue::Queue;
-use anser_model::NodeId;
+use anser_model::{NodeId, backoff};
 use anser_proto::hello::Purpose;
 use quinn::Connection;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// The backoff after a failed dial doubles from the first value up to the second.
 pub(crate) const BACKOFF_MIN_MS: u64 = 50;
 const BACKOFF_MAX_MS: u64 = 2000;
-const BACKOFF_DOUBLINGS_MAX: u32 = 6;
+
 /// A connection of this age is no longer considered part of a simultaneous dial.
 const SETTLED_MS: u64 = 2000;
 
@@ -148,13 +148,11 @@ impl Link {
     /// Removes a closed connection and stops its writers. Returns whether it was the active one.
     pub fn uninstall(&self, connection: &Connection) -> bool {
         let mut state = self.lock();
-        let is_kept =
-            state.kept.as_ref().is_some_and(|kept| kept.connection.stable_id() == connection.stable_id());
-        if is_kept {
-            state.kept = None;
-            self.connected.store(false, Ordering::Release);
-        }
-        is_kept
+        let is_same = |kept: &mut Kept| kept.connection.stable_id() == connection.stable_id();
+        let Some(kept) = state.kept.take_if(is_same) else { return false };
+        kept.liveness.stop();
+        self.connected.store(false, Ordering::Release);
+        true
     }
 
     /// Records a failed dial, and backs off with jitter.
@@ -188,7 +186,7 @@ impl Link {
 }
 
 fn backoff_ms(failures: u32) -> u64 {
-    (BACKOFF_MIN_MS << failures.min(BACKOFF_DOUBLINGS_MAX)).min(BACKOFF_MAX_MS)
+    backoff(BACKOFF_MIN_MS, BACKOFF_MAX_MS, failures)
 }
 
 #[cfg(test)]

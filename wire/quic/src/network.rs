@@ -19,11 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Owns a node's two endpoints. Dropping it closes them without sending the queued messages.
-pub struct NodeNetwork {
-    handle: NetworkHandle,
-    quic: SocketAddr,
-    bulk: SocketAddr,
-}
+pub struct NodeNetwork(Arc<Shared>);
 
 /// A handle for sending and monitoring from any thread. Cheap to clone.
 #[derive(Clone)]
@@ -33,8 +29,7 @@ impl NodeNetwork {
     /// Binds both endpoints and starts their tasks. Call it inside the runtime or arbiter that should drive
     /// the main endpoint.
     pub fn start(config: NetworkConfig, inbound: Arc<dyn InboundSink>) -> Result<NodeNetwork, BindError> {
-        let (shared, quic, bulk) = crate::start::start(config, inbound)?;
-        Ok(NodeNetwork { handle: NetworkHandle(shared), quic, bulk })
+        crate::start::start(config, inbound).map(NodeNetwork)
     }
 
     /// Starts on endpoints that are already open. The current runtime drives both.
@@ -45,36 +40,38 @@ impl NodeNetwork {
         main: quinn::Endpoint,
         bulk: quinn::Endpoint,
     ) -> Result<NodeNetwork, BindError> {
-        let (quic, bulk_address) = (config.quic, config.bulk);
-        let shared = crate::start::start_on(config, inbound, main, bulk)?;
-        Ok(NodeNetwork { handle: NetworkHandle(shared), quic, bulk: bulk_address })
+        let trust = crate::trust::Trust::new(config.credentials.clone(), config.member.node)?;
+        let runtime = tokio::runtime::Handle::current;
+        let main = crate::shared::Half { endpoint: main, address: config.quic, runtime: runtime() };
+        let bulk = crate::shared::Half { endpoint: bulk, address: config.bulk, runtime: runtime() };
+        Ok(NodeNetwork(crate::start::run(config, inbound, trust, main, bulk)))
     }
 
     /// Returns a new handle.
     pub fn handle(&self) -> NetworkHandle {
-        self.handle.clone()
+        NetworkHandle(Arc::clone(&self.0))
     }
 
     /// The bound address of the main endpoint.
     pub fn quic_address(&self) -> SocketAddr {
-        self.quic
+        self.0.main.address
     }
 
     /// The bound address of the bulk endpoint.
     pub fn bulk_address(&self) -> SocketAddr {
-        self.bulk
+        self.0.bulk.address
     }
 
     /// Shuts down gracefully: stops accepting, sends the queued messages and notifies peers and clients.
     /// Takes at most two seconds.
     pub async fn close(&self) {
-        crate::start::close(&self.handle.0).await;
+        crate::start::close(&self.0).await;
     }
 }
 
 impl Drop for NodeNetwork {
     fn drop(&mut self) {
-        crate::start::close_at_once(&self.handle.0);
+        crate::start::close_at_once(&self.0);
     }
 }
 
@@ -98,8 +95,8 @@ impl NetworkHandle {
         self.0.main.runtime.spawn(crate::node_dial::dial_seed(shared, address));
     }
 
-    /// An explanation for the operator, if a peer refused this process as a duplicate of a running node. It then connects to no node
-    /// until it is restarted.
+    /// An explanation for the operator, if a peer refused this process as a duplicate of a running node. It
+    /// then connects to no node until it is restarted.
     pub fn fenced(&self) -> Option<String> {
         self.0.fence.reported_by().map(crate::duplicates::explanation)
     }
@@ -124,11 +121,7 @@ impl NetworkHandle {
     /// Probes the endpoints, and completes when one has failed so that only a restart helps, or when the
     /// network is closed. Must not run on the network's threads.
     pub async fn deaf(&self) {
-        let addresses = [&self.0.main, &self.0.bulk].map(|half| half.endpoint.local_addr());
-        match addresses {
-            [Ok(main), Ok(bulk)] => self.0.hearing.lost([main, bulk]).await,
-            [Err(_), _] | [_, Err(_)] => self.0.hearing.ended.cancelled().await,
-        }
+        self.0.hearing.lost([self.0.main.address, self.0.bulk.address]).await;
     }
 
     /// The number of open sessions.

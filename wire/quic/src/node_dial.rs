@@ -71,13 +71,10 @@ async fn dial_link(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
             return;
         }
     };
-    match dialled {
-        Ok(dialled) => install::dialled(shared, link.purpose, dialled),
-        Err(error) => {
-            link.note_failure();
-            tell(shared, address, &error);
-        }
+    if dialled.is_err() {
+        link.note_failure();
     }
+    finish(shared, link.purpose, address, dialled);
 }
 
 /// Replaces a link's connection with a new one. The old connection stays if the dial fails.
@@ -86,10 +83,8 @@ pub(crate) async fn replace(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<L
     let (shared, node, purpose) = (Arc::clone(shared), peer.node, link.purpose);
     let runtime = shared.half(purpose).runtime.clone();
     let dialled = runtime.spawn(async move {
-        match dial_node(&shared, purpose, address, Some(node)).await {
-            Ok(dialled) => install::dialled(&shared, purpose, dialled),
-            Err(error) => tell(&shared, address, &error),
-        }
+        let dialled = dial_node(&shared, purpose, address, Some(node)).await;
+        finish(&shared, purpose, address, dialled);
     });
     let _ended = dialled.await;
 }
@@ -107,10 +102,8 @@ async fn moved(peer: &Peer, link: &Link, address: SocketAddr) {
 
 /// Dials a node whose ID is unknown.
 pub(crate) async fn dial_seed(shared: Arc<Shared>, address: SocketAddr) {
-    match dial_node(&shared, Purpose::Control, address, None).await {
-        Ok(dialled) => install::dialled(&shared, Purpose::Control, dialled),
-        Err(error) => tell(&shared, address, &error),
-    }
+    let dialled = dial_node(&shared, Purpose::Control, address, None).await;
+    finish(&shared, Purpose::Control, address, dialled);
 }
 
 async fn dial_node(
@@ -137,7 +130,17 @@ async fn dial_node(
     admitted.map(|()| dialled).map_err(|why| ConnectError::RefusedByUs { address, why })
 }
 
-fn tell(shared: &Shared, address: SocketAddr, error: &ConnectError) {
+/// Installs the new connection, or reports the failure.
+fn finish(
+    shared: &Arc<Shared>,
+    purpose: Purpose,
+    address: SocketAddr,
+    dialled: Result<Dialled, ConnectError>,
+) {
+    let error = match dialled {
+        Ok(dialled) => return install::dialled(shared, purpose, dialled),
+        Err(error) => error,
+    };
     match error.rejection() {
         // A seed list may include the node itself.
         Some(Rejection::Oneself) => {}

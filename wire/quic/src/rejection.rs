@@ -8,45 +8,33 @@ use std::net::SocketAddr;
 
 /// Why one side rejected a connection. It is displayed as [`Rejection::words`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[error("{}", self.words())]
 pub enum Rejection {
     /// The certificate was not issued by a trusted CA.
-    #[error("other authority")]
     OtherAuthority,
     /// No certificate was presented.
-    #[error("no certificate")]
     NoCertificate,
     /// The certificate has expired or is not yet valid.
-    #[error("expired certificate")]
     Expired,
     /// The certificate is malformed or carries no Anser identity.
-    #[error("bad certificate")]
     BadCertificate,
     /// The cluster name in the certificate or hello, or the cluster ID in the hello, differs.
-    #[error("other cluster")]
     OtherCluster,
     /// A node's certificate was required, but a client's or operator's was presented.
-    #[error("not a node")]
     NotANode,
     /// The node is not the one that was dialled, or its hello names another node than its certificate.
-    #[error("other node than expected")]
     OtherNode,
     /// The node dialled itself.
-    #[error("oneself")]
     Oneself,
     /// Another running process with the same node key is connected.
-    #[error("duplicate node")]
     DuplicateNode,
     /// There is no common protocol version, or the node's version is below the cluster protocol version.
-    #[error("other protocol")]
     OtherProtocol,
     /// The hello was malformed, late, or invalid for the kind of certificate.
-    #[error("bad hello")]
     BadHello,
     /// The node has reached [`Limits::sessions_max`](crate::Limits::sessions_max).
-    #[error("too many sessions")]
     TooManySessions,
     /// The name in the certificate is revoked.
-    #[error("revoked certificate")]
     Revoked,
 }
 
@@ -87,12 +75,31 @@ impl Rejection {
         }
     }
 
-    /// Recognizes the reason by a close frame's text or, failing that, by its TLS alert (RFC 8446, section
-    /// 6).
-    fn of_close(code: u64, reason: &str) -> Option<Rejection> {
+    /// Whether a certificate is the cause, so that retrying will not help.
+    pub fn is_certificate_error(self) -> bool {
+        match self {
+            Rejection::OtherAuthority
+            | Rejection::NoCertificate
+            | Rejection::Expired
+            | Rejection::Revoked
+            | Rejection::BadCertificate
+            | Rejection::OtherCluster
+            | Rejection::NotANode
+            | Rejection::OtherNode => true,
+            Rejection::Oneself
+            | Rejection::DuplicateNode
+            | Rejection::OtherProtocol
+            | Rejection::BadHello
+            | Rejection::TooManySessions => false,
+        }
+    }
+
+    /// The reason for a TLS error: from the close frame's text, or else from the alert (RFC 8446, section 6).
+    fn of_tls_error(code: u64, reason: &[u8]) -> Option<Rejection> {
+        /// QUIC adds this to a TLS alert to form its error code.
         const CRYPTO: u64 = 0x100;
-        let said = Rejection::ALL.into_iter().find(|known| reason.ends_with(known.words()));
-        said.or(match code.checked_sub(CRYPTO)? {
+        let named = Rejection::ALL.into_iter().find(|known| reason.ends_with(known.words().as_bytes()));
+        named.or(match code.checked_sub(CRYPTO)? {
             42 | 43 | 46 => Some(Rejection::BadCertificate),
             45 => Some(Rejection::Expired),
             48 => Some(Rejection::OtherAuthority),
@@ -157,59 +164,31 @@ impl ConnectError {
 
     /// Whether either side's certificate was rejected, so that retrying will not help.
     pub fn is_not_allowed(&self) -> bool {
-        self.rejection().is_some_and(|why| match why {
-            Rejection::OtherAuthority
-            | Rejection::NoCertificate
-            | Rejection::Expired
-            | Rejection::Revoked
-            | Rejection::BadCertificate
-            | Rejection::OtherCluster
-            | Rejection::NotANode
-            | Rejection::OtherNode => true,
-            Rejection::Oneself
-            | Rejection::DuplicateNode
-            | Rejection::OtherProtocol
-            | Rejection::BadHello
-            | Rejection::TooManySessions => false,
-        })
+        self.rejection().is_some_and(Rejection::is_certificate_error)
     }
 
     /// Classifies the failure of a connection during its handshake.
     pub(crate) fn of_connection(address: SocketAddr, error: &ConnectionError) -> ConnectError {
-        let closed = || ConnectError::Closed { address, why: error.to_string() };
-        match error {
-            ConnectionError::TimedOut => ConnectError::TimedOut { address },
-            ConnectionError::VersionMismatch => {
-                ConnectError::RefusedByPeer { address, why: Rejection::OtherProtocol }
-            }
+        let by_peer = |why| ConnectError::RefusedByPeer { address, why };
+        let by_us = |why| ConnectError::RefusedByUs { address, why };
+        let classified = match error {
+            ConnectionError::TimedOut => Some(ConnectError::TimedOut { address }),
+            ConnectionError::VersionMismatch => Some(by_peer(Rejection::OtherProtocol)),
             ConnectionError::TransportError(error) => {
-                match Rejection::of_close(u64::from(error.code), &error.reason) {
-                    Some(why) => ConnectError::RefusedByUs { address, why },
-                    None => closed(),
-                }
+                Rejection::of_tls_error(error.code.into(), error.reason.as_bytes()).map(by_us)
             }
             ConnectionError::ConnectionClosed(close) => {
-                match Rejection::of_close(
-                    u64::from(close.error_code),
-                    &String::from_utf8_lossy(&close.reason),
-                ) {
-                    Some(why) => ConnectError::RefusedByPeer { address, why },
-                    None => closed(),
-                }
+                Rejection::of_tls_error(close.error_code.into(), &close.reason).map(by_peer)
             }
-            ConnectionError::ApplicationClosed(close) => {
-                let reason = String::from_utf8_lossy(&close.reason);
-                match Rejection::ALL.into_iter().find(|known| reason == known.words()) {
-                    Some(why) if close.error_code == CLOSE_REFUSED => {
-                        ConnectError::RefusedByPeer { address, why }
-                    }
-                    Some(_) | None => closed(),
-                }
+            ConnectionError::ApplicationClosed(close) if close.error_code == CLOSE_REFUSED => {
+                Rejection::ALL.into_iter().find(|known| close.reason == known.words()).map(by_peer)
             }
-            ConnectionError::Reset | ConnectionError::LocallyClosed | ConnectionError::CidsExhausted => {
-                closed()
-            }
-        }
+            ConnectionError::ApplicationClosed(_)
+            | ConnectionError::Reset
+            | ConnectionError::LocallyClosed
+            | ConnectionError::CidsExhausted => None,
+        };
+        classified.unwrap_or_else(|| ConnectError::Closed { address, why: error.to_string() })
     }
 }
 

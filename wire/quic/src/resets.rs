@@ -51,11 +51,8 @@ impl ConnectionIds {
 impl quinn::ConnectionIdGenerator for ConnectionIds {
     fn generate_cid(&mut self) -> quinn::ConnectionId {
         self.count = self.count.wrapping_add(1);
-        let mut made = [0; 16];
-        let (boot, count) = made.split_at_mut(8);
-        boot.copy_from_slice(&self.boot.to_le_bytes());
-        count.copy_from_slice(&self.count.to_le_bytes());
-        let hash = blake3::keyed_hash(&self.key, &made);
+        let input = [self.boot.to_le_bytes(), self.count.to_le_bytes()];
+        let hash = blake3::keyed_hash(&self.key, input.as_flattened());
         quinn::ConnectionId::new(hash.as_bytes().get(..CONNECTION_ID_BYTES).unwrap_or_default())
     }
 

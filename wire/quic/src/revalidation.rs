@@ -1,8 +1,10 @@
-//! Closes open connections whose certificate is no longer acceptable. TLS checks a certificate only in the handshake.
+//! Closes open connections whose certificate is no longer acceptable. TLS checks a certificate only in the
+//! handshake.
 //!
-//! Invariant: a connection is closed within seconds of its CA being removed, its name being revoked or, for a session, its
-//! certificate expiring. Deliberately absent: closing links between nodes on expiry. Node certificates are usually issued
-//! together, so a missed renewal would stop the whole cluster in the same minute; readiness reports it instead.
+//! Invariant: a connection is closed within seconds of its CA being removed, its name being revoked or, for a
+//! session, its certificate expiring. Deliberately absent: closing links between nodes on expiry. Node
+//! certificates are usually issued together, so a missed renewal would stop the whole cluster in the same
+//! minute; readiness reports it instead.
 
 use crate::handshake;
 use crate::identity::{Identity, Kind, Passport};
@@ -20,10 +22,11 @@ use std::time::Duration;
 
 /// Time between two checks of all connections.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A revoked connection stays open this long while its requests are denied, so that a busy client receives a definite
-/// "not allowed" instead of a lost connection.
+/// A revoked connection stays open this long while its requests are denied, so that a busy client receives a
+/// definite "not allowed" instead of a lost connection.
 const REVOKED_GRACE: Duration = Duration::from_secs(5);
-/// A link from a removed CA stays open this long after the attempt to replace it, so that messages in flight arrive.
+/// A link from a removed CA stays open this long after the attempt to replace it, so that messages in flight
+/// arrive.
 const REPLACED_GRACE: Duration = Duration::from_secs(2);
 
 /// The link that a connection between nodes serves.
@@ -34,7 +37,8 @@ struct Watched {
     /// Held so that its `stable_id` is not reused.
     connection: Connection,
     passport: Passport,
-    /// The CAs that the certificate was last verified against. A signature check is too expensive to repeat every interval.
+    /// The CAs that the certificate was last verified against. A signature check is too expensive to repeat
+    /// every interval.
     verified_by: Option<Arc<Trust>>,
     is_closing: bool,
 }

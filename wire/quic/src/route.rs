@@ -17,7 +17,8 @@ use bytes::{Buf, BytesMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Larger pages take the bulk connection even if they fit a lane: only there do they get progress notices and cancellation.
+/// Larger pages take the bulk connection even if they fit a lane: only there do they get progress notices and
+/// cancellation.
 const LANE_PAGE_BYTES_MAX: usize = 8 * 1024;
 
 fn is_bulk(body: &Body) -> bool {

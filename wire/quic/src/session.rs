@@ -9,8 +9,8 @@ use crate::gate::Remote;
 use crate::handshake::{self, lost};
 use crate::identity::Identity;
 use crate::inbound_sink::Source;
-use crate::lane::{Port, Writer};
-use crate::queue::{Queue, weight};
+use crate::lane::Port;
+use crate::queue::weight;
 use crate::reader;
 use crate::rejection::{CLOSE_REPLACED, Rejection};
 use crate::route::refusal;
@@ -20,7 +20,7 @@ use crate::stats::{Direction, Traffic};
 use anser_proto::frame::{self, FrameError};
 use anser_proto::hello::Purpose;
 use anser_proto::{Address, Envelope, Refusal, Role, Tick};
-use quinn::{Connection, RecvStream, SendStream};
+use quinn::{Connection, RecvStream};
 use std::sync::Arc;
 
 /// Opens a session after the client's hello was accepted: sends this node's hello and starts the session's
@@ -41,51 +41,31 @@ pub(crate) async fn open(
     }
     shared.inbound.session_opened(session.number, &identity);
     let remote = Remote::new(identity, connection);
-    let port = Arc::new(SessionPort { shared: Arc::clone(shared), session: Arc::clone(&session), remote });
-    write(shared, &session, connection, streams.send, Arc::clone(&port) as Arc<dyn Port>);
+    let port: Arc<dyn Port> =
+        Arc::new(SessionPort { shared: Arc::clone(shared), session: Arc::clone(&session), remote });
+    let [lane, large] = session.outbox.writers(&port);
+    shared.lanes.spawn(lane.run_lane(streams.send));
+    shared.lanes.spawn(large.run_streams(connection.clone()));
     tokio::spawn(read(Arc::clone(shared), session, connection.clone(), streams.recv, port));
     Ok(())
 }
 
-fn write(
-    shared: &Shared,
-    session: &Session,
-    connection: &Connection,
-    stream: SendStream,
-    port: Arc<dyn Port>,
-) {
-    let writer = |queue: &Arc<Queue>| Writer {
-        port: Arc::clone(&port),
-        queue: Arc::clone(queue),
-        liveness: Arc::clone(&session.liveness),
-    };
-    shared.lanes.spawn(writer(&session.lane).run_lane(stream));
-    shared.lanes.spawn(writer(&session.large).run_streams(connection.clone()));
-}
-
+/// Reads requests until the connection closes or the session is retired, then removes the session.
 async fn read(
     shared: Arc<Shared>,
     session: Arc<Session>,
     connection: Connection,
     stream: RecvStream,
-    port: Arc<SessionPort>,
+    port: Arc<dyn Port>,
 ) {
-    let lane = reader::read_lane(stream, connection.clone(), Arc::clone(&port) as Arc<dyn Port>);
-    let lane = tokio::spawn(lane);
-    let large = async {
-        while let Ok(stream) = connection.accept_uni().await {
-            let budget = Arc::clone(&shared.session_budget);
-            let port = Arc::clone(&port) as Arc<dyn Port>;
-            tokio::spawn(reader::read_large(stream, connection.clone(), port, budget));
-        }
-    };
+    let lane = tokio::spawn(reader::read_lane(stream, connection.clone(), Arc::clone(&port)));
     tokio::select! {
-        () = large => {}
+        () = reader::read_large(&connection, port, &shared.session_budget) => {}
         () = session.retired() => connection.close(CLOSE_REPLACED, b"the node renewed its certificate; reconnect"),
     }
     lane.abort();
-    session.liveness.stop();
-    session.wake_all();
+    session.outbox.liveness.stop();
+    session.outbox.wake_all();
     shared.sessions.remove(session.number);
     shared.inbound.session_closed(session.number);
 }
@@ -118,8 +98,8 @@ impl SessionPort {
                 self.shared.stats.count_refused(1);
                 // Bypasses `Session::answer`, because an earlier request with the same ID may still be in
                 // flight.
-                match self.session.lane.push(refusal, now) {
-                    Ok(()) => self.session.lane.wake(),
+                match self.session.outbox.lane.push(refusal, now) {
+                    Ok(()) => self.session.outbox.lane.wake(),
                     Err(_) => self.shared.stats.count_dropped(1),
                 }
             }
@@ -158,8 +138,8 @@ impl Port for SessionPort {
     }
 
     fn large(&self, envelope: Envelope) {
-        match self.session.large.push(envelope, self.now()) {
-            Ok(()) => self.session.large.wake(),
+        match self.session.outbox.large.push(envelope, self.now()) {
+            Ok(()) => self.session.outbox.large.wake(),
             Err(_) => self.shared.stats.count_dropped(1),
         }
     }

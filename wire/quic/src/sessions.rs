@@ -3,11 +3,10 @@
 //! Invariant: the number of sessions is bounded.
 
 use crate::config::Limits;
-use crate::lane::Liveness;
+use crate::outbox::Outbox;
 use crate::queue::Queue;
 use crate::stats::Stats;
 use crate::under_way::UnderWay;
-use anser_proto::frame::LANE_FRAME_BYTES_MAX;
 use anser_proto::{Envelope, Tick};
 use foldhash::HashMap;
 use quinn::Connection;
@@ -33,9 +32,7 @@ pub(crate) struct Sessions {
 pub(crate) struct Session {
     pub number: u32,
     pub connection: Connection,
-    pub lane: Arc<Queue>,
-    pub large: Arc<Queue>,
-    pub liveness: Arc<Liveness>,
+    pub outbox: Outbox,
     under_way: Mutex<UnderWay>,
     /// Notified when the session should close as soon as it is idle.
     retires: Notify,
@@ -62,12 +59,11 @@ impl Sessions {
         // Numbers wrap around after four billion sessions; those still in use are skipped.
         let free = (0..=table.len()).map(|_| self.next.fetch_add(1, Ordering::Relaxed));
         let number = free.into_iter().find(|number| !table.contains_key(number))?;
+        let queue = || Queue::new(limits.lane_messages_max, limits.session_bytes_max);
         let session = Arc::new(Session {
             number,
             connection,
-            lane: Arc::new(Queue::new(limits.lane_messages_max, limits.session_bytes_max)),
-            large: Arc::new(Queue::new(limits.lane_messages_max, limits.session_bytes_max)),
-            liveness: Arc::default(),
+            outbox: Outbox::new(queue(), queue()),
             under_way: Mutex::default(),
             retires: Notify::new(),
         });
@@ -95,8 +91,7 @@ impl Session {
 
     fn answer(&self, envelope: Envelope, now: Tick, stats: &Stats) {
         self.lock().finish(envelope.op);
-        let large = envelope.body.payload_bytes() > LANE_FRAME_BYTES_MAX;
-        let queue = if large { &self.large } else { &self.lane };
+        let queue = self.outbox.queue_for(&envelope.body);
         match queue.push(envelope, now) {
             Ok(()) => queue.wake(),
             Err(_) => stats.count_dropped(1),
@@ -115,24 +110,20 @@ impl Session {
         while idle < IDLE && waited < RETIRES_WITHIN {
             tokio::time::sleep(LOOKS_EVERY).await;
             waited += LOOKS_EVERY;
-            let is_idle = self.lock().is_empty() && self.lane.is_empty() && self.large.is_empty();
+            let is_idle =
+                self.lock().is_empty() && self.outbox.lane.is_empty() && self.outbox.large.is_empty();
             idle = if is_idle { idle + LOOKS_EVERY } else { Duration::ZERO };
         }
     }
 
     /// Whether the unsent replies exceed the limit, so that new requests must be refused.
     pub fn reads_slowly(&self, limits: &Limits) -> bool {
-        self.lane.bytes() + self.large.bytes() > limits.session_bytes_max
+        self.outbox.lane.bytes() + self.outbox.large.bytes() > limits.session_bytes_max
     }
 
     /// Makes the writers end after sending the queued replies.
     pub fn drain(&self) {
-        self.liveness.drain();
-        self.wake_all();
-    }
-
-    pub fn wake_all(&self) {
-        self.lane.wake_all();
-        self.large.wake_all();
+        self.outbox.liveness.drain();
+        self.outbox.wake_all();
     }
 }

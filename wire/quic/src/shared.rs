@@ -19,7 +19,7 @@ use anser_proto::Tick;
 use anser_proto::hello::{Hello, Purpose};
 use quinn::Endpoint;
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::runtime::Handle;
@@ -27,12 +27,14 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// An endpoint and the runtime that drives it.
+/// An endpoint, its bound address, and the runtime that drives it.
 pub(crate) struct Half {
     pub endpoint: Endpoint,
+    pub address: SocketAddr,
     pub runtime: Handle,
 }
 
+/// The state of a node's network.
 pub(crate) struct Shared {
     pub me: NodeId,
     pub member: Member,
@@ -54,7 +56,6 @@ pub(crate) struct Shared {
     pub main: Half,
     /// For large messages between nodes; runs on its own thread.
     pub bulk: Half,
-    pub bulk_port: u16,
     pub sessions: Sessions,
     /// Budgets for the large frames being received from nodes, and from sessions.
     pub node_budget: Arc<Semaphore>,
@@ -96,7 +97,7 @@ impl Shared {
             member: Some(self.member),
             boot: self.boot,
             purpose,
-            bulk_port: Some(self.bulk_port),
+            bulk_port: Some(self.bulk.address.port()),
         }
     }
 

@@ -1,6 +1,7 @@
-//! The start and the end of a node's network.
+//! Starts and shuts down a node's network.
 //!
-//! Keeps: an end is in good order (no new connections, queued messages sent, the other ends told) and bounded in time.
+//! Invariant: a graceful shutdown takes bounded time. It stops accepting connections, sends the queued
+//! messages and notifies peers and clients.
 
 use crate::accept::accept;
 use crate::config::{BindError, NetworkConfig};
@@ -13,94 +14,54 @@ use crate::settings;
 use crate::shared::{Half, Shared};
 use crate::stats::Stats;
 use crate::trust::Trust;
-use quinn::Endpoint;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
-use tokio::runtime::{Handle, Runtime};
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How often queues without a connection are looked through, in milliseconds.
+/// Interval between checks for messages that have waited too long for a connection.
 const SWEEP_MS: u64 = 100;
-/// How long an end waits for the lanes, and then for the other ends, in milliseconds each.
+/// Timeout of each stage of a shutdown: draining the writers, then notifying the remote sides.
 const CLOSE_STAGE_MS: u64 = 1000;
 const REASON: &[u8] = b"the node is stopping";
 
-/// Binds both endpoints and starts their tasks. The network and the two addresses.
-pub(crate) fn start(
-    config: NetworkConfig,
-    inbound: Arc<dyn InboundSink>,
-) -> Result<(Arc<Shared>, SocketAddr, SocketAddr), BindError> {
+/// Binds both endpoints, and starts their tasks and the bulk thread.
+pub(crate) fn start(config: NetworkConfig, inbound: Arc<dyn InboundSink>) -> Result<Arc<Shared>, BindError> {
     let trust = Trust::new(config.credentials.clone(), config.member.node)?;
-    let bulk_runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|why| BindError::Socket { address: config.bulk, what: "bulk", why })?;
-    let (opened, (quic, bulk)) = match open_both(&config, trust, &bulk_runtime) {
-        Ok(opened) => opened,
+    let bulk_error = |address, why| BindError::Socket { address, what: "bulk", why };
+    let bulk_runtime =
+        Builder::new_current_thread().enable_all().build().map_err(|why| bulk_error(config.bulk, why))?;
+    let bound = bind(&config, &trust, config.quic, "data", &Handle::current())
+        .and_then(|main| Ok((main, bind(&config, &trust, config.bulk, "bulk", bulk_runtime.handle())?)));
+    let (main, bulk) = match bound {
+        Ok(bound) => bound,
         Err(error) => {
-            // A runtime must not be dropped, which waits, where nothing may wait.
+            // Dropping a runtime blocks, which is not allowed in an asynchronous context.
             bulk_runtime.shutdown_background();
             return Err(error);
         }
     };
-    let shared = run(config, inbound, bulk_runtime.handle().clone(), opened);
+    let shared = run(config, inbound, trust, main, bulk);
     let stop = shared.stop_bulk.clone();
     let thread = std::thread::Builder::new().name("bulk".to_owned());
-    thread.spawn(move || bulk_runtime.block_on(stop.cancelled())).map_err(|why| BindError::Socket {
-        address: bulk,
-        what: "bulk",
-        why,
-    })?;
-    Ok((shared, quic, bulk))
+    thread
+        .spawn(move || bulk_runtime.block_on(stop.cancelled()))
+        .map_err(|why| bulk_error(shared.bulk.address, why))?;
+    Ok(shared)
 }
 
-/// Starts on endpoints that are open already, both driven by the runtime that this is called in.
-#[cfg(test)]
-pub(crate) fn start_on(
+/// Builds the shared state from two bound endpoints, and spawns the network's tasks.
+pub(crate) fn run(
     config: NetworkConfig,
     inbound: Arc<dyn InboundSink>,
-    main: Endpoint,
-    bulk: Endpoint,
-) -> Result<Arc<Shared>, BindError> {
-    let trust = Trust::new(config.credentials.clone(), config.member.node)?;
-    let opened = Opened { main, bulk, bulk_port: config.bulk.port(), trust };
-    Ok(run(config, inbound, Handle::current(), opened))
-}
-
-/// Both endpoints, and how to dial.
-struct Opened {
-    main: Endpoint,
-    bulk: Endpoint,
-    bulk_port: u16,
     trust: Trust,
-}
-
-fn open_both(
-    config: &NetworkConfig,
-    trust: Trust,
-    bulk_runtime: &Runtime,
-) -> Result<(Opened, (SocketAddr, SocketAddr)), BindError> {
-    let (main, quic_address) = open(config, &trust, config.quic, "data")?;
-    let (bulk, bulk_address) = {
-        let _inside = bulk_runtime.enter();
-        open(config, &trust, config.bulk, "bulk")?
-    };
-    let opened = Opened { main, bulk, bulk_port: bulk_address.port(), trust };
-    Ok((opened, (quic_address, bulk_address)))
-}
-
-/// Starts the tasks.
-fn run(
-    config: NetworkConfig,
-    inbound: Arc<dyn InboundSink>,
-    bulk_runtime: Handle,
-    opened: Opened,
+    main: Half,
+    bulk: Half,
 ) -> Arc<Shared> {
-    let Opened { main, bulk, bulk_port, trust } = opened;
     let budget = || Arc::new(Semaphore::new(config.limits.bulk_receive_bytes_max.div_ceil(PERMIT_BYTES)));
     let shared = Arc::new(Shared {
         me: config.member.node,
@@ -114,9 +75,8 @@ fn run(
         rejection_log: Default::default(),
         denial_log: Default::default(),
         fence: Default::default(),
-        main: Half { endpoint: main, runtime: Handle::current() },
-        bulk: Half { endpoint: bulk, runtime: bulk_runtime.clone() },
-        bulk_port,
+        main,
+        bulk,
         cluster_name: config.credentials.identity().cluster.clone(),
         trust: RwLock::new(Arc::new(trust)),
         sessions: Default::default(),
@@ -130,24 +90,26 @@ fn run(
         peers: Default::default(),
     });
     tokio::spawn(accept(Arc::clone(&shared), false));
-    bulk_runtime.spawn(accept(Arc::clone(&shared), true));
+    shared.bulk.runtime.spawn(accept(Arc::clone(&shared), true));
     tokio::spawn(revalidation::run(Arc::clone(&shared)));
     tokio::spawn(sweep(Arc::clone(&shared)));
     shared
 }
 
-fn open(
+/// Opens an endpoint that `runtime` drives.
+fn bind(
     config: &NetworkConfig,
     trust: &Trust,
     address: SocketAddr,
     what: &'static str,
-) -> Result<(Endpoint, SocketAddr), BindError> {
+    runtime: &Handle,
+) -> Result<Half, BindError> {
     let server = trust.acceptor()?;
     let socket = |why| BindError::Socket { address, what, why };
+    let _inside = runtime.enter();
     let endpoint =
         settings::open_endpoint(address, &config.credentials, config.boot, Some(server)).map_err(socket)?;
-    let bound = endpoint.local_addr().map_err(socket)?;
-    Ok((endpoint, bound))
+    Ok(Half { address: endpoint.local_addr().map_err(socket)?, endpoint, runtime: runtime.clone() })
 }
 
 async fn sweep(shared: Arc<Shared>) {
@@ -159,7 +121,7 @@ async fn sweep(shared: Arc<Shared>) {
     }
 }
 
-/// Ends in good order.
+/// Shuts down gracefully.
 pub(crate) async fn close(shared: &Arc<Shared>) {
     shared.closing.store(true, Ordering::Release);
     for half in [&shared.main, &shared.bulk] {
@@ -190,7 +152,7 @@ pub(crate) async fn close(shared: &Arc<Shared>) {
     shared.stop_bulk.cancel();
 }
 
-/// Ends without waiting.
+/// Closes both endpoints without sending the queued messages.
 pub(crate) fn close_at_once(shared: &Arc<Shared>) {
     shared.closing.store(true, Ordering::Release);
     for half in [&shared.main, &shared.bulk] {

@@ -132,17 +132,10 @@ pub(crate) fn has_trusted_issuer(connection: &quinn::Connection, credentials: &C
     verifier.is_ok_and(|verifier| verifier.verify_client_cert(leaf, intermediates, at).is_ok())
 }
 
-/// Checks the identity in a certificate whose chain is valid.
-fn judge(leaf: &CertificateDer<'_>, cluster: &str, must_be_node: bool) -> Result<(), Rejection> {
+/// Checks that a certificate with a valid chain belongs to `cluster`, and returns its holder's role.
+fn check_identity(leaf: &CertificateDer<'_>, cluster: &str) -> Result<Kind, Rejection> {
     let identity = Identity::of_certificate(leaf).map_err(|_| Rejection::BadCertificate)?;
-    if identity.cluster != cluster {
-        return Err(Rejection::OtherCluster);
-    }
-    match identity.kind {
-        Kind::Node => Ok(()),
-        Kind::Client | Kind::Operator if must_be_node => Err(Rejection::NotANode),
-        Kind::Client | Kind::Operator => Ok(()),
-    }
+    if identity.cluster == cluster { Ok(identity.kind) } else { Err(Rejection::OtherCluster) }
 }
 
 /// Classifies a failed chain verification.
@@ -187,8 +180,10 @@ impl ServerCertVerifier for NodeVerifier {
             self.algorithms.all,
         )
         .map_err(|error| refused(chain_failure(&error)))?;
-        judge(leaf, &self.cluster, true).map_err(refused)?;
-        Ok(ServerCertVerified::assertion())
+        match check_identity(leaf, &self.cluster).map_err(refused)? {
+            Kind::Node => Ok(ServerCertVerified::assertion()),
+            Kind::Client | Kind::Operator => Err(refused(Rejection::NotANode)),
+        }
     }
 
     fn verify_tls12_signature(
@@ -229,7 +224,7 @@ impl ClientCertVerifier for DiallerVerifier {
             .chain
             .verify_client_cert(leaf, intermediates, now)
             .map_err(|error| refused(chain_failure(&error)))?;
-        judge(leaf, &self.cluster, false).map_err(refused)?;
+        check_identity(leaf, &self.cluster).map_err(refused)?;
         Ok(verified)
     }
 

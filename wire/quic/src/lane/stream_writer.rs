@@ -1,7 +1,7 @@
 //! Sends large messages, one stream each, and cancels those that were abandoned.
 //!
-//! Invariant: streams finish in order. Streams that share a slow link evenly all finish late, so that none meets its deadline.
-//! Deliberately absent: resuming a message on another connection.
+//! Invariant: streams finish in order. Streams that share a slow link evenly all finish late, so that none
+//! meets its deadline. Deliberately absent: resuming a message on another connection.
 
 use super::{Writer, is_late};
 use crate::queue::{Header, weight};
@@ -57,7 +57,8 @@ pub(super) struct StreamWriter<'a> {
     /// STREAM frames sent and ACK frames received, as of the last progress.
     frames: (u64, u64),
     next_notice: Tick,
-    /// The pages that were unsent when notices were last due. Only a page that stays for a whole interval gets a notice.
+    /// The pages that were unsent when notices were last due. Only a page that stays for a whole interval
+    /// gets a notice.
     slow_pages: Vec<Header>,
     /// An oversized message is logged once per connection.
     logged_oversized: bool,
@@ -119,7 +120,8 @@ impl<'a> StreamWriter<'a> {
         })
     }
 
-    /// Starts the next queued message that is still wanted. Without one the stream ends empty, which readers ignore.
+    /// Starts the next queued message that is still wanted. Without one the stream ends empty, which readers
+    /// ignore.
     fn start_next(&mut self, stream: SendStream) {
         let Writer { queue, liveness, port } = self.writer;
         let mut batch = Vec::new();
@@ -145,7 +147,8 @@ impl<'a> StreamWriter<'a> {
         }
     }
 
-    /// The message's frame, or the reason not to send it. A reply that is too large for the peer becomes a refusal.
+    /// The message's frame, or the reason not to send it. A reply that is too large for the peer becomes a
+    /// refusal.
     fn encode(&mut self, envelope: &Envelope, now: Tick) -> Result<Bytes, Refusal> {
         if self.is_expired(envelope, now) || !self.writer.port.awaits(envelope.op) {
             return Err(Refusal::NotSent);
@@ -173,7 +176,8 @@ impl<'a> StreamWriter<'a> {
         Ok(buffer.freeze())
     }
 
-    /// When the requester stops waiting. Clients and requesters of pages wait while there is progress, and gossip has no requester.
+    /// When the requester stops waiting. Clients and requesters of pages wait while there is progress, and
+    /// gossip has no requester.
     fn expiry(&self, envelope: &Envelope) -> Option<Tick> {
         let outlives_deadline = [envelope.from.role, envelope.to.role].contains(&Role::Session)
             || matches!(envelope.body, Body::Gossip(_))
@@ -209,7 +213,8 @@ impl<'a> StreamWriter<'a> {
         let now = self.writer.port.now();
         self.discard_queued(|envelope| self.is_expired(envelope, now));
         self.cancel_abandoned(now);
-        // quinn reports no acknowledged bytes. Retransmissions to a dead peer advance only the first count, keep-alives the second.
+        // quinn reports no acknowledged bytes. Retransmissions to a dead peer advance only the first count,
+        // keep-alives the second.
         let stats = self.connection.stats();
         let frames = (stats.frame_tx.stream, stats.frame_rx.acks);
         if !self.open.is_empty() && frames.0 > self.frames.0 && frames.1 > self.frames.1 {
@@ -223,7 +228,8 @@ impl<'a> StreamWriter<'a> {
         let cancelled = self.writer.queue.take_cancelled();
         for index in (0..self.open.len()).rev() {
             let Some(Outgoing { header, expires, .. }) = self.open.get(index) else { continue };
-            // In a backlog each message is about to expire when its turn comes. Without a full grace period none would finish.
+            // In a backlog each message is about to expire when its turn comes. Without a full grace period
+            // none would finish.
             let turn = if index == 0 { self.oldest_since } else { Tick(0) };
             if expires.is_some_and(|expires| expires.max(turn).plus_ms(GRACE_MS) <= now)
                 || cancelled.iter().any(|page| header.is_page_of(*page))

@@ -1,6 +1,7 @@
-//! Reads a large frame, the only content of its stream.
+//! Reads large frames, each the only content of its stream.
 //!
-//! Invariant: a member's frame may take any time while it makes progress; a stalled or abandoned frame releases its memory.
+//! Invariant: a member's frame may take any time while it makes progress; a stalled or abandoned frame
+//! releases its memory.
 
 use super::{PERMIT_BYTES, close_malformed, length};
 use crate::lane::Port;
@@ -26,16 +27,17 @@ enum ReadError {
     Malformed(FrameError),
 }
 
-/// Reads and delivers the frame. `budget` bounds the bytes of all frames that are being read.
-pub(crate) async fn read_large(
-    stream: RecvStream,
-    connection: Connection,
-    port: Arc<dyn Port>,
-    budget: Arc<Semaphore>,
-) {
-    match read_frame(stream, &connection, port.as_ref(), &budget).await {
-        Ok(()) | Err(ReadError::Incomplete) => {}
-        Err(ReadError::Malformed(error)) => close_malformed(&connection, error),
+/// Reads and delivers large frames until the connection closes. `budget` bounds the bytes of all frames that
+/// are being read.
+pub(crate) async fn read_large(connection: &Connection, port: Arc<dyn Port>, budget: &Arc<Semaphore>) {
+    while let Ok(stream) = connection.accept_uni().await {
+        let (connection, port, budget) = (connection.clone(), Arc::clone(&port), Arc::clone(budget));
+        tokio::spawn(async move {
+            match read_frame(stream, &connection, port.as_ref(), &budget).await {
+                Ok(()) | Err(ReadError::Incomplete) => {}
+                Err(ReadError::Malformed(error)) => close_malformed(&connection, error),
+            }
+        });
     }
 }
 
@@ -58,7 +60,8 @@ async fn read_frame(
         held = budget.acquire_many(permits) => held.map_err(|_| ReadError::Incomplete)?,
         _ = connection.closed() => return Err(ReadError::Incomplete),
     };
-    // An older peer mistakes a stopped stream for a closed connection, and sends no large message on it again.
+    // An older peer mistakes a stopped stream for a closed connection, and sends no large message on it
+    // again.
     let can_cancel = version.supports(Capability::TransferProgress);
     let started = port.now();
     let mut content = BytesMut::new();

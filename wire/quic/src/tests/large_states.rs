@@ -1,4 +1,5 @@
-//! Frames over 64 MiB reach peers that support them. With older peers, the requester gets a refusal instead of a timeout.
+//! Frames over 64 MiB reach peers that support them. With older peers, the requester gets a refusal instead
+//! of a timeout.
 
 use super::harness::{Authority, Node, Settings};
 use crate::Kind;

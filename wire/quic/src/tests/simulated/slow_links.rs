@@ -1,4 +1,5 @@
-//! Large messages on a slow link: they finish in order, take as long as they need, and stop when they are abandoned.
+//! Large messages on a slow link: they finish in order, take as long as they need, and stop when they are
+//! abandoned.
 
 use super::wire::{Fate, Weather};
 use super::{Process, Stage, ms, pass, virtually};
