@@ -1,4 +1,5 @@
-//! Access control: revocation of certificate names, and per-keyspace grants. Every call needs an operator's certificate.
+//! Access control: revocation of certificate names, and per-keyspace grants. Every call needs an operator's
+//! certificate.
 //!
 //! ```no_run
 //! use anser_client::access::{CertificateName, Permission};
@@ -14,8 +15,9 @@
 //! ```
 
 use crate::changes::{self, RingError};
-use crate::client::{Client, Shared};
+use crate::client::Client;
 use crate::peer::Peer;
+use crate::shared::Shared;
 use anser_model::ring::{AccessAction, AccessChange, Change, NodeName};
 pub use anser_model::ring::{AccessError, AccessList, CertificateName, Permission, Rights};
 use anser_model::{KeyspaceName, NodeId, RingVersion};
@@ -66,8 +68,9 @@ impl Client {
     /// Revokes every certificate with this name, including future ones, and closes their connections.
     ///
     /// # Errors
-    /// The caller's own name and the names of members are refused. Like the other access changes, it needs a majority of the voters
-    /// and 0.3.0 or later on every member. After any error except [`RingError::Unknown`], access is unchanged.
+    /// The caller's own name and the names of members are refused. Like the other access changes, it needs a
+    /// majority of the voters and 0.3.0 or later on every member. After any error except
+    /// [`RingError::Unknown`], access is unchanged.
     pub async fn revoke(&self, name: &CertificateName) -> Result<AccessChanged, RingError> {
         change(&self.shared, name, AccessAction::Revoke).await
     }

@@ -51,13 +51,12 @@ enum News {
 
 /// Connects to the first address that returns the ring.
 pub(crate) async fn connect(profile: &HostProfile) -> Result<Bootstrap, HostError> {
-    let no_name = |error| HostError { error, unresolved: Vec::new() };
     if profile.hosts.is_empty() {
-        return Err(no_name(ConnectError::NoAddress));
+        return Err(HostError::new(ConnectError::NoAddress));
     }
     let files = CredentialFiles::new(profile.ca.clone(), profile.cert.clone(), profile.key.clone());
     let credentials = Credentials::load(&profile.ca, &profile.cert, &profile.key)
-        .map_err(|error| no_name(ConnectError::Credentials(error.to_string())))?;
+        .map_err(|error| HostError::new(ConnectError::Credentials(error.to_string())))?;
     let endpoint = ClientEndpoint::new(credentials);
     let mut dials = JoinSet::new();
     for (host, turn) in profile.hosts.iter().cloned().zip(0u32..) {
@@ -134,7 +133,9 @@ pub(crate) async fn ask(endpoint: &ClientEndpoint, address: SocketAddr) -> Resul
                 tokio::time::sleep(NOT_READY_RETRY).await;
             }
             Answer::NotReady => {
-                return Err(plain("the node is not serving yet, or was removed; its /ready page has the reason"));
+                return Err(plain(
+                    "the node is not serving yet, or was removed; its /ready page has the reason",
+                ));
             }
             Answer::Overloaded => return Err(plain("the node is overloaded")),
             Answer::NotSent => return Err(plain("the connection was lost")),
@@ -144,7 +145,9 @@ pub(crate) async fn ask(endpoint: &ClientEndpoint, address: SocketAddr) -> Resul
                 return Err(unanswered(DialError::RefusedByPeer { address, why: Rejection::Revoked }));
             }
             Answer::Denied(failure) => return Err(plain(&format!("refused: {failure:?}"))),
-            Answer::Done(_) | Answer::Unavailable { .. } => return Err(plain("the node sent an unexpected reply")),
+            Answer::Done(_) | Answer::Unavailable { .. } => {
+                return Err(plain("the node sent an unexpected reply"));
+            }
         }
     }
 }
@@ -152,33 +155,16 @@ pub(crate) async fn ask(endpoint: &ClientEndpoint, address: SocketAddr) -> Resul
 /// Describes a failed dial, without the address.
 fn unanswered(error: DialError) -> Unanswered {
     let (why, not_allowed) = match error {
-        DialError::RefusedByPeer { why, .. } => (format!("the node rejected this client: {why}"), denies(why)),
+        DialError::RefusedByPeer { why, .. } => {
+            (format!("the node rejected this client: {why}"), why.is_certificate_error())
+        }
         DialError::RefusedByUs { why, .. } => {
-            (format!("this client rejected the node: {why}"), denies(why))
+            (format!("this client rejected the node: {why}"), why.is_certificate_error())
         }
         DialError::TimedOut { .. } => ("unreachable: timed out".to_owned(), false),
         DialError::Closed { why, .. } | DialError::Socket { why, .. } => (why, false),
     };
     Unanswered { why, not_allowed }
-}
-
-/// Whether it is a matter of certificates, which trying again does not change.
-pub(crate) fn denies(why: Rejection) -> bool {
-    match why {
-        Rejection::OtherAuthority
-        | Rejection::NoCertificate
-        | Rejection::Expired
-        | Rejection::Revoked
-        | Rejection::BadCertificate
-        | Rejection::OtherCluster
-        | Rejection::NotANode
-        | Rejection::OtherNode => true,
-        Rejection::Oneself
-        | Rejection::DuplicateNode
-        | Rejection::OtherProtocol
-        | Rejection::BadHello
-        | Rejection::TooManySessions => false,
-    }
 }
 
 /// Builds the first view, and keeps the connection. The home data centre is that of the profile's first node,
@@ -196,7 +182,7 @@ fn first_view(address: SocketAddr, found: Answered, dialled: &Dialled) -> Result
     let first = view.peers.iter().filter_map(place).min().map_or(node, |(_, first)| first);
     view.home = view.record.entry(&first).map(|entry| entry.dc.clone());
     if let Some(peer) = view.peer(&node) {
-        peer.adopt(connection);
+        peer.set_link(connection);
     }
     Ok((view, clock))
 }

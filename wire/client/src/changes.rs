@@ -3,9 +3,9 @@
 //! Invariant: all attempts carry one change ID, so a retry is never applied twice. Once a node may have
 //! proposed the change, every error is [`RingError::Unknown`].
 
-use crate::client::Shared;
 use crate::peer::Peer;
 use crate::route;
+use crate::shared::Shared;
 use crate::{attempt, pursuit::Answer};
 use anser_model::ring::{Change, ChangeError, ChangeId};
 use anser_model::{NodeId, RingVersion};
@@ -49,7 +49,9 @@ pub enum RingError {
     #[error("the cluster cannot be reached; nothing changed; check that its nodes are running")]
     Unreachable,
     /// A node received the change, but its outcome was not observed. **It may or may not have been applied.**
-    #[error("unknown: timed out; the change may or may not have been applied; check the keyspaces or the ring before retrying")]
+    #[error(
+        "unknown: timed out; the change may or may not have been applied; check the keyspaces or the ring before retrying"
+    )]
     Unknown,
 }
 
@@ -153,11 +155,6 @@ pub(crate) fn order(shared: &Shared) -> Vec<Arc<Peer>> {
     let mut order = route::any_order(&shared.view(), &mut shared.random());
     order.sort_by_key(|peer| !peer.is_connected());
     order
-}
-
-/// Whether a node runs release 0.1.0, which supports only the initial ring record.
-pub(crate) async fn is_old(shared: &Shared, peer: &Arc<Peer>) -> bool {
-    peer.version(&shared.endpoint).await.is_some_and(|version| version < Version::TWO)
 }
 
 #[cfg(test)]

@@ -1,33 +1,22 @@
 //! The [`Client`] handle: connecting, and reading and writing keys. Administrative calls are in the module of
 //! their topic.
 
-use crate::changes::RingError;
-use crate::clock::Clock;
 use crate::differences::Differences;
 use crate::error::{ClusterError, ConnectError, GetError, HostError, PutError};
-use crate::keyspaces::{Keyspace, Properties};
-use crate::losses::Losses;
-use crate::options::{Found, GetOptions, PutOptions, TIMEOUT_MAX, Written};
-use crate::peer::{Peer, Work};
+use crate::options::{Found, GetOptions, PutOptions, Written};
+use crate::peer::Work;
 use crate::profile::{HostProfile, Profile};
-use crate::pursuit::{Cause, Ending, Move, Pursuit};
-use crate::repair::{Repair, RepairError};
-use crate::ring::{self, Ring};
-use crate::runs::Runs;
-use crate::view::View;
-use crate::{attempt, bootstrap, changes, keeper, keyspaces, losses, plan, renewal, route};
+use crate::pursuit::{Cause, Ending};
+use crate::shared::Shared;
+use crate::{bootstrap, keeper, renewal, route};
 use anser_model::key::VALUE_BYTES_MAX;
-use anser_model::ring::{Change, MemberChange, MemberChanges, NodeName};
-use anser_model::{Body as Value, Hlc, Key, KeyspaceName, NodeId, RequestId};
+use anser_model::{Body as Value, Hlc, Key, KeyspaceName, RequestId};
 use anser_proto::client::{ClientRequest, ClusterReply, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::{Body, Role, Version};
-use anser_quic::{ClientEndpoint, HostPort};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tokio::sync::Notify;
 
 /// The timeout of a request for the cluster's status.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,27 +35,6 @@ const CLOSE_MAX: Duration = Duration::from_millis(5);
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
-}
-
-/// The state shared by all clones of a client and its background tasks.
-pub(crate) struct Shared {
-    pub endpoint: ClientEndpoint,
-    pub hosts: Vec<HostPort>,
-    pub clock: Clock,
-    /// Wakes the monitor task, after a failure or a newer ring version.
-    pub trouble: Arc<Notify>,
-    /// Whether an operation has run since the last refresh of the view.
-    pub used: AtomicBool,
-    /// Whether the view should be refreshed soon, for example because a receipt had a newer ring version.
-    pub outdated: AtomicBool,
-    step: AtomicU64,
-    view: RwLock<Arc<View>>,
-    writer: u128,
-    seq: AtomicU64,
-    runs: Runs,
-    draws: AtomicU64,
-    attempts: AtomicU64,
-    refused: AtomicU64,
 }
 
 /// A client's counters since it connected. Returned by [`Client::counts`].
@@ -99,27 +67,10 @@ impl Client {
     /// A [`HostError`] with the error that [`Client::connect`] would return, and the names that did not
     /// resolve.
     pub async fn connect_to_hosts(profile: HostProfile) -> Result<Client, HostError> {
-        let no_name = |error| HostError { error, unresolved: Vec::new() };
-        let writer = random_writer().map_err(|why| no_name(ConnectError::Credentials(why)))?;
+        let writer = random_writer().map_err(|why| HostError::new(ConnectError::Credentials(why)))?;
         let found = bootstrap::connect(&profile).await?;
-        let clock = Clock::default();
-        clock.compare(found.clock.ms());
-        let shared = Arc::new(Shared {
-            endpoint: found.endpoint,
-            hosts: profile.hosts,
-            clock,
-            trouble: Arc::new(Notify::new()),
-            used: AtomicBool::new(false),
-            outdated: AtomicBool::new(false),
-            step: AtomicU64::new(0),
-            view: RwLock::new(Arc::new(found.view)),
-            writer,
-            seq: AtomicU64::new(0),
-            runs: Runs::new(writer),
-            draws: AtomicU64::new(0),
-            attempts: AtomicU64::new(0),
-            refused: AtomicU64::new(0),
-        });
+        let shared = Arc::new(Shared::new(found.endpoint, profile.hosts, found.view, writer));
+        shared.clock.compare(found.clock.ms());
         keeper::spawn(&shared);
         renewal::spawn(&shared, found.files);
         Ok(Client { shared })
@@ -229,12 +180,6 @@ impl Client {
         }
     }
 
-    /// Those of `members` that refuse writes because their disk is full or read-only. Omits members that do not reply within a second,
-    /// or joined in the last few seconds. A node of release 0.2.0 reports its disk only after a repair has run into it.
-    pub async fn full_disks(&self, members: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        crate::disk_space::full_members(&self.shared, members).await
-    }
-
     /// Closes the connections of this client and all its clones, and notifies the nodes. Do not use the
     /// client afterwards.
     ///
@@ -244,90 +189,10 @@ impl Client {
         let _sent = tokio::time::timeout(CLOSE_MAX, self.shared.endpoint.close()).await;
     }
 
-    /// Has every node compare its copies with all others', and read what they lack; waits until they have. `told` hears how far that is.
-    /// Of one keyspace, or of all.
-    pub async fn repair(
-        &self,
-        keyspace: Option<&KeyspaceName>,
-        told: impl FnMut(&Repair),
-    ) -> Result<Repair, RepairError> {
-        crate::repair::run(&self.shared, keyspace, told).await
-    }
-
-    /// The keyspaces with their properties, as the node that answers first knows them.
-    pub async fn keyspaces(&self) -> Result<Vec<Keyspace>, RingError> {
-        keyspaces::list(&self.shared).await
-    }
-
-    /// Makes a keyspace; what is not said is as in `default`. It takes an operator's certificate, as the two below.
-    pub async fn create_keyspace(
-        &self,
-        name: &KeyspaceName,
-        properties: Properties,
-    ) -> Result<(), RingError> {
-        changes::change(&self.shared, Change::CreateKeyspace { name: name.clone(), properties }).await
-    }
-
-    /// Alters a keyspace; what is not said stays.
-    pub async fn alter_keyspace(&self, name: &KeyspaceName, properties: Properties) -> Result<(), RingError> {
-        changes::change(&self.shared, Change::AlterKeyspace { name: name.clone(), properties }).await
-    }
-
-    /// Drops a keyspace, with all that is in it.
-    pub async fn drop_keyspace(&self, name: &KeyspaceName) -> Result<(), RingError> {
-        changes::change(&self.shared, Change::DropKeyspace { name: name.clone() }).await
-    }
-
-    /// Who holds what, and what moves.
-    pub async fn ring(&self) -> Result<Ring, RingError> {
-        ring::describe(&self.shared).await
-    }
-
-    /// Has members hold more or less than before, all of this at once. Copies move from then on: [`Ring::moving`] tells how many still do. It is
-    /// refused if members or keyspaces were changed since `planned` was told, and where keys would have fewer replicas unless that is wanted. It
-    /// takes an operator's certificate.
-    pub async fn change_members(
-        &self,
-        planned: &Ring,
-        changes: Vec<(NodeName, MemberChange)>,
-        fewer_replicas: bool,
-    ) -> Result<(), RingError> {
-        let changes = MemberChanges { changes, since: Some(planned.since()), fewer_replicas };
-        changes::change(&self.shared, Change::Members(changes)).await
-    }
-
-    /// How many bytes of keys and values each node holds in tables, of those that answer: for [`Ring::plan`]. It takes an operator's
-    /// certificate.
-    pub async fn stored(&self) -> Result<BTreeMap<NodeId, u64>, RingError> {
-        plan::stored(&self.shared).await
-    }
-
-    /// Copies that were lost and wait for each other.
-    pub async fn losses(&self) -> Result<Losses, RingError> {
-        self.losses_without(&BTreeSet::new()).await
-    }
-
-    /// The same if these nodes never come back, and are switched off. Where the majority of votes is gone with them,
-    /// [`accept_losses`](Client::accept_losses) has the cluster go on without them: they are members no more, and can't be again.
-    ///
-    /// # Errors
-    /// As of [`losses`](Client::losses).
-    pub async fn losses_without(&self, given_up: &BTreeSet<NodeId>) -> Result<Losses, RingError> {
-        losses::find(&self.shared, given_up).await
-    }
-
-    /// Goes on without what was lost: the copies that wait are refilled from those that are whole, or count as whole where none is. What
-    /// only the lost ones held is gone. It takes an operator's certificate.
-    pub async fn accept_losses(&self, losses: &Losses) -> Result<(), RingError> {
-        losses::accept(&self.shared, losses).await
-    }
-
     /// Returns the client's counters.
     pub fn counts(&self) -> Counts {
-        Counts {
-            attempts: self.shared.attempts.load(Ordering::Relaxed),
-            refused: self.shared.refused.load(Ordering::Relaxed),
-        }
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        Counts { attempts: load(&self.shared.attempts), refused: load(&self.shared.refused) }
     }
 
     /// Executes a put or delete. If a node rejects the timestamp, the write is reissued under a new request
@@ -406,106 +271,10 @@ impl Client {
     }
 }
 
-impl Shared {
-    /// The current view of the cluster.
-    pub fn view(&self) -> Arc<View> {
-        Arc::clone(&self.view.read().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Replaces the view.
-    pub fn set_view(&self, view: View) {
-        *self.view.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(view);
-    }
-
-    /// A random generator for one operation, to spread load and add jitter. Not for secrets.
-    pub fn random(&self) -> fastrand::Rng {
-        const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
-        let draw = self.draws.fetch_add(1, Ordering::Relaxed).wrapping_mul(ODD);
-        fastrand::Rng::with_seed(RequestId { writer: self.writer, seq: draw }.hash64())
-    }
-
-    /// Schedules a refresh of the view if a receipt has a new ring version, since replicas may have moved.
-    fn note_step(&self, outcome: &Outcome) {
-        let step = match outcome {
-            Outcome::Put(put) => put.receipt.step.0,
-            Outcome::Get(get) => get.receipt.step.0,
-            _ => return,
-        };
-        let before = self.step.fetch_max(step, Ordering::Relaxed);
-        if before > 0 && step > before {
-            self.outdated.store(true, Ordering::Relaxed);
-            self.trouble.notify_one();
-        }
-    }
-
-    /// Runs one operation: tries the peers in `order` as the retry policy decides. `body` builds the request,
-    /// given whether an earlier attempt may have been applied. `measure` selects the latency estimate to use
-    /// and update.
-    async fn pursue(
-        &self,
-        order: &[Arc<Peer>],
-        to: Role,
-        body: impl Fn(bool) -> Body,
-        timeout: Duration,
-        measure: Option<Work>,
-    ) -> Result<Outcome, Ending> {
-        self.used.store(true, Ordering::Relaxed);
-        let _under_way = self.runs.begin();
-        let timeout = timeout.min(TIMEOUT_MAX);
-        let begun = Instant::now();
-        let usual = measure.zip(order.first()).map(|(kind, peer)| peer.latency(kind)).unwrap_or_default();
-        let first = body(false);
-        let mut pursuit = Pursuit::new(order.len(), first.payload_bytes()).usually(usual);
-        let mut first = Some(first);
-        let mut random = self.random();
-        loop {
-            let asked = if first.is_some() { begun } else { Instant::now() };
-            let (made, left) = (first.take(), timeout.saturating_sub(asked - begun));
-            let (candidate, slice, retry) = match pursuit.next(left, random.f64()) {
-                Move::Try { candidate, slice, retry } => (candidate, slice, retry),
-                Move::Wait(wait) => {
-                    tokio::time::sleep(wait).await;
-                    continue;
-                }
-                Move::GiveUp(mut ending) => {
-                    if matches!(ending.cause, Cause::Unreachable { .. })
-                        && order.iter().any(|peer| peer.has_refused_certificate())
-                    {
-                        ending.cause = Cause::Denied(Failure::NotAllowed);
-                    }
-                    self.refused.fetch_add(pursuit.refused(), Ordering::Relaxed);
-                    self.trouble.notify_one();
-                    return Err(ending);
-                }
-            };
-            let Some(peer) = order.get(candidate) else { continue };
-            self.attempts.fetch_add(1, Ordering::Relaxed);
-            let body = made.unwrap_or_else(|| body(retry));
-            let result = peer.call_while_progressing(&self.endpoint, to, body, slice, left).await;
-            let (answer, clock) = attempt::answer(result);
-            if let Some(clock) = clock {
-                self.clock.follow(clock);
-            }
-            if let Some(outcome) = pursuit.answered(answer) {
-                self.note_step(&outcome);
-                if let Some(kind) = measure.filter(|kind| *kind != Work::Trial || candidate == 0) {
-                    peer.note_latency(kind, asked.elapsed());
-                }
-                if pursuit.refused() > 0 {
-                    self.refused.fetch_add(pursuit.refused(), Ordering::Relaxed);
-                }
-                return Ok(outcome);
-            }
-            if peer.failures() > 0 {
-                self.trouble.notify_one();
-            }
-        }
-    }
-}
-
 /// The random ID that distinguishes this client instance's request IDs from all others.
 fn random_writer() -> Result<u128, String> {
     let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).map_err(|error| format!("cannot get random bytes from the operating system: {error}"))?;
+    getrandom::fill(&mut bytes)
+        .map_err(|error| format!("cannot get random bytes from the operating system: {error}"))?;
     Ok(u128::from_le_bytes(bytes))
 }

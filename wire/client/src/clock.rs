@@ -52,12 +52,8 @@ impl Clock {
     /// Adopts the time of the bootstrap node, if it reported one and the local clock is off.
     pub fn compare(&self, node_ms: u64) {
         if node_ms > 0 && node_ms.abs_diff(wall_ms()) >= DIFFERENCE_MS_MIN {
-            self.correct(node_ms);
+            self.correct_at(node_ms, wall_ms());
         }
-    }
-
-    fn correct(&self, node_ms: u64) {
-        self.correct_at(node_ms, wall_ms());
     }
 
     /// Handles a rejected timestamp, given the time in the rejection. Returns the timestamp for the reissued
@@ -67,7 +63,7 @@ impl Clock {
             // The version to supersede is ahead, perhaps from a wrong clock. Only this write jumps ahead.
             return (self.stamp().max(Hlc::from_ms(node_ms)), Duration::ZERO);
         }
-        self.correct(node_ms);
+        self.correct_at(node_ms, wall_ms());
         let stamp = self.stamp();
         // The timestamp can be ahead only because an accepted one was. The margin covers nodes whose clocks
         // are slightly behind.
@@ -88,6 +84,7 @@ impl Clock {
         next(last.unwrap_or_else(|last| last))
     }
 
+    /// Adopts a node's time, even if that moves the clock backwards.
     fn correct_at(&self, node_ms: u64, wall_ms: u64) {
         let difference = i128::from(node_ms) - i128::from(wall_ms);
         self.offset_ms.store(i64::try_from(difference).unwrap_or(0), Ordering::Relaxed);
@@ -153,7 +150,11 @@ mod tests {
         let ahead_ms = first.ms() + 3_600_000;
         let (stamp, wait) = clock.stamp_anew(first, ahead_ms);
         assert!(stamp >= Hlc::from_ms(ahead_ms));
-        assert_eq!(wait, Duration::ZERO, "a node accepts the timestamp because of the version that it supersedes");
+        assert_eq!(
+            wait,
+            Duration::ZERO,
+            "a node accepts the timestamp because of the version that it supersedes"
+        );
         assert!(clock.stamp().ms() < ahead_ms);
     }
 

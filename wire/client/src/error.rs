@@ -66,6 +66,13 @@ pub struct HostError {
     pub unresolved: Vec<Unresolved>,
 }
 
+impl HostError {
+    /// An error that occurred before any name was looked up.
+    pub(crate) fn new(error: ConnectError) -> HostError {
+        HostError { error, unresolved: Vec::new() }
+    }
+}
+
 fn told(error: &ConnectError, unresolved: &[Unresolved]) -> String {
     let names: Vec<String> = unresolved.iter().map(ToString::to_string).collect();
     match error {
@@ -135,7 +142,9 @@ pub enum PutError {
     #[error("{0}")]
     BadContext(String),
     /// The keyspace refuses blind writes. Read the key, and write with the returned context.
-    #[error("this keyspace refuses writes without a context; read the key and write with the returned context")]
+    #[error(
+        "this keyspace refuses writes without a context; read the key and write with the returned context"
+    )]
     ContextNeeded,
     /// The key's siblings would exceed their limit in number or total size. Read the key, and write with the
     /// returned context to resolve them.
@@ -146,7 +155,9 @@ pub enum PutError {
     )]
     TooManySiblings,
     /// A node rejected the write's timestamp, even after the client had adjusted to the node's clock.
-    #[error("the local clock differs too much from the node's ({node_ms} ms since 1970); nothing was written; synchronize the clocks")]
+    #[error(
+        "the local clock differs too much from the node's ({node_ms} ms since 1970); nothing was written; synchronize the clocks"
+    )]
     BadClock {
         /// The node's time, in milliseconds since the Unix epoch.
         node_ms: u64,
@@ -172,7 +183,9 @@ pub enum PutError {
         alive: u32,
     },
     /// Request queues stayed full until the timeout. Retry later, or reduce concurrency.
-    #[error("overloaded: request queues stayed full until the timeout; nothing was written; try again later or reduce concurrency")]
+    #[error(
+        "overloaded: request queues stayed full until the timeout; nothing was written; try again later or reduce concurrency"
+    )]
     Overloaded,
     /// The disks of the key's replicas are nearly full. Reads and deletes still work.
     #[error(
@@ -183,7 +196,9 @@ pub enum PutError {
     #[error("unavailable: the nodes are not serving yet; nothing was written; try again later")]
     NotReady,
     /// No node could be reached before the timeout.
-    #[error("the cluster cannot be reached; tried {tried} nodes; nothing was written; check that they are running")]
+    #[error(
+        "the cluster cannot be reached; tried {tried} nodes; nothing was written; check that they are running"
+    )]
     Unreachable {
         /// The number of candidate nodes.
         tried: usize,
@@ -257,9 +272,11 @@ impl PutError {
             Failure::NotReady => PutError::NotReady,
             Failure::Unavailable { needed, alive } => PutError::Unavailable { needed, alive },
             Failure::NotAllowed => PutError::NotAllowed,
-            Failure::Unknown { acked, needed } => {
-                PutError::Unknown { acked, needed, why: "the consistency level was not met in time".to_owned() }
-            }
+            Failure::Unknown { acked, needed } => PutError::Unknown {
+                acked,
+                needed,
+                why: "the consistency level was not met in time".to_owned(),
+            },
         }
     }
 }
@@ -298,7 +315,9 @@ pub enum GetError {
         alive: u32,
     },
     /// Request queues stayed full until the timeout. Retry later, or reduce concurrency.
-    #[error("overloaded: request queues stayed full until the timeout; try again later or reduce concurrency")]
+    #[error(
+        "overloaded: request queues stayed full until the timeout; try again later or reduce concurrency"
+    )]
     Overloaded,
     /// The reachable nodes were not ready to serve before the timeout, for example because they are starting.
     #[error("unavailable: the nodes are not serving yet; try again later")]

@@ -3,10 +3,10 @@
 
 use crate::attempt;
 use crate::bootstrap;
-use crate::client::Shared;
 use crate::peer::Peer;
 use crate::pursuit::Answer;
 use crate::route;
+use crate::shared::Shared;
 use crate::view::View;
 use anser_proto::client::{ClientRequest, Outcome, RingReply};
 use anser_proto::{Body, Role};

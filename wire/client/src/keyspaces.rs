@@ -1,35 +1,76 @@
 //! Keyspaces and their properties. See [`Client::keyspaces`] and [`Client::create_keyspace`].
 
-use crate::attempt;
-use crate::changes::{RingError, is_old, order};
-use crate::client::Shared;
+use crate::changes::{self, RingError, order};
+use crate::client::Client;
 use crate::pursuit::Answer;
+use anser_model::KeyspaceName;
+use anser_model::ring::Change;
 pub use anser_model::ring::{
     Blind, ChangeError, Compression, Conflicts, DcName, Durability, Keyspace, Properties, QuorumKind,
     Replicas,
 };
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::{Body, Role};
 use std::time::Duration;
 
 /// The timeout of a request to one node.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// The keyspaces, as the first node that answers knows them.
-pub(crate) async fn list(shared: &Shared) -> Result<Vec<Keyspace>, RingError> {
-    let mut last = RingError::Unreachable;
-    for peer in order(shared) {
-        if is_old(shared, &peer).await {
-            // While a member runs release 0.1.0, `default` is the only keyspace.
-            return Ok(shared.view().record.keyspaces.clone());
+impl Client {
+    /// Returns the keyspaces and their properties, as known to the first node that replies.
+    ///
+    /// # Errors
+    /// [`RingError::Unreachable`] if no node replies, or [`RingError::NotAllowed`] if the certificate is
+    /// revoked.
+    pub async fn keyspaces(&self) -> Result<Vec<Keyspace>, RingError> {
+        let mut last = RingError::Unreachable;
+        for peer in order(&self.shared) {
+            if peer.is_first_release(&self.shared.endpoint).await {
+                // While a member runs release 0.1.0, `default` is the only keyspace.
+                return Ok(self.shared.view().record.keyspaces.clone());
+            }
+            match self
+                .shared
+                .request(&peer, Role::Membership, ClientRequest::DescribeKeyspaces, ANSWER_MAX)
+                .await
+            {
+                Answer::Done(Outcome::Keyspaces(keyspaces)) => return Ok(keyspaces),
+                Answer::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
+                _ => {}
+            }
         }
-        let body = Body::Client(ClientRequest::DescribeKeyspaces);
-        let answer = peer.call(&shared.endpoint, Role::Membership, body, ANSWER_MAX).await;
-        match attempt::answer(answer).0 {
-            Answer::Done(Outcome::Keyspaces(keyspaces)) => return Ok(keyspaces),
-            Answer::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
-            _ => {}
-        }
+        Err(last)
     }
-    Err(last)
+
+    /// Creates a keyspace. Unset properties are copied from the keyspace `default`. Needs an operator's
+    /// certificate.
+    ///
+    /// # Errors
+    /// [`RingError::Refused`] if the name is taken or the properties are invalid. See [`RingError`] for the
+    /// errors of every ring change.
+    pub async fn create_keyspace(
+        &self,
+        name: &KeyspaceName,
+        properties: Properties,
+    ) -> Result<(), RingError> {
+        changes::change(&self.shared, Change::CreateKeyspace { name: name.clone(), properties }).await
+    }
+
+    /// Changes a keyspace's properties. Unset properties keep their values. Needs an operator's certificate.
+    ///
+    /// # Errors
+    /// [`RingError::Refused`] if the keyspace does not exist or the change is invalid. See [`RingError`] for
+    /// the errors of every ring change.
+    pub async fn alter_keyspace(&self, name: &KeyspaceName, properties: Properties) -> Result<(), RingError> {
+        changes::change(&self.shared, Change::AlterKeyspace { name: name.clone(), properties }).await
+    }
+
+    /// Drops a keyspace, and permanently deletes all its data. Needs an operator's certificate.
+    ///
+    /// # Errors
+    /// [`RingError::Refused`] if the keyspace does not exist or is `default`. See [`RingError`] for the
+    /// errors of every ring change.
+    pub async fn drop_keyspace(&self, name: &KeyspaceName) -> Result<(), RingError> {
+        changes::change(&self.shared, Change::DropKeyspace { name: name.clone() }).await
+    }
 }

@@ -1,5 +1,6 @@
 //! The asynchronous Rust client for Anser, a Dynamo-style key-value store. It runs on Tokio and connects over
-//! QUIC with mutual TLS. It sends each request directly to a replica of the key, and fails over to other nodes.
+//! QUIC with mutual TLS. It sends each request directly to a replica of the key, and fails over to other
+//! nodes.
 //!
 //! # Example
 //!
@@ -67,6 +68,7 @@ mod repair;
 pub mod ring;
 mod route;
 mod runs;
+mod shared;
 mod view;
 
 pub use anser_model::{Key, KeyspaceName, Level};

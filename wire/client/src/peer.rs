@@ -1,6 +1,5 @@
 //! The client's state for one node: its address, its connection, its recent latency and its failures.
 
-use crate::bootstrap::denies;
 use anser_model::NodeId;
 use anser_proto::{Body, Refusal, Role, Version};
 use anser_quic::{CallError, ClientConnection, ClientEndpoint, ConnectError, Credentials, Rejection};
@@ -52,8 +51,8 @@ impl Peer {
     }
 
     /// Uses `link` for further calls.
-    pub fn adopt(&self, connection: ClientConnection) {
-        self.set_link(connection);
+    pub fn set_link(&self, link: ClientConnection) {
+        *self.link.write().unwrap_or_else(PoisonError::into_inner) = Some(link);
     }
 
     /// The moving average of the latency; zero if there is no sample yet.
@@ -144,9 +143,14 @@ impl Peer {
         }
     }
 
+    /// Whether the node is reachable and runs release 0.1.0, which supports only the initial ring record.
+    pub async fn is_first_release(self: &Arc<Self>, endpoint: &ClientEndpoint) -> bool {
+        self.version(endpoint).await.is_some_and(|version| version < Version::TWO)
+    }
+
     /// Whether the node refused the latest dial because of the client's certificate.
     pub fn has_refused_certificate(&self) -> bool {
-        self.rejection().is_some_and(denies)
+        self.rejection().is_some_and(Rejection::is_certificate_error)
     }
 
     /// Closes the connection unless a CA of these credentials issued the node's certificate.
@@ -169,10 +173,6 @@ impl Peer {
     fn link(&self) -> Option<ClientConnection> {
         let link = self.link.read().unwrap_or_else(PoisonError::into_inner);
         link.as_ref().filter(|link| !link.is_closed()).cloned()
-    }
-
-    fn set_link(&self, link: ClientConnection) {
-        *self.link.write().unwrap_or_else(PoisonError::into_inner) = Some(link);
     }
 
     /// Connects, and waits at most `patience`. Concurrent callers share one dial.

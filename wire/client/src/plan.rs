@@ -1,7 +1,7 @@
 //! Previews a membership change: its warnings, and the replicas that it would move.
 
 use crate::changes::RingError;
-use crate::client::Shared;
+use crate::client::Client;
 use crate::ring::{MemberChange, NodeName, Ring, Warning};
 use anser_model::ring::{Change, ChangeError, ChangeId, MemberChanges};
 use anser_model::{NodeId, PartitionId};
@@ -37,11 +37,8 @@ impl Ring {
         changes: &[(NodeName, MemberChange)],
         fewer_replicas: bool,
     ) -> Result<Vec<Warning>, ChangeError> {
-        self.warnings_of(&Change::Members(MemberChanges {
-            changes: changes.to_vec(),
-            since: None,
-            fewer_replicas,
-        }))
+        let changes = MemberChanges { changes: changes.to_vec(), since: None, fewer_replicas };
+        self.warnings_of(&Change::Members(changes))
     }
 
     pub(crate) fn warnings_of(&self, change: &Change) -> Result<Vec<Warning>, ChangeError> {
@@ -94,19 +91,25 @@ impl Ring {
     }
 }
 
-/// How many bytes of keys and values each node's tables hold, of those that answer.
-pub(crate) async fn stored(shared: &Shared) -> Result<BTreeMap<NodeId, u64>, RingError> {
-    let mut stored = BTreeMap::new();
-    for peer in &shared.view().peers {
-        if peer.version(&shared.endpoint).await.is_none_or(|version| version < Version::TWO) {
-            continue;
+impl Client {
+    /// Returns the bytes of keys and values in each node's SSTables, as input for [`Ring::plan`]. Omits nodes
+    /// that do not reply. Needs an operator's certificate.
+    ///
+    /// # Errors
+    /// [`RingError::NotAllowed`] without an operator's certificate.
+    pub async fn stored(&self) -> Result<BTreeMap<NodeId, u64>, RingError> {
+        let mut stored = BTreeMap::new();
+        for peer in &self.shared.view().peers {
+            if peer.version(&self.shared.endpoint).await.is_none_or(|version| version < Version::TWO) {
+                continue;
+            }
+            let body = Body::Admin(AdminRequest::DescribeStored);
+            match peer.call(&self.shared.endpoint, Role::Membership, body, ANSWER_MAX).await {
+                Ok(Body::AdminReply(AdminReply::Stored { bytes })) => _ = stored.insert(peer.node, bytes),
+                Ok(Body::Refused(Refusal::NotAllowed)) => return Err(RingError::NotAllowed),
+                _ => {}
+            }
         }
-        let body = Body::Admin(AdminRequest::DescribeStored);
-        match peer.call(&shared.endpoint, Role::Membership, body, ANSWER_MAX).await {
-            Ok(Body::AdminReply(AdminReply::Stored { bytes })) => _ = stored.insert(peer.node, bytes),
-            Ok(Body::Refused(Refusal::NotAllowed)) => return Err(RingError::NotAllowed),
-            _ => {}
-        }
+        Ok(stored)
     }
-    Ok(stored)
 }

@@ -6,6 +6,7 @@
 //! Invariant (I-7): once an attempt's outcome is unknown, `maybe_applied` stays set, so the operation is
 //! never reported as failed. Deliberately absent: any knowledge of the operation's type.
 
+use anser_model::backoff;
 use anser_proto::client::{Failure, Outcome};
 use std::fmt;
 use std::time::Duration;
@@ -21,8 +22,8 @@ const ATTEMPT_FIRST_MAX: Duration = Duration::from_millis(800);
 const ATTEMPT_FIRST_USUAL: u32 = 20;
 /// The lower bound of that limit.
 const ATTEMPT_FIRST_MIN: Duration = Duration::from_millis(150);
-/// The initial cap on an attempt. It doubles after each attempt that reaches it: the size of a key's state is not known in
-/// advance, and a fixed cap would make a large one unreadable with any timeout.
+/// The initial cap on an attempt. It doubles after each attempt that reaches it: the size of a key's state is
+/// not known in advance, and a fixed cap would make a large one unreadable with any timeout.
 const ATTEMPT_CAP_FIRST: Duration = Duration::from_secs(5);
 /// The highest cap: coordinators end an operation after this time.
 const ATTEMPT_CAP_MAX: Duration = Duration::from_secs(60);
@@ -30,15 +31,15 @@ const ATTEMPT_CAP_MAX: Duration = Duration::from_secs(60);
 const ATTEMPT_SHARED_MIN: Duration = Duration::from_millis(250);
 /// The minimum timeout of an attempt, per MiB of payload.
 const ATTEMPT_A_MIB: Duration = Duration::from_millis(100);
-/// If the timeout allows, a large write gets this many times as long. Its siblings are replicated with it, and a premature retry
-/// sends and logs all of them again.
+/// If the timeout allows, a large write gets this many times as long. Its siblings are replicated with it,
+/// and a premature retry sends and logs all of them again.
 const SIBLINGS_ALLOWANCE: u32 = 5;
 /// No attempt starts with less time left.
 const ATTEMPT_MIN: Duration = Duration::from_millis(2);
 /// The first backoff. It doubles each time.
-const BACKOFF_FIRST: Duration = Duration::from_millis(4);
+const BACKOFF_FIRST_MS: u64 = 4;
 /// The longest backoff.
-const BACKOFF_MAX: Duration = Duration::from_millis(250);
+const BACKOFF_MAX_MS: u64 = 250;
 /// The number of reports of too few live replicas that end the operation. The first reporter may itself be
 /// partitioned.
 const UNAVAILABLE_TIMES: usize = 2;
@@ -110,8 +111,12 @@ impl fmt::Display for Cause {
             Cause::Denied(failure) => {
                 write!(f, "one attempt was not confirmed, and a retry was refused ({failure:?})")
             }
-            Cause::Overloaded => f.write_str("one attempt was not confirmed, and the nodes were then overloaded"),
-            Cause::NotReady => f.write_str("one attempt was not confirmed, and the nodes were then not serving"),
+            Cause::Overloaded => {
+                f.write_str("one attempt was not confirmed, and the nodes were then overloaded")
+            }
+            Cause::NotReady => {
+                f.write_str("one attempt was not confirmed, and the nodes were then not serving")
+            }
             Cause::Unavailable { needed, alive } => {
                 write!(f, "one attempt was not confirmed, and then {alive} of {needed} replicas were up")
             }
@@ -177,7 +182,7 @@ impl Pursuit {
         }
         if self.wait_due {
             self.wait_due = false;
-            let doubled = BACKOFF_FIRST.saturating_mul(1 << self.waits.min(16)).min(BACKOFF_MAX);
+            let doubled = Duration::from_millis(backoff(BACKOFF_FIRST_MS, BACKOFF_MAX_MS, self.waits));
             self.waits = self.waits.saturating_add(1);
             return Move::Wait(doubled.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0)).min(left));
         }

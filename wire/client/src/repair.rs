@@ -1,12 +1,12 @@
 //! Starts anti-entropy repair on every node, and polls its progress until it completes.
 
-use crate::attempt;
-use crate::client::Shared;
+use crate::client::Client;
 use crate::peer::Peer;
 use crate::pursuit::Answer;
+use crate::shared::Shared;
 use anser_model::{KeyspaceName, NodeId};
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome, RepairReply};
-use anser_proto::{Body, Role, Version};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,31 +66,40 @@ struct Part {
     is_unready: bool,
 }
 
-pub(crate) async fn run(
-    shared: &Shared,
-    keyspace: Option<&KeyspaceName>,
-    mut told: impl FnMut(&Repair),
-) -> Result<Repair, RepairError> {
-    let mut parts = Vec::new();
-    for peer in &shared.view().peers {
-        if peer.version(&shared.endpoint).await.is_some_and(|version| version < Version::TWO) {
-            return Err(RepairError::OldMembers);
+impl Client {
+    /// Runs anti-entropy repair on every node and waits for completion. Repairs all keyspaces if `keyspace`
+    /// is `None`. Reports progress through `on_progress`, about four times a second.
+    ///
+    /// Members that are down or have a full disk cause no error: check [`Repair::away`] and [`Repair::full`].
+    ///
+    /// # Errors
+    /// See [`RepairError`].
+    pub async fn repair(
+        &self,
+        keyspace: Option<&KeyspaceName>,
+        mut on_progress: impl FnMut(&Repair),
+    ) -> Result<Repair, RepairError> {
+        let mut parts = Vec::new();
+        for peer in &self.shared.view().peers {
+            if peer.is_first_release(&self.shared.endpoint).await {
+                return Err(RepairError::OldMembers);
+            }
+            parts.push(Part::of(Arc::clone(peer)));
         }
-        parts.push(Part::of(Arc::clone(peer)));
-    }
-    loop {
-        for part in &mut parts {
-            part.ask(shared, keyspace).await?;
+        loop {
+            for part in &mut parts {
+                part.ask(&self.shared, keyspace).await?;
+            }
+            if parts.iter().all(Part::is_away) && parts.iter().any(|part| part.is_unready) {
+                return Err(RepairError::OldMembers);
+            }
+            let repair = sum(&parts);
+            on_progress(&repair);
+            if repair.left == 0 {
+                return Ok(repair);
+            }
+            tokio::time::sleep(ASK_EVERY).await;
         }
-        if parts.iter().all(Part::is_away) && parts.iter().any(|part| part.is_unready) {
-            return Err(RepairError::OldMembers);
-        }
-        let repair = sum(&parts);
-        told(&repair);
-        if repair.left == 0 {
-            return Ok(repair);
-        }
-        tokio::time::sleep(ASK_EVERY).await;
     }
 }
 
@@ -112,10 +121,8 @@ impl Part {
         if self.is_away() || self.is_full() || (self.has_begun && self.known.left.is_empty()) {
             return Ok(());
         }
-        let body =
-            Body::Client(ClientRequest::Repair { begin: !self.has_begun, keyspace: keyspace.cloned() });
-        let answer = self.peer.call(&shared.endpoint, Role::Syncer, body, ANSWER_MAX).await;
-        let answer = attempt::answer(answer).0;
+        let request = ClientRequest::Repair { begin: !self.has_begun, keyspace: keyspace.cloned() };
+        let answer = shared.request(&self.peer, Role::Syncer, request, ANSWER_MAX).await;
         self.is_unready = matches!(answer, Answer::NotReady);
         match answer {
             Answer::Done(Outcome::Repair(reply)) => {

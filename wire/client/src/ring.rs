@@ -1,16 +1,15 @@
 //! The ring: members, replica placement and rebalancing. See [`Client::ring`] and [`Client::change_members`].
 
-use crate::attempt;
-use crate::changes::{RingError, is_old, order};
-use crate::client::Shared;
+use crate::changes::{self, RingError, order};
+use crate::client::Client;
 use crate::keeper;
 use crate::pursuit::Answer;
 pub use anser_model::ring::{Blocker, MemberChange, NodeName, Warning, Weight};
-use anser_model::ring::{MemberState, Record, Replicas};
+use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};
 use anser_model::{KeyspaceName, NodeId, PartitionId, RingVersion};
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, ClusterReply, Failure, Outcome};
 use anser_proto::gossip::PeerState;
-use anser_proto::{Body, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -33,7 +32,8 @@ pub struct RingMember {
     pub weight: u16,
     /// The number of its partition replicas in the keyspace `default`.
     pub copies: usize,
-    /// Its partition replicas over all keyspaces. Keyspaces with the same replication setting share replica sets and count once.
+    /// Its partition replicas over all keyspaces. Keyspaces with the same replication setting share replica
+    /// sets and count once.
     pub replicas: usize,
     /// Whether the node should hold no replicas: it was drained, is leaving or is away.
     pub is_drained: bool,
@@ -81,7 +81,7 @@ impl Ring {
     /// The replica set of each partition in the keyspace `default`, in preference order.
     pub fn rows(&self) -> Vec<Vec<NodeName>> {
         let name = |node: NodeId| Some(self.record.entry(&node)?.name.clone());
-        let row = |partition| self.row(partition).filter_map(name).collect();
+        let row = |partition| self.row(partition).into_iter().filter_map(name).collect();
         (0..self.record.partitions).map(row).collect()
     }
 
@@ -117,44 +117,67 @@ impl Ring {
         counts
     }
 
-    fn row(&self, partition: u16) -> impl Iterator<Item = NodeId> + '_ {
+    /// A partition's replica set in the keyspace `default`.
+    fn row(&self, partition: u16) -> Vec<NodeId> {
         let default = self.record.keyspace(&KeyspaceName::default());
-        let profile = default.map_or(Replicas::PerDc(0), |keyspace| keyspace.replicas.clone());
-        let row: Vec<NodeId> = self
-            .record
-            .placement
-            .replicas(&profile, PartitionId(partition))
-            .map(|member| member.node)
-            .collect();
-        row.into_iter()
+        let profile = default.map_or(&Replicas::PerDc(0), |keyspace| &keyspace.replicas);
+        self.record.placement.replicas(profile, PartitionId(partition)).map(|member| member.node).collect()
     }
 }
 
-/// The ring, as the first node that answers knows it.
-pub(crate) async fn describe(shared: &Shared) -> Result<Ring, RingError> {
-    let mut last = RingError::Unreachable;
-    for peer in order(shared) {
-        if is_old(shared, &peer).await {
-            // While a member runs release 0.1.0, the ring record never changes.
-            return Ok(Ring { record: shared.view().record.clone() });
-        }
-        let body = Body::Client(ClientRequest::DescribeRecord);
-        let answer = peer.call(&shared.endpoint, Role::Membership, body, ANSWER_MAX).await;
-        match attempt::answer(answer).0 {
-            Answer::Done(Outcome::Record(bytes)) => {
-                if let Ok(record) = Record::decode(&bytes) {
-                    let view = shared.view();
-                    if record.roster.iter().any(|entry| view.peer(&entry.member.node).is_none()) {
-                        // The members that this client knows may be about to leave.
-                        keeper::refresh_soon(shared);
-                    }
-                    return Ok(Ring { record });
-                }
+impl Client {
+    /// Returns the members and replica placement, as known to the first node that replies.
+    ///
+    /// # Errors
+    /// [`RingError::Unreachable`] if no node replies, or [`RingError::NotAllowed`] if the certificate is
+    /// revoked.
+    pub async fn ring(&self) -> Result<Ring, RingError> {
+        let mut last = RingError::Unreachable;
+        for peer in order(&self.shared) {
+            if peer.is_first_release(&self.shared.endpoint).await {
+                // While a member runs release 0.1.0, the ring record never changes.
+                return Ok(Ring { record: self.shared.view().record.clone() });
             }
-            Answer::NotReady => keeper::refresh_soon(shared),
-            Answer::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
-            _ => {}
+            match self
+                .shared
+                .request(&peer, Role::Membership, ClientRequest::DescribeRecord, ANSWER_MAX)
+                .await
+            {
+                Answer::Done(Outcome::Record(bytes)) => {
+                    if let Ok(record) = Record::decode(&bytes) {
+                        let view = self.shared.view();
+                        if record.roster.iter().any(|entry| view.peer(&entry.member.node).is_none()) {
+                            // The members that this client knows may be about to leave.
+                            keeper::refresh_soon(&self.shared);
+                        }
+                        return Ok(Ring { record });
+                    }
+                }
+                Answer::NotReady => keeper::refresh_soon(&self.shared),
+                Answer::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
+                _ => {}
+            }
         }
+        Err(last)
     }
-    Err(last)
+
+    /// Applies membership changes atomically. Needs an operator's certificate.
+    ///
+    /// It returns once the changes are committed. Replicas then move in the background; [`Ring::moving`]
+    /// reports the progress. `planned` is the ring on which the changes were planned, and `fewer_replicas`
+    /// allows changes that leave keys with fewer replicas than before. Check [`Ring::warnings`] first.
+    ///
+    /// # Errors
+    /// [`RingError::Refused`] if members or keyspaces have changed since `planned` was read, if keys would
+    /// lose replicas without `fewer_replicas`, or if a change is invalid. See [`RingError`] for the errors of
+    /// every ring change.
+    pub async fn change_members(
+        &self,
+        planned: &Ring,
+        changes: Vec<(NodeName, MemberChange)>,
+        fewer_replicas: bool,
+    ) -> Result<(), RingError> {
+        let changes = MemberChanges { changes, since: Some(planned.since()), fewer_replicas };
+        changes::change(&self.shared, Change::Members(changes)).await
+    }
 }

@@ -3,6 +3,8 @@
 use super::*;
 use anser_model::Hlc;
 
+const BACKOFF_FIRST: Duration = Duration::from_millis(BACKOFF_FIRST_MS);
+const BACKOFF_MAX: Duration = Duration::from_millis(BACKOFF_MAX_MS);
 const SECOND: Duration = Duration::from_secs(1);
 
 fn candidate(step: Move) -> (usize, bool) {

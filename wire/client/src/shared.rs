@@ -1,0 +1,170 @@
+//! The state that a client's clones and background tasks share, and the loop that runs an operation's
+//! attempts.
+//!
+//! This is the I/O shell around the retry policy, which makes the decisions.
+
+use crate::attempt;
+use crate::clock::Clock;
+use crate::options::TIMEOUT_MAX;
+use crate::peer::{Peer, Work};
+use crate::pursuit::{Answer, Cause, Ending, Move, Pursuit};
+use crate::runs::Runs;
+use crate::view::View;
+use anser_model::RequestId;
+use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::{Body, Role};
+use anser_quic::{ClientEndpoint, HostPort};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+/// The state shared by all clones of a client and its background tasks.
+pub(crate) struct Shared {
+    pub endpoint: ClientEndpoint,
+    pub hosts: Vec<HostPort>,
+    pub clock: Clock,
+    /// Wakes the monitor task, after a failure or a newer ring version.
+    pub trouble: Arc<Notify>,
+    /// Whether an operation has run since the last refresh of the view.
+    pub used: AtomicBool,
+    /// Whether the view should be refreshed soon, for example because a receipt had a newer ring version.
+    pub outdated: AtomicBool,
+    /// The highest ring version seen in a receipt.
+    step: AtomicU64,
+    view: RwLock<Arc<View>>,
+    /// The random part of this client's request IDs, and the next sequence number.
+    pub writer: u128,
+    pub seq: AtomicU64,
+    pub runs: Runs,
+    draws: AtomicU64,
+    pub attempts: AtomicU64,
+    pub refused: AtomicU64,
+}
+
+impl Shared {
+    pub fn new(endpoint: ClientEndpoint, hosts: Vec<HostPort>, view: View, writer: u128) -> Shared {
+        Shared {
+            endpoint,
+            hosts,
+            clock: Clock::default(),
+            trouble: Arc::default(),
+            used: AtomicBool::new(false),
+            outdated: AtomicBool::new(false),
+            step: AtomicU64::new(0),
+            view: RwLock::new(Arc::new(view)),
+            writer,
+            seq: AtomicU64::new(0),
+            runs: Runs::new(writer),
+            draws: AtomicU64::new(0),
+            attempts: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
+        }
+    }
+
+    /// Sends one request to one node, without retries.
+    pub async fn request(
+        &self,
+        peer: &Arc<Peer>,
+        to: Role,
+        request: ClientRequest,
+        timeout: Duration,
+    ) -> Answer {
+        attempt::answer(peer.call(&self.endpoint, to, Body::Client(request), timeout).await).0
+    }
+
+    /// The current view of the cluster.
+    pub fn view(&self) -> Arc<View> {
+        Arc::clone(&self.view.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Replaces the view.
+    pub fn set_view(&self, view: View) {
+        *self.view.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(view);
+    }
+
+    /// A random generator for one operation, to spread load and add jitter. Not for secrets.
+    pub fn random(&self) -> fastrand::Rng {
+        const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+        let draw = self.draws.fetch_add(1, Ordering::Relaxed).wrapping_mul(ODD);
+        fastrand::Rng::with_seed(RequestId { writer: self.writer, seq: draw }.hash64())
+    }
+
+    /// Schedules a refresh of the view if a receipt has a new ring version, since replicas may have moved.
+    fn note_step(&self, outcome: &Outcome) {
+        let step = match outcome {
+            Outcome::Put(put) => put.receipt.step.0,
+            Outcome::Get(get) => get.receipt.step.0,
+            _ => return,
+        };
+        let before = self.step.fetch_max(step, Ordering::Relaxed);
+        if before > 0 && step > before {
+            self.outdated.store(true, Ordering::Relaxed);
+            self.trouble.notify_one();
+        }
+    }
+
+    /// Runs one operation: tries the peers in `order` as the retry policy decides. `body` builds the request,
+    /// given whether an earlier attempt may have been applied. `measure` selects the latency estimate to use
+    /// and update.
+    pub async fn pursue(
+        &self,
+        order: &[Arc<Peer>],
+        to: Role,
+        body: impl Fn(bool) -> Body,
+        timeout: Duration,
+        measure: Option<Work>,
+    ) -> Result<Outcome, Ending> {
+        self.used.store(true, Ordering::Relaxed);
+        let _under_way = self.runs.begin();
+        let timeout = timeout.min(TIMEOUT_MAX);
+        let begun = Instant::now();
+        let usual = measure.zip(order.first()).map(|(kind, peer)| peer.latency(kind)).unwrap_or_default();
+        let first = body(false);
+        let mut pursuit = Pursuit::new(order.len(), first.payload_bytes()).usually(usual);
+        let mut first = Some(first);
+        let mut random = self.random();
+        loop {
+            let asked = if first.is_some() { begun } else { Instant::now() };
+            let (made, left) = (first.take(), timeout.saturating_sub(asked - begun));
+            let (candidate, slice, retry) = match pursuit.next(left, random.f64()) {
+                Move::Try { candidate, slice, retry } => (candidate, slice, retry),
+                Move::Wait(wait) => {
+                    tokio::time::sleep(wait).await;
+                    continue;
+                }
+                Move::GiveUp(mut ending) => {
+                    if matches!(ending.cause, Cause::Unreachable { .. })
+                        && order.iter().any(|peer| peer.has_refused_certificate())
+                    {
+                        ending.cause = Cause::Denied(Failure::NotAllowed);
+                    }
+                    self.refused.fetch_add(pursuit.refused(), Ordering::Relaxed);
+                    self.trouble.notify_one();
+                    return Err(ending);
+                }
+            };
+            let Some(peer) = order.get(candidate) else { continue };
+            self.attempts.fetch_add(1, Ordering::Relaxed);
+            let body = made.unwrap_or_else(|| body(retry));
+            let result = peer.call_while_progressing(&self.endpoint, to, body, slice, left).await;
+            let (answer, clock) = attempt::answer(result);
+            if let Some(clock) = clock {
+                self.clock.follow(clock);
+            }
+            if let Some(outcome) = pursuit.answered(answer) {
+                self.note_step(&outcome);
+                if let Some(kind) = measure.filter(|kind| *kind != Work::Trial || candidate == 0) {
+                    peer.note_latency(kind, asked.elapsed());
+                }
+                if pursuit.refused() > 0 {
+                    self.refused.fetch_add(pursuit.refused(), Ordering::Relaxed);
+                }
+                return Ok(outcome);
+            }
+            if peer.failures() > 0 {
+                self.trouble.notify_one();
+            }
+        }
+    }
+}
