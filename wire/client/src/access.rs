@@ -14,7 +14,7 @@
 //! # }
 //! ```
 
-use crate::changes::{self, RingError};
+use crate::admin::changes::{self, RingError};
 use crate::client::Client;
 use crate::peer::Peer;
 use crate::shared::Shared;

@@ -2,7 +2,7 @@
 //!
 //! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
 
-use crate::pursuit::Answer;
+use crate::retry::Answer;
 use anser_model::Hlc;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::{Body, Refusal};

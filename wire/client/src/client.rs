@@ -1,14 +1,15 @@
 //! The [`Client`] handle: connecting, and reading and writing keys. Administrative calls are in the module of
 //! their topic.
 
-use crate::differences::Differences;
+use crate::admin::differences::Differences;
 use crate::error::{ClusterError, ConnectError, GetError, HostError, PutError};
 use crate::options::{Found, GetOptions, PutOptions, Written};
 use crate::peer::Work;
 use crate::profile::{HostProfile, Profile};
-use crate::pursuit::{Cause, Ending};
+use crate::retry::{Cause, Ending};
+use crate::routing::route;
 use crate::shared::Shared;
-use crate::{bootstrap, keeper, renewal, route};
+use crate::{bootstrap, monitor, renewal};
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::{Body as Value, Hlc, Key, KeyspaceName, RequestId};
 use anser_proto::client::{ClientRequest, ClusterReply, Failure, GetRequest, Outcome, PutRequest};
@@ -71,7 +72,7 @@ impl Client {
         let found = bootstrap::connect(&profile).await?;
         let shared = Arc::new(Shared::new(found.endpoint, profile.hosts, found.view, writer));
         shared.clock.compare(found.clock.ms());
-        keeper::spawn(&shared);
+        monitor::spawn(&shared);
         renewal::spawn(&shared, found.files);
         Ok(Client { shared })
     }

@@ -3,7 +3,7 @@
 //! Invariant (I-7): a write that a replica may hold is never reported as failed. One attempt with an
 //! unobserved outcome makes the whole write unknown, whatever later attempts return.
 
-use crate::pursuit::{Cause, Ending};
+use crate::retry::{Cause, Ending};
 use anser_model::state::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use anser_proto::client::Failure;
 use anser_quic::Unresolved;

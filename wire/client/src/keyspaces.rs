@@ -1,8 +1,8 @@
 //! Keyspaces and their properties. See [`Client::keyspaces`] and [`Client::create_keyspace`].
 
-use crate::changes::{self, RingError, order};
+use crate::admin::changes::{self, RingError, order};
 use crate::client::Client;
-use crate::pursuit::Answer;
+use crate::retry::Answer;
 use anser_model::KeyspaceName;
 use anser_model::ring::Change;
 pub use anser_model::ring::{

@@ -47,39 +47,32 @@
 //! [`Client`] also manages [`keyspaces`], the [`ring`] and [`access`] rights, and runs [`Client::repair`].
 
 pub mod access;
+mod admin;
 mod attempt;
 mod bootstrap;
-mod changes;
 mod client;
 mod clock;
-mod differences;
-mod disk_space;
 mod error;
-mod keeper;
 pub mod keyspaces;
-mod losses;
+mod monitor;
 mod options;
 mod peer;
-mod plan;
 mod profile;
-mod pursuit;
 mod renewal;
-mod repair;
+mod retry;
 pub mod ring;
-mod route;
-mod runs;
+mod routing;
 mod shared;
-mod view;
 
+pub use admin::changes::RingError;
+pub use admin::differences::Differences;
+pub use admin::losses::Losses;
+pub use admin::plan::PlannedMember;
+pub use admin::repair::{Repair, RepairError};
 pub use anser_model::{Key, KeyspaceName, Level};
 pub use anser_proto::client::{ClusterReply, ContextArg, GetReceipt, MemberView, PutReceipt, ShownVersion};
 pub use anser_quic::{BadHostPort, HostPort, Unresolved};
-pub use changes::RingError;
 pub use client::{Client, Counts};
-pub use differences::Differences;
 pub use error::{Certainty, ClusterError, ConnectError, GetError, HostError, PutError, Tried};
-pub use losses::Losses;
 pub use options::{Found, GetOptions, PutOptions, TIMEOUT_DEFAULT, TIMEOUT_MAX, Written};
-pub use plan::PlannedMember;
 pub use profile::{HostProfile, Profile, ProfileError};
-pub use repair::{Repair, RepairError};

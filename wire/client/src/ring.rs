@@ -1,9 +1,9 @@
 //! The ring: members, replica placement and rebalancing. See [`Client::ring`] and [`Client::change_members`].
 
-use crate::changes::{self, RingError, order};
+use crate::admin::changes::{self, RingError, order};
 use crate::client::Client;
-use crate::keeper;
-use crate::pursuit::Answer;
+use crate::monitor;
+use crate::retry::Answer;
 pub use anser_model::ring::{Blocker, MemberChange, NodeName, Warning, Weight};
 use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};
 use anser_model::{KeyspaceName, NodeId, PartitionId, RingVersion};
@@ -148,12 +148,12 @@ impl Client {
                         let view = self.shared.view();
                         if record.roster.iter().any(|entry| view.peer(&entry.member.node).is_none()) {
                             // The members that this client knows may be about to leave.
-                            keeper::refresh_soon(&self.shared);
+                            monitor::refresh_soon(&self.shared);
                         }
                         return Ok(Ring { record });
                     }
                 }
-                Answer::NotReady => keeper::refresh_soon(&self.shared),
+                Answer::NotReady => monitor::refresh_soon(&self.shared),
                 Answer::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
                 _ => {}
             }

@@ -1,87 +1,65 @@
-//! QUIC with mutual TLS: identities, certificates, endpoints, lanes. The only crate that names quinn and
-//! rustls.
+//! Anser's transport: QUIC with mutual TLS, for nodes and clients. No other crate uses quinn or rustls.
 //!
-//! A node holds a [`NodeNetwork`]: one endpoint for control, data and sessions, and one for bulk on a thread
-//! of its own. A client holds a [`ClientEndpoint`] and any number of [`ClientConnection`]s. Between two nodes
-//! there is at most one connection kept for each purpose; messages travel in frames on long-lived streams
-//! (lanes), small gossip in datagrams, frames too large for a lane on a stream of their own. Keeps: whoever
-//! speaks is who its certificate says; no queue grows past its bound; a request is only ever answered "not
-//! sent" when nothing of it left the process. Deliberately absent: order across streams, retries of requests,
-//! and any knowledge of what messages mean beyond their class.
+//! A node owns a [`NodeNetwork`] with two endpoints: the main one for control, data and session connections,
+//! and one for bulk transfers on its own thread. Two nodes keep at most one active connection per purpose. A
+//! client owns a [`ClientEndpoint`] and any number of [`ClientConnection`]s.
 //!
-//! A module uses only those before it in this table:
+//! Most messages travel as frames on *lanes*, which are long-lived streams. Small gossip messages use
+//! datagrams, and a frame that is too large for a lane gets its own stream.
 //!
-//! | about | modules |
+//! Invariants:
+//!
+//! - Every sender is authenticated by its certificate.
+//! - Every queue is bounded.
+//! - A request is reported as "not sent" only if no byte of it left the process.
+//!
+//! Deliberately absent: ordering across streams, retries of requests, and interpreting messages beyond what
+//! routing needs.
+//!
+//! # Layers
+//!
+//! A module uses only modules that precede it in this table. `tests/layers.rs` checks that.
+//!
+//! | layer | modules |
 //! |---|---|
-//! | who is there, and who may talk to whom | `identity`, `certificates`, `credentials`, `credential_files`, `rejection`, `verify`, `handshake` |
-//! | frames on a connection | `queue`, `lane`, `outbox`, `reader` |
-//! | a connection, from the socket on | `host_port`, `resets`, `settings`, `dial` |
-//! | a client's network | `call`, `client` |
-//! | what a node's network knows | `cluster_cell`, `config`, `inbound_sink`, `stats`, `log_limiter`, `fence`, `hearing`, `link`, `peer`, `under_way`, `sessions`, `trust`, `shared` |
-//! | what it does | `route`, `gate`, `node_port`, `duplicates`, `install`, `node_dial`, `session`, `accept`, `revalidation`, `start`, `renewal`, `network` |
+//! | basics | `host_port`, `log_limiter`, `rejection` |
+//! | TLS | `tls::{identity, certificates, credentials, credential_files, verify}` |
+//! | connections | `connection::{handshake, resets, settings, dial}` |
+//! | streams | `stream::{queue, writer, outbox, reader}` |
+//! | client | `client::{calls, endpoint}` |
+//! | server state | `server::{cluster_cell, config, inbound_sink, stats, watchdog}` |
+//! | | `server::peer::{fence, link, state}`, `server::session::{in_flight, table}` |
+//! | | `server::{security::tls_context, shared}` |
+//! | server tasks | `server::{route, security::authorization}` |
+//! | | `server::peer::{handler, duplicates, install, dialler}`, `server::session::handler` |
+//! | | `server::{accept, security::revalidation, security::renewal, lifecycle, network}` |
 
-mod accept;
-mod call;
-mod certificates;
 mod client;
-mod cluster_cell;
-mod config;
-mod credential_files;
-mod credentials;
-mod dial;
-mod duplicates;
-mod fence;
-mod gate;
-mod handshake;
-mod hearing;
+mod connection;
 mod host_port;
-mod identity;
-mod inbound_sink;
-mod install;
-mod lane;
-mod link;
 mod log_limiter;
-mod network;
-mod node_dial;
-mod node_port;
-mod outbox;
-mod peer;
-mod queue;
-mod reader;
 mod rejection;
-mod renewal;
-mod resets;
-mod revalidation;
-mod route;
-#[cfg(test)]
-mod samples;
-mod session;
-mod sessions;
-mod settings;
-mod shared;
-mod start;
-mod stats;
+mod server;
+mod stream;
 #[cfg(test)]
 mod tests;
-mod trust;
-mod under_way;
-mod verify;
+mod tls;
 
-pub use call::{CallError, OUTSTANDING_MAX};
-pub use certificates::{
+pub use client::calls::{CallError, OUTSTANDING_MAX};
+pub use client::endpoint::{ClientConnection, ClientEndpoint};
+pub use connection::settings::SOCKET_BUFFER_BYTES;
+pub use host_port::{BadHostPort, HostPort, Unresolved};
+pub use log_limiter::LogLimiter;
+pub use rejection::{ConnectError, Rejection};
+pub use server::cluster_cell::ClusterCell;
+pub use server::config::{BindError, Clock, Limits, NetworkConfig};
+pub use server::inbound_sink::{InboundSink, Source};
+pub use server::network::{NetworkHandle, NodeNetwork};
+pub use server::stats::{Direction, Stats, Traffic};
+pub use tls::certificates::{
     AUTHORITY_DAYS, CertificateError, LEAF_DAYS, PemPair, cluster_of_authority, create_ca, issue, renew,
     renew_until,
 };
-pub use client::{ClientConnection, ClientEndpoint};
-pub use cluster_cell::ClusterCell;
-pub use config::{BindError, Clock, Limits, NetworkConfig};
-pub use credential_files::CredentialFiles;
-pub use credentials::{Credentials, CredentialsError};
-pub use host_port::{BadHostPort, HostPort, Unresolved};
-pub use identity::{BadIdentity, Identity, Kind, Passport, is_name};
-pub use inbound_sink::{InboundSink, Source};
-pub use log_limiter::LogLimiter;
-pub use network::{NetworkHandle, NodeNetwork};
-pub use rejection::{ConnectError, Rejection};
-pub use settings::SOCKET_BUFFER_BYTES;
-pub use stats::{Direction, Stats, Traffic};
+pub use tls::credential_files::CredentialFiles;
+pub use tls::credentials::{Credentials, CredentialsError};
+pub use tls::identity::{BadIdentity, Identity, Kind, Passport, is_name};

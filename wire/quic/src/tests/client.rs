@@ -56,7 +56,7 @@ async fn session_requests_are_authorized_by_certificate_kind() {
         (Kind::Client, Role::Membership, describe(), false),
         (Kind::Operator, Role::Membership, describe(), true),
         (Kind::Operator, Role::Coordinator, describe(), false),
-        (Kind::Operator, Role::Replica, crate::samples::request(1, 10).body, false),
+        (Kind::Operator, Role::Replica, crate::tests::samples::request(1, 10).body, false),
     ] {
         let connection = authority.client(kind).connect(node.address(), PATIENCE).await.unwrap();
         let answer = connection.call(role, body, PATIENCE).await.unwrap();

@@ -1,6 +1,6 @@
 //! Test CAs, nodes and clients, and a sink that records a node's events.
 
-use crate::samples;
+use crate::tests::samples;
 use crate::{
     BindError, ClientEndpoint, Clock, ClusterCell, Credentials, Identity, InboundSink, Kind, Limits,
     NetworkConfig, NetworkHandle, NodeNetwork, PemPair, Source, create_ca, issue,

@@ -1,7 +1,7 @@
 //! Messages between two nodes: lanes, bulk streams and datagrams.
 
 use super::harness::{Authority, Node, PATIENCE};
-use crate::stats::{Direction, Traffic};
+use crate::server::stats::{Direction, Traffic};
 use anser_proto::{Body, Refusal, Role};
 
 async fn pair() -> (Node, Node) {
@@ -60,7 +60,7 @@ async fn node_may_not_send_client_requests_or_address_sessions() {
     let client = super::harness::put(b"v".to_vec());
     let mut to_session = a.request(b.id, 2, 10);
     to_session.to.role = Role::Session;
-    a.handle.send(vec![crate::samples::with(a.request(b.id, 1, 10), client), to_session]);
+    a.handle.send(vec![crate::tests::samples::with(a.request(b.id, 1, 10), client), to_session]);
     a.told.until(|seen| seen.answers.len() == 2).await;
     a.told.see(|seen| {
         assert!(seen.answers.iter().all(|(_, answer)| answer.body == Body::Refused(Refusal::NotAllowed)));

@@ -1,7 +1,7 @@
 //! Links between nodes: simultaneous dials, seeds, restarts and address changes.
 
 use super::harness::{Authority, LOOPBACK, Node, Settings};
-use crate::link::Link;
+use crate::server::peer::link::Link;
 use crate::{Kind, Source};
 use anser_proto::hello::Purpose;
 use std::net::{SocketAddr, UdpSocket};

@@ -1,17 +1,18 @@
 //! Tests of the network on loopback sockets, and on a simulated network in virtual time.
 
-mod arrows;
 mod client;
-mod garbage;
 mod harness;
-mod hearing;
 mod lanes;
 mod large_states;
+mod layers;
 mod links;
+mod malformed;
 mod rejections;
 mod renewal;
 mod restart;
 mod revalidation;
+pub(crate) mod samples;
 mod simulated;
 mod undeliverable;
 mod versions;
+mod watchdog;

@@ -1,10 +1,11 @@
 //! Rejected connections: which side rejects, and with which reason.
 
 use super::harness::{Authority, LOOPBACK, Node, PATIENCE, Settings};
-use crate::dial::{Dialled, Target, dial};
-use crate::handshake::Judge;
-use crate::settings::{self, End};
-use crate::{BindError, ClusterCell, ConnectError, Credentials, Kind, Limits, Rejection, verify};
+use crate::connection::dial::{Dialled, Target, dial};
+use crate::connection::handshake::Judge;
+use crate::connection::settings::{self, End};
+use crate::tls::verify;
+use crate::{BindError, ClusterCell, ConnectError, Credentials, Kind, Limits, Rejection};
 use anser_model::{ClusterId, DirectoryId, Member};
 use anser_proto::hello::{Hello, Purpose};
 use rustls::client::ResolvesClientCert;
@@ -127,7 +128,7 @@ async fn expired_certificate_is_rejected_as_expired() {
     let authority = Authority::new("prod");
     let node = authority.node("a");
     let good = authority.credentials(Kind::Client, "c");
-    let expired = crate::certificates::issue_expired(&authority.ca, "prod", Kind::Client, "c");
+    let expired = crate::tls::certificates::issue_expired(&authority.ca, "prod", Kind::Client, "c");
     let expired =
         Credentials::from_pem(&authority.ca.certificate, &expired.certificate, &expired.key).unwrap();
     by_peer(dial_with(&good, node.address(), shows(&expired)).await, Rejection::Expired);

@@ -1,6 +1,6 @@
 //! Packet loss: lanes lose nothing while the connection lasts, and datagrams are not retransmitted.
 
-use super::wire::{Fate, Weather};
+use super::network::{Fate, Weather};
 use super::{credentials, ms, pass, virtually};
 use crate::tests::harness::Settings;
 use crate::{Direction, Kind, Limits, Source, Traffic};

@@ -5,25 +5,25 @@
 //! node keys. It does not cover TLS key shares and nonces, or quinn's first connection ID of a dial. Those
 //! change the bytes of a datagram, but not its size or timing.
 
-mod cuts;
-mod deaf;
 mod loss;
+mod network;
 mod not_sent;
+mod partitions;
 mod restarts;
 mod slow_links;
+mod socket_failures;
 mod trace;
-mod wire;
 
 use super::harness::{Authority, Node, PATIENCE, Settings};
-use crate::certificates::issue_seeded;
-use crate::settings::{endpoint_config, server_config};
+use crate::connection::settings::{endpoint_config, server_config};
+use crate::tls::certificates::issue_seeded;
 use crate::{ClientConnection, ClientEndpoint, Credentials, Kind, NodeNetwork};
+use network::{Socket, Weather, Wire};
 use quinn::{Endpoint, TokioRuntime};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::time::Instant;
-use wire::{Socket, Weather, Wire};
 
 /// The port of the main endpoint. The bulk endpoint uses the next one.
 const PORT: u16 = 7400;

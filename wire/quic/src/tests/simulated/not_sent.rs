@@ -1,6 +1,6 @@
 //! Checks under faults that a request reported as "not sent" was never received.
 
-use super::wire::Weather;
+use super::network::Weather;
 use super::{ms, pass, virtually};
 use crate::tests::harness::{Node, now, put};
 use crate::{CallError, Source};

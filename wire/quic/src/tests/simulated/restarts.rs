@@ -1,6 +1,6 @@
 //! The time needed to reconnect to a restarted node.
 
-use super::wire::Weather;
+use super::network::Weather;
 use super::{ms, pass, until_answered, virtually};
 use crate::CallError;
 use crate::tests::harness::{PATIENCE, put};

@@ -1,7 +1,7 @@
 //! Large messages on a slow link: they finish in order, take as long as they need, and stop when they are
 //! abandoned.
 
-use super::wire::{Fate, Weather};
+use super::network::{Fate, Weather};
 use super::{Process, Stage, ms, pass, virtually};
 use crate::CallError;
 use crate::tests::harness::{now, put, value_of};

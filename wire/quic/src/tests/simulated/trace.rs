@@ -1,7 +1,7 @@
 //! Determinism: a seed fixes the time, addresses, size and outcome of every datagram, and the events at every
 //! node.
 
-use super::wire::{Passage, Weather};
+use super::network::{Passage, Weather};
 use super::{ms, pass, virtually};
 
 /// A scenario with every kind of traffic and fault. Returns the datagrams, and a summary of each node's

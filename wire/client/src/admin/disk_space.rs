@@ -1,0 +1,46 @@
+//! Finds the members that refuse writes for lack of disk space.
+//!
+//! A node's repair status includes that flag, and reading the status starts no repair.
+
+use crate::client::Client;
+use crate::peer::Peer;
+use crate::retry::Answer;
+use crate::shared::Shared;
+use anser_model::NodeId;
+use anser_proto::Role;
+use anser_proto::client::{ClientRequest, Outcome};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Time for a member to accept the connection and reply. Short, since a member that is down costs the caller
+/// all of it.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Client {
+    /// Returns those of `members` that refuse writes because their disk is full or read-only.
+    ///
+    /// Omits members that do not reply within a second, or joined in the last few seconds. A node of release
+    /// 0.2.0 reports its disk only after a repair has run into it.
+    pub async fn full_disks(&self, members: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let mut requests = JoinSet::new();
+        for peer in self.shared.view().peers.iter().filter(|peer| members.contains(&peer.node)) {
+            let (shared, peer) = (Arc::clone(&self.shared), Arc::clone(peer));
+            requests.spawn(async move {
+                let is_full = tokio::time::timeout(REPLY_TIMEOUT, is_full(&shared, &peer)).await;
+                is_full.unwrap_or(false).then_some(peer.node)
+            });
+        }
+        requests.join_all().await.into_iter().flatten().collect()
+    }
+}
+
+async fn is_full(shared: &Shared, peer: &Arc<Peer>) -> bool {
+    if peer.is_first_release(&shared.endpoint).await {
+        return false;
+    }
+    let request = ClientRequest::Repair { begin: false, keyspace: None };
+    let reply = shared.request(peer, Role::Syncer, request, REPLY_TIMEOUT).await;
+    matches!(reply, Answer::Done(Outcome::Repair(status)) if status.is_full)
+}

@@ -1,0 +1,191 @@
+//! Finds and accepts permanent data loss.
+//!
+//! A lost replica is rebuilt from enough other replicas to recover every acknowledged write. If too many
+//! replicas were lost together, or the lost replica was the only one, the rebuild never finishes. An operator
+//! must then accept the remaining data as complete.
+
+use crate::admin::changes::{self, RingError};
+use crate::client::Client;
+use crate::ring::Warning;
+use anser_model::ring::{Change, Record};
+use anser_model::{KeyspaceName, Member, NodeId, PartitionId};
+use anser_proto::admin::{AdminReply, AdminRequest, CopiesDescription};
+use anser_proto::sync::TreeName;
+use anser_proto::{Body, Refusal, Role, Version};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The timeout of a request to one node.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+
+/// Data that cannot be recovered automatically, according to the nodes that replied. Returned by
+/// [`Client::losses`], and passed to [`Client::accept_losses`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Losses {
+    /// The partitions whose lost replicas have too few sources to be rebuilt, or whose replicas were all on
+    /// `given_up` members. Each maps to the nodes that still have an intact replica.
+    pub waiting: BTreeMap<u16, BTreeSet<NodeId>>,
+    /// By keyspace, the partitions whose only replica was lost. They serve no requests until the loss is
+    /// accepted, and are empty afterwards.
+    pub gone: BTreeMap<KeyspaceName, BTreeSet<u16>>,
+    /// Members that did not reply. They may hold the missing data.
+    pub away: BTreeSet<NodeId>,
+    /// Members that did not reply, and that the caller declared permanently lost.
+    pub given_up: BTreeSet<NodeId>,
+    /// Members of release 0.1.0, which cannot report their replicas.
+    pub old: BTreeSet<NodeId>,
+    /// Whether a majority of the voters was lost too. The ring cannot change until the loss is accepted.
+    pub votes_lost: bool,
+    /// The keyspaces that lose their last replicas with the members in `given_up`.
+    pub warnings: Vec<Warning>,
+    members: Vec<Member>,
+    trees: Vec<TreeName>,
+}
+
+impl Losses {
+    /// Whether there is nothing to accept.
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.gone.is_empty() && !self.votes_lost
+    }
+}
+
+impl Client {
+    /// Finds the replicas that were lost and cannot be rebuilt. Changes nothing. Needs an operator's
+    /// certificate.
+    ///
+    /// # Errors
+    /// [`RingError::NotAllowed`] without an operator's certificate, or [`RingError::Unreachable`] if no node
+    /// replies.
+    pub async fn losses(&self) -> Result<Losses, RingError> {
+        self.losses_without(&BTreeSet::new()).await
+    }
+
+    /// Like [`Client::losses`], but assumes that the `given_up` nodes are switched off and will never return.
+    ///
+    /// If a majority of the voters is lost with them, [`Client::accept_losses`] removes them from the
+    /// cluster, and they can never rejoin.
+    ///
+    /// # Errors
+    /// Those of [`Client::losses`], and [`RingError::Refused`] if the nodes cannot be given up.
+    pub async fn losses_without(&self, given_up: &BTreeSet<NodeId>) -> Result<Losses, RingError> {
+        let mut known: BTreeMap<NodeId, CopiesDescription> = BTreeMap::new();
+        let view = self.shared.view();
+        let mut old = BTreeSet::new();
+        for peer in &view.peers {
+            match peer.version(&self.shared.endpoint).await {
+                Some(version) if version < Version::TWO => {
+                    old.insert(peer.node);
+                    continue;
+                }
+                Some(_) => {}
+                None => continue,
+            }
+            let body = Body::Admin(AdminRequest::DescribeCopies);
+            match peer.call(&self.shared.endpoint, Role::Membership, body, ANSWER_MAX).await {
+                Ok(Body::AdminReply(AdminReply::Copies(copies))) => {
+                    known.insert(peer.node, copies);
+                }
+                Ok(Body::Refused(Refusal::NotAllowed)) => return Err(RingError::NotAllowed),
+                _ => {}
+            }
+        }
+        // The routing view truncates replica sets while they grow or shrink.
+        let ring = self.ring().await?;
+        let record = &ring.record;
+        let roster = record.roster.iter().map(|entry| entry.member.node);
+        let mut losses = Losses {
+            members: known.values().map(|copies| copies.member).collect(),
+            old,
+            ..Losses::default()
+        };
+        let silent = roster.filter(|node| !known.contains_key(node) && !losses.old.contains(node));
+        (losses.given_up, losses.away) = silent.partition(|node| given_up.contains(node));
+        let votes = record.voters.iter().filter(|voter| losses.members.contains(voter)).count();
+        losses.votes_lost =
+            votes <= record.voters.len() / 2 && losses.away.is_empty() && losses.old.is_empty();
+        losses.waiting = waiting(record, &known, &losses.given_up);
+        if !losses.given_up.is_empty() {
+            let members = record.roster.iter().map(|entry| entry.member);
+            let members = members.filter(|member| !losses.given_up.contains(&member.node)).collect();
+            let change = Change::GiveUp { nodes: losses.given_up.iter().copied().collect(), members };
+            losses.warnings = ring.warnings_of(&change).map_err(RingError::Refused)?;
+        }
+        losses.trees = known.values().flat_map(|copies| copies.gone.iter().copied()).collect();
+        for tree in &losses.trees {
+            if let Some(keyspace) = record.keyspaces.iter().find(|keyspace| keyspace.id == tree.keyspace) {
+                losses.gone.entry(keyspace.name.clone()).or_default().insert(tree.partition.0);
+            }
+        }
+        Ok(losses)
+    }
+
+    /// Accepts the losses, so that the affected partitions serve requests again. **Data that only the lost
+    /// replicas held is gone permanently.** Needs an operator's certificate.
+    ///
+    /// Lost replicas are rebuilt from the remaining intact ones, or count as complete if there are none.
+    ///
+    /// # Errors
+    /// [`RingError::NotAllowed`] without an operator's certificate, or [`RingError::Unknown`] if a member
+    /// that replied to [`Client::losses`] does not confirm. If votes were lost, also the errors of every ring
+    /// change.
+    pub async fn accept_losses(&self, losses: &Losses) -> Result<(), RingError> {
+        if losses.votes_lost {
+            let members = losses.members.clone();
+            let change = match losses.given_up.is_empty() {
+                true => Change::RestoreVotes { members },
+                false => Change::GiveUp { nodes: losses.given_up.iter().copied().collect(), members },
+            };
+            changes::change(&self.shared, change).await?;
+        }
+        let whole: Vec<(PartitionId, Vec<NodeId>)> = losses
+            .waiting
+            .iter()
+            .map(|(at, nodes)| (PartitionId(*at), nodes.iter().copied().collect()))
+            .collect();
+        for peer in &self.shared.view().peers {
+            let body =
+                Body::Admin(AdminRequest::AcceptLoss { whole: whole.clone(), gone: losses.trees.clone() });
+            match peer.call(&self.shared.endpoint, Role::Membership, body, ANSWER_MAX).await {
+                Ok(Body::AdminReply(AdminReply::LossAccepted)) => {}
+                Ok(Body::Refused(Refusal::NotAllowed)) => return Err(RingError::NotAllowed),
+                _ if losses.away.contains(&peer.node) || losses.given_up.contains(&peer.node) => {}
+                _ => return Err(RingError::Unknown),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Computes [`Losses::waiting`].
+fn waiting(
+    record: &Record,
+    known: &BTreeMap<NodeId, CopiesDescription>,
+    given_up: &BTreeSet<NodeId>,
+) -> BTreeMap<u16, BTreeSet<NodeId>> {
+    let mut waiting: BTreeMap<u16, BTreeSet<NodeId>> = BTreeMap::new();
+    // A removed node stays in its replica sets until they have moved, and is no source for a rebuild.
+    let is_gone = |node: &NodeId| given_up.contains(node) || record.entry(node).is_none();
+    for partition in (0..record.partitions).map(PartitionId) {
+        let is_lost = |node: &NodeId| known.get(node).is_some_and(|copies| copies.lost.contains(&partition));
+        let (mut needs_operator, mut sources) = (false, BTreeSet::new());
+        for profile in record.placement.profiles() {
+            let row: Vec<NodeId> =
+                record.placement.replicas(profile, partition).map(|member| member.node).collect();
+            needs_operator |= row.iter().all(is_gone) && row.iter().any(|node| given_up.contains(node));
+            // A lost replica needs enough intact ones to intersect every majority. An only replica has none
+            // to wait for.
+            if row.len() > 1 && row.iter().any(is_lost) {
+                let intact = || row.iter().filter(|node| !is_lost(node) && !is_gone(node));
+                needs_operator |= intact().count() < row.len() - row.len() / 2;
+                // Accepting a loss restricts the sources for all keyspaces of the partition, so each keeps
+                // its own.
+                sources.extend(intact().filter(|node| known.contains_key(node)));
+            }
+        }
+        if needs_operator {
+            waiting.insert(partition.0, sources);
+        }
+    }
+    waiting
+}

@@ -1,0 +1,8 @@
+//! Administrative calls and their results. The public modules `access`, `keyspaces` and `ring` hold the rest.
+
+pub(crate) mod changes;
+pub(crate) mod differences;
+pub(crate) mod disk_space;
+pub(crate) mod losses;
+pub(crate) mod plan;
+pub(crate) mod repair;

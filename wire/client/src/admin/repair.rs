@@ -1,0 +1,162 @@
+//! Starts anti-entropy repair on every node, and polls its progress until it completes.
+
+use crate::client::Client;
+use crate::peer::Peer;
+use crate::retry::Answer;
+use crate::shared::Shared;
+use anser_model::{KeyspaceName, NodeId};
+use anser_proto::Role;
+use anser_proto::client::{ClientRequest, Failure, Outcome, RepairReply};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The timeout of a request to one node.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// The interval between polls.
+const ASK_EVERY: Duration = Duration::from_millis(250);
+/// A node counts as down after this many consecutive failed polls.
+const SILENT_MAX: u32 = 8;
+/// A node is no longer awaited after it has reported a full disk in this many consecutive polls.
+const FULL_MAX: u32 = 40;
+
+/// The progress or final result of [`Client::repair`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Repair {
+    /// The number of pairs of nodes whose repair has not finished.
+    pub left: usize,
+    /// Members that could not be repaired because they are down.
+    pub away: BTreeSet<NodeId>,
+    /// Members whose disks are full. Background anti-entropy repairs them once they have space.
+    pub full: BTreeSet<NodeId>,
+    /// The number of partition comparisons: each replica counts once per node that it was compared with.
+    pub compared: u64,
+    /// The number of keys that were missing or stale on a replica, and were repaired.
+    pub repaired: u64,
+    /// The bytes of keys and values that were fetched for those repairs.
+    pub bytes: u64,
+}
+
+/// The error of [`Client::repair`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RepairError {
+    /// The keyspace does not exist.
+    #[error("there is no such keyspace")]
+    UnknownKeyspace,
+    /// Some members run release 0.1.0, which has no repair, or no node was ready to start one.
+    #[error("some members run an older release that does not support repair")]
+    OldMembers,
+    /// The certificate is revoked, or lacks the write permission.
+    #[error("the certificate does not allow this; name a keyspace that it may write, or use another profile")]
+    NotAllowed,
+}
+
+/// The progress of one node.
+struct Part {
+    peer: Arc<Peer>,
+    /// The node's first reply; its counters are the baseline.
+    first: RepairReply,
+    known: RepairReply,
+    has_begun: bool,
+    silent: u32,
+    full: u32,
+    /// Whether the last poll was refused as not ready, which a node does until all members support repair.
+    is_unready: bool,
+}
+
+impl Client {
+    /// Runs anti-entropy repair on every node and waits for completion. Repairs all keyspaces if `keyspace`
+    /// is `None`. Reports progress through `on_progress`, about four times a second.
+    ///
+    /// Members that are down or have a full disk cause no error: check [`Repair::away`] and [`Repair::full`].
+    ///
+    /// # Errors
+    /// See [`RepairError`].
+    pub async fn repair(
+        &self,
+        keyspace: Option<&KeyspaceName>,
+        mut on_progress: impl FnMut(&Repair),
+    ) -> Result<Repair, RepairError> {
+        let mut parts = Vec::new();
+        for peer in &self.shared.view().peers {
+            if peer.is_first_release(&self.shared.endpoint).await {
+                return Err(RepairError::OldMembers);
+            }
+            parts.push(Part::of(Arc::clone(peer)));
+        }
+        loop {
+            for part in &mut parts {
+                part.ask(&self.shared, keyspace).await?;
+            }
+            if parts.iter().all(Part::is_away) && parts.iter().any(|part| part.is_unready) {
+                return Err(RepairError::OldMembers);
+            }
+            let repair = sum(&parts);
+            on_progress(&repair);
+            if repair.left == 0 {
+                return Ok(repair);
+            }
+            tokio::time::sleep(ASK_EVERY).await;
+        }
+    }
+}
+
+impl Part {
+    fn of(peer: Arc<Peer>) -> Part {
+        let (first, known) = (RepairReply::default(), RepairReply::default());
+        Part { peer, first, known, has_begun: false, silent: 0, full: 0, is_unready: false }
+    }
+
+    fn is_full(&self) -> bool {
+        self.full >= FULL_MAX
+    }
+
+    fn is_away(&self) -> bool {
+        self.silent >= SILENT_MAX
+    }
+
+    async fn ask(&mut self, shared: &Shared, keyspace: Option<&KeyspaceName>) -> Result<(), RepairError> {
+        if self.is_away() || self.is_full() || (self.has_begun && self.known.left.is_empty()) {
+            return Ok(());
+        }
+        let request = ClientRequest::Repair { begin: !self.has_begun, keyspace: keyspace.cloned() };
+        let answer = shared.request(&self.peer, Role::Syncer, request, ANSWER_MAX).await;
+        self.is_unready = matches!(answer, Answer::NotReady);
+        match answer {
+            Answer::Done(Outcome::Repair(reply)) => {
+                if !self.has_begun {
+                    self.first = reply.clone();
+                }
+                self.full = if reply.is_full { self.full + 1 } else { 0 };
+                (self.known, self.has_begun, self.silent) = (reply, true, 0);
+            }
+            Answer::Denied(Failure::UnknownKeyspace) => return Err(RepairError::UnknownKeyspace),
+            Answer::Denied(Failure::NotAllowed) => return Err(RepairError::NotAllowed),
+            _ => self.silent += 1,
+        }
+        Ok(())
+    }
+}
+
+fn sum(parts: &[Part]) -> Repair {
+    let mut repair = Repair::default();
+    for part in parts {
+        if part.is_away() {
+            repair.away.insert(part.peer.node);
+            continue;
+        }
+        let Part { first, known, .. } = part;
+        if part.is_full() {
+            repair.full.insert(part.peer.node);
+        } else {
+            repair.left += if part.has_begun { known.left.len() } else { 1 };
+        }
+        repair.away.extend(&known.away);
+        repair.compared += known.compared.saturating_sub(first.compared);
+        repair.repaired += known.keys.saturating_sub(first.keys);
+        repair.bytes += known.bytes.saturating_sub(first.bytes);
+    }
+    repair
+}

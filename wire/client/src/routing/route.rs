@@ -1,0 +1,277 @@
+//! Orders the nodes that an operation tries. Healthy nodes come first; among them the home data centre, and
+//! within it the key's replicas. Performs no I/O.
+//!
+//! A local consistency level refers to the coordinator's data centre, so a client that alternated between
+//! data centres could miss its own writes.
+//!
+//! Nodes of equal rank are used in [rotation](crate::routing::rotation); for gets, only those with similar latency. The
+//! replica that mints a put follows from its request ID, so that a retry reaches the replica that knows the
+//! write. A put therefore picks a request ID that maps to the current replica in the rotation.
+
+use crate::peer::{Peer, Work};
+use crate::routing::rotation::Run;
+use crate::routing::view::View;
+use anser_model::{Key, KeyspaceName, NodeId, RequestId, minter_rank};
+use fastrand::Rng;
+use std::sync::Arc;
+
+/// Most candidates of one operation.
+const CANDIDATES_MAX: usize = 8;
+/// Most request IDs tried for one put. With three replicas, one in three maps to the wanted replica.
+pub(crate) const DRAWS_MAX: u64 = 32;
+/// A replica counts as slow if its latency exceeds the fastest one's times this many halves, plus
+/// [`SLOWER_US`].
+const SLOWER_HALVES: u64 = 3;
+/// Between nearby nodes, spreading the load matters more than a small difference in latency.
+const SLOWER_US: u64 = 1000;
+/// One get in this many tries a slow replica, to detect its recovery.
+const TRIAL_ONE_IN: u32 = 1024;
+
+/// The properties of a node that determine its position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Candidate {
+    node: NodeId,
+    home: bool,
+    replica: bool,
+    failures: u32,
+    latency_us: u64,
+}
+
+/// Returns a put's request ID, one of the [`DRAWS_MAX`] that start at `first`, and its candidates, best
+/// first.
+pub(crate) fn put_order(
+    view: &View,
+    keyspace: &KeyspaceName,
+    key: &Key,
+    run: Run,
+    first: RequestId,
+) -> (RequestId, Vec<Arc<Peer>>) {
+    let mut candidates = candidates(view, replicas(view, keyspace, key), run);
+    let rid = order_puts(&mut candidates, run, first);
+    (rid, peers(view, &candidates))
+}
+
+/// Returns a get's candidates, best first. Occasionally a slow replica comes first, as a [`Work::Trial`].
+pub(crate) fn get_order(
+    view: &View,
+    keyspace: &KeyspaceName,
+    key: &Key,
+    run: Run,
+    random: &mut Rng,
+) -> (Work, Vec<Arc<Peer>>) {
+    let mut candidates = candidates(view, replicas(view, keyspace, key), run);
+    order_gets(&mut candidates, run);
+    let is_trial = random.u32(..TRIAL_ONE_IN) == 0 && try_a_slow_one(&mut candidates, random);
+    (if is_trial { Work::Trial } else { Work::Read }, peers(view, &candidates))
+}
+
+/// The candidates for a request that any node can answer.
+pub(crate) fn any_order(view: &View, random: &mut Rng) -> Vec<Arc<Peer>> {
+    let run = Run(random.usize(..));
+    let mut candidates = candidates(view, view.peers.iter().map(|peer| peer.node), run);
+    order_gets(&mut candidates, run);
+    peers(view, &candidates)
+}
+
+/// The replicas that serve reads of the key. Empty if the view lacks the keyspace, which the nodes may
+/// already know.
+fn replicas(view: &View, keyspace: &KeyspaceName, key: &Key) -> impl Iterator<Item = NodeId> {
+    let record = &view.record;
+    let row = record
+        .keyspace(keyspace)
+        .map(|keyspace| record.placement.replicas(&keyspace.replicas, record.partition_of(keyspace.id, key)));
+    row.into_iter().flatten().map(|member| member.node)
+}
+
+/// The replicas, followed by other nodes that can coordinate if no replica is reachable.
+fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> Vec<Candidate> {
+    let candidate = |peer: &Arc<Peer>, replica| Candidate {
+        node: peer.node,
+        home: view.is_home(&peer.node),
+        replica,
+        failures: peer.failures(),
+        latency_us: u64::try_from(peer.latency(Work::Read).as_micros()).unwrap_or(u64::MAX),
+    };
+    let mut all = Vec::with_capacity(view.peers.len().min(CANDIDATES_MAX));
+    all.extend(replicas.filter_map(|node| view.peer(&node)).map(|peer| candidate(peer, true)));
+    let (last, first) = view.peers.split_at(run.mixed().choose(view.peers.len()));
+    for peer in first.iter().chain(last) {
+        if all.len() >= view.peers.len().min(CANDIDATES_MAX) {
+            break;
+        }
+        if all.iter().all(|known| known.node != peer.node) {
+            all.push(candidate(peer, false));
+        }
+    }
+    all
+}
+
+impl Candidate {
+    /// The sort key; lower is tried sooner.
+    fn rank(&self) -> (bool, bool, bool) {
+        (self.failures > 0, !self.home, !self.replica)
+    }
+}
+
+/// Sorts by `rank`, and rotates each group of equals by `run`. Groups are first sorted by node ID, because
+/// every key lists its replicas in a different order.
+fn take_turns<R: Ord>(candidates: &mut [Candidate], run: Run, rank: impl Fn(&Candidate) -> R) {
+    candidates.sort_unstable_by_key(|candidate| (rank(candidate), candidate.node));
+    for equals in candidates.chunk_by_mut(|a, b| rank(a) == rank(b)) {
+        equals.rotate_left(run.choose(equals.len()));
+    }
+}
+
+/// Picks a request ID that the current replica in the rotation would mint, or else `first`. Sorts the
+/// candidates by rank, and then by that ID's minting order.
+fn order_puts(candidates: &mut [Candidate], run: Run, first: RequestId) -> RequestId {
+    take_turns(candidates, run, Candidate::rank);
+    let Some(wanted) = candidates.first().copied().filter(|best| best.replica) else { return first };
+    // A coordinator prefers the replicas in its own data centre, including those that only this client
+    // considers failed.
+    let near =
+        candidates.iter().filter(|other| other.replica && other.home == wanted.home).map(|other| other.node);
+    let suits = |rid: &RequestId| near.clone().min_by_key(minter_rank(*rid)) == Some(wanted.node);
+    let rid =
+        (0..DRAWS_MAX).map(|nth| RequestId { seq: first.seq + nth, ..first }).find(suits).unwrap_or(first);
+    let minter_rank = minter_rank(rid);
+    candidates.sort_unstable_by_key(|candidate| (candidate.rank(), minter_rank(&candidate.node)));
+    rid
+}
+
+/// The latency above which a candidate is slow, compared with the fastest one of the best rank.
+fn slow_from_us(candidates: &[Candidate]) -> u64 {
+    let best = candidates.iter().map(|candidate| (candidate.rank(), candidate.latency_us)).min();
+    let (_, fastest_us) = best.unwrap_or_default();
+    (fastest_us / 2).saturating_mul(SLOWER_HALVES).saturating_add(SLOWER_US)
+}
+
+/// Sorts by rank, with slow candidates last within their rank.
+fn order_gets(candidates: &mut [Candidate], run: Run) {
+    let bound_us = slow_from_us(candidates);
+    let slow = |candidate: &Candidate| if candidate.latency_us > bound_us { candidate.latency_us } else { 0 };
+    take_turns(candidates, run, |candidate| (candidate.rank(), slow(candidate)));
+}
+
+/// Moves to the front a random candidate that is avoided only for being slow. Returns whether there was one.
+fn try_a_slow_one(ordered: &mut [Candidate], random: &mut Rng) -> bool {
+    let (best, bound_us) = (ordered.first().map(Candidate::rank), slow_from_us(ordered));
+    let equals = ordered.iter().take_while(|candidate| Some(candidate.rank()) == best);
+    let fast = equals.clone().filter(|candidate| candidate.latency_us <= bound_us).count();
+    let through = random.choice(fast..equals.count()).and_then(|slow| ordered.get_mut(..=slow));
+    through.map(|through| through.rotate_right(1)).is_some()
+}
+
+fn peers(view: &View, candidates: &[Candidate]) -> Vec<Arc<Peer>> {
+    candidates
+        .iter()
+        .take(CANDIDATES_MAX)
+        .filter_map(|candidate| view.peer(&candidate.node))
+        .cloned()
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn candidate(id: u8, replica: bool, failures: u32, latency_us: u64) -> Candidate {
+        Candidate { node: NodeId([id; 16]), home: true, replica, failures, latency_us }
+    }
+
+    fn ids(candidates: &[Candidate]) -> Vec<u8> {
+        candidates.iter().map(|candidate| candidate.node.0[0]).collect()
+    }
+
+    /// The first candidate of a put, and of a get.
+    fn firsts(all: &[Candidate], run: usize) -> (u8, u8) {
+        (put(all, run, 0).1[0], get(all, run)[0])
+    }
+
+    fn put(all: &[Candidate], run: usize, writer: u128) -> (RequestId, Vec<u8>) {
+        let mut all = all.to_vec();
+        let rid = order_puts(&mut all, Run(run), RequestId { writer, seq: 0 });
+        (rid, ids(&all))
+    }
+
+    fn get(all: &[Candidate], run: usize) -> Vec<u8> {
+        let mut all = all.to_vec();
+        order_gets(&mut all, Run(run));
+        ids(&all)
+    }
+
+    #[test]
+    fn rotation_is_independent_of_the_order_of_the_replica_set() {
+        for row in [[1, 2, 3], [3, 1, 2], [2, 1, 3]] {
+            let all = row.map(|id| candidate(id, true, 0, 100));
+            assert_eq!([0, 1, 2, 3].map(|run| firsts(&all, run)), [(1, 1), (2, 2), (3, 3), (1, 1)]);
+        }
+    }
+
+    #[test]
+    fn puts_follow_the_minting_order_and_try_failed_nodes_last() {
+        let all = [(3, true, 0), (1, true, 2), (2, true, 0), (5, true, 0), (4, false, 0)]
+            .map(|(id, replica, failures)| candidate(id, replica, failures, 1));
+        for writer in 0..50 {
+            let (rid, order) = put(&all, 1, writer);
+            let minters = anser_model::minter_order(rid, &[1, 2, 3, 5].map(|id| NodeId([id; 16])));
+            assert_eq!(minters[0], NodeId([3; 16]), "the first candidate need not forward the put");
+            let sound = minters.iter().map(|node| node.0[0]).filter(|id| *id != 1);
+            assert_eq!(order, sound.chain([4, 1]).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn put_without_a_matching_id_goes_to_the_minter_of_its_first_id() {
+        let all: Vec<Candidate> = (0..100).map(|id| candidate(id, true, 0, 1)).collect();
+        let nodes: Vec<NodeId> = all.iter().map(|candidate| candidate.node).collect();
+        for run in 0..all.len() {
+            let (rid, order) = put(&all, run, 1);
+            assert_eq!(order[0], anser_model::minter_order(rid, &nodes)[0].0[0]);
+            assert!(rid.seq == 0 || (usize::from(order[0]) == run && rid.seq < DRAWS_MAX));
+        }
+        assert_eq!(put(&[], 0, 1), (RequestId { writer: 1, seq: 0 }, Vec::new()));
+    }
+
+    #[test]
+    fn gets_avoid_slow_replicas_but_spread_over_fast_ones() {
+        let all = [candidate(3, true, 0, 90_000), candidate(2, true, 0, 900), candidate(1, true, 0, 300)];
+        assert_eq!([0, 1, 2].map(|run| get(&all, run)), [[1, 2, 3], [2, 1, 3], [1, 2, 3]]);
+    }
+
+    #[test]
+    fn home_data_centre_comes_first() {
+        let away = |candidate| Candidate { home: false, ..candidate };
+        let all = [
+            away(candidate(1, true, 0, 100)),
+            candidate(2, true, 0, 50_000),
+            candidate(3, true, 1, 100),
+            candidate(4, true, 0, 300),
+        ];
+        assert_eq!(put(&all, 0, 0).1, [2, 4, 1, 3]);
+        assert_eq!(get(&all, 0), [4, 2, 1, 3]);
+    }
+
+    #[test]
+    fn trial_picks_only_healthy_slow_replicas() {
+        let mut random = Rng::with_seed(1);
+        let (fast, failing, other) =
+            (candidate(1, true, 0, 300), candidate(5, true, 1, 9_000), candidate(4, false, 0, 9_000));
+        assert!(!try_a_slow_one(&mut [fast, other, failing], &mut random));
+        let tried = (0..50).map(|_| {
+            let mut all = [fast, candidate(2, true, 0, 9_000), candidate(3, true, 0, 90_000), other, failing];
+            assert!(try_a_slow_one(&mut all, &mut random));
+            ids(&all)
+        });
+        assert_eq!(
+            std::collections::BTreeSet::from_iter(tried),
+            [vec![2, 1, 3, 4, 5], vec![3, 1, 2, 4, 5]].into()
+        );
+    }
+
+    #[test]
+    fn replica_without_latency_samples_is_tried() {
+        assert_eq!(get(&[candidate(3, true, 0, 500), candidate(2, true, 0, 0)], 1), [3, 2]);
+        assert_eq!(get(&[candidate(3, true, 0, 50_000), candidate(2, true, 0, 0)], 1), [2, 3]);
+    }
+}

@@ -1,0 +1,198 @@
+//! Tracks the outstanding calls on a client's connection, and matches replies to them.
+//!
+//! Invariant: every call ends exactly once: answered, definitely not sent, or lost.
+
+use crate::stream::outbox::Outbox;
+use crate::stream::writer::Port;
+use anser_model::{NodeId, RingVersion};
+use anser_proto::frame::{self, FrameError};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use foldhash::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+/// Most calls outstanding on one connection.
+pub const OUTSTANDING_MAX: usize = 8192;
+/// Only the progress of messages in flight for this long extends calls, so failover on a fast network is not
+/// delayed.
+const SLOW_MESSAGE_MS: u64 = 100;
+
+/// Why a call returned no reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
+    /// No byte of the request left this process, so it was definitely not executed.
+    #[error("not sent: the connection is closed")]
+    NotSent,
+    /// The limit on outstanding calls or queued bytes was reached. The request was not sent.
+    #[error("not sent: too many calls are outstanding")]
+    Busy,
+    /// The connection was lost after some or all of the request was sent. It may have been executed.
+    #[error("the connection was lost")]
+    Lost,
+    /// No reply arrived before the deadline. The request may have been executed.
+    #[error("timed out waiting for a reply")]
+    TimedOut,
+}
+
+/// How a call ended.
+pub(crate) enum Outcome {
+    Answered(Body),
+    /// The request never left this process.
+    Unsent,
+    /// The connection was lost.
+    Lost,
+}
+
+/// The outstanding calls of one connection, by sequence number.
+pub(crate) struct Calls {
+    me: NodeId,
+    pub node: NodeId,
+    born: Instant,
+    pub outbox: Outbox,
+    waiting: Mutex<Waiting>,
+}
+
+#[derive(Default)]
+struct Waiting {
+    last: u64,
+    ended: bool,
+    last_progress: Option<Tick>,
+    calls: HashMap<u64, oneshot::Sender<Outcome>>,
+}
+
+/// One outstanding call. Dropping it abandons the call.
+pub(crate) struct Call {
+    pub seq: u64,
+    pub answer: oneshot::Receiver<Outcome>,
+    calls: Arc<Calls>,
+}
+
+impl Calls {
+    pub fn new(me: NodeId, node: NodeId, born: Instant, outbox: Outbox) -> Calls {
+        Calls { me, node, born, outbox, waiting: Mutex::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Registers a call under the next sequence number.
+    pub fn begin(self: &Arc<Calls>) -> Result<Call, CallError> {
+        let (sender, answer) = oneshot::channel();
+        let mut waiting = self.lock();
+        if waiting.ended {
+            return Err(CallError::NotSent);
+        }
+        if waiting.calls.len() >= OUTSTANDING_MAX {
+            return Err(CallError::Busy);
+        }
+        waiting.last += 1;
+        let seq = waiting.last;
+        waiting.calls.insert(seq, sender);
+        Ok(Call { seq, answer, calls: Arc::clone(self) })
+    }
+
+    /// Addresses a request to the node.
+    pub fn envelope(&self, seq: u64, to: Role, body: Body, deadline: Tick) -> Envelope {
+        Envelope {
+            from: Address { node: self.me, role: Role::Session, slot: 0 },
+            to: Address { node: self.node, role: to, slot: 0 },
+            op: OpId { generation: 0, seq },
+            step: RingVersion(0),
+            deadline,
+            body,
+        }
+    }
+
+    pub fn outstanding(&self) -> usize {
+        self.lock().calls.len()
+    }
+
+    /// When a slow message on this connection last made progress.
+    pub fn last_progress(&self) -> Option<Tick> {
+        self.lock().last_progress
+    }
+
+    fn finish(&self, seq: u64, outcome: Outcome) {
+        if let Some(sender) = self.lock().calls.remove(&seq) {
+            // The caller may have stopped waiting.
+            let _ = sender.send(outcome);
+        }
+    }
+
+    /// Ends all calls after the connection has closed: those in `unsent` as not sent, the rest as lost.
+    pub fn end(&self, unsent: Vec<Envelope>) {
+        let mut waiting = self.lock();
+        waiting.ended = true;
+        let mut calls = std::mem::take(&mut waiting.calls);
+        drop(waiting);
+        for envelope in unsent {
+            if let Some(sender) = calls.remove(&envelope.op.seq) {
+                let _ = sender.send(Outcome::Unsent);
+            }
+        }
+        for (_, sender) in calls {
+            let _ = sender.send(Outcome::Lost);
+        }
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        // A call that has ended was already removed.
+        if !self.answer.is_terminated() {
+            self.calls.lock().calls.remove(&self.seq);
+        }
+    }
+}
+
+impl Port for Calls {
+    /// Microseconds since the client's endpoint was created.
+    fn now(&self) -> Tick {
+        Tick(u64::try_from(self.born.elapsed().as_micros()).unwrap_or(u64::MAX))
+    }
+
+    fn decode(&self, content: &[u8], now: Tick) -> Result<Envelope, FrameError> {
+        frame::decode(content, self.node, self.me, now)
+    }
+
+    fn deliver(&self, batch: Vec<Envelope>, _bytes: usize) {
+        let mut waiting = self.lock();
+        for envelope in batch {
+            if let Some(sender) = waiting.calls.remove(&envelope.op.seq) {
+                let _ = sender.send(Outcome::Answered(envelope.body));
+            }
+        }
+    }
+
+    fn large(&self, envelope: Envelope) {
+        match self.outbox.large.push(envelope, self.now()) {
+            Ok(()) => self.outbox.large.wake(),
+            Err(envelope) => self.finish(envelope.op.seq, Outcome::Unsent),
+        }
+    }
+
+    fn unsent(&self, batch: Vec<Envelope>, _why: Refusal) {
+        for envelope in batch {
+            self.finish(envelope.op.seq, Outcome::Unsent);
+        }
+    }
+
+    fn wrote(&self, _messages: usize, _bytes: usize) {}
+
+    fn inbound_bytes_max(&self, version: Version) -> usize {
+        frame::bytes_max(version)
+    }
+
+    fn awaits(&self, op: OpId) -> bool {
+        self.lock().calls.contains_key(&op.seq)
+    }
+
+    fn progressed(&self, started: Tick) {
+        let now = self.now();
+        if started.plus_ms(SLOW_MESSAGE_MS) <= now {
+            self.lock().last_progress = Some(now);
+        }
+    }
+}

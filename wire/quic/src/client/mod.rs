@@ -1,0 +1,4 @@
+//! A client's network: request-reply calls over connections to nodes.
+
+pub(crate) mod calls;
+pub(crate) mod endpoint;

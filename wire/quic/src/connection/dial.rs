@@ -1,0 +1,77 @@
+//! One outgoing connection attempt by a node or client: TLS handshake, certificate check and exchange of
+//! hellos. Deliberately absent: retries.
+
+use crate::connection::handshake::{self, Judge};
+use crate::rejection::{ConnectError, Rejection};
+use crate::tls::identity::Identity;
+use crate::tls::verify::{SERVER_NAME, identity_of, version_of};
+use anser_model::NodeId;
+use anser_proto::hello::Hello;
+use quinn::{ClientConfig, Connection, Endpoint, RecvStream, SendStream};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// The node to dial.
+pub(crate) struct Target {
+    pub address: SocketAddr,
+    /// The ID that the node must have, if known.
+    pub expected: Option<NodeId>,
+    pub timeout: Duration,
+}
+
+/// The two directions of the stream that carried the hellos.
+pub(crate) struct Streams {
+    pub send: SendStream,
+    pub recv: RecvStream,
+}
+
+/// An established connection, with the identity and hello of the remote node.
+pub(crate) struct Dialled {
+    pub connection: Connection,
+    pub streams: Streams,
+    pub identity: Identity,
+    pub hello: Hello,
+}
+
+/// Makes one connection attempt, within the target's timeout.
+pub(crate) async fn dial(
+    endpoint: &Endpoint,
+    config: ClientConfig,
+    target: Target,
+    hello: &Hello,
+    judge: Judge<'_>,
+) -> Result<Dialled, ConnectError> {
+    let address = target.address;
+    let attempt = attempt(endpoint, config, &target, hello, judge);
+    tokio::time::timeout(target.timeout, attempt).await.unwrap_or(Err(ConnectError::TimedOut { address }))
+}
+
+async fn attempt(
+    endpoint: &Endpoint,
+    config: ClientConfig,
+    target: &Target,
+    hello: &Hello,
+    judge: Judge<'_>,
+) -> Result<Dialled, ConnectError> {
+    let address = target.address;
+    let connecting = endpoint
+        .connect_with(config, address, SERVER_NAME)
+        .map_err(|error| ConnectError::Socket { address, why: error.to_string() })?;
+    let connection = connecting.await.map_err(|error| ConnectError::of_connection(address, &error))?;
+    let refuse = |why| {
+        handshake::refuse(&connection, why);
+        ConnectError::RefusedByUs { address, why }
+    };
+    let identity = identity_of(&connection).map_err(refuse)?;
+    judge.version(&identity, version_of(&connection)).map_err(refuse)?;
+    if target.expected.is_some_and(|expected| expected != identity.node) {
+        return Err(refuse(Rejection::OtherNode));
+    }
+    let lost = |error: &quinn::ConnectionError| ConnectError::of_connection(address, error);
+    let (mut send, mut recv) = connection.open_bi().await.map_err(|error| lost(&error))?;
+    let failure = |error| handshake::dial_failure(&connection, error);
+    handshake::say(&mut send, hello).await.map_err(failure)?;
+    let theirs = handshake::hear(&mut recv).await.map_err(failure)?;
+    judge.dialled(&identity, &theirs, hello.purpose).map_err(refuse)?;
+    Ok(Dialled { connection: connection.clone(), streams: Streams { send, recv }, identity, hello: theirs })
+}

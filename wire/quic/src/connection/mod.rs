@@ -1,0 +1,6 @@
+//! Establishing a connection: sockets, transport settings, dialling and the hello. Used by nodes and clients.
+
+pub(crate) mod dial;
+pub(crate) mod handshake;
+pub(crate) mod resets;
+pub(crate) mod settings;

@@ -1,0 +1,138 @@
+//! UDP socket and QUIC transport settings. The deviations from quinn's defaults are based on measurements:
+//!
+//! - an initial round-trip time of 20 ms, since with the default the first lost packet costs a third of a
+//!   second;
+//! - idle timeouts, with keep-alives from the dialler;
+//! - explicit stream limits, since the default of 100 blocks silently;
+//! - large socket buffers, and path MTU discovery;
+//! - a stateless reset key that survives restarts, so that peers detect a restart immediately.
+//!
+//! Deliberately absent: migration, resumption, 0-RTT, and BBR (Cubic performed better).
+
+use crate::connection::resets::{ConnectionIds, ResetKey};
+use crate::tls::credentials::Credentials;
+use quinn::{EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TokioRuntime, TransportConfig, VarInt};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Idle timeout of control and data connections.
+const NODE_IDLE_MS: u32 = 3000;
+/// Idle timeout of bulk connections. They detect no failures, and losing one restarts the message in flight.
+const BULK_IDLE_MS: u32 = 10_000;
+/// Keep-alive interval between nodes.
+const NODE_KEEP_ALIVE_MS: u64 = 500;
+/// The acceptor's idle timeout. QUIC applies the lower of both sides' values, which is the dialler's.
+const ACCEPTED_IDLE_MS: u32 = 30_000;
+/// Idle timeout of a client's connection.
+const CLIENT_IDLE_MS: u32 = 4000;
+/// Keep-alive interval of a client.
+const CLIENT_KEEP_ALIVE_MS: u64 = 1000;
+const INITIAL_RTT_MS: u64 = 20;
+/// The upper bound of path MTU discovery.
+const UDP_PAYLOAD_MAX: u16 = 6500;
+/// The send and receive buffer size requested for each UDP socket.
+pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+const DATAGRAM_BUFFER_BYTES: usize = 1024 * 1024;
+/// Most streams that the remote side may have open: its lanes, and one per large message in flight.
+const BIDI_STREAMS_MAX: u32 = 8;
+const UNI_STREAMS_MAX: u32 = 64;
+const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
+const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
+const SEND_WINDOW_BYTES: u64 = 8 * 1024 * 1024;
+
+/// The local role in a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    /// A node dials a node.
+    NodeDials,
+    /// A node dials a node's bulk endpoint.
+    NodeDialsBulk,
+    /// A client dials a node.
+    ClientDials,
+    /// A node accepts a connection.
+    Accepts,
+}
+
+/// The transport settings for one role.
+pub(crate) fn transport(end: End) -> Arc<TransportConfig> {
+    let (idle_ms, keep_alive_ms) = match end {
+        End::NodeDials => (NODE_IDLE_MS, Some(NODE_KEEP_ALIVE_MS)),
+        End::NodeDialsBulk => (BULK_IDLE_MS, Some(NODE_KEEP_ALIVE_MS)),
+        End::ClientDials => (CLIENT_IDLE_MS, Some(CLIENT_KEEP_ALIVE_MS)),
+        End::Accepts => (ACCEPTED_IDLE_MS, None),
+    };
+    let mut mtu = MtuDiscoveryConfig::default();
+    mtu.upper_bound(UDP_PAYLOAD_MAX);
+    let mut config = TransportConfig::default();
+    config
+        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(idle_ms))))
+        .keep_alive_interval(keep_alive_ms.map(Duration::from_millis))
+        .initial_rtt(Duration::from_millis(INITIAL_RTT_MS))
+        .mtu_discovery_config(Some(mtu))
+        .max_concurrent_bidi_streams(VarInt::from_u32(BIDI_STREAMS_MAX))
+        .max_concurrent_uni_streams(VarInt::from_u32(UNI_STREAMS_MAX))
+        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
+        .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
+        .send_window(SEND_WINDOW_BYTES)
+        .send_fairness(true)
+        .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_BYTES))
+        .datagram_send_buffer_size(DATAGRAM_BUFFER_BYTES);
+    Arc::new(config)
+}
+
+/// Opens an endpoint on the current runtime. Only nodes accept connections, and pass `accepts`.
+pub(crate) fn open_endpoint(
+    address: SocketAddr,
+    credentials: &Credentials,
+    boot: u64,
+    accepts: Option<quinn::ServerConfig>,
+) -> io::Result<quinn::Endpoint> {
+    let config = endpoint_config(credentials, boot)?;
+    quinn::Endpoint::new(config, accepts, open_socket(address)?, Arc::new(TokioRuntime))
+}
+
+/// The endpoint settings that do not depend on the socket.
+pub(crate) fn endpoint_config(credentials: &Credentials, boot: u64) -> io::Result<EndpointConfig> {
+    let mut config = EndpointConfig::new(Arc::new(ResetKey(credentials.secret("stateless reset"))));
+    config.max_udp_payload_size(UDP_PAYLOAD_MAX).map_err(io::Error::other)?;
+    let key = credentials.secret("connection ids");
+    config.cid_generator(move || Box::new(ConnectionIds::new(key, boot)));
+    Ok(config)
+}
+
+/// The QUIC and TLS settings for accepting connections.
+pub(crate) fn server_config(credentials: &Credentials) -> Result<quinn::ServerConfig, rustls::Error> {
+    let tls = crate::tls::verify::acceptor_config(credentials)?;
+    let tls = quinn::crypto::rustls::QuicServerConfig::try_from(tls)
+        .map_err(|error| rustls::Error::General(error.to_string()))?;
+    let mut config = quinn::ServerConfig::with_crypto(Arc::new(tls));
+    config.transport_config(transport(End::Accepts));
+    config.migration(false);
+    Ok(config)
+}
+
+/// The QUIC and TLS settings for dialling.
+pub(crate) fn client_config(
+    credentials: &Credentials,
+    end: End,
+) -> Result<quinn::ClientConfig, rustls::Error> {
+    let tls = crate::tls::verify::dialler_config(credentials)?;
+    let tls = quinn::crypto::rustls::QuicClientConfig::try_from(tls)
+        .map_err(|error| rustls::Error::General(error.to_string()))?;
+    let mut config = quinn::ClientConfig::new(Arc::new(tls));
+    config.transport_config(transport(end));
+    Ok(config)
+}
+
+fn open_socket(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
+    let domain = socket2::Domain::for_address(address);
+    let socket = socket2::Socket::new(domain, socket2::Type::DGRAM, Some(socket2::Protocol::UDP))?;
+    // Best effort: smaller buffers also work.
+    let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
+    let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    Ok(socket.into())
+}

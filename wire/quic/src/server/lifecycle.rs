@@ -1,0 +1,162 @@
+//! Starts and shuts down a node's network.
+//!
+//! Invariant: a graceful shutdown takes bounded time. It stops accepting connections, sends the queued
+//! messages and notifies peers and clients.
+
+use crate::connection::settings;
+use crate::rejection::CLOSE_ENDING;
+use crate::server::accept::accept;
+use crate::server::config::{BindError, NetworkConfig};
+use crate::server::inbound_sink::InboundSink;
+use crate::server::peer::dialler;
+use crate::server::security::revalidation;
+use crate::server::security::tls_context::Trust;
+use crate::server::shared::{Half, Shared};
+use crate::server::stats::Stats;
+use crate::stream::reader::PERMIT_BYTES;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, RwLock};
+use std::time::Duration;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// Interval between checks for messages that have waited too long for a connection.
+const SWEEP_MS: u64 = 100;
+/// Timeout of each stage of a shutdown: draining the writers, then notifying the remote sides.
+const CLOSE_STAGE_MS: u64 = 1000;
+const REASON: &[u8] = b"the node is stopping";
+
+/// Binds both endpoints, and starts their tasks and the bulk thread.
+pub(crate) fn start(config: NetworkConfig, inbound: Arc<dyn InboundSink>) -> Result<Arc<Shared>, BindError> {
+    let trust = Trust::new(config.credentials.clone(), config.member.node)?;
+    let bulk_error = |address, why| BindError::Socket { address, what: "bulk", why };
+    let bulk_runtime =
+        Builder::new_current_thread().enable_all().build().map_err(|why| bulk_error(config.bulk, why))?;
+    let bound = bind(&config, &trust, config.quic, "data", &Handle::current())
+        .and_then(|main| Ok((main, bind(&config, &trust, config.bulk, "bulk", bulk_runtime.handle())?)));
+    let (main, bulk) = match bound {
+        Ok(bound) => bound,
+        Err(error) => {
+            // Dropping a runtime blocks, which is not allowed in an asynchronous context.
+            bulk_runtime.shutdown_background();
+            return Err(error);
+        }
+    };
+    let shared = run(config, inbound, trust, main, bulk);
+    let stop = shared.stop_bulk.clone();
+    let thread = std::thread::Builder::new().name("bulk".to_owned());
+    thread
+        .spawn(move || bulk_runtime.block_on(stop.cancelled()))
+        .map_err(|why| bulk_error(shared.bulk.address, why))?;
+    Ok(shared)
+}
+
+/// Builds the shared state from two bound endpoints, and spawns the network's tasks.
+pub(crate) fn run(
+    config: NetworkConfig,
+    inbound: Arc<dyn InboundSink>,
+    trust: Trust,
+    main: Half,
+    bulk: Half,
+) -> Arc<Shared> {
+    let budget = || Arc::new(Semaphore::new(config.limits.bulk_receive_bytes_max.div_ceil(PERMIT_BYTES)));
+    let shared = Arc::new(Shared {
+        me: config.member.node,
+        member: config.member,
+        cluster: config.cluster,
+        boot: config.boot,
+        clock: config.clock,
+        limits: config.limits,
+        inbound,
+        stats: Stats::default(),
+        rejection_log: Default::default(),
+        denial_log: Default::default(),
+        fence: Default::default(),
+        main,
+        bulk,
+        cluster_name: config.credentials.identity().cluster.clone(),
+        trust: RwLock::new(Arc::new(trust)),
+        sessions: Default::default(),
+        node_budget: budget(),
+        session_budget: budget(),
+        lanes: TaskTracker::new(),
+        stop_bulk: CancellationToken::new(),
+        closing: Default::default(),
+        hearing: Default::default(),
+        connect: dialler::connect,
+        peers: Default::default(),
+    });
+    tokio::spawn(accept(Arc::clone(&shared), false));
+    shared.bulk.runtime.spawn(accept(Arc::clone(&shared), true));
+    tokio::spawn(revalidation::run(Arc::clone(&shared)));
+    tokio::spawn(sweep(Arc::clone(&shared)));
+    shared
+}
+
+/// Opens an endpoint that `runtime` drives.
+fn bind(
+    config: &NetworkConfig,
+    trust: &Trust,
+    address: SocketAddr,
+    what: &'static str,
+    runtime: &Handle,
+) -> Result<Half, BindError> {
+    let server = trust.acceptor()?;
+    let socket = |why| BindError::Socket { address, what, why };
+    let _inside = runtime.enter();
+    let endpoint =
+        settings::open_endpoint(address, &config.credentials, config.boot, Some(server)).map_err(socket)?;
+    Ok(Half { address: endpoint.local_addr().map_err(socket)?, endpoint, runtime: runtime.clone() })
+}
+
+async fn sweep(shared: Arc<Shared>) {
+    let mut ticks = tokio::time::interval(Duration::from_millis(SWEEP_MS));
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    while !shared.is_closing() {
+        ticks.tick().await;
+        shared.sweep();
+    }
+}
+
+/// Shuts down gracefully.
+pub(crate) async fn close(shared: &Arc<Shared>) {
+    shared.closing.store(true, Ordering::Release);
+    for half in [&shared.main, &shared.bulk] {
+        half.endpoint.set_server_config(None);
+    }
+    for peer in shared.all_peers() {
+        for link in peer.links() {
+            if let Some(kept) = link.kept() {
+                kept.liveness.drain();
+                link.queue.wake_all();
+            }
+        }
+    }
+    for session in shared.sessions.all() {
+        session.drain();
+    }
+    shared.lanes.close();
+    let stage = Duration::from_millis(CLOSE_STAGE_MS);
+    let _ = tokio::time::timeout(stage, shared.lanes.wait()).await;
+    let idle = async {
+        for half in [&shared.main, &shared.bulk] {
+            half.endpoint.close(CLOSE_ENDING, REASON);
+        }
+        shared.main.endpoint.wait_idle().await;
+        shared.bulk.endpoint.wait_idle().await;
+    };
+    let _ = tokio::time::timeout(stage, idle).await;
+    shared.stop_bulk.cancel();
+}
+
+/// Closes both endpoints without sending the queued messages.
+pub(crate) fn close_at_once(shared: &Arc<Shared>) {
+    shared.closing.store(true, Ordering::Release);
+    for half in [&shared.main, &shared.bulk] {
+        half.endpoint.close(CLOSE_ENDING, REASON);
+    }
+    shared.stop_bulk.cancel();
+}

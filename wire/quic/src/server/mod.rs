@@ -1,0 +1,17 @@
+//! A node's network: it accepts connections, dials peers, and routes messages to peers and sessions.
+//!
+//! Start with `network`, the public interface.
+
+pub(crate) mod accept;
+pub(crate) mod cluster_cell;
+pub(crate) mod config;
+pub(crate) mod inbound_sink;
+pub(crate) mod lifecycle;
+pub(crate) mod network;
+pub(crate) mod peer;
+pub(crate) mod route;
+pub(crate) mod security;
+pub(crate) mod session;
+pub(crate) mod shared;
+pub(crate) mod stats;
+pub(crate) mod watchdog;

@@ -1,0 +1,155 @@
+//! The public interface of a node's network: start, send and close.
+//!
+//! The main endpoint runs on the caller's runtime and the bulk endpoint on its own thread, so that large
+//! transfers never delay small messages. Stream priorities on one endpoint are not enough: a small message
+//! then takes eight times as long during a transfer.
+//!
+//! Invariant: [`NetworkHandle::send`] never blocks and never grows a queue past its limit. A request that
+//! cannot be sent is refused to its sender; any other such message is dropped.
+
+use crate::server::config::{BindError, NetworkConfig};
+use crate::server::inbound_sink::InboundSink;
+use crate::server::shared::Shared;
+use crate::server::stats::Stats;
+use crate::tls::credentials::Credentials;
+use anser_model::NodeId;
+use anser_proto::Envelope;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Owns a node's two endpoints. Dropping it closes them without sending the queued messages.
+pub struct NodeNetwork(Arc<Shared>);
+
+/// A handle for sending and monitoring from any thread. Cheap to clone.
+#[derive(Clone)]
+pub struct NetworkHandle(Arc<Shared>);
+
+impl NodeNetwork {
+    /// Binds both endpoints and starts their tasks. Call it inside the runtime or arbiter that should drive
+    /// the main endpoint.
+    pub fn start(config: NetworkConfig, inbound: Arc<dyn InboundSink>) -> Result<NodeNetwork, BindError> {
+        crate::server::lifecycle::start(config, inbound).map(NodeNetwork)
+    }
+
+    /// Starts on endpoints that are already open. The current runtime drives both.
+    #[cfg(test)]
+    pub(crate) fn start_on(
+        config: NetworkConfig,
+        inbound: Arc<dyn InboundSink>,
+        main: quinn::Endpoint,
+        bulk: quinn::Endpoint,
+    ) -> Result<NodeNetwork, BindError> {
+        let trust =
+            crate::server::security::tls_context::Trust::new(config.credentials.clone(), config.member.node)?;
+        let runtime = tokio::runtime::Handle::current;
+        let main = crate::server::shared::Half { endpoint: main, address: config.quic, runtime: runtime() };
+        let bulk = crate::server::shared::Half { endpoint: bulk, address: config.bulk, runtime: runtime() };
+        Ok(NodeNetwork(crate::server::lifecycle::run(config, inbound, trust, main, bulk)))
+    }
+
+    /// Returns a new handle.
+    pub fn handle(&self) -> NetworkHandle {
+        NetworkHandle(Arc::clone(&self.0))
+    }
+
+    /// The bound address of the main endpoint.
+    pub fn quic_address(&self) -> SocketAddr {
+        self.0.main.address
+    }
+
+    /// The bound address of the bulk endpoint.
+    pub fn bulk_address(&self) -> SocketAddr {
+        self.0.bulk.address
+    }
+
+    /// Shuts down gracefully: stops accepting, sends the queued messages and notifies peers and clients.
+    /// Takes at most two seconds.
+    pub async fn close(&self) {
+        crate::server::lifecycle::close(&self.0).await;
+    }
+}
+
+impl Drop for NodeNetwork {
+    fn drop(&mut self) {
+        crate::server::lifecycle::close_at_once(&self.0);
+    }
+}
+
+impl NetworkHandle {
+    /// Sends messages to other nodes and to sessions. A request that cannot be sent is returned as
+    /// [`anser_proto::Body::Refused`] through [`InboundSink::deliver`], from [`crate::Source::Own`].
+    pub fn send(&self, batch: Vec<Envelope>) {
+        self.0.send(batch);
+    }
+
+    /// Sets a peer's address. The peer is not dialled until there is a message for it.
+    pub fn set_address(&self, node: NodeId, address: SocketAddr) {
+        if node != self.0.me && self.0.peer_or_new(node).set_address(address) {
+            self.0.address_changed(node);
+        }
+    }
+
+    /// Makes one attempt to connect to a node whose ID is unknown. [`InboundSink::learned`] reports the ID.
+    pub fn dial_seed(&self, address: SocketAddr) {
+        let shared = Arc::clone(&self.0);
+        self.0.main.runtime.spawn(crate::server::peer::dialler::dial_seed(shared, address));
+    }
+
+    /// An explanation for the operator, if a peer refused this process as a duplicate of a running node. It
+    /// then connects to no node until it is restarted.
+    pub fn fenced(&self) -> Option<String> {
+        self.0.fence.reported_by().map(crate::server::peer::duplicates::explanation)
+    }
+
+    /// The traffic counters.
+    pub fn stats(&self) -> &Stats {
+        &self.0.stats
+    }
+
+    /// The round-trip times of the connected peers.
+    pub fn rtts(&self) -> Vec<(NodeId, Duration)> {
+        let peers = self.0.all_peers();
+        peers.iter().filter_map(|peer| Some((peer.node, peer.control.kept()?.connection.rtt()))).collect()
+    }
+
+    /// Whether an endpoint has stopped responding without being closed: its task has ended, or it does not
+    /// read its socket.
+    pub fn is_deaf(&self) -> bool {
+        self.0.hearing.is_lost() && !self.0.is_closing()
+    }
+
+    /// Probes the endpoints, and completes when one has failed so that only a restart helps, or when the
+    /// network is closed. Must not run on the network's threads.
+    pub async fn deaf(&self) {
+        self.0.hearing.lost([self.0.main.address, self.0.bulk.address]).await;
+    }
+
+    /// The number of open sessions.
+    pub fn sessions(&self) -> usize {
+        self.0.sessions.len()
+    }
+
+    /// The expiry time of this node's certificate, in seconds since the Unix epoch.
+    pub fn certificate_expires_at_s(&self) -> i64 {
+        self.0.trust().credentials.expires_at_s()
+    }
+
+    /// Whether this node's certificate has expired, so that every new connection fails.
+    pub fn is_certificate_expired(&self) -> bool {
+        self.0.trust().credentials.is_expired()
+    }
+
+    /// Switches to new credentials of this node, and replaces the open connections over a few minutes.
+    /// Nothing changes on an error.
+    pub fn renew(&self, credentials: Credentials) -> Result<(), BindError> {
+        crate::server::security::renewal::renew(&self.0, credentials)
+    }
+}
+
+#[cfg(test)]
+impl NetworkHandle {
+    pub(crate) fn peer(&self, node: NodeId) -> Option<Arc<crate::server::peer::state::Peer>> {
+        self.0.peer(node)
+    }
+}

@@ -1,0 +1,155 @@
+//! Dials peers and seeds. A link is redialled until it is connected or no longer needed.
+//!
+//! Invariant: each link has at most one dial task, which backs off exponentially with jitter. Deliberately
+//! absent: aborting a dial because the peer's dial finished first. Both complete, and `Link::install` keeps
+//! one.
+
+use crate::connection::dial::{Dialled, Target, dial};
+use crate::connection::settings::{self, End};
+use crate::rejection::{ConnectError, Rejection};
+use crate::server::peer::duplicates;
+use crate::server::peer::install;
+use crate::server::peer::link::{BACKOFF_MIN_MS, Link};
+use crate::server::peer::state::Peer;
+use crate::server::shared::Shared;
+use anser_model::NodeId;
+use anser_proto::hello::Purpose;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Timeout of one dial between nodes, including the hello.
+const DIAL_MS: u64 = 1500;
+
+/// Spawns the dial task of a link. The caller has set `link.dialling`.
+pub(crate) fn connect(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
+    let task = keep_dialling(Arc::clone(shared), Arc::clone(peer), Arc::clone(link));
+    shared.half(link.purpose).runtime.spawn(task);
+}
+
+async fn keep_dialling(shared: Arc<Shared>, peer: Arc<Peer>, link: Arc<Link>) {
+    loop {
+        while link_needs(&shared, &link) {
+            let changed = link.changed.notified();
+            let wait = link.wait();
+            if !wait.is_zero() && tokio::time::timeout(wait, changed).await.is_ok() {
+                continue;
+            }
+            if link_needs(&shared, &link) {
+                dial_link(&shared, &peer, &link).await;
+            }
+        }
+        link.dialling.store(false, Ordering::Release);
+        // A message may have been queued between the last check and the store.
+        if !link_needs(&shared, &link) || link.dialling.swap(true, Ordering::AcqRel) {
+            return;
+        }
+    }
+}
+
+fn link_needs(shared: &Shared, link: &Link) -> bool {
+    let needed = link.wanted.load(Ordering::Acquire) || !link.queue.is_empty();
+    needed && !link.is_connected() && !shared.is_closing()
+}
+
+async fn dial_link(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
+    link.wanted.store(false, Ordering::Release);
+    if link.purpose != Purpose::Control && !peer.control.is_connected() {
+        // The control connection determines whether the peer is up, and its hello carries the bulk port.
+        peer.control.wanted.store(true, Ordering::Release);
+        shared.poke(peer, &peer.control);
+    }
+    let Some(address) = peer.address(link.purpose) else {
+        link.changed_or(Duration::from_millis(BACKOFF_MIN_MS)).await;
+        return;
+    };
+    let dialled = tokio::select! {
+        dialled = dial_node(shared, link.purpose, address, Some(peer.node)) => dialled,
+        () = moved(peer, link, address) => {
+            link.wanted.store(true, Ordering::Release);
+            return;
+        }
+    };
+    if dialled.is_err() {
+        link.note_failure();
+    }
+    finish(shared, link.purpose, address, dialled);
+}
+
+/// Replaces a link's connection with a new one. The old connection stays if the dial fails.
+pub(crate) async fn replace(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
+    let Some(address) = peer.address(link.purpose) else { return };
+    let (shared, node, purpose) = (Arc::clone(shared), peer.node, link.purpose);
+    let runtime = shared.half(purpose).runtime.clone();
+    let dialled = runtime.spawn(async move {
+        let dialled = dial_node(&shared, purpose, address, Some(node)).await;
+        finish(&shared, purpose, address, dialled);
+    });
+    let _ended = dialled.await;
+}
+
+/// Completes when the peer's address is no longer `address`.
+async fn moved(peer: &Peer, link: &Link, address: SocketAddr) {
+    loop {
+        let changed = link.changed.notified();
+        if peer.address(link.purpose) != Some(address) {
+            return;
+        }
+        changed.await;
+    }
+}
+
+/// Dials a node whose ID is unknown.
+pub(crate) async fn dial_seed(shared: Arc<Shared>, address: SocketAddr) {
+    let dialled = dial_node(&shared, Purpose::Control, address, None).await;
+    finish(&shared, Purpose::Control, address, dialled);
+}
+
+async fn dial_node(
+    shared: &Arc<Shared>,
+    purpose: Purpose,
+    address: SocketAddr,
+    expected: Option<NodeId>,
+) -> Result<Dialled, ConnectError> {
+    if shared.fence.reported_by().is_some() {
+        return Err(ConnectError::Socket { address, why: "this process is a duplicate".to_owned() });
+    }
+    let target = Target { address, expected, timeout: Duration::from_millis(DIAL_MS) };
+    let endpoint = &shared.half(purpose).endpoint;
+    let mut config = shared.trust().dialler.clone();
+    if purpose == Purpose::Bulk {
+        config.transport_config(settings::transport(End::NodeDialsBulk));
+    }
+    let dialled = dial(endpoint, config, target, &shared.hello(purpose), shared.judge()).await;
+    if let Err(ConnectError::RefusedByPeer { why: Rejection::DuplicateNode, .. }) = dialled {
+        duplicates::on_refused(shared, address);
+    }
+    let dialled = dialled?;
+    let admitted = duplicates::admit(shared, &dialled.connection, &dialled.identity, &dialled.hello).await;
+    admitted.map(|()| dialled).map_err(|why| ConnectError::RefusedByUs { address, why })
+}
+
+/// Installs the new connection, or reports the failure.
+fn finish(
+    shared: &Arc<Shared>,
+    purpose: Purpose,
+    address: SocketAddr,
+    dialled: Result<Dialled, ConnectError>,
+) {
+    let error = match dialled {
+        Ok(dialled) => return install::dialled(shared, purpose, dialled),
+        Err(error) => error,
+    };
+    match error.rejection() {
+        // A seed list may include the node itself.
+        Some(Rejection::Oneself) => {}
+        Some(why) => {
+            if let Some(unsaid) = shared.rejection_log.admit((address.ip(), why.words())) {
+                tracing::warn!(%error, unsaid, "cannot connect to a peer");
+            }
+            shared.inbound.rejected(why.words());
+        }
+        None => tracing::debug!(%error, "cannot connect to a peer"),
+    }
+}

@@ -1,0 +1,98 @@
+//! Distinguishes a restarted node from a second process with the same key, such as a cloned machine.
+//!
+//! Invariant: while a peer's process is connected and sends packets, no message of another process with its
+//! key is delivered. Deliberately absent: a check of the data directory, whose ID is the same in a clone.
+
+use crate::connection::handshake;
+use crate::rejection::{CLOSE_ENDING, Rejection};
+use crate::server::shared::Shared;
+use crate::tls::identity::Identity;
+use anser_proto::hello::Hello;
+use quinn::Connection;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// For this long, packets of a process that has just ended may still arrive.
+const IN_FLIGHT: Duration = Duration::from_millis(250);
+/// Longest wait for a sign of life; the idle timeout normally closes a silent connection earlier.
+const WAIT_MAX: Duration = Duration::from_secs(4);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Admits a new connection with a node, or closes it. Waits only if another process of that node is connected
+/// from another address.
+pub(crate) async fn admit(
+    shared: &Shared,
+    connection: &Connection,
+    identity: &Identity,
+    hello: &Hello,
+) -> Result<(), Rejection> {
+    let address = connection.remote_address();
+    let original = running_original(shared, address, identity, hello).await;
+    let why = if shared.fence.reported_by().is_some() {
+        // Not `DuplicateNode`, which would make the dialler conclude that it is the duplicate.
+        Rejection::OtherNode
+    } else if let Some(original) = original {
+        if shared.rejection_log.admit((address.ip(), "uses a running node's key")).is_some() {
+            tracing::error!(
+                "refused a duplicate of node {0}: the process at {address} has the key of {0}, which is running at {original}; stop \
+                 the duplicate, and give it its own name and key (`anser certs node`) and an empty data directory",
+                identity.name
+            );
+        }
+        Rejection::DuplicateNode
+    } else {
+        shared.fence.note_connected();
+        return Ok(());
+    };
+    handshake::refuse(connection, why);
+    Err(why)
+}
+
+/// The address of another live process of the same node. Keep-alives make a live process send a packet twice
+/// a second.
+async fn running_original(
+    shared: &Shared,
+    address: SocketAddr,
+    identity: &Identity,
+    hello: &Hello,
+) -> Option<SocketAddr> {
+    let peer = shared.peer(identity.node)?;
+    let started = Instant::now();
+    let mut baseline = None;
+    while started.elapsed() < WAIT_MAX {
+        let original = peer.control.kept().filter(|kept| kept.boot != hello.boot)?.connection;
+        // Two processes cannot share an address, so the same address means a restart.
+        if original.remote_address() == address || original.close_reason().is_some() {
+            return None;
+        }
+        let frames = original.stats().frame_rx;
+        let received = (frames.acks, frames.ping);
+        if started.elapsed() >= IN_FLIGHT && *baseline.get_or_insert(received) != received {
+            return Some(original.remote_address());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    None
+}
+
+/// Handles a dial that `peer` refused because another process with this node's key is running.
+pub(crate) fn on_refused(shared: &Shared, peer: SocketAddr) {
+    if !shared.fence.note_refused(peer) {
+        return;
+    }
+    tracing::error!("{}", explanation(peer));
+    for peer in shared.all_peers() {
+        for kept in peer.links().into_iter().filter_map(|link| link.kept()) {
+            kept.connection.close(CLOSE_ENDING, b"this process is a duplicate");
+        }
+    }
+}
+
+/// The operator's message for a process that `peer` refused as a duplicate.
+pub(crate) fn explanation(peer: SocketAddr) -> String {
+    format!(
+        "this process is a duplicate and serves nothing: the node at {peer} is connected to another running process with the same key; \
+         give this one its own name and key (`anser certs node`) and an empty data directory, or stop the other and restart this one"
+    )
+}

@@ -1,0 +1,101 @@
+//! Handles the messages that arrive from a peer.
+//!
+//! Invariant: every message is authorized before it is delivered to the node.
+
+use crate::server::inbound_sink::Source;
+use crate::server::route::refusal;
+use crate::server::security::authorization::Remote;
+use crate::server::shared::Shared;
+use crate::server::stats::{Direction, Traffic};
+use crate::stream::writer::Port;
+use anser_model::NodeId;
+use anser_proto::frame::{self, FrameError};
+use anser_proto::{Envelope, Refusal, Tick, Version};
+use quinn::Connection;
+use std::sync::Arc;
+
+/// Reads datagrams until the connection ends.
+pub(crate) async fn read_datagrams(connection: Connection, port: Arc<NodePort>) {
+    while let Ok(datagram) = connection.read_datagram().await {
+        port.shared.stats.count(Traffic::Datagram, Direction::Received, 1, datagram.len());
+        match port.decode(&datagram, port.now()) {
+            Ok(envelope) => port.hand_in(vec![envelope]),
+            Err(_) => port.shared.stats.count_dropped(1),
+        }
+    }
+}
+
+/// The handler of one connection with a peer.
+pub(crate) struct NodePort {
+    pub shared: Arc<Shared>,
+    pub node: NodeId,
+    pub remote: Remote,
+    pub traffic: Traffic,
+}
+
+impl NodePort {
+    fn hand_in(&self, mut batch: Vec<Envelope>) {
+        let mut refusals = Vec::new();
+        batch.retain(|envelope| {
+            let Err(why) = self.remote.authorize(&self.shared, envelope) else { return true };
+            match refusal(envelope, why) {
+                Some(refusal) => refusals.push(refusal),
+                None => self.shared.stats.count_dropped(1),
+            }
+            false
+        });
+        if !refusals.is_empty() {
+            self.shared.stats.count_refused(refusals.len());
+            self.shared.send(refusals);
+        }
+        if self.traffic == Traffic::Control {
+            self.shared.cancel_pages(self.node, &mut batch);
+        }
+        if !batch.is_empty() {
+            self.shared.inbound.deliver(Source::Node(self.node), batch);
+        }
+    }
+}
+
+impl Port for NodePort {
+    fn now(&self) -> Tick {
+        self.shared.now()
+    }
+
+    fn decode(&self, content: &[u8], now: Tick) -> Result<Envelope, FrameError> {
+        frame::decode(content, self.node, self.shared.me, now)
+    }
+
+    fn deliver(&self, batch: Vec<Envelope>, bytes: usize) {
+        self.shared.stats.count(self.traffic, Direction::Received, batch.len(), bytes);
+        self.hand_in(batch);
+    }
+
+    fn large(&self, envelope: Envelope) {
+        self.shared.send_large(self.node, envelope);
+    }
+
+    fn unsent(&self, batch: Vec<Envelope>, why: Refusal) {
+        self.shared.unsent(batch, why);
+    }
+
+    fn inbound_bytes_max(&self, version: Version) -> usize {
+        if self.shared.inbound.is_member(&self.node) {
+            frame::bytes_max(version)
+        } else {
+            frame::FRAME_BYTES_MAX
+        }
+    }
+
+    fn yields_budget(&self) -> bool {
+        !self.shared.inbound.is_member(&self.node)
+    }
+
+    fn send_notice(&self, notice: Envelope) {
+        self.shared.send(vec![notice]);
+    }
+
+    fn wrote(&self, messages: usize, bytes: usize) {
+        self.shared.stats.count(self.traffic, Direction::Sent, messages, bytes);
+    }
+}

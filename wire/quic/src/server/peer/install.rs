@@ -1,0 +1,202 @@
+//! Installs an established connection between nodes in its link, and runs its readers and writers until it
+//! closes.
+//!
+//! Invariant: a replaced connection is still read for a while, so that no message on it is lost, unless the
+//! peer has restarted. On both sides the hello stream continues as a lane.
+//!
+//! Frames need no boot ID, because only the two processes that made a connection have its keys. Messages that
+//! are still queued when a peer restarts go to its new process, which validates them itself.
+
+use crate::connection::dial::{Dialled, Streams};
+use crate::rejection::CLOSE_REPLACED;
+use crate::server::peer::handler::{NodePort, read_datagrams};
+use crate::server::peer::link::{Installed, Kept, Link};
+use crate::server::peer::state::Peer;
+use crate::server::security::authorization::Remote;
+use crate::server::shared::Shared;
+use crate::server::stats::Traffic;
+use crate::stream::reader;
+use crate::stream::writer::{Liveness, Port, Writer};
+use crate::tls::identity::Identity;
+use crate::tls::verify::version_of;
+use anser_model::NodeId;
+use anser_proto::hello::{Hello, Purpose};
+use quinn::{Connection, RecvStream, SendStream};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Lanes opened on a data connection in addition to the hello stream.
+const EXTRA_DATA_LANES: usize = 1;
+/// How long a replaced connection is still read.
+const LINGER_MS: u64 = 2000;
+
+/// Installs a connection that this node dialled.
+pub(crate) fn dialled(shared: &Arc<Shared>, purpose: Purpose, dialled: Dialled) {
+    let Dialled { connection, streams, identity, hello } = dialled;
+    debug_assert_eq!(hello.purpose, purpose);
+    node(shared, connection, streams, &identity, &hello, shared.me);
+}
+
+/// Installs a connection with a node, whichever side dialled it.
+pub(crate) fn node(
+    shared: &Arc<Shared>,
+    connection: Connection,
+    streams: Streams,
+    identity: &Identity,
+    hello: &Hello,
+    dialled_by: NodeId,
+) {
+    let node = identity.node;
+    let peer = shared.peer_or_new(node);
+    peer.suggest_address(connection.remote_address());
+    if let Some(bulk_port) = hello.bulk_port {
+        peer.set_bulk_port(bulk_port);
+    }
+    let link = match hello.purpose {
+        Purpose::Control => Arc::clone(&peer.control),
+        Purpose::Data => Arc::clone(&peer.data),
+        Purpose::Bulk => Arc::clone(&peer.bulk),
+        Purpose::Session => return,
+    };
+    let liveness = Arc::new(Liveness::default());
+    let kept = Kept {
+        connection: connection.clone(),
+        liveness: Arc::clone(&liveness),
+        dialled_by,
+        boot: hello.boot,
+        since: Instant::now(),
+    };
+    if link.purpose == Purpose::Control {
+        shared.inbound.met(identity, connection.remote_address(), hello);
+        shared.inbound.learned(node, connection.remote_address(), version_of(&connection), hello);
+    }
+    let remote = Remote::new(identity.clone(), &connection);
+    let port =
+        Arc::new(NodePort { shared: Arc::clone(shared), node, remote, traffic: traffic(link.purpose) });
+    match link.install(kept, shared.me, node) {
+        Installed::Lingers => {
+            liveness.stop();
+            tokio::spawn(close_later(connection.clone()));
+        }
+        Installed::Kept { before, restarted } => {
+            let was_up = before.is_some();
+            if let Some(before) = before {
+                give_way(&link, before, restarted);
+            }
+            write(shared, &link, &connection, streams.send, Arc::clone(&port) as Arc<dyn Port>, liveness);
+            if link.purpose == Purpose::Control && !was_up {
+                shared.inbound.peer_up(node, connection.rtt());
+                warm_up(shared, &peer);
+            }
+        }
+    }
+    tokio::spawn(read(Arc::clone(shared), peer, link, connection, streams.recv, port));
+}
+
+fn traffic(purpose: Purpose) -> Traffic {
+    match purpose {
+        Purpose::Control => Traffic::Control,
+        Purpose::Data => Traffic::Data,
+        Purpose::Bulk => Traffic::Bulk,
+        Purpose::Session => Traffic::Session,
+    }
+}
+
+/// Prepares the other links of a peer that has come up: its data connection will be needed, and its bulk port
+/// is now known.
+fn warm_up(shared: &Arc<Shared>, peer: &Arc<Peer>) {
+    // Only one side dials in advance. The other dials if it has a message to send first.
+    if shared.me < peer.node {
+        peer.data.wanted.store(true, Ordering::Release);
+    }
+    for link in [&peer.data, &peer.bulk] {
+        link.forget_failures();
+        if link.wanted.load(Ordering::Acquire) || !link.queue.is_empty() {
+            shared.poke(peer, link);
+        }
+    }
+}
+
+fn give_way(link: &Link, before: Kept, restarted: bool) {
+    before.liveness.stop();
+    link.queue.wake_all();
+    if restarted {
+        before.connection.close(CLOSE_REPLACED, b"the node has restarted");
+    } else {
+        tokio::spawn(close_later(before.connection));
+    }
+}
+
+async fn close_later(connection: Connection) {
+    let _ = tokio::time::timeout(Duration::from_millis(LINGER_MS), connection.closed()).await;
+    connection.close(CLOSE_REPLACED, b"replaced by another connection");
+}
+
+/// Starts the writers.
+fn write(
+    shared: &Shared,
+    link: &Link,
+    connection: &Connection,
+    hello_stream: SendStream,
+    port: Arc<dyn Port>,
+    liveness: Arc<Liveness>,
+) {
+    let writer = Writer { port, queue: Arc::clone(&link.queue), liveness };
+    if link.purpose == Purpose::Bulk {
+        shared.lanes.spawn(writer.run_streams(connection.clone()));
+        return;
+    }
+    let extra = if link.purpose == Purpose::Data { EXTRA_DATA_LANES } else { 0 };
+    for _ in 0..extra {
+        let (writer, connection) = (writer.clone(), connection.clone());
+        shared.lanes.spawn(async move {
+            if let Ok(stream) = connection.open_uni().await {
+                writer.run_lane(stream).await;
+            }
+        });
+    }
+    shared.lanes.spawn(writer.run_lane(hello_stream));
+}
+
+/// Reads a connection until it closes, then uninstalls it.
+async fn read(
+    shared: Arc<Shared>,
+    peer: Arc<Peer>,
+    link: Arc<Link>,
+    connection: Connection,
+    hello_stream: RecvStream,
+    port: Arc<NodePort>,
+) {
+    let dyn_port = || Arc::clone(&port) as Arc<dyn Port>;
+    if link.purpose == Purpose::Bulk {
+        drop(hello_stream);
+        reader::read_large(&connection, dyn_port(), &shared.node_budget).await;
+    } else {
+        tokio::spawn(reader::read_lane(hello_stream, connection.clone(), dyn_port()));
+        if link.purpose == Purpose::Control {
+            tokio::spawn(read_datagrams(connection.clone(), Arc::clone(&port)));
+        }
+        while let Ok(stream) = connection.accept_uni().await {
+            tokio::spawn(reader::read_lane(stream, connection.clone(), dyn_port()));
+        }
+    }
+    if let Some(reason) = connection.close_reason() {
+        tracing::debug!(peer = %peer.node.short(), purpose = ?link.purpose, %reason, "peer connection closed");
+    }
+    ended(&shared, &peer, &link, &connection);
+}
+
+fn ended(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>, connection: &Connection) {
+    if !link.uninstall(connection) {
+        return;
+    }
+    link.queue.wake_all();
+    if link.purpose == Purpose::Control {
+        shared.inbound.peer_down(peer.node);
+    }
+    if !link.queue.is_empty() {
+        shared.poke(peer, link);
+    }
+}

@@ -1,0 +1,61 @@
+//! The state kept for each peer: its address, and its control, data and bulk links.
+
+use crate::server::config::Limits;
+use crate::server::peer::link::Link;
+use anser_model::NodeId;
+use anser_proto::hello::Purpose;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Another node, and the three links to it.
+pub(crate) struct Peer {
+    pub node: NodeId,
+    address: Mutex<Option<SocketAddr>>,
+    bulk_port: AtomicU16,
+    pub control: Arc<Link>,
+    pub data: Arc<Link>,
+    pub bulk: Arc<Link>,
+}
+
+impl Peer {
+    pub fn new(node: NodeId, limits: &Limits) -> Peer {
+        let lane = |purpose| Arc::new(Link::new(purpose, limits.lane_messages_max, limits.lane_bytes_max));
+        Peer {
+            node,
+            address: Mutex::new(None),
+            bulk_port: AtomicU16::new(0),
+            control: lane(Purpose::Control),
+            data: lane(Purpose::Data),
+            bulk: Arc::new(Link::new(Purpose::Bulk, limits.bulk_messages_max, limits.bulk_bytes_max)),
+        }
+    }
+
+    pub fn links(&self) -> [&Arc<Link>; 3] {
+        [&self.control, &self.data, &self.bulk]
+    }
+
+    /// The address to dial for `purpose`, if known.
+    pub fn address(&self, purpose: Purpose) -> Option<SocketAddr> {
+        let address = (*self.address.lock().unwrap_or_else(PoisonError::into_inner))?;
+        match (purpose, self.bulk_port.load(Ordering::Relaxed)) {
+            (Purpose::Bulk, 0) => None,
+            (Purpose::Bulk, port) => Some(SocketAddr::new(address.ip(), port)),
+            (Purpose::Control | Purpose::Data | Purpose::Session, _) => Some(address),
+        }
+    }
+
+    /// Sets the peer's address. Returns whether it changed.
+    pub fn set_address(&self, address: SocketAddr) -> bool {
+        self.address.lock().unwrap_or_else(PoisonError::into_inner).replace(address) != Some(address)
+    }
+
+    /// Uses the remote address of a connection as the peer's address, unless one is already known.
+    pub fn suggest_address(&self, address: SocketAddr) {
+        self.address.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(address);
+    }
+
+    pub fn set_bulk_port(&self, port: u16) {
+        self.bulk_port.store(port, Ordering::Relaxed);
+    }
+}

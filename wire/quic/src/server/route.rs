@@ -1,0 +1,181 @@
+//! Routes each outgoing message to a datagram, a link's queue or a session, and handles messages that cannot
+//! be sent.
+//!
+//! Invariant: a request that is refused as not sent or busy has not left this process. Gossip that does not
+//! fit a datagram uses the control lane.
+
+use crate::server::inbound_sink::Source;
+use crate::server::peer::link::Link;
+use crate::server::peer::state::Peer;
+use crate::server::shared::Shared;
+use crate::server::stats::{Direction, Traffic};
+use anser_model::NodeId;
+use anser_proto::frame::{self, DATAGRAM_BYTES_MAX, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
+use anser_proto::sync::SyncReply;
+use anser_proto::{Body, Class, Envelope, Refusal, Role, Tick};
+use bytes::{Buf, BytesMut};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Larger pages take the bulk connection even if they fit a lane: only there do they get progress notices and
+/// cancellation.
+const LANE_PAGE_BYTES_MAX: usize = 8 * 1024;
+
+fn is_bulk(body: &Body) -> bool {
+    body.payload_bytes() > if body.is_page() { LANE_PAGE_BYTES_MAX } else { LANE_FRAME_BYTES_MAX }
+}
+
+/// The refusal of `envelope`, or `None` if it is not a request.
+pub(crate) fn refusal(envelope: &Envelope, why: Refusal) -> Option<Envelope> {
+    envelope.body.is_request().then(|| envelope.refusal(why))
+}
+
+impl Shared {
+    /// Routes a batch. Never blocks.
+    pub fn send(self: &Arc<Shared>, batch: Vec<Envelope>) {
+        let now = self.now();
+        let mut touched: Vec<(Arc<Peer>, Arc<Link>)> = Vec::new();
+        let mut last: Option<Arc<Peer>> = None;
+        for envelope in batch {
+            let to = envelope.to;
+            if to.node == self.me && to.role == Role::Session {
+                self.sessions.answer(envelope, now, &self.stats);
+                continue;
+            }
+            let peer = match last.take() {
+                Some(peer) if peer.node == to.node => Some(peer),
+                Some(_) | None => self.peer(to.node),
+            };
+            let Some(peer) = peer else {
+                self.unsent(vec![envelope], Refusal::NotSent);
+                continue;
+            };
+            if let Some(link) = self.send_to(&peer, envelope, now)
+                && !touched.iter().any(|(_, known)| Arc::ptr_eq(known, link))
+            {
+                touched.push((Arc::clone(&peer), Arc::clone(link)));
+            }
+            last = Some(peer);
+        }
+        for (peer, link) in &touched {
+            self.poke(peer, link);
+        }
+    }
+
+    /// Queues one message or sends it as a datagram. Returns the link whose writer must be woken.
+    fn send_to<'a>(&self, peer: &'a Peer, envelope: Envelope, now: Tick) -> Option<&'a Arc<Link>> {
+        let link = match envelope.body.class() {
+            Class::Datagram => {
+                if self.send_datagram(peer, &envelope, now) {
+                    return None;
+                }
+                &peer.control
+            }
+            Class::Control => &peer.control,
+            Class::Data if is_bulk(&envelope.body) => &peer.bulk,
+            Class::Data => &peer.data,
+        };
+        match link.queue.push(envelope, now) {
+            Ok(()) => Some(link),
+            Err(envelope) => {
+                self.unsent(vec![*envelope], Refusal::Busy);
+                None
+            }
+        }
+    }
+
+    /// Sends a datagram if the peer is connected and the message fits. Returns whether it was sent.
+    fn send_datagram(&self, peer: &Peer, envelope: &Envelope, now: Tick) -> bool {
+        if !peer.control.is_connected() {
+            return false;
+        }
+        let Some(kept) = peer.control.kept() else { return false };
+        let mut buffer = BytesMut::with_capacity(DATAGRAM_BYTES_MAX);
+        let limit = kept.connection.max_datagram_size().unwrap_or(0).min(DATAGRAM_BYTES_MAX);
+        if frame::encode(envelope, now, &mut buffer).is_err() || buffer.len() - LENGTH_BYTES > limit {
+            return false;
+        }
+        // A datagram needs no length prefix.
+        buffer.advance(LENGTH_BYTES);
+        let bytes = buffer.len();
+        let sent = kept.connection.send_datagram(buffer.freeze()).is_ok();
+        if sent {
+            self.stats.count(Traffic::Datagram, Direction::Sent, 1, bytes);
+        }
+        sent
+    }
+
+    /// Queues a message that is too large for a lane on the bulk link.
+    pub fn send_large(self: &Arc<Shared>, node: NodeId, envelope: Envelope) {
+        let Some(peer) = self.peer(node) else {
+            self.unsent(vec![envelope], Refusal::NotSent);
+            return;
+        };
+        match peer.bulk.queue.push(envelope, self.now()) {
+            Ok(()) => self.poke(&peer, &peer.bulk),
+            Err(envelope) => self.unsent(vec![*envelope], Refusal::Busy),
+        }
+    }
+
+    /// Applies the page cancellations in a peer's batch, and removes them from it.
+    pub fn cancel_pages(&self, node: NodeId, batch: &mut Vec<Envelope>) {
+        let is_cancellation =
+            |envelope: &mut Envelope| matches!(envelope.body, Body::Synced(SyncReply::PageCancelled));
+        for cancellation in batch.extract_if(.., is_cancellation) {
+            if let Some(peer) = self.peer(node) {
+                peer.bulk.queue.cancel((cancellation.from, cancellation.op));
+            }
+        }
+    }
+
+    /// Wakes a link's writer or, if the link is not connected, starts its dial task.
+    pub fn poke(self: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
+        if link.is_connected() {
+            link.queue.wake();
+        } else if !self.is_closing() && !link.dialling.swap(true, Ordering::AcqRel) {
+            (self.connect)(self, peer, link);
+        }
+    }
+
+    /// Dials a peer's new address without backoff, for each link that has queued messages.
+    pub fn address_changed(self: &Arc<Shared>, node: NodeId) {
+        let Some(peer) = self.peer(node) else { return };
+        for link in peer.links() {
+            link.forget_failures();
+            if !link.queue.is_empty() {
+                self.poke(&peer, link);
+            }
+        }
+    }
+
+    /// Handles messages that will not be sent: refuses the requests and drops the rest.
+    pub fn unsent(&self, batch: Vec<Envelope>, why: Refusal) {
+        let all = batch.len();
+        let refusals: Vec<Envelope> = batch.iter().filter_map(|envelope| refusal(envelope, why)).collect();
+        self.stats.count_refused(refusals.len());
+        self.stats.count_dropped(all - refusals.len());
+        if !refusals.is_empty() {
+            self.inbound.deliver(Source::Own, refusals);
+        }
+    }
+
+    /// Discards the messages that have waited too long for a connection.
+    pub fn sweep(&self) {
+        let now = self.now();
+        let wait_us = self.limits.unconnected_wait_ms.saturating_mul(1000);
+        let before = Tick(now.0.saturating_sub(wait_us));
+        if now.0 < wait_us {
+            return;
+        }
+        for peer in self.all_peers() {
+            for link in peer.links() {
+                if !link.is_connected() {
+                    let expired = link.queue.expire(before, now);
+                    if !expired.is_empty() {
+                        self.unsent(expired, Refusal::NotSent);
+                    }
+                }
+            }
+        }
+    }
+}

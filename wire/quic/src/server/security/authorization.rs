@@ -1,0 +1,62 @@
+//! Applies the node's authorization decisions to messages and new connections, and logs denials.
+//!
+//! Invariant: the log is rate-limited per certificate and reason. Deliberately absent: the rules
+//! (`anser_proto::access`).
+
+use crate::rejection::Rejection;
+use crate::server::shared::Shared;
+use crate::tls::identity::Identity;
+use crate::tls::verify::version_of;
+use anser_proto::access::Denial;
+use anser_proto::client::ClientRequest;
+use anser_proto::{Body, Capability, Envelope, Refusal};
+use quinn::Connection;
+use std::net::SocketAddr;
+
+/// The authenticated other end of a connection.
+pub(crate) struct Remote {
+    pub identity: Identity,
+    /// Its address at the time of the handshake.
+    pub address: SocketAddr,
+}
+
+impl Remote {
+    pub fn new(identity: Identity, connection: &Connection) -> Remote {
+        Remote { identity, address: connection.remote_address() }
+    }
+
+    /// Decides whether a message from this end may be delivered.
+    pub fn authorize(&self, shared: &Shared, envelope: &Envelope) -> Result<(), Refusal> {
+        shared.inbound.authorize(&self.identity, envelope).map_err(|denial| {
+            self.report(shared, denial, Some(&envelope.body));
+            denial.refusal()
+        })
+    }
+
+    /// Decides whether this end may connect.
+    pub fn admit(&self, shared: &Shared, connection: &Connection) -> Result<(), Rejection> {
+        if !shared.inbound.is_revoked(&self.identity) {
+            return Ok(());
+        }
+        self.report(shared, Denial::Revoked, None);
+        // Older releases report an unknown reason as "unreachable" instead of "not allowed".
+        let knows_revocation = version_of(connection).supports(Capability::AccessControl);
+        Err(if knows_revocation { Rejection::Revoked } else { Rejection::BadCertificate })
+    }
+
+    /// Counts and logs the denial of a message or, without one, of the connection.
+    #[cold]
+    fn report(&self, shared: &Shared, denial: Denial, body: Option<&Body>) {
+        let Some(reason) = denial.reason() else { return };
+        shared.inbound.denied(reason);
+        let Some(suppressed) = shared.denial_log.admit((self.identity.node, reason)) else { return };
+        let (request, keyspace) = match body {
+            Some(Body::Client(ClientRequest::Put(put))) => ("write", Some(put.keyspace.as_str())),
+            Some(Body::Client(ClientRequest::Get(get))) => ("read", Some(get.keyspace.as_str())),
+            Some(other) => (other.name(), None),
+            None => ("connect", None),
+        };
+        let Identity { kind, name, .. } = &self.identity;
+        tracing::warn!(%kind, name, address = %self.address, request, keyspace, reason, suppressed, "access denied");
+    }
+}

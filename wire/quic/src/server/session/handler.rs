@@ -1,0 +1,154 @@
+//! Serves a session: the connection of a client or operator. Requests are delivered with the session's
+//! address as their sender, and replies are routed back by that address.
+//!
+//! Invariant: every request is authorized. In-flight requests and unsent replies are bounded in count and
+//! bytes; further requests are refused as busy. Deliberately absent: interpreting requests.
+
+use crate::connection::dial::Streams;
+use crate::connection::handshake::{self, lost};
+use crate::rejection::{CLOSE_REPLACED, Rejection};
+use crate::server::inbound_sink::Source;
+use crate::server::route::refusal;
+use crate::server::security::authorization::Remote;
+use crate::server::session::table::Session;
+use crate::server::shared::Shared;
+use crate::server::stats::{Direction, Traffic};
+use crate::stream::queue::weight;
+use crate::stream::reader;
+use crate::stream::writer::Port;
+use crate::tls::identity::Identity;
+use anser_proto::frame::{self, FrameError};
+use anser_proto::hello::Purpose;
+use anser_proto::{Address, Envelope, Refusal, Role, Tick};
+use quinn::{Connection, RecvStream};
+use std::sync::Arc;
+
+/// Opens a session after the client's hello was accepted: sends this node's hello and starts the session's
+/// tasks.
+pub(crate) async fn open(
+    shared: &Arc<Shared>,
+    connection: &Connection,
+    mut streams: Streams,
+    identity: Identity,
+) -> Result<(), &'static str> {
+    let Some(session) = shared.sessions.open(connection.clone(), &shared.limits) else {
+        handshake::refuse(connection, Rejection::TooManySessions);
+        return Err(Rejection::TooManySessions.words());
+    };
+    if handshake::say(&mut streams.send, &shared.hello(Purpose::Session)).await.is_err() {
+        shared.sessions.remove(session.number);
+        return Err(lost(connection));
+    }
+    shared.inbound.session_opened(session.number, &identity);
+    let remote = Remote::new(identity, connection);
+    let port: Arc<dyn Port> =
+        Arc::new(SessionPort { shared: Arc::clone(shared), session: Arc::clone(&session), remote });
+    let [lane, large] = session.outbox.writers(&port);
+    shared.lanes.spawn(lane.run_lane(streams.send));
+    shared.lanes.spawn(large.run_streams(connection.clone()));
+    tokio::spawn(read(Arc::clone(shared), session, connection.clone(), streams.recv, port));
+    Ok(())
+}
+
+/// Reads requests until the connection closes or the session is retired, then removes the session.
+async fn read(
+    shared: Arc<Shared>,
+    session: Arc<Session>,
+    connection: Connection,
+    stream: RecvStream,
+    port: Arc<dyn Port>,
+) {
+    let lane = tokio::spawn(reader::read_lane(stream, connection.clone(), Arc::clone(&port)));
+    tokio::select! {
+        () = reader::read_large(&connection, port, &shared.session_budget) => {}
+        () = session.retired() => connection.close(CLOSE_REPLACED, b"the node renewed its certificate; reconnect"),
+    }
+    lane.abort();
+    session.outbox.liveness.stop();
+    session.outbox.wake_all();
+    shared.sessions.remove(session.number);
+    shared.inbound.session_closed(session.number);
+}
+
+/// The handler of a session's connection.
+struct SessionPort {
+    shared: Arc<Shared>,
+    session: Arc<Session>,
+    remote: Remote,
+}
+
+impl SessionPort {
+    /// Applies authorization and admission control. Returns whether to deliver the message; otherwise refuses
+    /// or drops it.
+    fn takes(&self, envelope: &Envelope, now: Tick) -> bool {
+        let why = if let Err(refusal) = self.remote.authorize(&self.shared, envelope) {
+            refusal
+        } else if self.session.reads_slowly(&self.shared.limits) {
+            Refusal::Busy
+        } else {
+            let mut under_way = self.session.lock();
+            let limits = &self.shared.limits;
+            if under_way.admit(envelope.op, weight(envelope), envelope.deadline, now, limits) {
+                return true;
+            }
+            Refusal::Busy
+        };
+        match refusal(envelope, why) {
+            Some(refusal) => {
+                self.shared.stats.count_refused(1);
+                // Bypasses `Session::answer`, because an earlier request with the same ID may still be in
+                // flight.
+                match self.session.outbox.lane.push(refusal, now) {
+                    Ok(()) => self.session.outbox.lane.wake(),
+                    Err(_) => self.shared.stats.count_dropped(1),
+                }
+            }
+            None => self.shared.stats.count_dropped(1),
+        }
+        false
+    }
+}
+
+impl Port for SessionPort {
+    fn yields_budget(&self) -> bool {
+        true
+    }
+
+    fn now(&self) -> Tick {
+        self.shared.now()
+    }
+
+    fn decode(&self, content: &[u8], now: Tick) -> Result<Envelope, FrameError> {
+        let me = self.shared.me;
+        let envelope = frame::decode(content, me, me, now)?;
+        Ok(Envelope {
+            from: Address { node: me, role: Role::Session, slot: self.session.number },
+            to: Address { slot: 0, ..envelope.to },
+            ..envelope
+        })
+    }
+
+    fn deliver(&self, mut batch: Vec<Envelope>, bytes: usize) {
+        self.shared.stats.count(Traffic::Session, Direction::Received, batch.len(), bytes);
+        let now = self.shared.now();
+        batch.retain(|envelope| self.takes(envelope, now));
+        if !batch.is_empty() {
+            self.shared.inbound.deliver(Source::Session(self.session.number), batch);
+        }
+    }
+
+    fn large(&self, envelope: Envelope) {
+        match self.session.outbox.large.push(envelope, self.now()) {
+            Ok(()) => self.session.outbox.large.wake(),
+            Err(_) => self.shared.stats.count_dropped(1),
+        }
+    }
+
+    fn unsent(&self, batch: Vec<Envelope>, _why: Refusal) {
+        self.shared.stats.count_dropped(batch.len());
+    }
+
+    fn wrote(&self, messages: usize, bytes: usize) {
+        self.shared.stats.count(Traffic::Session, Direction::Sent, messages, bytes);
+    }
+}

@@ -1,0 +1,129 @@
+//! The table of a node's sessions, with the connection, reply queues and in-flight requests of each.
+//!
+//! Invariant: the number of sessions is bounded.
+
+use crate::server::config::Limits;
+use crate::server::session::in_flight::UnderWay;
+use crate::server::stats::Stats;
+use crate::stream::outbox::Outbox;
+use crate::stream::queue::Queue;
+use anser_proto::{Envelope, Tick};
+use foldhash::HashMap;
+use quinn::Connection;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// A retiring session closes once polls have found it idle for this long, or after [`RETIRES_WITHIN`] at the
+/// latest.
+const IDLE: Duration = Duration::from_millis(200);
+const LOOKS_EVERY: Duration = Duration::from_millis(20);
+const RETIRES_WITHIN: Duration = Duration::from_secs(60);
+
+/// A node's open sessions, by number.
+#[derive(Default)]
+pub(crate) struct Sessions {
+    table: RwLock<HashMap<u32, Arc<Session>>>,
+    next: AtomicU32,
+}
+
+/// The state of one client's or operator's connection.
+pub(crate) struct Session {
+    pub number: u32,
+    pub connection: Connection,
+    pub outbox: Outbox,
+    under_way: Mutex<UnderWay>,
+    /// Notified when the session should close as soon as it is idle.
+    retires: Notify,
+}
+
+impl Sessions {
+    pub fn len(&self) -> usize {
+        self.table.read().unwrap_or_else(PoisonError::into_inner).len()
+    }
+
+    pub fn all(&self) -> Vec<Arc<Session>> {
+        self.table.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+    }
+
+    fn get(&self, number: u32) -> Option<Arc<Session>> {
+        self.table.read().unwrap_or_else(PoisonError::into_inner).get(&number).cloned()
+    }
+
+    pub fn open(&self, connection: Connection, limits: &Limits) -> Option<Arc<Session>> {
+        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        if table.len() >= limits.sessions_max {
+            return None;
+        }
+        // Numbers wrap around after four billion sessions; those still in use are skipped.
+        let free = (0..=table.len()).map(|_| self.next.fetch_add(1, Ordering::Relaxed));
+        let number = free.into_iter().find(|number| !table.contains_key(number))?;
+        let queue = || Queue::new(limits.lane_messages_max, limits.session_bytes_max);
+        let session = Arc::new(Session {
+            number,
+            connection,
+            outbox: Outbox::new(queue(), queue()),
+            under_way: Mutex::default(),
+            retires: Notify::new(),
+        });
+        table.insert(number, Arc::clone(&session));
+        Some(session)
+    }
+
+    pub fn remove(&self, number: u32) {
+        self.table.write().unwrap_or_else(PoisonError::into_inner).remove(&number);
+    }
+
+    /// Queues a reply for its session, or drops it if the session has closed.
+    pub fn answer(&self, envelope: Envelope, now: Tick, stats: &Stats) {
+        match self.get(envelope.to.slot) {
+            Some(session) => session.answer(envelope, now, stats),
+            None => stats.count_dropped(1),
+        }
+    }
+}
+
+impl Session {
+    pub fn lock(&self) -> MutexGuard<'_, UnderWay> {
+        self.under_way.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn answer(&self, envelope: Envelope, now: Tick, stats: &Stats) {
+        self.lock().finish(envelope.op);
+        let queue = self.outbox.queue_for(&envelope.body);
+        match queue.push(envelope, now) {
+            Ok(()) => queue.wake(),
+            Err(_) => stats.count_dropped(1),
+        }
+    }
+
+    /// Asks the session to close as soon as it is idle.
+    pub fn retire(&self) {
+        self.retires.notify_one();
+    }
+
+    /// Completes when the session was retired, and has been idle briefly or has used up its time.
+    pub async fn retired(&self) {
+        self.retires.notified().await;
+        let (mut idle, mut waited) = (Duration::ZERO, Duration::ZERO);
+        while idle < IDLE && waited < RETIRES_WITHIN {
+            tokio::time::sleep(LOOKS_EVERY).await;
+            waited += LOOKS_EVERY;
+            let is_idle =
+                self.lock().is_empty() && self.outbox.lane.is_empty() && self.outbox.large.is_empty();
+            idle = if is_idle { idle + LOOKS_EVERY } else { Duration::ZERO };
+        }
+    }
+
+    /// Whether the unsent replies exceed the limit, so that new requests must be refused.
+    pub fn reads_slowly(&self, limits: &Limits) -> bool {
+        self.outbox.lane.bytes() + self.outbox.large.bytes() > limits.session_bytes_max
+    }
+
+    /// Makes the writers end after sending the queued replies.
+    pub fn drain(&self) {
+        self.outbox.liveness.drain();
+        self.outbox.wake_all();
+    }
+}

@@ -1,0 +1,135 @@
+//! The state shared by all tasks of a node's network: identity, peers, sessions and endpoints.
+//!
+//! Invariant: no lock is held across an await or a call to the [`InboundSink`].
+
+use crate::connection::handshake::Judge;
+use crate::log_limiter::LogLimiter;
+use crate::server::cluster_cell::ClusterCell;
+use crate::server::config::{Clock, Limits};
+use crate::server::inbound_sink::InboundSink;
+use crate::server::peer::fence::Fence;
+use crate::server::peer::link::Link;
+use crate::server::peer::state::Peer;
+use crate::server::security::tls_context::Trust;
+use crate::server::session::table::Sessions;
+use crate::server::stats::Stats;
+use crate::server::watchdog::Hearing;
+use anser_model::{Member, NodeId};
+use anser_proto::Tick;
+use anser_proto::hello::{Hello, Purpose};
+use quinn::Endpoint;
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// An endpoint, its bound address, and the runtime that drives it.
+pub(crate) struct Half {
+    pub endpoint: Endpoint,
+    pub address: SocketAddr,
+    pub runtime: Handle,
+}
+
+/// The state of a node's network.
+pub(crate) struct Shared {
+    pub me: NodeId,
+    pub member: Member,
+    pub cluster_name: String,
+    /// Replaced when the credentials are renewed.
+    pub trust: RwLock<Arc<Trust>>,
+    pub cluster: Arc<ClusterCell>,
+    pub boot: u64,
+    pub clock: Clock,
+    pub limits: Limits,
+    pub inbound: Arc<dyn InboundSink>,
+    pub stats: Stats,
+    /// Limits the log of rejected connections, per address and reason.
+    pub rejection_log: LogLimiter<(IpAddr, &'static str)>,
+    /// Limits the log of denials, per certificate key.
+    pub denial_log: LogLimiter<(NodeId, &'static str)>,
+    pub fence: Fence,
+    /// For control, data and session connections.
+    pub main: Half,
+    /// For large messages between nodes; runs on its own thread.
+    pub bulk: Half,
+    pub sessions: Sessions,
+    /// Budgets for the large frames being received from nodes, and from sessions.
+    pub node_budget: Arc<Semaphore>,
+    pub session_budget: Arc<Semaphore>,
+    /// The writer tasks, which a graceful shutdown waits for.
+    pub lanes: TaskTracker,
+    /// Ends the bulk thread.
+    pub stop_bulk: CancellationToken,
+    pub closing: AtomicBool,
+    pub hearing: Hearing,
+    /// Spawns a link's dial task. A function pointer breaks the module cycle: sending needs dialling, and a
+    /// dialled connection sends.
+    pub connect: fn(&Arc<Shared>, &Arc<Peer>, &Arc<Link>),
+    pub peers: RwLock<HashMap<NodeId, Arc<Peer>>>,
+}
+
+impl Shared {
+    pub fn now(&self) -> Tick {
+        (self.clock)()
+    }
+
+    pub fn is_closing(&self) -> bool {
+        self.closing.load(Ordering::Acquire)
+    }
+
+    /// The endpoint that serves `purpose`.
+    pub fn half(&self, purpose: Purpose) -> &Half {
+        match purpose {
+            Purpose::Control | Purpose::Data | Purpose::Session => &self.main,
+            Purpose::Bulk => &self.bulk,
+        }
+    }
+
+    /// This node's hello.
+    pub fn hello(&self, purpose: Purpose) -> Hello {
+        Hello {
+            cluster_name: self.cluster_name.clone(),
+            cluster: self.cluster.get(),
+            member: Some(self.member),
+            boot: self.boot,
+            purpose,
+            bulk_port: Some(self.bulk.address.port()),
+        }
+    }
+
+    /// A validator with the current cluster ID and protocol version.
+    pub fn judge(&self) -> Judge<'_> {
+        Judge {
+            cluster_name: &self.cluster_name,
+            cluster: self.cluster.get(),
+            me: self.me,
+            speaks: self.cluster.speaks(),
+        }
+    }
+
+    pub fn trust(&self) -> Arc<Trust> {
+        Arc::clone(&self.trust.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub fn set_trust(&self, trust: Arc<Trust>) {
+        *self.trust.write().unwrap_or_else(PoisonError::into_inner) = trust;
+    }
+
+    pub fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
+        self.peers.read().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+    }
+
+    pub fn all_peers(&self) -> Vec<Arc<Peer>> {
+        self.peers.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+    }
+
+    /// Returns the peer, and creates it if it is unknown.
+    pub fn peer_or_new(&self, node: NodeId) -> Arc<Peer> {
+        let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(peers.entry(node).or_insert_with(|| Arc::new(Peer::new(node, &self.limits))))
+    }
+}

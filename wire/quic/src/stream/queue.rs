@@ -1,0 +1,284 @@
+//! A bounded send queue that any thread can fill and one or more writers drain.
+//!
+//! Invariant: it never grows past its limits. Requests are refused once it is full. Other messages, such as
+//! replies to requests that were already admitted, may use several times the capacity before they are
+//! dropped. Deliberately absent: ordering between lanes that share a queue.
+
+use anser_model::RingVersion;
+use anser_proto::{Address, Body, Envelope, OpId, Tick};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
+
+/// Messages other than requests may fill the queue to this multiple of its limits.
+const ANSWERS_ROOM: usize = 4;
+/// The bytes that a message is charged in addition to its payload.
+const ENVELOPE_BYTES: usize = 128;
+/// Most messages in one batch.
+const TAKEN_MAX: usize = 1024;
+/// Most cancellations that wait for the writer. A dropped one is repeated after the page's next notice.
+const CANCELLED_MAX: usize = 64;
+
+/// Identifies a page by its requester and operation.
+pub(crate) type PageId = (Address, OpId);
+
+/// A message without its body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Header {
+    from: Address,
+    to: Address,
+    pub op: OpId,
+    step: RingVersion,
+    deadline: Tick,
+    pub is_page: bool,
+}
+
+impl Header {
+    pub fn of(envelope: &Envelope) -> Header {
+        let Envelope { from, to, op, step, deadline, .. } = *envelope;
+        Header { from, to, op, step, deadline, is_page: envelope.body.is_page() }
+    }
+
+    /// Another message of the same operation, to the same receiver.
+    pub fn with(self, body: Body) -> Envelope {
+        let Header { from, to, op, step, deadline, .. } = self;
+        Envelope { from, to, op, step, deadline, body }
+    }
+
+    pub fn is_page_of(&self, page: PageId) -> bool {
+        self.is_page && (self.to, self.op) == page
+    }
+}
+
+/// A send queue, bounded by message count and bytes.
+#[derive(Debug)]
+pub(crate) struct Queue {
+    inner: Mutex<Inner>,
+    ready: Notify,
+    messages_max: usize,
+    bytes_max: usize,
+    taken: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    waiting: VecDeque<Waiting>,
+    bytes: usize,
+    /// Cancelled pages that the writer had already taken.
+    cancelled: Vec<PageId>,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    envelope: Envelope,
+    since: Tick,
+}
+
+/// The bytes that a message is charged against limits.
+pub(crate) fn weight(envelope: &Envelope) -> usize {
+    ENVELOPE_BYTES + envelope.body.payload_bytes()
+}
+
+impl Queue {
+    pub fn new(messages_max: usize, bytes_max: usize) -> Queue {
+        Queue {
+            inner: Mutex::default(),
+            ready: Notify::new(),
+            messages_max,
+            bytes_max,
+            taken: AtomicU64::new(0),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues a message, or returns it if the queue is full. Call [`Queue::wake`] afterwards, once per batch.
+    pub fn push(&self, envelope: Envelope, now: Tick) -> Result<(), Box<Envelope>> {
+        let room = if envelope.body.is_request() { 1 } else { ANSWERS_ROOM };
+        let weight = weight(&envelope);
+        let mut inner = self.lock();
+        // An empty queue accepts a message of any size; the frame limit bounds it.
+        let fits = inner.waiting.len() < self.messages_max * room
+            && (inner.waiting.is_empty() || inner.bytes + weight <= self.bytes_max * room);
+        if !fits {
+            return Err(Box::new(envelope));
+        }
+        inner.bytes += weight;
+        inner.waiting.push_back(Waiting { envelope, since: now });
+        Ok(())
+    }
+
+    /// Wakes one writer.
+    pub fn wake(&self) {
+        self.ready.notify_one();
+    }
+
+    /// Wakes all waiting writers, so that they notice a change of their state.
+    pub fn wake_all(&self) {
+        self.ready.notify_waiters();
+    }
+
+    /// The next wakeup. Create it before checking the queue, and await it if the queue is empty.
+    pub fn ready(&self) -> Notified<'_> {
+        self.ready.notified()
+    }
+
+    /// Moves the oldest messages into `into`, up to `bytes_max` but at least one, and returns their weight.
+    /// Wakes another writer if messages remain.
+    pub fn take(&self, bytes_max: usize, into: &mut Vec<Envelope>) -> usize {
+        let mut inner = self.lock();
+        let mut bytes = 0;
+        while let Some(next) = inner.waiting.front() {
+            let weight = weight(&next.envelope);
+            if !into.is_empty() && (bytes + weight > bytes_max || into.len() >= TAKEN_MAX) {
+                break;
+            }
+            let Some(next) = inner.waiting.pop_front() else { break };
+            bytes += weight;
+            self.taken.fetch_max(next.envelope.op.seq, Ordering::Relaxed);
+            into.push(next.envelope);
+        }
+        inner.bytes = inner.bytes.saturating_sub(bytes);
+        let left = !inner.waiting.is_empty();
+        drop(inner);
+        if left {
+            self.wake();
+        }
+        bytes
+    }
+
+    /// The highest sequence number that a writer has taken. No operation with a higher number was sent.
+    pub fn taken(&self) -> u64 {
+        self.taken.load(Ordering::Relaxed)
+    }
+
+    /// Removes the messages queued at or before `before`, and the requests past their deadline.
+    pub fn expire(&self, before: Tick, now: Tick) -> Vec<Envelope> {
+        self.extract(|waiting| {
+            waiting.since <= before
+                || (waiting.envelope.body.is_request() && waiting.envelope.deadline <= now)
+        })
+    }
+
+    /// Removes the matching messages.
+    pub fn remove(&self, matches: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
+        self.extract(|waiting| matches(&waiting.envelope))
+    }
+
+    /// The queued pages.
+    pub fn pages(&self) -> Vec<Header> {
+        let inner = self.lock();
+        inner
+            .waiting
+            .iter()
+            .map(|waiting| Header::of(&waiting.envelope))
+            .filter(|header| header.is_page)
+            .collect()
+    }
+
+    /// Drops a queued page, or asks the writer to cancel its stream.
+    pub fn cancel(&self, page: PageId) {
+        if self.remove(|envelope| Header::of(envelope).is_page_of(page)).is_empty() {
+            let mut inner = self.lock();
+            if inner.cancelled.len() < CANCELLED_MAX {
+                inner.cancelled.push(page);
+            }
+        }
+    }
+
+    /// The pages whose streams the writer must cancel.
+    pub fn take_cancelled(&self) -> Vec<PageId> {
+        std::mem::take(&mut self.lock().cancelled)
+    }
+
+    fn extract(&self, stale: impl Fn(&Waiting) -> bool) -> Vec<Envelope> {
+        let mut inner = self.lock();
+        if !inner.waiting.iter().any(&stale) {
+            return Vec::new();
+        }
+        let (expired, kept): (VecDeque<_>, VecDeque<_>) = inner.waiting.drain(..).partition(stale);
+        inner.bytes = kept.iter().map(|waiting| weight(&waiting.envelope)).sum();
+        inner.waiting = kept;
+        expired.into_iter().map(|waiting| waiting.envelope).collect()
+    }
+
+    /// Removes all messages.
+    pub fn drain(&self) -> Vec<Envelope> {
+        let mut inner = self.lock();
+        inner.bytes = 0;
+        std::mem::take(&mut inner.waiting).into_iter().map(|waiting| waiting.envelope).collect()
+    }
+
+    /// The total weight of the queued messages.
+    pub fn bytes(&self) -> usize {
+        self.lock().bytes
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.lock().waiting.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::samples::{gossip, request};
+
+    #[test]
+    fn full_queue_refuses_requests_but_accepts_other_messages() {
+        let queue = Queue::new(4, 1024 * 1024);
+        for seq in 0..4 {
+            queue.push(request(seq, 10), Tick(0)).unwrap();
+        }
+        let back = queue.push(request(4, 10), Tick(0)).unwrap_err();
+        assert_eq!(back.op.seq, 4);
+        for _ in 0..12 {
+            queue.push(gossip(), Tick(0)).unwrap();
+        }
+        assert!(queue.push(gossip(), Tick(0)).is_err(), "other messages are bounded too");
+    }
+
+    #[test]
+    fn bytes_are_bounded_but_a_single_message_always_fits() {
+        let queue = Queue::new(100, 1000);
+        queue.push(request(1, 5000), Tick(0)).unwrap();
+        assert!(queue.push(request(2, 1), Tick(0)).is_err());
+        let mut out = Vec::new();
+        assert_eq!(queue.take(10, &mut out), 5000 + ENVELOPE_BYTES);
+        queue.push(request(2, 1), Tick(0)).unwrap();
+        assert_eq!(queue.taken(), 1);
+    }
+
+    #[test]
+    fn take_returns_the_oldest_messages_up_to_the_byte_limit() {
+        let queue = Queue::new(100, 1_000_000);
+        for seq in 1..=10 {
+            queue.push(request(seq, 1), Tick(0)).unwrap();
+        }
+        let mut out = Vec::new();
+        queue.take(3 * weight(&request(1, 1)), &mut out);
+        assert_eq!(out.iter().map(|envelope| envelope.op.seq).collect::<Vec<_>>(), [1, 2, 3]);
+        out.clear();
+        queue.take(usize::MAX, &mut out);
+        assert_eq!(out.len(), 7);
+        assert!(queue.is_empty());
+    }
+
+    #[test]
+    fn expire_removes_old_messages_and_late_requests() {
+        let queue = Queue::new(100, 1_000_000);
+        let late = Envelope { deadline: Tick(50), ..request(2, 0) };
+        queue.push(request(1, 0), Tick(10)).unwrap();
+        queue.push(late, Tick(90)).unwrap();
+        queue.push(request(3, 0), Tick(90)).unwrap();
+        let gone: Vec<u64> =
+            queue.expire(Tick(20), Tick(100)).iter().map(|envelope| envelope.op.seq).collect();
+        assert_eq!(gone, [1, 2]);
+        assert_eq!(queue.drain().len(), 1);
+        assert!(queue.expire(Tick(1000), Tick(1000)).is_empty());
+    }
+}

@@ -1,0 +1,186 @@
+//! Reads a lane, and splits its byte stream into length-prefixed frames.
+//!
+//! Invariant: memory use follows the bytes received, never the length that a prefix claims. The messages of
+//! one wakeup are delivered in one batch. A malformed frame closes its connection with a reason.
+
+mod large;
+
+use crate::rejection::CLOSE_MALFORMED;
+use crate::stream::writer::Port;
+use anser_proto::frame::{FrameError, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
+use bytes::{Bytes, BytesMut};
+pub(crate) use large::read_large;
+use quinn::{Connection, RecvStream};
+use std::sync::Arc;
+
+/// Most chunks per read. A chunk is about one packet.
+const CHUNKS: usize = 32;
+/// The bytes per permit of the receive budget for large frames.
+pub(crate) const PERMIT_BYTES: usize = 1024;
+/// The largest buffer capacity that is kept for reuse after a frame that spanned chunks.
+const PARTIAL_KEPT_BYTES: usize = 64 * 1024;
+
+/// Splits a stream of chunks into frames. A frame that lies within one chunk is not copied.
+#[derive(Debug, Default)]
+pub(crate) struct Frames {
+    partial: BytesMut,
+}
+
+impl Frames {
+    /// Consumes a chunk, and calls `each` with the content of every frame that it completes.
+    pub fn feed(
+        &mut self,
+        mut chunk: &[u8],
+        max: usize,
+        mut each: impl FnMut(&[u8]) -> Result<(), FrameError>,
+    ) -> Result<(), FrameError> {
+        while !chunk.is_empty() {
+            if self.partial.is_empty() {
+                let Some((content, rest)) = split(chunk, max)? else {
+                    self.partial.extend_from_slice(chunk);
+                    return Ok(());
+                };
+                each(content)?;
+                chunk = rest;
+            } else {
+                chunk = self.fill(chunk, max)?;
+                if let Some((content, _)) = split(&self.partial, max)? {
+                    each(content)?;
+                    self.reset();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends the missing bytes of the partial frame's prefix or, if that is complete, of its content.
+    /// Returns the rest of the chunk.
+    fn fill<'a>(&mut self, chunk: &'a [u8], max: usize) -> Result<&'a [u8], FrameError> {
+        let whole = match length(&self.partial, max)? {
+            Some(length) => LENGTH_BYTES + length,
+            None => LENGTH_BYTES,
+        };
+        let lacking = whole.saturating_sub(self.partial.len()).min(chunk.len());
+        let (taken, rest) = chunk.split_at(lacking);
+        self.partial.extend_from_slice(taken);
+        Ok(rest)
+    }
+
+    fn reset(&mut self) {
+        if self.partial.capacity() > PARTIAL_KEPT_BYTES {
+            self.partial = BytesMut::new();
+        } else {
+            self.partial.clear();
+        }
+    }
+}
+
+/// The length that a prefix claims, if the prefix is complete.
+fn length(bytes: &[u8], max: usize) -> Result<Option<usize>, FrameError> {
+    let Some(prefix) = bytes.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
+    let length = usize::try_from(u32::from_le_bytes(*prefix)).unwrap_or(usize::MAX);
+    if length == 0 {
+        return Err(FrameError::Empty);
+    }
+    if length.saturating_add(LENGTH_BYTES) > max {
+        Err(FrameError::TooLong(length))
+    } else {
+        Ok(Some(length))
+    }
+}
+
+/// A frame's content, and the bytes after the frame.
+type Cut<'a> = (&'a [u8], &'a [u8]);
+
+/// Splits off the first frame, if it is complete.
+fn split(bytes: &[u8], max: usize) -> Result<Option<Cut<'_>>, FrameError> {
+    Ok(length(bytes, max)?.and_then(|length| bytes.get(LENGTH_BYTES..)?.split_at_checked(length)))
+}
+
+/// Reads a lane until it ends.
+pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, port: Arc<dyn Port>) {
+    let mut frames = Frames::default();
+    let mut chunks: [Bytes; CHUNKS] = std::array::from_fn(|_| Bytes::new());
+    let mut batch = Vec::new();
+    while let Ok(Some(count)) = stream.read_chunks(&mut chunks).await {
+        let now = port.now();
+        let mut bytes = 0;
+        let mut outcome = Ok(());
+        for chunk in chunks.iter_mut().take(count) {
+            let chunk = std::mem::take(chunk);
+            bytes += chunk.len();
+            outcome = outcome.and_then(|()| {
+                frames.feed(&chunk, LANE_FRAME_BYTES_MAX, |content| {
+                    batch.push(port.decode(content, now)?);
+                    Ok(())
+                })
+            });
+        }
+        if !batch.is_empty() {
+            // The next batch will probably be of a similar size.
+            let next = Vec::with_capacity(batch.len());
+            port.deliver(std::mem::replace(&mut batch, next), bytes);
+        }
+        if let Err(error) = outcome {
+            close_malformed(&connection, error);
+            return;
+        }
+    }
+}
+
+/// Logs a malformed frame and closes its connection.
+fn close_malformed(connection: &Connection, error: FrameError) {
+    tracing::warn!(peer = %connection.remote_address(), %error, "closing a connection after a malformed frame");
+    connection.close(CLOSE_MALFORMED, error.to_string().as_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn framed(contents: &[Vec<u8>]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for content in contents {
+            bytes.extend((content.len() as u32).to_le_bytes());
+            bytes.extend(content);
+        }
+        bytes
+    }
+
+    proptest! {
+        #[test]
+        fn frames_are_reassembled_for_any_chunk_size(
+            contents in prop::collection::vec(prop::collection::vec(any::<u8>(), 1..200), 0..20),
+            cut in 1usize..64,
+        ) {
+            let bytes = framed(&contents);
+            let mut frames = Frames::default();
+            let mut seen = Vec::new();
+            for chunk in bytes.chunks(cut) {
+                frames.feed(chunk, 1000, |content| { seen.push(content.to_vec()); Ok(()) }).unwrap();
+            }
+            prop_assert_eq!(seen, contents);
+        }
+
+        #[test]
+        fn arbitrary_bytes_yield_frames_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..500)) {
+            let mut frames = Frames::default();
+            let _ = frames.feed(&bytes, 300, |_| Ok(()));
+            prop_assert!(frames.partial.len() <= 500);
+        }
+    }
+
+    #[test]
+    fn length_prefix_is_checked_and_allocates_nothing() {
+        let mut frames = Frames::default();
+        let error = frames.feed(&u32::MAX.to_le_bytes(), 32 * 1024, |_| Ok(())).unwrap_err();
+        assert!(matches!(error, FrameError::TooLong(_)));
+        assert!(frames.partial.capacity() < 1024);
+        let claimed = (20 * 1024u32).to_le_bytes();
+        frames.feed(&claimed, 32 * 1024, |_| Ok(())).unwrap();
+        assert!(frames.partial.capacity() < 1024, "a prefix alone allocates nothing");
+        assert_eq!(frames.feed(&[0; 4], 100, |_| Ok(())), Err(FrameError::TooLong(20 * 1024)));
+        assert_eq!(Frames::default().feed(&[0; 4], 100, |_| Ok(())), Err(FrameError::Empty));
+    }
+}

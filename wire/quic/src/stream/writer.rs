@@ -1,0 +1,172 @@
+//! Writes queued messages to a connection. A lane is a long-lived stream whose writer batches small messages
+//! into one write; a stream per small message would cost two to three times the CPU.
+//!
+//! Invariant: a message counts as sent once a writer has taken it from the queue, even if the connection then
+//! fails. A message that is still queued was not sent. Requests past their deadline are never sent.
+
+mod large;
+
+use crate::stream::queue::Queue;
+use anser_proto::frame::{self, FrameError, LANE_FRAME_BYTES_MAX};
+use anser_proto::{Envelope, OpId, Refusal, Tick, Version};
+use bytes::{Bytes, BytesMut};
+use large::StreamWriter;
+use quinn::{Connection, SendStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+/// The approximate size limit of one write.
+const WRITE_BYTES_MAX: usize = 64 * 1024;
+/// How long a draining lane waits for the remote side to acknowledge all data.
+const DRAIN_MS: u64 = 700;
+
+/// Connects the readers and writers of a connection to its owner: a peer's link, a session or a client.
+pub(crate) trait Port: Send + Sync + 'static {
+    /// The owner's clock.
+    fn now(&self) -> Tick;
+    /// Decodes a frame's content, and fills in the authenticated sender.
+    fn decode(&self, content: &[u8], now: Tick) -> Result<Envelope, FrameError>;
+    /// Delivers the messages that were read in one wakeup.
+    fn deliver(&self, batch: Vec<Envelope>, bytes: usize);
+    /// Sends a message that is too large for a lane.
+    fn large(&self, envelope: Envelope);
+    /// Reports messages that will not be sent.
+    fn unsent(&self, batch: Vec<Envelope>, why: Refusal);
+    /// Counts the messages and bytes passed to QUIC.
+    fn wrote(&self, messages: usize, bytes: usize);
+    /// The largest frame accepted from the other end.
+    fn inbound_bytes_max(&self, _version: Version) -> usize {
+        frame::FRAME_BYTES_MAX
+    }
+    /// Whether the remote side's slow frames give up their share of the receive budget when it runs out.
+    /// Frames of members do not, since replication would never finish on a slow link.
+    fn yields_budget(&self) -> bool {
+        false
+    }
+    /// Whether an operation's large messages are still wanted. Only clients abandon operations.
+    fn awaits(&self, _op: OpId) -> bool {
+        true
+    }
+    /// A large message, in flight since `started`, made progress in either direction.
+    fn progressed(&self, _started: Tick) {}
+    /// Sends a page's progress notice past the backlog. Only nodes request pages.
+    fn send_notice(&self, _notice: Envelope) {}
+}
+
+/// Whether a connection's writers are running, draining or stopped. It only advances in that order.
+#[derive(Debug, Default)]
+pub(crate) struct Liveness(AtomicU8);
+
+const RUNNING: u8 = 0;
+const DRAINING: u8 = 1;
+const STOPPED: u8 = 2;
+
+impl Liveness {
+    /// Makes the writers end once their queues are empty.
+    pub fn drain(&self) {
+        self.0.fetch_max(DRAINING, Ordering::AcqRel);
+    }
+
+    /// Makes the writers end without taking further messages from their queues.
+    pub fn stop(&self) {
+        self.0.store(STOPPED, Ordering::Release);
+    }
+
+    pub fn is_stopped(&self) -> bool {
+        self.0.load(Ordering::Acquire) == STOPPED
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.0.load(Ordering::Acquire) == RUNNING
+    }
+}
+
+/// Drains one queue into a connection.
+#[derive(Clone)]
+pub(crate) struct Writer {
+    pub port: Arc<dyn Port>,
+    pub queue: Arc<Queue>,
+    pub liveness: Arc<Liveness>,
+}
+
+impl Writer {
+    /// Writes frames to one stream until the connection closes, or the writer is stopped or drained.
+    pub async fn run_lane(self, stream: SendStream) {
+        self.write_frames(stream).await;
+        self.hand_over();
+    }
+
+    /// Like [`Writer::run_lane`], but gives each message its own stream.
+    pub async fn run_streams(self, connection: Connection) {
+        StreamWriter::new(&self, &connection).run().await;
+        self.hand_over();
+    }
+
+    /// Passes a wakeup that this writer may have consumed on to the next writer.
+    fn hand_over(&self) {
+        if !self.queue.is_empty() {
+            self.queue.wake();
+        }
+    }
+
+    async fn write_frames(&self, mut stream: SendStream) {
+        let mut batch = Vec::new();
+        loop {
+            let ready = self.queue.ready();
+            if self.liveness.is_stopped() {
+                break;
+            }
+            let weight = self.queue.take(WRITE_BYTES_MAX, &mut batch);
+            if batch.is_empty() {
+                if !self.liveness.is_running() {
+                    break;
+                }
+                ready.await;
+                continue;
+            }
+            let (messages, written) = self.encode(&mut batch, weight);
+            if written.is_empty() {
+                continue;
+            }
+            self.port.wrote(messages, written.len());
+            if stream.write_chunk(written).await.is_err() {
+                return;
+            }
+        }
+        let _ = stream.finish();
+        if !self.liveness.is_stopped() {
+            let _ = tokio::time::timeout(Duration::from_millis(DRAIN_MS), stream.stopped()).await;
+        }
+    }
+
+    fn encode(&self, batch: &mut Vec<Envelope>, weight: usize) -> (usize, Bytes) {
+        let now = self.port.now();
+        let mut buffer = BytesMut::with_capacity(weight.min(2 * WRITE_BYTES_MAX));
+        let mut messages = 0;
+        // By reference, because envelopes are large and few need to be cloned.
+        for envelope in batch.iter() {
+            if is_late(envelope, now) {
+                self.port.unsent(vec![envelope.clone()], Refusal::NotSent);
+            } else if envelope.body.payload_bytes() > LANE_FRAME_BYTES_MAX {
+                self.port.large(envelope.clone());
+            } else {
+                let start = buffer.len();
+                match frame::encode(envelope, now, &mut buffer) {
+                    Ok(()) if buffer.len() - start <= LANE_FRAME_BYTES_MAX => messages += 1,
+                    Ok(()) => {
+                        buffer.truncate(start);
+                        self.port.large(envelope.clone());
+                    }
+                    Err(_) => self.port.unsent(vec![envelope.clone()], Refusal::NotSent),
+                }
+            }
+        }
+        batch.clear();
+        (messages, buffer.freeze())
+    }
+}
+
+fn is_late(envelope: &Envelope, now: Tick) -> bool {
+    envelope.body.is_request() && envelope.deadline <= now
+}

@@ -1,0 +1,274 @@
+//! Sends large messages, one stream each, and cancels those that were abandoned.
+//!
+//! Invariant: streams finish in order. Streams that share a slow link evenly all finish late, so that none
+//! meets its deadline. Deliberately absent: resuming a message on another connection.
+
+use super::{Writer, is_late};
+use crate::stream::queue::{Header, weight};
+use crate::tls::verify::version_of;
+use anser_proto::frame::{self, FrameError};
+use anser_proto::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
+use anser_proto::{Body, Capability, Envelope, Refusal, Role, Tick, Version};
+use bytes::{Bytes, BytesMut};
+use quinn::{Connection, ConnectionError, SendStream, VarInt};
+use std::collections::VecDeque;
+use std::future::pending;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Interval between checks for progress and abandoned messages, while streams are open.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a message keeps its stream past its deadline. A late write still spares its replica a repair.
+const GRACE_MS: u64 = 10_000;
+/// Stream priorities repeat after this many streams.
+const PRIORITIES: u64 = 1 << 30;
+/// The error code of a cancelled stream.
+const CANCELLED: VarInt = VarInt::from_u32(0);
+
+/// A message that the peer has not fully acknowledged.
+struct Outgoing {
+    header: Header,
+    stream: SendStream,
+    /// The part of the frame that flow control has not admitted yet.
+    unwritten: Bytes,
+    /// `None` if only the requester can cancel the message.
+    expires: Option<Tick>,
+}
+
+/// The reason for a wakeup.
+enum Event {
+    Opened(Result<SendStream, ConnectionError>),
+    Wrote { failed: bool },
+    OldestEnded,
+    CheckDue,
+    QueueChanged,
+}
+
+/// The only writer of a connection's large messages.
+pub(super) struct StreamWriter<'a> {
+    writer: &'a Writer,
+    connection: &'a Connection,
+    version: Version,
+    /// Oldest first; bounded by the peer's stream limit. Only the newest can have unwritten bytes.
+    open: VecDeque<Outgoing>,
+    /// When the oldest stream got the link to itself.
+    oldest_since: Tick,
+    next_check: Instant,
+    /// STREAM frames sent and ACK frames received, as of the last progress.
+    frames: (u64, u64),
+    next_notice: Tick,
+    /// The pages that were unsent when notices were last due. Only a page that stays for a whole interval
+    /// gets a notice.
+    slow_pages: Vec<Header>,
+    /// An oversized message is logged once per connection.
+    logged_oversized: bool,
+}
+
+impl<'a> StreamWriter<'a> {
+    pub fn new(writer: &'a Writer, connection: &'a Connection) -> StreamWriter<'a> {
+        StreamWriter {
+            writer,
+            connection,
+            version: version_of(connection),
+            open: VecDeque::new(),
+            oldest_since: Tick(0),
+            next_check: Instant::now(),
+            frames: (0, 0),
+            next_notice: Tick(0),
+            slow_pages: Vec::new(),
+            logged_oversized: false,
+        }
+    }
+
+    /// Runs until the connection ends, or takes no more messages and has none in flight.
+    pub async fn run(mut self) {
+        // The backlog of a previous connection may be meant for a previous process of the peer.
+        let now = self.writer.port.now();
+        self.discard_queued(|envelope| envelope.body.is_page() && envelope.deadline <= now);
+        while let Some(event) = self.next_event().await {
+            match event {
+                Event::Opened(Ok(stream)) => self.start_next(stream),
+                Event::Opened(Err(_)) => return,
+                Event::Wrote { failed: true } => self.close(self.open.len().saturating_sub(1)),
+                Event::OldestEnded => self.close(0),
+                Event::CheckDue => self.check(),
+                Event::Wrote { failed: false } | Event::QueueChanged => {}
+            }
+        }
+    }
+
+    async fn next_event(&mut self) -> Option<Event> {
+        let Writer { queue, liveness, .. } = self.writer;
+        let changed = queue.ready();
+        let is_stopped = liveness.is_stopped();
+        let has_next = !is_stopped && !queue.is_empty();
+        let is_busy = has_next || !self.open.is_empty();
+        if !is_busy && !liveness.is_running() {
+            return None;
+        }
+        let oldest_ended = self.open.front().map(|oldest| oldest.stream.stopped());
+        let writing = self.open.back_mut().filter(|newest| !newest.unwritten.is_empty());
+        let can_open = has_next && writing.is_none();
+        Some(tokio::select! {
+            biased;
+            () = tokio::time::sleep_until(self.next_check), if is_busy => Event::CheckDue,
+            _ = or_never(oldest_ended) => Event::OldestEnded,
+            written = or_never(writing.map(Outgoing::write)) => Event::Wrote { failed: written.is_err() },
+            opened = self.connection.open_uni(), if can_open => Event::Opened(opened),
+            // A stopped writer leaves wakeups to the writer of the next connection.
+            () = changed, if !is_stopped => Event::QueueChanged,
+        })
+    }
+
+    /// Starts the next queued message that is still wanted. Without one the stream ends empty, which readers
+    /// ignore.
+    fn start_next(&mut self, stream: SendStream) {
+        let Writer { queue, liveness, port } = self.writer;
+        let mut batch = Vec::new();
+        while !liveness.is_stopped() {
+            queue.take(0, &mut batch);
+            let Some(envelope) = batch.pop() else { return };
+            let now = port.now();
+            let unwritten = match self.encode(&envelope, now) {
+                Ok(frame) => frame,
+                Err(why) => {
+                    port.unsent(vec![envelope], why);
+                    continue;
+                }
+            };
+            // Below the lanes and all older streams.
+            let _ = stream.set_priority(-1 - i32::try_from(stream.id().index() % PRIORITIES).unwrap_or(0));
+            port.wrote(1, unwritten.len());
+            if self.open.is_empty() {
+                self.oldest_since = now;
+            }
+            let (header, expires) = (Header::of(&envelope), self.expiry(&envelope));
+            return self.open.push_back(Outgoing { header, stream, unwritten, expires });
+        }
+    }
+
+    /// The message's frame, or the reason not to send it. A reply that is too large for the peer becomes a
+    /// refusal.
+    fn encode(&mut self, envelope: &Envelope, now: Tick) -> Result<Bytes, Refusal> {
+        if self.is_expired(envelope, now) || !self.writer.port.awaits(envelope.op) {
+            return Err(Refusal::NotSent);
+        }
+        let from_client = envelope.from.role == Role::Session;
+        let bytes_max = if from_client { frame::FRAME_BYTES_MAX } else { frame::bytes_max(self.version) };
+        let mut buffer = BytesMut::with_capacity(weight(envelope));
+        match frame::encode_within(envelope, now, bytes_max, &mut buffer) {
+            Ok(()) => {}
+            Err(_) if from_client => return Err(Refusal::NotSent),
+            Err(FrameError::TooLong(bytes)) => {
+                if !std::mem::replace(&mut self.logged_oversized, true) {
+                    let peer = self.connection.remote_address();
+                    tracing::warn!(%peer, bytes, "a key is too large to send; upgrade the peer or resolve the key's siblings");
+                }
+                if envelope.body.is_request() {
+                    return Err(Refusal::TooManySiblings);
+                }
+                let refusal = Header::of(envelope).with(Body::Refused(Refusal::TooManySiblings));
+                buffer = BytesMut::new();
+                frame::encode(&refusal, now, &mut buffer).map_err(|_| Refusal::NotSent)?;
+            }
+            Err(_) => return Err(Refusal::NotSent),
+        }
+        Ok(buffer.freeze())
+    }
+
+    /// When the requester stops waiting. Clients and requesters of pages wait while there is progress, and
+    /// gossip has no requester.
+    fn expiry(&self, envelope: &Envelope) -> Option<Tick> {
+        let outlives_deadline = [envelope.from.role, envelope.to.role].contains(&Role::Session)
+            || matches!(envelope.body, Body::Gossip(_))
+            || (envelope.body.is_page() && self.version.supports(Capability::TransferProgress));
+        (!outlives_deadline).then_some(envelope.deadline)
+    }
+
+    /// Whether it is too late to start the message.
+    fn is_expired(&self, envelope: &Envelope, now: Tick) -> bool {
+        is_late(envelope, now) || self.expiry(envelope).is_some_and(|expires| expires <= now)
+    }
+
+    fn discard_queued(&self, is_unwanted: impl Fn(&Envelope) -> bool) {
+        let unwanted = self.writer.queue.remove(is_unwanted);
+        if !unwanted.is_empty() {
+            self.writer.port.unsent(unwanted, Refusal::NotSent);
+        }
+    }
+
+    /// Ends a stream, and discards the bytes that the peer has not acknowledged.
+    fn close(&mut self, index: usize) {
+        if let Some(mut outgoing) = self.open.remove(index) {
+            // Fails if the message is complete.
+            let _ = outgoing.stream.reset(CANCELLED);
+        }
+        if index == 0 {
+            self.oldest_since = self.writer.port.now();
+        }
+    }
+
+    fn check(&mut self) {
+        self.next_check = Instant::now() + CHECK_INTERVAL;
+        let now = self.writer.port.now();
+        self.discard_queued(|envelope| self.is_expired(envelope, now));
+        self.cancel_abandoned(now);
+        // quinn reports no acknowledged bytes. Retransmissions to a dead peer advance only the first count,
+        // keep-alives the second.
+        let stats = self.connection.stats();
+        let frames = (stats.frame_tx.stream, stats.frame_rx.acks);
+        if !self.open.is_empty() && frames.0 > self.frames.0 && frames.1 > self.frames.1 {
+            self.frames = frames;
+            self.writer.port.progressed(self.oldest_since);
+            self.send_notices(now);
+        }
+    }
+
+    fn cancel_abandoned(&mut self, now: Tick) {
+        let cancelled = self.writer.queue.take_cancelled();
+        for index in (0..self.open.len()).rev() {
+            let Some(Outgoing { header, expires, .. }) = self.open.get(index) else { continue };
+            // In a backlog each message is about to expire when its turn comes. Without a full grace period
+            // none would finish.
+            let turn = if index == 0 { self.oldest_since } else { Tick(0) };
+            if expires.is_some_and(|expires| expires.max(turn).plus_ms(GRACE_MS) <= now)
+                || cancelled.iter().any(|page| header.is_page_of(*page))
+                || !self.writer.port.awaits(header.op)
+            {
+                self.close(index);
+            }
+        }
+    }
+
+    /// Asks the requesters of slow pages to keep waiting.
+    fn send_notices(&mut self, now: Tick) {
+        if now < self.next_notice || !self.version.supports(Capability::TransferProgress) {
+            return;
+        }
+        self.next_notice = now.plus_ms(PAGE_NOTICE_INTERVAL_MS);
+        let mut pages = self.writer.queue.pages();
+        pages.extend(self.open.iter().map(|outgoing| outgoing.header).filter(|header| header.is_page));
+        for page in pages.iter().filter(|page| self.slow_pages.contains(page)) {
+            self.writer.port.send_notice(page.with(Body::Synced(SyncReply::PageInTransit)));
+        }
+        self.slow_pages = pages;
+    }
+}
+
+impl Outgoing {
+    /// Writes as much as flow control admits. Cancel-safe.
+    async fn write(&mut self) -> Result<(), quinn::WriteError> {
+        self.stream.write_chunks(std::slice::from_mut(&mut self.unwritten)).await?;
+        if self.unwritten.is_empty() {
+            self.stream.finish()?;
+        }
+        Ok(())
+    }
+}
+
+async fn or_never<F: Future>(future: Option<F>) -> F::Output {
+    match future {
+        Some(future) => future.await,
+        None => pending().await,
+    }
+}

@@ -1,0 +1,42 @@
+//! The watchdog that detects unresponsive endpoints.
+
+use super::harness::{Authority, PATIENCE};
+use crate::server::watchdog::Hearing;
+use std::time::Duration;
+use tokio::net::UdpSocket;
+use tokio::time::timeout;
+
+/// Long enough for several probes.
+const A_WHILE: Duration = Duration::from_secs(8);
+
+#[tokio::test]
+async fn responsive_endpoint_does_not_fail() {
+    let node = Authority::new("prod").node("n1");
+    assert!(timeout(A_WHILE, node.handle.deaf()).await.is_err());
+    assert!(!node.handle.is_deaf());
+}
+
+#[tokio::test]
+async fn endpoint_fails_only_if_it_has_replied_before() {
+    let [silent, mute] =
+        [UdpSocket::bind("127.0.0.1:0").await.unwrap(), UdpSocket::bind("127.0.0.1:0").await.unwrap()];
+    let addresses = [&silent, &mute].map(|socket| socket.local_addr().unwrap());
+    let answers_once = async {
+        let (_, from) = silent.recv_from(&mut [0; 2000]).await.unwrap();
+        silent.send_to(b"yes", from).await.unwrap();
+        std::future::pending::<()>().await;
+    };
+    let hearing = Hearing::default();
+    let noticed = async {
+        tokio::select! {
+            () = hearing.lost(addresses) => {}
+            () = answers_once => {}
+        }
+    };
+    timeout(PATIENCE, noticed).await.unwrap();
+    assert!(hearing.is_lost());
+
+    let hearing = Hearing::default();
+    assert!(timeout(A_WHILE, hearing.lost([addresses[1]; 2])).await.is_err());
+    assert!(!hearing.is_lost());
+}

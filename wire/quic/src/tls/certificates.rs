@@ -1,0 +1,274 @@
+//! Issues certificates: a cluster's CA, and leaf certificates for its nodes, clients and operators.
+//!
+//! All input and output is PEM text. Keys are Ed25519, randomly generated and never derived. Deliberately
+//! absent: file I/O.
+
+use crate::tls::identity::{Identity, Kind, NAME_BYTES_MAX, dns_name, is_name, uri};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, PKCS_ED25519, SanType,
+};
+use rustls_pki_types::{CertificateDer, pem::PemObject};
+use std::time::{Duration, SystemTime};
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+/// Validity of a CA certificate, in days.
+pub const AUTHORITY_DAYS: u32 = 3650;
+/// Default validity of a leaf certificate, in days.
+pub const LEAF_DAYS: u32 = 365;
+/// Longest validity that can be requested, in days.
+pub const DAYS_MAX: u32 = 36_500;
+/// Certificates are backdated by this many seconds to tolerate clock skew.
+const BACKDATED_S: u64 = 3600;
+const DAY_S: u64 = 86_400;
+/// A CA's common name is the cluster name followed by this suffix.
+const AUTHORITY_SUFFIX: &str = " authority";
+
+/// A certificate and its private key, in PEM.
+#[derive(Clone)]
+pub struct PemPair {
+    /// The X.509 certificate.
+    pub certificate: String,
+    /// The private key, PKCS#8.
+    pub key: String,
+}
+
+/// Why a certificate could not be issued.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CertificateError {
+    /// The name of the cluster or holder is invalid.
+    #[error("{0:?} is not a valid name: use 1 to {NAME_BYTES_MAX} of the characters a-z, 0-9 and -")]
+    Name(String),
+    /// The requested validity is out of range.
+    #[error("the validity must be 1 to {DAYS_MAX} days, not {0}")]
+    Days(u32),
+    /// The CA, or the certificate or key to renew, is unusable.
+    #[error("cannot use the {what}: {why}")]
+    Unusable {
+        /// The input, such as `"CA's key"`.
+        what: &'static str,
+        /// The reason.
+        why: String,
+    },
+    /// Key generation or signing failed.
+    #[error("cannot generate the certificate: {0}")]
+    Making(String),
+}
+
+/// Creates a self-signed CA for `cluster`.
+pub fn create_ca(cluster: &str) -> Result<PemPair, CertificateError> {
+    let mut params = dated(AUTHORITY_DAYS)?;
+    params.distinguished_name.push(DnType::CommonName, format!("{}{AUTHORITY_SUFFIX}", name(cluster)?));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let key = KeyPair::generate_for(&PKCS_ED25519).map_err(making)?;
+    let certificate = params.self_signed(&key).map_err(making)?;
+    Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
+}
+
+/// Issues a leaf certificate with a new key. A node's certificate allows both server and client
+/// authentication; a client's or operator's allows only the latter.
+pub fn issue(
+    ca_certificate: &str,
+    ca_key: &str,
+    cluster: &str,
+    kind: Kind,
+    holder: &str,
+    days: u32,
+) -> Result<PemPair, CertificateError> {
+    let issuer = issuer(ca_certificate, ca_key)?;
+    let params = leaf_params(cluster, kind, holder, days)?;
+    let key = KeyPair::generate_for(&PKCS_ED25519).map_err(making)?;
+    let certificate = params.signed_by(&key, &issuer).map_err(making)?;
+    Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
+}
+
+/// Issues a new certificate for the holder and key of `leaf`, so that its identity is unchanged. The old
+/// certificate may have expired.
+pub fn renew(
+    ca_certificate: &str,
+    ca_key: &str,
+    leaf: &PemPair,
+    days: u32,
+) -> Result<String, CertificateError> {
+    renew_until(ca_certificate, ca_key, leaf, dated(days)?.not_after.into())
+}
+
+/// Like [`renew`], with an exact expiry time.
+pub fn renew_until(
+    ca_certificate: &str,
+    ca_key: &str,
+    leaf: &PemPair,
+    expires: SystemTime,
+) -> Result<String, CertificateError> {
+    let issuer = issuer(ca_certificate, ca_key)?;
+    let holder = identity_of(&leaf.certificate).map_err(|why| unusable("certificate to renew", why))?;
+    if cluster_of_authority(ca_certificate)? != holder.cluster {
+        let why = format!("it belongs to cluster {}, and the CA to another cluster", holder.cluster);
+        return Err(unusable("certificate to renew", why));
+    }
+    let key = KeyPair::from_pem(&leaf.key).map_err(|error| unusable("key to renew", error))?;
+    let mut params = leaf_params(&holder.cluster, holder.kind, &holder.name, LEAF_DAYS)?;
+    params.not_after = expires.into();
+    let certificate = params.signed_by(&key, &issuer).map_err(making)?.pem();
+    match identity_of(&certificate) {
+        Ok(renewed) if renewed == holder => Ok(certificate),
+        Ok(_) | Err(_) => Err(unusable("key to renew", "it does not match the certificate")),
+    }
+}
+
+fn issuer(ca_certificate: &str, ca_key: &str) -> Result<Issuer<'static, KeyPair>, CertificateError> {
+    let ca_key = KeyPair::from_pem(ca_key).map_err(|error| unusable("CA's key", error))?;
+    Issuer::from_ca_cert_pem(ca_certificate, ca_key).map_err(|error| unusable("CA's certificate", error))
+}
+
+fn unusable(what: &'static str, why: impl ToString) -> CertificateError {
+    CertificateError::Unusable { what, why: why.to_string() }
+}
+
+fn identity_of(certificate: &str) -> Result<Identity, String> {
+    let der =
+        CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|_| "not in PEM format".to_owned())?;
+    Identity::of_certificate(&der).map_err(|error| error.to_string())
+}
+
+fn leaf_params(
+    cluster: &str,
+    kind: Kind,
+    holder: &str,
+    days: u32,
+) -> Result<CertificateParams, CertificateError> {
+    let (cluster, holder) = (name(cluster)?, name(holder)?);
+    let mut params = dated(days)?;
+    params.distinguished_name.push(DnType::CommonName, dns_name(cluster, holder));
+    params.subject_alt_names = vec![
+        SanType::DnsName(dns_name(cluster, holder).try_into().map_err(making)?),
+        SanType::URI(uri(cluster, kind, holder).try_into().map_err(making)?),
+    ];
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = match kind {
+        Kind::Node => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
+        Kind::Client | Kind::Operator => vec![ExtendedKeyUsagePurpose::ClientAuth],
+    };
+    params.use_authority_key_identifier_extension = true;
+    Ok(params)
+}
+
+/// Reads the cluster name from a CA certificate.
+pub fn cluster_of_authority(certificate: &str) -> Result<String, CertificateError> {
+    let unusable = |why| unusable("CA's certificate", why);
+    let der =
+        CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|_| unusable("not in PEM format"))?;
+    let (_, read) =
+        X509Certificate::from_der(der.as_ref()).map_err(|_| unusable("not a valid X.509 certificate"))?;
+    let names = read.subject().iter_common_name().filter_map(|name| name.as_str().ok());
+    let cluster =
+        names.filter_map(|name| name.strip_suffix(AUTHORITY_SUFFIX)).find(|cluster| is_name(cluster));
+    cluster
+        .map(str::to_owned)
+        .ok_or_else(|| unusable("it contains no cluster name; create a CA with `anser certs ca`"))
+}
+
+/// Issues a leaf certificate that has already expired.
+#[cfg(test)]
+pub(crate) fn issue_expired(ca: &PemPair, cluster: &str, kind: Kind, holder: &str) -> PemPair {
+    let issuer = Issuer::from_ca_cert_pem(&ca.certificate, KeyPair::from_pem(&ca.key).unwrap()).unwrap();
+    let mut params = leaf_params(cluster, kind, holder, 1).unwrap();
+    params.not_before = (SystemTime::now() - Duration::from_secs(2 * DAY_S)).into();
+    params.not_after = (SystemTime::now() - Duration::from_secs(DAY_S)).into();
+    let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
+    PemPair { certificate: params.signed_by(&key, &issuer).unwrap().pem(), key: key.serialize_pem() }
+}
+
+/// Issues a leaf certificate whose key is derived from `seed`, so that every run has the same identity.
+#[cfg(test)]
+pub(crate) fn issue_seeded(ca: &PemPair, cluster: &str, kind: Kind, holder: &str, seed: [u8; 32]) -> PemPair {
+    /// The bytes that precede the seed in the PKCS#8 encoding of an Ed25519 key.
+    const PKCS8_HEAD: [u8; 16] = [48, 46, 2, 1, 0, 48, 5, 6, 3, 43, 101, 112, 4, 34, 4, 32];
+    let der = rustls_pki_types::PrivatePkcs8KeyDer::from([&PKCS8_HEAD[..], &seed].concat());
+    let key = KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ED25519).unwrap();
+    let issuer = issuer(&ca.certificate, &ca.key).unwrap();
+    let leaf = leaf_params(cluster, kind, holder, LEAF_DAYS).unwrap().signed_by(&key, &issuer).unwrap();
+    PemPair { certificate: leaf.pem(), key: key.serialize_pem() }
+}
+
+fn name(text: &str) -> Result<&str, CertificateError> {
+    if is_name(text) { Ok(text) } else { Err(CertificateError::Name(text.to_owned())) }
+}
+
+fn dated(days: u32) -> Result<CertificateParams, CertificateError> {
+    if !(1..=DAYS_MAX).contains(&days) {
+        return Err(CertificateError::Days(days));
+    }
+    let now = SystemTime::now();
+    let mut params = CertificateParams::default();
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    params.not_before = (now - Duration::from_secs(BACKDATED_S)).into();
+    params.not_after = (now + Duration::from_secs(u64::from(days) * DAY_S)).into();
+    Ok(params)
+}
+
+fn making(error: rcgen::Error) -> CertificateError {
+    CertificateError::Making(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tls::identity::Passport;
+    use rustls_pki_types::{CertificateDer, pem::PemObject};
+
+    #[test]
+    fn leaf_certificate_carries_holder_and_key() {
+        let ca = create_ca("prod").unwrap();
+        for kind in Kind::ALL {
+            let leaf = issue(&ca.certificate, &ca.key, "prod", kind, "n1", 10).unwrap();
+            let der = CertificateDer::from_pem_slice(leaf.certificate.as_bytes()).unwrap();
+            let passport = Passport::of_certificate(&der).unwrap();
+            let Identity { cluster, kind: read, name, node } = passport.identity.clone();
+            assert_eq!((cluster.as_str(), read, name.as_str()), ("prod", kind, "n1"));
+            let other = issue(&ca.certificate, &ca.key, "prod", kind, "n1", 10).unwrap();
+            let other = CertificateDer::from_pem_slice(other.certificate.as_bytes()).unwrap();
+            assert_ne!(Identity::of_certificate(&other).unwrap().node, node, "a new key gives a new node ID");
+            let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs() as i64;
+            assert!((now + 9 * 86_400..=now + 10 * 86_400).contains(&passport.expires_at_s));
+        }
+    }
+
+    #[test]
+    fn renewal_keeps_the_identity() {
+        let ca = create_ca("prod").unwrap();
+        let old = issue_expired(&ca, "prod", Kind::Node, "n1");
+        let renewed = renew(&ca.certificate, &ca.key, &old, 10).unwrap();
+        assert_ne!(renewed, old.certificate);
+        assert_eq!(identity_of(&renewed), identity_of(&old.certificate));
+
+        let refusal = |ca: &PemPair, leaf: &PemPair| {
+            renew(&ca.certificate, &ca.key, leaf, 10).err().unwrap().to_string()
+        };
+        let other = issue(&ca.certificate, &ca.key, "prod", Kind::Node, "n1", 10).unwrap();
+        let mixed = PemPair { key: other.key, ..old.clone() };
+        assert!(refusal(&ca, &mixed).contains("does not match the certificate"));
+        assert!(refusal(&create_ca("test").unwrap(), &old).contains("cluster prod"));
+        let broken = PemPair { certificate: "nonsense".to_owned(), ..old };
+        assert!(refusal(&ca, &broken).contains("not in PEM format"));
+    }
+
+    #[test]
+    fn invalid_parameters_are_rejected() {
+        let ca = create_ca("prod").unwrap();
+        let order = |cluster, name, days| {
+            issue(&ca.certificate, &ca.key, cluster, Kind::Node, name, days).err().unwrap().to_string()
+        };
+        assert!(order("prod", "", 1).contains("not a valid name"));
+        assert!(order("Prod", "a", 1).contains("not a valid name"));
+        assert!(order("prod", "a.b", 1).contains("not a valid name"));
+        assert!(order("prod", "a", 0).contains("days"));
+        assert!(create_ca("a/b").is_err());
+        let broken = issue(&ca.certificate, "nonsense", "prod", Kind::Node, "a", 1).err().unwrap();
+        assert!(broken.to_string().contains("CA's key"), "{broken}");
+        let broken = issue("nonsense", &ca.key, "prod", Kind::Node, "a", 1).err().unwrap();
+        assert!(broken.to_string().contains("CA's certificate"), "{broken}");
+    }
+}

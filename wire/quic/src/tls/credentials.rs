@@ -1,0 +1,206 @@
+//! The TLS credentials of a node or client: the trusted CAs, its certificate and its private key.
+//!
+//! Invariant: the certificate carries an identity and matches the key. Its issuer is checked only by the
+//! remote side, whose rejection then names the problem. Secrets that must survive a restart, such as the
+//! stateless reset key, are derived from the private key.
+
+use crate::tls::identity::{Identity, Passport};
+use anser_proto::Version;
+use rustls::RootCertStore;
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The trusted CAs, certificate and private key of a node, client or operator. Cheap to clone.
+#[derive(Clone)]
+pub struct Credentials(Arc<Inner>, &'static [Version]);
+
+struct Inner {
+    passport: Passport,
+    roots: Arc<RootCertStore>,
+    leaf: Arc<CertifiedKey>,
+    secret: [u8; 32],
+}
+
+/// A credentials file is unreadable or invalid. The message names the file and the problem.
+#[derive(Debug, thiserror::Error)]
+#[error("{file}: {why}")]
+pub struct CredentialsError {
+    file: String,
+    why: String,
+}
+
+/// PEM text, and the file name to use in errors.
+struct Source<'a> {
+    file: &'a str,
+    pem: &'a [u8],
+}
+
+impl Source<'_> {
+    fn error(&self, why: impl ToString) -> CredentialsError {
+        CredentialsError { file: self.file.to_owned(), why: why.to_string() }
+    }
+
+    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, CredentialsError> {
+        let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.pem).collect();
+        let read = read.map_err(|error| self.error(format!("not in PEM format: {error:?}")))?;
+        if read.is_empty() { Err(self.error("contains no certificate in PEM format")) } else { Ok(read) }
+    }
+}
+
+impl Credentials {
+    /// Reads the three PEM files.
+    pub fn load(ca: &Path, certificate: &Path, key: &Path) -> Result<Credentials, CredentialsError> {
+        let read = |path: &Path| {
+            let file = path.display().to_string();
+            match fs::read(path) {
+                Ok(pem) => Ok((file, pem)),
+                Err(why) => Err(CredentialsError { file, why: why.to_string() }),
+            }
+        };
+        let (ca, certificate, key) = (read(ca)?, read(certificate)?, read(key)?);
+        Credentials::build(
+            &Source { file: &ca.0, pem: &ca.1 },
+            &Source { file: &certificate.0, pem: &certificate.1 },
+            &Source { file: &key.0, pem: &key.1 },
+        )
+    }
+
+    /// Parses three PEM texts.
+    pub fn from_pem(ca: &str, certificate: &str, key: &str) -> Result<Credentials, CredentialsError> {
+        Credentials::build(
+            &Source { file: "CA certificate", pem: ca.as_bytes() },
+            &Source { file: "certificate", pem: certificate.as_bytes() },
+            &Source { file: "private key", pem: key.as_bytes() },
+        )
+    }
+
+    fn build(
+        ca: &Source<'_>,
+        certificate: &Source<'_>,
+        key: &Source<'_>,
+    ) -> Result<Credentials, CredentialsError> {
+        let mut roots = RootCertStore::empty();
+        for root in ca.certificates()? {
+            roots.add(root).map_err(|error| ca.error(format!("not usable as a CA certificate: {error}")))?;
+        }
+        let chain = certificate.certificates()?;
+        let leaf = chain.first().ok_or_else(|| certificate.error("contains no certificate"))?;
+        let passport = Passport::of_certificate(leaf).map_err(|why| certificate.error(why))?;
+        let der = PrivateKeyDer::from_pem_slice(key.pem)
+            .map_err(|_| key.error("contains no private key in PEM format"))?;
+        let secret = blake3::derive_key("anser-quic 2026 secrets of an endpoint", der.secret_der());
+        let signer = any_supported_type(&der)
+            .map_err(|error| key.error(format!("cannot use the private key: {error}")))?;
+        let leaf = CertifiedKey::new(chain, signer);
+        leaf.keys_match().map_err(|_| {
+            key.error(format!("not the private key of the certificate in {}", certificate.file))
+        })?;
+        let inner = Inner { passport, roots: Arc::new(roots), leaf: Arc::new(leaf), secret };
+        Ok(Credentials(Arc::new(inner), &Version::ALL))
+    }
+
+    /// Restricts the protocol versions, to imitate an older release.
+    #[cfg(test)]
+    pub(crate) fn speaking(self, versions: &'static [Version]) -> Credentials {
+        Credentials(self.0, versions)
+    }
+
+    /// The protocol versions offered in handshakes, newest first.
+    pub(crate) fn versions(&self) -> &'static [Version] {
+        self.1
+    }
+
+    /// The identity in the certificate.
+    pub fn identity(&self) -> &Identity {
+        &self.0.passport.identity
+    }
+
+    /// The certificate's expiry time, in seconds since the Unix epoch.
+    pub fn expires_at_s(&self) -> i64 {
+        self.0.passport.expires_at_s
+    }
+
+    /// Whether the certificate has expired.
+    pub(crate) fn is_expired(&self) -> bool {
+        self.0.passport.is_expired()
+    }
+
+    pub(crate) fn roots(&self) -> Arc<RootCertStore> {
+        Arc::clone(&self.0.roots)
+    }
+
+    pub(crate) fn leaf(&self) -> Arc<CertifiedKey> {
+        Arc::clone(&self.0.leaf)
+    }
+
+    /// Derives a secret from the private key. It differs by `purpose` and survives restarts.
+    pub(crate) fn secret(&self, purpose: &str) -> [u8; 32] {
+        *blake3::keyed_hash(&self.0.secret, purpose.as_bytes()).as_bytes()
+    }
+}
+
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Credentials").field(self.identity()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tls::certificates::{create_ca, issue};
+    use crate::tls::identity::Kind;
+
+    #[test]
+    fn errors_name_the_file_and_the_problem() {
+        let directory = tempfile::tempdir().unwrap();
+        let ca = create_ca("prod").unwrap();
+        let leaf = issue(&ca.certificate, &ca.key, "prod", Kind::Node, "n1", 10).unwrap();
+        let other = issue(&ca.certificate, &ca.key, "prod", Kind::Node, "n1", 10).unwrap();
+        let write = |name: &str, text: &str| {
+            let path = directory.path().join(name);
+            fs::write(&path, text).unwrap();
+            path
+        };
+        let good = (
+            write("ca.pem", &ca.certificate),
+            write("n1.pem", &leaf.certificate),
+            write("n1.key", &leaf.key),
+        );
+        let loaded = Credentials::load(&good.0, &good.1, &good.2).unwrap();
+        assert_eq!(loaded.identity().name, "n1");
+        let fails = |ca: &Path, certificate: &Path, key: &Path, words: &[&str]| {
+            let said = Credentials::load(ca, certificate, key).err().unwrap().to_string();
+            assert!(words.iter().all(|word| said.contains(word)), "{said}");
+        };
+        let empty = write("empty.pem", "");
+        fails(&directory.path().join("none.pem"), &good.1, &good.2, &["none.pem", "No such file"]);
+        fails(&empty, &good.1, &good.2, &["empty.pem", "no certificate"]);
+        fails(&good.0, &good.2, &good.2, &["n1.key", "no certificate"]);
+        fails(&good.0, &good.0, &good.2, &["ca.pem", "anser://"]);
+        fails(&good.0, &good.1, &good.1, &["n1.pem", "no private key"]);
+        fails(
+            &good.0,
+            &good.1,
+            &write("other.key", &other.key),
+            &["other.key", "n1.pem", "not the private key"],
+        );
+    }
+
+    #[test]
+    fn secrets_depend_only_on_key_and_purpose() {
+        let ca = create_ca("prod").unwrap();
+        let make = || issue(&ca.certificate, &ca.key, "prod", Kind::Node, "n1", 10).unwrap();
+        let (one, two) = (make(), make());
+        let load = |pair: &crate::PemPair| {
+            Credentials::from_pem(&ca.certificate, &pair.certificate, &pair.key).unwrap()
+        };
+        assert_eq!(load(&one).secret("reset"), load(&one).secret("reset"));
+        assert_ne!(load(&one).secret("reset"), load(&two).secret("reset"));
+        assert_ne!(load(&one).secret("reset"), load(&one).secret("ids"));
+    }
+}

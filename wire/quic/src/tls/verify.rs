@@ -1,0 +1,252 @@
+//! The rustls configuration and certificate verifiers. Both sides verify each other in every handshake.
+//!
+//! Invariant: the chain ends at a trusted CA, the cluster name matches, and the acceptor is a node. Only TLS
+//! 1.3 is used, without resumption (which would reuse an old certificate) or 0-RTT (which can be replayed).
+//! Deliberately absent: host name checks. A node is identified by its key, which the dialler checks after the
+//! handshake.
+//!
+//! ALPN negotiates the protocol version: the acceptor picks its newest version that the dialler also offers.
+
+use crate::rejection::Rejection;
+use crate::tls::credentials::Credentials;
+use crate::tls::identity::{Identity, Kind, Passport};
+use anser_proto::Version;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
+    SignatureScheme,
+};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The prefix of the ALPN protocol names, followed by the version.
+const ALPN: &str = "anser/";
+
+/// The server name in every handshake. It is ignored, since the certificate carries the identity.
+pub(crate) const SERVER_NAME: &str = "anser.invalid";
+
+/// Verifies the acceptor's certificate.
+#[derive(Debug)]
+struct NodeVerifier {
+    roots: Arc<RootCertStore>,
+    cluster: String,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+/// Verifies the dialler's certificate.
+#[derive(Debug)]
+struct DiallerVerifier {
+    chain: Arc<dyn ClientCertVerifier>,
+    cluster: String,
+}
+
+/// The TLS configuration of a dialler.
+pub(crate) fn dialler_config(credentials: &Credentials) -> Result<rustls::ClientConfig, Error> {
+    let provider = provider();
+    let verifier = NodeVerifier {
+        roots: credentials.roots(),
+        cluster: credentials.identity().cluster.clone(),
+        algorithms: provider.signature_verification_algorithms,
+    };
+    let mut config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(credentials.leaf())));
+    config.alpn_protocols = names_of(credentials.versions());
+    config.resumption = Resumption::disabled();
+    config.enable_early_data = false;
+    Ok(config)
+}
+
+/// The TLS configuration of an accepting node.
+pub(crate) fn acceptor_config(credentials: &Credentials) -> Result<rustls::ServerConfig, Error> {
+    let provider = provider();
+    let chain = WebPkiClientVerifier::builder_with_provider(credentials.roots(), Arc::clone(&provider))
+        .build()
+        .map_err(|error| Error::General(error.to_string()))?;
+    let verifier = DiallerVerifier { chain, cluster: credentials.identity().cluster.clone() };
+    let mut config = rustls::ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .with_client_cert_verifier(Arc::new(verifier))
+        .with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(credentials.leaf())));
+    config.alpn_protocols = names_of(credentials.versions());
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    config.max_early_data_size = 0;
+    Ok(config)
+}
+
+/// The ALPN protocol names of `versions`.
+fn names_of(versions: &[Version]) -> Vec<Vec<u8>> {
+    versions.iter().map(|version| format!("{ALPN}{version}").into_bytes()).collect()
+}
+
+/// The negotiated protocol version of an established connection.
+pub(crate) fn version_of(connection: &quinn::Connection) -> Version {
+    let data = connection.handshake_data();
+    let data = data.and_then(|any| any.downcast::<quinn::crypto::rustls::HandshakeData>().ok());
+    let name = data.and_then(|data| data.protocol).unwrap_or_default();
+    let known = Version::ALL.into_iter().zip(names_of(&Version::ALL)).find(|(_, known)| *known == name);
+    // The default is unreachable, since ALPN only selects a name that both sides offered.
+    known.map_or(Version::ONE, |(version, _)| version)
+}
+
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// The identity in the remote side's certificate.
+pub(crate) fn identity_of(connection: &quinn::Connection) -> Result<Identity, Rejection> {
+    passport_of(connection).map(|passport| passport.identity)
+}
+
+/// The identity and expiry time in the remote side's certificate.
+pub(crate) fn passport_of(connection: &quinn::Connection) -> Result<Passport, Rejection> {
+    let chain = chain_of(connection);
+    let leaf = chain.first().ok_or(Rejection::NoCertificate)?;
+    Passport::of_certificate(leaf).map_err(|_| Rejection::BadCertificate)
+}
+
+fn chain_of(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
+    connection.peer_identity().and_then(|any| any.downcast().ok()).map(|chain| *chain).unwrap_or_default()
+}
+
+/// Whether a CA of `credentials` issued the remote side's certificate, even if that certificate has expired
+/// since the handshake.
+pub(crate) fn has_trusted_issuer(connection: &quinn::Connection, credentials: &Credentials) -> bool {
+    let chain = chain_of(connection);
+    let Some((leaf, intermediates)) = chain.split_first() else { return false };
+    let Ok(passport) = Passport::of_certificate(leaf) else { return false };
+    let last_valid_s = UnixTime::now().as_secs().min(u64::try_from(passport.expires_at_s).unwrap_or(0));
+    let at = UnixTime::since_unix_epoch(Duration::from_secs(last_valid_s));
+    // Node certificates also allow client authentication, so one verifier serves both directions.
+    let verifier = WebPkiClientVerifier::builder_with_provider(credentials.roots(), provider()).build();
+    verifier.is_ok_and(|verifier| verifier.verify_client_cert(leaf, intermediates, at).is_ok())
+}
+
+/// Checks that a certificate with a valid chain belongs to `cluster`, and returns its holder's role.
+fn check_identity(leaf: &CertificateDer<'_>, cluster: &str) -> Result<Kind, Rejection> {
+    let identity = Identity::of_certificate(leaf).map_err(|_| Rejection::BadCertificate)?;
+    if identity.cluster == cluster { Ok(identity.kind) } else { Err(Rejection::OtherCluster) }
+}
+
+/// Classifies a failed chain verification.
+fn chain_failure(error: &Error) -> Rejection {
+    match error {
+        Error::InvalidCertificate(
+            CertificateError::Expired
+            | CertificateError::ExpiredContext { .. }
+            | CertificateError::NotValidYet
+            | CertificateError::NotValidYetContext { .. },
+        ) => Rejection::Expired,
+        Error::InvalidCertificate(
+            CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
+        ) => Rejection::NotANode,
+        Error::InvalidCertificate(CertificateError::BadEncoding) => Rejection::BadCertificate,
+        // A certificate from another CA fails with an unknown issuer or, if that CA has the same name, with
+        // one of several signature errors.
+        _ => Rejection::OtherAuthority,
+    }
+}
+
+/// Wraps the reason in an error whose text ends with it. That text is sent to the remote side.
+fn refused(why: Rejection) -> Error {
+    Error::Other(OtherError(Arc::new(why)))
+}
+
+impl ServerCertVerifier for NodeVerifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let parsed = ParsedCertificate::try_from(leaf).map_err(|_| refused(Rejection::BadCertificate))?;
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.roots,
+            intermediates,
+            now,
+            self.algorithms.all,
+        )
+        .map_err(|error| refused(chain_failure(&error)))?;
+        match check_identity(leaf, &self.cluster).map_err(refused)? {
+            Kind::Node => Ok(ServerCertVerified::assertion()),
+            Kind::Client | Kind::Operator => Err(refused(Rejection::NotANode)),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, leaf, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, leaf, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+impl ClientCertVerifier for DiallerVerifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.chain.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = self
+            .chain
+            .verify_client_cert(leaf, intermediates, now)
+            .map_err(|error| refused(chain_failure(&error)))?;
+        check_identity(leaf, &self.cluster).map_err(refused)?;
+        Ok(verified)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chain.verify_tls12_signature(message, leaf, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chain.verify_tls13_signature(message, leaf, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.chain.supported_verify_schemes()
+    }
+}
