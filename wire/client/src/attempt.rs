@@ -2,14 +2,14 @@
 //!
 //! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
 
-use crate::retry::Answer;
+use crate::retry::AttemptResult;
 use anser_model::Hlc;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::{Body, Refusal};
 use anser_quic::CallError;
 
 /// Returns the attempt's result, and the node's clock if the reply carries it.
-pub(crate) fn answer(result: Result<Body, CallError>) -> (Answer, Option<Hlc>) {
+pub(crate) fn classify(result: Result<Body, CallError>) -> (AttemptResult, Option<Hlc>) {
     match result {
         Ok(Body::ClientReply(ClientReply { clock, outcome })) => (of_outcome(outcome), Some(clock)),
         Ok(Body::Refused(refusal)) => (of_refusal(refusal), None),
@@ -24,15 +24,15 @@ pub(crate) fn answer(result: Result<Body, CallError>) -> (Answer, Option<Hlc>) {
             | Body::AdminReply(_)
             | Body::Sync(_)
             | Body::Synced(_),
-        ) => (unsure("a node sent an unexpected reply"), None),
-        Err(CallError::NotSent) => (Answer::NotSent, None),
-        Err(CallError::Busy) => (Answer::Overloaded, None),
-        Err(CallError::Lost) => (unsure("the connection was lost before the reply arrived"), None),
-        Err(CallError::TimedOut) => (unsure("timed out waiting for a reply"), None),
+        ) => (unknown("a node sent an unexpected reply"), None),
+        Err(CallError::NotSent) => (AttemptResult::NotSent, None),
+        Err(CallError::Busy) => (AttemptResult::Overloaded, None),
+        Err(CallError::Lost) => (unknown("the connection was lost before the reply arrived"), None),
+        Err(CallError::TimedOut) => (unknown("timed out waiting for a reply"), None),
     }
 }
 
-fn of_outcome(outcome: Outcome) -> Answer {
+fn of_outcome(outcome: Outcome) -> AttemptResult {
     match outcome {
         Outcome::Put(_)
         | Outcome::Get(_)
@@ -41,13 +41,13 @@ fn of_outcome(outcome: Outcome) -> Answer {
         | Outcome::Differences(_)
         | Outcome::Keyspaces(_)
         | Outcome::Record(_)
-        | Outcome::Repair(_) => Answer::Done(outcome),
+        | Outcome::Repair(_) => AttemptResult::Done(outcome),
         Outcome::Failed(failure) => match failure {
-            Failure::Overloaded => Answer::Overloaded,
-            Failure::NotReady => Answer::NotReady,
-            Failure::Unavailable { needed, alive } => Answer::Unavailable { needed, alive },
+            Failure::Overloaded => AttemptResult::Overloaded,
+            Failure::NotReady => AttemptResult::NotReady,
+            Failure::Unavailable { needed, alive } => AttemptResult::Unavailable { needed, alive },
             Failure::Unknown { acked, needed } => {
-                Answer::Unsure { acked, needed, why: "the consistency level was not met in time" }
+                AttemptResult::Unknown { acked, needed, why: "the consistency level was not met in time" }
             }
             Failure::UnknownKeyspace
             | Failure::UnmeetableLevel { .. }
@@ -58,33 +58,33 @@ fn of_outcome(outcome: Outcome) -> Answer {
             | Failure::DiskFull
             | Failure::BadClock { .. }
             | Failure::TooOld
-            | Failure::NotAllowed => Answer::Denied(failure),
+            | Failure::NotAllowed => AttemptResult::Denied(failure),
         },
     }
 }
 
-fn of_refusal(refusal: Refusal) -> Answer {
+fn of_refusal(refusal: Refusal) -> AttemptResult {
     match refusal {
-        Refusal::Busy => Answer::Overloaded,
+        Refusal::Busy => AttemptResult::Overloaded,
         Refusal::NotSent
         | Refusal::NotServing
         | Refusal::StaleStep(_)
         | Refusal::FutureStep(_)
-        | Refusal::StaleGcGeneration(_) => Answer::NotReady,
-        Refusal::NotAllowed => Answer::Denied(Failure::NotAllowed),
-        Refusal::TooOld => Answer::Denied(Failure::TooOld),
-        Refusal::TooManySiblings => Answer::Denied(Failure::TooManySiblings),
-        Refusal::DiskFull => Answer::Denied(Failure::DiskFull),
+        | Refusal::StaleGcGeneration(_) => AttemptResult::NotReady,
+        Refusal::NotAllowed => AttemptResult::Denied(Failure::NotAllowed),
+        Refusal::TooOld => AttemptResult::Denied(Failure::TooOld),
+        Refusal::TooManySiblings => AttemptResult::Denied(Failure::TooManySiblings),
+        Refusal::DiskFull => AttemptResult::Denied(Failure::DiskFull),
         Refusal::BadClock | Refusal::ClockBehind(_) => {
-            unsure("a node rejected the write's timestamp without reporting its own clock")
+            unknown("a node rejected the write's timestamp without reporting its own clock")
         }
-        Refusal::DiskFailed => unsure("a node's disk failed"),
-        Refusal::Crashed => unsure("an actor on a node restarted before it replied"),
+        Refusal::DiskFailed => unknown("a node's disk failed"),
+        Refusal::Crashed => unknown("an actor on a node restarted before it replied"),
     }
 }
 
-fn unsure(why: &'static str) -> Answer {
-    Answer::Unsure { acked: 0, needed: 0, why }
+fn unknown(why: &'static str) -> AttemptResult {
+    AttemptResult::Unknown { acked: 0, needed: 0, why }
 }
 
 #[cfg(test)]
@@ -100,7 +100,7 @@ mod tests {
             Ok(Body::Refused(Refusal::NotServing)),
         ];
         for result in harmless {
-            assert!(!matches!(answer(result).0, Answer::Unsure { .. } | Answer::Done(_)));
+            assert!(!matches!(classify(result).0, AttemptResult::Unknown { .. } | AttemptResult::Done(_)));
         }
         let unseen = [
             Err(CallError::Lost),
@@ -109,7 +109,7 @@ mod tests {
             Ok(Body::Refused(Refusal::DiskFailed)),
         ];
         for result in unseen {
-            assert!(matches!(answer(result).0, Answer::Unsure { .. }));
+            assert!(matches!(classify(result).0, AttemptResult::Unknown { .. }));
         }
     }
 }

@@ -4,9 +4,9 @@
 use crate::admin::differences::Differences;
 use crate::error::{ClusterError, ConnectError, GetError, HostError, PutError};
 use crate::options::{Found, GetOptions, PutOptions, Written};
-use crate::peer::Work;
+use crate::peer::OperationKind;
 use crate::profile::{HostProfile, Profile};
-use crate::retry::{Cause, Ending};
+use crate::retry::{Cause, OperationError};
 use crate::routing::route;
 use crate::shared::Shared;
 use crate::{bootstrap, monitor, renewal};
@@ -24,10 +24,10 @@ const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Most reissues of a write whose timestamp was rejected. The first corrects a clock that runs ahead; the
 /// corrected timestamp may then be behind the version that it must supersede.
-const STAMPS_ANEW_MAX: u32 = 2;
+const REISSUES_MAX: u32 = 2;
 
 /// How long `close` waits: enough to send the close frames, without waiting for their acknowledgement.
-const CLOSE_MAX: Duration = Duration::from_millis(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// A client of one cluster. It supports any number of concurrent operations.
 ///
@@ -97,7 +97,7 @@ impl Client {
         if value.len() > VALUE_BYTES_MAX {
             return Err(PutError::ValueTooLarge { limit: VALUE_BYTES_MAX as u64 });
         }
-        self.shared.runs.carried(value.len());
+        self.shared.rotation.carried(value.len());
         self.write(keyspace, key, Value::Value(value), options).await
     }
 
@@ -128,15 +128,15 @@ impl Client {
         key: &Key,
         options: GetOptions,
     ) -> Result<Found, GetError> {
-        let run = self.shared.runs.join();
-        let (work, order) =
+        let run = self.shared.rotation.next_run();
+        let (kind, order) =
             route::get_order(&self.shared.view(), keyspace, key, run, &mut self.shared.random());
         let request = || GetRequest { keyspace: keyspace.clone(), key: key.clone(), level: options.level };
         let body = |_retry| Body::Client(ClientRequest::Get(request()));
-        let done = self.shared.pursue(&order, Role::Coordinator, body, options.timeout, Some(work)).await;
+        let done = self.shared.execute(&order, Role::Coordinator, body, options.timeout, Some(kind)).await;
         match done.map_err(GetError::of)? {
             Outcome::Get(reply) => {
-                self.shared.runs.carried(reply.versions.iter().map(|version| version.value.len()).sum());
+                self.shared.rotation.carried(reply.versions.iter().map(|version| version.value.len()).sum());
                 Ok(Found { versions: reply.versions, context: reply.context, receipt: reply.receipt })
             }
             other => Err(GetError::Nonsense(format!("{other:?}"))),
@@ -150,7 +150,7 @@ impl Client {
     pub async fn cluster(&self) -> Result<ClusterReply, ClusterError> {
         let order = route::any_order(&self.shared.view(), &mut self.shared.random());
         let body = |_retry| Body::Client(ClientRequest::DescribeCluster);
-        let done = self.shared.pursue(&order, Role::Membership, body, CLUSTER_TIMEOUT, None).await;
+        let done = self.shared.execute(&order, Role::Membership, body, CLUSTER_TIMEOUT, None).await;
         match done.map_err(GetError::of)? {
             Outcome::Cluster(reply) => Ok(reply),
             other => Err(GetError::Nonsense(format!("{other:?}")).into()),
@@ -174,7 +174,7 @@ impl Client {
             return Ok(None);
         }
         let body = |_retry| Body::Client(ClientRequest::DescribeDifferences);
-        let done = self.shared.pursue(&order, Role::Membership, body, CLUSTER_TIMEOUT, None).await;
+        let done = self.shared.execute(&order, Role::Membership, body, CLUSTER_TIMEOUT, None).await;
         match done.map_err(GetError::of)? {
             Outcome::Differences(reply) => Ok(Some(reply.into())),
             other => Err(GetError::Nonsense(format!("{other:?}")).into()),
@@ -187,7 +187,7 @@ impl Client {
     /// Dropping the last clone also closes the connections, but if the process exits immediately, the nodes
     /// notice only after an idle timeout.
     pub async fn close(&self) {
-        let _sent = tokio::time::timeout(CLOSE_MAX, self.shared.endpoint.close()).await;
+        let _sent = tokio::time::timeout(CLOSE_TIMEOUT, self.shared.endpoint.close()).await;
     }
 
     /// Returns the client's counters.
@@ -206,26 +206,29 @@ impl Client {
         value: Value,
         options: PutOptions,
     ) -> Result<Written, PutError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let clock = &self.shared.clock;
         let mut issued = clock.stamp();
-        let mut ending = self.write_once(keyspace, key, &value, &options, issued, options.timeout).await;
-        for _ in 0..STAMPS_ANEW_MAX {
-            let Err(Ending { maybe: false, cause: Cause::Denied(failure), .. }) = &ending else { break };
-            let (anew, wait) = match failure {
-                Failure::BadClock { node_ms } => clock.stamp_anew(issued, *node_ms),
+        let mut result = self.write_once(keyspace, key, &value, &options, issued, options.timeout).await;
+        for _ in 0..REISSUES_MAX {
+            let Err(OperationError { maybe_applied: false, cause: Cause::Denied(failure), .. }) = &result
+            else {
+                break;
+            };
+            let (restamped, wait) = match failure {
+                Failure::BadClock { node_ms } => clock.restamp(issued, *node_ms),
                 Failure::TooOld => (clock.stamp(), Duration::ZERO),
                 _ => break,
             };
-            let left = options.timeout.saturating_sub(begun.elapsed() + wait);
+            let left = options.timeout.saturating_sub(started.elapsed() + wait);
             if left.is_zero() {
                 break;
             }
             tokio::time::sleep(wait).await;
-            issued = anew;
-            ending = self.write_once(keyspace, key, &value, &options, issued, left).await;
+            issued = restamped;
+            result = self.write_once(keyspace, key, &value, &options, issued, left).await;
         }
-        match ending.map_err(PutError::of)? {
+        match result.map_err(PutError::of)? {
             Outcome::Put(reply) => Ok(Written { context: reply.context, receipt: reply.receipt }),
             other => {
                 Err(PutError::Unknown { acked: 0, needed: 0, why: format!("a node answered {other:?}") })
@@ -241,17 +244,17 @@ impl Client {
         options: &PutOptions,
         issued: Hlc,
         timeout: Duration,
-    ) -> Result<Outcome, Ending> {
+    ) -> Result<Outcome, OperationError> {
         let shared = &self.shared;
         // Reserve all candidate IDs in one step, right after the timestamp: nodes infer a wrong clock if IDs
         // and timestamps are in different orders.
         let first = RequestId {
             writer: shared.writer,
-            seq: shared.seq.fetch_add(route::DRAWS_MAX, Ordering::Relaxed),
+            seq: shared.seq.fetch_add(route::REQUEST_IDS_MAX, Ordering::Relaxed),
         };
-        let (rid, order) = route::put_order(&shared.view(), keyspace, key, shared.runs.join(), first);
-        let lasts = options.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
-        let expires = lasts.map(|ms| shared.clock.now_ms().saturating_add(ms));
+        let (rid, order) = route::put_order(&shared.view(), keyspace, key, shared.rotation.next_run(), first);
+        let ttl_ms = options.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        let expires = ttl_ms.map(|ms| shared.clock.now_ms().saturating_add(ms));
         let request = |retry| PutRequest {
             keyspace: keyspace.clone(),
             key: key.clone(),
@@ -264,9 +267,9 @@ impl Client {
             retry,
         };
         let body = |retry| Body::Client(ClientRequest::Put(Box::new(request(retry))));
-        let done = shared.pursue(&order, Role::Coordinator, body, timeout, Some(Work::Write)).await;
-        if done.as_ref().map_or_else(|ending| ending.maybe, |_| true) {
-            shared.clock.note_taken(issued);
+        let done = shared.execute(&order, Role::Coordinator, body, timeout, Some(OperationKind::Write)).await;
+        if done.as_ref().map_or_else(|result| result.maybe_applied, |_| true) {
+            shared.clock.note_accepted(issued);
         }
         done
     }

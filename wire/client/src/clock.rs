@@ -15,7 +15,7 @@ const DIFFERENCE_MS_MIN: u64 = 100;
 const NODE_DRIFT_MS: u64 = 1000;
 /// An accepted timestamp that is further ahead is ignored. Slightly more than [`NODE_DRIFT_MS`], to allow for
 /// skew between nodes.
-const TAKEN_AHEAD_MS_MAX: u64 = 1500;
+const ACCEPTED_AHEAD_MS_MAX: u64 = 1500;
 
 /// Issues the timestamps of one client.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub(crate) struct Clock {
     last: AtomicU64,
     /// The highest timestamp that a node may have accepted. Later writes need higher ones, or they would lose
     /// to that write.
-    taken: AtomicU64,
+    accepted: AtomicU64,
     /// The nodes' time minus the local time.
     offset_ms: AtomicI64,
 }
@@ -45,8 +45,8 @@ impl Clock {
     }
 
     /// Records that a node may have accepted a write with this timestamp.
-    pub fn note_taken(&self, stamp: Hlc) {
-        self.taken.fetch_max(stamp.0, Ordering::Relaxed);
+    pub fn note_accepted(&self, stamp: Hlc) {
+        self.accepted.fetch_max(stamp.0, Ordering::Relaxed);
     }
 
     /// Adopts the time of the bootstrap node, if it reported one and the local clock is off.
@@ -58,7 +58,7 @@ impl Clock {
 
     /// Handles a rejected timestamp, given the time in the rejection. Returns the timestamp for the reissued
     /// write, and how long to wait until nodes will accept it.
-    pub fn stamp_anew(&self, refused: Hlc, node_ms: u64) -> (Hlc, Duration) {
+    pub fn restamp(&self, refused: Hlc, node_ms: u64) -> (Hlc, Duration) {
         if refused.ms() < node_ms {
             // The version to supersede is ahead, perhaps from a wrong clock. Only this write jumps ahead.
             return (self.stamp().max(Hlc::from_ms(node_ms)), Duration::ZERO);
@@ -78,8 +78,8 @@ impl Clock {
 
     fn stamp_at(&self, wall_ms: u64) -> Hlc {
         let now_ms = self.now_at(wall_ms);
-        let taken = self.taken_near(now_ms);
-        let next = |last| Hlc(last).max(taken).tick(now_ms);
+        let accepted = self.accepted_if_near(now_ms);
+        let next = |last| Hlc(last).max(accepted).tick(now_ms);
         let last = self.last.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last).0));
         next(last.unwrap_or_else(|last| last))
     }
@@ -93,9 +93,9 @@ impl Clock {
 
     /// The highest accepted timestamp, unless it is far ahead. A write that is only slightly older would be
     /// treated as concurrent and silently superseded, whereas a node rejects a much older one.
-    fn taken_near(&self, now_ms: u64) -> Hlc {
-        let taken = Hlc(self.taken.load(Ordering::Relaxed));
-        if taken.ms() <= now_ms.saturating_add(TAKEN_AHEAD_MS_MAX) { taken } else { Hlc::default() }
+    fn accepted_if_near(&self, now_ms: u64) -> Hlc {
+        let accepted = Hlc(self.accepted.load(Ordering::Relaxed));
+        if accepted.ms() <= now_ms.saturating_add(ACCEPTED_AHEAD_MS_MAX) { accepted } else { Hlc::default() }
     }
 }
 
@@ -136,10 +136,10 @@ mod tests {
     #[test]
     fn correction_never_goes_below_an_accepted_timestamp() {
         let clock = Clock::default();
-        let taken = clock.stamp_at(50_900);
-        clock.note_taken(taken);
+        let accepted = clock.stamp_at(50_900);
+        clock.note_accepted(accepted);
         clock.correct_at(50_000, 100_000);
-        assert!(clock.stamp_at(100_010) > taken);
+        assert!(clock.stamp_at(100_010) > accepted);
         assert_eq!(clock.now_at(100_010), 50_010, "expiry times use the corrected clock");
     }
 
@@ -148,7 +148,7 @@ mod tests {
         let clock = Clock::default();
         let first = clock.stamp();
         let ahead_ms = first.ms() + 3_600_000;
-        let (stamp, wait) = clock.stamp_anew(first, ahead_ms);
+        let (stamp, wait) = clock.restamp(first, ahead_ms);
         assert!(stamp >= Hlc::from_ms(ahead_ms));
         assert_eq!(
             wait,
@@ -162,12 +162,12 @@ mod tests {
     fn reissued_write_waits_until_nodes_accept_its_timestamp() {
         let clock = Clock::default();
         let now_ms = clock.stamp().ms();
-        let taken = Hlc::from_ms(now_ms + 1400);
-        clock.note_taken(taken);
+        let accepted = Hlc::from_ms(now_ms + 1400);
+        clock.note_accepted(accepted);
         let refused = clock.stamp();
-        assert!(refused > taken);
-        let (stamp, wait) = clock.stamp_anew(refused, now_ms);
-        assert!(stamp > taken);
+        assert!(refused > accepted);
+        let (stamp, wait) = clock.restamp(refused, now_ms);
+        assert!(stamp > accepted);
         assert_eq!(wait, Duration::from_millis(stamp.ms() - now_ms - NODE_DRIFT_MS + DIFFERENCE_MS_MIN));
     }
 }

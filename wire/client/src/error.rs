@@ -3,7 +3,7 @@
 //! Invariant (I-7): a write that a replica may hold is never reported as failed. One attempt with an
 //! unobserved outcome makes the whole write unknown, whatever later attempts return.
 
-use crate::retry::{Cause, Ending};
+use crate::retry::{Cause, OperationError};
 use anser_model::state::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use anser_proto::client::Failure;
 use anser_quic::Unresolved;
@@ -58,7 +58,7 @@ pub enum ConnectError {
 
 /// The error of [`Client::connect_to_hosts`](crate::Client::connect_to_hosts).
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{}", told(error, unresolved))]
+#[error("{}", describe_host_error(error, unresolved))]
 pub struct HostError {
     /// The error from connecting to the addresses that were found.
     pub error: ConnectError,
@@ -73,7 +73,7 @@ impl HostError {
     }
 }
 
-fn told(error: &ConnectError, unresolved: &[Unresolved]) -> String {
+fn describe_host_error(error: &ConnectError, unresolved: &[Unresolved]) -> String {
     let names: Vec<String> = unresolved.iter().map(ToString::to_string).collect();
     match error {
         _ if names.is_empty() => error.to_string(),
@@ -102,7 +102,7 @@ fn list(tried: &[Tried]) -> String {
 }
 
 /// The replica counts for a message, or nothing if no coordinator reported any.
-fn counted(answered: u32, needed: u32) -> String {
+fn replica_counts(answered: u32, needed: u32) -> String {
     if needed == 0 { String::new() } else { format!(" ({answered} of the {needed} replicas needed)") }
 }
 
@@ -207,7 +207,7 @@ pub enum PutError {
     /// still be applied shortly. Read the key to find out.
     #[error(
         "unknown: {why}{}; the write may or may not have been applied; read the key to find out",
-        counted(*acked, *needed))]
+        replica_counts(*acked, *needed))]
     Unknown {
         /// The highest number of acknowledgements that a coordinator reported.
         acked: u32,
@@ -242,9 +242,9 @@ impl PutError {
     }
 
     /// Converts the retry policy's final error.
-    pub(crate) fn of(ending: Ending) -> PutError {
-        let Ending { maybe, acked, needed, cause } = ending;
-        if maybe {
+    pub(crate) fn of(last: OperationError) -> PutError {
+        let OperationError { maybe_applied, acked, needed, cause } = last;
+        if maybe_applied {
             return PutError::Unknown { acked, needed, why: cause.to_string() };
         }
         match cause {
@@ -253,7 +253,7 @@ impl PutError {
             Cause::NotReady => PutError::NotReady,
             Cause::Unavailable { needed, alive } => PutError::Unavailable { needed, alive },
             Cause::Unreachable { tried } => PutError::Unreachable { tried },
-            Cause::Silent(why) => PutError::Unknown { acked, needed, why },
+            Cause::Unconfirmed(why) => PutError::Unknown { acked, needed, why },
         }
     }
 
@@ -329,7 +329,7 @@ pub enum GetError {
         tried: usize,
     },
     /// The read was sent, but did not complete before the timeout, or its reply would be too large.
-    #[error("no answer: {why}{}; try again, or use a lower consistency level", counted(*answered, *needed))]
+    #[error("no answer: {why}{}; try again, or use a lower consistency level", replica_counts(*answered, *needed))]
     NotAnswered {
         /// The number of replicas that replied to a coordinator. In a strict keyspace it may instead count
         /// the replicas that hold the result.
@@ -351,15 +351,15 @@ impl GetError {
     }
 
     /// Converts the retry policy's final error.
-    pub(crate) fn of(ending: Ending) -> GetError {
-        let Ending { maybe: _, acked, needed, cause } = ending;
+    pub(crate) fn of(last: OperationError) -> GetError {
+        let OperationError { maybe_applied: _, acked, needed, cause } = last;
         match cause {
             Cause::Denied(failure) => GetError::denied(failure),
             Cause::Overloaded => GetError::Overloaded,
             Cause::NotReady => GetError::NotReady,
             Cause::Unavailable { needed, alive } => GetError::Unavailable { needed, alive },
             Cause::Unreachable { tried } => GetError::Unreachable { tried },
-            Cause::Silent(why) => GetError::NotAnswered { answered: acked, needed, why },
+            Cause::Unconfirmed(why) => GetError::NotAnswered { answered: acked, needed, why },
         }
     }
 
@@ -401,8 +401,8 @@ pub struct ClusterError(#[from] pub GetError);
 mod tests {
     use super::*;
 
-    fn ending(maybe: bool, cause: Cause) -> Ending {
-        Ending { maybe, acked: 1, needed: 2, cause }
+    fn last(maybe_applied: bool, cause: Cause) -> OperationError {
+        OperationError { maybe_applied, acked: 1, needed: 2, cause }
     }
 
     #[test]
@@ -415,10 +415,10 @@ mod tests {
             Cause::NotReady,
             Cause::Unavailable { needed: 2, alive: 1 },
             Cause::Unreachable { tried: 3 },
-            Cause::Silent("no answer".to_owned()),
+            Cause::Unconfirmed("no answer".to_owned()),
         ];
         for cause in causes {
-            let error = PutError::of(ending(true, cause.clone()));
+            let error = PutError::of(last(true, cause.clone()));
             assert_eq!(error.certainty(), Certainty::Unknown, "{cause:?}");
         }
     }
@@ -432,16 +432,16 @@ mod tests {
             Cause::Unavailable { needed: 2, alive: 1 },
             Cause::Unreachable { tried: 3 },
         ] {
-            let error = PutError::of(ending(false, cause.clone()));
+            let error = PutError::of(last(false, cause.clone()));
             assert_eq!(error.certainty(), Certainty::Failed, "{cause:?}");
         }
     }
 
     #[test]
     fn unmeetable_level_error_never_suggests_zero_replicas() {
-        let said = PutError::UnmeetableLevel { asked: 1, there: 0 }.to_string();
-        assert!(said.contains("not local") && !said.contains("at most"), "{said}");
-        let said = GetError::UnmeetableLevel { asked: 4, there: 3 }.to_string();
-        assert!(said.ends_with("ask for at most 3"), "{said}");
+        let message = PutError::UnmeetableLevel { asked: 1, there: 0 }.to_string();
+        assert!(message.contains("not local") && !message.contains("at most"), "{message}");
+        let message = GetError::UnmeetableLevel { asked: 4, there: 3 }.to_string();
+        assert!(message.ends_with("ask for at most 3"), "{message}");
     }
 }

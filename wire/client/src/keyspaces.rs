@@ -2,7 +2,7 @@
 
 use crate::admin::changes::{self, RingError, order};
 use crate::client::Client;
-use crate::retry::Answer;
+use crate::retry::AttemptResult;
 use anser_model::KeyspaceName;
 use anser_model::ring::Change;
 pub use anser_model::ring::{
@@ -14,7 +14,7 @@ use anser_proto::client::{ClientRequest, Failure, Outcome};
 use std::time::Duration;
 
 /// The timeout of a request to one node.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Client {
     /// Returns the keyspaces and their properties, as known to the first node that replies.
@@ -31,11 +31,11 @@ impl Client {
             }
             match self
                 .shared
-                .request(&peer, Role::Membership, ClientRequest::DescribeKeyspaces, ANSWER_MAX)
+                .request(&peer, Role::Membership, ClientRequest::DescribeKeyspaces, REQUEST_TIMEOUT)
                 .await
             {
-                Answer::Done(Outcome::Keyspaces(keyspaces)) => return Ok(keyspaces),
-                Answer::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
+                AttemptResult::Done(Outcome::Keyspaces(keyspaces)) => return Ok(keyspaces),
+                AttemptResult::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
                 _ => {}
             }
         }

@@ -4,7 +4,7 @@
 use crate::attempt;
 use crate::bootstrap;
 use crate::peer::Peer;
-use crate::retry::Answer;
+use crate::retry::AttemptResult;
 use crate::routing::route;
 use crate::routing::view::View;
 use crate::shared::Shared;
@@ -15,30 +15,30 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// The interval between refreshes of the ring while the client is in use.
-const REFRESH: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// The same interval once the view is known to be outdated.
-const REFRESH_AT_NEWS: Duration = Duration::from_millis(500);
+const REFRESH_OUTDATED_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between probes of a failed node.
-const PROBE: Duration = Duration::from_millis(250);
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout of a probe, or of a request for the ring.
-const ASK: Duration = Duration::from_millis(800);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
 /// Most concurrent probes.
 const PROBES_MAX: usize = 16;
 
 /// Spawns the task. It ends soon after the last clone of the client is dropped.
 pub(crate) fn spawn(shared: &Arc<Shared>) {
-    let trouble = Arc::clone(&shared.trouble);
+    let wake_monitor = Arc::clone(&shared.wake_monitor);
     let shared = Arc::downgrade(shared);
     tokio::spawn(async move {
         let mut refreshed = Instant::now();
-        let mut pause = REFRESH;
+        let mut pause = REFRESH_INTERVAL;
         loop {
-            if pause > PROBE {
-                let _woken = tokio::time::timeout(pause, trouble.notified()).await;
+            if pause > PROBE_INTERVAL {
+                let _woken = tokio::time::timeout(pause, wake_monitor.notified()).await;
             } else {
                 tokio::time::sleep(pause).await;
             }
-            match look(&shared, &mut refreshed).await {
+            match tick(&shared, &mut refreshed).await {
                 Some(next) => pause = next,
                 None => return,
             }
@@ -50,21 +50,21 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
 pub(crate) fn refresh_soon(shared: &Shared) {
     shared.used.store(true, Ordering::Relaxed);
     shared.outdated.store(true, Ordering::Relaxed);
-    shared.trouble.notify_one();
+    shared.wake_monitor.notify_one();
 }
 
 /// Refreshes the view if that is due, and probes the failed nodes. Returns the pause before the next round,
 /// or `None` if the client was dropped.
-async fn look(shared: &Weak<Shared>, refreshed: &mut Instant) -> Option<Duration> {
+async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant) -> Option<Duration> {
     let shared = shared.upgrade()?;
     let view = shared.view();
     let failing: Vec<Arc<Peer>> =
         view.peers.iter().filter(|peer| peer.failures() > 0).take(PROBES_MAX).cloned().collect();
     let is_outdated = shared.outdated.load(Ordering::Relaxed);
     let every = match (is_outdated, failing.is_empty()) {
-        (true, _) => REFRESH_AT_NEWS,
-        (false, false) => REFRESH / 5,
-        (false, true) => REFRESH,
+        (true, _) => REFRESH_OUTDATED_INTERVAL,
+        (false, false) => REFRESH_INTERVAL / 5,
+        (false, true) => REFRESH_INTERVAL,
     };
     let used = shared.used.load(Ordering::Relaxed);
     if refreshed.elapsed() >= every && (used || !failing.is_empty()) {
@@ -81,13 +81,13 @@ async fn look(shared: &Weak<Shared>, refreshed: &mut Instant) -> Option<Duration
         let _ended = probe.await;
     }
     let is_waiting = is_outdated || view.peers.iter().any(|peer| peer.failures() > 0);
-    Some(if is_waiting { PROBE } else { REFRESH })
+    Some(if is_waiting { PROBE_INTERVAL } else { REFRESH_INTERVAL })
 }
 
 /// Sends a request only for its side effect: a reply resets the peer's failure count.
 async fn probe(shared: Arc<Shared>, peer: Arc<Peer>) {
     let body = Body::Client(ClientRequest::DescribeCluster);
-    let _noted = peer.call(&shared.endpoint, Role::Membership, body, ASK).await;
+    let _noted = peer.call(&shared.endpoint, Role::Membership, body, REQUEST_TIMEOUT).await;
 }
 
 /// Requests the ring from the members or, if none replies, from the profile's hosts, which are resolved
@@ -95,19 +95,20 @@ async fn probe(shared: Arc<Shared>, peer: Arc<Peer>) {
 async fn refresh(shared: &Shared, view: &View) {
     for peer in route::any_order(view, &mut shared.random()) {
         let body = Body::Client(ClientRequest::DescribeRing);
-        let (answer, clock) = attempt::answer(peer.call(&shared.endpoint, Role::Membership, body, ASK).await);
+        let (answer, clock) =
+            attempt::classify(peer.call(&shared.endpoint, Role::Membership, body, REQUEST_TIMEOUT).await);
         if let Some(clock) = clock {
             shared.clock.follow(clock);
         }
-        if let Answer::Done(Outcome::Ring(ring)) = answer {
-            learn(shared, view, ring);
+        if let AttemptResult::Done(Outcome::Ring(ring)) = answer {
+            update(shared, view, ring);
             return;
         }
     }
     for host in &shared.hosts {
         for address in host.resolve(bootstrap::ADDRESS_TIMEOUT).await.unwrap_or_default() {
-            if let Ok(found) = bootstrap::ask(&shared.endpoint, address).await {
-                learn(shared, view, found.ring);
+            if let Ok(found) = bootstrap::fetch_ring(&shared.endpoint, address).await {
+                update(shared, view, found.ring);
                 return;
             }
         }
@@ -115,8 +116,8 @@ async fn refresh(shared: &Shared, view: &View) {
 }
 
 /// Replaces the view if `ring` is newer. An undecodable reply is ignored until the next refresh.
-fn learn(shared: &Shared, view: &View, ring: RingReply) {
-    if let Ok(Some(newer)) = View::learn(Some(view), ring) {
+fn update(shared: &Shared, view: &View, ring: RingReply) {
+    if let Ok(Some(newer)) = View::update(Some(view), ring) {
         shared.set_view(newer);
     }
 }

@@ -14,12 +14,13 @@ pub const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 /// The options of [`Client::put`](crate::Client::put) and [`Client::delete`](crate::Client::delete).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PutOptions {
-    /// The versions that the write supersedes:
+    /// The causal context, which selects the versions that the write supersedes.
     ///
-    /// - [`ContextArg::Blind`], the default: all older versions, unless the keyspace has another rule for
-    ///   blind writes.
-    /// - [`ContextArg::Token`]: exactly the versions in a [`Found::context`] or [`Written::context`].
-    /// - [`ContextArg::Sibling`]: none.
+    /// - [`ContextArg::Blind`], the default, supersedes all older versions, unless the keyspace has another
+    ///   rule for blind writes.
+    /// - [`ContextArg::Token`] supersedes exactly the versions in a [`Found::context`] or
+    ///   [`Written::context`].
+    /// - [`ContextArg::Sibling`] supersedes none.
     pub context: ContextArg,
     /// The consistency level. `None` uses the keyspace's default.
     pub level: Option<Level>,

@@ -9,9 +9,9 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 /// The timeout of a dial; enough for the longest network paths.
-const DIAL_MAX: Duration = Duration::from_secs(1);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an operation waits for a dial before it tries another node. The dial continues in the background.
-const DIAL_PATIENCE: Duration = Duration::from_millis(250);
+const DIAL_WAIT_MAX: Duration = Duration::from_millis(250);
 /// A new sample has the inverse of this weight in the moving average of the latency.
 const LATENCY_WEIGHT: u64 = 8;
 
@@ -29,7 +29,7 @@ pub(crate) struct Peer {
 
 /// The kind of operation that a latency sample belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Work {
+pub(crate) enum OperationKind {
     Read,
     /// A read from a replica that is being avoided as slow. Its latency replaces the average.
     Trial,
@@ -56,15 +56,15 @@ impl Peer {
     }
 
     /// The moving average of the latency; zero if there is no sample yet.
-    pub fn latency(&self, work: Work) -> Duration {
-        Duration::from_micros(self.cell(work).load(Ordering::Relaxed))
+    pub fn latency(&self, kind: OperationKind) -> Duration {
+        Duration::from_micros(self.cell(kind).load(Ordering::Relaxed))
     }
 
-    fn cell(&self, work: Work) -> &AtomicU64 {
+    fn cell(&self, kind: OperationKind) -> &AtomicU64 {
         let [reads, writes] = &self.latency_us;
-        match work {
-            Work::Read | Work::Trial => reads,
-            Work::Write => writes,
+        match kind {
+            OperationKind::Read | OperationKind::Trial => reads,
+            OperationKind::Write => writes,
         }
     }
 
@@ -79,15 +79,15 @@ impl Peer {
     }
 
     /// Adds a latency sample.
-    pub fn note_latency(&self, work: Work, took: Duration) {
+    pub fn note_latency(&self, kind: OperationKind, took: Duration) {
         let new = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
-        let old = self.cell(work).load(Ordering::Relaxed);
-        let next = if old == 0 || work == Work::Trial {
+        let old = self.cell(kind).load(Ordering::Relaxed);
+        let next = if old == 0 || kind == OperationKind::Trial {
             new
         } else {
             old - old / LATENCY_WEIGHT + new / LATENCY_WEIGHT
         };
-        self.cell(work).store(next, Ordering::Relaxed);
+        self.cell(kind).store(next, Ordering::Relaxed);
     }
 
     /// Sends a request and waits for the reply, after dialling if necessary. `slice` is the timeout for both.
@@ -113,13 +113,13 @@ impl Peer {
         let (link, left) = match self.link() {
             Some(link) => (link, slice),
             None => {
-                let begun = Instant::now();
+                let started = Instant::now();
                 // Boxed, because few operations dial and the dial's future would enlarge all of them.
-                let link = Box::pin(self.dial(endpoint, slice.min(DIAL_PATIENCE))).await;
+                let link = Box::pin(self.dial(endpoint, slice.min(DIAL_WAIT_MAX))).await;
                 if link.is_none() && self.rejection() == Some(Rejection::Revoked) {
                     return Ok(Body::Refused(Refusal::NotAllowed));
                 }
-                (link.ok_or(CallError::NotSent)?, slice.saturating_sub(begun.elapsed()))
+                (link.ok_or(CallError::NotSent)?, slice.saturating_sub(started.elapsed()))
             }
         };
         let result = link.call_while_progressing(to, body, left, limit.saturating_sub(slice - left)).await;
@@ -139,7 +139,7 @@ impl Peer {
     pub async fn version(self: &Arc<Self>, endpoint: &ClientEndpoint) -> Option<Version> {
         match self.link() {
             Some(link) => Some(link.version()),
-            None => self.dial(endpoint, DIAL_PATIENCE).await.map(|link| link.version()),
+            None => self.dial(endpoint, DIAL_WAIT_MAX).await.map(|link| link.version()),
         }
     }
 
@@ -179,11 +179,11 @@ impl Peer {
     async fn dial(
         self: &Arc<Self>,
         endpoint: &ClientEndpoint,
-        patience: Duration,
+        wait_max: Duration,
     ) -> Option<ClientConnection> {
         let failures = self.failures();
         let dialled = async {
-            let turn = Arc::clone(&self.dialling).lock_owned().await;
+            let guard = Arc::clone(&self.dialling).lock_owned().await;
             if let Some(link) = self.link() {
                 return Some(link);
             }
@@ -192,8 +192,8 @@ impl Peer {
             }
             let (peer, endpoint) = (Arc::clone(self), endpoint.clone());
             let dial = tokio::spawn(async move {
-                let _turn = turn;
-                let link = endpoint.connect(peer.address, DIAL_MAX).await;
+                let _guard = guard;
+                let link = endpoint.connect(peer.address, DIAL_TIMEOUT).await;
                 *peer.rejection.write().unwrap_or_else(PoisonError::into_inner) = match &link {
                     Err(ConnectError::RefusedByPeer { why, .. }) => Some(*why),
                     Ok(_) | Err(_) => None,
@@ -204,7 +204,7 @@ impl Peer {
             });
             dial.await.ok().flatten()
         };
-        let link = tokio::time::timeout(patience, dialled).await.ok().flatten();
+        let link = tokio::time::timeout(wait_max, dialled).await.ok().flatten();
         if link.is_none() && self.failures() == failures {
             self.note_failure();
         }
@@ -219,10 +219,10 @@ mod tests {
     #[test]
     fn one_trial_resets_the_read_latency() {
         let (peer, ms) = (Peer::new(NodeId([1; 16]), ([127, 0, 0, 1], 1).into()), Duration::from_millis);
-        peer.note_latency(Work::Read, ms(80));
-        peer.note_latency(Work::Read, ms(8));
-        assert_eq!(peer.latency(Work::Read), ms(71));
-        peer.note_latency(Work::Trial, ms(8));
-        assert_eq!(peer.latency(Work::Read), ms(8));
+        peer.note_latency(OperationKind::Read, ms(80));
+        peer.note_latency(OperationKind::Read, ms(8));
+        assert_eq!(peer.latency(OperationKind::Read), ms(71));
+        peer.note_latency(OperationKind::Trial, ms(8));
+        assert_eq!(peer.latency(OperationKind::Read), ms(8));
     }
 }

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval between two reads of the files.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Spawns the task. It ends soon after the last clone of the client is dropped.
 pub(crate) fn spawn(shared: &Arc<Shared>, mut files: CredentialFiles) {
     let shared = Arc::downgrade(shared);
     tokio::spawn(async move {
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             if shared.strong_count() == 0 {
                 return;
             }

@@ -19,7 +19,7 @@ const ATTEMPT_SHARE: f64 = 0.4;
 const ATTEMPT_FIRST_MAX: Duration = Duration::from_millis(800);
 /// If the node's latency is known, the first attempt gets this multiple of it. A premature retry only wastes
 /// work, because it has the same request ID.
-const ATTEMPT_FIRST_USUAL: u32 = 20;
+const ATTEMPT_FIRST_LATENCIES: u32 = 20;
 /// The lower bound of that limit.
 const ATTEMPT_FIRST_MIN: Duration = Duration::from_millis(150);
 /// The initial cap on an attempt. It doubles after each attempt that reaches it: the size of a key's state is
@@ -30,7 +30,7 @@ const ATTEMPT_CAP_MAX: Duration = Duration::from_secs(60);
 /// With no more than this time left, the last attempt gets all of it.
 const ATTEMPT_SHARED_MIN: Duration = Duration::from_millis(250);
 /// The minimum timeout of an attempt, per MiB of payload.
-const ATTEMPT_A_MIB: Duration = Duration::from_millis(100);
+const ATTEMPT_PER_MIB: Duration = Duration::from_millis(100);
 /// If the timeout allows, a large write gets this many times as long. Its siblings are replicated with it,
 /// and a premature retry sends and logs all of them again.
 const SIBLINGS_ALLOWANCE: u32 = 5;
@@ -42,11 +42,11 @@ const BACKOFF_FIRST_MS: u64 = 4;
 const BACKOFF_MAX_MS: u64 = 250;
 /// The number of reports of too few live replicas that end the operation. The first reporter may itself be
 /// partitioned.
-const UNAVAILABLE_TIMES: usize = 2;
+const UNAVAILABLE_REPORTS: usize = 2;
 
 /// The result of one attempt.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Answer {
+pub(crate) enum AttemptResult {
     /// The operation succeeded.
     Done(Outcome),
     /// The request did not reach the node. Not applied.
@@ -58,28 +58,28 @@ pub(crate) enum Answer {
     /// The node sees too few live replicas. Not applied.
     Unavailable { needed: u32, alive: u32 },
     /// No reply arrived, or the consistency level was not met. Possibly applied.
-    Unsure { acked: u32, needed: u32, why: &'static str },
+    Unknown { acked: u32, needed: u32, why: &'static str },
     /// Refused for a reason that holds on every node. Not applied.
     Denied(Failure),
 }
 
 /// The policy's next step.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Move {
+pub(crate) enum Decision {
     /// Try the candidate with this index, with the timeout `slice`. `retry` is set if an earlier attempt may
     /// have been applied.
     Try { candidate: usize, slice: Duration, retry: bool },
     /// Back off, then ask the policy again.
     Wait(Duration),
     /// The operation has ended without success.
-    GiveUp(Ending),
+    GiveUp(OperationError),
 }
 
 /// The final error of an operation, before it becomes a `PutError` or `GetError`.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Ending {
+pub(crate) struct OperationError {
     /// Whether any attempt may have been applied.
-    pub maybe: bool,
+    pub maybe_applied: bool,
     /// The highest number of acknowledgements that a coordinator reported.
     pub acked: u32,
     /// The number that the same coordinator needed; 0 if none reported.
@@ -102,7 +102,7 @@ pub(crate) enum Cause {
     /// No candidate was reached.
     Unreachable { tried: usize },
     /// An attempt's outcome is unknown, for this reason.
-    Silent(String),
+    Unconfirmed(String),
 }
 
 impl fmt::Display for Cause {
@@ -123,14 +123,14 @@ impl fmt::Display for Cause {
             Cause::Unreachable { .. } => {
                 f.write_str("one attempt was not confirmed, and then no node was reachable")
             }
-            Cause::Silent(why) => f.write_str(why),
+            Cause::Unconfirmed(why) => f.write_str(why),
         }
     }
 }
 
 /// The retry state of one operation. It cycles through the candidates in order.
 #[derive(Debug)]
-pub(crate) struct Pursuit {
+pub(crate) struct RetryPolicy {
     candidates: usize,
     slice_min: Duration,
     first_max: Duration,
@@ -140,18 +140,18 @@ pub(crate) struct Pursuit {
     wait_due: bool,
     refused: u64,
     unavailable: usize,
-    silent: u32,
-    ending: Ending,
+    unconfirmed: u32,
+    error: OperationError,
     denied: bool,
 }
 
-impl Pursuit {
+impl RetryPolicy {
     /// Creates the policy for an operation with `candidates` nodes, best first, and `bytes` of payload.
-    pub fn new(candidates: usize, bytes: usize) -> Pursuit {
-        let slice_min = ATTEMPT_A_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
+    pub fn new(candidates: usize, bytes: usize) -> RetryPolicy {
+        let slice_min = ATTEMPT_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
         let cause = Cause::Unreachable { tried: candidates };
-        let ending = Ending { maybe: false, acked: 0, needed: 0, cause };
-        Pursuit {
+        let error = OperationError { maybe_applied: false, acked: 0, needed: 0, cause };
+        RetryPolicy {
             candidates,
             slice_min,
             first_max: ATTEMPT_FIRST_MAX,
@@ -161,32 +161,32 @@ impl Pursuit {
             wait_due: false,
             refused: 0,
             unavailable: 0,
-            silent: 0,
-            ending,
+            unconfirmed: 0,
+            error,
             denied: false,
         }
     }
 
     /// Shortens the first attempt according to the first candidate's latency, which is zero if unknown.
-    pub fn usually(mut self, time: Duration) -> Pursuit {
+    pub fn with_latency(mut self, time: Duration) -> RetryPolicy {
         if !time.is_zero() {
-            self.first_max = (time * ATTEMPT_FIRST_USUAL).clamp(ATTEMPT_FIRST_MIN, ATTEMPT_FIRST_MAX);
+            self.first_max = (time * ATTEMPT_FIRST_LATENCIES).clamp(ATTEMPT_FIRST_MIN, ATTEMPT_FIRST_MAX);
         }
         self
     }
 
     /// Decides the next step, given the remaining time and a random `jitter` from 0 to 1.
-    pub fn next(&mut self, left: Duration, jitter: f64) -> Move {
+    pub fn next(&mut self, left: Duration, jitter: f64) -> Decision {
         if self.denied || self.candidates == 0 || left < ATTEMPT_MIN {
-            return Move::GiveUp(self.ending.clone());
+            return Decision::GiveUp(self.error.clone());
         }
         if self.wait_due {
             self.wait_due = false;
-            let doubled = Duration::from_millis(backoff(BACKOFF_FIRST_MS, BACKOFF_MAX_MS, self.waits));
+            let delay = Duration::from_millis(backoff(BACKOFF_FIRST_MS, BACKOFF_MAX_MS, self.waits));
             self.waits = self.waits.saturating_add(1);
-            return Move::Wait(doubled.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0)).min(left));
+            return Decision::Wait(delay.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0)).min(left));
         }
-        let slice_max = self.first_max.saturating_mul(1 << self.silent.min(16)).min(self.cap);
+        let slice_max = self.first_max.saturating_mul(1 << self.unconfirmed.min(16)).min(self.cap);
         if slice_max == self.cap {
             self.cap = (self.cap * 2).min(ATTEMPT_CAP_MAX);
         }
@@ -196,42 +196,42 @@ impl Pursuit {
         } else {
             left.mul_f64(ATTEMPT_SHARE).min(slice_max).max(self.slice_min).min(left)
         };
-        Move::Try { candidate: self.at % self.candidates, slice, retry: self.ending.maybe }
+        Decision::Try { candidate: self.at % self.candidates, slice, retry: self.error.maybe_applied }
     }
 
     /// Records the result of an attempt. Returns the outcome if the operation succeeded.
-    pub fn answered(&mut self, answer: Answer) -> Option<Outcome> {
+    pub fn record(&mut self, answer: AttemptResult) -> Option<Outcome> {
         match answer {
-            Answer::Done(outcome) => return Some(outcome),
-            Answer::NotSent => self.move_on(),
-            Answer::Overloaded => {
+            AttemptResult::Done(outcome) => return Some(outcome),
+            AttemptResult::NotSent => self.advance(),
+            AttemptResult::Overloaded => {
                 self.refused = self.refused.saturating_add(1);
-                self.ending.cause = Cause::Overloaded;
-                self.move_on();
+                self.error.cause = Cause::Overloaded;
+                self.advance();
                 self.wait_due = true;
             }
-            Answer::NotReady => {
+            AttemptResult::NotReady => {
                 self.refused = self.refused.saturating_add(1);
-                self.ending.cause = Cause::NotReady;
-                self.move_on();
+                self.error.cause = Cause::NotReady;
+                self.advance();
             }
-            Answer::Unavailable { needed, alive } => {
+            AttemptResult::Unavailable { needed, alive } => {
                 self.unavailable += 1;
-                self.ending.cause = Cause::Unavailable { needed, alive };
-                self.denied = self.unavailable >= UNAVAILABLE_TIMES.min(self.candidates);
-                self.move_on();
+                self.error.cause = Cause::Unavailable { needed, alive };
+                self.denied = self.unavailable >= UNAVAILABLE_REPORTS.min(self.candidates);
+                self.advance();
             }
-            Answer::Unsure { acked, needed, why } => {
-                self.ending.maybe = true;
-                self.silent = self.silent.saturating_add(1);
-                if needed > 0 && acked >= self.ending.acked {
-                    (self.ending.acked, self.ending.needed) = (acked, needed);
+            AttemptResult::Unknown { acked, needed, why } => {
+                self.error.maybe_applied = true;
+                self.unconfirmed = self.unconfirmed.saturating_add(1);
+                if needed > 0 && acked >= self.error.acked {
+                    (self.error.acked, self.error.needed) = (acked, needed);
                 }
-                self.ending.cause = Cause::Silent(why.to_owned());
-                self.move_on();
+                self.error.cause = Cause::Unconfirmed(why.to_owned());
+                self.advance();
             }
-            Answer::Denied(failure) => {
-                self.ending.cause = Cause::Denied(failure);
+            AttemptResult::Denied(failure) => {
+                self.error.cause = Cause::Denied(failure);
                 self.denied = true;
             }
         }
@@ -244,7 +244,7 @@ impl Pursuit {
     }
 
     /// Advances to the next candidate, with a backoff after each full pass.
-    fn move_on(&mut self) {
+    fn advance(&mut self) {
         self.at += 1;
         self.wait_due = self.at.is_multiple_of(self.candidates.max(1));
     }

@@ -3,7 +3,7 @@
 use crate::admin::changes::{self, RingError, order};
 use crate::client::Client;
 use crate::monitor;
-use crate::retry::Answer;
+use crate::retry::AttemptResult;
 pub use anser_model::ring::{Blocker, MemberChange, NodeName, Warning, Weight};
 use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};
 use anser_model::{KeyspaceName, NodeId, PartitionId, RingVersion};
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The timeout of a request to one node.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A snapshot of the cluster's members and replica placement. Returned by [`Client::ring`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,14 +81,14 @@ impl Ring {
     /// The replica set of each partition in the keyspace `default`, in preference order.
     pub fn rows(&self) -> Vec<Vec<NodeName>> {
         let name = |node: NodeId| Some(self.record.entry(&node)?.name.clone());
-        let row = |partition| self.row(partition).into_iter().filter_map(name).collect();
-        (0..self.record.partitions).map(row).collect()
+        let replica_set = |partition| self.replica_set(partition).into_iter().filter_map(name).collect();
+        (0..self.record.partitions).map(replica_set).collect()
     }
 
     /// The members, sorted by name.
     pub fn members(&self) -> Vec<RingMember> {
         let held: Vec<NodeId> =
-            (0..self.record.partitions).flat_map(|partition| self.row(partition)).collect();
+            (0..self.record.partitions).flat_map(|partition| self.replica_set(partition)).collect();
         let replicas = self.replica_counts();
         let roster = self.record.roster.iter();
         let member = roster.map(|entry| RingMember {
@@ -118,7 +118,7 @@ impl Ring {
     }
 
     /// A partition's replica set in the keyspace `default`.
-    fn row(&self, partition: u16) -> Vec<NodeId> {
+    fn replica_set(&self, partition: u16) -> Vec<NodeId> {
         let default = self.record.keyspace(&KeyspaceName::default());
         let profile = default.map_or(&Replicas::PerDc(0), |keyspace| &keyspace.replicas);
         self.record.placement.replicas(profile, PartitionId(partition)).map(|member| member.node).collect()
@@ -140,10 +140,10 @@ impl Client {
             }
             match self
                 .shared
-                .request(&peer, Role::Membership, ClientRequest::DescribeRecord, ANSWER_MAX)
+                .request(&peer, Role::Membership, ClientRequest::DescribeRecord, REQUEST_TIMEOUT)
                 .await
             {
-                Answer::Done(Outcome::Record(bytes)) => {
+                AttemptResult::Done(Outcome::Record(bytes)) => {
                     if let Ok(record) = Record::decode(&bytes) {
                         let view = self.shared.view();
                         if record.roster.iter().any(|entry| view.peer(&entry.member.node).is_none()) {
@@ -153,8 +153,8 @@ impl Client {
                         return Ok(Ring { record });
                     }
                 }
-                Answer::NotReady => monitor::refresh_soon(&self.shared),
-                Answer::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
+                AttemptResult::NotReady => monitor::refresh_soon(&self.shared),
+                AttemptResult::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
                 _ => {}
             }
         }

@@ -6,9 +6,9 @@
 use crate::attempt;
 use crate::clock::Clock;
 use crate::options::TIMEOUT_MAX;
-use crate::peer::{Peer, Work};
-use crate::retry::{Answer, Cause, Ending, Move, Pursuit};
-use crate::routing::rotation::Runs;
+use crate::peer::{OperationKind, Peer};
+use crate::retry::{AttemptResult, Cause, Decision, OperationError, RetryPolicy};
+use crate::routing::rotation::Rotation;
 use crate::routing::view::View;
 use anser_model::RequestId;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -25,18 +25,18 @@ pub(crate) struct Shared {
     pub hosts: Vec<HostPort>,
     pub clock: Clock,
     /// Wakes the monitor task, after a failure or a newer ring version.
-    pub trouble: Arc<Notify>,
+    pub wake_monitor: Arc<Notify>,
     /// Whether an operation has run since the last refresh of the view.
     pub used: AtomicBool,
     /// Whether the view should be refreshed soon, for example because a receipt had a newer ring version.
     pub outdated: AtomicBool,
     /// The highest ring version seen in a receipt.
-    step: AtomicU64,
+    ring_version: AtomicU64,
     view: RwLock<Arc<View>>,
     /// The random part of this client's request IDs, and the next sequence number.
     pub writer: u128,
     pub seq: AtomicU64,
-    pub runs: Runs,
+    pub rotation: Rotation,
     draws: AtomicU64,
     pub attempts: AtomicU64,
     pub refused: AtomicU64,
@@ -48,14 +48,14 @@ impl Shared {
             endpoint,
             hosts,
             clock: Clock::default(),
-            trouble: Arc::default(),
+            wake_monitor: Arc::default(),
             used: AtomicBool::new(false),
             outdated: AtomicBool::new(false),
-            step: AtomicU64::new(0),
+            ring_version: AtomicU64::new(0),
             view: RwLock::new(Arc::new(view)),
             writer,
             seq: AtomicU64::new(0),
-            runs: Runs::new(writer),
+            rotation: Rotation::new(writer),
             draws: AtomicU64::new(0),
             attempts: AtomicU64::new(0),
             refused: AtomicU64::new(0),
@@ -69,8 +69,8 @@ impl Shared {
         to: Role,
         request: ClientRequest,
         timeout: Duration,
-    ) -> Answer {
-        attempt::answer(peer.call(&self.endpoint, to, Body::Client(request), timeout).await).0
+    ) -> AttemptResult {
+        attempt::classify(peer.call(&self.endpoint, to, Body::Client(request), timeout).await).0
     }
 
     /// The current view of the cluster.
@@ -91,79 +91,79 @@ impl Shared {
     }
 
     /// Schedules a refresh of the view if a receipt has a new ring version, since replicas may have moved.
-    fn note_step(&self, outcome: &Outcome) {
+    fn note_ring_version(&self, outcome: &Outcome) {
         let step = match outcome {
             Outcome::Put(put) => put.receipt.step.0,
             Outcome::Get(get) => get.receipt.step.0,
             _ => return,
         };
-        let before = self.step.fetch_max(step, Ordering::Relaxed);
+        let before = self.ring_version.fetch_max(step, Ordering::Relaxed);
         if before > 0 && step > before {
             self.outdated.store(true, Ordering::Relaxed);
-            self.trouble.notify_one();
+            self.wake_monitor.notify_one();
         }
     }
 
     /// Runs one operation: tries the peers in `order` as the retry policy decides. `body` builds the request,
     /// given whether an earlier attempt may have been applied. `measure` selects the latency estimate to use
     /// and update.
-    pub async fn pursue(
+    pub async fn execute(
         &self,
         order: &[Arc<Peer>],
         to: Role,
         body: impl Fn(bool) -> Body,
         timeout: Duration,
-        measure: Option<Work>,
-    ) -> Result<Outcome, Ending> {
+        measure: Option<OperationKind>,
+    ) -> Result<Outcome, OperationError> {
         self.used.store(true, Ordering::Relaxed);
-        let _under_way = self.runs.begin();
+        let _in_flight = self.rotation.track();
         let timeout = timeout.min(TIMEOUT_MAX);
-        let begun = Instant::now();
-        let usual = measure.zip(order.first()).map(|(kind, peer)| peer.latency(kind)).unwrap_or_default();
+        let started = Instant::now();
+        let latency = measure.zip(order.first()).map(|(kind, peer)| peer.latency(kind)).unwrap_or_default();
         let first = body(false);
-        let mut pursuit = Pursuit::new(order.len(), first.payload_bytes()).usually(usual);
+        let mut policy = RetryPolicy::new(order.len(), first.payload_bytes()).with_latency(latency);
         let mut first = Some(first);
         let mut random = self.random();
         loop {
-            let asked = if first.is_some() { begun } else { Instant::now() };
-            let (made, left) = (first.take(), timeout.saturating_sub(asked - begun));
-            let (candidate, slice, retry) = match pursuit.next(left, random.f64()) {
-                Move::Try { candidate, slice, retry } => (candidate, slice, retry),
-                Move::Wait(wait) => {
+            let attempt_started = if first.is_some() { started } else { Instant::now() };
+            let (prebuilt, left) = (first.take(), timeout.saturating_sub(attempt_started - started));
+            let (candidate, slice, retry) = match policy.next(left, random.f64()) {
+                Decision::Try { candidate, slice, retry } => (candidate, slice, retry),
+                Decision::Wait(wait) => {
                     tokio::time::sleep(wait).await;
                     continue;
                 }
-                Move::GiveUp(mut ending) => {
-                    if matches!(ending.cause, Cause::Unreachable { .. })
+                Decision::GiveUp(mut error) => {
+                    if matches!(error.cause, Cause::Unreachable { .. })
                         && order.iter().any(|peer| peer.has_refused_certificate())
                     {
-                        ending.cause = Cause::Denied(Failure::NotAllowed);
+                        error.cause = Cause::Denied(Failure::NotAllowed);
                     }
-                    self.refused.fetch_add(pursuit.refused(), Ordering::Relaxed);
-                    self.trouble.notify_one();
-                    return Err(ending);
+                    self.refused.fetch_add(policy.refused(), Ordering::Relaxed);
+                    self.wake_monitor.notify_one();
+                    return Err(error);
                 }
             };
             let Some(peer) = order.get(candidate) else { continue };
             self.attempts.fetch_add(1, Ordering::Relaxed);
-            let body = made.unwrap_or_else(|| body(retry));
+            let body = prebuilt.unwrap_or_else(|| body(retry));
             let result = peer.call_while_progressing(&self.endpoint, to, body, slice, left).await;
-            let (answer, clock) = attempt::answer(result);
+            let (answer, clock) = attempt::classify(result);
             if let Some(clock) = clock {
                 self.clock.follow(clock);
             }
-            if let Some(outcome) = pursuit.answered(answer) {
-                self.note_step(&outcome);
-                if let Some(kind) = measure.filter(|kind| *kind != Work::Trial || candidate == 0) {
-                    peer.note_latency(kind, asked.elapsed());
+            if let Some(outcome) = policy.record(answer) {
+                self.note_ring_version(&outcome);
+                if let Some(kind) = measure.filter(|kind| *kind != OperationKind::Trial || candidate == 0) {
+                    peer.note_latency(kind, attempt_started.elapsed());
                 }
-                if pursuit.refused() > 0 {
-                    self.refused.fetch_add(pursuit.refused(), Ordering::Relaxed);
+                if policy.refused() > 0 {
+                    self.refused.fetch_add(policy.refused(), Ordering::Relaxed);
                 }
                 return Ok(outcome);
             }
             if peer.failures() > 0 {
-                self.trouble.notify_one();
+                self.wake_monitor.notify_one();
             }
         }
     }

@@ -24,10 +24,10 @@ static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
 /// Create one with [`str::parse`], or from a [`SocketAddr`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Deserialize)]
 #[serde(try_from = "String")]
-pub struct HostPort(Place);
+pub struct HostPort(Host);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Place {
+enum Host {
     Address(SocketAddr),
     Name { host: String, port: u16 },
 }
@@ -54,8 +54,8 @@ impl HostPort {
     /// The socket address if the host is an IP address, or `None` if it is a name.
     pub fn address(&self) -> Option<SocketAddr> {
         match &self.0 {
-            Place::Address(address) => Some(*address),
-            Place::Name { .. } => None,
+            Host::Address(address) => Some(*address),
+            Host::Name { .. } => None,
         }
     }
 
@@ -65,15 +65,15 @@ impl HostPort {
     /// The lookup failed, returned no address, or took longer than `within`.
     pub async fn resolve(&self, within: Duration) -> Result<Vec<SocketAddr>, Unresolved> {
         let (host, port) = match &self.0 {
-            Place::Address(address) => return Ok(vec![*address]),
-            Place::Name { host, port } => (host.clone(), *port),
+            Host::Address(address) => return Ok(vec![*address]),
+            Host::Name { host, port } => (host.clone(), *port),
         };
         let unresolved = |why: String| Unresolved { place: self.clone(), why };
         match tokio::time::timeout(within, look_up(host, port)).await {
             Ok(Ok(addresses)) if addresses.is_empty() => {
                 Err(unresolved("the lookup returned an empty result".to_owned()))
             }
-            Ok(found) => found.map_err(|error| unresolved(words(&error))),
+            Ok(found) => found.map_err(|error| unresolved(resolver_message(&error))),
             Err(_) => Err(unresolved("the lookup timed out".to_owned())),
         }
     }
@@ -92,16 +92,16 @@ async fn look_up(host: String, port: u16) -> std::io::Result<Vec<SocketAddr>> {
 }
 
 /// The resolver's message without the prefix that [`Unresolved`] would repeat.
-fn words(error: &std::io::Error) -> String {
+fn resolver_message(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.trim_start_matches("failed to lookup address information: ").to_owned()
 }
 
 /// The reason why `host` is not a valid name, if any.
-fn fault_of(host: &str) -> Option<&'static str> {
-    let fine = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'_' | b'.');
+fn check_host_name(host: &str) -> Option<&'static str> {
+    let is_allowed = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'_' | b'.');
     let last = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
-    if last.is_empty() || host.len() > NAME_BYTES_MAX || !host.bytes().all(fine) {
+    if last.is_empty() || host.len() > NAME_BYTES_MAX || !host.bytes().all(is_allowed) {
         Some("the host name is missing or invalid")
     } else if last.bytes().all(|c| c.is_ascii_digit()) {
         Some("no address has this form; an IPv4 address is four numbers from 0 to 255")
@@ -115,7 +115,7 @@ impl FromStr for HostPort {
 
     fn from_str(text: &str) -> Result<HostPort, BadHostPort> {
         if let Ok(address) = text.parse() {
-            return Ok(HostPort(Place::Address(address)));
+            return Ok(HostPort(Host::Address(address)));
         }
         let bad = |why| BadHostPort { text: text.to_owned(), why };
         let (host, port) = text.rsplit_once(':').ok_or(bad("the port is missing"))?;
@@ -123,9 +123,9 @@ impl FromStr for HostPort {
             return Err(bad("put an IPv6 address in brackets, followed by the port, as in [::1]:7400"));
         }
         let port = port.parse().map_err(|_| bad("the port must be a number from 0 to 65535"))?;
-        match fault_of(host) {
+        match check_host_name(host) {
             Some(why) => Err(bad(why)),
-            None => Ok(HostPort(Place::Name { host: host.to_owned(), port })),
+            None => Ok(HostPort(Host::Name { host: host.to_owned(), port })),
         }
     }
 }
@@ -140,15 +140,15 @@ impl TryFrom<String> for HostPort {
 
 impl From<SocketAddr> for HostPort {
     fn from(address: SocketAddr) -> HostPort {
-        HostPort(Place::Address(address))
+        HostPort(Host::Address(address))
     }
 }
 
 impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Place::Address(address) => address.fmt(f),
-            Place::Name { host, port } => write!(f, "{host}:{port}"),
+            Host::Address(address) => address.fmt(f),
+            Host::Name { host, port } => write!(f, "{host}:{port}"),
         }
     }
 }

@@ -57,9 +57,8 @@ pub use server::inbound_sink::{InboundSink, Source};
 pub use server::network::{NetworkHandle, NodeNetwork};
 pub use server::stats::{Direction, Stats, Traffic};
 pub use tls::certificates::{
-    AUTHORITY_DAYS, CertificateError, LEAF_DAYS, PemPair, cluster_of_authority, create_ca, issue, renew,
-    renew_until,
+    CA_DAYS, CertificateError, LEAF_DAYS, PemPair, cluster_of_authority, create_ca, issue, renew, renew_until,
 };
 pub use tls::credential_files::CredentialFiles;
 pub use tls::credentials::{Credentials, CredentialsError};
-pub use tls::identity::{BadIdentity, Identity, Kind, Passport, is_name};
+pub use tls::identity::{BadIdentity, CertificateInfo, Identity, Kind, is_name};

@@ -193,13 +193,13 @@ impl ConnectError {
 }
 
 /// The reason, for logs and metrics, why an incoming connection failed its handshake.
-pub(crate) fn words_of(error: &ConnectionError) -> &'static str {
+pub(crate) fn reason_of(error: &ConnectionError) -> &'static str {
     let address = SocketAddr::from(([0, 0, 0, 0], 0));
     ConnectError::of_connection(address, error).rejection().map_or("handshake failed", Rejection::words)
 }
 
 /// The process or client is shutting down.
-pub(crate) const CLOSE_ENDING: VarInt = VarInt::from_u32(0);
+pub(crate) const CLOSE_SHUTDOWN: VarInt = VarInt::from_u32(0);
 /// Another connection replaces this one.
 pub(crate) const CLOSE_REPLACED: VarInt = VarInt::from_u32(1);
 /// A malformed frame was received.

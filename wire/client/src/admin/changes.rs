@@ -6,7 +6,7 @@
 use crate::peer::Peer;
 use crate::routing::route;
 use crate::shared::Shared;
-use crate::{attempt, retry::Answer};
+use crate::{attempt, retry::AttemptResult};
 use anser_model::ring::{Change, ChangeError, ChangeId};
 use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged, required_version};
@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The timeouts of a change: over all attempts, and per attempt.
-const CHANGE_MAX: Duration = Duration::from_secs(10);
-const ATTEMPT_MAX: Duration = Duration::from_secs(4);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause between two passes over the nodes.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -74,18 +74,18 @@ pub(crate) async fn change(shared: &Shared, change: Change) -> Result<(), RingEr
 pub(crate) async fn commit(shared: &Shared, change: Change) -> Result<RingVersion, RingError> {
     let required = required_version(&change);
     let id = ChangeId(shared.random().u64(..));
-    let begun = Instant::now();
-    let mut is_open = false;
+    let started = Instant::now();
+    let mut is_pending = false;
     let mut last = RingError::Unreachable;
-    while begun.elapsed() < CHANGE_MAX {
+    while started.elapsed() < CHANGE_TIMEOUT {
         for peer in order(shared) {
-            let left = CHANGE_MAX.saturating_sub(begun.elapsed()).min(ATTEMPT_MAX);
+            let left = CHANGE_TIMEOUT.saturating_sub(started.elapsed()).min(ATTEMPT_TIMEOUT);
             if left.is_zero() {
                 break;
             }
             match peer.version(&shared.endpoint).await {
                 Some(version) if version >= required => {}
-                Some(_) if is_open => continue,
+                Some(_) if is_pending => continue,
                 Some(_) => return Err(RingError::OldMembers(older_than(shared, required).await)),
                 None if peer.has_refused_certificate() => {
                     last = RingError::NotAllowed;
@@ -95,18 +95,18 @@ pub(crate) async fn commit(shared: &Shared, change: Change) -> Result<RingVersio
             }
             let request = AdminRequest::ChangeRing { id, change: change.clone() };
             let answer = peer.call(&shared.endpoint, Role::Membership, Body::Admin(request), left).await;
-            match heard(answer) {
-                Heard::Done(step) => return Ok(step),
-                Heard::Refused(error) if !is_open => return Err(error),
+            match classify(answer) {
+                ChangeAttempt::Done(step) => return Ok(step),
+                ChangeAttempt::Refused(error) if !is_pending => return Err(error),
                 // An earlier attempt may have been applied, and another change may have followed it.
-                Heard::Refused(_) => return Err(RingError::Unknown),
-                Heard::Open => is_open = true,
-                Heard::Nothing(error) => last = error.unwrap_or(last),
+                ChangeAttempt::Refused(_) => return Err(RingError::Unknown),
+                ChangeAttempt::Pending => is_pending = true,
+                ChangeAttempt::NoEffect(error) => last = error.unwrap_or(last),
             }
         }
         tokio::time::sleep(PAUSE).await;
     }
-    Err(if is_open { RingError::Unknown } else { last })
+    Err(if is_pending { RingError::Unknown } else { last })
 }
 
 /// The reachable members that run a protocol version before `required`.
@@ -121,31 +121,33 @@ async fn older_than(shared: &Shared, required: Version) -> Vec<NodeId> {
 }
 
 /// The result of one attempt at a change.
-enum Heard {
+enum ChangeAttempt {
     Done(RingVersion),
     /// Refused; other nodes would refuse it too.
     Refused(RingError),
     /// The change may still be applied.
-    Open,
+    Pending,
     /// The attempt had no effect.
-    Nothing(Option<RingError>),
+    NoEffect(Option<RingError>),
 }
 
-fn heard(answer: Result<Body, anser_quic::CallError>) -> Heard {
+fn classify(answer: Result<Body, anser_quic::CallError>) -> ChangeAttempt {
     match answer {
-        Ok(Body::AdminReply(AdminReply::Changed { step })) => Heard::Done(step),
+        Ok(Body::AdminReply(AdminReply::Changed { step })) => ChangeAttempt::Done(step),
         Ok(Body::AdminReply(AdminReply::NotChanged(why))) => match why {
-            NotChanged::Refused(error) => Heard::Refused(RingError::Refused(error)),
-            NotChanged::OldMembers(old) => Heard::Refused(RingError::OldMembers(old)),
+            NotChanged::Refused(error) => ChangeAttempt::Refused(RingError::Refused(error)),
+            NotChanged::OldMembers(old) => ChangeAttempt::Refused(RingError::OldMembers(old)),
             NotChanged::NoMajority { alive, voters } => {
-                Heard::Refused(RingError::Unavailable { alive, voters })
+                ChangeAttempt::Refused(RingError::Unavailable { alive, voters })
             }
-            NotChanged::Unknown => Heard::Open,
+            NotChanged::Unknown => ChangeAttempt::Pending,
         },
-        Ok(Body::Refused(Refusal::NotAllowed)) => Heard::Refused(RingError::NotAllowed),
-        answer => match attempt::answer(answer).0 {
-            Answer::NotSent | Answer::Overloaded | Answer::NotReady => Heard::Nothing(None),
-            _ => Heard::Open,
+        Ok(Body::Refused(Refusal::NotAllowed)) => ChangeAttempt::Refused(RingError::NotAllowed),
+        answer => match attempt::classify(answer).0 {
+            AttemptResult::NotSent | AttemptResult::Overloaded | AttemptResult::NotReady => {
+                ChangeAttempt::NoEffect(None)
+            }
+            _ => ChangeAttempt::Pending,
         },
     }
 }
@@ -163,8 +165,8 @@ mod tests {
 
     #[test]
     fn unavailable_error_distinguishes_down_voters_from_lost_votes() {
-        let said = |alive| RingError::Unavailable { alive, voters: 3 }.to_string();
-        assert!(said(1).starts_with("unavailable: 1 of the 3") && said(1).contains("try again later"));
-        assert!(said(3).contains("have a vote") && said(3).ends_with("too few can vote"));
+        let message = |alive| RingError::Unavailable { alive, voters: 3 }.to_string();
+        assert!(message(1).starts_with("unavailable: 1 of the 3") && message(1).contains("try again later"));
+        assert!(message(3).contains("have a vote") && message(3).ends_with("too few can vote"));
     }
 }

@@ -4,7 +4,7 @@
 
 use crate::client::Client;
 use crate::peer::Peer;
-use crate::retry::Answer;
+use crate::retry::AttemptResult;
 use crate::shared::Shared;
 use anser_model::NodeId;
 use anser_proto::Role;
@@ -42,5 +42,5 @@ async fn is_full(shared: &Shared, peer: &Arc<Peer>) -> bool {
     }
     let request = ClientRequest::Repair { begin: false, keyspace: None };
     let reply = shared.request(peer, Role::Syncer, request, REPLY_TIMEOUT).await;
-    matches!(reply, Answer::Done(Outcome::Repair(status)) if status.is_full)
+    matches!(reply, AttemptResult::Done(Outcome::Repair(status)) if status.is_full)
 }

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The timeout of a request to one node.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Data that cannot be recovered automatically, according to the nodes that replied. Returned by
 /// [`Client::losses`], and passed to [`Client::accept_losses`].
@@ -69,7 +69,7 @@ impl Client {
     /// # Errors
     /// Those of [`Client::losses`], and [`RingError::Refused`] if the nodes cannot be given up.
     pub async fn losses_without(&self, given_up: &BTreeSet<NodeId>) -> Result<Losses, RingError> {
-        let mut known: BTreeMap<NodeId, CopiesDescription> = BTreeMap::new();
+        let mut reports: BTreeMap<NodeId, CopiesDescription> = BTreeMap::new();
         let view = self.shared.view();
         let mut old = BTreeSet::new();
         for peer in &view.peers {
@@ -82,9 +82,9 @@ impl Client {
                 None => continue,
             }
             let body = Body::Admin(AdminRequest::DescribeCopies);
-            match peer.call(&self.shared.endpoint, Role::Membership, body, ANSWER_MAX).await {
+            match peer.call(&self.shared.endpoint, Role::Membership, body, REQUEST_TIMEOUT).await {
                 Ok(Body::AdminReply(AdminReply::Copies(copies))) => {
-                    known.insert(peer.node, copies);
+                    reports.insert(peer.node, copies);
                 }
                 Ok(Body::Refused(Refusal::NotAllowed)) => return Err(RingError::NotAllowed),
                 _ => {}
@@ -95,23 +95,23 @@ impl Client {
         let record = &ring.record;
         let roster = record.roster.iter().map(|entry| entry.member.node);
         let mut losses = Losses {
-            members: known.values().map(|copies| copies.member).collect(),
+            members: reports.values().map(|copies| copies.member).collect(),
             old,
             ..Losses::default()
         };
-        let silent = roster.filter(|node| !known.contains_key(node) && !losses.old.contains(node));
-        (losses.given_up, losses.away) = silent.partition(|node| given_up.contains(node));
+        let unreachable = roster.filter(|node| !reports.contains_key(node) && !losses.old.contains(node));
+        (losses.given_up, losses.away) = unreachable.partition(|node| given_up.contains(node));
         let votes = record.voters.iter().filter(|voter| losses.members.contains(voter)).count();
         losses.votes_lost =
             votes <= record.voters.len() / 2 && losses.away.is_empty() && losses.old.is_empty();
-        losses.waiting = waiting(record, &known, &losses.given_up);
+        losses.waiting = waiting(record, &reports, &losses.given_up);
         if !losses.given_up.is_empty() {
             let members = record.roster.iter().map(|entry| entry.member);
             let members = members.filter(|member| !losses.given_up.contains(&member.node)).collect();
             let change = Change::GiveUp { nodes: losses.given_up.iter().copied().collect(), members };
             losses.warnings = ring.warnings_of(&change).map_err(RingError::Refused)?;
         }
-        losses.trees = known.values().flat_map(|copies| copies.gone.iter().copied()).collect();
+        losses.trees = reports.values().flat_map(|copies| copies.gone.iter().copied()).collect();
         for tree in &losses.trees {
             if let Some(keyspace) = record.keyspaces.iter().find(|keyspace| keyspace.id == tree.keyspace) {
                 losses.gone.entry(keyspace.name.clone()).or_default().insert(tree.partition.0);
@@ -146,7 +146,7 @@ impl Client {
         for peer in &self.shared.view().peers {
             let body =
                 Body::Admin(AdminRequest::AcceptLoss { whole: whole.clone(), gone: losses.trees.clone() });
-            match peer.call(&self.shared.endpoint, Role::Membership, body, ANSWER_MAX).await {
+            match peer.call(&self.shared.endpoint, Role::Membership, body, REQUEST_TIMEOUT).await {
                 Ok(Body::AdminReply(AdminReply::LossAccepted)) => {}
                 Ok(Body::Refused(Refusal::NotAllowed)) => return Err(RingError::NotAllowed),
                 _ if losses.away.contains(&peer.node) || losses.given_up.contains(&peer.node) => {}
@@ -160,27 +160,29 @@ impl Client {
 /// Computes [`Losses::waiting`].
 fn waiting(
     record: &Record,
-    known: &BTreeMap<NodeId, CopiesDescription>,
+    reports: &BTreeMap<NodeId, CopiesDescription>,
     given_up: &BTreeSet<NodeId>,
 ) -> BTreeMap<u16, BTreeSet<NodeId>> {
     let mut waiting: BTreeMap<u16, BTreeSet<NodeId>> = BTreeMap::new();
     // A removed node stays in its replica sets until they have moved, and is no source for a rebuild.
     let is_gone = |node: &NodeId| given_up.contains(node) || record.entry(node).is_none();
     for partition in (0..record.partitions).map(PartitionId) {
-        let is_lost = |node: &NodeId| known.get(node).is_some_and(|copies| copies.lost.contains(&partition));
+        let is_lost =
+            |node: &NodeId| reports.get(node).is_some_and(|copies| copies.lost.contains(&partition));
         let (mut needs_operator, mut sources) = (false, BTreeSet::new());
         for profile in record.placement.profiles() {
-            let row: Vec<NodeId> =
+            let replica_set: Vec<NodeId> =
                 record.placement.replicas(profile, partition).map(|member| member.node).collect();
-            needs_operator |= row.iter().all(is_gone) && row.iter().any(|node| given_up.contains(node));
+            needs_operator |=
+                replica_set.iter().all(is_gone) && replica_set.iter().any(|node| given_up.contains(node));
             // A lost replica needs enough intact ones to intersect every majority. An only replica has none
             // to wait for.
-            if row.len() > 1 && row.iter().any(is_lost) {
-                let intact = || row.iter().filter(|node| !is_lost(node) && !is_gone(node));
-                needs_operator |= intact().count() < row.len() - row.len() / 2;
+            if replica_set.len() > 1 && replica_set.iter().any(is_lost) {
+                let intact = || replica_set.iter().filter(|node| !is_lost(node) && !is_gone(node));
+                needs_operator |= intact().count() < replica_set.len() - replica_set.len() / 2;
                 // Accepting a loss restricts the sources for all keyspaces of the partition, so each keeps
                 // its own.
-                sources.extend(intact().filter(|node| known.contains_key(node)));
+                sources.extend(intact().filter(|node| reports.contains_key(node)));
             }
         }
         if needs_operator {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The timeout of a request to one node.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The effect of a planned change on one node. Returned by [`Ring::plan`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,28 +60,28 @@ impl Ring {
         let asked = MemberChanges { changes, since: None, fewer_replicas };
         let next = self.record.next(ChangeId(0), &Change::Members(asked))?;
         let next = next.as_ref().unwrap_or(&self.record);
-        let (mut held, mut rows) = (BTreeMap::<NodeId, u64>::new(), Vec::new());
+        let (mut replica_counts, mut replica_sets) = (BTreeMap::<NodeId, u64>::new(), Vec::new());
         for profile in self.record.placement.profiles() {
             for partition in (0..self.record.partitions).map(PartitionId) {
                 let nodes = |placement: &anser_model::ring::Placement| -> Vec<NodeId> {
                     placement.replicas(profile, partition).map(|member| member.node).collect()
                 };
                 let now = nodes(&self.record.placement);
-                now.iter().for_each(|node| *held.entry(*node).or_default() += 1);
-                rows.push((now, nodes(next.goal.as_ref().unwrap_or(&next.placement))));
+                now.iter().for_each(|node| *replica_counts.entry(*node).or_default() += 1);
+                replica_sets.push((now, nodes(next.goal.as_ref().unwrap_or(&next.placement))));
             }
         }
-        let copies: u64 =
-            held.iter().filter(|(node, _)| stored.contains_key(node)).map(|(_, count)| count).sum();
-        let bytes_a_copy = stored.values().sum::<u64>().checked_div(copies).unwrap_or(0);
+        let replicas: u64 =
+            replica_counts.iter().filter(|(node, _)| stored.contains_key(node)).map(|(_, count)| count).sum();
+        let replica_bytes = stored.values().sum::<u64>().checked_div(replicas).unwrap_or(0);
         // A node and its replacement may have the same name, and then share an entry.
         let name = |node: &NodeId| Some(next.entry(node).or(self.record.entry(node))?.name.clone());
         let mut planned: BTreeMap<NodeName, PlannedMember> = BTreeMap::new();
-        for (now, then) in rows {
+        for (now, then) in replica_sets {
             for name in then.iter().filter(|node| !now.contains(node)).filter_map(name) {
                 let taking = planned.entry(name).or_default();
                 taking.takes += 1;
-                taking.bytes += bytes_a_copy;
+                taking.bytes += replica_bytes;
             }
             for name in now.iter().filter(|node| !then.contains(node)).filter_map(name) {
                 planned.entry(name).or_default().gives += 1;
@@ -104,7 +104,7 @@ impl Client {
                 continue;
             }
             let body = Body::Admin(AdminRequest::DescribeStored);
-            match peer.call(&self.shared.endpoint, Role::Membership, body, ANSWER_MAX).await {
+            match peer.call(&self.shared.endpoint, Role::Membership, body, REQUEST_TIMEOUT).await {
                 Ok(Body::AdminReply(AdminReply::Stored { bytes })) => _ = stored.insert(peer.node, bytes),
                 Ok(Body::Refused(Refusal::NotAllowed)) => return Err(RingError::NotAllowed),
                 _ => {}

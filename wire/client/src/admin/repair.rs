@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::peer::Peer;
-use crate::retry::Answer;
+use crate::retry::AttemptResult;
 use crate::shared::Shared;
 use anser_model::{KeyspaceName, NodeId};
 use anser_proto::Role;
@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout of a request to one node.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between polls.
-const ASK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A node counts as down after this many consecutive failed polls.
-const SILENT_MAX: u32 = 8;
+const FAILED_POLLS_MAX: u32 = 8;
 /// A node is no longer awaited after it has reported a full disk in this many consecutive polls.
-const FULL_MAX: u32 = 40;
+const FULL_POLLS_MAX: u32 = 40;
 
 /// The progress or final result of [`Client::repair`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,13 +54,13 @@ pub enum RepairError {
 }
 
 /// The progress of one node.
-struct Part {
+struct NodeProgress {
     peer: Arc<Peer>,
     /// The node's first reply; its counters are the baseline.
     first: RepairReply,
-    known: RepairReply,
-    has_begun: bool,
-    silent: u32,
+    latest: RepairReply,
+    has_started: bool,
+    failed_polls: u32,
     full: u32,
     /// Whether the last poll was refused as not ready, which a node does until all members support repair.
     is_unready: bool,
@@ -79,84 +79,84 @@ impl Client {
         keyspace: Option<&KeyspaceName>,
         mut on_progress: impl FnMut(&Repair),
     ) -> Result<Repair, RepairError> {
-        let mut parts = Vec::new();
+        let mut nodes = Vec::new();
         for peer in &self.shared.view().peers {
             if peer.is_first_release(&self.shared.endpoint).await {
                 return Err(RepairError::OldMembers);
             }
-            parts.push(Part::of(Arc::clone(peer)));
+            nodes.push(NodeProgress::of(Arc::clone(peer)));
         }
         loop {
-            for part in &mut parts {
-                part.ask(&self.shared, keyspace).await?;
+            for progress in &mut nodes {
+                progress.poll(&self.shared, keyspace).await?;
             }
-            if parts.iter().all(Part::is_away) && parts.iter().any(|part| part.is_unready) {
+            if nodes.iter().all(NodeProgress::is_down) && nodes.iter().any(|progress| progress.is_unready) {
                 return Err(RepairError::OldMembers);
             }
-            let repair = sum(&parts);
+            let repair = sum(&nodes);
             on_progress(&repair);
             if repair.left == 0 {
                 return Ok(repair);
             }
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-impl Part {
-    fn of(peer: Arc<Peer>) -> Part {
-        let (first, known) = (RepairReply::default(), RepairReply::default());
-        Part { peer, first, known, has_begun: false, silent: 0, full: 0, is_unready: false }
+impl NodeProgress {
+    fn of(peer: Arc<Peer>) -> NodeProgress {
+        let (first, latest) = (RepairReply::default(), RepairReply::default());
+        NodeProgress { peer, first, latest, has_started: false, failed_polls: 0, full: 0, is_unready: false }
     }
 
     fn is_full(&self) -> bool {
-        self.full >= FULL_MAX
+        self.full >= FULL_POLLS_MAX
     }
 
-    fn is_away(&self) -> bool {
-        self.silent >= SILENT_MAX
+    fn is_down(&self) -> bool {
+        self.failed_polls >= FAILED_POLLS_MAX
     }
 
-    async fn ask(&mut self, shared: &Shared, keyspace: Option<&KeyspaceName>) -> Result<(), RepairError> {
-        if self.is_away() || self.is_full() || (self.has_begun && self.known.left.is_empty()) {
+    async fn poll(&mut self, shared: &Shared, keyspace: Option<&KeyspaceName>) -> Result<(), RepairError> {
+        if self.is_down() || self.is_full() || (self.has_started && self.latest.left.is_empty()) {
             return Ok(());
         }
-        let request = ClientRequest::Repair { begin: !self.has_begun, keyspace: keyspace.cloned() };
-        let answer = shared.request(&self.peer, Role::Syncer, request, ANSWER_MAX).await;
-        self.is_unready = matches!(answer, Answer::NotReady);
+        let request = ClientRequest::Repair { begin: !self.has_started, keyspace: keyspace.cloned() };
+        let answer = shared.request(&self.peer, Role::Syncer, request, REQUEST_TIMEOUT).await;
+        self.is_unready = matches!(answer, AttemptResult::NotReady);
         match answer {
-            Answer::Done(Outcome::Repair(reply)) => {
-                if !self.has_begun {
+            AttemptResult::Done(Outcome::Repair(reply)) => {
+                if !self.has_started {
                     self.first = reply.clone();
                 }
                 self.full = if reply.is_full { self.full + 1 } else { 0 };
-                (self.known, self.has_begun, self.silent) = (reply, true, 0);
+                (self.latest, self.has_started, self.failed_polls) = (reply, true, 0);
             }
-            Answer::Denied(Failure::UnknownKeyspace) => return Err(RepairError::UnknownKeyspace),
-            Answer::Denied(Failure::NotAllowed) => return Err(RepairError::NotAllowed),
-            _ => self.silent += 1,
+            AttemptResult::Denied(Failure::UnknownKeyspace) => return Err(RepairError::UnknownKeyspace),
+            AttemptResult::Denied(Failure::NotAllowed) => return Err(RepairError::NotAllowed),
+            _ => self.failed_polls += 1,
         }
         Ok(())
     }
 }
 
-fn sum(parts: &[Part]) -> Repair {
+fn sum(nodes: &[NodeProgress]) -> Repair {
     let mut repair = Repair::default();
-    for part in parts {
-        if part.is_away() {
-            repair.away.insert(part.peer.node);
+    for progress in nodes {
+        if progress.is_down() {
+            repair.away.insert(progress.peer.node);
             continue;
         }
-        let Part { first, known, .. } = part;
-        if part.is_full() {
-            repair.full.insert(part.peer.node);
+        let NodeProgress { first, latest, .. } = progress;
+        if progress.is_full() {
+            repair.full.insert(progress.peer.node);
         } else {
-            repair.left += if part.has_begun { known.left.len() } else { 1 };
+            repair.left += if progress.has_started { latest.left.len() } else { 1 };
         }
-        repair.away.extend(&known.away);
-        repair.compared += known.compared.saturating_sub(first.compared);
-        repair.repaired += known.keys.saturating_sub(first.keys);
-        repair.bytes += known.bytes.saturating_sub(first.bytes);
+        repair.away.extend(&latest.away);
+        repair.compared += latest.compared.saturating_sub(first.compared);
+        repair.repaired += latest.keys.saturating_sub(first.keys);
+        repair.bytes += latest.bytes.saturating_sub(first.bytes);
     }
     repair
 }

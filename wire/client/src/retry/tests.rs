@@ -7,29 +7,31 @@ const BACKOFF_FIRST: Duration = Duration::from_millis(BACKOFF_FIRST_MS);
 const BACKOFF_MAX: Duration = Duration::from_millis(BACKOFF_MAX_MS);
 const SECOND: Duration = Duration::from_secs(1);
 
-fn candidate(step: Move) -> (usize, bool) {
-    match step {
-        Move::Try { candidate, retry, .. } => (candidate, retry),
-        Move::Wait(_) | Move::GiveUp(_) => panic!("{step:?}"),
+fn candidate(decision: Decision) -> (usize, bool) {
+    match decision {
+        Decision::Try { candidate, retry, .. } => (candidate, retry),
+        Decision::Wait(_) | Decision::GiveUp(_) => panic!("{decision:?}"),
     }
 }
 
-fn gives_up(step: Move) -> Ending {
-    match step {
-        Move::GiveUp(ending) => ending,
-        Move::Try { .. } | Move::Wait(_) => panic!("{step:?}"),
+fn gives_up(decision: Decision) -> OperationError {
+    match decision {
+        Decision::GiveUp(error) => error,
+        Decision::Try { .. } | Decision::Wait(_) => panic!("{decision:?}"),
     }
 }
 
 #[test]
 fn unresponsive_node_leaves_time_for_the_other_candidates() {
-    let mut pursuit = Pursuit::new(3, 0);
+    let mut policy = RetryPolicy::new(3, 0);
     let mut left = Duration::from_secs(2);
     let mut tried = 0;
-    while let Move::Try { slice, .. } = pursuit.next(left, 0.5) {
+    while let Decision::Try { slice, .. } = policy.next(left, 0.5) {
         tried += 1;
         left -= slice;
-        if pursuit.answered(Answer::Unsure { acked: 0, needed: 0, why: "silent" }).is_some() || tried == 3 {
+        if policy.record(AttemptResult::Unknown { acked: 0, needed: 0, why: "silent" }).is_some()
+            || tried == 3
+        {
             break;
         }
     }
@@ -39,9 +41,9 @@ fn unresponsive_node_leaves_time_for_the_other_candidates() {
 
 #[test]
 fn attempt_timeout_grows_with_the_payload() {
-    let slice = |bytes| match Pursuit::new(3, bytes).next(SECOND * 2, 0.0) {
-        Move::Try { slice, .. } => slice,
-        step => panic!("{step:?}"),
+    let slice = |bytes| match RetryPolicy::new(3, bytes).next(SECOND * 2, 0.0) {
+        Decision::Try { slice, .. } => slice,
+        decision => panic!("{decision:?}"),
     };
     assert_eq!(slice(100), Duration::from_millis(800));
     assert_eq!(slice(16 << 20), Duration::from_millis(1600));
@@ -50,112 +52,112 @@ fn attempt_timeout_grows_with_the_payload() {
 
 #[test]
 fn first_attempts_are_short_even_with_a_long_timeout() {
-    let mut pursuit = Pursuit::new(3, 0);
+    let mut policy = RetryPolicy::new(3, 0);
     let mut slices = Vec::new();
     for _ in 0..5 {
-        match pursuit.next(SECOND * 300, 0.0) {
-            Move::Try { slice, .. } => slices.push(slice.as_millis()),
-            Move::Wait(_) => {}
-            step => panic!("{step:?}"),
+        match policy.next(SECOND * 300, 0.0) {
+            Decision::Try { slice, .. } => slices.push(slice.as_millis()),
+            Decision::Wait(_) => {}
+            decision => panic!("{decision:?}"),
         }
-        pursuit.answered(Answer::Unsure { acked: 0, needed: 0, why: "silent" });
+        policy.record(AttemptResult::Unknown { acked: 0, needed: 0, why: "silent" });
     }
     assert_eq!(slices, [800, 1600, 3200, 5000]);
 }
 
 #[test]
 fn known_latency_shortens_the_first_attempt() {
-    for (usual_ms, slice_ms) in [(0, 800), (1, 150), (10, 200), (500, 800)] {
-        let mut pursuit = Pursuit::new(3, 0).usually(Duration::from_millis(usual_ms));
-        let slice = match pursuit.next(SECOND * 10, 0.0) {
-            Move::Try { slice, .. } => slice,
-            step => panic!("{step:?}"),
+    for (latency_ms, slice_ms) in [(0, 800), (1, 150), (10, 200), (500, 800)] {
+        let mut policy = RetryPolicy::new(3, 0).with_latency(Duration::from_millis(latency_ms));
+        let slice = match policy.next(SECOND * 10, 0.0) {
+            Decision::Try { slice, .. } => slice,
+            decision => panic!("{decision:?}"),
         };
-        assert_eq!(slice, Duration::from_millis(slice_ms), "{usual_ms}");
+        assert_eq!(slice, Duration::from_millis(slice_ms), "{latency_ms}");
     }
 }
 
 #[test]
 fn write_to_unreachable_nodes_is_not_applied() {
-    let mut pursuit = Pursuit::new(2, 0);
-    assert_eq!(candidate(pursuit.next(SECOND, 0.0)), (0, false));
-    pursuit.answered(Answer::NotSent);
-    assert_eq!(candidate(pursuit.next(SECOND, 0.0)), (1, false));
-    pursuit.answered(Answer::NotSent);
-    assert_eq!(pursuit.next(SECOND, 0.0), Move::Wait(BACKOFF_FIRST / 2));
-    assert_eq!(candidate(pursuit.next(SECOND, 0.0)), (0, false));
-    pursuit.answered(Answer::NotSent);
-    let ending = gives_up(pursuit.next(Duration::ZERO, 0.0));
-    assert_eq!((ending.maybe, ending.cause), (false, Cause::Unreachable { tried: 2 }));
+    let mut policy = RetryPolicy::new(2, 0);
+    assert_eq!(candidate(policy.next(SECOND, 0.0)), (0, false));
+    policy.record(AttemptResult::NotSent);
+    assert_eq!(candidate(policy.next(SECOND, 0.0)), (1, false));
+    policy.record(AttemptResult::NotSent);
+    assert_eq!(policy.next(SECOND, 0.0), Decision::Wait(BACKOFF_FIRST / 2));
+    assert_eq!(candidate(policy.next(SECOND, 0.0)), (0, false));
+    policy.record(AttemptResult::NotSent);
+    let error = gives_up(policy.next(Duration::ZERO, 0.0));
+    assert_eq!((error.maybe_applied, error.cause), (false, Cause::Unreachable { tried: 2 }));
 }
 
 #[test]
 fn unknown_outcome_marks_later_attempts_and_the_final_error() {
-    let mut pursuit = Pursuit::new(2, 0);
-    pursuit.answered(Answer::Unsure { acked: 1, needed: 2, why: "silent" });
-    assert_eq!(candidate(pursuit.next(SECOND, 0.0)), (1, true));
-    pursuit.answered(Answer::Denied(Failure::TooManySiblings));
-    let ending = gives_up(pursuit.next(SECOND, 0.0));
-    assert!(ending.maybe);
-    assert_eq!((ending.acked, ending.needed), (1, 2));
+    let mut policy = RetryPolicy::new(2, 0);
+    policy.record(AttemptResult::Unknown { acked: 1, needed: 2, why: "silent" });
+    assert_eq!(candidate(policy.next(SECOND, 0.0)), (1, true));
+    policy.record(AttemptResult::Denied(Failure::TooManySiblings));
+    let error = gives_up(policy.next(SECOND, 0.0));
+    assert!(error.maybe_applied);
+    assert_eq!((error.acked, error.needed), (1, 2));
 }
 
 #[test]
 fn backoff_after_overload_grows_up_to_its_limit() {
-    let mut pursuit = Pursuit::new(3, 0);
+    let mut policy = RetryPolicy::new(3, 0);
     let mut last = Duration::ZERO;
     for _ in 0..20 {
-        pursuit.answered(Answer::Overloaded);
-        match pursuit.next(SECOND * 60, 1.0) {
-            Move::Wait(wait) => {
+        policy.record(AttemptResult::Overloaded);
+        match policy.next(SECOND * 60, 1.0) {
+            Decision::Wait(wait) => {
                 assert!(wait >= last && wait <= BACKOFF_MAX);
                 last = wait;
             }
-            step => panic!("{step:?}"),
+            decision => panic!("{decision:?}"),
         }
     }
     assert_eq!(last, BACKOFF_MAX);
-    assert_eq!(pursuit.refused(), 20);
-    assert_eq!(gives_up(pursuit.next(Duration::ZERO, 0.0)).cause, Cause::Overloaded);
+    assert_eq!(policy.refused(), 20);
+    assert_eq!(gives_up(policy.next(Duration::ZERO, 0.0)).cause, Cause::Overloaded);
 }
 
 #[test]
 fn two_nodes_must_report_too_few_replicas() {
-    let mut pursuit = Pursuit::new(3, 0);
-    pursuit.answered(Answer::Unavailable { needed: 2, alive: 1 });
-    assert_eq!(candidate(pursuit.next(SECOND, 0.0)), (1, false));
-    pursuit.answered(Answer::Unavailable { needed: 2, alive: 1 });
-    let ending = gives_up(pursuit.next(SECOND, 0.0));
-    assert_eq!((ending.maybe, ending.cause), (false, Cause::Unavailable { needed: 2, alive: 1 }));
+    let mut policy = RetryPolicy::new(3, 0);
+    policy.record(AttemptResult::Unavailable { needed: 2, alive: 1 });
+    assert_eq!(candidate(policy.next(SECOND, 0.0)), (1, false));
+    policy.record(AttemptResult::Unavailable { needed: 2, alive: 1 });
+    let error = gives_up(policy.next(SECOND, 0.0));
+    assert_eq!((error.maybe_applied, error.cause), (false, Cause::Unavailable { needed: 2, alive: 1 }));
 }
 
 #[test]
 fn denial_ends_the_operation_immediately() {
-    let mut pursuit = Pursuit::new(3, 0);
-    pursuit.answered(Answer::Denied(Failure::UnknownKeyspace));
-    let ending = gives_up(pursuit.next(SECOND, 0.0));
-    assert_eq!((ending.maybe, ending.cause), (false, Cause::Denied(Failure::UnknownKeyspace)));
+    let mut policy = RetryPolicy::new(3, 0);
+    policy.record(AttemptResult::Denied(Failure::UnknownKeyspace));
+    let error = gives_up(policy.next(SECOND, 0.0));
+    assert_eq!((error.maybe_applied, error.cause), (false, Cause::Denied(Failure::UnknownKeyspace)));
 }
 
 #[test]
 fn outcome_is_returned() {
     let outcome = Outcome::Failed(Failure::BadClock { node_ms: Hlc::from_ms(1).ms() });
-    assert_eq!(Pursuit::new(1, 0).answered(Answer::Done(outcome.clone())), Some(outcome));
+    assert_eq!(RetryPolicy::new(1, 0).record(AttemptResult::Done(outcome.clone())), Some(outcome));
 }
 
 #[test]
 fn operation_without_candidates_is_unreachable() {
-    assert_eq!(gives_up(Pursuit::new(0, 0).next(SECOND, 0.0)).cause, Cause::Unreachable { tried: 0 });
+    assert_eq!(gives_up(RetryPolicy::new(0, 0).next(SECOND, 0.0)).cause, Cause::Unreachable { tried: 0 });
 }
 
 #[test]
 fn attempts_grow_until_a_large_reply_has_time_to_arrive() {
-    let mut pursuit = Pursuit::new(3, 0);
+    let mut policy = RetryPolicy::new(3, 0);
     let mut seconds = Vec::new();
     while seconds.len() < 9 {
-        if let Move::Try { slice, .. } = pursuit.next(SECOND * 300, 0.0) {
+        if let Decision::Try { slice, .. } = policy.next(SECOND * 300, 0.0) {
             seconds.push(slice.as_secs());
-            pursuit.answered(Answer::Unsure { acked: 0, needed: 0, why: "silent" });
+            policy.record(AttemptResult::Unknown { acked: 0, needed: 0, why: "silent" });
         }
     }
     assert_eq!(seconds, [0, 1, 3, 5, 10, 20, 40, 60, 60]);
@@ -163,6 +165,6 @@ fn attempts_grow_until_a_large_reply_has_time_to_arrive() {
 
 #[test]
 fn a_large_write_with_a_long_timeout_has_time_to_replicate_its_siblings() {
-    let first = Pursuit::new(3, 12 << 20).next(SECOND * 60, 0.0);
-    assert_eq!(first, Move::Try { candidate: 0, slice: SECOND * 6, retry: false });
+    let first = RetryPolicy::new(3, 12 << 20).next(SECOND * 60, 0.0);
+    assert_eq!(first, Decision::Try { candidate: 0, slice: SECOND * 6, retry: false });
 }

@@ -12,28 +12,28 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const RUN_OPERATIONS: usize = 32;
 /// From this many operations in flight, runs are twice as long. There is still one run for each of three
 /// replicas.
-const CROWD_OPERATIONS: usize = 3 * 2 * RUN_OPERATIONS;
+const BUSY_OPERATIONS: usize = 3 * 2 * RUN_OPERATIONS;
 /// Each multiple of this size in a value counts as one more operation. Large values fill their own packets,
 /// and are better spread.
 const OPERATION_BYTES: usize = 1024;
 /// After this many runs the rotation jumps to a random position, so that no request pattern stays in step
 /// with it.
-const ROUND_RUNS: usize = 12;
+const CYCLE_RUNS: usize = 12;
 
 /// The rotation state of one client.
 #[derive(Debug)]
-pub(crate) struct Runs {
-    /// The operations so far, in halves. An operation counts as one half from [`CROWD_OPERATIONS`] in flight.
+pub(crate) struct Rotation {
+    /// The operations so far, in halves. An operation counts as one half from [`BUSY_OPERATIONS`] in flight.
     halves: AtomicUsize,
-    under_way: AtomicUsize,
+    in_flight: AtomicUsize,
 }
 
 /// Counts an operation as in flight until it is dropped.
-pub(crate) struct UnderWay<'a>(&'a Runs);
+pub(crate) struct InFlightGuard<'a>(&'a Rotation);
 
-impl Drop for UnderWay<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
-        self.0.under_way.fetch_sub(1, Ordering::Relaxed);
+        self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -41,24 +41,24 @@ impl Drop for UnderWay<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Run(pub usize);
 
-impl Runs {
+impl Rotation {
     /// Starts at a position derived from the client's random ID, so that clients with a single request are
     /// spread too.
-    pub fn new(writer: u128) -> Runs {
-        Runs { halves: AtomicUsize::new(writer as usize), under_way: AtomicUsize::new(0) }
+    pub fn new(writer: u128) -> Rotation {
+        Rotation { halves: AtomicUsize::new(writer as usize), in_flight: AtomicUsize::new(0) }
     }
 
     /// Counts an operation as in flight.
-    pub fn begin(&self) -> UnderWay<'_> {
-        self.under_way.fetch_add(1, Ordering::Relaxed);
-        UnderWay(self)
+    pub fn track(&self) -> InFlightGuard<'_> {
+        self.in_flight.fetch_add(1, Ordering::Relaxed);
+        InFlightGuard(self)
     }
 
     /// Assigns an operation to the current run.
-    pub fn join(&self) -> Run {
-        let halves = if self.under_way.load(Ordering::Relaxed) < CROWD_OPERATIONS { 2 } else { 1 };
+    pub fn next_run(&self) -> Run {
+        let halves = if self.in_flight.load(Ordering::Relaxed) < BUSY_OPERATIONS { 2 } else { 1 };
         let run = self.halves.fetch_add(halves, Ordering::Relaxed) / (2 * RUN_OPERATIONS);
-        Run(Run(run / ROUND_RUNS).mixed().0.wrapping_add(run))
+        Run(Run(run / CYCLE_RUNS).mixed().0.wrapping_add(run))
     }
 
     /// Advances the rotation for `bytes` of values that were sent or received.
@@ -89,29 +89,30 @@ mod tests {
     #[test]
     fn replicas_rotate_and_large_values_shorten_runs() {
         for (bytes, run) in [(100, 32), (3 << 10, 8), (95 << 10, 1), (16 << 20, 1)] {
-            let (runs, first) = (Runs::new(0), Runs::new(0).join().choose(3));
-            for nth in 0..run * ROUND_RUNS {
-                assert_eq!(runs.join().choose(3), (first + nth / run) % 3, "{bytes} bytes");
-                runs.carried(bytes);
+            let (rotation, first) = (Rotation::new(0), Rotation::new(0).next_run().choose(3));
+            for nth in 0..run * CYCLE_RUNS {
+                assert_eq!(rotation.next_run().choose(3), (first + nth / run) % 3, "{bytes} bytes");
+                rotation.carried(bytes);
             }
         }
     }
 
     #[test]
     fn runs_are_twice_as_long_with_many_operations_in_flight() {
-        let runs = Runs::new(0);
-        let lengths =
-            || [(); 128].map(|()| runs.join()).chunk_by(Run::eq).map(<[Run]>::len).collect::<Vec<_>>();
-        let mut crowd: Vec<_> = (0..192).map(|_| runs.begin()).collect();
+        let rotation = Rotation::new(0);
+        let lengths = || {
+            [(); 128].map(|()| rotation.next_run()).chunk_by(Run::eq).map(<[Run]>::len).collect::<Vec<_>>()
+        };
+        let mut in_flight: Vec<_> = (0..192).map(|_| rotation.track()).collect();
         assert_eq!(lengths(), [64; 2]);
-        crowd.pop();
+        in_flight.pop();
         assert_eq!(lengths(), [32; 4]);
     }
 
     #[test]
     fn alternating_large_values_are_spread_over_two_nodes() {
-        let runs = Runs::new(0);
-        let turns = (0..4_000).map(|_| runs.join().choose(2)).inspect(|_| runs.carried(1 << 20));
+        let rotation = Rotation::new(0);
+        let turns = (0..4_000).map(|_| rotation.next_run().choose(2)).inspect(|_| rotation.carried(1 << 20));
         let to_second: usize = turns.step_by(2).sum();
         assert!((800..1_200).contains(&to_second), "{to_second} of 2000");
     }

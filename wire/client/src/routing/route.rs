@@ -4,11 +4,11 @@
 //! A local consistency level refers to the coordinator's data centre, so a client that alternated between
 //! data centres could miss its own writes.
 //!
-//! Nodes of equal rank are used in [rotation](crate::routing::rotation); for gets, only those with similar latency. The
-//! replica that mints a put follows from its request ID, so that a retry reaches the replica that knows the
-//! write. A put therefore picks a request ID that maps to the current replica in the rotation.
+//! Nodes of equal rank are used in [rotation](crate::routing::rotation); for gets, only those with similar
+//! latency. The replica that mints a put follows from its request ID, so that a retry reaches the replica
+//! that knows the write. A put therefore picks a request ID that maps to the current replica in the rotation.
 
-use crate::peer::{Peer, Work};
+use crate::peer::{OperationKind, Peer};
 use crate::routing::rotation::Run;
 use crate::routing::view::View;
 use anser_model::{Key, KeyspaceName, NodeId, RequestId, minter_rank};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// Most candidates of one operation.
 const CANDIDATES_MAX: usize = 8;
 /// Most request IDs tried for one put. With three replicas, one in three maps to the wanted replica.
-pub(crate) const DRAWS_MAX: u64 = 32;
+pub(crate) const REQUEST_IDS_MAX: u64 = 32;
 /// A replica counts as slow if its latency exceeds the fastest one's times this many halves, plus
 /// [`SLOWER_US`].
 const SLOWER_HALVES: u64 = 3;
@@ -37,7 +37,7 @@ struct Candidate {
     latency_us: u64,
 }
 
-/// Returns a put's request ID, one of the [`DRAWS_MAX`] that start at `first`, and its candidates, best
+/// Returns a put's request ID, one of the [`REQUEST_IDS_MAX`] that start at `first`, and its candidates, best
 /// first.
 pub(crate) fn put_order(
     view: &View,
@@ -51,18 +51,19 @@ pub(crate) fn put_order(
     (rid, peers(view, &candidates))
 }
 
-/// Returns a get's candidates, best first. Occasionally a slow replica comes first, as a [`Work::Trial`].
+/// Returns a get's candidates, best first. Occasionally a slow replica comes first, as a
+/// [`OperationKind::Trial`].
 pub(crate) fn get_order(
     view: &View,
     keyspace: &KeyspaceName,
     key: &Key,
     run: Run,
     random: &mut Rng,
-) -> (Work, Vec<Arc<Peer>>) {
+) -> (OperationKind, Vec<Arc<Peer>>) {
     let mut candidates = candidates(view, replicas(view, keyspace, key), run);
     order_gets(&mut candidates, run);
-    let is_trial = random.u32(..TRIAL_ONE_IN) == 0 && try_a_slow_one(&mut candidates, random);
-    (if is_trial { Work::Trial } else { Work::Read }, peers(view, &candidates))
+    let is_trial = random.u32(..TRIAL_ONE_IN) == 0 && promote_slow_candidate(&mut candidates, random);
+    (if is_trial { OperationKind::Trial } else { OperationKind::Read }, peers(view, &candidates))
 }
 
 /// The candidates for a request that any node can answer.
@@ -77,10 +78,10 @@ pub(crate) fn any_order(view: &View, random: &mut Rng) -> Vec<Arc<Peer>> {
 /// already know.
 fn replicas(view: &View, keyspace: &KeyspaceName, key: &Key) -> impl Iterator<Item = NodeId> {
     let record = &view.record;
-    let row = record
+    let replica_set = record
         .keyspace(keyspace)
         .map(|keyspace| record.placement.replicas(&keyspace.replicas, record.partition_of(keyspace.id, key)));
-    row.into_iter().flatten().map(|member| member.node)
+    replica_set.into_iter().flatten().map(|member| member.node)
 }
 
 /// The replicas, followed by other nodes that can coordinate if no replica is reachable.
@@ -90,7 +91,7 @@ fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> 
         home: view.is_home(&peer.node),
         replica,
         failures: peer.failures(),
-        latency_us: u64::try_from(peer.latency(Work::Read).as_micros()).unwrap_or(u64::MAX),
+        latency_us: u64::try_from(peer.latency(OperationKind::Read).as_micros()).unwrap_or(u64::MAX),
     };
     let mut all = Vec::with_capacity(view.peers.len().min(CANDIDATES_MAX));
     all.extend(replicas.filter_map(|node| view.peer(&node)).map(|peer| candidate(peer, true)));
@@ -115,7 +116,7 @@ impl Candidate {
 
 /// Sorts by `rank`, and rotates each group of equals by `run`. Groups are first sorted by node ID, because
 /// every key lists its replicas in a different order.
-fn take_turns<R: Ord>(candidates: &mut [Candidate], run: Run, rank: impl Fn(&Candidate) -> R) {
+fn sort_and_rotate<R: Ord>(candidates: &mut [Candidate], run: Run, rank: impl Fn(&Candidate) -> R) {
     candidates.sort_unstable_by_key(|candidate| (rank(candidate), candidate.node));
     for equals in candidates.chunk_by_mut(|a, b| rank(a) == rank(b)) {
         equals.rotate_left(run.choose(equals.len()));
@@ -125,15 +126,17 @@ fn take_turns<R: Ord>(candidates: &mut [Candidate], run: Run, rank: impl Fn(&Can
 /// Picks a request ID that the current replica in the rotation would mint, or else `first`. Sorts the
 /// candidates by rank, and then by that ID's minting order.
 fn order_puts(candidates: &mut [Candidate], run: Run, first: RequestId) -> RequestId {
-    take_turns(candidates, run, Candidate::rank);
+    sort_and_rotate(candidates, run, Candidate::rank);
     let Some(wanted) = candidates.first().copied().filter(|best| best.replica) else { return first };
     // A coordinator prefers the replicas in its own data centre, including those that only this client
     // considers failed.
     let near =
         candidates.iter().filter(|other| other.replica && other.home == wanted.home).map(|other| other.node);
     let suits = |rid: &RequestId| near.clone().min_by_key(minter_rank(*rid)) == Some(wanted.node);
-    let rid =
-        (0..DRAWS_MAX).map(|nth| RequestId { seq: first.seq + nth, ..first }).find(suits).unwrap_or(first);
+    let rid = (0..REQUEST_IDS_MAX)
+        .map(|nth| RequestId { seq: first.seq + nth, ..first })
+        .find(suits)
+        .unwrap_or(first);
     let minter_rank = minter_rank(rid);
     candidates.sort_unstable_by_key(|candidate| (candidate.rank(), minter_rank(&candidate.node)));
     rid
@@ -150,11 +153,11 @@ fn slow_from_us(candidates: &[Candidate]) -> u64 {
 fn order_gets(candidates: &mut [Candidate], run: Run) {
     let bound_us = slow_from_us(candidates);
     let slow = |candidate: &Candidate| if candidate.latency_us > bound_us { candidate.latency_us } else { 0 };
-    take_turns(candidates, run, |candidate| (candidate.rank(), slow(candidate)));
+    sort_and_rotate(candidates, run, |candidate| (candidate.rank(), slow(candidate)));
 }
 
 /// Moves to the front a random candidate that is avoided only for being slow. Returns whether there was one.
-fn try_a_slow_one(ordered: &mut [Candidate], random: &mut Rng) -> bool {
+fn promote_slow_candidate(ordered: &mut [Candidate], random: &mut Rng) -> bool {
     let (best, bound_us) = (ordered.first().map(Candidate::rank), slow_from_us(ordered));
     let equals = ordered.iter().take_while(|candidate| Some(candidate.rank()) == best);
     let fast = equals.clone().filter(|candidate| candidate.latency_us <= bound_us).count();
@@ -202,8 +205,8 @@ mod tests {
 
     #[test]
     fn rotation_is_independent_of_the_order_of_the_replica_set() {
-        for row in [[1, 2, 3], [3, 1, 2], [2, 1, 3]] {
-            let all = row.map(|id| candidate(id, true, 0, 100));
+        for replica_set in [[1, 2, 3], [3, 1, 2], [2, 1, 3]] {
+            let all = replica_set.map(|id| candidate(id, true, 0, 100));
             assert_eq!([0, 1, 2, 3].map(|run| firsts(&all, run)), [(1, 1), (2, 2), (3, 3), (1, 1)]);
         }
     }
@@ -216,8 +219,8 @@ mod tests {
             let (rid, order) = put(&all, 1, writer);
             let minters = anser_model::minter_order(rid, &[1, 2, 3, 5].map(|id| NodeId([id; 16])));
             assert_eq!(minters[0], NodeId([3; 16]), "the first candidate need not forward the put");
-            let sound = minters.iter().map(|node| node.0[0]).filter(|id| *id != 1);
-            assert_eq!(order, sound.chain([4, 1]).collect::<Vec<_>>());
+            let healthy = minters.iter().map(|node| node.0[0]).filter(|id| *id != 1);
+            assert_eq!(order, healthy.chain([4, 1]).collect::<Vec<_>>());
         }
     }
 
@@ -228,7 +231,7 @@ mod tests {
         for run in 0..all.len() {
             let (rid, order) = put(&all, run, 1);
             assert_eq!(order[0], anser_model::minter_order(rid, &nodes)[0].0[0]);
-            assert!(rid.seq == 0 || (usize::from(order[0]) == run && rid.seq < DRAWS_MAX));
+            assert!(rid.seq == 0 || (usize::from(order[0]) == run && rid.seq < REQUEST_IDS_MAX));
         }
         assert_eq!(put(&[], 0, 1), (RequestId { writer: 1, seq: 0 }, Vec::new()));
     }
@@ -241,9 +244,9 @@ mod tests {
 
     #[test]
     fn home_data_centre_comes_first() {
-        let away = |candidate| Candidate { home: false, ..candidate };
+        let remote = |candidate| Candidate { home: false, ..candidate };
         let all = [
-            away(candidate(1, true, 0, 100)),
+            remote(candidate(1, true, 0, 100)),
             candidate(2, true, 0, 50_000),
             candidate(3, true, 1, 100),
             candidate(4, true, 0, 300),
@@ -257,10 +260,10 @@ mod tests {
         let mut random = Rng::with_seed(1);
         let (fast, failing, other) =
             (candidate(1, true, 0, 300), candidate(5, true, 1, 9_000), candidate(4, false, 0, 9_000));
-        assert!(!try_a_slow_one(&mut [fast, other, failing], &mut random));
+        assert!(!promote_slow_candidate(&mut [fast, other, failing], &mut random));
         let tried = (0..50).map(|_| {
             let mut all = [fast, candidate(2, true, 0, 9_000), candidate(3, true, 0, 90_000), other, failing];
-            assert!(try_a_slow_one(&mut all, &mut random));
+            assert!(promote_slow_candidate(&mut all, &mut random));
             ids(&all)
         });
         assert_eq!(

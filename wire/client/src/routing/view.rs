@@ -15,17 +15,17 @@ pub(crate) struct View {
     pub peers: Vec<Arc<Peer>>,
     /// The preferred data centre: that of the first node in the profile.
     pub home: Option<DcName>,
-    learned: RingReply,
+    reply: RingReply,
 }
 
 impl View {
     /// Builds a view from `reply`. Returns `None` if the reply is unchanged, or older than `before`.
-    pub fn learn(before: Option<&View>, reply: RingReply) -> Result<Option<View>, BadRecord> {
-        if before.is_some_and(|before| before.learned == reply) {
+    pub fn update(before: Option<&View>, reply: RingReply) -> Result<Option<View>, BadRecord> {
+        if before.is_some_and(|before| before.reply == reply) {
             return Ok(None);
         }
         let record = match before {
-            Some(before) if before.learned.record == reply.record => before.record.clone(),
+            Some(before) if before.reply.record == reply.record => before.record.clone(),
             Some(_) | None => Record::decode(&reply.record)?,
         };
         if before.is_some_and(|before| before.record.step > record.step) {
@@ -46,7 +46,7 @@ impl View {
         peers.sort_by_key(|peer| peer.node);
         peers.dedup_by_key(|peer| peer.node);
         let home = before.and_then(|before| before.home.clone());
-        Ok(Some(View { record, peers, home, learned: reply }))
+        Ok(Some(View { record, peers, home, reply }))
     }
 
     /// Whether a node is in the home data centre. True for every node if there is no home.

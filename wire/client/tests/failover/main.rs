@@ -20,21 +20,21 @@ async fn put(client: &Client, timeout: Duration) -> Result<Written, PutError> {
 
 const SHORT: Duration = Duration::from_secs(5);
 /// Enough consecutive puts for the rotation to reach each of three nodes.
-const TO_ALL: usize = 200;
+const FULL_ROTATION: usize = 200;
 
 /// A counter of the writes received by all nodes, and a function that increments it and returns the previous
 /// count.
-fn turns() -> (Arc<AtomicUsize>, impl Fn() -> usize + Clone + Send + Sync) {
-    let turns = Arc::new(AtomicUsize::new(0));
-    let next = Arc::clone(&turns);
-    (turns, move || next.fetch_add(1, Ordering::Relaxed))
+fn counter() -> (Arc<AtomicUsize>, impl Fn() -> usize + Clone + Send + Sync) {
+    let counter = Arc::new(AtomicUsize::new(0));
+    let next = Arc::clone(&counter);
+    (counter, move || next.fetch_add(1, Ordering::Relaxed))
 }
 
 #[tokio::test]
 async fn put_fails_over_from_an_unresponsive_node_with_the_same_request_id() {
     let nodes = Nodes::start(3);
-    let (_turns, turn) = turns();
-    nodes.script(move |_, _| if turn() == 0 { None } else { stored() });
+    let (_counter, next_write) = counter();
+    nodes.script(move |_, _| if next_write() == 0 { None } else { stored() });
     let client = nodes.client("client").await.unwrap();
     let written = put(&client, SHORT).await.unwrap();
     assert_eq!(written.receipt.durable, 2);
@@ -51,8 +51,8 @@ async fn put_fails_over_from_an_unresponsive_node_with_the_same_request_id() {
 #[tokio::test]
 async fn attempts_after_refusals_are_not_marked_as_retries() {
     let nodes = Nodes::start(3);
-    let (_turns, turn) = turns();
-    nodes.script(move |_, _| match turn() {
+    let (_counter, next_write) = counter();
+    nodes.script(move |_, _| match next_write() {
         0 => Some(Outcome::Failed(Failure::NotReady)),
         1 => Some(Outcome::Failed(Failure::Overloaded)),
         _ => stored(),
@@ -70,17 +70,17 @@ async fn put_without_any_reply_is_unknown_and_respects_its_timeout() {
     let nodes = Nodes::start(3);
     nodes.script(|_, _| None);
     let client = nodes.client("client").await.unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     let error = put(&client, SHORT).await.unwrap_err();
     assert_eq!(error.certainty(), Certainty::Unknown, "{error}");
-    assert!(begun.elapsed() < SHORT + SHORT / 2, "{:?}", begun.elapsed());
+    assert!(started.elapsed() < SHORT + SHORT / 2, "{:?}", started.elapsed());
 }
 
 #[tokio::test]
 async fn refusal_after_an_unanswered_attempt_is_still_unknown() {
     let nodes = Nodes::start(3);
-    let (_turns, turn) = turns();
-    nodes.script(move |_, _| (turn() > 0).then_some(Outcome::Failed(Failure::TooManySiblings)));
+    let (_counter, next_write) = counter();
+    nodes.script(move |_, _| (next_write() > 0).then_some(Outcome::Failed(Failure::TooManySiblings)));
     let client = nodes.client("client").await.unwrap();
     let error = put(&client, SHORT).await.unwrap_err();
     assert_eq!(error.certainty(), Certainty::Unknown, "{error}");
@@ -89,15 +89,15 @@ async fn refusal_after_an_unanswered_attempt_is_still_unknown() {
 #[tokio::test]
 async fn permanent_refusal_is_not_retried() {
     let nodes = Nodes::start(3);
-    let (turns, turn) = turns();
+    let (counter, next_write) = counter();
     nodes.script(move |_, _| {
-        turn();
+        next_write();
         Some(Outcome::Failed(Failure::UnmeetableLevel { asked: 9, there: 3 }))
     });
     let client = nodes.client("client").await.unwrap();
     let error = put(&client, SHORT).await.unwrap_err();
     assert_eq!(error, PutError::UnmeetableLevel { asked: 9, there: 3 });
-    assert_eq!(turns.load(Ordering::Relaxed), 1);
+    assert_eq!(counter.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test]
@@ -120,7 +120,7 @@ async fn client_adopts_the_nodes_clock_after_a_rejected_timestamp() {
 async fn consecutive_puts_share_a_node_and_rotate_over_all_nodes() {
     let nodes = Nodes::start(3);
     let client = nodes.client("client").await.unwrap();
-    for _ in 0..TO_ALL {
+    for _ in 0..FULL_ROTATION {
         put(&client, SHORT).await.unwrap();
     }
     let mut writes = nodes.writes();
@@ -128,18 +128,18 @@ async fn consecutive_puts_share_a_node_and_rotate_over_all_nodes() {
     assert!(writes.is_sorted_by_key(|(_, write)| write.issued), "nodes detect a wrong clock by this order");
     let runs = writes.chunk_by(|(one, _), (other, _)| one == other).count();
     let asked: std::collections::BTreeSet<_> = writes.iter().map(|(node, _)| node).collect();
-    assert!(runs < TO_ALL / 5 && asked.len() == 3, "{runs} runs at {asked:?}");
+    assert!(runs < FULL_ROTATION / 5 && asked.len() == 3, "{runs} runs at {asked:?}");
 }
 
 #[tokio::test]
 async fn client_survives_a_killed_node_and_lists_the_addresses_when_all_are_down() {
     let mut nodes = Nodes::start(3);
     let client = nodes.client("client").await.unwrap();
-    for _ in 0..TO_ALL {
+    for _ in 0..FULL_ROTATION {
         put(&client, SHORT).await.unwrap();
     }
     nodes.kill(1);
-    for _ in 0..TO_ALL {
+    for _ in 0..FULL_ROTATION {
         put(&client, SHORT * 2).await.unwrap();
     }
     let addresses = nodes.addresses();

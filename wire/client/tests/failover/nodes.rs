@@ -25,7 +25,7 @@ pub type Script = dyn Fn(&PutRequest) -> Option<Outcome> + Send + Sync;
 
 /// One mock node's script, and the writes that it received.
 #[derive(Default)]
-struct Seen {
+struct MockNode {
     writes: Mutex<Vec<PutRequest>>,
     handle: OnceLock<NetworkHandle>,
     ring: OnceLock<RingReply>,
@@ -34,7 +34,7 @@ struct Seen {
 
 /// The mock nodes, and a directory with client credentials.
 pub struct Nodes {
-    seen: Vec<Arc<Seen>>,
+    mocks: Vec<Arc<MockNode>>,
     ids: Vec<NodeId>,
     networks: Vec<NodeNetwork>,
     directory: tempfile::TempDir,
@@ -56,13 +56,13 @@ impl Nodes {
         write_pair(directory.path(), "client", &leaf(&ca, Kind::Client, "client"));
         let stranger = leaf(&create_ca(CLUSTER).unwrap(), Kind::Client, "client");
         write_pair(directory.path(), "stranger", &stranger);
-        let mut nodes = Nodes { seen: vec![], ids: vec![], networks: vec![], directory };
+        let mut nodes = Nodes { mocks: vec![], ids: vec![], networks: vec![], directory };
         for at in 0..count {
             nodes.add(&ca, &format!("n{at}"));
         }
         let ring = nodes.ring();
-        for seen in &nodes.seen {
-            seen.ring.set(ring.clone()).unwrap();
+        for mocks in &nodes.mocks {
+            mocks.ring.set(ring.clone()).unwrap();
         }
         nodes
     }
@@ -71,7 +71,7 @@ impl Nodes {
         let pair = leaf(ca, Kind::Node, name);
         let credentials = Credentials::from_pem(&ca.certificate, &pair.certificate, &pair.key).unwrap();
         let node = credentials.identity().node;
-        let seen = Arc::new(Seen::default());
+        let mocks = Arc::new(MockNode::default());
         let born = Instant::now();
         let config = NetworkConfig {
             credentials,
@@ -83,10 +83,10 @@ impl Nodes {
             clock: Arc::new(move || Tick(u64::try_from(born.elapsed().as_micros()).unwrap())),
             limits: Limits::default(),
         };
-        let inbound: Arc<dyn InboundSink> = Arc::<Seen>::clone(&seen);
+        let inbound: Arc<dyn InboundSink> = Arc::<MockNode>::clone(&mocks);
         let network = NodeNetwork::start(config, inbound).unwrap();
-        assert!(seen.handle.set(network.handle()).is_ok());
-        self.seen.push(seen);
+        assert!(mocks.handle.set(network.handle()).is_ok());
+        self.mocks.push(mocks);
         self.ids.push(node);
         self.networks.push(network);
     }
@@ -122,19 +122,19 @@ impl Nodes {
         &self,
         script: impl Fn(usize, &PutRequest) -> Option<Outcome> + Clone + Send + Sync + 'static,
     ) {
-        for (seen, at) in self.seen.iter().zip(0..) {
+        for (mocks, at) in self.mocks.iter().zip(0..) {
             let script = script.clone();
-            *seen.script.lock().unwrap() = Some(Box::new(move |put: &PutRequest| script(at, put)));
+            *mocks.script.lock().unwrap() = Some(Box::new(move |put: &PutRequest| script(at, put)));
         }
     }
 
     /// The writes that the nodes received, each with the node's index.
     pub fn writes(&self) -> Vec<(usize, PutRequest)> {
-        let of = |(at, seen): (usize, &Arc<Seen>)| {
-            let writes = seen.writes.lock().unwrap().clone();
+        let of = |(at, mocks): (usize, &Arc<MockNode>)| {
+            let writes = mocks.writes.lock().unwrap().clone();
             writes.into_iter().map(move |write| (at, write)).collect::<Vec<_>>()
         };
-        self.seen.iter().enumerate().flat_map(of).collect()
+        self.mocks.iter().enumerate().flat_map(of).collect()
     }
 
     /// Stops one node without a graceful shutdown.
@@ -168,7 +168,7 @@ fn write_pair(directory: &Path, name: &str, pair: &PemPair) {
     std::fs::write(directory.join(format!("{name}.key")), &pair.key).unwrap();
 }
 
-impl Seen {
+impl MockNode {
     fn answer(&self, request: &ClientRequest) -> Option<Outcome> {
         match request {
             ClientRequest::DescribeRing => self.ring.get().cloned().map(Outcome::Ring),
@@ -189,7 +189,7 @@ impl Seen {
     }
 }
 
-impl InboundSink for Seen {
+impl InboundSink for MockNode {
     fn deliver(&self, _from: Source, batch: Vec<Envelope>) {
         for envelope in batch {
             let Body::Client(request) = &envelope.body else { continue };

@@ -3,7 +3,7 @@
 //! Invariant: every call ends exactly once: answered, definitely not sent, or lost.
 
 use crate::stream::outbox::Outbox;
-use crate::stream::writer::Port;
+use crate::stream::writer::Handler;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::frame::{self, FrameError};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
@@ -48,14 +48,14 @@ pub(crate) enum Outcome {
 pub(crate) struct Calls {
     me: NodeId,
     pub node: NodeId,
-    born: Instant,
+    created: Instant,
     pub outbox: Outbox,
-    waiting: Mutex<Waiting>,
+    pending: Mutex<Pending>,
 }
 
 #[derive(Default)]
-struct Waiting {
-    last: u64,
+struct Pending {
+    last_seq: u64,
     ended: bool,
     last_progress: Option<Tick>,
     calls: HashMap<u64, oneshot::Sender<Outcome>>,
@@ -69,27 +69,27 @@ pub(crate) struct Call {
 }
 
 impl Calls {
-    pub fn new(me: NodeId, node: NodeId, born: Instant, outbox: Outbox) -> Calls {
-        Calls { me, node, born, outbox, waiting: Mutex::default() }
+    pub fn new(me: NodeId, node: NodeId, created: Instant, outbox: Outbox) -> Calls {
+        Calls { me, node, created, outbox, pending: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Registers a call under the next sequence number.
-    pub fn begin(self: &Arc<Calls>) -> Result<Call, CallError> {
+    pub fn register(self: &Arc<Calls>) -> Result<Call, CallError> {
         let (sender, answer) = oneshot::channel();
-        let mut waiting = self.lock();
-        if waiting.ended {
+        let mut pending = self.lock();
+        if pending.ended {
             return Err(CallError::NotSent);
         }
-        if waiting.calls.len() >= OUTSTANDING_MAX {
+        if pending.calls.len() >= OUTSTANDING_MAX {
             return Err(CallError::Busy);
         }
-        waiting.last += 1;
-        let seq = waiting.last;
-        waiting.calls.insert(seq, sender);
+        pending.last_seq += 1;
+        let seq = pending.last_seq;
+        pending.calls.insert(seq, sender);
         Ok(Call { seq, answer, calls: Arc::clone(self) })
     }
 
@@ -123,10 +123,10 @@ impl Calls {
 
     /// Ends all calls after the connection has closed: those in `unsent` as not sent, the rest as lost.
     pub fn end(&self, unsent: Vec<Envelope>) {
-        let mut waiting = self.lock();
-        waiting.ended = true;
-        let mut calls = std::mem::take(&mut waiting.calls);
-        drop(waiting);
+        let mut pending = self.lock();
+        pending.ended = true;
+        let mut calls = std::mem::take(&mut pending.calls);
+        drop(pending);
         for envelope in unsent {
             if let Some(sender) = calls.remove(&envelope.op.seq) {
                 let _ = sender.send(Outcome::Unsent);
@@ -147,10 +147,10 @@ impl Drop for Call {
     }
 }
 
-impl Port for Calls {
+impl Handler for Calls {
     /// Microseconds since the client's endpoint was created.
     fn now(&self) -> Tick {
-        Tick(u64::try_from(self.born.elapsed().as_micros()).unwrap_or(u64::MAX))
+        Tick(u64::try_from(self.created.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
     fn decode(&self, content: &[u8], now: Tick) -> Result<Envelope, FrameError> {
@@ -158,9 +158,9 @@ impl Port for Calls {
     }
 
     fn deliver(&self, batch: Vec<Envelope>, _bytes: usize) {
-        let mut waiting = self.lock();
+        let mut pending = self.lock();
         for envelope in batch {
-            if let Some(sender) = waiting.calls.remove(&envelope.op.seq) {
+            if let Some(sender) = pending.calls.remove(&envelope.op.seq) {
                 let _ = sender.send(Outcome::Answered(envelope.body));
             }
         }

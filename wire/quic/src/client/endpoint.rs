@@ -5,13 +5,13 @@
 
 use crate::client::calls::{CallError, Calls, OUTSTANDING_MAX, Outcome};
 use crate::connection::dial::{Dialled, Target, dial};
-use crate::connection::handshake::Judge;
-use crate::connection::settings::{self, End};
-use crate::rejection::{CLOSE_ENDING, ConnectError};
+use crate::connection::handshake::HelloValidator;
+use crate::connection::settings::{self, Side};
+use crate::rejection::{CLOSE_SHUTDOWN, ConnectError};
 use crate::stream::outbox::Outbox;
 use crate::stream::queue::Queue;
 use crate::stream::reader::{self, PERMIT_BYTES};
-use crate::stream::writer::Port;
+use crate::stream::writer::Handler;
 use crate::tls::credentials::Credentials;
 use crate::tls::verify::{has_trusted_issuer, version_of};
 use anser_model::NodeId;
@@ -25,11 +25,11 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// Most queued bytes in each of a connection's two queues.
-const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
+const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most large requests waiting for a stream.
-const WAITING_LARGE_MAX: usize = 256;
+const QUEUED_LARGE_MAX: usize = 256;
 /// Most bytes of large replies being received on one connection.
-const LARGE_ANSWERS_BYTES_MAX: usize = 128 * 1024 * 1024;
+const LARGE_REPLIES_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// A slow transfer may pause this long, but at most for one in [`STALL_PARTS`] of its call's time limit.
 const STALL_MAX: Duration = Duration::from_secs(2);
 const STALL_PARTS: u32 = 4;
@@ -46,7 +46,7 @@ struct EndpointInner {
     /// Used for new connections.
     credentials: Mutex<Credentials>,
     boot: u64,
-    born: Instant,
+    created: Instant,
     v4: Mutex<Option<Endpoint>>,
     v6: Mutex<Option<Endpoint>>,
 }
@@ -66,7 +66,7 @@ impl ClientEndpoint {
         ClientEndpoint(Arc::new(EndpointInner {
             credentials: Mutex::new(credentials),
             boot: fastrand::u64(..),
-            born: Instant::now(),
+            created: Instant::now(),
             v4: Mutex::default(),
             v6: Mutex::default(),
         }))
@@ -78,7 +78,7 @@ impl ClientEndpoint {
         ClientEndpoint(Arc::new(EndpointInner {
             credentials: Mutex::new(credentials),
             boot,
-            born: Instant::now(),
+            created: Instant::now(),
             v4: Mutex::new(Some(endpoint)),
             v6: Mutex::default(),
         }))
@@ -103,7 +103,7 @@ impl ClientEndpoint {
         let socket = |why: String| ConnectError::Socket { address, why };
         let endpoint = self.endpoint(address).map_err(|error| socket(error.to_string()))?;
         let credentials = self.credentials();
-        let config = settings::client_config(&credentials, End::ClientDials)
+        let config = settings::client_config(&credentials, Side::ClientDials)
             .map_err(|error| socket(error.to_string()))?;
         let identity = credentials.identity();
         let hello = Hello {
@@ -114,11 +114,15 @@ impl ClientEndpoint {
             purpose: Purpose::Session,
             bulk_port: None,
         };
-        let judge =
-            Judge { cluster_name: &identity.cluster, cluster: None, me: identity.node, speaks: Version::ONE };
+        let validator = HelloValidator {
+            cluster_name: &identity.cluster,
+            cluster: None,
+            me: identity.node,
+            min_version: Version::ONE,
+        };
         let target = Target { address, expected: None, timeout };
-        let dialled = dial(&endpoint, config, target, &hello, judge).await?;
-        Ok(ClientConnection::start(dialled, identity.node, self.0.born))
+        let dialled = dial(&endpoint, config, target, &hello, validator).await?;
+        Ok(ClientConnection::start(dialled, identity.node, self.0.created))
     }
 
     /// Closes all connections, and waits up to a second per socket for the nodes to be notified.
@@ -126,7 +130,7 @@ impl ClientEndpoint {
         let open =
             [&self.0.v4, &self.0.v6].map(|cell| cell.lock().unwrap_or_else(PoisonError::into_inner).take());
         for endpoint in open.into_iter().flatten() {
-            endpoint.close(CLOSE_ENDING, b"the client is closing");
+            endpoint.close(CLOSE_SHUTDOWN, b"the client is closing");
             let _ = tokio::time::timeout(Duration::from_millis(CLOSE_MS), endpoint.wait_idle()).await;
         }
     }
@@ -148,16 +152,16 @@ impl ClientEndpoint {
 }
 
 impl ClientConnection {
-    fn start(dialled: Dialled, me: NodeId, born: Instant) -> ClientConnection {
+    fn start(dialled: Dialled, me: NodeId, created: Instant) -> ClientConnection {
         let Dialled { connection, streams, identity, hello: _ } = dialled;
-        let queue = |messages_max| Queue::new(messages_max, WAITING_BYTES_MAX);
-        let outbox = Outbox::new(queue(OUTSTANDING_MAX), queue(WAITING_LARGE_MAX));
-        let calls = Arc::new(Calls::new(me, identity.node, born, outbox));
-        let port = Arc::clone(&calls) as Arc<dyn Port>;
-        let [lane, large] = calls.outbox.writers(&port);
+        let queue = |messages_max| Queue::new(messages_max, QUEUED_BYTES_MAX);
+        let outbox = Outbox::new(queue(OUTSTANDING_MAX), queue(QUEUED_LARGE_MAX));
+        let calls = Arc::new(Calls::new(me, identity.node, created, outbox));
+        let handler = Arc::clone(&calls) as Arc<dyn Handler>;
+        let [lane, large] = calls.outbox.writers(&handler);
         tokio::spawn(lane.run_lane(streams.send));
         tokio::spawn(large.run_streams(connection.clone()));
-        tokio::spawn(reader::read_lane(streams.recv, connection.clone(), port));
+        tokio::spawn(reader::read_lane(streams.recv, connection.clone(), handler));
         tokio::spawn(watch(connection.clone(), Arc::clone(&calls)));
         ClientConnection(Arc::new(ConnectionInner { connection, calls }))
     }
@@ -182,7 +186,7 @@ impl ClientConnection {
         let now = inner.calls.now();
         let until = now.plus_us(u64::try_from(deadline.as_micros()).unwrap_or(u64::MAX));
         let queue = inner.calls.outbox.queue_for(&body);
-        let mut call = inner.calls.begin()?;
+        let mut call = inner.calls.register()?;
         let envelope = inner.calls.envelope(call.seq, to, body, until);
         if queue.push(envelope, now).is_err() {
             return Err(CallError::Busy);
@@ -250,23 +254,23 @@ impl ClientConnection {
 
     /// Closes the connection. Outstanding calls fail.
     pub fn close(&self) {
-        self.0.connection.close(CLOSE_ENDING, b"the client is closing");
+        self.0.connection.close(CLOSE_SHUTDOWN, b"the client is closing");
     }
 }
 
 impl Drop for ConnectionInner {
     fn drop(&mut self) {
-        self.calls.outbox.liveness.stop();
-        self.connection.close(CLOSE_ENDING, b"the client is closing");
+        self.calls.outbox.writer_state.stop();
+        self.connection.close(CLOSE_SHUTDOWN, b"the client is closing");
     }
 }
 
 /// Receives large replies until the connection closes, then fails the outstanding calls.
 async fn watch(connection: Connection, calls: Arc<Calls>) {
-    let budget = Arc::new(Semaphore::new(LARGE_ANSWERS_BYTES_MAX / PERMIT_BYTES));
-    reader::read_large(&connection, Arc::clone(&calls) as Arc<dyn Port>, &budget).await;
+    let budget = Arc::new(Semaphore::new(LARGE_REPLIES_BYTES_MAX / PERMIT_BYTES));
+    reader::read_large(&connection, Arc::clone(&calls) as Arc<dyn Handler>, &budget).await;
     let outbox = &calls.outbox;
-    outbox.liveness.stop();
+    outbox.writer_state.stop();
     // The writers have stopped, so the requests that are still queued were not sent.
     calls.end([&outbox.lane, &outbox.large].into_iter().flat_map(|queue| queue.drain()).collect());
     outbox.wake_all();

@@ -1,7 +1,7 @@
 //! One outgoing connection attempt by a node or client: TLS handshake, certificate check and exchange of
 //! hellos. Deliberately absent: retries.
 
-use crate::connection::handshake::{self, Judge};
+use crate::connection::handshake::{self, HelloValidator};
 use crate::rejection::{ConnectError, Rejection};
 use crate::tls::identity::Identity;
 use crate::tls::verify::{SERVER_NAME, identity_of, version_of};
@@ -39,10 +39,10 @@ pub(crate) async fn dial(
     config: ClientConfig,
     target: Target,
     hello: &Hello,
-    judge: Judge<'_>,
+    validator: HelloValidator<'_>,
 ) -> Result<Dialled, ConnectError> {
     let address = target.address;
-    let attempt = attempt(endpoint, config, &target, hello, judge);
+    let attempt = attempt(endpoint, config, &target, hello, validator);
     tokio::time::timeout(target.timeout, attempt).await.unwrap_or(Err(ConnectError::TimedOut { address }))
 }
 
@@ -51,7 +51,7 @@ async fn attempt(
     config: ClientConfig,
     target: &Target,
     hello: &Hello,
-    judge: Judge<'_>,
+    validator: HelloValidator<'_>,
 ) -> Result<Dialled, ConnectError> {
     let address = target.address;
     let connecting = endpoint
@@ -63,15 +63,15 @@ async fn attempt(
         ConnectError::RefusedByUs { address, why }
     };
     let identity = identity_of(&connection).map_err(refuse)?;
-    judge.version(&identity, version_of(&connection)).map_err(refuse)?;
+    validator.check_version(&identity, version_of(&connection)).map_err(refuse)?;
     if target.expected.is_some_and(|expected| expected != identity.node) {
         return Err(refuse(Rejection::OtherNode));
     }
     let lost = |error: &quinn::ConnectionError| ConnectError::of_connection(address, error);
     let (mut send, mut recv) = connection.open_bi().await.map_err(|error| lost(&error))?;
     let failure = |error| handshake::dial_failure(&connection, error);
-    handshake::say(&mut send, hello).await.map_err(failure)?;
-    let theirs = handshake::hear(&mut recv).await.map_err(failure)?;
-    judge.dialled(&identity, &theirs, hello.purpose).map_err(refuse)?;
+    handshake::send_hello(&mut send, hello).await.map_err(failure)?;
+    let theirs = handshake::receive_hello(&mut recv).await.map_err(failure)?;
+    validator.check_acceptor(&identity, &theirs, hello.purpose).map_err(refuse)?;
     Ok(Dialled { connection: connection.clone(), streams: Streams { send, recv }, identity, hello: theirs })
 }

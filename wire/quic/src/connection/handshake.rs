@@ -4,7 +4,7 @@
 //! enough, because the dialler's handshake completes before the acceptor has verified the dialler's
 //! certificate.
 
-use crate::rejection::{CLOSE_REFUSED, ConnectError, Rejection, words_of};
+use crate::rejection::{CLOSE_REFUSED, ConnectError, Rejection, reason_of};
 use crate::tls::identity::{Identity, Kind};
 use anser_model::{ClusterId, Member, NodeId};
 use anser_proto::Version;
@@ -25,21 +25,21 @@ pub(crate) enum HelloError {
 
 /// The local facts that a remote certificate and hello are checked against.
 #[derive(Clone, Copy)]
-pub(crate) struct Judge<'a> {
+pub(crate) struct HelloValidator<'a> {
     pub cluster_name: &'a str,
     pub cluster: Option<ClusterId>,
     pub me: NodeId,
     /// The lowest protocol version accepted from a node.
-    pub speaks: Version,
+    pub min_version: Version,
 }
 
-impl Judge<'_> {
+impl HelloValidator<'_> {
     /// Checks that a dialler's hello matches its certificate and this cluster.
-    pub fn dialler(self, identity: &Identity, hello: &Hello) -> Result<(), Rejection> {
-        self.cluster(identity, hello)?;
+    pub fn check_dialler(self, identity: &Identity, hello: &Hello) -> Result<(), Rejection> {
+        self.check_cluster(identity, hello)?;
         match (identity.kind, hello.purpose, hello.member) {
             (Kind::Node, Purpose::Control | Purpose::Data | Purpose::Bulk, Some(member)) => {
-                self.node(identity, member)
+                self.check_node(identity, member)
             }
             (Kind::Client | Kind::Operator, Purpose::Session, None) => Ok(()),
             (Kind::Client | Kind::Operator, Purpose::Control | Purpose::Data | Purpose::Bulk, _) => {
@@ -52,24 +52,29 @@ impl Judge<'_> {
     }
 
     /// Checks that the acceptor is a node of this cluster, and confirms the purpose that it was dialled for.
-    pub fn dialled(self, identity: &Identity, hello: &Hello, asked: Purpose) -> Result<(), Rejection> {
-        self.cluster(identity, hello)?;
+    pub fn check_acceptor(
+        self,
+        identity: &Identity,
+        hello: &Hello,
+        purpose: Purpose,
+    ) -> Result<(), Rejection> {
+        self.check_cluster(identity, hello)?;
         match (identity.kind, hello.member) {
             (Kind::Client | Kind::Operator, _) => Err(Rejection::NotANode),
-            (Kind::Node, Some(member)) if hello.purpose == asked => self.node(identity, member),
+            (Kind::Node, Some(member)) if hello.purpose == purpose => self.check_node(identity, member),
             (Kind::Node, Some(_) | None) => Err(Rejection::BadHello),
         }
     }
 
     /// Rejects a node whose negotiated version is too old. Clients and operators may use any version.
-    pub fn version(self, identity: &Identity, version: Version) -> Result<(), Rejection> {
+    pub fn check_version(self, identity: &Identity, version: Version) -> Result<(), Rejection> {
         match identity.kind {
-            Kind::Node if version < self.speaks => Err(Rejection::OtherProtocol),
+            Kind::Node if version < self.min_version => Err(Rejection::OtherProtocol),
             Kind::Node | Kind::Client | Kind::Operator => Ok(()),
         }
     }
 
-    fn cluster(self, identity: &Identity, hello: &Hello) -> Result<(), Rejection> {
+    fn check_cluster(self, identity: &Identity, hello: &Hello) -> Result<(), Rejection> {
         let same_name = hello.cluster_name == self.cluster_name && identity.cluster == self.cluster_name;
         let same_id = match (self.cluster, hello.cluster) {
             (Some(ours), Some(theirs)) => ours == theirs,
@@ -78,7 +83,7 @@ impl Judge<'_> {
         if same_name && same_id { Ok(()) } else { Err(Rejection::OtherCluster) }
     }
 
-    fn node(self, identity: &Identity, member: Member) -> Result<(), Rejection> {
+    fn check_node(self, identity: &Identity, member: Member) -> Result<(), Rejection> {
         if member.node != identity.node {
             Err(Rejection::OtherNode)
         } else if member.node == self.me {
@@ -90,7 +95,7 @@ impl Judge<'_> {
 }
 
 /// Writes a hello, prefixed with its length.
-pub(crate) async fn say(stream: &mut SendStream, hello: &Hello) -> Result<(), HelloError> {
+pub(crate) async fn send_hello(stream: &mut SendStream, hello: &Hello) -> Result<(), HelloError> {
     let bytes = hello.encode().map_err(|_| HelloError::Refused(Rejection::BadHello))?;
     let length = u16::try_from(bytes.len()).map_err(|_| HelloError::Refused(Rejection::BadHello))?;
     stream.write_all(&length.to_le_bytes()).await.map_err(|_| HelloError::Lost)?;
@@ -98,7 +103,7 @@ pub(crate) async fn say(stream: &mut SendStream, hello: &Hello) -> Result<(), He
 }
 
 /// Reads the remote side's hello.
-pub(crate) async fn hear(stream: &mut RecvStream) -> Result<Hello, HelloError> {
+pub(crate) async fn receive_hello(stream: &mut RecvStream) -> Result<Hello, HelloError> {
     let read = async {
         let mut length = [0; 2];
         stream.read_exact(&mut length).await.map_err(|_| HelloError::Lost)?;
@@ -120,8 +125,8 @@ pub(crate) fn refuse(connection: &Connection, why: Rejection) {
 }
 
 /// The reason, for logs and metrics, why a connection closed during its handshake.
-pub(crate) fn lost(connection: &Connection) -> &'static str {
-    connection.close_reason().as_ref().map_or("handshake failed", words_of)
+pub(crate) fn failure_reason(connection: &Connection) -> &'static str {
+    connection.close_reason().as_ref().map_or("handshake failed", reason_of)
 }
 
 /// Converts a failed exchange of hellos into the dialler's error, and closes the connection if the hello was
@@ -163,11 +168,11 @@ mod tests {
             purpose,
             bulk_port: None,
         };
-        let us = Judge {
+        let local = HelloValidator {
             cluster_name: "prod",
             cluster: Some(ClusterId([1; 16])),
             me: node(1),
-            speaks: Version::ONE,
+            min_version: Version::ONE,
         };
         use Purpose::{Control, Session};
         let cases = [
@@ -192,14 +197,15 @@ mod tests {
             ),
         ];
         for (kind, hello, expected) in cases {
-            assert_eq!(us.dialler(&identity(kind), &hello), expected, "{kind} {hello:?}");
+            assert_eq!(local.check_dialler(&identity(kind), &hello), expected, "{kind} {hello:?}");
         }
-        let oneself = Judge { me: node(2), ..us };
+        let oneself = HelloValidator { me: node(2), ..local };
         assert_eq!(
-            oneself.dialler(&identity(Kind::Node), &hello(Control, member(2))),
+            oneself.check_dialler(&identity(Kind::Node), &hello(Control, member(2))),
             Err(Rejection::Oneself)
         );
-        let answers = |kind, purpose, member| us.dialled(&identity(kind), &hello(purpose, member), Session);
+        let answers =
+            |kind, purpose, member| local.check_acceptor(&identity(kind), &hello(purpose, member), Session);
         assert_eq!(answers(Kind::Node, Session, member(2)), Ok(()));
         assert_eq!(answers(Kind::Node, Control, member(2)), Err(Rejection::BadHello));
         assert_eq!(answers(Kind::Node, Session, None), Err(Rejection::BadHello));

@@ -44,7 +44,7 @@ const SEND_WINDOW_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The local role in a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum Side {
     /// A node dials a node.
     NodeDials,
     /// A node dials a node's bulk endpoint.
@@ -56,12 +56,12 @@ pub(crate) enum End {
 }
 
 /// The transport settings for one role.
-pub(crate) fn transport(end: End) -> Arc<TransportConfig> {
-    let (idle_ms, keep_alive_ms) = match end {
-        End::NodeDials => (NODE_IDLE_MS, Some(NODE_KEEP_ALIVE_MS)),
-        End::NodeDialsBulk => (BULK_IDLE_MS, Some(NODE_KEEP_ALIVE_MS)),
-        End::ClientDials => (CLIENT_IDLE_MS, Some(CLIENT_KEEP_ALIVE_MS)),
-        End::Accepts => (ACCEPTED_IDLE_MS, None),
+pub(crate) fn transport(side: Side) -> Arc<TransportConfig> {
+    let (idle_ms, keep_alive_ms) = match side {
+        Side::NodeDials => (NODE_IDLE_MS, Some(NODE_KEEP_ALIVE_MS)),
+        Side::NodeDialsBulk => (BULK_IDLE_MS, Some(NODE_KEEP_ALIVE_MS)),
+        Side::ClientDials => (CLIENT_IDLE_MS, Some(CLIENT_KEEP_ALIVE_MS)),
+        Side::Accepts => (ACCEPTED_IDLE_MS, None),
     };
     let mut mtu = MtuDiscoveryConfig::default();
     mtu.upper_bound(UDP_PAYLOAD_MAX);
@@ -108,7 +108,7 @@ pub(crate) fn server_config(credentials: &Credentials) -> Result<quinn::ServerCo
     let tls = quinn::crypto::rustls::QuicServerConfig::try_from(tls)
         .map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(tls));
-    config.transport_config(transport(End::Accepts));
+    config.transport_config(transport(Side::Accepts));
     config.migration(false);
     Ok(config)
 }
@@ -116,13 +116,13 @@ pub(crate) fn server_config(credentials: &Credentials) -> Result<quinn::ServerCo
 /// The QUIC and TLS settings for dialling.
 pub(crate) fn client_config(
     credentials: &Credentials,
-    end: End,
+    side: Side,
 ) -> Result<quinn::ClientConfig, rustls::Error> {
     let tls = crate::tls::verify::dialler_config(credentials)?;
     let tls = quinn::crypto::rustls::QuicClientConfig::try_from(tls)
         .map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = quinn::ClientConfig::new(Arc::new(tls));
-    config.transport_config(transport(end));
+    config.transport_config(transport(side));
     Ok(config)
 }
 

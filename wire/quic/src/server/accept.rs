@@ -2,11 +2,12 @@
 //! its link, and a client's becomes a session.
 //!
 //! Invariant: concurrent handshakes are bounded. Above half of the limit, a dialler must first validate its
-//! address (QUIC Retry). Every rejection is sent to the dialler with its reason, logged and counted.
+//! address (QUIC Retry). A failed handshake is counted, and logged with a rate limit. A rejected dialler
+//! receives the reason.
 
 use crate::connection::dial::Streams;
-use crate::connection::handshake::{self, HelloError, lost};
-use crate::rejection::{Rejection, words_of};
+use crate::connection::handshake::{self, HelloError, failure_reason};
+use crate::rejection::{Rejection, reason_of};
 use crate::server::peer::duplicates;
 use crate::server::peer::install;
 use crate::server::security::authorization::Remote;
@@ -29,16 +30,16 @@ const HANDSHAKE_MS: u64 = 5000;
 /// Accepts connections at the main or the bulk endpoint until that endpoint is closed or its driver task
 /// ends.
 pub(crate) async fn accept(shared: Arc<Shared>, bulk: bool) {
-    let _told = shared.hearing.ended.clone().drop_guard();
+    let _ended = shared.watchdog.ended.clone().drop_guard();
     let slots = Arc::new(Semaphore::new(HANDSHAKES_MAX));
-    let half = if bulk { &shared.bulk } else { &shared.main };
-    while let Some(incoming) = half.endpoint.accept().await {
+    let bound = if bulk { &shared.bulk } else { &shared.main };
+    while let Some(incoming) = bound.endpoint.accept().await {
         if shared.is_closing() {
             incoming.refuse();
             continue;
         }
-        let crowded = slots.available_permits() < HANDSHAKES_MAX / 2;
-        if crowded && !incoming.remote_address_validated() && incoming.may_retry() {
+        let is_busy = slots.available_permits() < HANDSHAKES_MAX / 2;
+        if is_busy && !incoming.remote_address_validated() && incoming.may_retry() {
             let _ = incoming.retry();
             continue;
         }
@@ -52,47 +53,49 @@ pub(crate) async fn accept(shared: Arc<Shared>, bulk: bool) {
             let admitted = admit(&shared, incoming, bulk);
             match tokio::time::timeout(Duration::from_millis(HANDSHAKE_MS), admitted).await {
                 Ok(Ok(())) => {}
-                Ok(Err(why)) => tell(&shared, address, why),
-                Err(_) => tell(&shared, address, "handshake failed"),
+                Ok(Err(why)) => report_rejection(&shared, address, why),
+                Err(_) => report_rejection(&shared, address, "handshake failed"),
             }
             drop(slot);
         });
     }
 }
 
-fn tell(shared: &Shared, address: SocketAddr, why: &'static str) {
+fn report_rejection(shared: &Shared, address: SocketAddr, why: &'static str) {
     // A seed list may include the node itself, which is not worth a warning.
     if why != Rejection::Oneself.words()
-        && let Some(unsaid) = shared.rejection_log.admit((address.ip(), why))
+        && let Some(suppressed) = shared.rejection_log.admit((address.ip(), why))
     {
-        tracing::warn!(%address, reason = why, unsaid, "rejected an incoming connection");
+        tracing::warn!(%address, reason = why, suppressed, "rejected an incoming connection");
     }
     shared.inbound.rejected(why);
 }
 
 /// Takes one connection through its handshake and installs it. The error is the reason for logs and metrics.
 async fn admit(shared: &Arc<Shared>, incoming: Incoming, bulk: bool) -> Result<(), &'static str> {
-    let connecting = incoming.accept().map_err(|error| words_of(&error))?;
-    let connection = connecting.await.map_err(|error| words_of(&error))?;
+    let connecting = incoming.accept().map_err(|error| reason_of(&error))?;
+    let connection = connecting.await.map_err(|error| reason_of(&error))?;
     let refuse = |why: Rejection| {
         handshake::refuse(&connection, why);
         why.words()
     };
     let identity = identity_of(&connection).map_err(refuse)?;
-    shared.judge().version(&identity, version_of(&connection)).map_err(refuse)?;
-    let (send, mut recv) = connection.accept_bi().await.map_err(|error| words_of(&error))?;
-    let hello = match handshake::hear(&mut recv).await {
+    shared.validator().check_version(&identity, version_of(&connection)).map_err(refuse)?;
+    let (send, mut recv) = connection.accept_bi().await.map_err(|error| reason_of(&error))?;
+    let hello = match handshake::receive_hello(&mut recv).await {
         Ok(hello) => hello,
         Err(HelloError::Refused(why)) => return Err(refuse(why)),
-        Err(HelloError::Lost) => return Err(lost(&connection)),
+        Err(HelloError::Lost) => return Err(failure_reason(&connection)),
     };
-    shared.judge().dialler(&identity, &hello).map_err(refuse)?;
+    shared.validator().check_dialler(&identity, &hello).map_err(refuse)?;
     Remote::new(identity.clone(), &connection).admit(shared, &connection).map_err(refuse)?;
     let streams = Streams { send, recv };
     match (identity.kind, hello.purpose) {
-        (Kind::Node, Purpose::Bulk) if bulk => node(shared, &connection, streams, &identity, &hello).await,
+        (Kind::Node, Purpose::Bulk) if bulk => {
+            admit_node(shared, &connection, streams, &identity, &hello).await
+        }
         (Kind::Node, Purpose::Control | Purpose::Data) if !bulk => {
-            node(shared, &connection, streams, &identity, &hello).await
+            admit_node(shared, &connection, streams, &identity, &hello).await
         }
         (Kind::Client | Kind::Operator, Purpose::Session) if !bulk => {
             session::handler::open(shared, &connection, streams, identity).await
@@ -101,7 +104,8 @@ async fn admit(shared: &Arc<Shared>, incoming: Incoming, bulk: bool) -> Result<(
     }
 }
 
-async fn node(
+/// Checks that the node is no duplicate, sends this node's hello, and installs the connection.
+async fn admit_node(
     shared: &Arc<Shared>,
     connection: &Connection,
     mut streams: Streams,
@@ -109,8 +113,8 @@ async fn node(
     hello: &Hello,
 ) -> Result<(), &'static str> {
     duplicates::admit(shared, connection, identity, hello).await.map_err(Rejection::words)?;
-    if handshake::say(&mut streams.send, &shared.hello(hello.purpose)).await.is_err() {
-        return Err(lost(connection));
+    if handshake::send_hello(&mut streams.send, &shared.hello(hello.purpose)).await.is_err() {
+        return Err(failure_reason(connection));
     }
     install::node(shared, connection.clone(), streams, identity, hello, identity.node);
     Ok(())

@@ -9,7 +9,7 @@ use std::sync::{PoisonError, RwLock};
 #[derive(Debug)]
 pub struct ClusterCell {
     id: RwLock<Option<ClusterId>>,
-    speaks: RwLock<Version>,
+    protocol_version: RwLock<Version>,
 }
 
 impl Default for ClusterCell {
@@ -21,7 +21,7 @@ impl Default for ClusterCell {
 impl ClusterCell {
     /// Creates a cell with the lowest protocol version.
     pub fn new(cluster: Option<ClusterId>) -> ClusterCell {
-        ClusterCell { id: RwLock::new(cluster), speaks: RwLock::new(Version::ONE) }
+        ClusterCell { id: RwLock::new(cluster), protocol_version: RwLock::new(Version::ONE) }
     }
 
     /// The cluster ID, if known.
@@ -35,13 +35,13 @@ impl ClusterCell {
     }
 
     /// The cluster protocol version, which every member supports.
-    pub fn speaks(&self) -> Version {
-        *self.speaks.read().unwrap_or_else(PoisonError::into_inner)
+    pub fn protocol_version(&self) -> Version {
+        *self.protocol_version.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets the cluster protocol version. Handshakes with older nodes fail from now on, since those could not
     /// decode the messages.
     pub fn set_speaks(&self, version: Version) {
-        *self.speaks.write().unwrap_or_else(PoisonError::into_inner) = version;
+        *self.protocol_version.write().unwrap_or_else(PoisonError::into_inner) = version;
     }
 }

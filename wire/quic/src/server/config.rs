@@ -79,12 +79,12 @@ impl Default for Limits {
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     /// The address could not be bound.
-    #[error("cannot listen on {address}/udp ({what}): {why}")]
+    #[error("cannot listen on {address}/udp ({purpose}): {why}")]
     Socket {
         /// The configured address.
         address: SocketAddr,
         /// The endpoint: `"data"` or `"bulk"`.
-        what: &'static str,
+        purpose: &'static str,
         /// The operating system's error.
         why: std::io::Error,
     },

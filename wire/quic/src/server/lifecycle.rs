@@ -4,14 +4,14 @@
 //! messages and notifies peers and clients.
 
 use crate::connection::settings;
-use crate::rejection::CLOSE_ENDING;
+use crate::rejection::CLOSE_SHUTDOWN;
 use crate::server::accept::accept;
 use crate::server::config::{BindError, NetworkConfig};
 use crate::server::inbound_sink::InboundSink;
 use crate::server::peer::dialler;
 use crate::server::security::revalidation;
-use crate::server::security::tls_context::Trust;
-use crate::server::shared::{Half, Shared};
+use crate::server::security::tls_context::TlsContext;
+use crate::server::shared::{BoundEndpoint, Shared};
 use crate::server::stats::Stats;
 use crate::stream::reader::PERMIT_BYTES;
 use std::net::SocketAddr;
@@ -31,12 +31,12 @@ const REASON: &[u8] = b"the node is stopping";
 
 /// Binds both endpoints, and starts their tasks and the bulk thread.
 pub(crate) fn start(config: NetworkConfig, inbound: Arc<dyn InboundSink>) -> Result<Arc<Shared>, BindError> {
-    let trust = Trust::new(config.credentials.clone(), config.member.node)?;
-    let bulk_error = |address, why| BindError::Socket { address, what: "bulk", why };
+    let tls = TlsContext::new(config.credentials.clone(), config.member.node)?;
+    let bulk_error = |address, why| BindError::Socket { address, purpose: "bulk", why };
     let bulk_runtime =
         Builder::new_current_thread().enable_all().build().map_err(|why| bulk_error(config.bulk, why))?;
-    let bound = bind(&config, &trust, config.quic, "data", &Handle::current())
-        .and_then(|main| Ok((main, bind(&config, &trust, config.bulk, "bulk", bulk_runtime.handle())?)));
+    let bound = bind(&config, &tls, config.quic, "data", &Handle::current())
+        .and_then(|main| Ok((main, bind(&config, &tls, config.bulk, "bulk", bulk_runtime.handle())?)));
     let (main, bulk) = match bound {
         Ok(bound) => bound,
         Err(error) => {
@@ -45,7 +45,7 @@ pub(crate) fn start(config: NetworkConfig, inbound: Arc<dyn InboundSink>) -> Res
             return Err(error);
         }
     };
-    let shared = run(config, inbound, trust, main, bulk);
+    let shared = run(config, inbound, tls, main, bulk);
     let stop = shared.stop_bulk.clone();
     let thread = std::thread::Builder::new().name("bulk".to_owned());
     thread
@@ -58,9 +58,9 @@ pub(crate) fn start(config: NetworkConfig, inbound: Arc<dyn InboundSink>) -> Res
 pub(crate) fn run(
     config: NetworkConfig,
     inbound: Arc<dyn InboundSink>,
-    trust: Trust,
-    main: Half,
-    bulk: Half,
+    tls: TlsContext,
+    main: BoundEndpoint,
+    bulk: BoundEndpoint,
 ) -> Arc<Shared> {
     let budget = || Arc::new(Semaphore::new(config.limits.bulk_receive_bytes_max.div_ceil(PERMIT_BYTES)));
     let shared = Arc::new(Shared {
@@ -78,14 +78,14 @@ pub(crate) fn run(
         main,
         bulk,
         cluster_name: config.credentials.identity().cluster.clone(),
-        trust: RwLock::new(Arc::new(trust)),
+        tls: RwLock::new(Arc::new(tls)),
         sessions: Default::default(),
         node_budget: budget(),
         session_budget: budget(),
-        lanes: TaskTracker::new(),
+        writers: TaskTracker::new(),
         stop_bulk: CancellationToken::new(),
         closing: Default::default(),
-        hearing: Default::default(),
+        watchdog: Default::default(),
         connect: dialler::connect,
         peers: Default::default(),
     });
@@ -99,17 +99,17 @@ pub(crate) fn run(
 /// Opens an endpoint that `runtime` drives.
 fn bind(
     config: &NetworkConfig,
-    trust: &Trust,
+    tls: &TlsContext,
     address: SocketAddr,
-    what: &'static str,
+    purpose: &'static str,
     runtime: &Handle,
-) -> Result<Half, BindError> {
-    let server = trust.acceptor()?;
-    let socket = |why| BindError::Socket { address, what, why };
+) -> Result<BoundEndpoint, BindError> {
+    let server = tls.acceptor()?;
+    let socket = |why| BindError::Socket { address, purpose, why };
     let _inside = runtime.enter();
     let endpoint =
         settings::open_endpoint(address, &config.credentials, config.boot, Some(server)).map_err(socket)?;
-    Ok(Half { address: endpoint.local_addr().map_err(socket)?, endpoint, runtime: runtime.clone() })
+    Ok(BoundEndpoint { address: endpoint.local_addr().map_err(socket)?, endpoint, runtime: runtime.clone() })
 }
 
 async fn sweep(shared: Arc<Shared>) {
@@ -124,13 +124,13 @@ async fn sweep(shared: Arc<Shared>) {
 /// Shuts down gracefully.
 pub(crate) async fn close(shared: &Arc<Shared>) {
     shared.closing.store(true, Ordering::Release);
-    for half in [&shared.main, &shared.bulk] {
-        half.endpoint.set_server_config(None);
+    for bound in [&shared.main, &shared.bulk] {
+        bound.endpoint.set_server_config(None);
     }
     for peer in shared.all_peers() {
         for link in peer.links() {
-            if let Some(kept) = link.kept() {
-                kept.liveness.drain();
+            if let Some(active) = link.active() {
+                active.writer_state.drain();
                 link.queue.wake_all();
             }
         }
@@ -138,12 +138,12 @@ pub(crate) async fn close(shared: &Arc<Shared>) {
     for session in shared.sessions.all() {
         session.drain();
     }
-    shared.lanes.close();
+    shared.writers.close();
     let stage = Duration::from_millis(CLOSE_STAGE_MS);
-    let _ = tokio::time::timeout(stage, shared.lanes.wait()).await;
+    let _ = tokio::time::timeout(stage, shared.writers.wait()).await;
     let idle = async {
-        for half in [&shared.main, &shared.bulk] {
-            half.endpoint.close(CLOSE_ENDING, REASON);
+        for bound in [&shared.main, &shared.bulk] {
+            bound.endpoint.close(CLOSE_SHUTDOWN, REASON);
         }
         shared.main.endpoint.wait_idle().await;
         shared.bulk.endpoint.wait_idle().await;
@@ -153,10 +153,10 @@ pub(crate) async fn close(shared: &Arc<Shared>) {
 }
 
 /// Closes both endpoints without sending the queued messages.
-pub(crate) fn close_at_once(shared: &Arc<Shared>) {
+pub(crate) fn abort(shared: &Arc<Shared>) {
     shared.closing.store(true, Ordering::Release);
-    for half in [&shared.main, &shared.bulk] {
-        half.endpoint.close(CLOSE_ENDING, REASON);
+    for bound in [&shared.main, &shared.bulk] {
+        bound.endpoint.close(CLOSE_SHUTDOWN, REASON);
     }
     shared.stop_bulk.cancel();
 }

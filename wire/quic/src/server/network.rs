@@ -40,12 +40,16 @@ impl NodeNetwork {
         main: quinn::Endpoint,
         bulk: quinn::Endpoint,
     ) -> Result<NodeNetwork, BindError> {
-        let trust =
-            crate::server::security::tls_context::Trust::new(config.credentials.clone(), config.member.node)?;
+        let tls = crate::server::security::tls_context::TlsContext::new(
+            config.credentials.clone(),
+            config.member.node,
+        )?;
         let runtime = tokio::runtime::Handle::current;
-        let main = crate::server::shared::Half { endpoint: main, address: config.quic, runtime: runtime() };
-        let bulk = crate::server::shared::Half { endpoint: bulk, address: config.bulk, runtime: runtime() };
-        Ok(NodeNetwork(crate::server::lifecycle::run(config, inbound, trust, main, bulk)))
+        let main =
+            crate::server::shared::BoundEndpoint { endpoint: main, address: config.quic, runtime: runtime() };
+        let bulk =
+            crate::server::shared::BoundEndpoint { endpoint: bulk, address: config.bulk, runtime: runtime() };
+        Ok(NodeNetwork(crate::server::lifecycle::run(config, inbound, tls, main, bulk)))
     }
 
     /// Returns a new handle.
@@ -72,7 +76,7 @@ impl NodeNetwork {
 
 impl Drop for NodeNetwork {
     fn drop(&mut self) {
-        crate::server::lifecycle::close_at_once(&self.0);
+        crate::server::lifecycle::abort(&self.0);
     }
 }
 
@@ -110,19 +114,19 @@ impl NetworkHandle {
     /// The round-trip times of the connected peers.
     pub fn rtts(&self) -> Vec<(NodeId, Duration)> {
         let peers = self.0.all_peers();
-        peers.iter().filter_map(|peer| Some((peer.node, peer.control.kept()?.connection.rtt()))).collect()
+        peers.iter().filter_map(|peer| Some((peer.node, peer.control.active()?.connection.rtt()))).collect()
     }
 
     /// Whether an endpoint has stopped responding without being closed: its task has ended, or it does not
     /// read its socket.
     pub fn is_deaf(&self) -> bool {
-        self.0.hearing.is_lost() && !self.0.is_closing()
+        self.0.watchdog.is_unresponsive() && !self.0.is_closing()
     }
 
     /// Probes the endpoints, and completes when one has failed so that only a restart helps, or when the
     /// network is closed. Must not run on the network's threads.
     pub async fn deaf(&self) {
-        self.0.hearing.lost([self.0.main.address, self.0.bulk.address]).await;
+        self.0.watchdog.failed([self.0.main.address, self.0.bulk.address]).await;
     }
 
     /// The number of open sessions.
@@ -132,12 +136,12 @@ impl NetworkHandle {
 
     /// The expiry time of this node's certificate, in seconds since the Unix epoch.
     pub fn certificate_expires_at_s(&self) -> i64 {
-        self.0.trust().credentials.expires_at_s()
+        self.0.tls().credentials.expires_at_s()
     }
 
     /// Whether this node's certificate has expired, so that every new connection fails.
     pub fn is_certificate_expired(&self) -> bool {
-        self.0.trust().credentials.is_expired()
+        self.0.tls().credentials.is_expired()
     }
 
     /// Switches to new credentials of this node, and replaces the open connections over a few minutes.

@@ -39,7 +39,7 @@ impl Shared {
         for envelope in batch {
             let to = envelope.to;
             if to.node == self.me && to.role == Role::Session {
-                self.sessions.answer(envelope, now, &self.stats);
+                self.sessions.send_reply(envelope, now, &self.stats);
                 continue;
             }
             let peer = match last.take() {
@@ -58,7 +58,7 @@ impl Shared {
             last = Some(peer);
         }
         for (peer, link) in &touched {
-            self.poke(peer, link);
+            self.wake_or_dial(peer, link);
         }
     }
 
@@ -89,16 +89,16 @@ impl Shared {
         if !peer.control.is_connected() {
             return false;
         }
-        let Some(kept) = peer.control.kept() else { return false };
+        let Some(active) = peer.control.active() else { return false };
         let mut buffer = BytesMut::with_capacity(DATAGRAM_BYTES_MAX);
-        let limit = kept.connection.max_datagram_size().unwrap_or(0).min(DATAGRAM_BYTES_MAX);
+        let limit = active.connection.max_datagram_size().unwrap_or(0).min(DATAGRAM_BYTES_MAX);
         if frame::encode(envelope, now, &mut buffer).is_err() || buffer.len() - LENGTH_BYTES > limit {
             return false;
         }
         // A datagram needs no length prefix.
         buffer.advance(LENGTH_BYTES);
         let bytes = buffer.len();
-        let sent = kept.connection.send_datagram(buffer.freeze()).is_ok();
+        let sent = active.connection.send_datagram(buffer.freeze()).is_ok();
         if sent {
             self.stats.count(Traffic::Datagram, Direction::Sent, 1, bytes);
         }
@@ -112,7 +112,7 @@ impl Shared {
             return;
         };
         match peer.bulk.queue.push(envelope, self.now()) {
-            Ok(()) => self.poke(&peer, &peer.bulk),
+            Ok(()) => self.wake_or_dial(&peer, &peer.bulk),
             Err(envelope) => self.unsent(vec![*envelope], Refusal::Busy),
         }
     }
@@ -129,7 +129,7 @@ impl Shared {
     }
 
     /// Wakes a link's writer or, if the link is not connected, starts its dial task.
-    pub fn poke(self: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
+    pub fn wake_or_dial(self: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
         if link.is_connected() {
             link.queue.wake();
         } else if !self.is_closing() && !link.dialling.swap(true, Ordering::AcqRel) {
@@ -141,9 +141,9 @@ impl Shared {
     pub fn address_changed(self: &Arc<Shared>, node: NodeId) {
         let Some(peer) = self.peer(node) else { return };
         for link in peer.links() {
-            link.forget_failures();
+            link.reset_backoff();
             if !link.queue.is_empty() {
-                self.poke(&peer, link);
+                self.wake_or_dial(&peer, link);
             }
         }
     }

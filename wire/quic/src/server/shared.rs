@@ -2,7 +2,7 @@
 //!
 //! Invariant: no lock is held across an await or a call to the [`InboundSink`].
 
-use crate::connection::handshake::Judge;
+use crate::connection::handshake::HelloValidator;
 use crate::log_limiter::LogLimiter;
 use crate::server::cluster_cell::ClusterCell;
 use crate::server::config::{Clock, Limits};
@@ -10,10 +10,10 @@ use crate::server::inbound_sink::InboundSink;
 use crate::server::peer::fence::Fence;
 use crate::server::peer::link::Link;
 use crate::server::peer::state::Peer;
-use crate::server::security::tls_context::Trust;
+use crate::server::security::tls_context::TlsContext;
 use crate::server::session::table::Sessions;
 use crate::server::stats::Stats;
-use crate::server::watchdog::Hearing;
+use crate::server::watchdog::Watchdog;
 use anser_model::{Member, NodeId};
 use anser_proto::Tick;
 use anser_proto::hello::{Hello, Purpose};
@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// An endpoint, its bound address, and the runtime that drives it.
-pub(crate) struct Half {
+pub(crate) struct BoundEndpoint {
     pub endpoint: Endpoint,
     pub address: SocketAddr,
     pub runtime: Handle,
@@ -40,7 +40,7 @@ pub(crate) struct Shared {
     pub member: Member,
     pub cluster_name: String,
     /// Replaced when the credentials are renewed.
-    pub trust: RwLock<Arc<Trust>>,
+    pub tls: RwLock<Arc<TlsContext>>,
     pub cluster: Arc<ClusterCell>,
     pub boot: u64,
     pub clock: Clock,
@@ -53,19 +53,19 @@ pub(crate) struct Shared {
     pub denial_log: LogLimiter<(NodeId, &'static str)>,
     pub fence: Fence,
     /// For control, data and session connections.
-    pub main: Half,
+    pub main: BoundEndpoint,
     /// For large messages between nodes; runs on its own thread.
-    pub bulk: Half,
+    pub bulk: BoundEndpoint,
     pub sessions: Sessions,
     /// Budgets for the large frames being received from nodes, and from sessions.
     pub node_budget: Arc<Semaphore>,
     pub session_budget: Arc<Semaphore>,
     /// The writer tasks, which a graceful shutdown waits for.
-    pub lanes: TaskTracker,
+    pub writers: TaskTracker,
     /// Ends the bulk thread.
     pub stop_bulk: CancellationToken,
     pub closing: AtomicBool,
-    pub hearing: Hearing,
+    pub watchdog: Watchdog,
     /// Spawns a link's dial task. A function pointer breaks the module cycle: sending needs dialling, and a
     /// dialled connection sends.
     pub connect: fn(&Arc<Shared>, &Arc<Peer>, &Arc<Link>),
@@ -82,7 +82,7 @@ impl Shared {
     }
 
     /// The endpoint that serves `purpose`.
-    pub fn half(&self, purpose: Purpose) -> &Half {
+    pub fn endpoint_for(&self, purpose: Purpose) -> &BoundEndpoint {
         match purpose {
             Purpose::Control | Purpose::Data | Purpose::Session => &self.main,
             Purpose::Bulk => &self.bulk,
@@ -102,21 +102,21 @@ impl Shared {
     }
 
     /// A validator with the current cluster ID and protocol version.
-    pub fn judge(&self) -> Judge<'_> {
-        Judge {
+    pub fn validator(&self) -> HelloValidator<'_> {
+        HelloValidator {
             cluster_name: &self.cluster_name,
             cluster: self.cluster.get(),
             me: self.me,
-            speaks: self.cluster.speaks(),
+            min_version: self.cluster.protocol_version(),
         }
     }
 
-    pub fn trust(&self) -> Arc<Trust> {
-        Arc::clone(&self.trust.read().unwrap_or_else(PoisonError::into_inner))
+    pub fn tls(&self) -> Arc<TlsContext> {
+        Arc::clone(&self.tls.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub fn set_trust(&self, trust: Arc<Trust>) {
-        *self.trust.write().unwrap_or_else(PoisonError::into_inner) = trust;
+    pub fn set_tls(&self, tls: Arc<TlsContext>) {
+        *self.tls.write().unwrap_or_else(PoisonError::into_inner) = tls;
     }
 
     pub fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {

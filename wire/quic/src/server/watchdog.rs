@@ -16,49 +16,49 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// Interval between probes, and the timeout of each.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// An endpoint is unresponsive after the first number of consecutive missed probes, and has failed after the
 /// second.
-const LOST_QUESTIONS: u32 = 5;
-const GIVEN_UP_QUESTIONS: u32 = 10;
+const UNRESPONSIVE_PROBES: u32 = 5;
+const FAILED_PROBES: u32 = 10;
 /// Endpoints ignore packets that are shorter than a connection's first packet.
-const QUESTION_BYTES: usize = 1200;
+const PROBE_BYTES: usize = 1200;
 /// A long header (RFC 9000, section 17.2) with a reserved version and empty connection IDs.
-const QUESTION_HEAD: [u8; 7] = [0xc0, 0x1a, 0x2a, 0x3a, 0x4a, 0, 0];
+const PROBE_HEADER: [u8; 7] = [0xc0, 0x1a, 0x2a, 0x3a, 0x4a, 0, 0];
 
 /// The health of a node's two endpoints.
 #[derive(Default)]
-pub(crate) struct Hearing {
+pub(crate) struct Watchdog {
     /// Cancelled when an endpoint stops accepting connections: it was closed, or its driver task ended.
     pub ended: CancellationToken,
     /// Consecutive missed probes of the main and the bulk endpoint.
     unanswered: [AtomicU32; 2],
 }
 
-impl Hearing {
+impl Watchdog {
     /// Whether either endpoint has ended or is missing probes.
-    pub fn is_lost(&self) -> bool {
-        let is_silent = |count: &AtomicU32| count.load(Ordering::Relaxed) >= LOST_QUESTIONS;
+    pub fn is_unresponsive(&self) -> bool {
+        let is_silent = |count: &AtomicU32| count.load(Ordering::Relaxed) >= UNRESPONSIVE_PROBES;
         self.ended.is_cancelled() || self.unanswered.iter().any(is_silent)
     }
 
     /// Probes the endpoints at these addresses until one has failed. Must not run on their threads.
-    pub async fn lost(&self, [main, bulk]: [SocketAddr; 2]) {
+    pub async fn failed(&self, [main, bulk]: [SocketAddr; 2]) {
         let [of_main, of_bulk] = &self.unanswered;
         tokio::select! {
-            () = silent(main, of_main) => {}
-            () = silent(bulk, of_bulk) => {}
+            () = watch(main, of_main) => {}
+            () = watch(bulk, of_bulk) => {}
             () = self.ended.cancelled() => {}
         }
     }
 }
 
 /// Probes one endpoint until it has failed.
-async fn silent(endpoint: SocketAddr, unanswered: &AtomicU32) {
+async fn watch(endpoint: SocketAddr, unanswered: &AtomicU32) {
     let mut ever_answered = false;
-    while unanswered.load(Ordering::Relaxed) < GIVEN_UP_QUESTIONS {
-        let begun = tokio::time::Instant::now();
-        match timeout(ASK_EVERY, ask(endpoint)).await {
+    while unanswered.load(Ordering::Relaxed) < FAILED_PROBES {
+        let started = tokio::time::Instant::now();
+        match timeout(PROBE_INTERVAL, probe(endpoint)).await {
             Ok(Ok(())) => {
                 ever_answered = true;
                 unanswered.store(0, Ordering::Relaxed);
@@ -68,11 +68,11 @@ async fn silent(endpoint: SocketAddr, unanswered: &AtomicU32) {
             }
             Ok(Err(_)) | Err(_) => {}
         }
-        tokio::time::sleep_until(begun + ASK_EVERY).await;
+        tokio::time::sleep_until(started + PROBE_INTERVAL).await;
     }
 }
 
-async fn ask(endpoint: SocketAddr) -> io::Result<()> {
+async fn probe(endpoint: SocketAddr) -> io::Result<()> {
     let (any, loopback): (IpAddr, IpAddr) = match endpoint {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::LOCALHOST.into()),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED.into(), Ipv6Addr::LOCALHOST.into()),
@@ -81,8 +81,8 @@ async fn ask(endpoint: SocketAddr) -> io::Result<()> {
     let target =
         if endpoint.ip().is_unspecified() { SocketAddr::new(loopback, endpoint.port()) } else { endpoint };
     socket.connect(target).await?;
-    let mut question = QUESTION_HEAD.to_vec();
-    question.resize(QUESTION_BYTES, 0);
-    socket.send(&question).await?;
-    socket.recv(&mut question).await.map(|_| ())
+    let mut packet = PROBE_HEADER.to_vec();
+    packet.resize(PROBE_BYTES, 0);
+    socket.send(&packet).await?;
+    socket.recv(&mut packet).await.map(|_| ())
 }

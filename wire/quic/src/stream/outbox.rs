@@ -2,7 +2,7 @@
 //! messages.
 
 use crate::stream::queue::Queue;
-use crate::stream::writer::{Liveness, Port, Writer};
+use crate::stream::writer::{Handler, Writer, WriterState};
 use anser_proto::Body;
 use anser_proto::frame::LANE_FRAME_BYTES_MAX;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use std::sync::Arc;
 pub(crate) struct Outbox {
     pub lane: Arc<Queue>,
     pub large: Arc<Queue>,
-    pub liveness: Arc<Liveness>,
+    pub writer_state: Arc<WriterState>,
 }
 
 impl Outbox {
     pub fn new(lane: Queue, large: Queue) -> Outbox {
-        Outbox { lane: Arc::new(lane), large: Arc::new(large), liveness: Arc::default() }
+        Outbox { lane: Arc::new(lane), large: Arc::new(large), writer_state: Arc::default() }
     }
 
     /// The queue that suits the size of `body`.
@@ -25,11 +25,11 @@ impl Outbox {
     }
 
     /// The writers for the lane and for large messages.
-    pub fn writers(&self, port: &Arc<dyn Port>) -> [Writer; 2] {
+    pub fn writers(&self, handler: &Arc<dyn Handler>) -> [Writer; 2] {
         [&self.lane, &self.large].map(|queue| Writer {
-            port: Arc::clone(port),
+            handler: Arc::clone(handler),
             queue: Arc::clone(queue),
-            liveness: Arc::clone(&self.liveness),
+            state: Arc::clone(&self.writer_state),
         })
     }
 

@@ -13,11 +13,11 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
 /// Messages other than requests may fill the queue to this multiple of its limits.
-const ANSWERS_ROOM: usize = 4;
+const NON_REQUEST_FACTOR: usize = 4;
 /// The bytes that a message is charged in addition to its payload.
 const ENVELOPE_BYTES: usize = 128;
 /// Most messages in one batch.
-const TAKEN_MAX: usize = 1024;
+const BATCH_MAX: usize = 1024;
 /// Most cancellations that wait for the writer. A dropped one is repeated after the page's next notice.
 const CANCELLED_MAX: usize = 64;
 
@@ -64,14 +64,14 @@ pub(crate) struct Queue {
 
 #[derive(Debug, Default)]
 struct Inner {
-    waiting: VecDeque<Waiting>,
+    queued: VecDeque<Queued>,
     bytes: usize,
     /// Cancelled pages that the writer had already taken.
     cancelled: Vec<PageId>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct Queued {
     envelope: Envelope,
     since: Tick,
 }
@@ -98,17 +98,17 @@ impl Queue {
 
     /// Queues a message, or returns it if the queue is full. Call [`Queue::wake`] afterwards, once per batch.
     pub fn push(&self, envelope: Envelope, now: Tick) -> Result<(), Box<Envelope>> {
-        let room = if envelope.body.is_request() { 1 } else { ANSWERS_ROOM };
+        let factor = if envelope.body.is_request() { 1 } else { NON_REQUEST_FACTOR };
         let weight = weight(&envelope);
         let mut inner = self.lock();
         // An empty queue accepts a message of any size; the frame limit bounds it.
-        let fits = inner.waiting.len() < self.messages_max * room
-            && (inner.waiting.is_empty() || inner.bytes + weight <= self.bytes_max * room);
+        let fits = inner.queued.len() < self.messages_max * factor
+            && (inner.queued.is_empty() || inner.bytes + weight <= self.bytes_max * factor);
         if !fits {
             return Err(Box::new(envelope));
         }
         inner.bytes += weight;
-        inner.waiting.push_back(Waiting { envelope, since: now });
+        inner.queued.push_back(Queued { envelope, since: now });
         Ok(())
     }
 
@@ -132,18 +132,18 @@ impl Queue {
     pub fn take(&self, bytes_max: usize, into: &mut Vec<Envelope>) -> usize {
         let mut inner = self.lock();
         let mut bytes = 0;
-        while let Some(next) = inner.waiting.front() {
+        while let Some(next) = inner.queued.front() {
             let weight = weight(&next.envelope);
-            if !into.is_empty() && (bytes + weight > bytes_max || into.len() >= TAKEN_MAX) {
+            if !into.is_empty() && (bytes + weight > bytes_max || into.len() >= BATCH_MAX) {
                 break;
             }
-            let Some(next) = inner.waiting.pop_front() else { break };
+            let Some(next) = inner.queued.pop_front() else { break };
             bytes += weight;
             self.taken.fetch_max(next.envelope.op.seq, Ordering::Relaxed);
             into.push(next.envelope);
         }
         inner.bytes = inner.bytes.saturating_sub(bytes);
-        let left = !inner.waiting.is_empty();
+        let left = !inner.queued.is_empty();
         drop(inner);
         if left {
             self.wake();
@@ -158,24 +158,23 @@ impl Queue {
 
     /// Removes the messages queued at or before `before`, and the requests past their deadline.
     pub fn expire(&self, before: Tick, now: Tick) -> Vec<Envelope> {
-        self.extract(|waiting| {
-            waiting.since <= before
-                || (waiting.envelope.body.is_request() && waiting.envelope.deadline <= now)
+        self.extract(|queued| {
+            queued.since <= before || (queued.envelope.body.is_request() && queued.envelope.deadline <= now)
         })
     }
 
     /// Removes the matching messages.
     pub fn remove(&self, matches: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
-        self.extract(|waiting| matches(&waiting.envelope))
+        self.extract(|queued| matches(&queued.envelope))
     }
 
     /// The queued pages.
     pub fn pages(&self) -> Vec<Header> {
         let inner = self.lock();
         inner
-            .waiting
+            .queued
             .iter()
-            .map(|waiting| Header::of(&waiting.envelope))
+            .map(|queued| Header::of(&queued.envelope))
             .filter(|header| header.is_page)
             .collect()
     }
@@ -195,22 +194,22 @@ impl Queue {
         std::mem::take(&mut self.lock().cancelled)
     }
 
-    fn extract(&self, stale: impl Fn(&Waiting) -> bool) -> Vec<Envelope> {
+    fn extract(&self, stale: impl Fn(&Queued) -> bool) -> Vec<Envelope> {
         let mut inner = self.lock();
-        if !inner.waiting.iter().any(&stale) {
+        if !inner.queued.iter().any(&stale) {
             return Vec::new();
         }
-        let (expired, kept): (VecDeque<_>, VecDeque<_>) = inner.waiting.drain(..).partition(stale);
-        inner.bytes = kept.iter().map(|waiting| weight(&waiting.envelope)).sum();
-        inner.waiting = kept;
-        expired.into_iter().map(|waiting| waiting.envelope).collect()
+        let (expired, remaining): (VecDeque<_>, VecDeque<_>) = inner.queued.drain(..).partition(stale);
+        inner.bytes = remaining.iter().map(|queued| weight(&queued.envelope)).sum();
+        inner.queued = remaining;
+        expired.into_iter().map(|queued| queued.envelope).collect()
     }
 
     /// Removes all messages.
     pub fn drain(&self) -> Vec<Envelope> {
         let mut inner = self.lock();
         inner.bytes = 0;
-        std::mem::take(&mut inner.waiting).into_iter().map(|waiting| waiting.envelope).collect()
+        std::mem::take(&mut inner.queued).into_iter().map(|queued| queued.envelope).collect()
     }
 
     /// The total weight of the queued messages.
@@ -219,7 +218,7 @@ impl Queue {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.lock().waiting.is_empty()
+        self.lock().queued.is_empty()
     }
 }
 
@@ -234,8 +233,8 @@ mod tests {
         for seq in 0..4 {
             queue.push(request(seq, 10), Tick(0)).unwrap();
         }
-        let back = queue.push(request(4, 10), Tick(0)).unwrap_err();
-        assert_eq!(back.op.seq, 4);
+        let returned = queue.push(request(4, 10), Tick(0)).unwrap_err();
+        assert_eq!(returned.op.seq, 4);
         for _ in 0..12 {
             queue.push(gossip(), Tick(0)).unwrap();
         }
@@ -275,9 +274,9 @@ mod tests {
         queue.push(request(1, 0), Tick(10)).unwrap();
         queue.push(late, Tick(90)).unwrap();
         queue.push(request(3, 0), Tick(90)).unwrap();
-        let gone: Vec<u64> =
+        let expired: Vec<u64> =
             queue.expire(Tick(20), Tick(100)).iter().map(|envelope| envelope.op.seq).collect();
-        assert_eq!(gone, [1, 2]);
+        assert_eq!(expired, [1, 2]);
         assert_eq!(queue.drain().len(), 1);
         assert!(queue.expire(Tick(1000), Tick(1000)).is_empty());
     }

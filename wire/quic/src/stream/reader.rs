@@ -6,7 +6,7 @@
 mod large;
 
 use crate::rejection::CLOSE_MALFORMED;
-use crate::stream::writer::Port;
+use crate::stream::writer::Handler;
 use anser_proto::frame::{FrameError, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
 use bytes::{Bytes, BytesMut};
 pub(crate) use large::read_large;
@@ -56,12 +56,12 @@ impl Frames {
     /// Appends the missing bytes of the partial frame's prefix or, if that is complete, of its content.
     /// Returns the rest of the chunk.
     fn fill<'a>(&mut self, chunk: &'a [u8], max: usize) -> Result<&'a [u8], FrameError> {
-        let whole = match length(&self.partial, max)? {
+        let target = match length(&self.partial, max)? {
             Some(length) => LENGTH_BYTES + length,
             None => LENGTH_BYTES,
         };
-        let lacking = whole.saturating_sub(self.partial.len()).min(chunk.len());
-        let (taken, rest) = chunk.split_at(lacking);
+        let missing = target.saturating_sub(self.partial.len()).min(chunk.len());
+        let (taken, rest) = chunk.split_at(missing);
         self.partial.extend_from_slice(taken);
         Ok(rest)
     }
@@ -90,20 +90,20 @@ fn length(bytes: &[u8], max: usize) -> Result<Option<usize>, FrameError> {
 }
 
 /// A frame's content, and the bytes after the frame.
-type Cut<'a> = (&'a [u8], &'a [u8]);
+type SplitFrame<'a> = (&'a [u8], &'a [u8]);
 
 /// Splits off the first frame, if it is complete.
-fn split(bytes: &[u8], max: usize) -> Result<Option<Cut<'_>>, FrameError> {
+fn split(bytes: &[u8], max: usize) -> Result<Option<SplitFrame<'_>>, FrameError> {
     Ok(length(bytes, max)?.and_then(|length| bytes.get(LENGTH_BYTES..)?.split_at_checked(length)))
 }
 
 /// Reads a lane until it ends.
-pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, port: Arc<dyn Port>) {
+pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, handler: Arc<dyn Handler>) {
     let mut frames = Frames::default();
     let mut chunks: [Bytes; CHUNKS] = std::array::from_fn(|_| Bytes::new());
     let mut batch = Vec::new();
     while let Ok(Some(count)) = stream.read_chunks(&mut chunks).await {
-        let now = port.now();
+        let now = handler.now();
         let mut bytes = 0;
         let mut outcome = Ok(());
         for chunk in chunks.iter_mut().take(count) {
@@ -111,7 +111,7 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, po
             bytes += chunk.len();
             outcome = outcome.and_then(|()| {
                 frames.feed(&chunk, LANE_FRAME_BYTES_MAX, |content| {
-                    batch.push(port.decode(content, now)?);
+                    batch.push(handler.decode(content, now)?);
                     Ok(())
                 })
             });
@@ -119,7 +119,7 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, po
         if !batch.is_empty() {
             // The next batch will probably be of a similar size.
             let next = Vec::with_capacity(batch.len());
-            port.deliver(std::mem::replace(&mut batch, next), bytes);
+            handler.deliver(std::mem::replace(&mut batch, next), bytes);
         }
         if let Err(error) = outcome {
             close_malformed(&connection, error);

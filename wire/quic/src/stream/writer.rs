@@ -22,7 +22,7 @@ const WRITE_BYTES_MAX: usize = 64 * 1024;
 const DRAIN_MS: u64 = 700;
 
 /// Connects the readers and writers of a connection to its owner: a peer's link, a session or a client.
-pub(crate) trait Port: Send + Sync + 'static {
+pub(crate) trait Handler: Send + Sync + 'static {
     /// The owner's clock.
     fn now(&self) -> Tick;
     /// Decodes a frame's content, and fills in the authenticated sender.
@@ -56,13 +56,13 @@ pub(crate) trait Port: Send + Sync + 'static {
 
 /// Whether a connection's writers are running, draining or stopped. It only advances in that order.
 #[derive(Debug, Default)]
-pub(crate) struct Liveness(AtomicU8);
+pub(crate) struct WriterState(AtomicU8);
 
 const RUNNING: u8 = 0;
 const DRAINING: u8 = 1;
 const STOPPED: u8 = 2;
 
-impl Liveness {
+impl WriterState {
     /// Makes the writers end once their queues are empty.
     pub fn drain(&self) {
         self.0.fetch_max(DRAINING, Ordering::AcqRel);
@@ -85,26 +85,26 @@ impl Liveness {
 /// Drains one queue into a connection.
 #[derive(Clone)]
 pub(crate) struct Writer {
-    pub port: Arc<dyn Port>,
+    pub handler: Arc<dyn Handler>,
     pub queue: Arc<Queue>,
-    pub liveness: Arc<Liveness>,
+    pub state: Arc<WriterState>,
 }
 
 impl Writer {
     /// Writes frames to one stream until the connection closes, or the writer is stopped or drained.
     pub async fn run_lane(self, stream: SendStream) {
         self.write_frames(stream).await;
-        self.hand_over();
+        self.pass_wakeup();
     }
 
     /// Like [`Writer::run_lane`], but gives each message its own stream.
     pub async fn run_streams(self, connection: Connection) {
         StreamWriter::new(&self, &connection).run().await;
-        self.hand_over();
+        self.pass_wakeup();
     }
 
     /// Passes a wakeup that this writer may have consumed on to the next writer.
-    fn hand_over(&self) {
+    fn pass_wakeup(&self) {
         if !self.queue.is_empty() {
             self.queue.wake();
         }
@@ -114,12 +114,12 @@ impl Writer {
         let mut batch = Vec::new();
         loop {
             let ready = self.queue.ready();
-            if self.liveness.is_stopped() {
+            if self.state.is_stopped() {
                 break;
             }
             let weight = self.queue.take(WRITE_BYTES_MAX, &mut batch);
             if batch.is_empty() {
-                if !self.liveness.is_running() {
+                if !self.state.is_running() {
                     break;
                 }
                 ready.await;
@@ -129,36 +129,36 @@ impl Writer {
             if written.is_empty() {
                 continue;
             }
-            self.port.wrote(messages, written.len());
+            self.handler.wrote(messages, written.len());
             if stream.write_chunk(written).await.is_err() {
                 return;
             }
         }
         let _ = stream.finish();
-        if !self.liveness.is_stopped() {
+        if !self.state.is_stopped() {
             let _ = tokio::time::timeout(Duration::from_millis(DRAIN_MS), stream.stopped()).await;
         }
     }
 
     fn encode(&self, batch: &mut Vec<Envelope>, weight: usize) -> (usize, Bytes) {
-        let now = self.port.now();
+        let now = self.handler.now();
         let mut buffer = BytesMut::with_capacity(weight.min(2 * WRITE_BYTES_MAX));
         let mut messages = 0;
         // By reference, because envelopes are large and few need to be cloned.
         for envelope in batch.iter() {
             if is_late(envelope, now) {
-                self.port.unsent(vec![envelope.clone()], Refusal::NotSent);
+                self.handler.unsent(vec![envelope.clone()], Refusal::NotSent);
             } else if envelope.body.payload_bytes() > LANE_FRAME_BYTES_MAX {
-                self.port.large(envelope.clone());
+                self.handler.large(envelope.clone());
             } else {
                 let start = buffer.len();
                 match frame::encode(envelope, now, &mut buffer) {
                     Ok(()) if buffer.len() - start <= LANE_FRAME_BYTES_MAX => messages += 1,
                     Ok(()) => {
                         buffer.truncate(start);
-                        self.port.large(envelope.clone());
+                        self.handler.large(envelope.clone());
                     }
-                    Err(_) => self.port.unsent(vec![envelope.clone()], Refusal::NotSent),
+                    Err(_) => self.handler.unsent(vec![envelope.clone()], Refusal::NotSent),
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! Calls from clients and operators: multiplexing, authorization, limits and errors.
 
-use super::harness::{Authority, Node, PATIENCE, Settings, put, value_of};
+use super::harness::{Node, Settings, TIMEOUT, TestCa, put, value_of};
 use crate::{CallError, ConnectError, Kind, Limits, OUTSTANDING_MAX, Rejection};
 use anser_proto::admin::AdminRequest;
 use anser_proto::{Body, Refusal, Role};
@@ -9,16 +9,16 @@ use tokio::task::JoinSet;
 
 #[tokio::test]
 async fn concurrent_calls_share_one_lane_and_get_their_own_replies() {
-    let authority = Authority::new("prod");
-    let node = authority.node("a");
-    let connection = authority.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
+    let ca = TestCa::new("prod");
+    let node = ca.node("a");
+    let connection = ca.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
     assert_eq!(connection.node(), node.id);
     let mut calls = JoinSet::new();
     for call in 0..5000u32 {
         let connection = connection.clone();
         calls.spawn(async move {
             let value = call.to_le_bytes().to_vec();
-            let answer = connection.call(Role::Coordinator, put(value.clone()), PATIENCE).await.unwrap();
+            let answer = connection.call(Role::Coordinator, put(value.clone()), TIMEOUT).await.unwrap();
             assert_eq!(value_of(answer), value);
         });
     }
@@ -28,26 +28,26 @@ async fn concurrent_calls_share_one_lane_and_get_their_own_replies() {
     assert_eq!(connection.outstanding(), 0);
     assert_eq!(node.handle.sessions(), 1);
     drop(connection);
-    node.told.until(|seen| seen.closed == seen.opened && seen.opened.len() == 1).await;
+    node.sink.until(|events| events.closed == events.opened && events.opened.len() == 1).await;
     assert_eq!(node.handle.sessions(), 0);
 }
 
 #[tokio::test]
 async fn values_of_all_sizes_travel_in_both_directions() {
-    let authority = Authority::new("prod");
-    let node = authority.node("a");
-    let connection = authority.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
+    let ca = TestCa::new("prod");
+    let node = ca.node("a");
+    let connection = ca.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
     for bytes in [0, 1, 32 * 1024 - 200, 32 * 1024, 100_000, 16 << 20] {
         let value: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8).collect();
-        let answer = connection.call(Role::Coordinator, put(value.clone()), PATIENCE).await.unwrap();
+        let answer = connection.call(Role::Coordinator, put(value.clone()), TIMEOUT).await.unwrap();
         assert!(value_of(answer) == value, "{bytes}");
     }
 }
 
 #[tokio::test]
 async fn session_requests_are_authorized_by_certificate_kind() {
-    let authority = Authority::new("prod");
-    let node = authority.node("a");
+    let ca = TestCa::new("prod");
+    let node = ca.node("a");
     let describe = || Body::Admin(AdminRequest::DescribeNode);
     for (kind, role, body, allowed) in [
         (Kind::Client, Role::Coordinator, put(vec![1]), true),
@@ -58,32 +58,32 @@ async fn session_requests_are_authorized_by_certificate_kind() {
         (Kind::Operator, Role::Coordinator, describe(), false),
         (Kind::Operator, Role::Replica, crate::tests::samples::request(1, 10).body, false),
     ] {
-        let connection = authority.client(kind).connect(node.address(), PATIENCE).await.unwrap();
-        let answer = connection.call(role, body, PATIENCE).await.unwrap();
+        let connection = ca.client(kind).connect(node.address(), TIMEOUT).await.unwrap();
+        let answer = connection.call(role, body, TIMEOUT).await.unwrap();
         assert_eq!(answer != Body::Refused(Refusal::NotAllowed), allowed, "{kind} {role:?}");
     }
 }
 
 #[tokio::test]
 async fn failed_calls_report_whether_they_were_sent() {
-    let authority = Authority::new("prod");
-    let mut settings = Settings::new(authority.credentials(Kind::Node, "a"));
+    let ca = TestCa::new("prod");
+    let mut settings = Settings::new(ca.credentials(Kind::Node, "a"));
     settings.mute = true;
     let node = Node::start(settings);
-    let connection = authority.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
-    let begun = Instant::now();
+    let connection = ca.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
+    let started = Instant::now();
     let late = connection.call(Role::Coordinator, put(vec![1]), Duration::from_millis(100)).await;
     assert_eq!(late, Err(CallError::TimedOut));
-    assert!(begun.elapsed() < PATIENCE);
+    assert!(started.elapsed() < TIMEOUT);
     let lost = {
         let connection = connection.clone();
-        tokio::spawn(async move { connection.call(Role::Coordinator, put(vec![1]), PATIENCE).await })
+        tokio::spawn(async move { connection.call(Role::Coordinator, put(vec![1]), TIMEOUT).await })
     };
-    node.told.until(|seen| seen.requests == 2).await;
+    node.sink.until(|events| events.requests == 2).await;
     drop(node);
     assert_eq!(lost.await.unwrap(), Err(CallError::Lost));
     assert!(connection.is_closed());
-    let after = connection.call(Role::Coordinator, put(vec![1]), PATIENCE).await;
+    let after = connection.call(Role::Coordinator, put(vec![1]), TIMEOUT).await;
     assert_eq!(after, Err(CallError::NotSent));
 }
 
@@ -92,12 +92,12 @@ const REFUSED_WITHIN: Duration = Duration::from_secs(10);
 
 #[tokio::test]
 async fn outstanding_calls_are_bounded() {
-    let authority = Authority::new("prod");
-    let mut settings = Settings::new(authority.credentials(Kind::Node, "a"));
+    let ca = TestCa::new("prod");
+    let mut settings = Settings::new(ca.credentials(Kind::Node, "a"));
     settings.mute = true;
     settings.limits = Limits { session_requests_max: 100, ..Limits::default() };
     let node = Node::start(settings);
-    let connection = authority.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
+    let connection = ca.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
     let mut calls = JoinSet::new();
     for _ in 0..OUTSTANDING_MAX + 10 {
         let connection = connection.clone();
@@ -113,37 +113,37 @@ async fn outstanding_calls_are_bounded() {
         }
     }
     assert_eq!((refused_here, refused_there, timed_out), (10, OUTSTANDING_MAX - 100, 100));
-    assert_eq!(node.told.see(|seen| seen.requests), 100);
+    assert_eq!(node.sink.inspect(|events| events.requests), 100);
 }
 
 #[tokio::test]
 async fn sessions_are_bounded() {
-    let authority = Authority::new("prod");
-    let mut settings = Settings::new(authority.credentials(Kind::Node, "a"));
+    let ca = TestCa::new("prod");
+    let mut settings = Settings::new(ca.credentials(Kind::Node, "a"));
     settings.limits = Limits { sessions_max: 1, ..Limits::default() };
     let node = Node::start(settings);
-    let client = authority.client(Kind::Client);
-    let first = client.connect(node.address(), PATIENCE).await.unwrap();
-    let second = client.connect(node.address(), PATIENCE).await.err().unwrap();
+    let client = ca.client(Kind::Client);
+    let first = client.connect(node.address(), TIMEOUT).await.unwrap();
+    let second = client.connect(node.address(), TIMEOUT).await.err().unwrap();
     assert_eq!(second.rejection(), Some(Rejection::TooManySessions), "{second}");
     assert!(!second.is_not_allowed());
     first.close();
-    node.told.until(|seen| seen.closed.len() == 1).await;
-    client.connect(node.address(), PATIENCE).await.unwrap();
+    node.sink.until(|events| events.closed.len() == 1).await;
+    client.connect(node.address(), TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
 async fn calls_over_the_session_byte_limit_are_answered_or_refused() {
-    let authority = Authority::new("prod");
-    let mut settings = Settings::new(authority.credentials(Kind::Node, "a"));
+    let ca = TestCa::new("prod");
+    let mut settings = Settings::new(ca.credentials(Kind::Node, "a"));
     settings.limits = Limits { session_bytes_max: 1 << 20, ..Limits::default() };
     let node = Node::start(settings);
-    let connection = authority.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
+    let connection = ca.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
     let value = vec![7; 900_000];
     let mut calls = JoinSet::new();
     for _ in 0..20 {
         let (connection, value) = (connection.clone(), value.clone());
-        calls.spawn(async move { connection.call(Role::Coordinator, put(value), PATIENCE).await });
+        calls.spawn(async move { connection.call(Role::Coordinator, put(value), TIMEOUT).await });
     }
     let (mut answered, mut refused) = (0, 0);
     while let Some(done) = calls.join_next().await {
@@ -158,11 +158,11 @@ async fn calls_over_the_session_byte_limit_are_answered_or_refused() {
 
 #[tokio::test]
 async fn connecting_to_a_silent_address_times_out() {
-    let authority = Authority::new("prod");
+    let ca = TestCa::new("prod");
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     let timeout = Duration::from_millis(300);
-    let error = authority.client(Kind::Client).connect(silent.local_addr().unwrap(), timeout).await.err();
+    let error = ca.client(Kind::Client).connect(silent.local_addr().unwrap(), timeout).await.err();
     assert!(matches!(error, Some(ConnectError::TimedOut { .. })), "{error:?}");
-    assert!(begun.elapsed() < PATIENCE);
+    assert!(started.elapsed() < TIMEOUT);
 }

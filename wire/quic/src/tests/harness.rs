@@ -24,23 +24,23 @@ pub(super) const LOOPBACK: SocketAddr =
 /// be busy.
 const CONNECTED_WITHIN_MS: u64 = 10_000;
 /// The timeout of every wait in a test.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
-static BORN: LazyLock<Instant> = LazyLock::new(Instant::now);
+static CLOCK_START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 pub(super) fn now() -> Tick {
     // Starts above zero, so that durations can be subtracted from it.
-    Tick(BORN.elapsed().as_micros() as u64).plus_ms(10_000)
+    Tick(CLOCK_START.elapsed().as_micros() as u64).plus_ms(10_000)
 }
 
-pub(super) struct Authority {
+pub(super) struct TestCa {
     pub ca: PemPair,
     pub cluster: &'static str,
 }
 
-impl Authority {
-    pub fn new(cluster: &'static str) -> Authority {
-        Authority { ca: create_ca(cluster).unwrap(), cluster }
+impl TestCa {
+    pub fn new(cluster: &'static str) -> TestCa {
+        TestCa { ca: create_ca(cluster).unwrap(), cluster }
     }
 
     pub fn credentials(&self, kind: Kind, name: &str) -> Credentials {
@@ -96,19 +96,19 @@ pub(super) struct Node {
     pub id: NodeId,
     pub network: NodeNetwork,
     pub handle: NetworkHandle,
-    pub told: Arc<Told>,
+    pub sink: Arc<RecordingSink>,
 }
 
 /// An [`InboundSink`] that records events and, unless muted, answers requests.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct RecordingSink {
     handle: Mutex<Option<NetworkHandle>>,
     mute: bool,
-    state: Mutex<Seen>,
+    state: Mutex<Events>,
 }
 
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct Events {
     pub answers: Vec<(Source, Envelope)>,
     pub requests: usize,
     /// The [`mark`] of each received request.
@@ -118,7 +118,7 @@ pub(super) struct Seen {
     pub up: Vec<NodeId>,
     pub down: Vec<NodeId>,
     pub learned: Vec<(NodeId, SocketAddr)>,
-    pub spoke: Vec<(NodeId, Version)>,
+    pub versions: Vec<(NodeId, Version)>,
     pub rejected: Vec<&'static str>,
     pub opened: Vec<u32>,
     pub closed: Vec<u32>,
@@ -127,8 +127,8 @@ pub(super) struct Seen {
     pub non_members: Vec<NodeId>,
 }
 
-impl Told {
-    pub fn see<T>(&self, look: impl FnOnce(&mut Seen) -> T) -> T {
+impl RecordingSink {
+    pub fn inspect<T>(&self, look: impl FnOnce(&mut Events) -> T) -> T {
         look(&mut self.state.lock().unwrap())
     }
 
@@ -146,29 +146,29 @@ impl Told {
     }
 }
 
-impl InboundSink for Told {
+impl InboundSink for RecordingSink {
     fn is_member(&self, node: &NodeId) -> bool {
-        self.see(|seen| !seen.non_members.contains(node))
+        self.inspect(|events| !events.non_members.contains(node))
     }
 
     fn is_revoked(&self, identity: &Identity) -> bool {
-        self.see(|seen| seen.revoked.contains(&identity.name.as_str()))
+        self.inspect(|events| events.revoked.contains(&identity.name.as_str()))
     }
 
     fn deliver(&self, from: Source, batch: Vec<Envelope>) {
         let mut answers = Vec::new();
         {
-            let mut seen = self.state.lock().unwrap();
-            seen.batches += 1;
+            let mut events = self.state.lock().unwrap();
+            events.batches += 1;
             for envelope in batch {
                 match &envelope.body {
-                    Body::Gossip(_) => seen.gossip += 1,
+                    Body::Gossip(_) => events.gossip += 1,
                     body if body.is_request() => {
-                        seen.requests += 1;
-                        seen.taken.push(mark(&envelope));
+                        events.requests += 1;
+                        events.taken.push(mark(&envelope));
                         answers.extend(self.answer(&envelope).filter(|_| !self.mute));
                     }
-                    _ => seen.answers.push((from, envelope)),
+                    _ => events.answers.push((from, envelope)),
                 }
             }
         }
@@ -179,37 +179,37 @@ impl InboundSink for Told {
     }
 
     fn peer_up(&self, node: NodeId, _rtt: Duration) {
-        self.see(|seen| seen.up.push(node));
+        self.inspect(|events| events.up.push(node));
     }
 
     fn peer_down(&self, node: NodeId) {
-        self.see(|seen| seen.down.push(node));
+        self.inspect(|events| events.down.push(node));
     }
 
     fn learned(&self, node: NodeId, address: SocketAddr, version: Version, _hello: &Hello) {
-        self.see(|seen| {
-            seen.learned.push((node, address));
-            seen.spoke.push((node, version));
+        self.inspect(|events| {
+            events.learned.push((node, address));
+            events.versions.push((node, version));
         });
     }
 
     fn session_opened(&self, session: u32, _identity: &Identity) {
-        self.see(|seen| seen.opened.push(session));
+        self.inspect(|events| events.opened.push(session));
     }
 
     fn session_closed(&self, session: u32) {
-        self.see(|seen| seen.closed.push(session));
+        self.inspect(|events| events.closed.push(session));
     }
 
     fn rejected(&self, why: &'static str) {
-        self.see(|seen| seen.rejected.push(why));
+        self.inspect(|events| events.rejected.push(why));
     }
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
         // Breaks the reference cycle between the network and its sink.
-        self.told.handle.lock().unwrap().take();
+        self.sink.handle.lock().unwrap().take();
     }
 }
 
@@ -224,7 +224,7 @@ impl Node {
         start: impl FnOnce(NetworkConfig, Arc<dyn InboundSink>) -> Result<NodeNetwork, BindError>,
     ) -> Node {
         let id = settings.credentials.identity().node;
-        let told = Arc::new(Told { mute: settings.mute, ..Told::default() });
+        let sink = Arc::new(RecordingSink { mute: settings.mute, ..RecordingSink::default() });
         let clock: Clock = Arc::new(now);
         let config = NetworkConfig {
             credentials: settings.credentials,
@@ -236,17 +236,17 @@ impl Node {
             clock,
             limits: settings.limits,
         };
-        let network = start(config, Arc::clone(&told) as Arc<dyn InboundSink>).unwrap();
+        let network = start(config, Arc::clone(&sink) as Arc<dyn InboundSink>).unwrap();
         let handle = network.handle();
-        *told.handle.lock().unwrap() = Some(handle.clone());
-        Node { id, network, handle, told }
+        *sink.handle.lock().unwrap() = Some(handle.clone());
+        Node { id, network, handle, sink }
     }
 
     pub fn address(&self) -> SocketAddr {
         self.network.quic_address()
     }
 
-    pub fn knows(&self, other: &Node) {
+    pub fn add_peer(&self, other: &Node) {
         self.handle.set_address(other.id, other.address());
     }
 
@@ -267,12 +267,12 @@ impl Node {
     }
 
     /// Sends `count` small requests and waits for their replies.
-    pub async fn ask(&self, to: NodeId, count: usize) {
-        let before = self.told.see(|seen| seen.answers.len());
+    pub async fn round_trips(&self, to: NodeId, count: usize) {
+        let before = self.sink.inspect(|events| events.answers.len());
         self.handle.send((0..count as u64).map(|seq| self.request(to, seq, 100)).collect());
-        self.told.until(|seen| seen.answers.len() == before + count).await;
-        self.told.see(|seen| {
-            for (source, answer) in seen.answers.drain(..) {
+        self.sink.until(|events| events.answers.len() == before + count).await;
+        self.sink.inspect(|events| {
+            for (source, answer) in events.answers.drain(..) {
                 assert_eq!((source, answer.from.node), (Source::Node(to), to), "{answer:?}");
                 assert_eq!(answer.body, Body::Replicated(ReplicaReply::Durable));
             }
@@ -282,21 +282,21 @@ impl Node {
 
 impl Node {
     /// Sends one request and waits for its reply, after discarding earlier replies.
-    pub async fn ask_after_refusal(&self, to: NodeId) {
-        self.told.see(|seen| seen.answers.clear());
-        self.ask(to, 1).await;
+    pub async fn round_trip_after_refusal(&self, to: NodeId) {
+        self.sink.inspect(|events| events.answers.clear());
+        self.round_trips(to, 1).await;
     }
 }
 
-impl Told {
+impl RecordingSink {
     /// Waits until the recorded events satisfy a condition.
-    pub async fn until(&self, mut seen: impl FnMut(&mut Seen) -> bool) {
+    pub async fn until(&self, mut events: impl FnMut(&mut Events) -> bool) {
         let waited = async {
-            while !self.see(&mut seen) {
+            while !self.inspect(&mut events) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        assert!(tokio::time::timeout(PATIENCE, waited).await.is_ok(), "timed out waiting for an event");
+        assert!(tokio::time::timeout(TIMEOUT, waited).await.is_ok(), "timed out waiting for an event");
     }
 }
 
@@ -347,9 +347,9 @@ pub(super) fn value_of(body: Body) -> Bytes {
 
 impl Node {
     /// Whether the node with the lower ID dialled the active connection; `None` if there is no connection.
-    pub fn kept(&self, peer: NodeId, purpose: anser_proto::hello::Purpose) -> Option<bool> {
+    pub fn dialled_by_lower_id(&self, peer: NodeId, purpose: anser_proto::hello::Purpose) -> Option<bool> {
         let known = self.handle.peer(peer)?;
         let link = known.links().into_iter().find(|link| link.purpose == purpose)?;
-        Some(link.kept()?.dialled_by == peer.min(self.id))
+        Some(link.active()?.dialled_by == peer.min(self.id))
     }
 }

@@ -1,24 +1,24 @@
 //! Messages between two nodes: lanes, bulk streams and datagrams.
 
-use super::harness::{Authority, Node, PATIENCE};
+use super::harness::{Node, TIMEOUT, TestCa};
 use crate::server::stats::{Direction, Traffic};
 use anser_proto::{Body, Refusal, Role};
 
 async fn pair() -> (Node, Node) {
-    let authority = Authority::new("prod");
-    let (a, b) = (authority.node("a"), authority.node("b"));
-    a.knows(&b);
+    let ca = TestCa::new("prod");
+    let (a, b) = (ca.node("a"), ca.node("b"));
+    a.add_peer(&b);
     (a, b)
 }
 
 #[tokio::test]
 async fn ten_thousand_pipelined_requests_are_each_answered_once() {
     let (a, b) = pair().await;
-    a.ask(b.id, 1).await;
+    a.round_trips(b.id, 1).await;
     for _ in 0..5 {
-        a.ask(b.id, 2000).await;
+        a.round_trips(b.id, 2000).await;
     }
-    let batches = b.told.see(|seen| (seen.requests, seen.batches));
+    let batches = b.sink.inspect(|events| (events.requests, events.batches));
     assert_eq!(batches.0, 10_001);
     assert!(batches.1 < 2000, "the messages of one wakeup are delivered together: {batches:?}");
     assert_eq!(a.handle.stats().messages(Traffic::Data, Direction::Sent), 10_001);
@@ -32,7 +32,7 @@ async fn large_messages_use_the_bulk_connection() {
     let sizes = [31 * 1024, 32 * 1024, 33 * 1024, 1 << 20, 16 << 20];
     let batch = sizes.iter().zip(0..).map(|(bytes, seq)| a.request(b.id, seq, *bytes)).collect();
     a.handle.send(batch);
-    a.told.until(|seen| seen.answers.len() == sizes.len()).await;
+    a.sink.until(|events| events.answers.len() == sizes.len()).await;
     assert!(b.handle.stats().messages(Traffic::Bulk, Direction::Received) >= 3);
     assert!(b.handle.stats().bytes(Traffic::Bulk, Direction::Received) > 17 << 20);
     assert!(b.handle.stats().messages(Traffic::Data, Direction::Received) >= 1);
@@ -42,16 +42,16 @@ async fn large_messages_use_the_bulk_connection() {
 async fn gossip_uses_datagrams_once_connected() {
     let (a, b) = pair().await;
     a.handle.send(vec![a.gossip(b.id)]);
-    b.told.until(|seen| seen.gossip == 1).await;
-    a.told.until(|seen| seen.up == [b.id]).await;
+    b.sink.until(|events| events.gossip == 1).await;
+    a.sink.until(|events| events.up == [b.id]).await;
     for _ in 0..20 {
         a.handle.send(vec![a.gossip(b.id)]);
     }
-    b.told.until(|seen| seen.gossip == 21).await;
+    b.sink.until(|events| events.gossip == 21).await;
     assert_eq!(b.handle.stats().messages(Traffic::Datagram, Direction::Received), 20);
-    assert_eq!(b.told.see(|seen| seen.learned[0]), (a.id, a.address()));
+    assert_eq!(b.sink.inspect(|events| events.learned[0]), (a.id, a.address()));
     b.handle.send(vec![b.gossip(a.id)]);
-    a.told.until(|seen| seen.gossip == 1).await;
+    a.sink.until(|events| events.gossip == 1).await;
 }
 
 #[tokio::test]
@@ -61,11 +61,11 @@ async fn node_may_not_send_client_requests_or_address_sessions() {
     let mut to_session = a.request(b.id, 2, 10);
     to_session.to.role = Role::Session;
     a.handle.send(vec![crate::tests::samples::with(a.request(b.id, 1, 10), client), to_session]);
-    a.told.until(|seen| seen.answers.len() == 2).await;
-    a.told.see(|seen| {
-        assert!(seen.answers.iter().all(|(_, answer)| answer.body == Body::Refused(Refusal::NotAllowed)));
+    a.sink.until(|events| events.answers.len() == 2).await;
+    a.sink.inspect(|events| {
+        assert!(events.answers.iter().all(|(_, answer)| answer.body == Body::Refused(Refusal::NotAllowed)));
     });
-    assert_eq!(b.told.see(|seen| seen.requests), 0);
+    assert_eq!(b.sink.inspect(|events| events.requests), 0);
 }
 
 #[tokio::test]
@@ -74,9 +74,9 @@ async fn sender_is_taken_from_the_certificate_not_the_frame() {
     let mut forged = a.request(b.id, 1, 10);
     forged.from.node = b.id;
     a.handle.send(vec![forged]);
-    a.told.until(|seen| seen.answers.len() == 1).await;
+    a.sink.until(|events| events.answers.len() == 1).await;
     assert_eq!(
-        a.told.see(|seen| seen.answers[0].1.to.node),
+        a.sink.inspect(|events| events.answers[0].1.to.node),
         a.id,
         "the reply goes to the authenticated sender"
     );
@@ -85,9 +85,9 @@ async fn sender_is_taken_from_the_certificate_not_the_frame() {
 #[tokio::test]
 async fn close_sends_queued_messages_and_notifies_peers() {
     let (a, b) = pair().await;
-    a.ask(b.id, 1).await;
+    a.round_trips(b.id, 1).await;
     a.handle.send((0..5000).map(|seq| a.request(b.id, seq, 200)).collect());
-    tokio::time::timeout(PATIENCE, a.network.close()).await.unwrap();
-    b.told.until(|seen| seen.requests == 5001).await;
-    b.told.until(|seen| seen.down == [a.id]).await;
+    tokio::time::timeout(TIMEOUT, a.network.close()).await.unwrap();
+    b.sink.until(|events| events.requests == 5001).await;
+    b.sink.until(|events| events.down == [a.id]).await;
 }

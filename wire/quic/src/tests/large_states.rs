@@ -1,7 +1,7 @@
 //! Frames over 64 MiB reach peers that support them. With older peers, the requester gets a refusal instead
 //! of a timeout.
 
-use super::harness::{Authority, Node, Settings};
+use super::harness::{Node, Settings, TestCa};
 use crate::Kind;
 use anser_model::GcGeneration;
 use anser_proto::frame::FRAME_BYTES_MAX;
@@ -13,17 +13,17 @@ const TOO_LARGE: Body = Body::Refused(Refusal::TooManySiblings);
 
 /// A current node, and a peer with these versions whose receive budget is smaller than the frames sent here.
 fn pair(versions: &'static [Version]) -> (Node, Node) {
-    let authority = Authority::new("prod");
-    let mut settings = Settings::patient(authority.credentials(Kind::Node, "b").speaking(versions));
+    let ca = TestCa::new("prod");
+    let mut settings = Settings::patient(ca.credentials(Kind::Node, "b").with_versions(versions));
     settings.limits.bulk_receive_bytes_max = FRAME_BYTES_MAX;
-    let (sender, peer) = (authority.node("a"), Node::start(settings));
-    sender.knows(&peer);
+    let (sender, peer) = (ca.node("a"), Node::start(settings));
+    sender.add_peer(&peer);
     (sender, peer)
 }
 
 async fn first_reply(node: &Node) -> Body {
-    node.told.until(|seen| !seen.answers.is_empty()).await;
-    node.told.see(|seen| seen.answers.remove(0).1.body)
+    node.sink.until(|events| !events.answers.is_empty()).await;
+    node.sink.inspect(|events| events.answers.remove(0).1.body)
 }
 
 #[tokio::test]

@@ -1,10 +1,10 @@
 //! Malformed input: random packets from unauthenticated senders, and invalid frames from authenticated
 //! clients.
 
-use super::harness::{Authority, LOOPBACK, PATIENCE, put, value_of};
+use super::harness::{LOOPBACK, TIMEOUT, TestCa, put, value_of};
 use crate::connection::dial::{Dialled, Target, dial};
-use crate::connection::handshake::Judge;
-use crate::connection::settings::{self, End};
+use crate::connection::handshake::HelloValidator;
+use crate::connection::settings::{self, Side};
 use crate::rejection::CLOSE_MALFORMED;
 use crate::{Credentials, Kind};
 use anser_proto::Role;
@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 
 async fn raw_session(credentials: &Credentials, address: SocketAddr) -> Dialled {
     let endpoint = settings::open_endpoint(LOOPBACK, credentials, 1, None).unwrap();
-    let config = settings::client_config(credentials, End::ClientDials).unwrap();
+    let config = settings::client_config(credentials, Side::ClientDials).unwrap();
     let identity = credentials.identity();
     let hello = Hello {
         cluster_name: identity.cluster.clone(),
@@ -24,10 +24,11 @@ async fn raw_session(credentials: &Credentials, address: SocketAddr) -> Dialled 
         purpose: Purpose::Session,
         bulk_port: None,
     };
-    let speaks = anser_proto::Version::ONE;
-    let judge = Judge { cluster_name: &identity.cluster, cluster: None, me: identity.node, speaks };
-    let target = Target { address, expected: None, timeout: PATIENCE };
-    dial(&endpoint, config, target, &hello, judge).await.unwrap()
+    let min_version = anser_proto::Version::ONE;
+    let validator =
+        HelloValidator { cluster_name: &identity.cluster, cluster: None, me: identity.node, min_version };
+    let target = Target { address, expected: None, timeout: TIMEOUT };
+    dial(&endpoint, config, target, &hello, validator).await.unwrap()
 }
 
 fn noise(length: usize) -> Vec<u8> {
@@ -36,9 +37,9 @@ fn noise(length: usize) -> Vec<u8> {
 
 #[tokio::test]
 async fn random_packets_do_not_disturb_sessions() {
-    let authority = Authority::new("prod");
-    let node = authority.node("a");
-    let connection = authority.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
+    let ca = TestCa::new("prod");
+    let node = ca.node("a");
+    let connection = ca.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
     let stranger = std::net::UdpSocket::bind(LOOPBACK).unwrap();
     for round in 0..2000 {
         let mut bytes = noise(round % 1400);
@@ -50,20 +51,20 @@ async fn random_packets_do_not_disturb_sessions() {
             let _ = stranger.send_to(&bytes, address);
         }
         if round % 100 == 0 {
-            let answer = connection.call(Role::Coordinator, put(vec![7]), PATIENCE).await.unwrap();
+            let answer = connection.call(Role::Coordinator, put(vec![7]), TIMEOUT).await.unwrap();
             assert_eq!(value_of(answer), vec![7]);
         }
     }
     assert_eq!(node.handle.sessions(), 1);
-    node.told.see(|seen| assert!(seen.rejected.is_empty() && seen.closed.is_empty()));
+    node.sink.inspect(|events| assert!(events.rejected.is_empty() && events.closed.is_empty()));
 }
 
 #[tokio::test]
 async fn malformed_frame_closes_only_its_own_connection() {
-    let authority = Authority::new("prod");
-    let node = authority.node("a");
-    let credentials = authority.credentials(Kind::Client, "c");
-    let good = authority.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
+    let ca = TestCa::new("prod");
+    let node = ca.node("a");
+    let credentials = ca.credentials(Kind::Client, "c");
+    let good = ca.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
     let hostile: [&[u8]; 5] = [
         &[0xff, 0xff, 0xff, 0xff],
         &[0, 0, 0, 0],
@@ -74,7 +75,7 @@ async fn malformed_frame_closes_only_its_own_connection() {
     for bytes in hostile {
         let mut session = raw_session(&credentials, node.address()).await;
         session.streams.send.write_all(bytes).await.unwrap();
-        let reason = tokio::time::timeout(PATIENCE, session.connection.closed()).await.unwrap();
+        let reason = tokio::time::timeout(TIMEOUT, session.connection.closed()).await.unwrap();
         let ConnectionError::ApplicationClosed(close) = &reason else { panic!("{reason}") };
         assert_eq!(close.error_code, CLOSE_MALFORMED, "{reason}");
         assert!(String::from_utf8_lossy(&close.reason).contains("frame"), "{reason}");
@@ -82,8 +83,8 @@ async fn malformed_frame_closes_only_its_own_connection() {
     let session = raw_session(&credentials, node.address()).await;
     let mut large = session.connection.open_uni().await.unwrap();
     large.write_all(&u32::MAX.to_le_bytes()).await.unwrap();
-    let reason = tokio::time::timeout(PATIENCE, session.connection.closed()).await.unwrap();
+    let reason = tokio::time::timeout(TIMEOUT, session.connection.closed()).await.unwrap();
     assert!(matches!(reason, ConnectionError::ApplicationClosed(_)), "{reason}");
-    good.call(Role::Coordinator, put(vec![1]), PATIENCE).await.unwrap();
-    node.told.until(|seen| seen.opened.len() == 7 && seen.closed.len() == 6).await;
+    good.call(Role::Coordinator, put(vec![1]), TIMEOUT).await.unwrap();
+    node.sink.until(|events| events.opened.len() == 7 && events.closed.len() == 6).await;
 }

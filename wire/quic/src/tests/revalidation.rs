@@ -1,6 +1,6 @@
 //! Open connections whose certificate loses its CA, expires or is revoked.
 
-use super::harness::{Authority, Node, PATIENCE, Settings, put};
+use super::harness::{Node, Settings, TIMEOUT, TestCa, put};
 use super::renewal::Holder;
 use crate::{ClientEndpoint, Credentials, Kind, Rejection, renew_until};
 use anser_proto::hello::Purpose;
@@ -10,47 +10,49 @@ use std::time::{Duration, SystemTime};
 /// Waits until `node` has no connection to `peer`.
 async fn until_disconnected(node: &Node, peer: &Node) {
     let purposes = [Purpose::Control, Purpose::Data, Purpose::Bulk];
-    node.told.until(|_| purposes.iter().all(|purpose| node.kept(peer.id, *purpose).is_none())).await;
+    node.sink
+        .until(|_| purposes.iter().all(|purpose| node.dialled_by_lower_id(peer.id, *purpose).is_none()))
+        .await;
 }
 
 #[tokio::test]
 async fn all_links_from_a_removed_ca_are_closed() {
-    let (old, new) = (Authority::new("prod"), Authority::new("prod"));
+    let (old, new) = (TestCa::new("prod"), TestCa::new("prod"));
     let [a, b, c] = ["a", "b", "c"].map(|name| Holder::new(&old, Kind::Node, name));
     let start = |holder: &Holder, by| Node::start(Settings::patient(holder.credentials(by, &[&old, &new])));
     let (node, stale, current) = (start(&a, &new), start(&b, &old), start(&c, &new));
     for peer in [&stale, &current] {
-        peer.knows(&node);
-        peer.ask(node.id, 1).await;
+        peer.add_peer(&node);
+        peer.round_trips(node.id, 1).await;
     }
     stale.handle.send(vec![stale.request(node.id, 1, 100_000)]);
-    stale.told.until(|seen| seen.answers.len() == 1).await;
+    stale.sink.until(|events| events.answers.len() == 1).await;
 
     node.handle.renew(a.credentials(&new, &[&new])).unwrap();
     until_disconnected(&node, &stale).await;
-    current.ask(node.id, 1).await;
-    node.told.see(|seen| assert_eq!(seen.down, [stale.id]));
+    current.round_trips(node.id, 1).await;
+    node.sink.inspect(|events| assert_eq!(events.down, [stale.id]));
 }
 
 #[tokio::test]
 async fn a_busy_session_from_a_removed_ca_is_closed() {
-    let (old, new) = (Authority::new("prod"), Authority::new("prod"));
+    let (old, new) = (TestCa::new("prod"), TestCa::new("prod"));
     let holder = Holder::new(&old, Kind::Node, "a");
     let node = Node::start(Settings { mute: true, ..Settings::new(holder.credentials(&old, &[&old])) });
-    let session = old.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
+    let session = old.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
     assert!(session.is_trusted_by(&old.credentials(Kind::Client, "web")));
     assert!(!session.is_trusted_by(&new.credentials(Kind::Client, "web")));
     let rotate = async {
-        node.told.until(|seen| seen.requests == 1).await;
+        node.sink.until(|events| events.requests == 1).await;
         node.handle.renew(holder.credentials(&new, &[&new])).unwrap();
     };
-    let (answer, ()) = tokio::join!(session.call(Role::Coordinator, put(vec![1]), PATIENCE), rotate);
+    let (answer, ()) = tokio::join!(session.call(Role::Coordinator, put(vec![1]), TIMEOUT), rotate);
     assert!(answer.is_err() && session.is_closed());
 }
 
 #[tokio::test]
 async fn expiry_closes_sessions_and_keeps_links() {
-    let authority = Authority::new("prod");
+    let authority = TestCa::new("prod");
     let (ca, expires) = (&authority.ca, SystemTime::now() + Duration::from_secs(5));
     let short_lived = |kind| {
         let Holder(leaf) = Holder::new(&authority, kind, "b");
@@ -58,38 +60,38 @@ async fn expiry_closes_sessions_and_keeps_links() {
         Credentials::from_pem(&ca.certificate, &certificate, &leaf.key).unwrap()
     };
     let (node, peer) = (authority.node("a"), Node::start(Settings::patient(short_lived(Kind::Node))));
-    peer.knows(&node);
-    peer.ask(node.id, 1).await;
+    peer.add_peer(&node);
+    peer.round_trips(node.id, 1).await;
     let expiring =
-        ClientEndpoint::new(short_lived(Kind::Client)).connect(node.address(), PATIENCE).await.unwrap();
-    let valid = authority.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
-    let to_peer = authority.client(Kind::Client).connect(peer.address(), PATIENCE).await.unwrap();
+        ClientEndpoint::new(short_lived(Kind::Client)).connect(node.address(), TIMEOUT).await.unwrap();
+    let valid = authority.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
+    let to_peer = authority.client(Kind::Client).connect(peer.address(), TIMEOUT).await.unwrap();
 
-    node.told.until(|_| expiring.is_closed()).await;
+    node.sink.until(|_| expiring.is_closed()).await;
     assert!(peer.handle.is_certificate_expired() && !node.handle.is_certificate_expired());
     assert!(to_peer.is_trusted_by(&authority.credentials(Kind::Client, "web")), "expiry is no CA change");
-    valid.call(Role::Coordinator, put(vec![1]), PATIENCE).await.unwrap();
-    peer.ask(node.id, 1).await;
-    node.told.see(|seen| assert_eq!(seen.rejected, [Rejection::Expired.words()]));
+    valid.call(Role::Coordinator, put(vec![1]), TIMEOUT).await.unwrap();
+    peer.round_trips(node.id, 1).await;
+    node.sink.inspect(|events| assert_eq!(events.rejected, [Rejection::Expired.words()]));
 }
 
 #[tokio::test]
 async fn revocation_closes_connections_and_rejects_new_ones_with_a_reason_known_to_the_client() {
-    let authority = Authority::new("prod");
+    let authority = TestCa::new("prod");
     let (node, peer) = (authority.node("a"), authority.node("leaked"));
-    peer.knows(&node);
-    peer.ask(node.id, 1).await;
+    peer.add_peer(&node);
+    peer.round_trips(node.id, 1).await;
     let connect = async |versions| {
-        let credentials = authority.credentials(Kind::Operator, "leaked").speaking(versions);
-        ClientEndpoint::new(credentials).connect(node.address(), PATIENCE).await
+        let credentials = authority.credentials(Kind::Operator, "leaked").with_versions(versions);
+        ClientEndpoint::new(credentials).connect(node.address(), TIMEOUT).await
     };
     let session = connect(&Version::ALL).await.unwrap();
-    let other = authority.client(Kind::Client).connect(node.address(), PATIENCE).await.unwrap();
+    let other = authority.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
 
-    node.told.see(|seen| seen.revoked.push("leaked"));
+    node.sink.inspect(|events| events.revoked.push("leaked"));
     assert_eq!(connect(&Version::ALL).await.err().unwrap().rejection(), Some(Rejection::Revoked));
     assert_eq!(connect(&[Version::TWO]).await.err().unwrap().rejection(), Some(Rejection::BadCertificate));
-    node.told.until(|_| session.is_closed()).await;
+    node.sink.until(|_| session.is_closed()).await;
     until_disconnected(&node, &peer).await;
-    other.call(Role::Coordinator, put(vec![1]), PATIENCE).await.unwrap();
+    other.call(Role::Coordinator, put(vec![1]), TIMEOUT).await.unwrap();
 }

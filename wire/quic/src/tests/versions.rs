@@ -1,6 +1,6 @@
 //! Version negotiation: each connection uses the newest protocol version that both sides support.
 
-use super::harness::{Authority, Node, PATIENCE, Settings, put, value_of};
+use super::harness::{Node, Settings, TIMEOUT, TestCa, put, value_of};
 use crate::{ClientEndpoint, Kind, Rejection};
 use anser_proto::{Role, Version};
 
@@ -12,7 +12,7 @@ const ALL: &[Version] = &Version::ALL;
 
 #[tokio::test]
 async fn nodes_negotiate_the_newest_common_version_in_either_direction() {
-    let authority = Authority::new("prod");
+    let ca = TestCa::new("prod");
     for (ours, theirs, expected) in [
         (ALL, ALL, Version::NEWEST),
         (ALL, SECOND, Version::TWO),
@@ -22,22 +22,23 @@ async fn nodes_negotiate_the_newest_common_version_in_either_direction() {
         (FIRST, FIRST, Version::ONE),
     ] {
         let node = |name, versions| {
-            Node::start(Settings::patient(authority.credentials(Kind::Node, name).speaking(versions)))
+            Node::start(Settings::patient(ca.credentials(Kind::Node, name).with_versions(versions)))
         };
         let (a, b) = (node("a", ours), node("b", theirs));
-        a.knows(&b);
-        a.ask(b.id, 10).await;
-        a.told.until(|seen| seen.spoke.contains(&(b.id, expected))).await;
-        b.told.until(|seen| seen.spoke.contains(&(a.id, expected))).await;
+        a.add_peer(&b);
+        a.round_trips(b.id, 10).await;
+        a.sink.until(|events| events.versions.contains(&(b.id, expected))).await;
+        b.sink.until(|events| events.versions.contains(&(a.id, expected))).await;
         for node in [&a, &b] {
-            node.told.see(|seen| assert!(seen.spoke.iter().all(|(_, version)| *version == expected)));
+            node.sink
+                .inspect(|events| assert!(events.versions.iter().all(|(_, version)| *version == expected)));
         }
     }
 }
 
 #[tokio::test]
 async fn clients_and_nodes_of_different_releases_interoperate() {
-    let authority = Authority::new("prod");
+    let ca = TestCa::new("prod");
     for (client, node, expected) in [
         (ALL, ALL, Version::NEWEST),
         (ALL, SECOND, Version::TWO),
@@ -45,32 +46,32 @@ async fn clients_and_nodes_of_different_releases_interoperate() {
         (ALL, FIRST, Version::ONE),
         (FIRST, ALL, Version::ONE),
     ] {
-        let credentials = authority.credentials(Kind::Node, "a").speaking(node);
+        let credentials = ca.credentials(Kind::Node, "a").with_versions(node);
         let node = Node::start(Settings::new(credentials));
-        let client = ClientEndpoint::new(authority.credentials(Kind::Client, "someone").speaking(client));
-        let connection = client.connect(node.address(), PATIENCE).await.unwrap();
+        let client = ClientEndpoint::new(ca.credentials(Kind::Client, "someone").with_versions(client));
+        let connection = client.connect(node.address(), TIMEOUT).await.unwrap();
         assert_eq!(connection.version(), expected);
-        let answer = connection.call(Role::Coordinator, put(vec![7]), PATIENCE).await.unwrap();
+        let answer = connection.call(Role::Coordinator, put(vec![7]), TIMEOUT).await.unwrap();
         assert_eq!(value_of(answer)[..], [7]);
     }
 }
 
 #[tokio::test]
 async fn cluster_protocol_version_excludes_older_nodes_but_not_older_clients() {
-    let authority = Authority::new("prod");
-    let settings = Settings::new(authority.credentials(Kind::Node, "a"));
+    let ca = TestCa::new("prod");
+    let settings = Settings::new(ca.credentials(Kind::Node, "a"));
     settings.cluster.set_speaks(Version::TWO);
     let a = Node::start(settings);
-    let old = Node::start(Settings::new(authority.credentials(Kind::Node, "b").speaking(FIRST)));
+    let old = Node::start(Settings::new(ca.credentials(Kind::Node, "b").with_versions(FIRST)));
     let words = Rejection::OtherProtocol.words();
-    old.knows(&a);
+    old.add_peer(&a);
     old.handle.send(vec![old.request(a.id, 1, 10)]);
-    old.told.until(|seen| seen.rejected.contains(&words)).await;
-    a.told.see(|seen| assert!(seen.rejected.contains(&words) && seen.up.is_empty()));
-    a.knows(&old);
+    old.sink.until(|events| events.rejected.contains(&words)).await;
+    a.sink.inspect(|events| assert!(events.rejected.contains(&words) && events.up.is_empty()));
+    a.add_peer(&old);
     a.handle.send(vec![a.request(old.id, 1, 10)]);
-    a.told.until(|seen| seen.answers.len() == 1).await;
-    assert_eq!(old.told.see(|seen| seen.requests), 0, "the old node receives no requests either");
-    let client = ClientEndpoint::new(authority.credentials(Kind::Client, "someone").speaking(FIRST));
-    assert_eq!(client.connect(a.address(), PATIENCE).await.unwrap().version(), Version::ONE);
+    a.sink.until(|events| events.answers.len() == 1).await;
+    assert_eq!(old.sink.inspect(|events| events.requests), 0, "the old node receives no requests either");
+    let client = ClientEndpoint::new(ca.credentials(Kind::Client, "someone").with_versions(FIRST));
+    assert_eq!(client.connect(a.address(), TIMEOUT).await.unwrap().version(), Version::ONE);
 }

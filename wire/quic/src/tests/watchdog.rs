@@ -1,18 +1,18 @@
 //! The watchdog that detects unresponsive endpoints.
 
-use super::harness::{Authority, PATIENCE};
-use crate::server::watchdog::Hearing;
+use super::harness::{TIMEOUT, TestCa};
+use crate::server::watchdog::Watchdog;
 use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
 /// Long enough for several probes.
-const A_WHILE: Duration = Duration::from_secs(8);
+const SEVERAL_PROBES: Duration = Duration::from_secs(8);
 
 #[tokio::test]
 async fn responsive_endpoint_does_not_fail() {
-    let node = Authority::new("prod").node("n1");
-    assert!(timeout(A_WHILE, node.handle.deaf()).await.is_err());
+    let node = TestCa::new("prod").node("n1");
+    assert!(timeout(SEVERAL_PROBES, node.handle.deaf()).await.is_err());
     assert!(!node.handle.is_deaf());
 }
 
@@ -26,17 +26,17 @@ async fn endpoint_fails_only_if_it_has_replied_before() {
         silent.send_to(b"yes", from).await.unwrap();
         std::future::pending::<()>().await;
     };
-    let hearing = Hearing::default();
+    let watchdog = Watchdog::default();
     let noticed = async {
         tokio::select! {
-            () = hearing.lost(addresses) => {}
+            () = watchdog.failed(addresses) => {}
             () = answers_once => {}
         }
     };
-    timeout(PATIENCE, noticed).await.unwrap();
-    assert!(hearing.is_lost());
+    timeout(TIMEOUT, noticed).await.unwrap();
+    assert!(watchdog.is_unresponsive());
 
-    let hearing = Hearing::default();
-    assert!(timeout(A_WHILE, hearing.lost([addresses[1]; 2])).await.is_err());
-    assert!(!hearing.is_lost());
+    let watchdog = Watchdog::default();
+    assert!(timeout(SEVERAL_PROBES, watchdog.failed([addresses[1]; 2])).await.is_err());
+    assert!(!watchdog.is_unresponsive());
 }

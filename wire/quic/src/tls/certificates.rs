@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// Validity of a CA certificate, in days.
-pub const AUTHORITY_DAYS: u32 = 3650;
+pub const CA_DAYS: u32 = 3650;
 /// Default validity of a leaf certificate, in days.
 pub const LEAF_DAYS: u32 = 365;
 /// Longest validity that can be requested, in days.
@@ -22,7 +22,7 @@ pub const DAYS_MAX: u32 = 36_500;
 const BACKDATED_S: u64 = 3600;
 const DAY_S: u64 = 86_400;
 /// A CA's common name is the cluster name followed by this suffix.
-const AUTHORITY_SUFFIX: &str = " authority";
+const CA_SUFFIX: &str = " authority";
 
 /// A certificate and its private key, in PEM.
 #[derive(Clone)]
@@ -43,26 +43,26 @@ pub enum CertificateError {
     #[error("the validity must be 1 to {DAYS_MAX} days, not {0}")]
     Days(u32),
     /// The CA, or the certificate or key to renew, is unusable.
-    #[error("cannot use the {what}: {why}")]
+    #[error("cannot use the {input}: {why}")]
     Unusable {
         /// The input, such as `"CA's key"`.
-        what: &'static str,
+        input: &'static str,
         /// The reason.
         why: String,
     },
     /// Key generation or signing failed.
     #[error("cannot generate the certificate: {0}")]
-    Making(String),
+    Generation(String),
 }
 
 /// Creates a self-signed CA for `cluster`.
 pub fn create_ca(cluster: &str) -> Result<PemPair, CertificateError> {
-    let mut params = dated(AUTHORITY_DAYS)?;
-    params.distinguished_name.push(DnType::CommonName, format!("{}{AUTHORITY_SUFFIX}", name(cluster)?));
+    let mut params = params_valid_for(CA_DAYS)?;
+    params.distinguished_name.push(DnType::CommonName, format!("{}{CA_SUFFIX}", name(cluster)?));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let key = KeyPair::generate_for(&PKCS_ED25519).map_err(making)?;
-    let certificate = params.self_signed(&key).map_err(making)?;
+    let key = KeyPair::generate_for(&PKCS_ED25519).map_err(generation_failed)?;
+    let certificate = params.self_signed(&key).map_err(generation_failed)?;
     Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
@@ -78,8 +78,8 @@ pub fn issue(
 ) -> Result<PemPair, CertificateError> {
     let issuer = issuer(ca_certificate, ca_key)?;
     let params = leaf_params(cluster, kind, holder, days)?;
-    let key = KeyPair::generate_for(&PKCS_ED25519).map_err(making)?;
-    let certificate = params.signed_by(&key, &issuer).map_err(making)?;
+    let key = KeyPair::generate_for(&PKCS_ED25519).map_err(generation_failed)?;
+    let certificate = params.signed_by(&key, &issuer).map_err(generation_failed)?;
     Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
@@ -91,7 +91,7 @@ pub fn renew(
     leaf: &PemPair,
     days: u32,
 ) -> Result<String, CertificateError> {
-    renew_until(ca_certificate, ca_key, leaf, dated(days)?.not_after.into())
+    renew_until(ca_certificate, ca_key, leaf, params_valid_for(days)?.not_after.into())
 }
 
 /// Like [`renew`], with an exact expiry time.
@@ -110,7 +110,7 @@ pub fn renew_until(
     let key = KeyPair::from_pem(&leaf.key).map_err(|error| unusable("key to renew", error))?;
     let mut params = leaf_params(&holder.cluster, holder.kind, &holder.name, LEAF_DAYS)?;
     params.not_after = expires.into();
-    let certificate = params.signed_by(&key, &issuer).map_err(making)?.pem();
+    let certificate = params.signed_by(&key, &issuer).map_err(generation_failed)?.pem();
     match identity_of(&certificate) {
         Ok(renewed) if renewed == holder => Ok(certificate),
         Ok(_) | Err(_) => Err(unusable("key to renew", "it does not match the certificate")),
@@ -122,8 +122,8 @@ fn issuer(ca_certificate: &str, ca_key: &str) -> Result<Issuer<'static, KeyPair>
     Issuer::from_ca_cert_pem(ca_certificate, ca_key).map_err(|error| unusable("CA's certificate", error))
 }
 
-fn unusable(what: &'static str, why: impl ToString) -> CertificateError {
-    CertificateError::Unusable { what, why: why.to_string() }
+fn unusable(input: &'static str, why: impl ToString) -> CertificateError {
+    CertificateError::Unusable { input, why: why.to_string() }
 }
 
 fn identity_of(certificate: &str) -> Result<Identity, String> {
@@ -139,11 +139,11 @@ fn leaf_params(
     days: u32,
 ) -> Result<CertificateParams, CertificateError> {
     let (cluster, holder) = (name(cluster)?, name(holder)?);
-    let mut params = dated(days)?;
+    let mut params = params_valid_for(days)?;
     params.distinguished_name.push(DnType::CommonName, dns_name(cluster, holder));
     params.subject_alt_names = vec![
-        SanType::DnsName(dns_name(cluster, holder).try_into().map_err(making)?),
-        SanType::URI(uri(cluster, kind, holder).try_into().map_err(making)?),
+        SanType::DnsName(dns_name(cluster, holder).try_into().map_err(generation_failed)?),
+        SanType::URI(uri(cluster, kind, holder).try_into().map_err(generation_failed)?),
     ];
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -163,8 +163,7 @@ pub fn cluster_of_authority(certificate: &str) -> Result<String, CertificateErro
     let (_, read) =
         X509Certificate::from_der(der.as_ref()).map_err(|_| unusable("not a valid X.509 certificate"))?;
     let names = read.subject().iter_common_name().filter_map(|name| name.as_str().ok());
-    let cluster =
-        names.filter_map(|name| name.strip_suffix(AUTHORITY_SUFFIX)).find(|cluster| is_name(cluster));
+    let cluster = names.filter_map(|name| name.strip_suffix(CA_SUFFIX)).find(|cluster| is_name(cluster));
     cluster
         .map(str::to_owned)
         .ok_or_else(|| unusable("it contains no cluster name; create a CA with `anser certs ca`"))
@@ -197,7 +196,7 @@ fn name(text: &str) -> Result<&str, CertificateError> {
     if is_name(text) { Ok(text) } else { Err(CertificateError::Name(text.to_owned())) }
 }
 
-fn dated(days: u32) -> Result<CertificateParams, CertificateError> {
+fn params_valid_for(days: u32) -> Result<CertificateParams, CertificateError> {
     if !(1..=DAYS_MAX).contains(&days) {
         return Err(CertificateError::Days(days));
     }
@@ -209,14 +208,14 @@ fn dated(days: u32) -> Result<CertificateParams, CertificateError> {
     Ok(params)
 }
 
-fn making(error: rcgen::Error) -> CertificateError {
-    CertificateError::Making(error.to_string())
+fn generation_failed(error: rcgen::Error) -> CertificateError {
+    CertificateError::Generation(error.to_string())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::identity::Passport;
+    use crate::tls::identity::CertificateInfo;
     use rustls_pki_types::{CertificateDer, pem::PemObject};
 
     #[test]
@@ -225,14 +224,14 @@ mod tests {
         for kind in Kind::ALL {
             let leaf = issue(&ca.certificate, &ca.key, "prod", kind, "n1", 10).unwrap();
             let der = CertificateDer::from_pem_slice(leaf.certificate.as_bytes()).unwrap();
-            let passport = Passport::of_certificate(&der).unwrap();
-            let Identity { cluster, kind: read, name, node } = passport.identity.clone();
+            let info = CertificateInfo::of_certificate(&der).unwrap();
+            let Identity { cluster, kind: read, name, node } = info.identity.clone();
             assert_eq!((cluster.as_str(), read, name.as_str()), ("prod", kind, "n1"));
             let other = issue(&ca.certificate, &ca.key, "prod", kind, "n1", 10).unwrap();
             let other = CertificateDer::from_pem_slice(other.certificate.as_bytes()).unwrap();
             assert_ne!(Identity::of_certificate(&other).unwrap().node, node, "a new key gives a new node ID");
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs() as i64;
-            assert!((now + 9 * 86_400..=now + 10 * 86_400).contains(&passport.expires_at_s));
+            assert!((now + 9 * 86_400..=now + 10 * 86_400).contains(&info.expires_at_s));
         }
     }
 
@@ -258,13 +257,13 @@ mod tests {
     #[test]
     fn invalid_parameters_are_rejected() {
         let ca = create_ca("prod").unwrap();
-        let order = |cluster, name, days| {
+        let error_of = |cluster, name, days| {
             issue(&ca.certificate, &ca.key, cluster, Kind::Node, name, days).err().unwrap().to_string()
         };
-        assert!(order("prod", "", 1).contains("not a valid name"));
-        assert!(order("Prod", "a", 1).contains("not a valid name"));
-        assert!(order("prod", "a.b", 1).contains("not a valid name"));
-        assert!(order("prod", "a", 0).contains("days"));
+        assert!(error_of("prod", "", 1).contains("not a valid name"));
+        assert!(error_of("Prod", "a", 1).contains("not a valid name"));
+        assert!(error_of("prod", "a.b", 1).contains("not a valid name"));
+        assert!(error_of("prod", "a", 0).contains("days"));
         assert!(create_ca("a/b").is_err());
         let broken = issue(&ca.certificate, "nonsense", "prod", Kind::Node, "a", 1).err().unwrap();
         assert!(broken.to_string().contains("CA's key"), "{broken}");

@@ -8,14 +8,14 @@ use std::fs;
 use std::path::PathBuf;
 
 /// The contents of each file; `None` if it is unreadable.
-type Held = [Option<Vec<u8>>; 3];
+type Contents = [Option<Vec<u8>>; 3];
 
 /// Watches three PEM files: the trusted CA certificates, the holder's certificate, and its private key.
 #[derive(Clone, Debug)]
 pub struct CredentialFiles {
     paths: [PathBuf; 3],
-    taken: Held,
-    seen: Held,
+    reported: Contents,
+    previous: Contents,
 }
 
 impl CredentialFiles {
@@ -23,30 +23,30 @@ impl CredentialFiles {
     /// is missed.
     pub fn new(ca: PathBuf, certificate: PathBuf, key: PathBuf) -> CredentialFiles {
         let paths = [ca, certificate, key];
-        let held = read(&paths);
-        CredentialFiles { paths, taken: held.clone(), seen: held }
+        let contents = read(&paths);
+        CredentialFiles { paths, reported: contents.clone(), previous: contents }
     }
 
     /// Reads the files again. Returns the new credentials, or the error from loading them, once per change.
     pub fn look(&mut self) -> Option<Result<Credentials, CredentialsError>> {
-        let held = read(&self.paths);
-        let is_news = self.settles(held);
+        let contents = read(&self.paths);
+        let has_changed = self.observe(contents);
         let [ca, certificate, key] = &self.paths;
-        is_news.then(|| Credentials::load(ca, certificate, key))
+        has_changed.then(|| Credentials::load(ca, certificate, key))
     }
 
     /// Records a poll. Returns whether the contents have changed and were the same at the previous poll.
-    fn settles(&mut self, held: Held) -> bool {
-        let is_news = held != self.taken && held == self.seen;
-        if is_news {
-            self.taken.clone_from(&held);
+    fn observe(&mut self, contents: Contents) -> bool {
+        let has_changed = contents != self.reported && contents == self.previous;
+        if has_changed {
+            self.reported.clone_from(&contents);
         }
-        self.seen = held;
-        is_news
+        self.previous = contents;
+        has_changed
     }
 }
 
-fn read(paths: &[PathBuf; 3]) -> Held {
+fn read(paths: &[PathBuf; 3]) -> Contents {
     paths.each_ref().map(|path| fs::read(path).ok())
 }
 
@@ -56,10 +56,15 @@ mod tests {
 
     #[test]
     fn change_is_reported_once_the_files_are_stable() {
-        let held = |certificate: &str| [Some(b"ca".to_vec()), Some(certificate.as_bytes().to_vec()), None];
-        let mut files = CredentialFiles { paths: Default::default(), taken: held("old"), seen: held("old") };
-        let looks = ["old", "ne", "new", "new", "new", "old", "newer", "newer"];
-        let taken = looks.map(|certificate| files.settles(held(certificate)));
-        assert_eq!(taken, [false, false, false, true, false, false, false, true]);
+        let contents =
+            |certificate: &str| [Some(b"ca".to_vec()), Some(certificate.as_bytes().to_vec()), None];
+        let mut files = CredentialFiles {
+            paths: Default::default(),
+            reported: contents("old"),
+            previous: contents("old"),
+        };
+        let polls = ["old", "ne", "new", "new", "new", "old", "newer", "newer"];
+        let reported = polls.map(|certificate| files.observe(contents(certificate)));
+        assert_eq!(reported, [false, false, false, true, false, false, false, true]);
     }
 }

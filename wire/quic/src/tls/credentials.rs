@@ -4,7 +4,7 @@
 //! remote side, whose rejection then names the problem. Secrets that must survive a restart, such as the
 //! stateless reset key, are derived from the private key.
 
-use crate::tls::identity::{Identity, Passport};
+use crate::tls::identity::{CertificateInfo, Identity};
 use anser_proto::Version;
 use rustls::RootCertStore;
 use rustls::crypto::ring::sign::any_supported_type;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub struct Credentials(Arc<Inner>, &'static [Version]);
 
 struct Inner {
-    passport: Passport,
+    certificate_info: CertificateInfo,
     roots: Arc<RootCertStore>,
     leaf: Arc<CertifiedKey>,
     secret: [u8; 32],
@@ -89,7 +89,7 @@ impl Credentials {
         }
         let chain = certificate.certificates()?;
         let leaf = chain.first().ok_or_else(|| certificate.error("contains no certificate"))?;
-        let passport = Passport::of_certificate(leaf).map_err(|why| certificate.error(why))?;
+        let certificate_info = CertificateInfo::of_certificate(leaf).map_err(|why| certificate.error(why))?;
         let der = PrivateKeyDer::from_pem_slice(key.pem)
             .map_err(|_| key.error("contains no private key in PEM format"))?;
         let secret = blake3::derive_key("anser-quic 2026 secrets of an endpoint", der.secret_der());
@@ -99,13 +99,13 @@ impl Credentials {
         leaf.keys_match().map_err(|_| {
             key.error(format!("not the private key of the certificate in {}", certificate.file))
         })?;
-        let inner = Inner { passport, roots: Arc::new(roots), leaf: Arc::new(leaf), secret };
+        let inner = Inner { certificate_info, roots: Arc::new(roots), leaf: Arc::new(leaf), secret };
         Ok(Credentials(Arc::new(inner), &Version::ALL))
     }
 
     /// Restricts the protocol versions, to imitate an older release.
     #[cfg(test)]
-    pub(crate) fn speaking(self, versions: &'static [Version]) -> Credentials {
+    pub(crate) fn with_versions(self, versions: &'static [Version]) -> Credentials {
         Credentials(self.0, versions)
     }
 
@@ -116,17 +116,17 @@ impl Credentials {
 
     /// The identity in the certificate.
     pub fn identity(&self) -> &Identity {
-        &self.0.passport.identity
+        &self.0.certificate_info.identity
     }
 
     /// The certificate's expiry time, in seconds since the Unix epoch.
     pub fn expires_at_s(&self) -> i64 {
-        self.0.passport.expires_at_s
+        self.0.certificate_info.expires_at_s
     }
 
     /// Whether the certificate has expired.
     pub(crate) fn is_expired(&self) -> bool {
-        self.0.passport.is_expired()
+        self.0.certificate_info.is_expired()
     }
 
     pub(crate) fn roots(&self) -> Arc<RootCertStore> {
@@ -174,8 +174,8 @@ mod tests {
         let loaded = Credentials::load(&good.0, &good.1, &good.2).unwrap();
         assert_eq!(loaded.identity().name, "n1");
         let fails = |ca: &Path, certificate: &Path, key: &Path, words: &[&str]| {
-            let said = Credentials::load(ca, certificate, key).err().unwrap().to_string();
-            assert!(words.iter().all(|word| said.contains(word)), "{said}");
+            let message = Credentials::load(ca, certificate, key).err().unwrap().to_string();
+            assert!(words.iter().all(|word| message.contains(word)), "{message}");
         };
         let empty = write("empty.pem", "");
         fails(&directory.path().join("none.pem"), &good.1, &good.2, &["none.pem", "No such file"]);

@@ -77,7 +77,7 @@ pub enum BadIdentity {
 
 /// The identity and expiry time in a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Passport {
+pub struct CertificateInfo {
     /// The holder.
     pub identity: Identity,
     /// The expiry time, in seconds since the Unix epoch.
@@ -87,8 +87,8 @@ pub struct Passport {
 /// Whether `text` is a valid name for a cluster, node, client or operator: 1 to 63 of the characters a-z, 0-9
 /// and -.
 pub fn is_name(text: &str) -> bool {
-    let fine = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-';
-    (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(fine)
+    let is_allowed = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-';
+    (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed)
 }
 
 impl Identity {
@@ -103,18 +103,18 @@ impl Identity {
 
     /// Parses a DER certificate, without verifying it.
     pub fn of_certificate(der: &CertificateDer<'_>) -> Result<Identity, BadIdentity> {
-        Passport::of_certificate(der).map(|passport| passport.identity)
+        CertificateInfo::of_certificate(der).map(|info| info.identity)
     }
 }
 
-impl Passport {
+impl CertificateInfo {
     /// Whether the certificate has expired by the system clock, which TLS handshakes also use.
     pub fn is_expired(&self) -> bool {
         i128::from(UnixTime::now().as_secs()) > i128::from(self.expires_at_s)
     }
 
     /// Parses a DER certificate, without verifying it.
-    pub fn of_certificate(der: &CertificateDer<'_>) -> Result<Passport, BadIdentity> {
+    pub fn of_certificate(der: &CertificateDer<'_>) -> Result<CertificateInfo, BadIdentity> {
         let (_, certificate) =
             X509Certificate::from_der(der.as_ref()).map_err(|_| BadIdentity::Unreadable)?;
         let names = certificate.subject_alternative_name().map_err(|_| BadIdentity::Unreadable)?;
@@ -134,7 +134,7 @@ impl Passport {
             return Err(BadIdentity::DnsName);
         }
         let node = NodeId::of_public_key(certificate.public_key().raw);
-        Ok(Passport {
+        Ok(CertificateInfo {
             identity: Identity { cluster: cluster.to_owned(), kind, name: name.to_owned(), node },
             expires_at_s: certificate.validity().not_after.timestamp(),
         })

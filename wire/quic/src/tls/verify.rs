@@ -9,7 +9,7 @@
 
 use crate::rejection::Rejection;
 use crate::tls::credentials::Credentials;
-use crate::tls::identity::{Identity, Kind, Passport};
+use crate::tls::identity::{CertificateInfo, Identity, Kind};
 use anser_proto::Version;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
@@ -105,14 +105,14 @@ fn provider() -> Arc<CryptoProvider> {
 
 /// The identity in the remote side's certificate.
 pub(crate) fn identity_of(connection: &quinn::Connection) -> Result<Identity, Rejection> {
-    passport_of(connection).map(|passport| passport.identity)
+    certificate_info_of(connection).map(|info| info.identity)
 }
 
 /// The identity and expiry time in the remote side's certificate.
-pub(crate) fn passport_of(connection: &quinn::Connection) -> Result<Passport, Rejection> {
+pub(crate) fn certificate_info_of(connection: &quinn::Connection) -> Result<CertificateInfo, Rejection> {
     let chain = chain_of(connection);
     let leaf = chain.first().ok_or(Rejection::NoCertificate)?;
-    Passport::of_certificate(leaf).map_err(|_| Rejection::BadCertificate)
+    CertificateInfo::of_certificate(leaf).map_err(|_| Rejection::BadCertificate)
 }
 
 fn chain_of(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
@@ -124,8 +124,8 @@ fn chain_of(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
 pub(crate) fn has_trusted_issuer(connection: &quinn::Connection, credentials: &Credentials) -> bool {
     let chain = chain_of(connection);
     let Some((leaf, intermediates)) = chain.split_first() else { return false };
-    let Ok(passport) = Passport::of_certificate(leaf) else { return false };
-    let last_valid_s = UnixTime::now().as_secs().min(u64::try_from(passport.expires_at_s).unwrap_or(0));
+    let Ok(info) = CertificateInfo::of_certificate(leaf) else { return false };
+    let last_valid_s = UnixTime::now().as_secs().min(u64::try_from(info.expires_at_s).unwrap_or(0));
     let at = UnixTime::since_unix_epoch(Duration::from_secs(last_valid_s));
     // Node certificates also allow client authentication, so one verifier serves both directions.
     let verifier = WebPkiClientVerifier::builder_with_provider(credentials.roots(), provider()).build();

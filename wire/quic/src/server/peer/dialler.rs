@@ -5,7 +5,7 @@
 //! one.
 
 use crate::connection::dial::{Dialled, Target, dial};
-use crate::connection::settings::{self, End};
+use crate::connection::settings::{self, Side};
 use crate::rejection::{ConnectError, Rejection};
 use crate::server::peer::duplicates;
 use crate::server::peer::install;
@@ -25,30 +25,30 @@ const DIAL_MS: u64 = 1500;
 /// Spawns the dial task of a link. The caller has set `link.dialling`.
 pub(crate) fn connect(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
     let task = keep_dialling(Arc::clone(shared), Arc::clone(peer), Arc::clone(link));
-    shared.half(link.purpose).runtime.spawn(task);
+    shared.endpoint_for(link.purpose).runtime.spawn(task);
 }
 
 async fn keep_dialling(shared: Arc<Shared>, peer: Arc<Peer>, link: Arc<Link>) {
     loop {
-        while link_needs(&shared, &link) {
+        while needs_dial(&shared, &link) {
             let changed = link.changed.notified();
             let wait = link.wait();
             if !wait.is_zero() && tokio::time::timeout(wait, changed).await.is_ok() {
                 continue;
             }
-            if link_needs(&shared, &link) {
+            if needs_dial(&shared, &link) {
                 dial_link(&shared, &peer, &link).await;
             }
         }
         link.dialling.store(false, Ordering::Release);
         // A message may have been queued between the last check and the store.
-        if !link_needs(&shared, &link) || link.dialling.swap(true, Ordering::AcqRel) {
+        if !needs_dial(&shared, &link) || link.dialling.swap(true, Ordering::AcqRel) {
             return;
         }
     }
 }
 
-fn link_needs(shared: &Shared, link: &Link) -> bool {
+fn needs_dial(shared: &Shared, link: &Link) -> bool {
     let needed = link.wanted.load(Ordering::Acquire) || !link.queue.is_empty();
     needed && !link.is_connected() && !shared.is_closing()
 }
@@ -58,7 +58,7 @@ async fn dial_link(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
     if link.purpose != Purpose::Control && !peer.control.is_connected() {
         // The control connection determines whether the peer is up, and its hello carries the bulk port.
         peer.control.wanted.store(true, Ordering::Release);
-        shared.poke(peer, &peer.control);
+        shared.wake_or_dial(peer, &peer.control);
     }
     let Some(address) = peer.address(link.purpose) else {
         link.changed_or(Duration::from_millis(BACKOFF_MIN_MS)).await;
@@ -66,7 +66,7 @@ async fn dial_link(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
     };
     let dialled = tokio::select! {
         dialled = dial_node(shared, link.purpose, address, Some(peer.node)) => dialled,
-        () = moved(peer, link, address) => {
+        () = address_changed(peer, link, address) => {
             link.wanted.store(true, Ordering::Release);
             return;
         }
@@ -81,7 +81,7 @@ async fn dial_link(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
 pub(crate) async fn replace(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
     let Some(address) = peer.address(link.purpose) else { return };
     let (shared, node, purpose) = (Arc::clone(shared), peer.node, link.purpose);
-    let runtime = shared.half(purpose).runtime.clone();
+    let runtime = shared.endpoint_for(purpose).runtime.clone();
     let dialled = runtime.spawn(async move {
         let dialled = dial_node(&shared, purpose, address, Some(node)).await;
         finish(&shared, purpose, address, dialled);
@@ -90,7 +90,7 @@ pub(crate) async fn replace(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<L
 }
 
 /// Completes when the peer's address is no longer `address`.
-async fn moved(peer: &Peer, link: &Link, address: SocketAddr) {
+async fn address_changed(peer: &Peer, link: &Link, address: SocketAddr) {
     loop {
         let changed = link.changed.notified();
         if peer.address(link.purpose) != Some(address) {
@@ -116,12 +116,12 @@ async fn dial_node(
         return Err(ConnectError::Socket { address, why: "this process is a duplicate".to_owned() });
     }
     let target = Target { address, expected, timeout: Duration::from_millis(DIAL_MS) };
-    let endpoint = &shared.half(purpose).endpoint;
-    let mut config = shared.trust().dialler.clone();
+    let endpoint = &shared.endpoint_for(purpose).endpoint;
+    let mut config = shared.tls().dialler.clone();
     if purpose == Purpose::Bulk {
-        config.transport_config(settings::transport(End::NodeDialsBulk));
+        config.transport_config(settings::transport(Side::NodeDialsBulk));
     }
-    let dialled = dial(endpoint, config, target, &shared.hello(purpose), shared.judge()).await;
+    let dialled = dial(endpoint, config, target, &shared.hello(purpose), shared.validator()).await;
     if let Err(ConnectError::RefusedByPeer { why: Rejection::DuplicateNode, .. }) = dialled {
         duplicates::on_refused(shared, address);
     }
@@ -145,8 +145,8 @@ fn finish(
         // A seed list may include the node itself.
         Some(Rejection::Oneself) => {}
         Some(why) => {
-            if let Some(unsaid) = shared.rejection_log.admit((address.ip(), why.words())) {
-                tracing::warn!(%error, unsaid, "cannot connect to a peer");
+            if let Some(suppressed) = shared.rejection_log.admit((address.ip(), why.words())) {
+                tracing::warn!(%error, suppressed, "cannot connect to a peer");
             }
             shared.inbound.rejected(why.words());
         }

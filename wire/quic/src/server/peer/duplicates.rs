@@ -4,7 +4,7 @@
 //! key is delivered. Deliberately absent: a check of the data directory, whose ID is the same in a clone.
 
 use crate::connection::handshake;
-use crate::rejection::{CLOSE_ENDING, Rejection};
+use crate::rejection::{CLOSE_SHUTDOWN, Rejection};
 use crate::server::shared::Shared;
 use crate::tls::identity::Identity;
 use anser_proto::hello::Hello;
@@ -61,7 +61,7 @@ async fn running_original(
     let started = Instant::now();
     let mut baseline = None;
     while started.elapsed() < WAIT_MAX {
-        let original = peer.control.kept().filter(|kept| kept.boot != hello.boot)?.connection;
+        let original = peer.control.active().filter(|active| active.boot != hello.boot)?.connection;
         // Two processes cannot share an address, so the same address means a restart.
         if original.remote_address() == address || original.close_reason().is_some() {
             return None;
@@ -83,8 +83,8 @@ pub(crate) fn on_refused(shared: &Shared, peer: SocketAddr) {
     }
     tracing::error!("{}", explanation(peer));
     for peer in shared.all_peers() {
-        for kept in peer.links().into_iter().filter_map(|link| link.kept()) {
-            kept.connection.close(CLOSE_ENDING, b"this process is a duplicate");
+        for active in peer.links().into_iter().filter_map(|link| link.active()) {
+            active.connection.close(CLOSE_SHUTDOWN, b"this process is a duplicate");
         }
     }
 }

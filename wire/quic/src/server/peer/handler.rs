@@ -7,7 +7,7 @@ use crate::server::route::refusal;
 use crate::server::security::authorization::Remote;
 use crate::server::shared::Shared;
 use crate::server::stats::{Direction, Traffic};
-use crate::stream::writer::Port;
+use crate::stream::writer::Handler;
 use anser_model::NodeId;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::{Envelope, Refusal, Tick, Version};
@@ -15,26 +15,26 @@ use quinn::Connection;
 use std::sync::Arc;
 
 /// Reads datagrams until the connection ends.
-pub(crate) async fn read_datagrams(connection: Connection, port: Arc<NodePort>) {
+pub(crate) async fn read_datagrams(connection: Connection, handler: Arc<PeerHandler>) {
     while let Ok(datagram) = connection.read_datagram().await {
-        port.shared.stats.count(Traffic::Datagram, Direction::Received, 1, datagram.len());
-        match port.decode(&datagram, port.now()) {
-            Ok(envelope) => port.hand_in(vec![envelope]),
-            Err(_) => port.shared.stats.count_dropped(1),
+        handler.shared.stats.count(Traffic::Datagram, Direction::Received, 1, datagram.len());
+        match handler.decode(&datagram, handler.now()) {
+            Ok(envelope) => handler.deliver_authorized(vec![envelope]),
+            Err(_) => handler.shared.stats.count_dropped(1),
         }
     }
 }
 
 /// The handler of one connection with a peer.
-pub(crate) struct NodePort {
+pub(crate) struct PeerHandler {
     pub shared: Arc<Shared>,
     pub node: NodeId,
     pub remote: Remote,
     pub traffic: Traffic,
 }
 
-impl NodePort {
-    fn hand_in(&self, mut batch: Vec<Envelope>) {
+impl PeerHandler {
+    fn deliver_authorized(&self, mut batch: Vec<Envelope>) {
         let mut refusals = Vec::new();
         batch.retain(|envelope| {
             let Err(why) = self.remote.authorize(&self.shared, envelope) else { return true };
@@ -57,7 +57,7 @@ impl NodePort {
     }
 }
 
-impl Port for NodePort {
+impl Handler for PeerHandler {
     fn now(&self) -> Tick {
         self.shared.now()
     }
@@ -68,7 +68,7 @@ impl Port for NodePort {
 
     fn deliver(&self, batch: Vec<Envelope>, bytes: usize) {
         self.shared.stats.count(self.traffic, Direction::Received, batch.len(), bytes);
-        self.hand_in(batch);
+        self.deliver_authorized(batch);
     }
 
     fn large(&self, envelope: Envelope) {

@@ -9,14 +9,14 @@
 
 use crate::connection::dial::{Dialled, Streams};
 use crate::rejection::CLOSE_REPLACED;
-use crate::server::peer::handler::{NodePort, read_datagrams};
-use crate::server::peer::link::{Installed, Kept, Link};
+use crate::server::peer::handler::{PeerHandler, read_datagrams};
+use crate::server::peer::link::{ActiveConnection, Installed, Link};
 use crate::server::peer::state::Peer;
 use crate::server::security::authorization::Remote;
 use crate::server::shared::Shared;
 use crate::server::stats::Traffic;
 use crate::stream::reader;
-use crate::stream::writer::{Liveness, Port, Writer};
+use crate::stream::writer::{Handler, Writer, WriterState};
 use crate::tls::identity::Identity;
 use crate::tls::verify::version_of;
 use anser_model::NodeId;
@@ -60,10 +60,10 @@ pub(crate) fn node(
         Purpose::Bulk => Arc::clone(&peer.bulk),
         Purpose::Session => return,
     };
-    let liveness = Arc::new(Liveness::default());
-    let kept = Kept {
+    let writer_state = Arc::new(WriterState::default());
+    let active = ActiveConnection {
         connection: connection.clone(),
-        liveness: Arc::clone(&liveness),
+        writer_state: Arc::clone(&writer_state),
         dialled_by,
         boot: hello.boot,
         since: Instant::now(),
@@ -73,26 +73,31 @@ pub(crate) fn node(
         shared.inbound.learned(node, connection.remote_address(), version_of(&connection), hello);
     }
     let remote = Remote::new(identity.clone(), &connection);
-    let port =
-        Arc::new(NodePort { shared: Arc::clone(shared), node, remote, traffic: traffic(link.purpose) });
-    match link.install(kept, shared.me, node) {
-        Installed::Lingers => {
-            liveness.stop();
+    let handler =
+        Arc::new(PeerHandler { shared: Arc::clone(shared), node, remote, traffic: traffic(link.purpose) });
+    match link.install(active, shared.me, node) {
+        Installed::Redundant => {
+            writer_state.stop();
             tokio::spawn(close_later(connection.clone()));
         }
-        Installed::Kept { before, restarted } => {
+        Installed::Active { before, restarted } => {
             let was_up = before.is_some();
             if let Some(before) = before {
-                give_way(&link, before, restarted);
+                retire(&link, before, restarted);
             }
-            write(shared, &link, &connection, streams.send, Arc::clone(&port) as Arc<dyn Port>, liveness);
+            let writer = Writer {
+                handler: Arc::clone(&handler) as _,
+                queue: Arc::clone(&link.queue),
+                state: writer_state,
+            };
+            spawn_writers(shared, &link, &connection, streams.send, writer);
             if link.purpose == Purpose::Control && !was_up {
                 shared.inbound.peer_up(node, connection.rtt());
                 warm_up(shared, &peer);
             }
         }
     }
-    tokio::spawn(read(Arc::clone(shared), peer, link, connection, streams.recv, port));
+    tokio::spawn(read(Arc::clone(shared), peer, link, connection, streams.recv, handler));
 }
 
 fn traffic(purpose: Purpose) -> Traffic {
@@ -112,15 +117,16 @@ fn warm_up(shared: &Arc<Shared>, peer: &Arc<Peer>) {
         peer.data.wanted.store(true, Ordering::Release);
     }
     for link in [&peer.data, &peer.bulk] {
-        link.forget_failures();
+        link.reset_backoff();
         if link.wanted.load(Ordering::Acquire) || !link.queue.is_empty() {
-            shared.poke(peer, link);
+            shared.wake_or_dial(peer, link);
         }
     }
 }
 
-fn give_way(link: &Link, before: Kept, restarted: bool) {
-    before.liveness.stop();
+/// Stops the writers of a replaced connection, and closes it.
+fn retire(link: &Link, before: ActiveConnection, restarted: bool) {
+    before.writer_state.stop();
     link.queue.wake_all();
     if restarted {
         before.connection.close(CLOSE_REPLACED, b"the node has restarted");
@@ -134,30 +140,28 @@ async fn close_later(connection: Connection) {
     connection.close(CLOSE_REPLACED, b"replaced by another connection");
 }
 
-/// Starts the writers.
-fn write(
+/// Runs `writer` on each of a connection's lanes or, on a bulk connection, for its large messages.
+fn spawn_writers(
     shared: &Shared,
     link: &Link,
     connection: &Connection,
     hello_stream: SendStream,
-    port: Arc<dyn Port>,
-    liveness: Arc<Liveness>,
+    writer: Writer,
 ) {
-    let writer = Writer { port, queue: Arc::clone(&link.queue), liveness };
     if link.purpose == Purpose::Bulk {
-        shared.lanes.spawn(writer.run_streams(connection.clone()));
+        shared.writers.spawn(writer.run_streams(connection.clone()));
         return;
     }
     let extra = if link.purpose == Purpose::Data { EXTRA_DATA_LANES } else { 0 };
     for _ in 0..extra {
         let (writer, connection) = (writer.clone(), connection.clone());
-        shared.lanes.spawn(async move {
+        shared.writers.spawn(async move {
             if let Ok(stream) = connection.open_uni().await {
                 writer.run_lane(stream).await;
             }
         });
     }
-    shared.lanes.spawn(writer.run_lane(hello_stream));
+    shared.writers.spawn(writer.run_lane(hello_stream));
 }
 
 /// Reads a connection until it closes, then uninstalls it.
@@ -167,28 +171,29 @@ async fn read(
     link: Arc<Link>,
     connection: Connection,
     hello_stream: RecvStream,
-    port: Arc<NodePort>,
+    handler: Arc<PeerHandler>,
 ) {
-    let dyn_port = || Arc::clone(&port) as Arc<dyn Port>;
+    let dyn_handler = || Arc::clone(&handler) as Arc<dyn Handler>;
     if link.purpose == Purpose::Bulk {
         drop(hello_stream);
-        reader::read_large(&connection, dyn_port(), &shared.node_budget).await;
+        reader::read_large(&connection, dyn_handler(), &shared.node_budget).await;
     } else {
-        tokio::spawn(reader::read_lane(hello_stream, connection.clone(), dyn_port()));
+        tokio::spawn(reader::read_lane(hello_stream, connection.clone(), dyn_handler()));
         if link.purpose == Purpose::Control {
-            tokio::spawn(read_datagrams(connection.clone(), Arc::clone(&port)));
+            tokio::spawn(read_datagrams(connection.clone(), Arc::clone(&handler)));
         }
         while let Ok(stream) = connection.accept_uni().await {
-            tokio::spawn(reader::read_lane(stream, connection.clone(), dyn_port()));
+            tokio::spawn(reader::read_lane(stream, connection.clone(), dyn_handler()));
         }
     }
     if let Some(reason) = connection.close_reason() {
         tracing::debug!(peer = %peer.node.short(), purpose = ?link.purpose, %reason, "peer connection closed");
     }
-    ended(&shared, &peer, &link, &connection);
+    on_closed(&shared, &peer, &link, &connection);
 }
 
-fn ended(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>, connection: &Connection) {
+/// Uninstalls a closed connection, and redials if messages are queued.
+fn on_closed(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>, connection: &Connection) {
     if !link.uninstall(connection) {
         return;
     }
@@ -197,6 +202,6 @@ fn ended(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>, connection: &
         shared.inbound.peer_down(peer.node);
     }
     if !link.queue.is_empty() {
-        shared.poke(peer, link);
+        shared.wake_or_dial(peer, link);
     }
 }

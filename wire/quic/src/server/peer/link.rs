@@ -4,7 +4,7 @@
 //! lower ID dialled.
 
 use crate::stream::queue::Queue;
-use crate::stream::writer::Liveness;
+use crate::stream::writer::WriterState;
 use anser_model::{NodeId, backoff};
 use anser_proto::hello::Purpose;
 use quinn::Connection;
@@ -19,7 +19,7 @@ pub(crate) const BACKOFF_MIN_MS: u64 = 50;
 const BACKOFF_MAX_MS: u64 = 2000;
 
 /// A connection of this age is no longer considered part of a simultaneous dial.
-const SETTLED_MS: u64 = 2000;
+const ESTABLISHED_AFTER_MS: u64 = 2000;
 
 /// The send queue, active connection and dial state for one peer and purpose.
 pub(crate) struct Link {
@@ -37,16 +37,16 @@ pub(crate) struct Link {
 
 #[derive(Default)]
 struct LinkState {
-    kept: Option<Kept>,
+    active: Option<ActiveConnection>,
     failures: u32,
     not_before: Option<Instant>,
 }
 
 /// The connection that a link sends on.
 #[derive(Clone)]
-pub(crate) struct Kept {
+pub(crate) struct ActiveConnection {
     pub connection: Connection,
-    pub liveness: Arc<Liveness>,
+    pub writer_state: Arc<WriterState>,
     pub dialled_by: NodeId,
     pub boot: u64,
     pub since: Instant,
@@ -55,22 +55,22 @@ pub(crate) struct Kept {
 /// The result of offering a new connection to a link.
 pub(crate) enum Installed {
     /// The new connection is now the active one.
-    Kept {
+    Active {
         /// The connection that it replaced.
-        before: Option<Kept>,
+        before: Option<ActiveConnection>,
         /// Whether the replaced connection was with another process of the peer.
         restarted: bool,
     },
     /// The existing connection stays active. The new one is only read, and closed soon.
-    Lingers,
+    Redundant,
 }
 
 /// The properties that decide between two connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Standing {
-    by_smaller: bool,
+struct Candidate {
+    by_lower_id: bool,
     boot: u64,
-    settled: bool,
+    is_established: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,10 +84,10 @@ enum Choice {
 ///
 /// After a simultaneous dial, the connection dialled by the lower node ID wins. Otherwise the newer one wins:
 /// a node dials only when it needs a new connection, for example after losing the old one or restarting.
-fn choose(older: Standing, newer: Standing) -> Choice {
+fn choose(older: Candidate, newer: Candidate) -> Choice {
     if older.boot != newer.boot {
         Choice::NewerOfOtherProcess
-    } else if older.by_smaller && !newer.by_smaller && !older.settled {
+    } else if older.by_lower_id && !newer.by_lower_id && !older.is_established {
         Choice::Older
     } else {
         Choice::Newer
@@ -116,41 +116,41 @@ impl Link {
     }
 
     /// The connection that messages are sent on.
-    pub fn kept(&self) -> Option<Kept> {
-        self.lock().kept.clone()
+    pub fn active(&self) -> Option<ActiveConnection> {
+        self.lock().active.clone()
     }
 
     /// Makes a new connection the active one, unless the existing one wins.
-    pub fn install(&self, new: Kept, me: NodeId, peer: NodeId) -> Installed {
-        let standing = |kept: &Kept| Standing {
-            by_smaller: kept.dialled_by == me.min(peer),
-            boot: kept.boot,
-            settled: kept.since.elapsed() >= Duration::from_millis(SETTLED_MS),
+    pub fn install(&self, new: ActiveConnection, me: NodeId, peer: NodeId) -> Installed {
+        let candidate = |active: &ActiveConnection| Candidate {
+            by_lower_id: active.dialled_by == me.min(peer),
+            boot: active.boot,
+            is_established: active.since.elapsed() >= Duration::from_millis(ESTABLISHED_AFTER_MS),
         };
         let mut state = self.lock();
-        let open = state.kept.as_ref().filter(|kept| kept.connection.close_reason().is_none());
-        let choice = open.map_or(Choice::Newer, |kept| choose(standing(kept), standing(&new)));
+        let open = state.active.as_ref().filter(|active| active.connection.close_reason().is_none());
+        let choice = open.map_or(Choice::Newer, |active| choose(candidate(active), candidate(&new)));
         let restarted = match choice {
-            Choice::Older => return Installed::Lingers,
+            Choice::Older => return Installed::Redundant,
             Choice::Newer => false,
             Choice::NewerOfOtherProcess => true,
         };
-        let before = state.kept.replace(new);
+        let before = state.active.replace(new);
         state.failures = 0;
         // Avoids a tight dial loop if the connection closes immediately.
         state.not_before = Some(Instant::now() + Duration::from_millis(BACKOFF_MIN_MS));
         self.connected.store(true, Ordering::Release);
         drop(state);
         self.changed.notify_waiters();
-        Installed::Kept { before, restarted }
+        Installed::Active { before, restarted }
     }
 
     /// Removes a closed connection and stops its writers. Returns whether it was the active one.
     pub fn uninstall(&self, connection: &Connection) -> bool {
         let mut state = self.lock();
-        let is_same = |kept: &mut Kept| kept.connection.stable_id() == connection.stable_id();
-        let Some(kept) = state.kept.take_if(is_same) else { return false };
-        kept.liveness.stop();
+        let is_same = |active: &mut ActiveConnection| active.connection.stable_id() == connection.stable_id();
+        let Some(active) = state.active.take_if(is_same) else { return false };
+        active.writer_state.stop();
         self.connected.store(false, Ordering::Release);
         true
     }
@@ -170,13 +170,13 @@ impl Link {
         not_before.map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()))
     }
 
-    /// Waits up to `most` for a connection to be installed or the backoff to be reset.
-    pub async fn changed_or(&self, most: Duration) {
-        let _ = tokio::time::timeout(most, self.changed.notified()).await;
+    /// Waits up to `timeout` for a connection to be installed or the backoff to be reset.
+    pub async fn changed_or(&self, timeout: Duration) {
+        let _ = tokio::time::timeout(timeout, self.changed.notified()).await;
     }
 
     /// Allows an immediate dial, and wakes the dial task.
-    pub fn forget_failures(&self) {
+    pub fn reset_backoff(&self) {
         let mut state = self.lock();
         state.failures = 0;
         state.not_before = None;
@@ -195,17 +195,17 @@ mod tests {
 
     #[test]
     fn both_sides_of_a_simultaneous_dial_keep_the_lower_nodes_connection() {
-        let standing = |by_smaller, boot, settled| Standing { by_smaller, boot, settled };
-        let new = |by_smaller| standing(by_smaller, 1, false);
+        let candidate = |by_lower_id, boot, is_established| Candidate { by_lower_id, boot, is_established };
+        let new = |by_lower_id| candidate(by_lower_id, 1, false);
         let cases = [
-            (standing(true, 1, false), new(false), Choice::Older),
-            (standing(false, 1, false), new(true), Choice::Newer),
-            (standing(true, 1, false), new(true), Choice::Newer),
-            (standing(false, 1, false), new(false), Choice::Newer),
-            (standing(true, 1, true), new(false), Choice::Newer),
-            (standing(false, 1, true), new(true), Choice::Newer),
-            (standing(true, 7, false), new(false), Choice::NewerOfOtherProcess),
-            (standing(true, 7, true), new(true), Choice::NewerOfOtherProcess),
+            (candidate(true, 1, false), new(false), Choice::Older),
+            (candidate(false, 1, false), new(true), Choice::Newer),
+            (candidate(true, 1, false), new(true), Choice::Newer),
+            (candidate(false, 1, false), new(false), Choice::Newer),
+            (candidate(true, 1, true), new(false), Choice::Newer),
+            (candidate(false, 1, true), new(true), Choice::Newer),
+            (candidate(true, 7, false), new(false), Choice::NewerOfOtherProcess),
+            (candidate(true, 7, true), new(true), Choice::NewerOfOtherProcess),
         ];
         for (older, newer, expected) in cases {
             assert_eq!(choose(older, newer), expected, "{older:?} {newer:?}");

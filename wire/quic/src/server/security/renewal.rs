@@ -10,7 +10,7 @@ use crate::server::config::BindError;
 use crate::server::peer::dialler;
 use crate::server::peer::link::Link;
 use crate::server::peer::state::Peer;
-use crate::server::security::tls_context::Trust;
+use crate::server::security::tls_context::TlsContext;
 use crate::server::shared::Shared;
 use crate::tls::credentials::Credentials;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 const REPLACE_WITHIN: Duration = Duration::from_secs(120);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The delay before failed replacements are retried.
-const AGAIN: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval between retiring two sessions. It spreads out the clients' reconnections.
 const SESSIONS_PAUSE: Duration = Duration::from_millis(10);
 
@@ -30,17 +30,17 @@ pub(crate) fn renew(shared: &Arc<Shared>, credentials: Credentials) -> Result<()
     if credentials.identity().cluster != shared.cluster_name {
         return Err(BindError::NotThisNode("it belongs to another cluster"));
     }
-    let trust = Arc::new(Trust::new(credentials, shared.me)?);
-    let server = trust.acceptor()?;
+    let tls = Arc::new(TlsContext::new(credentials, shared.me)?);
+    let server = tls.acceptor()?;
     if shared.is_closing() {
         return Ok(());
     }
-    for half in [&shared.main, &shared.bulk] {
-        half.endpoint.set_server_config(Some(server.clone()));
+    for bound in [&shared.main, &shared.bulk] {
+        bound.endpoint.set_server_config(Some(server.clone()));
     }
-    shared.set_trust(Arc::clone(&trust));
+    shared.set_tls(Arc::clone(&tls));
     shared.main.runtime.spawn(end_sessions(Arc::clone(shared)));
-    shared.main.runtime.spawn(replace_links(Arc::clone(shared), trust));
+    shared.main.runtime.spawn(replace_links(Arc::clone(shared), tls));
     Ok(())
 }
 
@@ -52,9 +52,9 @@ async fn end_sessions(shared: Arc<Shared>) {
 }
 
 /// Replaces the connections with peers that predate the renewal, until none is left.
-async fn replace_links(shared: Arc<Shared>, trust: Arc<Trust>) {
+async fn replace_links(shared: Arc<Shared>, tls: Arc<TlsContext>) {
     let renewed = Instant::now();
-    let is_old = |link: &Link| link.kept().is_some_and(|kept| kept.since < renewed);
+    let is_old = |link: &Link| link.active().is_some_and(|active| active.since < renewed);
     loop {
         let peers = shared.all_peers();
         let links = peers.iter().flat_map(|peer| peer.links().map(|link| (peer, link)));
@@ -65,7 +65,7 @@ async fn replace_links(shared: Arc<Shared>, trust: Arc<Trust>) {
         for (peer, link) in old {
             sleep(pause.min(PAUSE_MAX)).await;
             // A later renewal has its own task.
-            if shared.is_closing() || !Arc::ptr_eq(&trust, &shared.trust()) {
+            if shared.is_closing() || !Arc::ptr_eq(&tls, &shared.tls()) {
                 return;
             }
             if is_old(link) {
@@ -75,6 +75,6 @@ async fn replace_links(shared: Arc<Shared>, trust: Arc<Trust>) {
         if peers.iter().all(|peer| peer.links().into_iter().all(|link| !is_old(link))) {
             return;
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }

@@ -11,10 +11,10 @@ use crate::rejection::Rejection;
 use crate::server::peer::dialler;
 use crate::server::peer::link::Link;
 use crate::server::peer::state::Peer;
-use crate::server::security::tls_context::Trust;
+use crate::server::security::tls_context::TlsContext;
 use crate::server::shared::Shared;
-use crate::tls::identity::{Identity, Kind, Passport};
-use crate::tls::verify::{has_trusted_issuer, passport_of};
+use crate::tls::identity::{CertificateInfo, Identity, Kind};
+use crate::tls::verify::{certificate_info_of, has_trusted_issuer};
 use quinn::Connection;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,30 +36,30 @@ type PeerLink = (Arc<Peer>, Arc<Link>);
 struct Watched {
     /// Held so that its `stable_id` is not reused.
     connection: Connection,
-    passport: Passport,
+    info: CertificateInfo,
     /// The CAs that the certificate was last verified against. A signature check is too expensive to repeat
     /// every interval.
-    verified_by: Option<Arc<Trust>>,
+    verified_by: Option<Arc<TlsContext>>,
     is_closing: bool,
 }
 
 impl Watched {
     fn new(connection: Connection) -> Option<Watched> {
-        let passport = passport_of(&connection).ok()?;
-        Some(Watched { connection, passport, verified_by: None, is_closing: false })
+        let info = certificate_info_of(&connection).ok()?;
+        Some(Watched { connection, info, verified_by: None, is_closing: false })
     }
 
     fn check(&mut self, shared: &Shared) -> Result<(), Rejection> {
-        let Passport { identity, .. } = &self.passport;
-        if identity.kind != Kind::Node && self.passport.is_expired() {
+        let CertificateInfo { identity, .. } = &self.info;
+        if identity.kind != Kind::Node && self.info.is_expired() {
             return Err(Rejection::Expired);
         }
-        let trust = shared.trust();
-        let is_verified = self.verified_by.as_ref().is_some_and(|known| Arc::ptr_eq(known, &trust));
-        if !is_verified && !has_trusted_issuer(&self.connection, &trust.credentials) {
+        let tls = shared.tls();
+        let is_verified = self.verified_by.as_ref().is_some_and(|known| Arc::ptr_eq(known, &tls));
+        if !is_verified && !has_trusted_issuer(&self.connection, &tls.credentials) {
             return Err(Rejection::OtherAuthority);
         }
-        self.verified_by = Some(trust);
+        self.verified_by = Some(tls);
         if shared.inbound.is_revoked(identity) { Err(Rejection::Revoked) } else { Ok(()) }
     }
 }
@@ -77,7 +77,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 && let Err(why) = entry.check(&shared)
             {
                 entry.is_closing = true;
-                let (connection, identity) = (entry.connection.clone(), entry.passport.identity.clone());
+                let (connection, identity) = (entry.connection.clone(), entry.info.identity.clone());
                 tokio::spawn(close(Arc::clone(&shared), connection, identity, link, why));
             }
             watched.insert(id, entry);
@@ -94,7 +94,7 @@ fn connections(shared: &Shared) -> Vec<(Connection, Option<PeerLink>)> {
     for peer in shared.all_peers() {
         for link in peer.links() {
             all.extend(
-                link.kept().map(|kept| (kept.connection, Some((Arc::clone(&peer), Arc::clone(link))))),
+                link.active().map(|active| (active.connection, Some((Arc::clone(&peer), Arc::clone(link))))),
             );
         }
     }
@@ -115,7 +115,8 @@ async fn close(
         // During a CA rotation the peer may already have a new certificate.
         dialler::replace(&shared, &peer, &link).await;
         let _ = tokio::time::timeout(REPLACED_GRACE, connection.closed()).await;
-        is_replaced = link.kept().is_some_and(|kept| kept.connection.stable_id() != connection.stable_id());
+        is_replaced =
+            link.active().is_some_and(|active| active.connection.stable_id() != connection.stable_id());
     }
     if is_replaced || connection.close_reason().is_some() {
         return;

@@ -5,7 +5,7 @@
 //! bytes; further requests are refused as busy. Deliberately absent: interpreting requests.
 
 use crate::connection::dial::Streams;
-use crate::connection::handshake::{self, lost};
+use crate::connection::handshake::{self, failure_reason};
 use crate::rejection::{CLOSE_REPLACED, Rejection};
 use crate::server::inbound_sink::Source;
 use crate::server::route::refusal;
@@ -15,7 +15,7 @@ use crate::server::shared::Shared;
 use crate::server::stats::{Direction, Traffic};
 use crate::stream::queue::weight;
 use crate::stream::reader;
-use crate::stream::writer::Port;
+use crate::stream::writer::Handler;
 use crate::tls::identity::Identity;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::hello::Purpose;
@@ -35,18 +35,18 @@ pub(crate) async fn open(
         handshake::refuse(connection, Rejection::TooManySessions);
         return Err(Rejection::TooManySessions.words());
     };
-    if handshake::say(&mut streams.send, &shared.hello(Purpose::Session)).await.is_err() {
+    if handshake::send_hello(&mut streams.send, &shared.hello(Purpose::Session)).await.is_err() {
         shared.sessions.remove(session.number);
-        return Err(lost(connection));
+        return Err(failure_reason(connection));
     }
     shared.inbound.session_opened(session.number, &identity);
     let remote = Remote::new(identity, connection);
-    let port: Arc<dyn Port> =
-        Arc::new(SessionPort { shared: Arc::clone(shared), session: Arc::clone(&session), remote });
-    let [lane, large] = session.outbox.writers(&port);
-    shared.lanes.spawn(lane.run_lane(streams.send));
-    shared.lanes.spawn(large.run_streams(connection.clone()));
-    tokio::spawn(read(Arc::clone(shared), session, connection.clone(), streams.recv, port));
+    let handler: Arc<dyn Handler> =
+        Arc::new(SessionHandler { shared: Arc::clone(shared), session: Arc::clone(&session), remote });
+    let [lane, large] = session.outbox.writers(&handler);
+    shared.writers.spawn(lane.run_lane(streams.send));
+    shared.writers.spawn(large.run_streams(connection.clone()));
+    tokio::spawn(read(Arc::clone(shared), session, connection.clone(), streams.recv, handler));
     Ok(())
 }
 
@@ -56,39 +56,39 @@ async fn read(
     session: Arc<Session>,
     connection: Connection,
     stream: RecvStream,
-    port: Arc<dyn Port>,
+    handler: Arc<dyn Handler>,
 ) {
-    let lane = tokio::spawn(reader::read_lane(stream, connection.clone(), Arc::clone(&port)));
+    let lane = tokio::spawn(reader::read_lane(stream, connection.clone(), Arc::clone(&handler)));
     tokio::select! {
-        () = reader::read_large(&connection, port, &shared.session_budget) => {}
+        () = reader::read_large(&connection, handler, &shared.session_budget) => {}
         () = session.retired() => connection.close(CLOSE_REPLACED, b"the node renewed its certificate; reconnect"),
     }
     lane.abort();
-    session.outbox.liveness.stop();
+    session.outbox.writer_state.stop();
     session.outbox.wake_all();
     shared.sessions.remove(session.number);
     shared.inbound.session_closed(session.number);
 }
 
 /// The handler of a session's connection.
-struct SessionPort {
+struct SessionHandler {
     shared: Arc<Shared>,
     session: Arc<Session>,
     remote: Remote,
 }
 
-impl SessionPort {
+impl SessionHandler {
     /// Applies authorization and admission control. Returns whether to deliver the message; otherwise refuses
     /// or drops it.
-    fn takes(&self, envelope: &Envelope, now: Tick) -> bool {
+    fn admit(&self, envelope: &Envelope, now: Tick) -> bool {
         let why = if let Err(refusal) = self.remote.authorize(&self.shared, envelope) {
             refusal
-        } else if self.session.reads_slowly(&self.shared.limits) {
+        } else if self.session.is_backlogged(&self.shared.limits) {
             Refusal::Busy
         } else {
-            let mut under_way = self.session.lock();
+            let mut in_flight = self.session.lock();
             let limits = &self.shared.limits;
-            if under_way.admit(envelope.op, weight(envelope), envelope.deadline, now, limits) {
+            if in_flight.admit(envelope.op, weight(envelope), envelope.deadline, now, limits) {
                 return true;
             }
             Refusal::Busy
@@ -96,7 +96,7 @@ impl SessionPort {
         match refusal(envelope, why) {
             Some(refusal) => {
                 self.shared.stats.count_refused(1);
-                // Bypasses `Session::answer`, because an earlier request with the same ID may still be in
+                // Bypasses `Session::send_reply`, because an earlier request with the same ID may still be in
                 // flight.
                 match self.session.outbox.lane.push(refusal, now) {
                     Ok(()) => self.session.outbox.lane.wake(),
@@ -109,7 +109,7 @@ impl SessionPort {
     }
 }
 
-impl Port for SessionPort {
+impl Handler for SessionHandler {
     fn yields_budget(&self) -> bool {
         true
     }
@@ -131,7 +131,7 @@ impl Port for SessionPort {
     fn deliver(&self, mut batch: Vec<Envelope>, bytes: usize) {
         self.shared.stats.count(Traffic::Session, Direction::Received, batch.len(), bytes);
         let now = self.shared.now();
-        batch.retain(|envelope| self.takes(envelope, now));
+        batch.retain(|envelope| self.admit(envelope, now));
         if !batch.is_empty() {
             self.shared.inbound.deliver(Source::Session(self.session.number), batch);
         }

@@ -12,19 +12,19 @@ const GRACE_MS: u64 = 5000;
 
 /// The size and deadline of each in-flight request, and their total size.
 #[derive(Debug, Default)]
-pub(crate) struct UnderWay {
+pub(crate) struct InFlight {
     requests: HashMap<OpId, (usize, Tick)>,
     bytes: usize,
 }
 
-impl UnderWay {
+impl InFlight {
     /// Registers a request if the limits allow it. Returns whether they did.
     pub fn admit(&mut self, op: OpId, bytes: usize, deadline: Tick, now: Tick, limits: &Limits) -> bool {
-        if !self.has_room(bytes, limits) {
+        if !self.has_capacity(bytes, limits) {
             // Replies can be lost, so evict the requests that are long past their deadline.
             self.requests.retain(|_, (_, deadline)| deadline.plus_ms(GRACE_MS) > now);
             self.bytes = self.requests.values().map(|(bytes, _)| bytes).sum();
-            if !self.has_room(bytes, limits) {
+            if !self.has_capacity(bytes, limits) {
                 return false;
             }
         }
@@ -35,7 +35,7 @@ impl UnderWay {
         true
     }
 
-    fn has_room(&self, bytes: usize, limits: &Limits) -> bool {
+    fn has_capacity(&self, bytes: usize, limits: &Limits) -> bool {
         self.requests.len() < limits.session_requests_max
             && (self.requests.is_empty() || self.bytes + bytes <= limits.session_bytes_max)
     }
@@ -60,19 +60,19 @@ mod tests {
     fn in_flight_requests_are_bounded_and_expired_ones_are_evicted() {
         let limits = Limits { session_requests_max: 2, session_bytes_max: 100, ..Limits::default() };
         let op = |seq| OpId { generation: 0, seq };
-        let mut under_way = UnderWay::default();
-        assert!(under_way.admit(op(1), 60, Tick(10), Tick(0), &limits));
-        assert!(!under_way.admit(op(2), 60, Tick(10), Tick(0), &limits), "bytes");
-        assert!(under_way.admit(op(2), 40, Tick(10), Tick(0), &limits));
-        assert!(!under_way.admit(op(3), 0, Tick(10), Tick(0), &limits), "count");
-        under_way.finish(op(1));
-        under_way.finish(op(1));
-        assert!(under_way.admit(op(3), 60, Tick(10), Tick(0), &limits));
-        assert_eq!(under_way.bytes, 100);
+        let mut in_flight = InFlight::default();
+        assert!(in_flight.admit(op(1), 60, Tick(10), Tick(0), &limits));
+        assert!(!in_flight.admit(op(2), 60, Tick(10), Tick(0), &limits), "bytes");
+        assert!(in_flight.admit(op(2), 40, Tick(10), Tick(0), &limits));
+        assert!(!in_flight.admit(op(3), 0, Tick(10), Tick(0), &limits), "count");
+        in_flight.finish(op(1));
+        in_flight.finish(op(1));
+        assert!(in_flight.admit(op(3), 60, Tick(10), Tick(0), &limits));
+        assert_eq!(in_flight.bytes, 100);
         assert!(
-            under_way.admit(op(4), 500, Tick(10), Tick(10).plus_ms(GRACE_MS), &limits),
+            in_flight.admit(op(4), 500, Tick(10), Tick(10).plus_ms(GRACE_MS), &limits),
             "all earlier requests have expired"
         );
-        assert_eq!((under_way.requests.len(), under_way.bytes), (1, 500));
+        assert_eq!((in_flight.requests.len(), in_flight.bytes), (1, 500));
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: the number of sessions is bounded.
 
 use crate::server::config::Limits;
-use crate::server::session::in_flight::UnderWay;
+use crate::server::session::in_flight::InFlight;
 use crate::server::stats::Stats;
 use crate::stream::outbox::Outbox;
 use crate::stream::queue::Queue;
@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 /// A retiring session closes once polls have found it idle for this long, or after [`RETIRES_WITHIN`] at the
 /// latest.
 const IDLE: Duration = Duration::from_millis(200);
-const LOOKS_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RETIRES_WITHIN: Duration = Duration::from_secs(60);
 
 /// A node's open sessions, by number.
@@ -33,7 +33,7 @@ pub(crate) struct Session {
     pub number: u32,
     pub connection: Connection,
     pub outbox: Outbox,
-    under_way: Mutex<UnderWay>,
+    in_flight: Mutex<InFlight>,
     /// Notified when the session should close as soon as it is idle.
     retires: Notify,
 }
@@ -64,7 +64,7 @@ impl Sessions {
             number,
             connection,
             outbox: Outbox::new(queue(), queue()),
-            under_way: Mutex::default(),
+            in_flight: Mutex::default(),
             retires: Notify::new(),
         });
         table.insert(number, Arc::clone(&session));
@@ -76,20 +76,20 @@ impl Sessions {
     }
 
     /// Queues a reply for its session, or drops it if the session has closed.
-    pub fn answer(&self, envelope: Envelope, now: Tick, stats: &Stats) {
+    pub fn send_reply(&self, envelope: Envelope, now: Tick, stats: &Stats) {
         match self.get(envelope.to.slot) {
-            Some(session) => session.answer(envelope, now, stats),
+            Some(session) => session.send_reply(envelope, now, stats),
             None => stats.count_dropped(1),
         }
     }
 }
 
 impl Session {
-    pub fn lock(&self) -> MutexGuard<'_, UnderWay> {
-        self.under_way.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn lock(&self) -> MutexGuard<'_, InFlight> {
+        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn answer(&self, envelope: Envelope, now: Tick, stats: &Stats) {
+    fn send_reply(&self, envelope: Envelope, now: Tick, stats: &Stats) {
         self.lock().finish(envelope.op);
         let queue = self.outbox.queue_for(&envelope.body);
         match queue.push(envelope, now) {
@@ -108,22 +108,22 @@ impl Session {
         self.retires.notified().await;
         let (mut idle, mut waited) = (Duration::ZERO, Duration::ZERO);
         while idle < IDLE && waited < RETIRES_WITHIN {
-            tokio::time::sleep(LOOKS_EVERY).await;
-            waited += LOOKS_EVERY;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            waited += POLL_INTERVAL;
             let is_idle =
                 self.lock().is_empty() && self.outbox.lane.is_empty() && self.outbox.large.is_empty();
-            idle = if is_idle { idle + LOOKS_EVERY } else { Duration::ZERO };
+            idle = if is_idle { idle + POLL_INTERVAL } else { Duration::ZERO };
         }
     }
 
     /// Whether the unsent replies exceed the limit, so that new requests must be refused.
-    pub fn reads_slowly(&self, limits: &Limits) -> bool {
+    pub fn is_backlogged(&self, limits: &Limits) -> bool {
         self.outbox.lane.bytes() + self.outbox.large.bytes() > limits.session_bytes_max
     }
 
     /// Makes the writers end after sending the queued replies.
     pub fn drain(&self) {
-        self.outbox.liveness.drain();
+        self.outbox.writer_state.drain();
         self.outbox.wake_all();
     }
 }

@@ -4,7 +4,7 @@
 //! releases its memory.
 
 use super::{PERMIT_BYTES, close_malformed, length};
-use crate::stream::writer::Port;
+use crate::stream::writer::Handler;
 use crate::tls::verify::version_of;
 use anser_proto::Capability;
 use anser_proto::frame::{self, FRAME_BYTES_MAX, FrameError, LENGTH_BYTES};
@@ -29,11 +29,11 @@ enum ReadError {
 
 /// Reads and delivers large frames until the connection closes. `budget` bounds the bytes of all frames that
 /// are being read.
-pub(crate) async fn read_large(connection: &Connection, port: Arc<dyn Port>, budget: &Arc<Semaphore>) {
+pub(crate) async fn read_large(connection: &Connection, handler: Arc<dyn Handler>, budget: &Arc<Semaphore>) {
     while let Ok(stream) = connection.accept_uni().await {
-        let (connection, port, budget) = (connection.clone(), Arc::clone(&port), Arc::clone(budget));
+        let (connection, handler, budget) = (connection.clone(), Arc::clone(&handler), Arc::clone(budget));
         tokio::spawn(async move {
-            match read_frame(stream, &connection, port.as_ref(), &budget).await {
+            match read_frame(stream, &connection, handler.as_ref(), &budget).await {
                 Ok(()) | Err(ReadError::Incomplete) => {}
                 Err(ReadError::Malformed(error)) => close_malformed(&connection, error),
             }
@@ -45,14 +45,15 @@ pub(crate) async fn read_large(connection: &Connection, port: Arc<dyn Port>, bud
 async fn read_frame(
     mut stream: RecvStream,
     connection: &Connection,
-    port: &dyn Port,
+    handler: &dyn Handler,
     budget: &Semaphore,
 ) -> Result<(), ReadError> {
     let version = version_of(connection);
     let mut prefix = [0; LENGTH_BYTES];
     // No timeout: cancelling a later stream opens this one before its turn. It holds no memory yet.
     stream.read_exact(&mut prefix).await.map_err(|_| ReadError::Incomplete)?;
-    let length = length(&prefix, port.inbound_bytes_max(version)).map_err(ReadError::Malformed)?.unwrap_or(0);
+    let length =
+        length(&prefix, handler.inbound_bytes_max(version)).map_err(ReadError::Malformed)?.unwrap_or(0);
     // A merged state can exceed the whole budget.
     let permits = u32::try_from(length.min(FRAME_BYTES_MAX).div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX);
     let _held = tokio::select! {
@@ -63,28 +64,31 @@ async fn read_frame(
     // An older peer mistakes a stopped stream for a closed connection, and sends no large message on it
     // again.
     let can_cancel = version.supports(Capability::TransferProgress);
-    let started = port.now();
+    let started = handler.now();
     let mut content = BytesMut::new();
     let (mut progress_bytes, mut stalls_at) = (0, Instant::now() + STALL_TIMEOUT);
     while content.len() < length {
         if content.len() >= progress_bytes + PROGRESS_BYTES {
-            if can_cancel && frame::peek_op(&content).is_some_and(|op| !port.awaits(op)) {
+            if can_cancel && frame::peek_op(&content).is_some_and(|op| !handler.awaits(op)) {
                 return Err(ReadError::Incomplete);
             }
             // Waiting frames claim all free permits.
             let is_contended = budget.available_permits() == 0;
-            if is_contended && started.plus_ms(CONTENDED_HOLD_MS_MAX) <= port.now() && port.yields_budget() {
+            if is_contended
+                && started.plus_ms(CONTENDED_HOLD_MS_MAX) <= handler.now()
+                && handler.yields_budget()
+            {
                 return Err(ReadError::Incomplete);
             }
-            port.progressed(started);
+            handler.progressed(started);
             (progress_bytes, stalls_at) = (content.len(), Instant::now() + STALL_TIMEOUT);
         }
         let read = timeout_at(stalls_at, stream.read_chunk(length - content.len(), true)).await;
         let Ok(Ok(Some(chunk))) = read else { return Err(ReadError::Incomplete) };
         content.extend_from_slice(&chunk.bytes);
     }
-    let envelope = port.decode(&content, port.now()).map_err(ReadError::Malformed)?;
+    let envelope = handler.decode(&content, handler.now()).map_err(ReadError::Malformed)?;
     drop(content);
-    port.deliver(vec![envelope], length + LENGTH_BYTES);
+    handler.deliver(vec![envelope], length + LENGTH_BYTES);
     Ok(())
 }

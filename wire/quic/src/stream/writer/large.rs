@@ -83,7 +83,7 @@ impl<'a> StreamWriter<'a> {
     /// Runs until the connection ends, or takes no more messages and has none in flight.
     pub async fn run(mut self) {
         // The backlog of a previous connection may be meant for a previous process of the peer.
-        let now = self.writer.port.now();
+        let now = self.writer.handler.now();
         self.discard_queued(|envelope| envelope.body.is_page() && envelope.deadline <= now);
         while let Some(event) = self.next_event().await {
             match event {
@@ -98,12 +98,12 @@ impl<'a> StreamWriter<'a> {
     }
 
     async fn next_event(&mut self) -> Option<Event> {
-        let Writer { queue, liveness, .. } = self.writer;
+        let Writer { queue, state, .. } = self.writer;
         let changed = queue.ready();
-        let is_stopped = liveness.is_stopped();
+        let is_stopped = state.is_stopped();
         let has_next = !is_stopped && !queue.is_empty();
         let is_busy = has_next || !self.open.is_empty();
-        if !is_busy && !liveness.is_running() {
+        if !is_busy && !state.is_running() {
             return None;
         }
         let oldest_ended = self.open.front().map(|oldest| oldest.stream.stopped());
@@ -123,22 +123,22 @@ impl<'a> StreamWriter<'a> {
     /// Starts the next queued message that is still wanted. Without one the stream ends empty, which readers
     /// ignore.
     fn start_next(&mut self, stream: SendStream) {
-        let Writer { queue, liveness, port } = self.writer;
+        let Writer { queue, state, handler } = self.writer;
         let mut batch = Vec::new();
-        while !liveness.is_stopped() {
+        while !state.is_stopped() {
             queue.take(0, &mut batch);
             let Some(envelope) = batch.pop() else { return };
-            let now = port.now();
+            let now = handler.now();
             let unwritten = match self.encode(&envelope, now) {
                 Ok(frame) => frame,
                 Err(why) => {
-                    port.unsent(vec![envelope], why);
+                    handler.unsent(vec![envelope], why);
                     continue;
                 }
             };
             // Below the lanes and all older streams.
             let _ = stream.set_priority(-1 - i32::try_from(stream.id().index() % PRIORITIES).unwrap_or(0));
-            port.wrote(1, unwritten.len());
+            handler.wrote(1, unwritten.len());
             if self.open.is_empty() {
                 self.oldest_since = now;
             }
@@ -150,7 +150,7 @@ impl<'a> StreamWriter<'a> {
     /// The message's frame, or the reason not to send it. A reply that is too large for the peer becomes a
     /// refusal.
     fn encode(&mut self, envelope: &Envelope, now: Tick) -> Result<Bytes, Refusal> {
-        if self.is_expired(envelope, now) || !self.writer.port.awaits(envelope.op) {
+        if self.is_expired(envelope, now) || !self.writer.handler.awaits(envelope.op) {
             return Err(Refusal::NotSent);
         }
         let from_client = envelope.from.role == Role::Session;
@@ -193,7 +193,7 @@ impl<'a> StreamWriter<'a> {
     fn discard_queued(&self, is_unwanted: impl Fn(&Envelope) -> bool) {
         let unwanted = self.writer.queue.remove(is_unwanted);
         if !unwanted.is_empty() {
-            self.writer.port.unsent(unwanted, Refusal::NotSent);
+            self.writer.handler.unsent(unwanted, Refusal::NotSent);
         }
     }
 
@@ -204,13 +204,13 @@ impl<'a> StreamWriter<'a> {
             let _ = outgoing.stream.reset(CANCELLED);
         }
         if index == 0 {
-            self.oldest_since = self.writer.port.now();
+            self.oldest_since = self.writer.handler.now();
         }
     }
 
     fn check(&mut self) {
         self.next_check = Instant::now() + CHECK_INTERVAL;
-        let now = self.writer.port.now();
+        let now = self.writer.handler.now();
         self.discard_queued(|envelope| self.is_expired(envelope, now));
         self.cancel_abandoned(now);
         // quinn reports no acknowledged bytes. Retransmissions to a dead peer advance only the first count,
@@ -219,7 +219,7 @@ impl<'a> StreamWriter<'a> {
         let frames = (stats.frame_tx.stream, stats.frame_rx.acks);
         if !self.open.is_empty() && frames.0 > self.frames.0 && frames.1 > self.frames.1 {
             self.frames = frames;
-            self.writer.port.progressed(self.oldest_since);
+            self.writer.handler.progressed(self.oldest_since);
             self.send_notices(now);
         }
     }
@@ -233,7 +233,7 @@ impl<'a> StreamWriter<'a> {
             let turn = if index == 0 { self.oldest_since } else { Tick(0) };
             if expires.is_some_and(|expires| expires.max(turn).plus_ms(GRACE_MS) <= now)
                 || cancelled.iter().any(|page| header.is_page_of(*page))
-                || !self.writer.port.awaits(header.op)
+                || !self.writer.handler.awaits(header.op)
             {
                 self.close(index);
             }
@@ -249,7 +249,7 @@ impl<'a> StreamWriter<'a> {
         let mut pages = self.writer.queue.pages();
         pages.extend(self.open.iter().map(|outgoing| outgoing.header).filter(|header| header.is_page));
         for page in pages.iter().filter(|page| self.slow_pages.contains(page)) {
-            self.writer.port.send_notice(page.with(Body::Synced(SyncReply::PageInTransit)));
+            self.writer.handler.send_notice(page.with(Body::Synced(SyncReply::PageInTransit)));
         }
         self.slow_pages = pages;
     }

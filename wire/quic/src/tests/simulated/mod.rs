@@ -14,11 +14,11 @@ mod slow_links;
 mod socket_failures;
 mod trace;
 
-use super::harness::{Authority, Node, PATIENCE, Settings};
+use super::harness::{Node, Settings, TIMEOUT, TestCa};
 use crate::connection::settings::{endpoint_config, server_config};
 use crate::tls::certificates::issue_seeded;
 use crate::{ClientConnection, ClientEndpoint, Credentials, Kind, NodeNetwork};
-use network::{Socket, Weather, Wire};
+use network::{Faults, Socket, Wire};
 use quinn::{Endpoint, TokioRuntime};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, LazyLock};
@@ -30,12 +30,12 @@ const PORT: u16 = 7400;
 /// The host number of clients.
 const CLIENT: u8 = 200;
 
-static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::new("prod"));
+static CA: LazyLock<TestCa> = LazyLock::new(|| TestCa::new("prod"));
 
 fn credentials(kind: Kind, number: u8) -> Credentials {
     let name = format!("n{number}");
-    let leaf = issue_seeded(&AUTHORITY.ca, "prod", kind, &name, [number; 32]);
-    Credentials::from_pem(&AUTHORITY.ca.certificate, &leaf.certificate, &leaf.key).unwrap()
+    let leaf = issue_seeded(&CA.ca, "prod", kind, &name, [number; 32]);
+    Credentials::from_pem(&CA.ca.certificate, &leaf.certificate, &leaf.key).unwrap()
 }
 
 fn host(number: u8) -> IpAddr {
@@ -43,16 +43,16 @@ fn host(number: u8) -> IpAddr {
 }
 
 /// Runs a scenario in virtual time.
-fn virtually<T>(seed: u64, weather: Weather, story: impl AsyncFnOnce(Stage) -> T) -> T {
+fn simulate<T>(seed: u64, faults: Faults, scenario: impl AsyncFnOnce(Simulation) -> T) -> T {
     fastrand::seed(seed);
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
-        story(Stage { seed, wire: Wire::new(seed, weather), begun: Instant::now() }).await
+        scenario(Simulation { seed, wire: Wire::new(seed, faults), started: Instant::now() }).await
     })
 }
 
-async fn pass(time: Duration) {
+async fn advance(time: Duration) {
     tokio::time::sleep(time).await;
 }
 
@@ -61,10 +61,10 @@ const fn ms(ms: u64) -> Duration {
 }
 
 /// A simulated network on which a scenario starts nodes and clients.
-struct Stage {
+struct Simulation {
     seed: u64,
     wire: Wire,
-    begun: Instant,
+    started: Instant,
 }
 
 /// A node's process.
@@ -84,7 +84,7 @@ impl Process {
 
     /// The marks of the requests that it received, sorted.
     fn taken(&self) -> Vec<u64> {
-        let mut taken = self.node.told.see(|seen| seen.taken.clone());
+        let mut taken = self.node.sink.inspect(|events| events.taken.clone());
         taken.sort_unstable();
         taken
     }
@@ -98,14 +98,14 @@ impl std::ops::Deref for Process {
     }
 }
 
-impl Stage {
+impl Simulation {
     fn endpoint(&self, credentials: &Credentials, boot: u64, socket: Arc<Socket>, accepts: bool) -> Endpoint {
         let mut config = endpoint_config(credentials, boot).unwrap();
-        let mut dice = [0; 32];
-        dice[..8].copy_from_slice(&self.seed.to_le_bytes());
-        dice[8..16].copy_from_slice(&boot.to_le_bytes());
-        dice[16..].copy_from_slice(&credentials.identity().node.0);
-        config.rng_seed(Some(dice));
+        let mut rng = [0; 32];
+        rng[..8].copy_from_slice(&self.seed.to_le_bytes());
+        rng[8..16].copy_from_slice(&boot.to_le_bytes());
+        rng[16..].copy_from_slice(&credentials.identity().node.0);
+        config.rng_seed(Some(rng));
         let server = accepts.then(|| server_config(credentials).unwrap());
         Endpoint::new_with_abstract_socket(config, server, socket, Arc::new(TokioRuntime)).unwrap()
     }
@@ -128,10 +128,10 @@ impl Stage {
     }
 
     /// Starts two nodes that know each other's address.
-    fn two(&self) -> (Process, Process) {
+    fn start_pair(&self) -> (Process, Process) {
         let (a, b) = (self.start(1, 1), self.start(2, 1));
-        a.knows(&b);
-        b.knows(&a);
+        a.add_peer(&b);
+        b.add_peer(&a);
         (a, b)
     }
 
@@ -141,34 +141,34 @@ impl Stage {
         let socket = self.wire.bind(SocketAddr::new(host(CLIENT), PORT));
         let endpoint = self.endpoint(&credentials, 1, socket, false);
         let client = ClientEndpoint::over(credentials, 1, endpoint);
-        let connection = client.connect(to.address(), PATIENCE).await.unwrap();
+        let connection = client.connect(to.address(), TIMEOUT).await.unwrap();
         (client, connection)
     }
 
     /// Drops all packets between two nodes from now on.
-    fn part(&self, a: &Process, b: &Process) {
+    fn partition(&self, a: &Process, b: &Process) {
         self.wire.cut(host(a.number), host(b.number));
         self.wire.cut(host(b.number), host(a.number));
     }
 
     /// Virtual time.
     fn now(&self) -> Duration {
-        self.begun.elapsed()
+        self.started.elapsed()
     }
 }
 
 /// Sends a request every 20 ms until `b` replies. Returns the time that this took.
 async fn until_answered(a: &Process, b: &Process, first: u64) -> Duration {
-    let begun = Instant::now();
+    let started = Instant::now();
     for seq in first.. {
         a.handle.send(vec![a.request(b.id, seq, 10)]);
-        pass(ms(20)).await;
+        advance(ms(20)).await;
         let answered = |(source, _): &(crate::Source, _)| *source == crate::Source::Node(b.id);
-        if a.told.see(|seen| seen.answers.iter().any(answered)) {
+        if a.sink.inspect(|events| events.answers.iter().any(answered)) {
             break;
         }
-        assert!(begun.elapsed() < PATIENCE, "never answered");
+        assert!(started.elapsed() < TIMEOUT, "never answered");
     }
-    a.told.see(|seen| seen.answers.clear());
-    begun.elapsed()
+    a.sink.inspect(|events| events.answers.clear());
+    started.elapsed()
 }

@@ -21,47 +21,47 @@ const PAYLOAD_MAX: usize = 1472;
 
 /// The rates of faults, per thousand datagrams.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Weather {
+pub(super) struct Faults {
     pub lost: u64,
-    pub doubled: u64,
+    pub duplicated: u64,
     /// Delayed, so that later datagrams overtake them.
     pub late: u64,
 }
 
 /// The range of the normal one-way delay, in microseconds.
-const WAY_US: (u64, u64) = (200, 1000);
+const DELAY_US: (u64, u64) = (200, 1000);
 /// The longest delay of a late datagram.
 const LATE_US_MAX: u64 = 15_000;
 /// One-way delay of a throttled link, and the longest wait in its drop-tail queue.
 const WAN_DELAY: Duration = Duration::from_millis(40);
 const WAN_QUEUE: Duration = Duration::from_millis(200);
 
-impl Weather {
+impl Faults {
     /// A healthy local network.
-    pub const FINE: Weather = Weather { lost: 0, doubled: 0, late: 0 };
+    pub const NONE: Faults = Faults { lost: 0, duplicated: 0, late: 0 };
     /// A local network with loss, duplication and reordering.
-    pub const FOUL: Weather = Weather { lost: 50, doubled: 20, late: 50 };
+    pub const LOSSY: Faults = Faults { lost: 50, duplicated: 20, late: 50 };
 }
 
 /// The outcome of sending a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Delivery {
     Lost,
     /// The path is cut, or no socket has the address.
     Cut,
     TooLarge,
     Arrives,
-    Doubled,
+    Duplicated,
 }
 
 /// A datagram that was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Passage {
+pub(super) struct SentDatagram {
     pub at: Duration,
     pub from: SocketAddr,
     pub to: SocketAddr,
     pub bytes: usize,
-    pub fate: Fate,
+    pub delivery: Delivery,
 }
 
 /// The network. Cheap to clone.
@@ -69,13 +69,13 @@ pub(super) struct Passage {
 pub(super) struct Wire(Arc<Mutex<Inner>>);
 
 struct Inner {
-    born: Instant,
-    dice: fastrand::Rng,
-    weather: Weather,
+    created: Instant,
+    rng: fastrand::Rng,
+    faults: Faults,
     /// The source and destination hosts between which all datagrams are dropped.
     cuts: BTreeSet<(IpAddr, IpAddr)>,
     sockets: BTreeMap<SocketAddr, Weak<Socket>>,
-    passages: Vec<Passage>,
+    datagrams: Vec<SentDatagram>,
     /// Bytes per second that each host can send, if limited.
     rate: Option<usize>,
     /// When each host's queue will be empty.
@@ -83,14 +83,14 @@ struct Inner {
 }
 
 impl Wire {
-    pub fn new(seed: u64, weather: Weather) -> Wire {
+    pub fn new(seed: u64, faults: Faults) -> Wire {
         Wire(Arc::new(Mutex::new(Inner {
-            born: Instant::now(),
-            dice: fastrand::Rng::with_seed(seed),
-            weather,
+            created: Instant::now(),
+            rng: fastrand::Rng::with_seed(seed),
+            faults,
             cuts: BTreeSet::new(),
             sockets: BTreeMap::new(),
-            passages: Vec::new(),
+            datagrams: Vec::new(),
             rate: None,
             busy_until: BTreeMap::new(),
         })))
@@ -123,13 +123,13 @@ impl Wire {
         self.lock().rate = Some(rate);
     }
 
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         self.lock().cuts.clear();
     }
 
     /// All datagrams sent so far.
-    pub fn passages(&self) -> Vec<Passage> {
-        self.lock().passages.clone()
+    pub fn datagrams(&self) -> Vec<SentDatagram> {
+        self.lock().datagrams.clone()
     }
 }
 
@@ -138,24 +138,24 @@ impl Inner {
         let socket = self.sockets.get(&to).and_then(Weak::upgrade);
         let cut = self.cuts.contains(&(from.ip(), to.ip()));
         let queued = self.busy_until.get(&from.ip()).map_or(Duration::ZERO, |until| *until - Instant::now());
-        let fate = match &socket {
-            None => Fate::Cut,
-            Some(_) if cut => Fate::Cut,
-            Some(_) if content.len() > PAYLOAD_MAX => Fate::TooLarge,
-            Some(_) if queued > WAN_QUEUE || self.chance(self.weather.lost) => Fate::Lost,
-            Some(_) if self.chance(self.weather.doubled) => Fate::Doubled,
-            Some(_) => Fate::Arrives,
+        let delivery = match &socket {
+            None => Delivery::Cut,
+            Some(_) if cut => Delivery::Cut,
+            Some(_) if content.len() > PAYLOAD_MAX => Delivery::TooLarge,
+            Some(_) if queued > WAN_QUEUE || self.chance(self.faults.lost) => Delivery::Lost,
+            Some(_) if self.chance(self.faults.duplicated) => Delivery::Duplicated,
+            Some(_) => Delivery::Arrives,
         };
-        let at = self.born.elapsed();
-        self.passages.push(Passage { at, from, to, bytes: content.len(), fate });
-        let copies = match fate {
-            Fate::Lost | Fate::Cut | Fate::TooLarge => 0,
-            Fate::Arrives => 1,
-            Fate::Doubled => 2,
+        let at = self.created.elapsed();
+        self.datagrams.push(SentDatagram { at, from, to, bytes: content.len(), delivery });
+        let copies = match delivery {
+            Delivery::Lost | Delivery::Cut | Delivery::TooLarge => 0,
+            Delivery::Arrives => 1,
+            Delivery::Duplicated => 2,
         };
         for _ in 0..copies {
-            let (shortest, longest) = WAY_US;
-            let longest = if self.chance(self.weather.late) { LATE_US_MAX } else { longest };
+            let (shortest, longest) = DELAY_US;
+            let longest = if self.chance(self.faults.late) { LATE_US_MAX } else { longest };
             let arrives = match self.rate {
                 Some(rate) => {
                     let sent =
@@ -163,7 +163,7 @@ impl Inner {
                     self.busy_until.insert(from.ip(), sent);
                     sent + WAN_DELAY
                 }
-                None => Instant::now() + Duration::from_micros(self.dice.u64(shortest..=longest)),
+                None => Instant::now() + Duration::from_micros(self.rng.u64(shortest..=longest)),
             };
             if let Some(socket) = &socket {
                 socket.post(arrives, from, content);
@@ -172,7 +172,7 @@ impl Inner {
     }
 
     fn chance(&mut self, per_mille: u64) -> bool {
-        self.dice.u64(..1000) < per_mille
+        self.rng.u64(..1000) < per_mille
     }
 }
 
@@ -188,7 +188,7 @@ pub(super) struct Socket {
 #[derive(Default)]
 struct Inbox {
     /// Datagrams in flight, ordered by arrival time and then by the order of sending.
-    coming: BTreeMap<(Instant, u64), (SocketAddr, Vec<u8>)>,
+    in_flight: BTreeMap<(Instant, u64), (SocketAddr, Vec<u8>)>,
     sent: u64,
     timer: Option<Pin<Box<Sleep>>>,
     reader: Option<Waker>,
@@ -201,7 +201,7 @@ impl Socket {
     }
 
     /// Makes every further read fail.
-    pub fn break_down(&self) {
+    pub fn fail_reads(&self) {
         self.broken.store(true, Ordering::Relaxed);
         if let Some(reader) = self.inbox.lock().unwrap().reader.take() {
             reader.wake();
@@ -216,7 +216,7 @@ impl Socket {
         let mut inbox = self.inbox.lock().unwrap();
         inbox.sent += 1;
         let place = (arrives, inbox.sent);
-        inbox.coming.insert(place, (from, content.to_vec()));
+        inbox.in_flight.insert(place, (from, content.to_vec()));
         if let Some(reader) = inbox.reader.take() {
             reader.wake();
         }
@@ -252,13 +252,13 @@ impl AsyncUdpSocket for Socket {
         }
         let inbox = &mut *self.inbox.lock().unwrap();
         if self.is_dead() {
-            inbox.coming.clear();
+            inbox.in_flight.clear();
         }
         loop {
             let mut count = 0;
-            let room = buffers.iter_mut().zip(metas.iter_mut());
-            for (buffer, meta) in room {
-                let Some(next) = inbox.coming.first_entry() else { break };
+            let slots = buffers.iter_mut().zip(metas.iter_mut());
+            for (buffer, meta) in slots {
+                let Some(next) = inbox.in_flight.first_entry() else { break };
                 if next.key().0 > Instant::now() {
                     break;
                 }
@@ -272,7 +272,7 @@ impl AsyncUdpSocket for Socket {
                 return Poll::Ready(Ok(count));
             }
             inbox.reader = Some(context.waker().clone());
-            let Some(((arrives, _), _)) = inbox.coming.first_key_value() else { return Poll::Pending };
+            let Some(((arrives, _), _)) = inbox.in_flight.first_key_value() else { return Poll::Pending };
             let timer = inbox.timer.insert(Box::pin(sleep_until(*arrives)));
             if timer.as_mut().poll(context).is_pending() {
                 return Poll::Pending;

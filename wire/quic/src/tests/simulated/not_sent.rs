@@ -1,7 +1,7 @@
 //! Checks under faults that a request reported as "not sent" was never received.
 
-use super::network::Weather;
-use super::{ms, pass, virtually};
+use super::network::Faults;
+use super::{advance, ms, simulate};
 use crate::tests::harness::{Node, now, put};
 use crate::{CallError, Source};
 use anser_proto::{Body, Envelope, Refusal, Role};
@@ -15,7 +15,7 @@ const BURST_MAX: u64 = 6;
 
 /// The outcome of each request, by sequence number.
 #[derive(Default)]
-struct Books {
+struct Ledger {
     not_sent: BTreeSet<u64>,
     answered: BTreeSet<u64>,
     /// The requests that any process of the peer received.
@@ -23,8 +23,8 @@ struct Books {
     sent: u64,
 }
 
-impl Books {
-    fn hear(&mut self, answers: Vec<(Source, Envelope)>) {
+impl Ledger {
+    fn record(&mut self, answers: Vec<(Source, Envelope)>) {
         for (source, answer) in answers {
             let fresh = match (source, &answer.body) {
                 (Source::Own, Body::Refused(Refusal::NotSent)) => self.not_sent.insert(answer.op.seq),
@@ -47,45 +47,45 @@ impl Books {
 }
 
 /// A request with a random size and deadline.
-fn request(a: &Node, b: &Node, seq: u64, dice: &mut fastrand::Rng) -> Envelope {
-    let bytes = if dice.u64(..10) == 0 { 60_000 } else { 100 };
-    let patience_ms = if dice.bool() { dice.u64(1..300) } else { dice.u64(300..4000) };
-    Envelope { deadline: now().plus_ms(patience_ms), ..a.request(b.id, seq, bytes) }
+fn request(a: &Node, b: &Node, seq: u64, rng: &mut fastrand::Rng) -> Envelope {
+    let bytes = if rng.u64(..10) == 0 { 60_000 } else { 100 };
+    let timeout_ms = if rng.bool() { rng.u64(1..300) } else { rng.u64(300..4000) };
+    Envelope { deadline: now().plus_ms(timeout_ms), ..a.request(b.id, seq, bytes) }
 }
 
-fn story(seed: u64) -> Books {
-    virtually(seed, Weather::FOUL, async |stage| {
-        let mut dice = fastrand::Rng::with_seed(seed);
-        let mut books = Books::default();
-        let (a, mut b) = stage.two();
+fn scenario(seed: u64) -> Ledger {
+    simulate(seed, Faults::LOSSY, async |sim| {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut ledger = Ledger::default();
+        let (a, mut b) = sim.start_pair();
         for round in 0..ROUNDS {
-            let trouble = dice.u64(..4);
-            let at = dice.u64(..BURSTS);
+            let fault = rng.u64(..4);
+            let at = rng.u64(..BURSTS);
             for nth in 0..BURSTS {
-                if nth == at && trouble == 0 {
-                    stage.part(&a, &b);
-                } else if nth == at && trouble == 1 {
-                    books.taken.extend(b.taken());
+                if nth == at && fault == 0 {
+                    sim.partition(&a, &b);
+                } else if nth == at && fault == 1 {
+                    ledger.taken.extend(b.taken());
                     b.kill();
-                    pass(ms(dice.u64(..800))).await;
-                    b = stage.start(2, 2 + round);
+                    advance(ms(rng.u64(..800))).await;
+                    b = sim.start(2, 2 + round);
                 }
-                let burst = (0..dice.u64(1..=BURST_MAX)).map(|_| {
-                    books.sent += 1;
-                    request(&a, &b, books.sent, &mut dice)
+                let burst = (0..rng.u64(1..=BURST_MAX)).map(|_| {
+                    ledger.sent += 1;
+                    request(&a, &b, ledger.sent, &mut rng)
                 });
                 a.handle.send(burst.collect());
-                pass(ms(dice.u64(1..200))).await;
+                advance(ms(rng.u64(1..200))).await;
             }
-            if dice.bool() {
-                stage.wire.mend();
+            if rng.bool() {
+                sim.wire.heal();
             }
         }
-        stage.wire.mend();
-        pass(ms(10_000)).await;
-        books.taken.extend(b.taken());
-        books.hear(a.told.see(|seen| std::mem::take(&mut seen.answers)));
-        books
+        sim.wire.heal();
+        advance(ms(10_000)).await;
+        ledger.taken.extend(b.taken());
+        ledger.record(a.sink.inspect(|events| std::mem::take(&mut events.answers)));
+        ledger
     })
 }
 
@@ -93,10 +93,10 @@ fn story(seed: u64) -> Books {
 fn peer_request_reported_as_not_sent_was_never_received() {
     let (mut not_sent, mut lost) = (0, 0);
     for seed in 0..6 {
-        let books = story(seed);
-        books.check(seed);
-        not_sent += books.not_sent.len();
-        lost += books.sent - (books.not_sent.len() + books.answered.len()) as u64;
+        let ledger = scenario(seed);
+        ledger.check(seed);
+        not_sent += ledger.not_sent.len();
+        lost += ledger.sent - (ledger.not_sent.len() + ledger.answered.len()) as u64;
     }
     assert!(
         not_sent > 20 && lost > 20,
@@ -108,29 +108,29 @@ fn peer_request_reported_as_not_sent_was_never_received() {
 fn client_call_reported_as_not_sent_was_never_received() {
     let (mut not_sent, mut lost) = (0, 0);
     for seed in 0..6 {
-        virtually(seed, Weather::FOUL, async |stage| {
-            let mut dice = fastrand::Rng::with_seed(seed);
-            let b = stage.start(2, 1);
-            let (_client, connection) = stage.connect(&b).await;
-            let end = dice.u64(1..200);
+        simulate(seed, Faults::LOSSY, async |sim| {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let b = sim.start(2, 1);
+            let (_client, connection) = sim.connect(&b).await;
+            let end = rng.u64(1..200);
             let calls: Vec<_> = (0..200_u64)
                 .map(|mark| {
-                    let (connection, wait) = (connection.clone(), ms(mark + dice.u64(..50)));
-                    let bytes = if dice.u64(..10) == 0 { 60_000 } else { 8 };
+                    let (connection, wait) = (connection.clone(), ms(mark + rng.u64(..50)));
+                    let bytes = if rng.u64(..10) == 0 { 60_000 } else { 8 };
                     let mut value = vec![0; bytes];
                     value[..8].copy_from_slice(&mark.to_le_bytes());
-                    let patience = ms(dice.u64(1..300));
+                    let timeout = ms(rng.u64(1..300));
                     tokio::spawn(async move {
-                        pass(wait).await;
-                        (mark, connection.call(Role::Coordinator, put(value), patience).await)
+                        advance(wait).await;
+                        (mark, connection.call(Role::Coordinator, put(value), timeout).await)
                     })
                 })
                 .collect();
-            pass(ms(end)).await;
+            advance(ms(end)).await;
             if seed % 2 == 0 {
                 connection.close()
             } else {
-                stage.wire.cut(super::host(super::CLIENT), super::host(2))
+                sim.wire.cut(super::host(super::CLIENT), super::host(2))
             }
             let mut answered = 0;
             for call in calls {

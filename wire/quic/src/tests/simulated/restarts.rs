@@ -1,33 +1,33 @@
 //! The time needed to reconnect to a restarted node.
 
-use super::network::Weather;
-use super::{ms, pass, until_answered, virtually};
+use super::network::Faults;
+use super::{advance, ms, simulate, until_answered};
 use crate::CallError;
-use crate::tests::harness::{PATIENCE, put};
+use crate::tests::harness::{TIMEOUT, put};
 use anser_proto::Role;
 use std::time::Duration;
 
 /// Without faults, the first packet of the old connection gets a stateless reset, and the redial is
 /// immediate.
-const NOTICED_AT_ONCE: Duration = ms(250);
+const RECONNECT_MAX: Duration = ms(250);
 /// With faults, packets are retransmitted, and a dial that loses too many times out after 1.5 s.
-const NOTICED_IN_FOUL_WEATHER: Duration = ms(2500);
+const RECONNECT_LOSSY_MAX: Duration = ms(2500);
 /// After a long downtime the backoff has reached 2 s, and a dial may take 1.5 s.
-const DIALLED_AGAIN: Duration = ms(3600);
+const RECONNECT_AFTER_BACKOFF_MAX: Duration = ms(3600);
 
 /// The time from a peer's restart to its first reply.
-fn restart(seed: u64, weather: Weather, down_ms: u64) -> Duration {
-    virtually(seed, weather, async |stage| {
-        let (a, b) = stage.two();
-        a.ask(b.id, 20).await;
+fn restart(seed: u64, faults: Faults, down_ms: u64) -> Duration {
+    simulate(seed, faults, async |sim| {
+        let (a, b) = sim.start_pair();
+        a.round_trips(b.id, 20).await;
         b.kill();
         let mut seq = 100;
         for _ in 0..down_ms / 100 {
             a.handle.send(vec![a.request(super::credentials(crate::Kind::Node, 2).identity().node, seq, 10)]);
             seq += 1;
-            pass(ms(100)).await;
+            advance(ms(100)).await;
         }
-        let b = stage.start(2, 2);
+        let b = sim.start(2, 2);
         until_answered(&a, &b, seq).await
     })
 }
@@ -35,11 +35,11 @@ fn restart(seed: u64, weather: Weather, down_ms: u64) -> Duration {
 #[test]
 fn restarted_peer_is_reconnected_within_a_bound() {
     let longest =
-        |weather, down_ms, seeds| (0..seeds).map(|seed| restart(seed, weather, down_ms)).max().unwrap();
+        |faults, down_ms, seeds| (0..seeds).map(|seed| restart(seed, faults, down_ms)).max().unwrap();
     let found = [
-        (longest(Weather::FINE, 0, 10), NOTICED_AT_ONCE),
-        (longest(Weather::FOUL, 0, 20), NOTICED_IN_FOUL_WEATHER),
-        (longest(Weather::FINE, 30_000, 5), DIALLED_AGAIN),
+        (longest(Faults::NONE, 0, 10), RECONNECT_MAX),
+        (longest(Faults::LOSSY, 0, 20), RECONNECT_LOSSY_MAX),
+        (longest(Faults::NONE, 30_000, 5), RECONNECT_AFTER_BACKOFF_MAX),
     ];
     for (took, bound) in found {
         assert!(took <= bound, "{found:?}");
@@ -48,18 +48,18 @@ fn restarted_peer_is_reconnected_within_a_bound() {
 
 #[test]
 fn client_call_to_a_restarted_node_is_lost_immediately() {
-    virtually(3, Weather::FINE, async |stage| {
-        let b = stage.start(2, 1);
-        let (client, connection) = stage.connect(&b).await;
-        connection.call(Role::Coordinator, put(vec![1; 8]), PATIENCE).await.unwrap();
+    simulate(3, Faults::NONE, async |sim| {
+        let b = sim.start(2, 1);
+        let (client, connection) = sim.connect(&b).await;
+        connection.call(Role::Coordinator, put(vec![1; 8]), TIMEOUT).await.unwrap();
         b.kill();
-        let b = stage.start(2, 2);
-        let begun = stage.now();
-        let lost = connection.call(Role::Coordinator, put(vec![2; 8]), PATIENCE).await;
+        let b = sim.start(2, 2);
+        let started = sim.now();
+        let lost = connection.call(Role::Coordinator, put(vec![2; 8]), TIMEOUT).await;
         assert_eq!(lost, Err(CallError::Lost));
-        assert!(stage.now() - begun <= NOTICED_AT_ONCE, "{:?}", stage.now() - begun);
-        let connection = client.connect(b.address(), PATIENCE).await.unwrap();
-        connection.call(Role::Coordinator, put(vec![3; 8]), PATIENCE).await.unwrap();
+        assert!(sim.now() - started <= RECONNECT_MAX, "{:?}", sim.now() - started);
+        let connection = client.connect(b.address(), TIMEOUT).await.unwrap();
+        connection.call(Role::Coordinator, put(vec![3; 8]), TIMEOUT).await.unwrap();
         assert_eq!(b.taken(), [u64::from_le_bytes([3; 8])]);
     });
 }

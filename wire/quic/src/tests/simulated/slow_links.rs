@@ -1,8 +1,8 @@
 //! Large messages on a slow link: they finish in order, take as long as they need, and stop when they are
 //! abandoned.
 
-use super::network::{Fate, Weather};
-use super::{Process, Stage, ms, pass, virtually};
+use super::network::{Delivery, Faults};
+use super::{Process, Simulation, advance, ms, simulate};
 use crate::CallError;
 use crate::tests::harness::{now, put, value_of};
 use anser_model::{Key, KeyspaceId};
@@ -22,24 +22,24 @@ const fn secs(seconds: u64) -> Duration {
 }
 
 /// Two nodes whose link slows down once all their connections are up.
-async fn slow_pair(stage: &Stage) -> (Process, Process) {
-    let (a, b) = stage.two();
+async fn slow_pair(sim: &Simulation) -> (Process, Process) {
+    let (a, b) = sim.start_pair();
     a.handle.send(vec![a.request(b.id, 0, RATE)]);
-    a.told.until(|seen| !seen.answers.is_empty()).await;
-    b.told.see(|seen| seen.taken.clear());
+    a.sink.until(|events| !events.answers.is_empty()).await;
+    b.sink.inspect(|events| events.taken.clear());
     // Path MTU discovery finishes.
-    pass(secs(30)).await;
-    stage.wire.throttle(RATE);
+    advance(secs(30)).await;
+    sim.wire.throttle(RATE);
     (a, b)
 }
 
-async fn within(limit: Duration, what: &str, is_done: impl Fn() -> bool) {
+async fn within(limit: Duration, expected: &str, is_done: impl Fn() -> bool) {
     let waited = async {
         while !is_done() {
-            pass(ms(50)).await;
+            advance(ms(50)).await;
         }
     };
-    assert!(tokio::time::timeout(limit, waited).await.is_ok(), "not within {limit:?}: {what}");
+    assert!(tokio::time::timeout(limit, waited).await.is_ok(), "not within {limit:?}: {expected}");
 }
 
 fn write(a: &Process, b: &Process, seq: u64, bytes: usize) -> Envelope {
@@ -54,8 +54,13 @@ fn page(a: &Process, b: &Process, seq: u64, bytes: usize) -> Envelope {
 
 /// The operations of the matching replies, in order of arrival.
 fn received(node: &Process, matches: impl Fn(&Body) -> bool) -> Vec<u64> {
-    node.told.see(|seen| {
-        seen.answers.iter().filter(|(_, reply)| matches(&reply.body)).map(|(_, reply)| reply.op.seq).collect()
+    node.sink.inspect(|events| {
+        events
+            .answers
+            .iter()
+            .filter(|(_, reply)| matches(&reply.body))
+            .map(|(_, reply)| reply.op.seq)
+            .collect()
     })
 }
 
@@ -70,58 +75,57 @@ fn cancellation(page: &Envelope) -> Envelope {
     Envelope { from: page.to, to: page.from, body: Body::Synced(SyncReply::PageCancelled), ..*page }
 }
 
-async fn assert_link_goes_idle(stage: &Stage) {
+async fn assert_link_goes_idle(sim: &Simulation) {
     // Oversized datagrams are path MTU probes.
     let sent = || {
-        stage
-            .wire
-            .passages()
+        sim.wire
+            .datagrams()
             .iter()
-            .filter(|passage| passage.fate != Fate::TooLarge)
-            .map(|passage| passage.bytes)
+            .filter(|datagram| datagram.delivery != Delivery::TooLarge)
+            .map(|datagram| datagram.bytes)
             .sum::<usize>()
     };
-    pass(secs(2)).await;
+    advance(secs(2)).await;
     let before = sent();
-    pass(secs(5)).await;
+    advance(secs(5)).await;
     assert!(sent() - before < RATE / 2, "{} bytes were still sent", sent() - before);
 }
 
 #[test]
 fn slow_and_queued_pages_outlive_their_deadline_and_report_progress() {
-    virtually(1, Weather { lost: 10, ..Weather::FINE }, async |stage| {
-        let (a, b) = slow_pair(&stage).await;
+    simulate(1, Faults { lost: 10, ..Faults::NONE }, async |sim| {
+        let (a, b) = slow_pair(&sim).await;
         a.handle.send(vec![page(&a, &b, 1, HUGE), page(&a, &b, 2, 10_000)]);
         for _ in 0..15 {
             let before = [notices(&b, 1), notices(&b, 2)];
-            pass(secs(3)).await;
-            assert!(notices(&b, 1) > before[0] && notices(&b, 2) > before[1], "at {:?}", stage.now());
+            advance(secs(3)).await;
+            assert!(notices(&b, 1) > before[0] && notices(&b, 2) > before[1], "at {:?}", sim.now());
         }
         within(secs(45), "both pages", || received(&b, Body::is_page).len() == 2).await;
-        assert_link_goes_idle(&stage).await;
+        assert_link_goes_idle(&sim).await;
     });
 }
 
 #[test]
 fn page_survives_a_short_outage() {
-    virtually(1, Weather::FINE, async |stage| {
-        let (a, b) = slow_pair(&stage).await;
+    simulate(1, Faults::NONE, async |sim| {
+        let (a, b) = slow_pair(&sim).await;
         a.handle.send(vec![page(&a, &b, 1, 6 * RATE)]);
-        pass(secs(2)).await;
-        stage.part(&a, &b);
-        pass(secs(5)).await;
-        stage.wire.mend();
+        advance(secs(2)).await;
+        sim.partition(&a, &b);
+        advance(secs(5)).await;
+        sim.wire.heal();
         within(secs(15), "the page", || received(&b, Body::is_page) == [1]).await;
     });
 }
 
 #[test]
 fn fast_pages_cause_no_notices() {
-    virtually(1, Weather::FINE, async |stage| {
-        let (a, b) = stage.two();
+    simulate(1, Faults::NONE, async |sim| {
+        let (a, b) = sim.start_pair();
         for seq in 0..100 {
             a.handle.send(vec![page(&a, &b, seq, 10_000)]);
-            pass(ms(15)).await;
+            advance(ms(15)).await;
         }
         within(secs(1), "all pages", || received(&b, Body::is_page).len() == 100).await;
         assert_eq!(received(&b, |body| !body.is_page()), []);
@@ -130,8 +134,8 @@ fn fast_pages_cause_no_notices() {
 
 #[test]
 fn streams_finish_in_order() {
-    virtually(2, Weather::FINE, async |stage| {
-        let (a, b) = slow_pair(&stage).await;
+    simulate(2, Faults::NONE, async |sim| {
+        let (a, b) = slow_pair(&sim).await;
         a.handle.send((0..10).map(|seq| page(&a, &b, seq, 2 * RATE)).collect());
         for count in 1..=10 {
             within(secs(4), "the next page", || received(&b, Body::is_page).len() >= count).await;
@@ -142,8 +146,8 @@ fn streams_finish_in_order() {
 
 #[test]
 fn cancelled_pages_release_the_link_and_its_flow_control_credit() {
-    virtually(3, Weather::FINE, async |stage| {
-        let (a, b) = slow_pair(&stage).await;
+    simulate(3, Faults::NONE, async |sim| {
+        let (a, b) = slow_pair(&sim).await;
         // Together they exceed the connection's window. The first is buffered completely, the second in part,
         // and the third is queued.
         for round in 0..5 {
@@ -152,7 +156,7 @@ fn cancelled_pages_release_the_link_and_its_flow_control_credit() {
             a.handle.send(pages.to_vec());
             within(secs(3), "a notice", || notices(&b, 10 * round + 3) > 0).await;
             b.handle.send(pages.iter().map(cancellation).collect());
-            assert_link_goes_idle(&stage).await;
+            assert_link_goes_idle(&sim).await;
         }
         a.handle.send(vec![page(&a, &b, 99, RATE)]);
         within(secs(3), "the next page", || received(&b, Body::is_page) == [99]).await;
@@ -161,22 +165,22 @@ fn cancelled_pages_release_the_link_and_its_flow_control_credit() {
 
 #[test]
 fn expired_writes_release_the_link() {
-    virtually(4, Weather::FINE, async |stage| {
-        let (a, b) = slow_pair(&stage).await;
+    simulate(4, Faults::NONE, async |sim| {
+        let (a, b) = slow_pair(&sim).await;
         a.handle.send(vec![write(&a, &b, 1, HUGE), write(&a, &b, 2, HUGE), page(&a, &b, 3, RATE)]);
         within(secs(16), "the page behind the writes", || received(&b, Body::is_page) == [3]).await;
         assert_eq!(received(&a, |body| matches!(body, Body::Refused(_))), [2], "only this one never left");
-        assert_link_goes_idle(&stage).await;
+        assert_link_goes_idle(&sim).await;
     });
 }
 
 #[test]
 fn overloaded_link_still_delivers_complete_writes() {
-    virtually(5, Weather::FINE, async |stage| {
-        let (a, b) = slow_pair(&stage).await;
+    simulate(5, Faults::NONE, async |sim| {
+        let (a, b) = slow_pair(&sim).await;
         for seq in 0..200 {
             a.handle.send(vec![write(&a, &b, seq, RATE)]);
-            pass(ms(250)).await;
+            advance(ms(250)).await;
         }
         assert!(b.taken().len() >= 35, "{} arrived, and the link has capacity for 50", b.taken().len());
     });
@@ -184,9 +188,9 @@ fn overloaded_link_still_delivers_complete_writes() {
 
 #[test]
 fn stalled_frame_is_stopped() {
-    virtually(6, Weather::FINE, async |stage| {
-        let (a, b) = slow_pair(&stage).await;
-        let connection = a.handle.peer(b.id).unwrap().bulk.kept().unwrap().connection;
+    simulate(6, Faults::NONE, async |sim| {
+        let (a, b) = slow_pair(&sim).await;
+        let connection = a.handle.peer(b.id).unwrap().bulk.active().unwrap().connection;
         let mut stream = connection.open_uni().await.unwrap();
         stream.write_all(&1_000_000_u32.to_le_bytes()).await.unwrap();
         let stopped = tokio::time::timeout(secs(35), stream.stopped()).await;
@@ -196,10 +200,10 @@ fn stalled_frame_is_stopped() {
 
 /// Trickles frames of these lengths for 50 s. Returns whether the receiver still reads all of them.
 fn trickled_frames_survive(is_member: bool, lengths: &[usize]) -> bool {
-    virtually(10, Weather::FINE, async |stage| {
-        let (a, b) = slow_pair(&stage).await;
-        b.told.see(|seen| seen.non_members.extend((!is_member).then_some(a.id)));
-        let connection = a.handle.peer(b.id).unwrap().bulk.kept().unwrap().connection;
+    simulate(10, Faults::NONE, async |sim| {
+        let (a, b) = slow_pair(&sim).await;
+        b.sink.inspect(|events| events.non_members.extend((!is_member).then_some(a.id)));
+        let connection = a.handle.peer(b.id).unwrap().bulk.active().unwrap().connection;
         let mut streams = Vec::new();
         for length in lengths {
             let mut stream = connection.open_uni().await.unwrap();
@@ -207,7 +211,7 @@ fn trickled_frames_survive(is_member: bool, lengths: &[usize]) -> bool {
             streams.push(stream);
         }
         for _ in 0..10 {
-            pass(secs(5)).await;
+            advance(secs(5)).await;
             for stream in &mut streams {
                 if stream.write_all(&[0; 8192]).await.is_err() {
                     return false;
@@ -229,10 +233,10 @@ fn only_members_may_send_oversized_frames_or_hold_an_exhausted_budget() {
 
 #[test]
 fn client_call_lasts_while_its_value_makes_progress() {
-    virtually(7, Weather::FINE, async |stage| {
-        let node = stage.start(1, 1);
-        let (_client, connection) = stage.connect(&node).await;
-        stage.wire.throttle(RATE);
+    simulate(7, Faults::NONE, async |sim| {
+        let node = sim.start(1, 1);
+        let (_client, connection) = sim.connect(&node).await;
+        sim.wire.throttle(RATE);
         let echo =
             connection.call_while_progressing(Role::Coordinator, put(vec![1; 15 * RATE]), ms(800), secs(60));
         assert_eq!(value_of(echo.await.unwrap()).len(), 15 * RATE);
@@ -241,19 +245,19 @@ fn client_call_lasts_while_its_value_makes_progress() {
 
 #[test]
 fn client_cancels_the_transfer_of_a_call_that_timed_out() {
-    virtually(8, Weather::FINE, async |stage| {
-        let node = stage.start(1, 1);
-        let (_client, connection) = stage.connect(&node).await;
-        stage.wire.throttle(RATE);
+    simulate(8, Faults::NONE, async |sim| {
+        let node = sim.start(1, 1);
+        let (_client, connection) = sim.connect(&node).await;
+        sim.wire.throttle(RATE);
         let echo = |bytes, limit| {
             connection.call_while_progressing(Role::Coordinator, put(vec![1; bytes]), ms(800), limit)
         };
         // The first call ends during the upload, the second early in the download.
         for (limit, requests) in [(secs(5), 0), (secs(70), 1)] {
-            let started = stage.now();
+            let started = sim.now();
             assert_eq!(echo(HUGE, limit).await.err(), Some(CallError::TimedOut));
-            assert_eq!(((stage.now() - started).as_secs(), node.taken().len()), (limit.as_secs(), requests));
-            assert_link_goes_idle(&stage).await;
+            assert_eq!(((sim.now() - started).as_secs(), node.taken().len()), (limit.as_secs(), requests));
+            assert_link_goes_idle(&sim).await;
         }
         assert_eq!(value_of(echo(RATE, secs(10)).await.unwrap()).len(), RATE, "both writers survive");
     });
@@ -261,16 +265,16 @@ fn client_cancels_the_transfer_of_a_call_that_timed_out() {
 
 #[test]
 fn client_call_ends_soon_after_progress_stops() {
-    virtually(9, Weather::FINE, async |stage| {
-        let node = stage.start(1, 1);
-        let (_client, connection) = stage.connect(&node).await;
-        stage.wire.throttle(RATE);
+    simulate(9, Faults::NONE, async |sim| {
+        let node = sim.start(1, 1);
+        let (_client, connection) = sim.connect(&node).await;
+        sim.wire.throttle(RATE);
         let call =
             connection.call_while_progressing(Role::Coordinator, put(vec![1; HUGE]), ms(800), secs(300));
         let (result, ()) = tokio::join!(call, async {
-            pass(secs(5)).await;
+            advance(secs(5)).await;
             node.kill();
         });
-        assert_eq!((result.err(), stage.now().as_secs()), (Some(CallError::TimedOut), 7));
+        assert_eq!((result.err(), sim.now().as_secs()), (Some(CallError::TimedOut), 7));
     });
 }

@@ -1,16 +1,16 @@
 //! Sockets that fail on every read.
 
-use super::{Stage, Weather, ms, pass, until_answered, virtually};
+use super::{Faults, Simulation, advance, ms, simulate, until_answered};
 
 #[test]
 fn network_reports_an_endpoint_whose_socket_has_failed() {
     for socket in [0, 1] {
-        virtually(1, Weather::FINE, async |stage: Stage| {
-            let (a, b) = stage.two();
+        simulate(1, Faults::NONE, async |sim: Simulation| {
+            let (a, b) = sim.start_pair();
             until_answered(&a, &b, 0).await;
             assert!(!a.handle.is_deaf());
-            a.sockets[socket].break_down();
-            pass(ms(10)).await;
+            a.sockets[socket].fail_reads();
+            advance(ms(10)).await;
             assert!(a.handle.is_deaf() && !b.handle.is_deaf());
         });
     }

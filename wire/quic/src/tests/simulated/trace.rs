@@ -1,15 +1,15 @@
 //! Determinism: a seed fixes the time, addresses, size and outcome of every datagram, and the events at every
 //! node.
 
-use super::network::{Passage, Weather};
-use super::{ms, pass, virtually};
+use super::network::{Faults, SentDatagram};
+use super::{advance, ms, simulate};
 
 /// A scenario with every kind of traffic and fault. Returns the datagrams, and a summary of each node's
 /// events.
-fn story(seed: u64) -> (Vec<Passage>, Vec<String>) {
-    virtually(seed, Weather::FOUL, async |stage| {
-        let (a, b) = stage.two();
-        let c = stage.start(3, 1);
+fn scenario(seed: u64) -> (Vec<SentDatagram>, Vec<String>) {
+    simulate(seed, Faults::LOSSY, async |sim| {
+        let (a, b) = sim.start_pair();
+        let c = sim.start(3, 1);
         c.handle.dial_seed(a.address());
         let mut seq = 0;
         let mut talk = async |from: &super::Process, to: &super::Process| {
@@ -17,46 +17,46 @@ fn story(seed: u64) -> (Vec<Passage>, Vec<String>) {
                 seq += 1;
                 let bytes = if seq % 7 == 0 { 50_000 } else { 200 };
                 from.handle.send(vec![from.request(to.id, seq, bytes), from.gossip(to.id)]);
-                pass(ms(10)).await;
+                advance(ms(10)).await;
             }
         };
         talk(&a, &b).await;
         talk(&c, &a).await;
-        stage.part(&a, &b);
+        sim.partition(&a, &b);
         talk(&b, &a).await;
-        pass(ms(4000)).await;
+        advance(ms(4000)).await;
         talk(&a, &b).await;
-        stage.wire.mend();
+        sim.wire.heal();
         talk(&a, &b).await;
         b.kill();
-        let b = stage.start(2, 2);
+        let b = sim.start(2, 2);
         talk(&a, &b).await;
         talk(&c, &a).await;
-        pass(ms(1000)).await;
-        let heard = [&a, &b, &c].map(|process| {
-            process.told.see(|seen| {
-                let answers: Vec<_> = seen
+        advance(ms(1000)).await;
+        let summary = [&a, &b, &c].map(|process| {
+            process.sink.inspect(|events| {
+                let answers: Vec<_> = events
                     .answers
                     .iter()
                     .map(|(source, answer)| (source, answer.op.seq, answer.body.name()))
                     .collect();
-                format!("{answers:?} {} {:?} {:?} {:?}", seen.gossip, seen.taken, seen.up, seen.down)
+                format!("{answers:?} {} {:?} {:?} {:?}", events.gossip, events.taken, events.up, events.down)
             })
         });
-        (stage.wire.passages(), heard.to_vec())
+        (sim.wire.datagrams(), summary.to_vec())
     })
 }
 
 #[test]
 fn same_seed_gives_the_same_trace() {
-    let (passages, heard) = story(1);
-    assert!(passages.len() > 500, "{}", passages.len());
+    let (datagrams, summary) = scenario(1);
+    assert!(datagrams.len() > 500, "{}", datagrams.len());
     for _ in 0..10 {
-        let (again, heard_again) = story(1);
-        for (nth, (first, second)) in passages.iter().zip(&again).enumerate() {
+        let (again, summary_again) = scenario(1);
+        for (nth, (first, second)) in datagrams.iter().zip(&again).enumerate() {
             assert_eq!(first, second, "datagram {nth}");
         }
-        assert_eq!((passages.len(), &heard), (again.len(), &heard_again));
+        assert_eq!((datagrams.len(), &summary), (again.len(), &summary_again));
     }
-    assert_ne!(story(2).0, passages, "another seed gives another trace");
+    assert_ne!(scenario(2).0, datagrams, "another seed gives another trace");
 }
