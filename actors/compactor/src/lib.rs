@@ -1,9 +1,10 @@
-//! Decides which tables of a node's shards are merged, when, and how fast. A pure state machine; what is worth merging is
-//! [`choose`]'s to say, and the disk does the work.
+//! The compactor: a state machine that schedules and throttles SSTable compaction for all shards of a node.
 //!
-//! One merge at a time for the whole node: shards that need it most come first. Beside them, each table is written anew now and
-//! then (`scrub.rs`). Keeps: nothing of its own. A merge changes no answer, so a compactor that is rebuilt begins anew with the newest
-//! facts. Deliberately absent: the reading and writing of tables, and the forgetting of deletes.
+//! [`choose`] proposes a compaction for each partition group, and the disk executes it. The node runs one
+//! compaction at a time, the most useful first. Between compactions it scrubs SSTables (`scrub.rs`).
+//!
+//! The compactor has no durable state. Compaction never changes the result of a read, so a restarted
+//! compactor needs only the latest facts. Deliberately absent: SSTable I/O and tombstone GC.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
@@ -25,91 +26,91 @@ use anser_storage::compaction::{Choice, Occasion, SortedRun, choose};
 use core::cmp::Reverse;
 use scrub::Scrub;
 
-/// Between two merges, so that what the first one changed is known.
+/// Pause between two compactions, so that the SSTable changes of the first are known before the next choice.
 const PAUSE_MS: u64 = 20;
-/// After one that could not be done its group is let be for so long: its tables had changed, or the disk was nearly full. Twice
-/// as long each time, and at most: a table may be damaged that no other replica can make good.
+/// A group's first backoff after a failed compaction (its SSTables had changed, or the disk was nearly full).
+/// The delay doubles up to the maximum, because the cause may be a corrupt SSTable that no replica can
+/// repair.
 const LET_BE_MS: u64 = 500;
 const LET_BE_MS_MAX: u64 = 600_000;
-/// A shard to which nothing was written for so long is idle: what could wait is merged now.
+/// A shard without a flush for this long is idle, which lowers the thresholds for compaction.
 const IDLE_AFTER_MS: u64 = 10_000;
-/// How often it is looked whether a shard has become idle.
+/// Interval between checks for idle shards.
 const LOOK_EVERY_MS: u64 = 5_000;
-/// In how many of a hundred moments the disk works on a merge beside other work.
+/// Duty cycle of a normal compaction, in percent.
 const DUTY: u8 = 50;
-/// And when look-ups already suffer, or writes are refused until there is room.
+/// Duty cycle when a group has so many runs that lookups are slow, or writes are refused for lack of space.
 const DUTY_URGENT: u8 = 100;
 
-/// What is known of a shard.
 #[derive(Debug)]
 struct Shard {
     tables: Arc<[TableSummary]>,
-    /// When tables were last written that no merge made.
+    /// When the shard last flushed a memtable.
     written: Tick,
 }
 
-/// A group of a shard's tables.
+/// A shard and one of its partition groups.
 type Place = (u32, Group);
 
-/// A group whose merges came to nothing.
+/// Backoff state of a group whose latest compactions failed.
 #[derive(Clone, Copy, Debug)]
 struct LetBe {
     until: Tick,
     for_ms: u64,
-    /// How much room merges had.
+    /// Free space at the time of the last failure.
     free_bytes: u64,
-    /// How often in a row. Each time an older run is left out if the others are worth a merge without it, so that one that is
-    /// damaged does not keep them from it.
+    /// Consecutive failures. Each one excludes another old run, provided that the remaining runs are worth
+    /// compacting, so that a corrupt run does not block the rest.
     times: usize,
 }
 
-/// A merge that could be begun.
+/// A compaction that could be started.
 struct Candidate {
     place: Place,
     inputs: Inputs,
     urgent: bool,
-    /// How much it does for look-ups: urgent ones first, then by runs that become one, then the small ones.
+    /// Priority: urgent first, then most runs merged, then fewest bytes.
     rank: (bool, usize, Reverse<u64>),
 }
 
-/// See the module.
+/// The state machine that schedules a node's compactions and scrubbing.
 #[derive(Debug)]
 pub struct Compactor {
     shards: BTreeMap<u32, Shard>,
     room: Room,
-    /// Keyspaces whose tables are not compressed.
+    /// Keyspaces whose SSTables are not compressed.
     plain: PlainKeyspaces,
-    /// The merge under way.
+    /// The group that is being compacted.
     busy: Option<Place>,
     let_be: BTreeMap<Place, LetBe>,
-    /// Nothing is begun before.
+    /// Earliest start of the next compaction.
     not_before: Tick,
-    /// When to look again; none while there is nothing to look at.
+    /// When to look for work next; `None` during a compaction and before any shard has reported its SSTables.
     look: Option<Tick>,
     scrub: Scrub,
-    /// Whether the last table was written anew in its turn: a merge that is worth it goes before the next one.
+    /// Whether the last job was a scrub. If so, a pending compaction goes before the next scrub.
     has_scrubbed: bool,
 }
 
-/// The age of a shard's newest table. Only what is written out of memory makes it grow.
+/// The age of a shard's newest SSTable. Only a flush increases it.
 fn newest(tables: &[TableSummary]) -> Option<u64> {
     tables.iter().map(|table| table.age).max()
 }
 
-/// A shard's tables, and where they lie.
+/// A shard's SSTables, each with its group.
 fn placed<'a>(
     (number, shard): (&'a u32, &'a Shard),
 ) -> impl Iterator<Item = (Place, &'a TableSummary)> + Clone {
     shard.tables.iter().map(|table| ((*number, table.group), table))
 }
 
-/// Whether a group's merges came to nothing lately.
+/// Whether a group is still backing off after a failure.
 fn lets_be(let_be: &BTreeMap<Place, LetBe>, place: Place, now: Now) -> bool {
     let_be.get(&place).is_some_and(|let_be| now.tick < let_be.until)
 }
 
 impl Compactor {
-    /// One that knows of no tables yet, and has each written anew once in so many milliseconds, or never.
+    /// Creates a compactor that scrubs every SSTable once per `scrub_within_ms`, or never if that is `None`.
     pub fn new(scrub_within_ms: Option<u64>) -> Compactor {
         Compactor {
             shards: BTreeMap::new(),
@@ -137,12 +138,12 @@ impl Compactor {
         self.look = Some(self.not_before.max(now.tick));
     }
 
-    /// Other merges may be worth it now.
+    /// Records the free space, and looks for work if the change may allow other compactions.
     fn on_room(&mut self, now: Now, room: Room) {
         let is_other = room.level != self.room.level;
         let has_more = room.level == RoomLevel::Low && room.free_bytes > self.room.free_bytes;
         if has_more {
-            // What was too large may fit now.
+            // A compaction that was too large may fit once the free space has grown by a quarter.
             let little = |let_be: &LetBe| let_be.free_bytes.saturating_add(let_be.free_bytes / 4);
             self.let_be.retain(|_, let_be| room.free_bytes <= little(let_be));
         }
@@ -169,7 +170,7 @@ impl Compactor {
         }
     }
 
-    /// Begins the best merge that there is, unless one is under way.
+    /// Starts the best compaction or a due scrub, unless the disk is busy with one.
     fn look(&mut self, now: Now, out: &mut Outbox) {
         self.look = None;
         if self.busy.is_some() {
@@ -192,7 +193,7 @@ impl Compactor {
         }
     }
 
-    /// The table that is to be written anew now, if it is time for one.
+    /// Selects the SSTable to scrub, if a scrub is due.
     fn scrub(&mut self, now: Now) -> Option<(Place, Inputs)> {
         let all = self.shards.iter().flat_map(placed);
         let let_be = &self.let_be;
@@ -202,20 +203,20 @@ impl Compactor {
         Some((place, Inputs::Alone(table.id)))
     }
 
-    /// Whether writes are refused for want of room, and merges may make some.
+    /// Whether writes are refused for lack of disk space that compaction could reclaim.
     fn is_short(&self) -> bool {
         self.room.level == RoomLevel::Low
     }
 
-    /// When a merge of a group is chosen whose last ones came to nothing.
+    /// The conditions under which to choose for a group with this many consecutive failures.
     fn occasion(&self, idle: bool, in_vain: usize) -> Occasion {
         let short = self.is_short();
-        // What was too much for the room is tried with less.
+        // When space is low, each failure shrinks the space that the next attempt may use.
         let share = if short { u64::try_from(in_vain).unwrap_or(u64::MAX).saturating_add(1) } else { 1 };
         Occasion { idle, short, free_bytes: self.room.free_bytes / share }
     }
 
-    /// The merge of the highest rank in all groups.
+    /// The highest-ranked compaction among all groups.
     fn best(&self, now: Now) -> Option<Candidate> {
         let of_shard = |(&number, shard): (&u32, &Shard)| -> Vec<Candidate> {
             let idle = now.tick.since_us(shard.written) >= IDLE_AFTER_MS * 1000;
@@ -252,7 +253,7 @@ impl Machine for Compactor {
             Event::Fact(Fact::RoomChanged(room)) => self.on_room(now, room),
             Event::Fact(Fact::RingAdopted(record)) => self.plain = Arc::new(record.plain_keyspaces()),
             Event::Own(Feedback::Merged { bytes, .. }) => self.ended(now, bytes, out),
-            // Nobody writes to it, nothing else is asked of the disk, and the rest of the node is nothing to it.
+            // The compactor receives no messages, makes no other disk requests, and needs no other facts.
             Event::Message(_) | Event::Own(_) | Event::Fact(_) => {}
         }
     }

@@ -1,27 +1,28 @@
-//! Which table is read and written anew next, though nothing in it needs to be merged: a disk may lose what nobody reads, and
-//! that is best found while other replicas have it.
+//! Scrub scheduling: rewrites every SSTable periodically, to find corruption in cold data while other
+//! replicas are still intact.
 //!
-//! The oldest table is next, and a large one is followed by a longer rest: so all have had their turn within the configured time.
-//! Table ids only grow, so nothing needs to be remembered over a restart; the first turn comes soon after one, so that a node that
-//! is started often gets on too.
+//! The oldest SSTable goes first, and the pause after it is proportional to its size, so one pass takes the
+//! configured period. SSTable IDs only grow, so no state has to survive a restart. The first scrub comes soon
+//! after startup, so a node that restarts often still makes progress.
 
 use alloc::collections::BTreeMap;
 use anser_machine::{TableId, TableSummary};
 use anser_proto::Tick;
 
-/// The first table's turn comes so long after the first tables are known, or earlier if all are to have theirs in little time.
+/// Delay from the first known SSTable to the first scrub.
 const FIRST_AFTER_MS: u64 = 600_000;
-/// As a part of that time.
+/// Limits that delay to this fraction (one in n) of the scrub period.
 const FIRST_AFTER_PART: u64 = 8;
 
-/// See the module.
+/// Decides which SSTable to scrub next, and when.
 #[derive(Debug)]
 pub(crate) struct Scrub {
-    /// In how long all tables have their turn; none if they have none.
+    /// Duration of one pass over all SSTables; `None` disables scrubbing.
     within_ms: Option<u64>,
-    /// When the next one has; none before there are tables.
+    /// Time of the next scrub; `None` until there are SSTables.
     due: Option<Tick>,
-    /// Tables that had their turn, and the newest table there was then. One that could not be written anew waits behind that.
+    /// For each SSTable whose scrub was started, the newest SSTable at that time. If the rewrite fails, the
+    /// SSTable queues behind that one.
     had_turn: BTreeMap<TableId, TableId>,
 }
 
@@ -30,19 +31,19 @@ impl Scrub {
         Scrub { within_ms, due: None, had_turn: BTreeMap::new() }
     }
 
-    /// When a table has its turn.
+    /// Time of the next scrub.
     pub(crate) fn due(&self) -> Option<Tick> {
         self.due
     }
 
-    /// There are tables.
+    /// Schedules the first scrub. Called whenever a shard reports SSTables.
     pub(crate) fn begin(&mut self, now: Tick) {
         if let (Some(within_ms), None) = (self.within_ms, self.due) {
             self.due = Some(now.plus_ms(FIRST_AFTER_MS.min(within_ms / FIRST_AFTER_PART)));
         }
     }
 
-    /// Whose turn it is, if it is time for one.
+    /// The next SSTable to scrub, if a scrub is due.
     pub(crate) fn choose<'a, P>(
         &self,
         now: Tick,
@@ -56,7 +57,7 @@ impl Scrub {
         if is_due { tables.min_by_key(|(_, table)| turn(table.id)) } else { None }
     }
 
-    /// It has its turn, one of all these tables.
+    /// Records that the scrub of `table` has started, and schedules the next by its share of `all` SSTables.
     pub(crate) fn begun<'a>(
         &mut self,
         now: Tick,

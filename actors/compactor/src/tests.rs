@@ -1,4 +1,4 @@
-//! One step at a time: which merge is begun, and when.
+//! Step-by-step tests of which compaction the compactor starts, and when.
 
 use super::*;
 use anser_machine::{Effect, TableId};
@@ -28,7 +28,7 @@ fn tables(ids: core::ops::Range<u64>, voids: u64) -> Arc<[TableSummary]> {
     .collect()
 }
 
-/// What is asked of the disk: shard, how many tables, duty.
+/// The requested compactions, as shard, number of SSTables and duty cycle.
 fn asked(out: &mut Outbox) -> Vec<(u32, usize, u8)> {
     out.drain()
         .map(|effect| match effect {
@@ -43,10 +43,10 @@ fn asked(out: &mut Outbox) -> Vec<(u32, usize, u8)> {
 fn learn(compactor: &mut Compactor, ms: u64, shard: u32, tables: Arc<[TableSummary]>) {
     let mut out = Outbox::new();
     compactor.handle(at(ms), Event::Fact(Fact::TablesChanged { shard, tables }), &mut out);
-    assert!(out.is_empty(), "facts come many at once; it looks when they are all in");
+    assert!(out.is_empty(), "facts arrive in batches, so the choice waits for the timer");
 }
 
-/// Lets time pass until the compactor wants to be called, and calls it early and twice.
+/// Advances to the next timeout, which is also fired early and twice. Returns its time and the requests.
 fn wait(compactor: &mut Compactor) -> (u64, Vec<(u32, usize, u8)>) {
     let (tick, _) = compactor.next_timeout().unwrap();
     let mut out = Outbox::new();
@@ -61,7 +61,7 @@ fn wait(compactor: &mut Compactor) -> (u64, Vec<(u32, usize, u8)>) {
 }
 
 #[test]
-fn one_merge_at_a_time_the_most_useful_first() {
+fn one_compaction_runs_at_a_time_most_useful_first() {
     let mut compactor = Compactor::new(None);
     assert_eq!(compactor.next_timeout(), None);
     learn(&mut compactor, 1, 0, tables(0..8, 0));
@@ -79,14 +79,14 @@ fn one_merge_at_a_time_the_most_useful_first() {
 }
 
 #[test]
-fn what_can_not_be_done_is_tried_again_ever_later_and_other_groups_meanwhile() {
+fn failed_compaction_backs_off_without_blocking_other_groups() {
     let mut compactor = Compactor::new(None);
     learn(&mut compactor, 1, 0, tables(0..24, 0));
     assert_eq!(wait(&mut compactor), (1, vec![(0, 24, DUTY)]));
     let fail = |compactor: &mut Compactor, ms: u64| {
         let mut out = Outbox::new();
         compactor.handle(at(ms), Event::Own(Feedback::Merged { shard: 0, bytes: None }), &mut out);
-        assert!(out.is_empty(), "nothing was merged, so nothing is counted");
+        assert!(out.is_empty(), "a failed compaction is not counted");
     };
     let next = |compactor: &mut Compactor| loop {
         let (ms, asked) = wait(compactor);
@@ -96,11 +96,11 @@ fn what_can_not_be_done_is_tried_again_ever_later_and_other_groups_meanwhile() {
     };
     fail(&mut compactor, 2);
     learn(&mut compactor, 3, 1, tables(0..8, 0));
-    assert_eq!(next(&mut compactor), (2 + PAUSE_MS, 1, 8), "another's is not kept waiting");
+    assert_eq!(next(&mut compactor), (2 + PAUSE_MS, 1, 8), "another shard does not wait");
     compactor.handle(at(30), Event::Own(Feedback::Merged { shard: 1, bytes: Some(5) }), &mut Outbox::new());
     learn(&mut compactor, 30, 1, tables(8..9, 0));
     let (mut now, _, inputs) = next(&mut compactor);
-    assert_eq!(inputs, 23, "without the oldest, which may be what can't be read");
+    assert_eq!(inputs, 23, "the oldest run is excluded, since it may be unreadable");
     let mut pauses_ms = Vec::new();
     for left_out in 2..14 {
         fail(&mut compactor, now);
@@ -115,17 +115,21 @@ fn what_can_not_be_done_is_tried_again_ever_later_and_other_groups_meanwhile() {
 }
 
 #[test]
-fn a_group_of_few_runs_is_merged_whole_after_a_merge_in_vain() {
+fn group_with_few_runs_is_retried_in_full() {
     let mut compactor = Compactor::new(None);
     learn(&mut compactor, 1, 0, tables(0..2, 9));
     assert_eq!(wait(&mut compactor), (1, vec![(0, 2, DUTY)]));
     compactor.handle(at(2), Event::Own(Feedback::Merged { shard: 0, bytes: None }), &mut Outbox::new());
     assert_eq!(wait(&mut compactor), (2 + PAUSE_MS, vec![]));
-    assert_eq!(wait(&mut compactor).1, [(0, 2, DUTY)], "else what is void in it would keep its place");
+    assert_eq!(
+        wait(&mut compactor).1,
+        [(0, 2, DUTY)],
+        "otherwise its obsolete data would never be reclaimed"
+    );
 }
 
 #[test]
-fn where_room_is_short_little_that_is_void_is_worth_a_merge_and_little_room_is_enough_for_a_part() {
+fn low_space_lowers_the_threshold_and_falls_back_to_pruning() {
     let tell = |compactor: &mut Compactor, level, free_bytes| {
         compactor.handle(
             at(6000),
@@ -135,15 +139,15 @@ fn where_room_is_short_little_that_is_void_is_worth_a_merge_and_little_room_is_e
     };
     let mut compactor = Compactor::new(None);
     tell(&mut compactor, RoomLevel::Low, 10 * SMALL);
-    assert_eq!(compactor.next_timeout(), None, "there are no tables");
+    assert_eq!(compactor.next_timeout(), None, "there are no SSTables");
     tell(&mut compactor, RoomLevel::Enough, 10 * SMALL);
-    // Of 20 bytes one is void.
+    // One byte in 20 is obsolete.
     let mut some = tables(0..2, 0).to_vec();
     some[1].voids = 1;
     learn(&mut compactor, 1, 0, some.into());
     assert_eq!(wait(&mut compactor), (1, vec![]));
     tell(&mut compactor, RoomLevel::Low, 10 * SMALL);
-    assert_eq!(wait(&mut compactor), (6000, vec![(0, 2, DUTY_URGENT)]), "at once");
+    assert_eq!(wait(&mut compactor), (6000, vec![(0, 2, DUTY_URGENT)]), "starts immediately");
     compactor.handle(at(6001), Event::Own(Feedback::Merged { shard: 0, bytes: None }), &mut Outbox::new());
     tell(&mut compactor, RoomLevel::Low, 7 * SMALL / 2);
     compactor.handle(at(8000), Event::Own(Feedback::Merged { shard: 0, bytes: None }), &mut Outbox::new());
@@ -151,7 +155,8 @@ fn where_room_is_short_little_that_is_void_is_worth_a_merge_and_little_room_is_e
     assert_eq!(pruned.unwrap(), [(0, 1, DUTY_URGENT)]);
 }
 
-/// When a shard of three tables, written at 1 ms, is tidied up if these are its tables from `learned_ms` on.
+/// The time of the idle compaction of a shard that flushed three SSTables at 1 ms, and reports `learned` at
+/// `learned_ms`.
 fn tidied_ms(learned_ms: u64, learned: Arc<[TableSummary]>) -> u64 {
     let mut compactor = Compactor::new(None);
     learn(&mut compactor, 1, 0, tables(0..3, 0));
@@ -168,18 +173,19 @@ fn tidied_ms(learned_ms: u64, learned: Arc<[TableSummary]>) -> u64 {
 }
 
 #[test]
-fn a_shard_is_tidied_up_when_nothing_was_written_for_a_while() {
+fn idle_shard_is_compacted() {
     let late = IDLE_AFTER_MS - 1000;
-    // What a merge made is not younger than what it was made of.
+    // Compaction output has the age of its inputs, so it does not count as a write.
     assert_eq!(tidied_ms(late, tables(0..3, 0)), late + LOOK_EVERY_MS);
     assert_eq!(tidied_ms(late, tables(1..4, 0)), late + IDLE_AFTER_MS);
 }
 
-/// Which table is written anew at which millisecond, from `tables` on, which become newer ones but for those that can't be read.
+/// The first `count` scrubs, as time in milliseconds and SSTable ID. A scrub gives its SSTable a new ID,
+/// unless the SSTable is `unreadable`.
 fn turns(within_ms: u64, sizes: &[u64], unreadable: &[u64], count: usize) -> Vec<(u64, u64)> {
     let mut tables: Vec<TableSummary> = tables(0..sizes.len() as u64, 0).to_vec();
     for (table, bytes) in tables.iter_mut().zip(sizes) {
-        // Nothing to merge in groups of one table.
+        // Groups with one SSTable need no compaction.
         (table.group, table.bytes) = (table.id.0 as u16, *bytes);
     }
     let mut compactor = Compactor::new(Some(within_ms));
@@ -207,7 +213,7 @@ fn turns(within_ms: u64, sizes: &[u64], unreadable: &[u64], count: usize) -> Vec
 }
 
 #[test]
-fn every_table_is_written_anew_in_turn_and_large_ones_are_followed_by_longer_rests() {
+fn scrub_visits_every_sstable_and_pauses_in_proportion_to_size() {
     assert_eq!(
         turns(8_000, &[1, 1, 2], &[], 5),
         [(1_000, 0), (3_000, 1), (5_000, 2), (9_000, 3), (11_000, 4)]
@@ -215,14 +221,14 @@ fn every_table_is_written_anew_in_turn_and_large_ones_are_followed_by_longer_res
 }
 
 #[test]
-fn a_table_that_can_not_be_read_keeps_no_other_from_its_turn() {
+fn unreadable_sstable_does_not_block_scrubbing() {
     let turns = turns(8_000, &[1; 4], &[0], 9);
     let tables: Vec<u64> = turns.iter().map(|(_, table)| *table).collect();
     assert_eq!(tables, [0, 1, 2, 3, 0, 4, 5, 6, 0]);
 }
 
 #[test]
-fn a_merge_is_not_kept_waiting_by_tables_that_are_always_due() {
+fn continuous_scrubbing_does_not_starve_compaction() {
     let mut compactor = Compactor::new(Some(1));
     learn(&mut compactor, 1, 0, tables(0..8, 0));
     assert_eq!(wait(&mut compactor).1, [(0, 1, DUTY)]);
@@ -234,7 +240,7 @@ fn a_merge_is_not_kept_waiting_by_tables_that_are_always_due() {
 }
 
 #[test]
-fn a_merge_is_told_which_keyspaces_are_not_compressed() {
+fn compaction_request_lists_uncompressed_keyspaces() {
     let member = RosterEntry {
         member: Member { node: NodeId([1; 16]), directory: DirectoryId([1; 16]) },
         name: NodeName::new("n1").unwrap(),

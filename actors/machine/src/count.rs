@@ -1,15 +1,15 @@
-//! What machines count. A closed set: the host turns it into metrics, the simulator into coverage.
+//! The measurements that machines report. The host turns them into metrics, and the simulator into coverage.
 
 use anser_model::{KeyspaceId, NodeId};
 
-/// An operation of a client.
+/// The kind of a client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Op {
-    /// A put.
+    /// Writes a value.
     Put,
-    /// A get.
+    /// Reads a key.
     Get,
-    /// A delete.
+    /// Writes a tombstone.
     Delete,
 }
 
@@ -17,7 +17,7 @@ impl Op {
     /// Every operation.
     pub const ALL: [Op; 3] = [Op::Put, Op::Get, Op::Delete];
 
-    /// The name, as metrics have it.
+    /// The metric label value.
     pub fn name(self) -> &'static str {
         match self {
             Op::Put => "put",
@@ -27,16 +27,16 @@ impl Op {
     }
 }
 
-/// How a request ended.
+/// The outcome of a client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OutcomeKind {
-    /// It met its level.
+    /// The consistency level was met.
     Ok,
-    /// It was wrong, or not allowed. Nothing happened.
+    /// The request was malformed or not authorized, and had no effect.
     Invalid,
-    /// It was refused. Nothing happened.
+    /// The request was refused, and had no effect.
     Refused,
-    /// Its level was not met.
+    /// The consistency level was not met; a write may have been applied.
     Unknown,
 }
 
@@ -45,7 +45,7 @@ impl OutcomeKind {
     pub const ALL: [OutcomeKind; 4] =
         [OutcomeKind::Ok, OutcomeKind::Invalid, OutcomeKind::Refused, OutcomeKind::Unknown];
 
-    /// The name, as metrics have it.
+    /// The metric label value.
     pub fn name(self) -> &'static str {
         match self {
             OutcomeKind::Ok => "ok",
@@ -56,76 +56,76 @@ impl OutcomeKind {
     }
 }
 
-/// Something that happened, or a level that changed.
+/// A counted event, or the new value of a gauge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Count {
-    /// A client's request was answered.
+    /// A client request was answered.
     Request {
-        /// What it was.
+        /// The kind of request.
         op: Op,
-        /// Its keyspace; none if unknown.
+        /// The keyspace, if known.
         keyspace: Option<KeyspaceId>,
-        /// How it ended.
+        /// The outcome.
         outcome: OutcomeKind,
-        /// Microseconds from its arrival.
+        /// Latency from arrival to reply, in microseconds.
         us: u64,
     },
-    /// A level was not met.
+    /// A request did not meet its consistency level.
     QuorumShortfall(Op),
-    /// A read showed this many versions.
+    /// A read returned this many versions.
     Siblings(u32),
-    /// A get asked one more replica than its level needs.
+    /// A get queried one more replica than its consistency level requires.
     ExtraRequest {
-        /// Whether one that was asked is silent; else to learn how fast the other is.
+        /// True for a hedged read after a slow reply; false for a probe of the replica's latency.
         hedge: bool,
     },
-    /// A stale replica was sent the merged state.
+    /// The merged state was sent to a stale replica.
     ReadRepair,
-    /// A retry was found minted already.
+    /// A retried write had already been minted.
     RetryKnown,
-    /// Bodies that differ under one request id: a client's bug.
+    /// Two writes with one request ID had different bodies, which indicates a client bug.
     BodyClash,
-    /// A Bloom filter was asked: whether it could rule the table out.
+    /// A Bloom filter was consulted.
     Bloom {
-        /// Whether it ruled it out.
+        /// Whether the filter excluded the SSTable.
         ruled_out: bool,
     },
-    /// The block cache was asked.
+    /// The block cache was consulted.
     Cache {
-        /// Whether it had the block.
+        /// Whether the block was cached.
         hit: bool,
     },
-    /// Bytes in this shard's memtables now.
+    /// The size of a shard's memtables.
     MemtableBytes {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// How many.
+        /// The size in bytes.
         bytes: u64,
     },
-    /// Bytes of this shard's hash trees, as its tables changed.
+    /// The memory used by a shard's Merkle trees, reported when its SSTables change.
     TreeBytes {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// How many.
+        /// The size in bytes.
         bytes: u64,
     },
-    /// Keys of this shard's copies that are known to be deleted, and not forgotten yet.
+    /// The known tombstones of a shard that await tombstone GC.
     Tombstones {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// How many.
+        /// The number of keys.
         keys: u64,
     },
-    /// Bytes of this shard's indexes and filters of tables, as its tables changed.
+    /// The memory used by a shard's SSTable indexes and Bloom filters, reported when its SSTables change.
     IndexBytes {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// How many.
+        /// The size in bytes.
         bytes: u64,
     },
-    /// All copies that this node has in common with another member were compared.
+    /// Anti-entropy compared all replicas that this node shares with a peer.
     CopiesCompared {
-        /// Which one.
+        /// The peer.
         with: NodeId,
     },
     /// The current replication lag behind a peer.
@@ -135,35 +135,35 @@ pub enum Count {
         /// Age of the oldest unfinished comparison with it or repair from it, in milliseconds.
         ms: u64,
     },
-    /// A copy has caught up with another.
+    /// A replica was repaired from a peer.
     CopyCaughtUp {
-        /// How many keys it had lacked, or had less of.
+        /// The number of keys that were missing or stale.
         keys: u64,
-        /// Bytes that were read for them.
+        /// Bytes read for those keys.
         bytes: u64,
     },
-    /// What this node holds for another one, which has not all of it yet.
+    /// The hints that this node has yet to deliver to a peer.
     HintsPending {
-        /// For which one.
+        /// The peer.
         target: NodeId,
-        /// How many copies of a partition's keyspace.
+        /// The number of hinted replicas, one per partition and keyspace.
         copies: u64,
     },
-    /// Another node has read what was held for it here.
+    /// A peer has fetched its hints from this node.
     HintsDelivered {
-        /// How many keys it had lacked, or had less of.
+        /// The number of keys that were missing or stale on the peer.
         keys: u64,
     },
-    /// A merge of tables wrote so many bytes.
+    /// A compaction finished.
     Compacted {
-        /// How many.
+        /// Bytes written.
         bytes: u64,
     },
-    /// This shard's tables now.
+    /// The number of SSTables of a shard.
     Tables {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// How many.
+        /// The number of SSTables.
         tables: u64,
     },
 }
@@ -174,7 +174,7 @@ mod tests {
     use alloc::collections::BTreeSet;
 
     #[test]
-    fn each_label_has_a_name_of_its_own() {
+    fn label_values_are_distinct() {
         let ops: BTreeSet<&str> = Op::ALL.map(Op::name).into();
         let outcomes: BTreeSet<&str> = OutcomeKind::ALL.map(OutcomeKind::name).into();
         assert_eq!((ops.len(), outcomes.len()), (Op::ALL.len(), OutcomeKind::ALL.len()));

@@ -1,4 +1,5 @@
-//! What machines ask of the disk, and what it answers. The disk is reached by effects only, so nobody waits for it.
+//! Disk requests and their replies. A request is an effect and its reply a later event, so no machine blocks
+//! on the disk.
 
 use crate::frozen::{Frozen, PlainKeyspaces};
 use crate::table::{Group, Inputs, StoredTable, TableId};
@@ -9,230 +10,235 @@ use anser_model::merkle::TreeId;
 use anser_proto::Version;
 use bytes::Bytes;
 
-/// A position in one shard's commit log; grows by one with each record.
+/// A log sequence number: the position of a record in one shard's commit log. Consecutive records differ by
+/// one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lsn(pub u64);
 
-/// With the block that takes it to so many bytes, a fetch ends.
+/// A fetch ends with the block that takes its total to this many bytes.
 pub const FETCH_BYTES_MAX: usize = 256 << 10;
 
-/// Pairs a fetch with its answer.
+/// Matches a fetch with its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// Who asks the disk.
+/// The actor that makes a disk request and receives the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Asker {
-    /// A shard's replica.
+    /// The replica actor of a shard.
     Shard(u32),
-    /// The node's control actors: they have slots only.
+    /// The node's control actors, which use only slots.
     Control,
-    /// The compactor: it has tables merged.
+    /// The compactor, which requests only compactions.
     Compactor,
 }
 
-/// A small durable cell of one actor, replaced as a whole.
+/// A slot: a small durable value that belongs to one actor and is replaced atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SlotName {
-    /// The ring chain as far as this node knows it.
+    /// The chain of ring records known to this node.
     Ring,
     /// This node's incarnation.
     Incarnation,
     /// Known peers and their addresses.
     Peers,
-    /// Which of a shard's copies are being refilled. Each shard has its own.
+    /// The status of a shard's replicas, such as which are being rebuilt. Each shard has its own slot.
     Copies,
 }
 
-/// One record of a shard's log.
+/// One record of a shard's commit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRecord {
-    /// Where it is.
+    /// The record's position.
     pub lsn: Lsn,
-    /// What it says.
+    /// The encoded record.
     pub bytes: Bytes,
 }
 
-/// What a machine asks of the disk. The host adds which shard asks.
+/// A request from a machine to the disk. The host adds the requesting shard.
 #[derive(Clone, Debug)]
 pub enum DiskRequest {
-    /// Read this shard's tables and log back. Answers: `RecoveredTables`, `RecoveredLog` once or more, all after everything
-    /// that the shard asked for before.
+    /// Recover this shard's SSTables and commit log. Replies: `RecoveredTables`, then one or more
+    /// `RecoveredLog`, all ordered after the shard's earlier requests.
     Recover,
-    /// Append to this shard's log. Answer: `Durable`, once for a whole group.
+    /// Append to this shard's commit log. Reply: one `Durable` per group commit.
     Append(LogRecord),
-    /// Read neighbouring blocks of a table. Answer: `Fetched`, `TableGone`, or when the first can't be
-    /// had `FetchFailed` or `BlockUnreadable`.
+    /// Read adjacent blocks of an SSTable. Reply: `Fetched` or `TableGone`; `FetchFailed` or
+    /// `BlockUnreadable` if the first block cannot be read.
     Fetch {
-        /// Pairs it with its answer.
+        /// Returned in the reply.
         ticket: Ticket,
-        /// The table.
+        /// The SSTable.
         table: TableId,
-        /// The first block's number.
+        /// The number of the first block.
         block: u32,
-        /// How many, if they come to less than [`FETCH_BYTES_MAX`].
+        /// The number of blocks. Fewer are returned if they reach [`FETCH_BYTES_MAX`].
         count: u32,
     },
-    /// Write a frozen memtable as tables, one for each group, and install them at once; then the log through `through`
-    /// is no longer needed. Answer: `Flushed`.
+    /// Write a frozen memtable as one SSTable per partition group, and install these atomically. The log up
+    /// to `through` is then obsolete. Reply: `Flushed`.
     Flush {
-        /// What to write; never empty.
+        /// The memtable; never empty.
         frozen: Arc<Frozen>,
-        /// The last log position whose content is in these tables or older ones.
+        /// The last LSN whose data is in these or older SSTables.
         through: Lsn,
     },
-    /// Merge tables of a shard into new ones that take their place at once. Answer: `Merged`, and to the shard
-    /// `TablesReplaced`.
+    /// Compact SSTables of a shard, and atomically replace them with the output. Reply: `Merged`; the shard
+    /// receives `TablesReplaced`.
     Merge {
-        /// Whose they are.
+        /// The shard that owns the SSTables.
         shard: u32,
-        /// The tables. When one of them is gone by then, nothing is done.
+        /// The input SSTables. If any of them no longer exists, nothing is done.
         inputs: Inputs,
-        /// Whose blocks are not compressed.
+        /// Keyspaces whose blocks are not compressed.
         plain: PlainKeyspaces,
-        /// In how many of a hundred moments the disk may work on it.
+        /// Duty cycle: the percentage of time that the disk may spend on the compaction.
         duty: u8,
     },
-    /// Drop all tables of one group of this shard, at once: they can't be trusted. Answer: `Wiped`.
+    /// Atomically drop all SSTables of a corrupt partition group of this shard. Reply: `Wiped`.
     Wipe {
-        /// Whose partitions' tables.
+        /// The partition group.
         group: Group,
     },
-    /// Drop all data of some hash trees of this shard, whether it is in the log, in tables, or on its way there. Answer: `TreesDropped`,
-    /// once that is durable. Until then a crash leaves all of it or nothing, and the shard takes no data for these trees; from then on
-    /// it may take new data, and holds just that. The room comes back as tables are written anew.
+    /// Drop all data of the given Merkle trees of this shard: in the log, in SSTables and in flushes in
+    /// progress. Reply: `TreesDropped`, once the drop is durable.
     ///
-    /// The shard forgets what it minted there. If it is to mint there again it takes a new Life before, or its contexts would claim what
-    /// it has not seen any more.
+    /// Until the reply, a crash keeps either all of the data or none, and the shard must not write to these
+    /// trees. Later writes are unaffected. The space is reclaimed as SSTables are rewritten.
     ///
-    /// For folders that are left to builds of protocol 2 ([`DiskRequest::LeaveTo`]): those before can't read what is noted of it.
+    /// The shard loses the versions that it minted in these trees. It must take a new instance ID before
+    /// minting there again, or its contexts would cover versions that it no longer has.
+    ///
+    /// Requires a data directory upgraded to protocol 2 ([`DiskRequest::LeaveTo`]), because older releases
+    /// cannot read drop markers.
     DropTrees {
-        /// Which. As many as there may be: they are noted in little room.
+        /// The trees. The set may be large, since drop markers are compact.
         trees: Arc<BTreeSet<TreeId>>,
-        /// The last position of the shard's log: nothing of the trees counts that the log has through here.
+        /// The shard's last LSN. Records of these trees up to this position become obsolete.
         through: Lsn,
-        /// Whether that part of the log holds nothing else that no table holds, and no flush that was asked for before brings into one.
+        /// Whether all other records up to `through` are in SSTables, or in flushes requested earlier.
         is_log_done: bool,
     },
-    /// Replace a slot. Answer: `Saved`.
+    /// Replace the content of a slot. Reply: `Saved`.
     Save {
-        /// Which.
+        /// The slot.
         slot: SlotName,
-        /// Its content.
+        /// The new content.
         bytes: Bytes,
     },
-    /// Read a slot. Answer: `Loaded`.
+    /// Read a slot. Reply: `Loaded`.
     Load {
-        /// Which.
+        /// The slot.
         slot: SlotName,
     },
-    /// Leave the folder, for ever, to builds that speak this version. Answer: `LeftTo`.
+    /// Irreversibly upgrade the data directory to the format of this protocol version. Reply: `LeftTo`.
     LeaveTo(Version),
 }
 
-/// What the disk answers.
+/// A reply or notification from the disk.
 #[derive(Clone, Debug)]
 pub enum Feedback {
-    /// All of this shard's log through here is synced.
+    /// This shard's commit log is synced up to a position.
     Durable {
-        /// The last synced position.
+        /// The last synced LSN.
         through: Lsn,
     },
-    /// This shard's tables.
+    /// This shard's SSTables, in reply to `Recover`.
     RecoveredTables {
-        /// All of them that can be read, in any order.
+        /// The readable SSTables, in any order.
         tables: Vec<StoredTable>,
-        /// The groups of those that can't be.
+        /// The partition groups that have an unreadable SSTable.
         damaged: Vec<Group>,
     },
-    /// Log records that no table holds, in order; they may repeat what a table holds.
+    /// Unflushed log records, in order. They may repeat states that an SSTable also contains.
     RecoveredLog {
-        /// Some of them.
+        /// The next batch of records.
         records: Vec<LogRecord>,
-        /// With the last ones, the position of the next append.
+        /// The LSN of the next append; set only in the last batch.
         next: Option<Lsn>,
     },
     /// Blocks, verified and decompressed.
     Fetched {
-        /// The fetch.
+        /// The ticket of the fetch.
         ticket: Ticket,
-        /// The first of those that were asked for: at least one, perhaps not all.
+        /// A non-empty prefix of the requested blocks.
         blocks: Vec<Bytes>,
     },
-    /// A block that can't be trusted.
+    /// The first block of a fetch is corrupt.
     FetchFailed {
-        /// The fetch.
+        /// The ticket of the fetch.
         ticket: Ticket,
     },
-    /// The disk refuses to read a block, after several attempts. That may pass: it says nothing of what is stored.
+    /// Reading a block failed repeatedly with an I/O error. This may be transient, and does not imply
+    /// corruption.
     BlockUnreadable {
-        /// The fetch.
+        /// The ticket of the fetch.
         ticket: Ticket,
     },
-    /// The block's table was merged into others, of which the shard was told before.
+    /// The SSTable of a fetch was compacted away. The shard has already been notified of its replacement.
     TableGone {
-        /// The fetch.
+        /// The ticket of the fetch.
         ticket: Ticket,
     },
-    /// The tables are installed.
+    /// A flush has finished, and its SSTables are installed.
     Flushed {
-        /// What was written.
+        /// The new SSTables.
         tables: Vec<StoredTable>,
-        /// As asked.
+        /// The LSN given in the request.
         through: Lsn,
     },
-    /// Some of this shard's tables were merged into others: somebody else asked for it, this shard is told.
+    /// Notifies a shard that a compaction has replaced some of its SSTables.
     TablesReplaced {
-        /// They are no more.
+        /// The inputs, which no longer exist.
         removed: Vec<TableId>,
-        /// They hold what those held.
+        /// The outputs.
         added: Vec<StoredTable>,
     },
-    /// A table of the group can't be trusted, as a merge found: this shard is told.
+    /// Notifies a shard that a compaction found a corrupt SSTable.
     GroupDamaged {
-        /// The group.
+        /// The SSTable's partition group.
         group: Group,
     },
-    /// The disk refuses to read a table of the group, as a merge found after several attempts: this shard is told.
+    /// Notifies a shard that a compaction failed repeatedly to read an SSTable, with an I/O error.
     GroupUnreadable {
-        /// The group.
+        /// The SSTable's partition group.
         group: Group,
     },
-    /// A group's tables are no more; tables that were written before are gone too.
+    /// All SSTables of a group were dropped, including those of flushes requested before the wipe.
     Wiped {
-        /// The group.
+        /// The partition group.
         group: Group,
     },
-    /// These trees' data is gone for good, and what comes from now on stays.
+    /// A drop is durable. Later writes to these trees are kept.
     TreesDropped {
-        /// As asked.
+        /// The trees given in the request.
         trees: Arc<BTreeSet<TreeId>>,
     },
-    /// A merge is done, or was none.
+    /// A compaction has finished or was abandoned.
     Merged {
-        /// Whose tables they were.
+        /// The shard that owns the SSTables.
         shard: u32,
-        /// Bytes that were written; none if nothing was merged.
+        /// Bytes written; `None` if the compaction was abandoned.
         bytes: Option<u64>,
     },
-    /// The slot is durable.
+    /// A slot's new content is durable.
     Saved {
-        /// Which.
+        /// The slot.
         slot: SlotName,
     },
-    /// A slot's content.
+    /// A slot was read.
     Loaded {
-        /// Which.
+        /// The slot.
         slot: SlotName,
-        /// Its content, if it was ever saved.
+        /// The content; `None` if the slot was never saved.
         bytes: Option<Bytes>,
     },
-    /// The folder is left, durably, to builds that speak this version. It is an earlier one than was asked for if that could not be
-    /// written; nothing else came of it, and it can be tried again.
+    /// The data directory durably has the format of this protocol version. If the upgrade could not be
+    /// written, the version is lower than requested, nothing has changed, and the request can be retried.
     LeftTo(Version),
-    /// The disk takes no writes any more: it is read-only, or has no room at all. A shard is told so until its process starts again.
-    /// What was durable can be read; nothing else will ever be.
+    /// The disk accepts no more writes, because it is read-only or completely full. This holds until the
+    /// process restarts. Durable data remains readable, but nothing else will become durable.
     ReadOnly,
-    /// The disk failed; the store has stopped and nothing more becomes durable.
+    /// The disk failed. The store has stopped, and nothing more will become durable.
     DiskFailed,
 }

@@ -1,8 +1,11 @@
-//! A memtable's map: store keys in order, with what is held for each.
+//! The memtable's ordered map from store keys to entries.
 //!
-//! A look-up waits for memory, not for the processor. So it goes through no tree: a hash table finds the first eight bytes of the key, which
-//! end in bits of its hash, and the few keys that begin alike lie in a bucket. [`Words`] gives their order. Keeps: it and the tables
-//! have the same words; buckets are sorted, and none is empty; nothing goes by a table's own order.
+//! Lookups are bound by memory latency, so they avoid a tree. A hash table maps the first eight bytes of a
+//! key (its *prefix*, which ends in bits of the key's hash) to a bucket of the few keys that share it.
+//! [`Words`] keeps the prefixes in order for range scans.
+//!
+//! Invariant: the prefix set and the hash tables contain the same prefixes; buckets are sorted and never
+//! empty; no result depends on the iteration order of a hash table.
 
 use crate::frozen::{Headed, Stored};
 use crate::words::{Words, WordsFrom};
@@ -14,17 +17,17 @@ use core::ops::Range;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-/// Hash tables of one map. One that grows moves all that it holds, while the shard waits.
+/// Number of hash tables per map. Splitting shortens the stall of the shard while a table is resized.
 const TABLES: usize = 32;
-/// So much of a state is prefetched. The processor follows longer ones by itself.
+/// Bytes of a state to prefetch. The hardware prefetcher handles the rest.
 const PREFETCH_BYTES_MAX: usize = 256;
 const CACHE_LINE_BYTES: usize = 64;
 
-/// Without spare room, which would be memory that no memtable counts.
+/// A boxed slice, because spare capacity would be memory that the memtable does not account for.
 type Bucket = Box<[(Headed, Stored)]>;
 type Table = HashMap<u64, Bucket, FixedState>;
 
-/// Store keys with what a memtable holds for them, in order.
+/// An ordered map from store keys to memtable entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entries {
     words: Words,
@@ -32,7 +35,7 @@ pub struct Entries {
     len: usize,
 }
 
-/// Entries from a key on, in order.
+/// An iterator over a map's entries, in key order.
 #[derive(Clone, Debug)]
 pub struct EntriesFrom<'a> {
     bucket: core::slice::Iter<'a, (Headed, Stored)>,
@@ -40,7 +43,7 @@ pub struct EntriesFrom<'a> {
     buckets: &'a Buckets,
 }
 
-/// The buckets, by the first word of their keys.
+/// The buckets, indexed by key prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Buckets(Box<[Table; TABLES]>);
 
@@ -55,31 +58,32 @@ impl Buckets {
     }
 }
 
-/// Where a key is in its bucket, or where it would be.
+/// The index of a key in its bucket, or the index at which to insert it.
 fn find(bucket: &[(Headed, Stored)], key: &Headed) -> Result<usize, usize> {
     bucket.binary_search_by(|(other, _)| other.cmp(key))
 }
 
 impl Entries {
-    /// How many keys.
+    /// The number of keys.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether the map has no keys.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// What is held for a key.
+    /// The entry of a key.
     pub fn get(&self, key: &Headed) -> Option<&Stored> {
         let bucket = self.buckets.get(key.first_word());
         bucket.get(find(bucket, key).ok()?).map(|(_, stored)| stored)
     }
 
-    /// Brings into the processor's cache what is held for keys that begin with these eight bytes (big endian).
+    /// Loads the entries of keys with these eight-byte prefixes (big endian) into the CPU cache.
     ///
-    /// A look-up waits for table, bucket and state in turn. Here each of these steps is taken for all keys before the next, so the waits overlap.
+    /// A lookup misses the cache on the hash table, the bucket and the state in turn. Taking each step for
+    /// all keys before the next step overlaps those misses.
     pub fn prefetch(&self, words: &[u64]) {
         let mut found = Vec::with_capacity(words.len());
         found.extend(words.iter().filter_map(|word| self.buckets.get(*word).first()));
@@ -95,12 +99,13 @@ impl Entries {
         for (_, Stored { state, .. }) in &found {
             let front = state.get(..PREFETCH_BYTES_MAX).unwrap_or(state);
             let lines = front.iter().step_by(CACHE_LINE_BYTES).chain(front.last());
-            // Its count of references lies elsewhere.
+            // `is_unique` touches the reference count, which is in another cache line.
             black_box((lines.fold(0, |sum, byte| sum ^ byte), state.is_unique()));
         }
     }
 
-    /// Holds this for a key, and gives what was held before. [`Stored::replaces`] stays as the key's first entry had it.
+    /// Sets the entry of a key and returns the previous one. [`Stored::replaces`] keeps the value from the
+    /// key's first entry.
     pub fn insert(&mut self, key: Headed, stored: Stored) -> Option<Stored> {
         let word = key.first_word();
         let bucket = self.buckets.table_of(word).entry(word).or_default();
@@ -123,12 +128,12 @@ impl Entries {
         }
     }
 
-    /// All of them.
+    /// Iterates over all entries.
     pub fn iter(&self) -> EntriesFrom<'_> {
         EntriesFrom { bucket: [].iter(), words: self.words.range(0), buckets: &self.buckets }
     }
 
-    /// Those from a key on.
+    /// Iterates over the entries from `from` onwards.
     pub fn range(&self, from: &Headed) -> EntriesFrom<'_> {
         let mut words = self.words.range(from.first_word());
         let first = words.next().map(|word| self.buckets.get(*word)).unwrap_or_default();
@@ -136,7 +141,7 @@ impl Entries {
         EntriesFrom { bucket: first.iter(), words, buckets: &self.buckets }
     }
 
-    /// Changes those from a key on, up to the first that is not `within`.
+    /// Applies `change` to the entries from `from` onwards, stopping at the first key that is not `within`.
     pub fn change(&mut self, from: &Headed, within: impl Fn(&Headed) -> bool, change: impl Fn(&mut Stored)) {
         for word in self.words.range(from.first_word()) {
             let bucket = self.buckets.table_of(*word).get_mut(word).into_iter().flatten();
@@ -149,7 +154,7 @@ impl Entries {
         }
     }
 
-    /// Takes out those of some ranges of keys; `gone` sees each.
+    /// Removes all entries in the given key ranges, and calls `gone` for each.
     pub fn remove(
         &mut self,
         ranges: impl IntoIterator<Item = Range<Headed>>,
@@ -175,7 +180,7 @@ impl Entries {
         self.words.remove(emptied);
     }
 
-    /// Gives all of them away, in order.
+    /// Consumes the map and yields its entries in order.
     pub fn into_all(self) -> impl Iterator<Item = (Headed, Stored)> {
         let Entries { words, mut buckets, .. } = self;
         words.into_sorted().into_iter().filter_map(move |word| buckets.table_of(word).remove(&word)).flatten()
@@ -211,14 +216,14 @@ mod tests {
     use anser_model::merkle::Fingerprint;
     use bytes::Bytes;
 
-    /// Of few, which share their buckets; some end within the first word.
+    /// A key from a small set, so that keys share buckets. Some are shorter than a prefix.
     fn any_key(random: &mut Random) -> Headed {
         let length = 6 + random.below(5);
         Headed::from((0..length).map(|at| if at < 6 { 7 } else { random.below(3) as u8 }).collect::<Bytes>())
     }
 
     #[test]
-    fn it_does_what_a_map_of_whole_keys_does() {
+    fn map_matches_a_btree_map() {
         let mut random = Random::new(1);
         let (mut entries, mut map) = (Entries::default(), BTreeMap::new());
         for lsn in (0..5_000).map(Lsn) {

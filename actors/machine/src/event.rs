@@ -1,4 +1,4 @@
-//! What happens to a machine.
+//! The inputs of a machine: messages, disk replies and facts, with the state snapshots that facts carry.
 
 use crate::disk::{Feedback, Lsn};
 use crate::table::{Group, TableSummary};
@@ -11,213 +11,226 @@ use anser_proto::gossip::PeerState;
 use anser_proto::{Envelope, Version};
 use core::net::SocketAddr;
 
-/// What happens to a machine.
+/// An input to a machine.
 #[allow(
     clippy::large_enum_variant,
     reason = "nearly all are envelopes, and boxing each would cost more than it saves"
 )]
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// Another actor, of this node or of another, or a client says something.
+    /// A message from a local actor, a peer or a client.
     Message(Envelope),
-    /// One of its own effects was carried out, or failed.
+    /// A reply or notification from the disk.
     Own(Feedback),
-    /// Something became true at this node.
+    /// A change in the node's state.
     Fact(Fact),
 }
 
-/// What became true at this node. Each fact (but [`Fact::PeerSeen`]) is a whole: the newest of a kind is all there is to
-/// know, so a rebuilt machine is handed the newest of each.
+/// A state snapshot, broadcast to all actors of a node.
+///
+/// A fact replaces the previous one of its kind, so a restarted machine needs only the latest of each.
+/// [`Fact::PeerSeen`] and [`Fact::LossAccepted`] are one-off events instead.
 #[derive(Clone, Debug)]
 pub enum Fact {
-    /// The node adopted a ring record; it is durable.
+    /// The node has adopted a ring record and stored it durably.
     RingAdopted(Arc<Record>),
-    /// Whom this node knows, and how they seem.
+    /// The known peers or their liveness changed.
     PeersChanged(Arc<Peers>),
-    /// A shard's copies began to answer, or ceased to.
+    /// A shard started or stopped serving requests.
     ShardChanged {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// Whether it answers.
+        /// Whether the shard serves requests.
         serving: bool,
     },
-    /// Other copies of a shard are being refilled than before.
+    /// The status of a shard's replicas changed, for example because a rebuild started or finished.
     CopiesChanged {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// How its copies are.
+        /// The new status.
         copies: Arc<CopiesSummary>,
     },
-    /// An operator goes on without what was lost.
+    /// An operator has accepted a data loss.
     LossAccepted(Arc<AcceptedLoss>),
-    /// A shard has other tables than before.
+    /// A shard's set of SSTables changed.
     TablesChanged {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// All of them.
+        /// All SSTables of the shard.
         tables: Arc<[TableSummary]>,
     },
-    /// A shard's copies hold other keys than before. Told once a second at most.
+    /// The Merkle roots of a shard changed. Published at most once per second.
     RootsChanged {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// Of the copies that answer.
+        /// The roots of the serving replicas.
         roots: Arc<TreeRoots>,
-        /// How many keys are known here of which nothing is left but that they were deleted.
+        /// The number of known tombstones and expired values.
         graves: u64,
     },
-    /// A shard holds other things than before for nodes that were away. Not told for each.
+    /// The hints that a shard stores changed. Changes are coalesced.
     HintsChanged {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// All of it.
+        /// All hinted trees of the shard.
         trees: Arc<HintedTrees>,
-        /// By the ring record of this step.
+        /// The ring version under which those trees are hints.
         step: RingVersion,
     },
-    /// Deletes are not forgotten before these members have had their say.
+    /// Tombstone GC is waiting for these members.
     ForgettingWaits(Arc<BTreeSet<NodeId>>),
-    /// The node's disk has more or less room than before.
+    /// The node's free disk space changed.
     RoomChanged(Room),
-    /// A shard's log has so many records durably, since its folder was made. Not told for each.
+    /// The number of records that a shard has durably logged since its data directory was created. Changes
+    /// are coalesced.
     LogGrown {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// How many; none if it can't be read back.
+        /// The number of records; `None` if the log cannot be recovered.
         records: Option<u64>,
     },
-    /// How far the node may trust its data folder, by what other members remember of it.
+    /// The verdict on the node's data directory, from comparing it with the progress that other members
+    /// remember.
     DirectoryJudged(DirectoryTrust),
-    /// Every member, dead ones included, speaks this version: from now on what only such builds understand may be said and stored.
-    /// It is durable, never taken back, and told before the ring record at a start. Until it is told, that is the first version.
+    /// The cluster protocol version: every member, dead ones included, supports it, so its messages and
+    /// formats may be used.
+    ///
+    /// The version is durable and never decreases. At startup it is published before the ring record. Until
+    /// it is published, version 1 applies.
     ClusterSpeaks(Version),
-    /// How the members' wall clocks stand to each other. From now on this node's machines are told the time that most members' clocks
-    /// show: the correction is in force before anybody hears of it.
+    /// The skew between the members' wall clocks. The node's machines now receive the majority's time: the
+    /// correction takes effect before this fact is delivered.
     ClocksCompared(Arc<Clocks>),
-    /// The newest version that both this node and a peer speak, as of the peer's last hello.
+    /// The newest protocol version that both this node and a peer support, as of the peer's last hello.
     PeerSpeaks {
-        /// Who.
+        /// The peer.
         node: NodeId,
-        /// What.
+        /// The version.
         version: Version,
     },
-    /// A node said hello on a connection that this one dialled to an address (a seed's, say); or this very node is to be reached
-    /// there from now on. An event, not a whole: hosts hand it on once and never replay it.
+    /// A node answered at an address that this node dialled, such as a seed's; or this node itself has a new
+    /// address. Hosts deliver this fact once and never replay it.
     PeerSeen {
-        /// Who answered.
+        /// The node that answered.
         node: NodeId,
-        /// Where.
+        /// Its address.
         address: SocketAddr,
     },
 }
 
-/// What an operator goes on without.
+/// A data loss that an operator has accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AcceptedLoss {
-    /// These partitions are refilled from these nodes alone.
+    /// Partitions to rebuild from only the listed nodes.
     pub whole: BTreeMap<PartitionId, BTreeSet<NodeId>>,
-    /// Of these nobody has a copy any more: they are empty from now on.
+    /// Trees with no surviving replica, which restart empty.
     pub gone: BTreeSet<TreeId>,
 }
 
-/// How far a node may trust its data folder.
+/// Whether a node may trust its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectoryTrust {
-    /// Nobody remembers it to have been further than it is: what was acknowledged is in it.
+    /// No member remembers a later state of the directory, so it contains every acknowledged write.
     Sound,
-    /// It is an old copy: others remember more of it than it holds, or another one in its place. Nothing of it may be shown.
+    /// The directory is stale: members remember a later state of it, or a directory that replaced it. Its
+    /// data must not be served.
     Old {
-        /// Whether it may be set aside and refilled: every other member is sound.
+        /// Whether it may be quarantined and rebuilt, which requires that every other member's directory is
+        /// sound.
         replaceable: bool,
     },
-    /// The node was removed from its cluster for good. Nothing of it may be shown.
+    /// The node was permanently removed from the cluster. Its data must not be served.
     Removed,
 }
 
-/// How the members' wall clocks stand to each other.
+/// The skew between the members' wall clocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Clocks {
-    /// Milliseconds that are added to this node's wall clock, so that it shows what most members' do.
+    /// Milliseconds added to this node's wall clock to match the majority.
     pub correction_ms: i64,
-    /// The members whose clocks are off by more than a second, and how many milliseconds they are ahead: of most members' clocks, or of
-    /// this node's if no majority agrees.
+    /// The members whose clocks are off by more than a second, and how far each is ahead, in milliseconds.
+    /// The reference is the majority's time, or this node's clock if no majority agrees.
     pub ahead_ms: BTreeMap<NodeId, i64>,
     /// Whether a majority of members agrees.
     pub agreed: bool,
 }
 
-/// How much room a node's disk has.
+/// The free space on a node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// What it allows.
+    /// Determines which writes are accepted.
     pub level: RoomLevel,
-    /// Bytes that merges may use: those beyond the reserve, or where writes are refused all but the last of it.
+    /// Bytes that compaction may use: the space beyond the reserve or, while writes are refused, all but the
+    /// last part of the reserve.
     pub free_bytes: u64,
 }
 
-/// What the room on a disk allows.
+/// Which writes the free disk space allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RoomLevel {
-    /// Nothing: even deletes would take the last of the reserve, or the disk can't be written.
+    /// No writes: even deletes would exhaust the reserve, or the disk is not writable.
     Full,
-    /// Deletes, so that room can be made.
+    /// Only deletes, so that space can be reclaimed.
     Low,
-    /// Everything.
+    /// All writes.
     Enough,
 }
 
 impl Default for Room {
-    /// Until the disk is known: enough.
+    /// Assumes enough space until the disk has been measured.
     fn default() -> Room {
         Room { level: RoomLevel::Enough, free_bytes: u64::MAX }
     }
 }
 
-/// How a shard's copies are, by the ring record that the node is at.
+/// The status of a shard's replicas under the node's current ring record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopiesSummary {
-    /// How many partitions answer.
+    /// The number of partitions that serve requests.
     pub serving: u32,
-    /// The partitions that are being refilled. They take writes and answer nothing; what they held before is void.
+    /// The partitions being rebuilt. They accept writes but serve no reads, and their earlier data is
+    /// discarded.
     pub joining: BTreeSet<PartitionId>,
-    /// How many of those have no other replica to be refilled from.
+    /// How many of those partitions have no other replica to rebuild from.
     pub alone: u32,
-    /// What nobody else had a copy of, and is lost: it answers nothing until an operator has accepted that, though its partition may
-    /// answer for other keyspaces.
+    /// Lost trees that had no other replica. They serve nothing until an operator accepts the loss, although
+    /// their partitions may serve other keyspaces.
     pub gone: BTreeSet<TreeId>,
-    /// How many of them wait for another replica that has not given its copy for long.
+    /// How many rebuilding partitions have waited a long time for a source replica.
     pub waiting: u32,
-    /// By node, how many of them wait for its copy: it can't be reached, or it does not answer for that copy either. Two that
-    /// lost the same partition wait for each other.
+    /// For each node, how many rebuilding partitions wait for it, because it is unreachable or does not serve
+    /// the partition either. Two nodes that lost the same partition wait for each other.
     pub awaited: BTreeMap<NodeId, u32>,
-    /// How often each group lost what it held, since the machine was built; a loss that an earlier one had not yet come to
-    /// the end of counts too.
+    /// How often each partition group has lost its data since the machine started. A loss during the rebuild
+    /// after an earlier loss also counts.
     pub losses: BTreeMap<Group, u32>,
-    /// Whether no copy takes anything, since another folder took the place of a lost one, and nobody has told yet what that had fenced off.
+    /// Whether all replicas refuse writes because this data directory replaced a lost one, whose tombstone GC
+    /// fence is not yet known.
     pub is_unfenced: bool,
-    /// Copies that come here, or must hold what one that goes has.
+    /// Incoming transfers: replicas that are moving to this node, or that must receive the data of a
+    /// departing replica.
     pub arrivals: ArrivalsSummary,
 }
 
-/// How far copies are that move, by partition and `replicas` setting; and at which epoch.
+/// The epoch and progress of each incoming transfer, by partition and replication factor.
 pub type ArrivalsSummary = BTreeMap<(PartitionId, Replicas), (RingVersion, Progress)>;
 
-/// Hash trees that a shard holds for other nodes, each with the position in its log that last changed it.
+/// The Merkle trees that a shard stores as hints, each with the LSN of its last change.
 pub type HintedTrees = BTreeMap<TreeId, Lsn>;
 
-/// 64 bits of the root of each hash tree, 0 where there are no keys.
+/// 64 bits of each Merkle tree's root hash; 0 for an empty tree.
 pub type TreeRoots = BTreeMap<TreeId, u64>;
 
-/// All peers but oneself.
+/// All known peers, excluding this node.
 pub type Peers = BTreeMap<NodeId, PeerView>;
 
-/// How a peer seems.
+/// This node's view of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerView {
-    /// Where it listens.
+    /// The peer's QUIC address.
     pub address: SocketAddr,
-    /// Whether it seems alive.
+    /// The peer's liveness according to gossip.
     pub state: PeerState,
-    /// Its incarnation.
+    /// The peer's incarnation.
     pub incarnation: u64,
 }

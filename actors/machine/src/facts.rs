@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_of_each_kind_and_shard_is_kept() {
+    fn latest_fact_of_each_kind_and_shard_is_kept() {
         let mut facts = Facts::default();
         assert!(facts.is_empty());
         for (shard, serving) in [(1, true), (0, false), (1, false), (0, true), (0, false)] {

@@ -1,4 +1,7 @@
-//! What a memtable holds: the form in which it goes to the disk, to be written as tables.
+//! The memtable's data structures: its entries, its map, and the frozen form that is flushed to SSTables.
+//!
+//! They live in this crate because a flush request carries a frozen memtable. The active memtable, with its
+//! size accounting, is in `anser-storage`.
 
 use crate::disk::Lsn;
 use crate::entries::Entries;
@@ -9,65 +12,65 @@ use anser_model::merkle::{Fingerprint, Tally, TreeId};
 use bytes::Bytes;
 use core::cmp::Ordering;
 
-/// What is known of a state that another one makes void.
+/// The fingerprint and size of a key state that a newer state supersedes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Voided {
-    /// What it counted as in its hash tree.
+    /// The state's fingerprint in its Merkle tree.
     pub counts: Fingerprint,
-    /// How long it was, encoded.
+    /// The state's encoded length.
     pub bytes: u32,
 }
 
 impl Voided {
-    /// There was none.
+    /// The key had no previous state.
     pub const NOTHING: Voided = Voided { counts: Fingerprint::NONE, bytes: 0 };
 
-    /// An encoded state, which counts as `counts`.
+    /// Describes an encoded state with the given fingerprint.
     pub fn of(state: &[u8], counts: Fingerprint) -> Voided {
         Voided { counts, bytes: u32::try_from(state.len()).unwrap_or(u32::MAX) }
     }
 }
 
-/// What a memtable holds for one key.
+/// A memtable's entry for one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// The key's whole encoded state.
+    /// The key's complete encoded state.
     pub state: Bytes,
-    /// The log position that last changed it.
+    /// The LSN of the last change.
     pub lsn: Lsn,
-    /// What the state counts as in its hash tree.
+    /// The state's fingerprint in its Merkle tree.
     pub counts: Fingerprint,
-    /// What tables, and memtables on their way into one, hold of the key.
+    /// The key's state in SSTables and frozen memtables, which this entry supersedes.
     pub replaces: Voided,
 }
 
 impl Stored {
-    /// What changes in the key's hash tree when this is in a table.
+    /// The Merkle tree delta that flushing this entry adds to the SSTables.
     pub fn change(&self) -> Tally {
         Tally::change(self.replaces.counts, self.counts)
     }
 }
 
-/// Words of a key that lie beside it.
+/// Number of 64-bit words of a key that are stored inline.
 const HEAD_WORDS: usize = 4;
 const WORD_BYTES: usize = size_of::<u64>();
 
-/// A key in a map, ordered as its bytes are. Its first ones lie beside it, so that comparing two keys seldom follows a
-/// pointer: each pointer's memory is a cache line of its own.
+/// A key that sorts by its bytes. Its first 32 bytes are also stored inline, so that most comparisons avoid
+/// the cache miss of following a pointer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Headed {
-    /// Big endian, the missing bytes zero.
+    /// Big endian, padded with zeros.
     head: [u64; HEAD_WORDS],
     bytes: Bytes,
 }
 
 impl Headed {
-    /// Its bytes.
+    /// The complete key.
     pub fn as_bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// Its first eight ones, ordered as they are.
+    /// The first eight bytes, as a number with the same order.
     pub(crate) fn first_word(&self) -> u64 {
         self.head[0]
     }
@@ -76,7 +79,7 @@ impl Headed {
 impl Ord for Headed {
     fn cmp(&self, other: &Headed) -> Ordering {
         let (own, others) = (&self.bytes, &other.bytes);
-        // Of equal heads, one that is all of its key is the beginning of the other.
+        // If the heads are equal and one key fits in its head, that key is a prefix of the other.
         let is_told = own.len().min(others.len()) <= HEAD_WORDS * WORD_BYTES;
         self.head
             .cmp(&other.head)
@@ -103,23 +106,24 @@ impl From<Bytes> for Headed {
     }
 }
 
-/// How deep hash trees are.
+/// The depth of each Merkle tree.
 pub type Depths = BTreeMap<TreeId, u8>;
 
-/// A memtable that takes no more writes.
+/// An immutable memtable that awaits its flush.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frozen {
-    /// What it holds.
+    /// The keys and their states.
     pub entries: Entries,
-    /// How deep the trees are to be whose changes its tables tell; those that are not in it are leaves.
+    /// The depth at which the SSTables record each Merkle tree's deltas; 0 for trees not listed.
     pub depths: Depths,
-    /// Whether its tables are to tell what of them may be forgotten: older builds can't open those.
+    /// Whether the SSTables get a tombstone index, which releases of protocol 1 cannot read.
     pub tells_dead: bool,
-    /// Those of its keyspaces whose blocks are not compressed.
+    /// Keyspaces whose blocks are not compressed.
     pub plain: PlainKeyspaces,
 }
 
-/// Keyspaces whose tables are stored as they are, see [`Compression::Off`](anser_model::ring::Compression::Off).
+/// Keyspaces whose blocks are stored uncompressed; see
+/// [`Compression::Off`](anser_model::ring::Compression::Off).
 pub type PlainKeyspaces = Arc<BTreeSet<KeyspaceId>>;
 
 impl FromIterator<(Headed, Stored)> for Frozen {
@@ -133,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headed_keys_are_ordered_as_their_bytes() {
+    fn keys_sort_by_their_bytes() {
         let long = [7; HEAD_WORDS * WORD_BYTES];
         let longer = |last: &[u8]| [&long[..], last].concat();
         let keys =

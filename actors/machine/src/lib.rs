@@ -1,7 +1,8 @@
-//! The contract of every actor: a pure state machine that takes events and answers with effects.
+//! The interface of every actor: a sans-I/O state machine that consumes events and produces effects.
 //!
-//! Effects are data: pushed into an [`Outbox`] during a step, carried out after it, all of them or (when the step
-//! panics) none. Time is a value, randomness is seeded. Deliberately absent: everything a machine could wait for.
+//! Effects are data. A step pushes them into an [`Outbox`], and the host executes all of them afterwards, or
+//! none if the step panics. Time is passed in and randomness is seeded. Deliberately absent: anything that
+//! could block.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
@@ -32,32 +33,34 @@ pub use outbox::{Effect, Outbox};
 pub use random::Random;
 pub use table::{Group, GroupTrees, Inputs, StoredTable, TableId, TableSummary};
 
-/// What disks are asked about, for whoever leans on this crate alone.
+/// Re-exported for [`DiskRequest::LeaveTo`], so that a disk need not depend on `anser-proto`.
 pub use anser_proto::Version;
 use anser_proto::{Envelope, Tick};
 
-/// What time it is, as the host hands it in.
+/// The current time, as supplied by the host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Monotonic: what deadlines and timers go by.
+    /// Monotonic time, for deadlines and timers.
     pub tick: Tick,
-    /// The wall clock, in milliseconds since 1970; it may jump, and no safety rests on it.
+    /// Wall-clock time in milliseconds since 1970. It may jump, so no safety property depends on it.
     pub wall_ms: u64,
 }
 
-/// A pure state machine, hosted by an actor, by the simulator or by a bench.
+/// A sans-I/O state machine, run by an actor, the simulator or a benchmark.
 ///
-/// A machine begins with `next_timeout` at tick 0: its first `handle_timeout` is where it asks for what it needs.
+/// A machine that needs to make requests at startup returns tick 0 from `next_timeout`, and makes them in its
+/// first `handle_timeout`.
 pub trait Machine: Send {
-    /// Takes one event.
+    /// Processes one event.
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox);
 
-    /// These messages come next: it may bring what they need into the processor's cache. A host need not tell.
+    /// Announces the next messages, so that the machine can load their data into the CPU cache. Hosts need
+    /// not call this.
     fn prefetch(&self, _messages: &[Envelope]) {}
 
-    /// When `handle_timeout` wants to be called next, and why.
+    /// When to call `handle_timeout` next, and the name of the timer.
     fn next_timeout(&self) -> Option<(Tick, &'static str)>;
 
-    /// Time has passed. Calls that come early or twice are harmless.
+    /// Processes expired timers. Early or repeated calls are harmless.
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox);
 }

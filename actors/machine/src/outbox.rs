@@ -1,4 +1,4 @@
-//! What a machine wants done.
+//! The outputs of a machine: effects, collected during a step and executed by the host afterwards.
 
 use crate::count::Count;
 use crate::disk::DiskRequest;
@@ -6,20 +6,20 @@ use crate::event::Fact;
 use alloc::vec::Vec;
 use anser_proto::Envelope;
 
-/// One thing to be done.
+/// An action for the host to execute.
 #[allow(
     clippy::large_enum_variant,
     reason = "nearly all are envelopes, and boxing each would cost more than it saves"
 )]
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// Send a message. To the own node it goes to a mailbox, to another over QUIC, to a session to the client.
+    /// Send a message to a local actor, a peer or a client session.
     Send(Envelope),
-    /// Ask the disk.
+    /// Submit a disk request.
     Disk(DiskRequest),
-    /// Tell every actor of this node.
+    /// Broadcast a fact to all actors of this node.
     Publish(Fact),
-    /// Count something.
+    /// Record a measurement.
     Count(Count),
 }
 
@@ -30,7 +30,7 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// An empty one.
+    /// Creates an empty outbox.
     pub fn new() -> Outbox {
         Outbox::default()
     }
@@ -40,37 +40,37 @@ impl Outbox {
         self.effects.push(Effect::Send(envelope));
     }
 
-    /// Asks the disk.
+    /// Submits a disk request.
     pub fn disk(&mut self, request: DiskRequest) {
         self.effects.push(Effect::Disk(request));
     }
 
-    /// Tells every actor of this node.
+    /// Broadcasts a fact to all actors of this node.
     pub fn publish(&mut self, fact: Fact) {
         self.effects.push(Effect::Publish(fact));
     }
 
-    /// Counts something.
+    /// Records a measurement.
     pub fn count(&mut self, count: Count) {
         self.effects.push(Effect::Count(count));
     }
 
-    /// How many effects it holds.
+    /// The number of pending effects.
     pub fn len(&self) -> usize {
         self.effects.len()
     }
 
-    /// Whether it holds none.
+    /// Whether no effects are pending.
     pub fn is_empty(&self) -> bool {
         self.effects.is_empty()
     }
 
-    /// Forgets all effects from the `len`-th on: those of a step that panicked.
+    /// Discards all but the first `len` effects, to roll back a step that panicked.
     pub fn truncate(&mut self, len: usize) {
         self.effects.truncate(len);
     }
 
-    /// Takes the effects out, in order; the room they took stays for the next.
+    /// Removes and yields the effects in order, keeping the allocation.
     pub fn drain(&mut self) -> impl Iterator<Item = Effect> + '_ {
         self.effects.drain(..)
     }
@@ -82,7 +82,7 @@ mod tests {
     use crate::event::Room;
 
     #[test]
-    fn the_effects_of_a_step_that_panicked_are_taken_back_and_no_others() {
+    fn truncate_discards_only_the_effects_of_the_last_step() {
         let mut out = Outbox::new();
         assert!(out.is_empty());
         out.count(Count::ReadRepair);

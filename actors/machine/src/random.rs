@@ -1,26 +1,26 @@
-//! Seeded randomness: the same seed, the same run.
+//! Seeded randomness for machines, which makes every run reproducible.
 
-/// A small fast generator. Not for secrets.
+/// A small, fast pseudorandom generator. Not cryptographically secure.
 #[derive(Clone, Debug)]
 pub struct Random(fastrand::Rng);
 
 impl Random {
-    /// From a seed.
+    /// Creates a generator whose output is determined by `seed`.
     pub fn new(seed: u64) -> Random {
         Random(fastrand::Rng::with_seed(seed))
     }
 
-    /// Any number.
+    /// A uniformly distributed number.
     pub fn u64(&mut self) -> u64 {
         self.0.u64(..)
     }
 
-    /// A number under `bound`; 0 if that is 0.
+    /// A number less than `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.0.u64(..bound) }
     }
 
-    /// Mixes a slice's order.
+    /// Shuffles a slice in place.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         self.0.shuffle(items);
     }
@@ -33,7 +33,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn numbers_reach_all_that_is_under_their_bound() {
+    fn below_yields_every_number_under_the_bound() {
         let mut random = Random::new(1);
         assert_eq!(random.below(0), 0);
         let met: BTreeSet<u64> = (0..100).map(|_| random.below(5)).collect();
@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shuffle_changes_the_order_and_nothing_else() {
+    fn shuffle_is_a_permutation() {
         let sorted: Vec<u64> = (0..50).collect();
         let mut items = sorted.clone();
         Random::new(1).shuffle(&mut items);

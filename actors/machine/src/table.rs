@@ -1,55 +1,58 @@
-//! What machines know of tables: those of a shard lie on the disk, each of one group of partitions.
+//! SSTable descriptions that shards, the compactor and the disk exchange. Each SSTable belongs to one shard
+//! and one partition group.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::KeyspaceId;
 use bytes::Bytes;
 
-/// A table of one node. Never reused.
+/// Identifies an SSTable within a node. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TableId(pub u64);
 
-/// The tables of neighbouring partitions lie apart from others: a group of them is merged, dropped or moved alone.
+/// A partition group: 16 adjacent partitions that share SSTables, and are compacted, dropped and rebuilt
+/// together.
 pub type Group = u16;
 
-/// Hash trees of one group: by keyspace, a bit for each of the group's partitions, the first one's the lowest.
+/// A set of Merkle trees within one group: for each keyspace, a bitmap of partitions, with the first in the
+/// lowest bit.
 pub type GroupTrees = BTreeMap<KeyspaceId, u16>;
 
-/// A table of a shard, as the disk lists it.
+/// An SSTable as the disk reports it to its shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredTable {
-    /// Its id.
+    /// The SSTable's ID.
     pub id: TableId,
-    /// The partitions that it holds.
+    /// The partition group of its keys.
     pub group: Group,
-    /// Of two tables of a group that hold one key, the one with the greater age is the newer. Those of one age share no
-    /// key.
+    /// Orders the SSTables of a group: a *greater* age means newer data. SSTables of the same age have
+    /// disjoint keys.
     pub age: u64,
-    /// Bytes of it on disk.
+    /// Size on disk, in bytes.
     pub bytes: u64,
-    /// Bytes of its keys and states.
+    /// Uncompressed size of its keys and states, in bytes.
     pub held: u64,
-    /// About how many of those bytes of older tables of its group it makes void.
+    /// Estimated uncompressed bytes that it makes obsolete in older SSTables of its group.
     pub voids: u64,
-    /// It holds nothing that tables of its group of this age, or a lesser one, make void.
+    /// It contains no entry made obsolete by an SSTable of this age or less.
     pub pruned: u64,
-    /// The trees that were dropped since: what it holds of them, and says that it changes of them, is void.
+    /// Trees dropped since it was written. Their entries and Merkle deltas in this SSTable are obsolete.
     pub dropped: GroupTrees,
-    /// Its encoded index, filter, and changes of hash trees.
+    /// Its encoded metadata: index, Bloom filter and Merkle deltas.
     pub meta: Bytes,
 }
 
-/// What a merge takes.
+/// The input of a compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Inputs {
-    /// Tables of one group that are neighbours in age.
+    /// SSTables of one group that are adjacent in age, to be merged.
     Neighbours(Vec<TableId>),
-    /// One table alone, which is written anew without what newer tables of its group make void, and what was dropped.
+    /// One SSTable, to be rewritten without dropped entries and those superseded by newer SSTables.
     Alone(TableId),
 }
 
 impl Inputs {
-    /// The tables.
+    /// The input SSTables.
     pub fn tables(&self) -> &[TableId] {
         match self {
             Inputs::Neighbours(tables) => tables,
@@ -58,25 +61,25 @@ impl Inputs {
     }
 }
 
-/// What there is to know of a table for whoever decides what to merge.
+/// The statistics of an SSTable from which compactions are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableSummary {
-    /// Its id.
+    /// The SSTable's ID.
     pub id: TableId,
-    /// The partitions that it holds.
+    /// The partition group of its keys.
     pub group: Group,
-    /// How new it is: see [`StoredTable`](crate::StoredTable).
+    /// Greater is newer; see [`StoredTable::age`].
     pub age: u64,
-    /// Bytes of it on disk.
+    /// Size on disk, in bytes.
     pub bytes: u64,
-    /// Bytes of its keys and states.
+    /// Uncompressed size of its keys and states, in bytes.
     pub held: u64,
-    /// About how many of those bytes of older tables of its group it makes void.
+    /// Estimated uncompressed bytes that it makes obsolete in older SSTables of its group.
     pub voids: u64,
-    /// It holds nothing that tables of its group of this age, or a lesser one, make void.
+    /// It contains no entry made obsolete by an SSTable of this age or less.
     pub pruned: u64,
-    /// About how many bytes of it are of trees that were dropped.
+    /// Estimated bytes on disk that belong to dropped trees.
     pub dropped: u64,
-    /// Whether a hash tree should be deeper than its changes are told here.
+    /// Whether a Merkle tree has outgrown the depth of this SSTable's deltas.
     pub coarse: bool,
 }

@@ -1,23 +1,23 @@
-//! The order of a memtable: the first eight bytes of its keys, as a sorted set of numbers.
+//! A sorted set of eight-byte key prefixes, which gives the memtable's hash map its order.
 //!
-//! An insert into a large tree waits for memory at each level. Here new words go into a tree that fits the processor's cache, which is
-//! merged into a sorted vector when it is full.
+//! Inserting into a large tree misses the CPU cache at every level. New prefixes therefore go into a small
+//! tree that fits in the cache, and is merged into a sorted vector when full.
 
 use alloc::collections::{BTreeSet, btree_set};
 use alloc::vec::Vec;
 use core::iter::Peekable;
 
-/// Most words that are not merged yet. A merge passes over all others.
+/// Capacity of the small tree. Each merge passes over the entire vector.
 const RECENT_MAX: usize = 4096;
 
-/// The set. No word is in both of its parts.
+/// A sorted set of prefixes. Its two parts are disjoint.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Words {
     merged: Vec<u64>,
     recent: BTreeSet<u64>,
 }
 
-/// Words from one on, in order.
+/// An iterator over prefixes, in ascending order.
 #[derive(Clone, Debug)]
 pub(crate) struct WordsFrom<'a> {
     merged: &'a [u64],
@@ -25,7 +25,7 @@ pub(crate) struct WordsFrom<'a> {
 }
 
 impl Words {
-    /// Adds one that it does not have.
+    /// Adds a prefix, which must not be in the set.
     pub fn add(&mut self, word: u64) {
         self.recent.insert(word);
         if self.recent.len() >= RECENT_MAX {
@@ -33,7 +33,7 @@ impl Words {
         }
     }
 
-    /// Takes out some that it has, in one pass over all.
+    /// Removes prefixes in one pass. All of them must be in the set.
     pub fn remove(&mut self, gone: BTreeSet<u64>) {
         if !gone.is_empty() {
             self.merge();
@@ -42,13 +42,13 @@ impl Words {
         }
     }
 
-    /// Those from one on.
+    /// Iterates over the prefixes from `from` onwards.
     pub fn range(&self, from: u64) -> WordsFrom<'_> {
         let (_, merged) = self.merged.split_at(self.merged.partition_point(|word| *word < from));
         WordsFrom { merged, recent: self.recent.range(from..).peekable() }
     }
 
-    /// All of them, in order.
+    /// Consumes the set and returns its prefixes in order.
     pub fn into_sorted(mut self) -> Vec<u64> {
         self.merge();
         self.merged
@@ -56,7 +56,7 @@ impl Words {
 
     fn merge(&mut self) {
         self.merged.extend(core::mem::take(&mut self.recent));
-        // The stable sort finds the two sorted parts, and takes linear time.
+        // The stable sort detects the two sorted runs and merges them in linear time.
         self.merged.sort();
     }
 }
@@ -85,7 +85,7 @@ mod tests {
     use crate::Random;
 
     #[test]
-    fn it_does_what_one_tree_does() {
+    fn set_matches_a_btree_set() {
         let mut random = Random::new(1);
         let (mut words, mut set) = (Words::default(), BTreeSet::new());
         for nth in 1..8 * RECENT_MAX {

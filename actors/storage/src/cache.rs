@@ -1,25 +1,25 @@
-//! The cache of verified, decompressed blocks: bounded in bytes, and a scan through a table doesn't push out what is
-//! read again and again.
+//! A scan-resistant cache of verified, decompressed SSTable blocks, bounded in bytes.
 //!
-//! Source: Yang et al., "FIFO queues are all you need for cache eviction" (S3-FIFO, 2023): newcomers pass a small queue and
-//! reach the main one only if they are read again there, or soon after they left it.
+//! Source: Yang et al., "FIFO queues are all you need for cache eviction" (S3-FIFO, 2023). A new block enters
+//! a small queue, and is promoted to the main queue only if it is read again while there, or soon after its
+//! eviction.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use anser_machine::TableId;
 use bytes::Bytes;
 
-/// A block's place: its table and number.
+/// An SSTable and a block number.
 type Place = (TableId, u32);
 
-/// What an entry is counted beside its block.
+/// Bytes charged per entry in addition to its block.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
-/// The small queue's share of all bytes: one in this many.
+/// The small queue's share of the capacity (one in n).
 const SMALL_SHARE: usize = 10;
-/// A block of more than one in this many of all bytes is not kept.
+/// Blocks larger than this share of the capacity (one in n) are not cached.
 const LARGEST_SHARE: usize = 8;
-/// Reads that are remembered of a block.
+/// Cap on a block's hit counter.
 const HITS_MAX: u8 = 3;
-/// Blocks gone from the small queue that are remembered, at least.
+/// Minimum capacity of the ghost queue, which remembers blocks evicted from the small queue.
 const GHOSTS_MIN: usize = 64;
 
 #[derive(Debug)]
@@ -28,7 +28,7 @@ struct Slot {
     hits: u8,
 }
 
-/// A queue of places, with the bytes that they stand for.
+/// A FIFO queue of blocks, with their total weight.
 #[derive(Debug, Default)]
 struct Queue {
     places: VecDeque<Place>,
@@ -48,7 +48,7 @@ impl Queue {
     }
 }
 
-/// Blocks by table and number.
+/// A block cache, keyed by SSTable and block number.
 #[derive(Debug)]
 pub struct Cache {
     bytes_max: usize,
@@ -64,7 +64,7 @@ fn weight(block: &Bytes) -> usize {
 }
 
 impl Cache {
-    /// An empty one of at most `bytes_max`.
+    /// Creates an empty cache with a capacity of `bytes_max`.
     pub fn new(bytes_max: usize) -> Cache {
         Cache {
             bytes_max,
@@ -76,31 +76,31 @@ impl Cache {
         }
     }
 
-    /// How much it may hold.
+    /// The capacity in bytes.
     #[cfg(test)]
     pub fn bytes_max(&self) -> usize {
         self.bytes_max
     }
 
-    /// It may hold so much from now on.
+    /// Changes the capacity, evicting blocks if necessary.
     pub fn resize(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
         self.shrink();
     }
 
-    /// A block, if it is here.
+    /// Returns a cached block and counts the hit.
     pub fn get(&mut self, table: TableId, block: u32) -> Option<Bytes> {
         let slot = self.slots.get_mut(&(table, block))?;
         slot.hits = HITS_MAX.min(slot.hits + 1);
         Some(slot.block.clone())
     }
 
-    /// The same for a scan: that it reads a block says nothing of how often it is read.
+    /// Returns a cached block without counting a hit, so that scans do not affect eviction.
     pub fn peek(&self, table: TableId, block: u32) -> Option<&Bytes> {
         self.slots.get(&(table, block)).map(|slot| &slot.block)
     }
 
-    /// Keeps a block for a while.
+    /// Caches a block, unless it is too large or already present.
     pub fn insert(&mut self, table: TableId, number: u32, block: Bytes) {
         let place = (table, number);
         let bytes = weight(&block);
@@ -117,13 +117,13 @@ impl Cache {
     }
 
     fn shrink(&mut self) {
-        // Ends: each turn removes a block, moves one on for good, or takes one of its at most HITS_MAX hits.
+        // Terminates: each eviction removes a block, promotes one, or consumes one of at most HITS_MAX hits.
         while self.bytes() > self.bytes_max {
             self.evict();
         }
     }
 
-    /// Bytes of all blocks, and what it takes to keep them.
+    /// The size of all cached blocks, including overhead.
     pub fn bytes(&self) -> usize {
         self.small.bytes + self.main.bytes
     }
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn stays_within_its_bytes() {
+    fn cache_stays_within_its_capacity() {
         let mut cache = Cache::new(20_000);
         for number in 0..1000 {
             cache.insert(TABLE, number, block());
@@ -189,11 +189,11 @@ mod tests {
         assert_eq!(cache.bytes(), 20_000);
         assert!(cache.ghosts.len() <= GHOSTS_MIN && cache.ghost_set.len() <= GHOSTS_MIN);
         cache.insert(TABLE, 5000, Bytes::from(alloc::vec![0; 10_000]));
-        assert_eq!(cache.get(TABLE, 5000), None, "too large to keep");
+        assert_eq!(cache.get(TABLE, 5000), None, "too large to cache");
     }
 
     #[test]
-    fn gives_up_what_it_may_no_longer_hold() {
+    fn shrinking_evicts_blocks() {
         let mut cache = Cache::new(20_000);
         for number in 0..20 {
             cache.insert(TABLE, number, block());
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_leaves_what_is_read_often() {
+    fn scan_does_not_evict_hot_blocks() {
         let mut cache = Cache::new(20_000);
         for number in 0..10 {
             cache.insert(TABLE, number, block());

@@ -1,10 +1,12 @@
-//! One shard's store as its machine sees it: newest first, the active memtable, frozen ones, tables. An entry is a key's
-//! whole state, so the first hit is complete.
+//! One shard's LSM tree: the active memtable, frozen memtables and SSTables, searched in that order. Each
+//! entry is a key's complete state, so a lookup ends at the first hit.
 //!
-//! Reads that need a block end in [`Lookup::Fetch`]; with the block, [`Engine::resume`] goes on. Keeps: a lookup never shows
-//! an older state than one that was inserted before it ended.
-//! Deliberately absent: the knowledge of what is synced. A state in memory comes with its log position; the machine
-//! compares it with what the disk said last.
+//! A lookup that needs an uncached block returns [`Lookup::Fetch`], and continues in [`Engine::resume`].
+//!
+//! Invariant: a lookup never returns a state older than one inserted before the lookup finished.
+//!
+//! Deliberately absent: tracking of durability. A state from a memtable comes with its LSN, which the machine
+//! compares with the last synced one.
 
 mod batch;
 mod block_range;
@@ -40,30 +42,30 @@ use merkle::MerkleTrees;
 pub use scan::{Page, Scan, Scanned};
 use tables::Tables;
 
-/// The log that a memtable keeps from being dropped is at most so many times as long as the memtable may be: keys that
-/// are written over and over fill the log and not the memtable.
+/// A memtable is frozen once it pins this multiple of its size limit in the commit log. Overwrites grow the
+/// log but not the memtable.
 pub const LOG_PER_MEMTABLE: usize = 2;
 
-/// What one shard may take.
+/// The memory limits of one shard's engine.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Bytes of the active memtable from which it is frozen.
+    /// Size at which the active memtable is frozen.
     pub memtable_bytes: usize,
-    /// Most frozen memtables that wait to be written.
+    /// Maximum number of frozen memtables that await a flush.
     pub frozen_max: usize,
-    /// Bytes of the block cache. What is kept of tables (indexes, filters, hash trees) and takes more than as much takes it from
-    /// the cache.
+    /// Size of the block cache. Indexes, Bloom filters and Merkle trees may use the same amount again; any
+    /// excess is taken from the cache.
     pub cache_bytes: usize,
 }
 
-/// Most entries of a memtable that are looked at at once for what was deleted.
+/// Maximum number of memtable entries examined per call when searching for tombstones.
 const LOOKS_MAX: usize = 8192;
 
-/// The part of its bytes that the block cache keeps however much is kept of tables: one in this many.
+/// The block cache keeps at least this share (one in n) of its configured size.
 const CACHE_SHARE_MIN: usize = 8;
 
 impl Limits {
-    /// Bytes of the block cache beside so many that are kept of tables.
+    /// The size of the block cache when indexes, Bloom filters and Merkle trees use `kept_bytes`.
     fn cache_beside(&self, kept_bytes: usize) -> usize {
         let over = kept_bytes.saturating_sub(self.cache_bytes);
         self.cache_bytes.saturating_sub(over).max(self.cache_bytes / CACHE_SHARE_MIN)
@@ -76,32 +78,32 @@ impl Default for Limits {
     }
 }
 
-/// What is known of a key.
+/// The result of a lookup.
 #[derive(Clone, Debug)]
 pub enum Lookup {
-    /// Its state, from memory. It survives a power cut once the log is synced through `lsn`.
+    /// Found in a memtable. The state is durable once the log is synced up to `lsn`.
     Memory {
-        /// The whole encoded state.
+        /// The complete encoded state.
         state: Bytes,
-        /// Where the log has it.
+        /// The LSN of the state's log record.
         lsn: Lsn,
-        /// What it counts as in its hash tree.
+        /// The state's fingerprint in its Merkle tree.
         counts: Fingerprint,
     },
-    /// Its state, from a table: durable.
+    /// Found in an SSTable, and therefore durable.
     Table {
-        /// The whole encoded state.
+        /// The complete encoded state.
         state: Bytes,
     },
-    /// There is none.
+    /// The key has no state.
     Absent,
-    /// A block must be fetched first: [`Search::request`], then [`Engine::resume`].
+    /// A block is needed: submit [`Search::request`], then call [`Engine::resume`].
     Fetch(Search),
-    /// A block that is not what a table's block can be: the copy is damaged.
+    /// A block is malformed, so the replica is corrupt.
     Damaged {
-        /// The table.
+        /// The SSTable.
         table: TableId,
-        /// Its block.
+        /// The block number.
         block: u32,
     },
 }
@@ -117,40 +119,40 @@ pub struct Search {
 }
 
 impl Search {
-    /// What is looked up.
+    /// The key being looked up.
     pub fn key(&self) -> &StoreKey {
         &self.key
     }
 
-    /// The table to read.
+    /// The SSTable to read.
     pub fn table(&self) -> TableId {
         self.table
     }
 
-    /// The table, and the number of the block to read.
+    /// The SSTable and the number of the block to read.
     pub fn place(&self) -> (TableId, u32) {
         (self.table, self.block)
     }
 
-    /// What to ask the disk.
+    /// The disk request for the block.
     pub fn request(&self, ticket: Ticket) -> DiskRequest {
         DiskRequest::Fetch { ticket, table: self.table, block: self.block, count: 1 }
     }
 }
 
-/// A frozen memtable on its way into a table.
+/// A frozen memtable that awaits its flush.
 #[derive(Debug)]
 struct Waiting {
     frozen: Arc<Frozen>,
     bytes: usize,
     through: Lsn,
-    /// Groups that are void in it: their tables will be.
+    /// Groups wiped since the freeze. Their entries are obsolete, as their SSTables will be.
     void: Vec<Group>,
-    /// Trees that were dropped since.
+    /// Trees dropped since the freeze.
     dropped: Vec<Trees>,
 }
 
-/// Trees that are dropped at once.
+/// The trees of one drop request.
 type Trees = Arc<BTreeSet<TreeId>>;
 
 impl Waiting {
@@ -163,27 +165,27 @@ impl Waiting {
     }
 }
 
-/// One shard's memtables, tables and block cache.
+/// One shard's memtables, SSTables, Merkle trees and block cache.
 #[derive(Debug)]
 pub struct Engine {
     limits: Limits,
     active: Memtable,
-    /// The newest last.
+    /// Oldest first.
     waiting: VecDeque<Waiting>,
     tables: Tables,
     trees: MerkleTrees,
-    /// What is being dropped: tables that come meanwhile were written before.
+    /// Drops in flight. SSTables that arrive before a drop's reply predate the drop.
     dropping: VecDeque<Trees>,
-    /// Whether new tables tell what may be forgotten.
+    /// Whether new SSTables get a tombstone index.
     tells_dead: bool,
     plain: PlainKeyspaces,
-    /// Counts changes of `tables`, so that a search knows when its place in them is void.
+    /// Incremented when `tables` changes, which invalidates the position of a suspended lookup.
     generation: u64,
     cache: Cache,
 }
 
 impl Engine {
-    /// An empty one.
+    /// Creates an empty engine.
     pub fn new(limits: Limits) -> Engine {
         Engine {
             limits,
@@ -199,16 +201,18 @@ impl Engine {
         }
     }
 
-    /// Takes the tables that the disk holds.
+    /// Loads the SSTables recovered from disk, replacing any others.
     pub fn recovered_tables(&mut self, tables: Vec<StoredTable>) -> Result<(), BadTable> {
         self.tables = Tables::default();
         self.trees = MerkleTrees::default();
         self.replace(&[], tables, true)
     }
 
-    /// Takes log records that no table holds, in order: the last one of a key wins. All of them go into one memtable, however
-    /// large it becomes: tables of a part would tell of lost tables' groups again, and what later records remember of those
-    /// would be believed at the next start. (What the log keeps is bounded, by [`LOG_PER_MEMTABLE`].) `see` is told each key and state.
+    /// Replays unflushed log records in order, and calls `see` with each key and state.
+    ///
+    /// All records go into one memtable, whatever its size; [`LOG_PER_MEMTABLE`] bounds it. Flushing only
+    /// some of them could give a wiped group SSTables again. The next recovery would then trust the remaining
+    /// records' references to states that were lost in the wipe.
     pub fn recovered_log(
         &mut self,
         records: &[LogRecord],
@@ -224,36 +228,37 @@ impl Engine {
         Ok(())
     }
 
-    /// Puts a key's new whole state, as the log has it at `lsn`, in the place of another; log positions come in order. It counts
-    /// as `counts`.
+    /// Inserts a key's new complete state, logged at `lsn`, with its fingerprint and the state that it
+    /// replaces. LSNs must ascend.
     pub fn insert(&mut self, key: &StoreKey, state: Bytes, counts: Fingerprint, lsn: Lsn, replaces: Voided) {
         let old = self.active.insert(key, state, counts, lsn, replaces);
         self.count(key, old, counts);
     }
 
-    /// Whether a write must be refused as busy until a flush is done.
+    /// Whether writes must be refused as busy until a flush completes.
     pub fn is_full(&self) -> bool {
         self.is_due() && self.waiting.len() >= self.limits.frozen_max
     }
 
-    /// From now on new tables tell what of them may be forgotten. Builds of protocol version 1 can't open those.
+    /// Gives new SSTables a tombstone index. Releases of protocol 1 cannot open such SSTables.
     pub fn tell_dead(&mut self) {
         self.tells_dead = true;
     }
 
-    /// From now on new tables store these keyspaces without compression.
+    /// Sets the keyspaces that new SSTables store uncompressed.
     pub fn leave_plain(&mut self, plain: PlainKeyspaces) {
         self.plain = plain;
     }
 
-    /// The next place, from a key on, where tables may have keys of which nothing is left at a time (milliseconds since 1970) but that they
-    /// were deleted.
+    /// The first position at or after `key` where SSTables may contain a tombstone, or a value expired by
+    /// `at_ms` (milliseconds since 1970).
     pub fn dead_from(&self, key: &[u8], at_ms: u64) -> Option<Bytes> {
         self.tables.dead_from(key, at_ms)
     }
 
-    /// From when on keys in the active memtable are dead, if they are ever (milliseconds since 1970): of some from a key on, and where the rest
-    /// begins.
+    /// Searches part of the active memtable, starting at `from`, for tombstones and expiring values. Returns
+    /// each such key with the time from which it has no live version (milliseconds since 1970), and the key
+    /// at which to continue.
     pub fn dead_in_memory(&self, from: &Bytes) -> (Vec<(StoreKey, u64)>, Option<Bytes>) {
         let mut entries = self.active.range(&Headed::from(from.clone()));
         let dead = |(key, stored): (&Headed, &Stored)| {
@@ -263,21 +268,21 @@ impl Engine {
         (found, entries.next().map(|(key, _)| key.as_bytes().clone()))
     }
 
-    /// Whether the active memtable, or the log that it keeps, is large enough to be frozen; or so much was dropped of it that the marks
-    /// of that, which the log needs, are to go.
+    /// Whether the active memtable should be frozen: it is full, pins too much of the log, or pins too many
+    /// drop markers.
     pub fn is_due(&self) -> bool {
         let log_bytes = self.limits.memtable_bytes.saturating_mul(LOG_PER_MEMTABLE);
         let is_full = self.active.bytes() >= self.limits.memtable_bytes || self.active.logged() >= log_bytes;
         is_full || self.active.drops() >= DROPS_MAX
     }
 
-    /// Freezes the active memtable if it is due and another may wait: what to flush, and the last log position in
-    /// it. Call after inserts and after [`Engine::flushed`].
+    /// Freezes the active memtable if it is due and the flush queue has capacity. Returns the memtable to
+    /// flush and its last LSN. Call this after inserts and after [`Engine::flushed`].
     pub fn freeze(&mut self) -> Option<(Arc<Frozen>, Lsn)> {
         if self.is_due() { self.freeze_early() } else { None }
     }
 
-    /// The same, however little is in it.
+    /// Like [`Engine::freeze`], but for a non-empty memtable of any size.
     pub fn freeze_early(&mut self) -> Option<(Arc<Frozen>, Lsn)> {
         if self.active.is_empty() || self.waiting.len() >= self.limits.frozen_max {
             return None;
@@ -294,13 +299,13 @@ impl Engine {
         Some((frozen, through))
     }
 
-    /// A frozen memtable is in tables now.
+    /// Replaces a frozen memtable with its SSTables.
     pub fn flushed(&mut self, tables: Vec<StoredTable>, through: Lsn) -> Result<(), BadTable> {
         self.waiting.retain(|waiting| waiting.through != through);
         self.replace(&[], tables, false)
     }
 
-    /// Tables were merged into others.
+    /// Replaces the inputs of a compaction with its outputs.
     pub fn replaced(&mut self, removed: &[TableId], added: Vec<StoredTable>) -> Result<(), BadTable> {
         self.replace(removed, added, false)
     }
@@ -320,8 +325,8 @@ impl Engine {
         Ok(())
     }
 
-    /// All tables of a group are void, and so are those that are being written. What the log still has stays: each entry is a
-    /// key's whole state.
+    /// Discards a group's SSTables and its entries in frozen memtables. The active memtable is kept, since
+    /// each of its entries is a complete state.
     pub fn drop_group(&mut self, group: Group) {
         self.generation += 1;
         self.waiting.iter_mut().for_each(|waiting| waiting.void.push(group));
@@ -329,26 +334,26 @@ impl Engine {
         self.count_anew(group);
     }
 
-    /// The group of a table, if it is there.
+    /// The partition group of an SSTable, if the SSTable exists.
     pub fn group_of_table(&self, table: TableId) -> Option<Group> {
         self.tables.group_of(table)
     }
 
-    /// Looks a key up.
+    /// Looks up a key.
     pub fn lookup(&mut self, key: &StoreKey, out: &mut Outbox) -> Lookup {
         self.in_memory(key).unwrap_or_else(|| self.in_tables(key, 0, out))
     }
 
-    /// Prepares lookups in the active memtable, of keys by their [`StoreKey::first_word`]. Nothing changes but the time that they take.
+    /// Loads the active memtable's entries for these prefixes ([`StoreKey::first_word`]) into the CPU cache.
     pub fn prefetch(&self, words: &[u64]) {
         self.active.entries().prefetch(words);
     }
 
-    /// Goes on with a lookup, now that its block is here.
+    /// Continues a lookup with the block that it requested.
     pub fn resume(&mut self, search: Search, content: Bytes, out: &mut Outbox) -> Lookup {
         let Search { key, table, block, place, generation } = search;
         self.cache.insert(table, block, content.clone());
-        // What was written since is newer than any table.
+        // A write since the fetch began is newer than any SSTable.
         if let Some(found) = self.in_memory(&key) {
             return found;
         }
@@ -362,32 +367,32 @@ impl Engine {
         }
     }
 
-    /// Begins a lookup anew whose table is gone.
+    /// Restarts a lookup whose SSTable no longer exists.
     pub fn again(&mut self, search: &Search, out: &mut Outbox) -> Lookup {
         self.lookup(&search.key, out)
     }
 
-    /// Bytes in memtables.
+    /// The total size of the active and frozen memtables.
     pub fn memtable_bytes(&self) -> usize {
         self.active.bytes() + self.waiting.iter().map(|waiting| waiting.bytes).sum::<usize>()
     }
 
-    /// Bytes of the tables' indexes and filters.
+    /// The memory used by SSTable indexes and Bloom filters.
     pub fn index_bytes(&self) -> usize {
         self.tables.index_bytes()
     }
 
-    /// Counts changes of the tables.
+    /// A counter that increases whenever the SSTables change.
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// What there is to know of the tables for whoever decides what to merge.
+    /// The SSTable statistics from which compactions are chosen.
     pub fn tables(&self) -> Arc<[TableSummary]> {
         self.tables.summaries()
     }
 
-    /// A key's state and its log position, if it is in memory.
+    /// A key's state and LSN, if the key is in a memtable.
     pub fn remembered(&self, key: &StoreKey) -> Option<(Bytes, Lsn)> {
         match self.in_memory(key) {
             Some(Lookup::Memory { state, lsn, .. }) => Some((state, lsn)),
@@ -401,7 +406,7 @@ impl Engine {
         Some(Lookup::Memory { state: state.clone(), lsn: *lsn, counts: *counts })
     }
 
-    /// Searches the tables from the `from`-th on.
+    /// Searches the key's SSTables from newest to oldest, skipping the first `from`.
     fn in_tables(&mut self, key: &StoreKey, from: usize, out: &mut Outbox) -> Lookup {
         for (place, open) in self.tables.of(key.as_bytes()).iter().enumerate().skip(from) {
             let table = &open.table;

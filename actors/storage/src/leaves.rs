@@ -1,13 +1,15 @@
-//! The leaves of hash trees that are kept with the data: which tree a stored key is in, what its state counts as there, and
-//! what a table changes of them.
+//! Merkle tree deltas: maps a store key to its tree and fingerprint, and encodes an SSTable's changes to the
+//! leaves.
 //!
-//! Keeps: a table's changes are part of its metadata, so they are there exactly as long as the table is. Deliberately
-//! absent: the trees themselves, which are sums of these ([`anser_model::merkle`]). They are not stored: as
-//! keys beside the data they would cost a read and a write for each key, and saved now and then they would
-//! drift from it.
+//! Invariant: the deltas are part of an SSTable's metadata, so they exist exactly as long as the SSTable.
 //!
-//! Laid out: how many trees; for each, in order: partition, keyspace, depth, how many leaves, then for each leaf its number
-//! (as the difference to the one before), hash (16 bytes), keys (zigzag). LEB128 where nothing else is said.
+//! Deliberately absent: storage of the trees themselves ([`anser_model::merkle`]), which are sums of deltas.
+//! Stored as keys, they would cost a read and a write per update; saved periodically, they would drift from
+//! the data.
+//!
+//! Encoding (LEB128 unless noted): the number of trees; for each tree in order, its partition, keyspace,
+//! depth (1 byte) and number of leaves; for each leaf, its index (as the difference from the previous one),
+//! hash (16 bytes) and change in key count (zigzag).
 
 use crate::cursor::{Cursor, put_length, put_varint};
 use alloc::collections::BTreeMap;
@@ -18,14 +20,15 @@ use anser_model::ring::Within;
 use anser_model::state::BadState;
 use anser_model::{KeyState, KeyspaceId, PartitionId};
 
-/// A tree is too coarse when its leaves have more than so many times the keys that they should have: then all the trees of
-/// a group, which grow alike, are due at about the same time.
+/// A tree is too coarse once its leaves hold this multiple of their target key count. With this slack, all
+/// trees of a group, which grow at the same rate, can be refined by one compaction.
 const COARSE_TIMES: u64 = 2;
-/// Fewest bytes of a tree that is laid out, and of a leaf.
+/// Minimum encoded size of a tree, and of a leaf.
 const TREE_BYTES_MIN: usize = 4;
 const LEAF_BYTES_MIN: usize = 1 + 16 + 1;
 
-/// The tree that a stored key is in, and its place there; none for bytes that are no store key.
+/// The Merkle tree of an encoded store key, and the key's hash position in it. `None` if the key is too
+/// short.
 pub(crate) fn tree_of(key: &[u8]) -> Option<(TreeId, Within)> {
     let mut cursor = Cursor(key);
     let partition = PartitionId(cursor.array().map(u16::from_be_bytes)?);
@@ -34,50 +37,50 @@ pub(crate) fn tree_of(key: &[u8]) -> Option<(TreeId, Within)> {
     Some((TreeId { partition, keyspace }, within))
 }
 
-/// The beginning of all stored keys of a tree.
+/// The prefix shared by all store keys of a tree.
 pub(crate) fn prefix_of(tree: TreeId) -> Vec<u8> {
     [&tree.partition.0.to_be_bytes()[..], &tree.keyspace.0.to_be_bytes()].concat()
 }
 
-/// What is behind all stored keys of a tree. (No ring has so many partitions that there is nothing.)
+/// The exclusive upper bound of a tree's store keys. No ring has enough partitions for this to overflow.
 pub(crate) fn behind(tree: TreeId) -> Vec<u8> {
     let number = u64::from(tree.partition.0) << u32::BITS | u64::from(tree.keyspace.0);
     let [_, _, next @ ..] = number.saturating_add(1).to_be_bytes();
     next.to_vec()
 }
 
-/// What a stored key counts as, with its encoded state.
+/// The fingerprint of an encoded store key and state.
 pub fn fingerprint_of(key: &[u8], state: &[u8]) -> Result<Fingerprint, BadState> {
     Ok(Fingerprint::of(key, &KeyState::decode_without_values(state)?))
 }
 
-/// Whether a tree over so many keys should be deeper than it can be with a table of this depth.
+/// Whether a delta of this depth is too coarse for a tree with this many keys.
 pub(crate) fn is_too_coarse(depth: u8, keys: u64) -> bool {
     depth < depth_for(keys / COARSE_TIMES)
 }
 
-/// How many keys a tree of this depth has at most before it is to be deeper.
+/// The number of keys above which a tree of this depth should be deepened.
 pub(crate) fn keys_at(depth: u8) -> i64 {
     let leaves = 1_u64.checked_shl(4 * u32::from(depth)).unwrap_or(u64::MAX);
     i64::try_from(LEAF_KEYS_MAX.saturating_mul(leaves)).unwrap_or(i64::MAX)
 }
 
-/// As many as there are, or none: for sums that can't be negative.
+/// Converts a sum of key count deltas, which should never be negative.
 pub(crate) fn count(keys: i64) -> u64 {
     u64::try_from(keys).unwrap_or(0)
 }
 
-/// Changes of several trees.
+/// The deltas of several Merkle trees.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leaves(BTreeMap<TreeId, Delta>);
 
 impl Leaves {
-    /// Adds the change of a key, at this depth if it is the tree's first. Keys come in order.
+    /// Adds the change of one key. Keys must be in order; `depth` applies only to a tree's first key.
     pub fn push(&mut self, tree: TreeId, depth: u8, within: Within, by: Tally) {
         self.0.entry(tree).or_insert_with(|| Delta::new(depth)).push(within, by);
     }
 
-    /// Adds a tree's changes.
+    /// Adds a delta to that of its tree.
     pub fn add(&mut self, tree: TreeId, delta: Delta) {
         match self.0.entry(tree) {
             Entry::Vacant(vacant) => {
@@ -90,34 +93,34 @@ impl Leaves {
         }
     }
 
-    /// A tree's changes, if there are any.
+    /// The delta of a tree, if it has one.
     pub fn of(&self, tree: TreeId) -> Option<&Delta> {
         self.0.get(&tree)
     }
 
-    /// The changes of each tree.
+    /// Iterates over the deltas in tree order.
     pub fn iter(&self) -> impl Iterator<Item = (TreeId, &Delta)> {
         self.0.iter().map(|(tree, delta)| (*tree, delta))
     }
 
-    /// About how many bytes they take.
+    /// The approximate memory usage.
     pub fn bytes(&self) -> usize {
         let bytes = |delta: &Delta| size_of::<(TreeId, Delta)>() + size_of_val(delta.leaves());
         self.0.values().map(bytes).sum()
     }
 
-    /// Keeps those that are wanted.
+    /// Keeps only the deltas for which `wanted` returns true.
     pub fn retain(&mut self, mut wanted: impl FnMut(TreeId, &Delta) -> bool) {
         self.0.retain(|tree, delta| wanted(*tree, delta));
     }
 
-    /// Takes those of the trees before `end` out; all of them if there is none.
+    /// Removes and returns the deltas of the trees before `end`, or all deltas if `end` is `None`.
     pub fn take_before(&mut self, end: Option<TreeId>) -> Leaves {
         let rest = end.map(|end| self.0.split_off(&end)).unwrap_or_default();
         Leaves(core::mem::replace(&mut self.0, rest))
     }
 
-    /// Lays them out. Trees without a change are left out.
+    /// Encodes the deltas, omitting empty ones.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         let changed = || self.iter().filter(|(_, delta)| !delta.leaves().is_empty());
@@ -138,7 +141,7 @@ impl Leaves {
         out
     }
 
-    /// Reads them back; in memory bounded by the input.
+    /// Decodes deltas, in memory bounded by the size of the input.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Leaves> {
         let mut cursor = Cursor(bytes);
         let trees = cursor.varint()?;
@@ -177,7 +180,7 @@ fn decode_delta(cursor: &mut Cursor<'_>) -> Option<Delta> {
     Delta::from_parts(depth, leaves)
 }
 
-/// Small numbers of either sign as small numbers.
+/// Zigzag encoding: maps numbers of small magnitude to small unsigned numbers.
 fn zigzag(number: i64) -> u64 {
     ((number << 1) ^ (number >> 63)).cast_unsigned()
 }
@@ -196,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn they_have_their_golden_bytes() {
+    fn deltas_match_golden_bytes() {
         let mut leaves = Leaves::default();
         leaves.push(tree(1, 2), 1, Within(0x3000_0000), Tally { hash: 5, keys: 1 });
         leaves.push(tree(1, 2), 1, Within(0xf000_0000), Tally { hash: 6, keys: -2 });
@@ -212,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_is_a_range_of_keys() {
+    fn tree_is_a_key_range() {
         let key = b"\x00\x01\x00\x00\x00\x02\x03\x04\x05\x06k";
         assert_eq!(tree_of(key), Some((tree(1, 2), Within(0x0304_0506))));
         assert_eq!(prefix_of(tree(1, 2)), key[..6]);
@@ -220,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn leaves_may_have_twice_the_keys_before_a_merge_is_due() {
+    fn tree_is_too_coarse_above_twice_the_target_key_count() {
         assert!(!is_too_coarse(0, 2 * LEAF_KEYS_MAX + 1));
         assert!(is_too_coarse(0, 2 * LEAF_KEYS_MAX + 2));
         assert!(!is_too_coarse(1, 32 * LEAF_KEYS_MAX));
@@ -228,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn they_are_taken_up_to_a_tree() {
+    fn take_before_splits_at_a_tree() {
         let mut leaves = Leaves::default();
         for keyspace in 0..4 {
             leaves.push(tree(1, keyspace), 0, Within(0), Tally { hash: 1, keys: 1 });
@@ -240,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn their_memory_is_counted_by_tree_and_by_leaf() {
+    fn memory_usage_counts_trees_and_leaves() {
         let bytes = |trees: u32, leaves: u32| {
             let mut all = Leaves::default();
             for (keyspace, leaf) in (0..trees).flat_map(|tree| (0..leaves).map(move |leaf| (tree, leaf))) {
@@ -250,9 +253,9 @@ mod tests {
         };
         assert_eq!((bytes(0, 0), bytes(3, 5)), (0, 3 * bytes(1, 5)));
         let of_leaf = (bytes(1, 9) - bytes(1, 1)) / 8;
-        // A number, a hash and a count.
+        // An index, a hash and a key count.
         assert!((4 + 16 + 8..=64).contains(&of_leaf), "{of_leaf}");
-        assert!(bytes(1, 1) > of_leaf, "the tree's own");
+        assert!(bytes(1, 1) > of_leaf, "per-tree overhead");
     }
 
     fn any_leaves() -> impl Strategy<Value = Leaves> {
@@ -273,7 +276,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn they_come_back(leaves in any_leaves(), cut in any::<prop::sample::Index>()) {
+        fn deltas_round_trip(leaves in any_leaves(), cut in any::<prop::sample::Index>()) {
             let bytes = leaves.encode();
             let back = Leaves::decode(&bytes).unwrap();
             prop_assert_eq!(back.encode(), bytes.clone());
@@ -284,7 +287,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_decode_or_fail(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             if let Some(leaves) = Leaves::decode(&bytes) {
                 prop_assert_eq!(Leaves::decode(&leaves.encode()), Some(leaves));
             }

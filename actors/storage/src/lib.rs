@@ -1,8 +1,11 @@
-//! The engine's pure core: memtable, log format, table format, block cache, recovery. It keeps whole key states: who
-//! writes has read and merged before, so the newest holder of a key has all of it.
+//! The sans-I/O core of the LSM storage engine: memtable, commit log and SSTable formats, block cache,
+//! compaction and recovery.
 //!
-//! Deliberately absent: the disk itself (reached by effects of the machine that owns an [`Engine`]), threads, merging of
-//! states, and the choice of what to write.
+//! Every entry is a key's complete state. Writers read and merge before they write, so reads need only the
+//! newest entry.
+//!
+//! Deliberately absent: the disk itself (the machine that owns an [`Engine`] reaches it through effects),
+//! threads, and the merging of key states.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;

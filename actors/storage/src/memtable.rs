@@ -1,5 +1,6 @@
-//! The newest states of one shard, in key order, until a table holds them. One owner, so no lock; its bytes are counted
-//! exactly as [`Memtable::bytes`] says.
+//! The active memtable: a shard's newest key states, in key order, with size accounting.
+//!
+//! It has one owner and needs no lock. The underlying map is [`Entries`].
 
 use crate::leaves::{behind, prefix_of};
 use crate::store_key::StoreKey;
@@ -9,29 +10,30 @@ use anser_machine::{Depths, Entries, EntriesFrom, Frozen, Headed, Lsn, PlainKeys
 use anser_model::merkle::{Fingerprint, TreeId};
 use bytes::Bytes;
 
-/// What an entry is counted beside its key and state: the key's head, two `Bytes`, a position, two fingerprints, a length, its share of
-/// the map's order and tables, and the frame of the record that its state lies in.
+/// Bytes charged per entry in addition to its key and state: the inline key head, two `Bytes`, an LSN, two
+/// fingerprints, a length, a share of the map's indexes, and the framing of the log record that contains the
+/// state.
 pub const ENTRY_OVERHEAD_BYTES: usize = 272;
 
-/// An ordered map of whole states, each with the log position that wrote it.
+/// A mutable, ordered map of complete key states, each with the LSN that wrote it.
 #[derive(Debug, Default)]
 pub struct Memtable {
     entries: Entries,
     bytes: usize,
     logged: usize,
     through: Lsn,
-    /// How often trees were dropped of it.
+    /// The number of drop requests applied to this memtable.
     drops: usize,
 }
 
 impl Memtable {
-    /// An empty one.
+    /// Creates an empty memtable.
     pub fn new() -> Memtable {
         Memtable::default()
     }
 
-    /// Puts a key's new state, which counts as `counts`, in the place of its old one. `replaces` is what anything older than
-    /// this memtable holds of the key, if this is the first of it here. What the old state counted as.
+    /// Sets a key's state, and returns the fingerprint of its previous state. `replaces` describes the key's
+    /// state outside this memtable, and is used only for the key's first insert.
     pub fn insert(
         &mut self,
         key: &StoreKey,
@@ -55,12 +57,12 @@ impl Memtable {
         }
     }
 
-    /// What is older than this memtable is void, of all keys from `from` on that begin as `within` says.
+    /// Records that no older state exists for the keys from `from` onwards that are `within`, after a wipe.
     pub fn replaces_nothing(&mut self, from: Headed, within: impl Fn(&[u8]) -> bool) {
         self.entries.change(&from, |key| within(key.as_bytes()), |stored| stored.replaces = Voided::NOTHING);
     }
 
-    /// All keys of these trees go.
+    /// Removes all keys of the given trees.
     pub fn drop_trees(&mut self, trees: &BTreeSet<TreeId>) {
         self.drops += 1;
         let ranges = trees.iter().map(|tree| {
@@ -72,59 +74,59 @@ impl Memtable {
             self.bytes = self.bytes.saturating_sub(bytes);
         });
         if self.entries.is_empty() {
-            // It keeps nothing of the log any more.
+            // An empty memtable pins no log records.
             (self.bytes, self.logged, self.drops) = (0, 0, 0);
         }
     }
 
-    /// How often trees were dropped of it since it began.
+    /// The number of drop requests applied since the memtable was last empty.
     pub fn drops(&self) -> usize {
         self.drops
     }
 
-    /// What it holds for a key.
+    /// The entry of a key.
     pub fn get(&self, key: &StoreKey) -> Option<&Stored> {
         self.entries.get(key.headed())
     }
 
-    /// Its entries from a key on.
+    /// Iterates over the entries from `from` onwards.
     pub fn range(&self, from: &Headed) -> EntriesFrom<'_> {
         self.entries.range(from)
     }
 
-    /// Its entries.
     pub(crate) fn entries(&self) -> &Entries {
         &self.entries
     }
 
-    /// The last log position that it holds.
+    /// The greatest LSN inserted.
     pub fn through(&self) -> Lsn {
         self.through
     }
 
-    /// Keys and states, and `ENTRY_OVERHEAD_BYTES` for each entry. Keys count twice: a state is part of a record of the log, which has its
-    /// key too.
+    /// The accounted size: keys, states and `ENTRY_OVERHEAD_BYTES` per entry. Keys count twice, because a
+    /// state shares the allocation of its log record, which also contains the key.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Keys and states of all inserts, those that a later one took the place of too: about what the log has of them.
+    /// The size of all inserted keys and states, including overwritten ones: roughly the log space that the
+    /// memtable pins.
     pub fn logged(&self) -> usize {
         self.logged
     }
 
-    /// How many keys.
+    /// The number of keys.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether it holds nothing.
+    /// Whether the memtable has no keys.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Gives all entries away, to be read only, and begins anew.
-    /// `depths` are those of its keys' hash trees.
+    /// Moves all entries into an immutable memtable, leaving this one empty. The arguments become the
+    /// corresponding fields of [`Frozen`].
     pub fn freeze(&mut self, depths: Depths, tells_dead: bool, plain: PlainKeyspaces) -> Arc<Frozen> {
         (self.bytes, self.logged, self.drops) = (0, 0, 0);
         Arc::new(Frozen { entries: core::mem::take(&mut self.entries), depths, tells_dead, plain })

@@ -1,8 +1,8 @@
-//! One record of the commit log: a key's whole state after a change. The last record of a key is all there is to know.
+//! The format of a commit log record: a key's complete state after a write. Only a key's last record matters.
 //!
-//! Kind (1 byte: 2 = a state of siblings of a key that had none, 3 = of one that had; the others are reserved), length of the
-//! store key (LEB128), store key, with kind 3 what the state before it counted as (16 bytes) and its length (LEB128), encoded
-//! state, CRC-32C of all before (4 bytes).
+//! Encoding: kind (1 byte: 2 if the key had no fingerprint before, 3 if it had; other values are reserved);
+//! length of the store key (LEB128); store key; for kind 3, the previous state's fingerprint (16 bytes) and
+//! length (LEB128); encoded state; CRC-32C of all preceding bytes (4 bytes).
 
 use crate::cursor::{Cursor, checked, put_checksum, put_counted, put_varint};
 use crate::leaves::tree_of;
@@ -13,51 +13,51 @@ use anser_model::merkle::{Fingerprint, TreeId};
 use anser_model::state::BadState;
 use bytes::Bytes;
 
-/// The kind of a record that holds a whole state of siblings, of a key that counted as nothing.
+/// Record kind for a key whose previous fingerprint is `Fingerprint::NONE`.
 const KIND_FIRST: u8 = 2;
-/// The same of a key that counted as something.
+/// Record kind that includes the previous state's fingerprint and length.
 const KIND_NEXT: u8 = 3;
-/// Most bytes that a record adds to its key and state.
+/// Maximum size of a record beyond its key and state.
 pub const RECORD_OVERHEAD_BYTES: usize = 1 + 3 + 16 + 5 + 4;
 
-/// A record as the log holds it, and the state within it, which shares its memory.
+/// An encoded record, and the state inside it. Both share one allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Encoded {
-    /// For the log.
+    /// The record, for the commit log.
     pub bytes: Bytes,
-    /// For the memtable.
+    /// The state, for the memtable.
     pub state: Bytes,
 }
 
-/// A record read back.
+/// A decoded record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Whose.
+    /// The key that was written.
     pub key: StoreKey,
-    /// Its whole encoded state; shares the memory of what was read.
+    /// The key's complete encoded state, sharing the input's allocation.
     pub state: Bytes,
-    /// The state before it.
+    /// The state that the write superseded.
     pub replaces: Voided,
 }
 
-/// Bytes that are no record.
+/// Why a log record could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadRecord {
-    /// The checksum is wrong, or there is none.
-    #[error("a log record's checksum is wrong")]
+    /// The checksum is wrong or missing.
+    #[error("checksum mismatch in a log record")]
     Checksum,
-    /// A kind that this version doesn't know.
-    #[error("a log record has the unknown kind {0}")]
+    /// The record kind is unknown to this release.
+    #[error("unknown log record kind {0}")]
     UnknownKind(u8),
-    /// What it holds is no state.
-    #[error("a log record holds {0}")]
+    /// The record's key state is invalid.
+    #[error("invalid state in a log record: {0}")]
     State(BadState),
-    /// Something else that can't be.
-    #[error("a log record is malformed")]
+    /// Any other violation of the format.
+    #[error("malformed log record")]
     Malformed,
 }
 
-/// Lays out a record. `replaces` is the key's state before it.
+/// Encodes a record. `replaces` describes the key's previous state.
 pub fn encode(key: &StoreKey, state: &[u8], replaces: Voided) -> Encoded {
     let key = key.as_bytes();
     let mut out = Vec::with_capacity(key.len() + state.len() + RECORD_OVERHEAD_BYTES);
@@ -76,7 +76,7 @@ pub fn encode(key: &StoreKey, state: &[u8], replaces: Voided) -> Encoded {
     Encoded { state: bytes.slice(from..to), bytes }
 }
 
-/// Reads a record back. Total.
+/// Decodes and verifies a record. Never panics.
 pub fn decode(bytes: &Bytes) -> Result<Record, BadRecord> {
     let mut cursor = Cursor(checked(bytes).ok_or(BadRecord::Checksum)?);
     let first = match cursor.byte() {
@@ -85,7 +85,7 @@ pub fn decode(bytes: &Bytes) -> Result<Record, BadRecord> {
         Some(kind) => return Err(BadRecord::UnknownKind(kind)),
         None => return Err(BadRecord::Malformed),
     };
-    // A copy, so that a key kept by a memtable doesn't keep the record of a state long replaced.
+    // Copy the key, so that the memtable's key does not pin the record of a state that was since overwritten.
     let key = cursor.counted().map(Bytes::copy_from_slice).ok_or(BadRecord::Malformed)?;
     let key = StoreKey::parse(key).ok_or(BadRecord::Malformed)?;
     let replaces = match first {
@@ -98,7 +98,7 @@ pub fn decode(bytes: &Bytes) -> Result<Record, BadRecord> {
     Ok(Record { key, state: bytes.slice_ref(cursor.0), replaces })
 }
 
-/// The hash tree of a record's key, without a look at anything else.
+/// The Merkle tree of a record's key, without decoding or verifying the rest.
 pub(crate) fn tree_in(bytes: &[u8]) -> Option<TreeId> {
     let mut cursor = Cursor(bytes);
     cursor.byte()?;
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn has_its_golden_bytes() {
+    fn record_matches_golden_bytes() {
         let encoded = encode(&key(), b"state", Voided::NOTHING);
         assert_eq!(encoded.state.as_ref(), b"state");
         assert_eq!(
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn comes_back_whole_or_not_at_all() {
+    fn record_round_trips_and_corruption_is_detected() {
         let replaces = Voided { counts: Fingerprint(5), bytes: 6 };
         let bytes = encode(&key(), b"state", replaces).bytes;
         assert_eq!(decode(&bytes), Ok(Record { key: key(), state: Bytes::from_static(b"state"), replaces }));
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_what_it_does_not_know() {
+    fn unknown_and_malformed_records_are_rejected() {
         let with_checksum = |body: &[u8]| {
             let mut out = body.to_vec();
             put_checksum(&mut out);
@@ -168,12 +168,12 @@ mod tests {
         };
         assert_eq!(with_checksum(b"\x01anything"), Err(BadRecord::UnknownKind(1)));
         assert_eq!(with_checksum(b""), Err(BadRecord::Malformed));
-        assert_eq!(with_checksum(b"\x02\x02ab"), Err(BadRecord::Malformed), "a store key too short");
+        assert_eq!(with_checksum(b"\x02\x02ab"), Err(BadRecord::Malformed), "the store key is too short");
         let nothing = [&b"\x03\x0b0123456789k"[..], &[0; 16], b"state"].concat();
         assert_eq!(
             with_checksum(&nothing),
             Err(BadRecord::Malformed),
-            "it replaces nothing, and says so twice"
+            "kind 3 requires a previous fingerprint"
         );
     }
 }

@@ -1,5 +1,5 @@
-//! How keys are ordered on disk: by partition, then keyspace, then the key's hash, then key. So a partition is one range of a
-//! table, and so is each leaf of the hash tree of a partition's keyspace.
+//! Store keys, which sort by partition, keyspace, key hash and key. Each partition and each Merkle leaf is
+//! therefore a contiguous range of an SSTable.
 
 use alloc::vec::Vec;
 use anser_machine::{Group, Headed};
@@ -7,39 +7,40 @@ use anser_model::ring::{Record, Within};
 use anser_model::{Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
 
-/// Bytes before the key itself: partition, keyspace, place within the partition.
+/// Bytes before the user's key: partition, keyspace and hash position.
 const PREFIX_BYTES: usize = 2 + 4 + 4;
-/// So many neighbouring partitions share their tables. Fixed for ever: tables are listed by it.
+/// Adjacent partitions per group. Part of the disk format, since the manifest lists SSTables by group.
 const GROUP_PARTITIONS: u16 = 16;
 
-/// The group that a partition's tables are in.
+/// The partition group of a partition.
 pub fn group_of(partition: PartitionId) -> Group {
     partition.0 / GROUP_PARTITIONS
 }
 
-/// The partitions of a group, in any ring.
+/// The partitions of a group, whether or not the ring has that many.
 pub fn partitions_of(group: Group) -> impl Iterator<Item = PartitionId> {
     let first = group.saturating_mul(GROUP_PARTITIONS);
     (first..=first.saturating_add(GROUP_PARTITIONS - 1)).map(PartitionId)
 }
 
-/// A partition among those of its group, as a bit.
+/// A partition's bit in the bitmap of its group.
 pub(crate) fn bit_of(partition: PartitionId) -> u16 {
     1 << (partition.0 % GROUP_PARTITIONS)
 }
 
-/// The group of a key's bytes; none if they are too short for a key.
+/// The partition group of an encoded key; `None` if the key is too short.
 pub(crate) fn group_of_key(key: &[u8]) -> Option<Group> {
     let (partition, _) = key.split_first_chunk()?;
     Some(group_of(PartitionId(u16::from_be_bytes(*partition))))
 }
 
-/// Partition (u16), keyspace (u32), place within the partition (u32), all big endian, then the key.
+/// A key as stored: partition (u16), keyspace (u32) and hash position within the partition (u32), all big
+/// endian, followed by the user's key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreKey(Headed);
 
 impl StoreKey {
-    /// Joins its parts, in an allocation of its own.
+    /// Builds a store key in a new allocation.
     pub fn new(partition: PartitionId, keyspace: KeyspaceId, within: Within, key: &Key) -> StoreKey {
         let mut bytes = Vec::with_capacity(PREFIX_BYTES + key.as_bytes().len());
         bytes.extend_from_slice(&partition.0.to_be_bytes());
@@ -49,35 +50,36 @@ impl StoreKey {
         StoreKey(Headed::from(Bytes::from(bytes)))
     }
 
-    /// The key under which a ring stores a key.
+    /// The store key of a user's key under a ring record.
     pub fn of(ring: &Record, keyspace: KeyspaceId, key: &Key) -> StoreKey {
         let (partition, within) = ring.place_of(keyspace, key);
         StoreKey::new(partition, keyspace, within, key)
     }
 
-    /// The first eight bytes of all keys of a place, big endian.
+    /// The first eight bytes, big endian, of all keys at a hash position.
     pub fn first_word(partition: PartitionId, keyspace: KeyspaceId, within: Within) -> u64 {
         u64::from(partition.0) << 48 | u64::from(keyspace.0) << 16 | u64::from(within.0 >> 16)
     }
 
-    /// What comes right before all keys of a place, and behind all before it.
+    /// The lower bound of all keys at a hash position, which sorts after all keys at earlier positions.
     pub fn before(partition: PartitionId, keyspace: KeyspaceId, within: Within) -> Bytes {
         let parts = [&partition.0.to_be_bytes()[..], &keyspace.0.to_be_bytes(), &within.0.to_be_bytes()];
         Bytes::from(parts.concat())
     }
 
-    /// What comes right behind it: one more byte.
+    /// The smallest byte string that sorts after this key.
     pub fn behind(&self) -> Bytes {
         [self.as_bytes().as_ref(), &[0]].concat().into()
     }
 
-    /// Checks that some bytes are a store key.
+    /// Validates the length of an encoded store key.
     pub fn parse(bytes: Bytes) -> Option<StoreKey> {
         let key_bytes = bytes.len().checked_sub(PREFIX_BYTES)?;
         Key::is_length(key_bytes).then(|| StoreKey(bytes.into()))
     }
 
-    /// Partition, keyspace and key; never none for a value that was joined or parsed.
+    /// The partition, keyspace and user's key. Never `None` for a key from [`StoreKey::new`] or
+    /// [`StoreKey::parse`].
     pub fn parts(&self) -> Option<(PartitionId, KeyspaceId, Key)> {
         let (partition, rest) = self.as_bytes().split_first_chunk()?;
         let (keyspace, _) = rest.split_first_chunk()?;
@@ -85,12 +87,12 @@ impl StoreKey {
         Some((PartitionId(u16::from_be_bytes(*partition)), KeyspaceId(u32::from_be_bytes(*keyspace)), key))
     }
 
-    /// Its bytes.
+    /// The encoded key.
     pub fn as_bytes(&self) -> &Bytes {
         self.0.as_bytes()
     }
 
-    /// Itself, as maps are ordered by it.
+    /// The key in the form that memtables use.
     pub fn headed(&self) -> &Headed {
         &self.0
     }
@@ -101,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_come_back_and_order_is_by_part() {
+    fn store_key_round_trips_and_sorts_by_its_parts() {
         let key = |text: &'static str| Key::new(text.as_bytes()).unwrap();
         let of = |partition, keyspace, within, text| {
             StoreKey::new(PartitionId(partition), KeyspaceId(keyspace), Within(within), &key(text))
@@ -115,7 +117,7 @@ mod tests {
         assert!(a < of(1, 256, 0, "a"));
         assert!(a < of(1, 2, 0x0401_0101, "a"));
         assert!(a < of(1, 2, 0x0304_0506, "ka"));
-        assert_eq!(StoreKey::parse(a.as_bytes().slice(..10)), None, "no key");
+        assert_eq!(StoreKey::parse(a.as_bytes().slice(..10)), None, "the user's key is empty");
         assert_eq!(StoreKey::parse(a.as_bytes().slice(..9)), None);
         assert_eq!(StoreKey::parse(Bytes::from_static(b"\x00")), None);
     }

@@ -1,7 +1,7 @@
-//! The hash trees of one group whose keys are void in a table, or a part of a table, since they were dropped after it was written.
+//! The set of Merkle trees that were dropped after an SSTable was written, and whose keys it must hide.
 //!
-//! Keeps: whoever reads a table asks here first, so that nothing that was dropped shows while it is still stored. A table of which
-//! nothing was dropped costs a reader one comparison.
+//! Invariant: every reader of an SSTable consults this set, so dropped data is never visible while it is
+//! still stored. An empty set costs one comparison.
 
 use crate::leaves::{behind, tree_of};
 use crate::store_key::{bit_of, partitions_of};
@@ -9,48 +9,46 @@ use alloc::vec::Vec;
 use anser_machine::{Group, GroupTrees};
 use anser_model::merkle::TreeId;
 
-/// See the module.
+/// The dropped trees of one SSTable, all in its partition group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VoidTrees(GroupTrees);
 
 impl VoidTrees {
-    /// These.
     pub fn of(trees: GroupTrees) -> VoidTrees {
         VoidTrees(trees)
     }
 
-    /// One more, of the same group.
+    /// Adds a tree of the same group.
     pub fn add(&mut self, tree: TreeId) {
         *self.0.entry(tree.keyspace).or_default() |= bit_of(tree.partition);
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Of how many keyspaces.
+    /// The number of keyspaces with a dropped tree.
     pub fn keyspaces(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether a tree is one of them.
+    /// Whether a tree was dropped.
     pub fn has(&self, tree: TreeId) -> bool {
         self.0.get(&tree.keyspace).is_some_and(|bits| bits & bit_of(tree.partition) != 0)
     }
 
-    /// Whether a key is void.
+    /// Whether a key belongs to a dropped tree.
     pub fn hide(&self, key: &[u8]) -> bool {
         !self.0.is_empty() && tree_of(key).is_some_and(|(tree, _)| self.has(tree))
     }
 
-    /// If a key is void: what is behind all keys of its tree.
+    /// If a key belongs to a dropped tree, the exclusive upper bound of that tree's keys.
     pub fn end_of(&self, key: &[u8]) -> Option<Vec<u8>> {
         let (tree, _) = if self.0.is_empty() { None } else { tree_of(key) }?;
         self.has(tree).then(|| behind(tree))
     }
 
-    /// All of them; `group` is theirs.
+    /// Iterates over the trees, which belong to `group`.
     pub fn iter(&self, group: Group) -> impl Iterator<Item = TreeId> + '_ {
         self.0.iter().flat_map(move |(keyspace, bits)| {
             let dropped = partitions_of(group).filter(move |partition| bits & bit_of(*partition) != 0);
@@ -69,12 +67,12 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_void_with_its_tree_and_the_next_tree_is_not() {
+    fn dropped_tree_hides_its_keys_but_not_its_neighbours() {
         let mut void = VoidTrees::default();
         let key = b"\x00\x11\x00\x00\x00\xff\x03\x04\x05\x06k";
         assert!(!void.hide(key));
         [tree(17, 255), tree(31, 255), tree(16, 3)].into_iter().for_each(|tree| void.add(tree));
-        assert!(void.hide(key) && !void.hide(&key[..9]), "what is no key is not void");
+        assert!(void.hide(key) && !void.hide(&key[..9]), "a truncated key is not hidden");
         assert_eq!(void.end_of(key).as_deref(), Some(&b"\x00\x11\x00\x00\x01\x00"[..]));
         assert_eq!(void.end_of(b"\x00\x10\x00\x00\x00\xff\x03\x04\x05\x06k"), None, "a neighbour");
         assert_eq!(void.iter(1).collect::<Vec<_>>(), [tree(16, 3), tree(17, 255), tree(31, 255)]);

@@ -1,93 +1,94 @@
-//! Which tables of a group to merge next.
+//! The size-tiered compaction strategy: chooses which SSTables of a partition group to compact next.
 //!
-//! Tables come in sorted runs: all of one age share no key. A few runs of like size are merged into one, so that a key is looked
-//! for in few runs and each byte is written anew only as often as its run grows by a whole step. All runs of a group are
-//! merged when much of what they hold is void, or when nothing else is to be done: also a single one, if hash trees have
-//! outgrown the depth at which it tells their leaves. Only who sees all keys can tell finer ones.
+//! A *run* is a group's SSTables of one age, which have disjoint keys. There are four kinds of compaction:
 //!
-//! A merge needs as much room again until it is done. A group that is too large for that is pruned, one table after the other.
+//! - Adjacent runs of similar size are merged. Lookups then search few runs, and each byte is rewritten once
+//!   per size tier.
+//! - All runs are merged when much of the group is obsolete, or when the shard is idle. This includes a
+//!   single run whose Merkle deltas are too coarse, because only a pass over all keys can split leaves.
+//! - A merge temporarily needs as much free space as its input. A group too large for that is *pruned* of
+//!   obsolete entries, one SSTable at a time.
+//! - An SSTable with enough dropped data is rewritten alone, which needs space only for its remaining data.
+//!   Merges that speed up lookups take priority. Smaller amounts wait for the next merge or scrub.
 //!
-//! Where hash trees were dropped, a table is written anew once enough of it is void for that, one at a time: that takes the room of what
-//! is left of it, and merges that look-ups wait for come first. Where less is, it goes with the table's next merge, or when the table is
-//! written anew in its turn.
-//!
-//! Source: size-tiered compaction as in Cassandra and in RocksDB's universal style; the measure of what is void is our own.
+//! Source: size-tiered compaction in Cassandra, and RocksDB's universal compaction. The estimate of obsolete
+//! bytes is specific to Anser.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{Group, Inputs, TableSummary};
 
-/// So many neighbouring runs of like size are merged.
+/// Number of adjacent runs of similar size that triggers a merge.
 const WIDTH: usize = 8;
-/// Two runs are of like size if the larger is less than so many times as large, or if both are small.
+/// Size ratio between consecutive tiers.
 const STEP: u64 = 8;
-/// Runs of at most so many bytes are all alike.
+/// Runs smaller than this are all in the lowest tier.
 const SMALL_BYTES: u64 = 256 << 10;
-/// With so many runs, look-ups suffer: the smallest neighbours are merged whatever their size.
+/// With more runs than this, lookups are slow, and the smallest adjacent runs are merged regardless of tier.
 const RUNS_MAX: usize = 24;
-/// All runs are merged once so many bytes in a hundred are void: what a store takes beyond its data stays bounded.
+/// Percentage of obsolete bytes at which all runs are merged. Bounds space amplification.
 const VOID_PERCENT: u64 = 30;
-/// The same in times without writes, when there is nothing better to do.
+/// The threshold while the shard is idle.
 const VOID_PERCENT_IDLE: u64 = 8;
-/// The same when room is short: fifty bytes are written to regain one.
+/// The threshold while disk space is low: up to fifty bytes are written to reclaim one.
 const VOID_PERCENT_SHORT: u64 = 2;
-/// And with more runs than this, in times without writes.
+/// While the shard is idle, a group with more runs than this is merged completely.
 const RUNS_IDLE: usize = 2;
-/// A merge of several runs takes at most one in this many of the free bytes: others write too, and the store may need more for
-/// it than its tables have bytes. To prune one table may take all.
+/// A merge uses at most this share of the free space (one in n), because other writes continue and the store
+/// has overhead. Pruning one SSTable may use all of it.
 const SHARE: u64 = 2;
-/// The same when room is short and the merge makes none.
+/// The share while space is low, for a merge that reclaims nothing.
 const SHARE_SHORT: u64 = 8;
-/// Or so many bytes: deletes go on, and there must not be more and more tables of them.
+/// Such a merge may always use this many bytes: deletes continue, and their SSTables must not pile up.
 const LITTLE_BYTES: u64 = 2 << 20;
 
-/// All tables of one age of a group.
+/// All SSTables of a group that have the same age.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SortedRun {
-    /// The tables.
+    /// The SSTables.
     pub tables: Vec<TableSummary>,
-    /// Their age.
+    /// Their common age; greater is newer.
     pub age: u64,
-    /// Bytes of them on disk.
+    /// Size on disk, in bytes.
     pub bytes: u64,
-    /// Bytes of their keys and states.
+    /// Uncompressed size of the keys and states, in bytes.
     pub held: u64,
-    /// About how many of those bytes of older runs they make void.
+    /// Estimated uncompressed bytes that this run makes obsolete in older runs.
     pub voids: u64,
-    /// Whether a hash tree should be deeper than its changes are told there.
+    /// Whether a Merkle tree has outgrown the depth of this run's deltas.
     pub coarse: bool,
 }
 
-/// When a choice is made.
+/// The load and disk space under which a compaction is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Occasion {
-    /// Nothing is being written.
+    /// The shard has no recent writes.
     pub idle: bool,
-    /// Writes are refused, for want of room.
+    /// Writes are refused for lack of disk space.
     pub short: bool,
-    /// Bytes that may be written before any are free again.
+    /// Bytes that a compaction may write before its inputs are freed.
     pub free_bytes: u64,
 }
 
-/// What to do with a group.
+/// The strategy's decision for one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Choice {
-    /// Nothing needs to be done.
+    /// No compaction is worthwhile.
     Nothing,
-    /// Merge neighbours, or prune a table.
+    /// Merge adjacent runs, or rewrite one SSTable.
     Merge {
-        /// The tables.
+        /// The input SSTables.
         inputs: Inputs,
-        /// Bytes of them: about what is read, and written.
+        /// Estimated bytes to read, and to write.
         bytes: u64,
-        /// How many runs become one.
+        /// The number of input runs.
         runs: usize,
-        /// Whether look-ups already suffer.
+        /// Whether the group has so many runs that lookups are slow.
         urgent: bool,
     },
 }
 
-/// A shard's tables as runs of each group, the newest first.
+/// Arranges a shard's SSTables into runs by group, newest first.
 pub fn runs(tables: &[TableSummary]) -> BTreeMap<Group, Vec<SortedRun>> {
     let mut by_age: BTreeMap<(Group, core::cmp::Reverse<u64>), SortedRun> = BTreeMap::new();
     for table in tables {
@@ -106,7 +107,7 @@ pub fn runs(tables: &[TableSummary]) -> BTreeMap<Group, Vec<SortedRun>> {
     groups
 }
 
-/// Chooses for one group, of runs from the newest to the oldest.
+/// Chooses a compaction for one group. `runs` is ordered from newest to oldest.
 pub fn choose(runs: &[SortedRun], occasion: Occasion) -> Choice {
     let within = |bytes_max: u64| move |candidate: &&[SortedRun]| bytes_of(candidate) <= bytes_max;
     let void = is_void_enough(runs, occasion);
@@ -132,7 +133,7 @@ pub fn choose(runs: &[SortedRun], occasion: Occasion) -> Choice {
     let chosen = if occasion.short {
         let little = || some((occasion.free_bytes / SHARE_SHORT).max(LITTLE_BYTES));
         let voided = || whole.map(neighbours).or_else(|| table().map(alone));
-        // That makes more room than anything else for each byte that is written.
+        // Removing dropped data reclaims the most space per byte written.
         dropped().or_else(voided).or_else(|| little().map(neighbours))
     } else {
         let merged = whole.or_else(|| some(occasion.free_bytes / SHARE)).map(neighbours);
@@ -145,7 +146,7 @@ fn bytes_of(runs: &[SortedRun]) -> u64 {
     runs.iter().map(|run| run.bytes).sum()
 }
 
-/// How much of a hundred bytes must be void, so that it is worth to write the others anew.
+/// The percentage of obsolete bytes that justifies a rewrite.
 fn void_percent(occasion: Occasion) -> u64 {
     match occasion {
         Occasion { short: true, .. } => VOID_PERCENT_SHORT,
@@ -154,7 +155,7 @@ fn void_percent(occasion: Occasion) -> u64 {
     }
 }
 
-/// The table of which most was dropped, if that is enough, and there is room for what is left of it.
+/// The SSTable with the most dropped data, among those above the threshold whose remaining data fits on disk.
 fn dropped_most(runs: &[SortedRun], occasion: Occasion) -> Option<&TableSummary> {
     let is_enough = |table: &&TableSummary| {
         let dropped = table.dropped.saturating_mul(100);
@@ -165,12 +166,12 @@ fn dropped_most(runs: &[SortedRun], occasion: Occasion) -> Option<&TableSummary>
     tables.filter(is_enough).filter(fits).max_by_key(|table| table.dropped)
 }
 
-/// Whether much of what a group holds is void.
+/// Whether the group's obsolete bytes reach the threshold.
 fn is_void_enough(runs: &[SortedRun], occasion: Occasion) -> bool {
     let percent = void_percent(occasion);
     let held: u64 = runs.iter().map(|run| run.held).sum();
     let mut void: u64 = 0;
-    // Through which age all older tables are pruned.
+    // All older SSTables are pruned up to this age.
     let mut pruned = u64::MAX;
     for run in runs.iter().rev() {
         void = void.saturating_add(if run.age > pruned { run.voids } else { 0 });
@@ -179,12 +180,12 @@ fn is_void_enough(runs: &[SortedRun], occasion: Occasion) -> bool {
     runs.len() > 1 && void.saturating_mul(100) >= held.saturating_mul(percent).max(1)
 }
 
-/// Whether there is something to be done for look-ups and hash trees when nothing else is.
+/// Whether idle time should be used to speed up lookups or to refine Merkle trees.
 fn is_untidy(runs: &[SortedRun], occasion: Occasion) -> bool {
     occasion.idle && !occasion.short && (runs.len() > RUNS_IDLE || runs.iter().any(|run| run.coarse))
 }
 
-/// The table to prune first: of those with the oldest debt the largest.
+/// The next SSTable to prune: the least recently pruned, and among those the largest.
 fn prunable(runs: &[SortedRun], bytes_max: u64) -> Option<&TableSummary> {
     let newest = runs.iter().find(|run| run.voids > 0)?.age;
     let tables = runs.iter().flat_map(|run| &run.tables);
@@ -192,7 +193,7 @@ fn prunable(runs: &[SortedRun], bytes_max: u64) -> Option<&TableSummary> {
     due.min_by_key(|table| (table.pruned, core::cmp::Reverse(table.bytes)))
 }
 
-/// The step of size that a run is on.
+/// The size tier of a run.
 fn level(run: &SortedRun) -> u32 {
     let mut bytes = run.bytes / SMALL_BYTES;
     let mut level = 0;
@@ -203,12 +204,13 @@ fn level(run: &SortedRun) -> u32 {
     level
 }
 
-/// The newest neighbours of like size, if there are enough: up to the last one that is not larger than their level.
+/// The newest sequence of at least [`WIDTH`] adjacent runs whose tier is no higher than that of its first
+/// run.
 fn alike(runs: &[SortedRun]) -> Option<&[SortedRun]> {
     let mut from = 0;
     while from < runs.len() {
         let top = runs.get(from).map(level)?;
-        // Smaller ones in between belong to it: they came of keys written over and over.
+        // Smaller runs in between are included: they result from repeated overwrites of the same keys.
         let rest = runs.get(from..)?;
         let length = rest.iter().take_while(|run| level(run) <= top).count();
         if length >= WIDTH {
@@ -219,7 +221,7 @@ fn alike(runs: &[SortedRun]) -> Option<&[SortedRun]> {
     None
 }
 
-/// The [`WIDTH`] neighbours with the fewest bytes.
+/// The [`WIDTH`] adjacent runs with the smallest total size.
 fn smallest_neighbours(runs: &[SortedRun]) -> Option<&[SortedRun]> {
     runs.windows(WIDTH).min_by_key(|window| window.iter().map(|run| run.bytes).sum::<u64>())
 }
@@ -262,13 +264,13 @@ mod tests {
         }
     }
 
-    /// Numbered from the newest on.
+    /// Runs of the given sizes, numbered from the newest.
     fn sized(sizes: &[u64]) -> Vec<SortedRun> {
         (0..).zip(sizes).map(|(id, bytes)| run(id, 100 - id, *bytes)).collect()
     }
 
     #[test]
-    fn runs_of_like_size_are_merged_once_there_are_enough() {
+    fn enough_runs_of_similar_size_are_merged() {
         let small = SMALL_BYTES / 2;
         assert!(inputs(choose(&sized(&[small; 7]), BUSY)).is_empty());
         assert_eq!(inputs(choose(&sized(&[small; 8]), BUSY)), (0..8).collect::<Vec<_>>());
@@ -278,14 +280,11 @@ mod tests {
         assert_eq!(inputs(choose(&sized(&sizes), BUSY)), (3..11).collect::<Vec<_>>());
         sizes[7] = small;
         assert_eq!(inputs(choose(&sized(&sizes), BUSY)), (3..11).collect::<Vec<_>>());
-        assert!(
-            inputs(choose(&sized(&sizes), within(BUSY, large * 3))).is_empty(),
-            "there is no room for it"
-        );
+        assert!(inputs(choose(&sized(&sizes), within(BUSY, large * 3))).is_empty(), "not enough free space");
     }
 
     #[test]
-    fn what_is_mostly_void_is_merged_whole() {
+    fn group_with_much_obsolete_data_is_merged_completely() {
         let mut runs = sized(&[1 << 20, 4 << 20, 200 << 20]);
         let held: u64 = runs.iter().map(|run| run.held).sum();
         assert!(inputs(choose(&runs, BUSY)).is_empty());
@@ -301,11 +300,11 @@ mod tests {
     }
 
     #[test]
-    fn a_group_too_large_to_be_merged_is_pruned_table_by_table() {
+    fn group_too_large_to_merge_is_pruned_one_sstable_at_a_time() {
         let mut tables: Vec<TableSummary> = (0..5).map(|id| table(id, 1, 60 + id)).collect();
         tables.push(table(5, 2, 10));
         tables.push(TableSummary { voids: 200, ..table(6, 3, 10) });
-        // It makes nothing void.
+        // This SSTable makes nothing obsolete.
         tables.push(table(7, 4, 10));
         for occasion in [BUSY, IDLE, SHORT] {
             let mut tables = tables.clone();
@@ -319,19 +318,26 @@ mod tests {
                 table.pruned = 4;
                 pruned.push(id.0);
             }
-            assert_eq!(pruned, [4, 3, 2, 1, 0, 5], "the newest has nothing to lose");
+            assert_eq!(pruned, [4, 3, 2, 1, 0, 5], "the newest have no obsolete entries");
         }
-        assert!(inputs(choose(&runs(&tables)[&0], within(SHORT, 9))).is_empty(), "there is no room for any");
-        assert_eq!(inputs(choose(&sized(&[SMALL_BYTES; WIDTH]), within(SHORT, 0))).len(), WIDTH, "a little");
+        assert!(
+            inputs(choose(&runs(&tables)[&0], within(SHORT, 9))).is_empty(),
+            "no SSTable fits in the free space"
+        );
+        assert_eq!(
+            inputs(choose(&sized(&[SMALL_BYTES; WIDTH]), within(SHORT, 0))).len(),
+            WIDTH,
+            "a small merge"
+        );
         let alike = sized(&[8 * SMALL_BYTES; WIDTH]);
         assert_eq!(inputs(choose(&alike, within(SHORT, 64 * SMALL_BYTES * SHARE_SHORT))).len(), WIDTH);
-        assert!(inputs(choose(&alike, within(SHORT, 64 * SMALL_BYTES))).is_empty(), "it makes no room");
+        assert!(inputs(choose(&alike, within(SHORT, 64 * SMALL_BYTES))).is_empty(), "reclaims no space");
         let whole = choose(&runs(&tables)[&0], within(SHORT, 1000));
-        assert_eq!(inputs(whole).len(), tables.len(), "if there is room for that");
+        assert_eq!(inputs(whole).len(), tables.len(), "a full merge fits");
     }
 
     #[test]
-    fn a_table_is_written_anew_once_enough_of_it_was_dropped() {
+    fn sstable_with_enough_dropped_data_is_rewritten() {
         let mut tables = [table(0, 3, 1000), table(1, 2, 1000), table(2, 1, 1000)];
         tables[1].dropped = 299;
         tables[2].dropped = 10;
@@ -339,19 +345,19 @@ mod tests {
         assert!(chosen(&tables, BUSY).is_empty());
         tables[1].dropped = 300;
         assert_eq!(chosen(&tables, BUSY), [1]);
-        assert!(chosen(&tables, within(BUSY, 699)).is_empty(), "there is no room for what is left of it");
+        assert!(chosen(&tables, within(BUSY, 699)).is_empty(), "the remaining data does not fit");
         assert_eq!(chosen(&tables[2..], IDLE), [0_u64; 0]);
         tables[2].dropped = 1000;
-        assert_eq!(chosen(&tables[1..], within(SHORT, 0)), [2], "what was dropped as a whole takes none");
-        assert_eq!(chosen(&tables[1..], IDLE), [2], "the most first");
+        assert_eq!(chosen(&tables[1..], within(SHORT, 0)), [2], "an entirely dropped SSTable needs no space");
+        assert_eq!(chosen(&tables[1..], IDLE), [2], "most dropped data first");
         let mut many: Vec<TableSummary> = (0..8).map(|id| table(id, 100 - id, 1000)).collect();
         many[3].dropped = 1000;
-        assert_eq!(chosen(&many, BUSY).len(), 8, "look-ups come first");
+        assert_eq!(chosen(&many, BUSY).len(), 8, "lookups take priority");
         assert_eq!(chosen(&many, SHORT), [3]);
     }
 
     #[test]
-    fn in_quiet_times_a_group_becomes_few_runs() {
+    fn idle_group_is_merged_into_few_runs() {
         let runs = sized(&[1000, 1000, 1 << 20]);
         assert!(inputs(choose(&runs, BUSY)).is_empty());
         assert_eq!(inputs(choose(&runs, IDLE)), [0, 1, 2]);
@@ -360,12 +366,12 @@ mod tests {
     }
 
     #[test]
-    fn in_quiet_times_hash_trees_become_finer() {
+    fn idle_group_refines_its_merkle_trees() {
         let mut runs = sized(&[1000]);
         runs[0].coarse = true;
         assert!(inputs(choose(&runs, BUSY)).is_empty());
         assert_eq!(inputs(choose(&runs, IDLE)), [0]);
-        assert!(inputs(choose(&runs, within(IDLE, 999))).is_empty(), "there is no room for it");
+        assert!(inputs(choose(&runs, within(IDLE, 999))).is_empty(), "not enough free space");
     }
 
     #[test]
@@ -379,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_of_one_age_are_a_run() {
+    fn sstables_of_one_age_form_a_run() {
         let table = |id, group, age| TableSummary {
             group,
             voids: 1,

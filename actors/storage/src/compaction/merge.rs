@@ -1,10 +1,13 @@
-//! Merges tables of one group that are neighbours in age: of each key the newest state is kept. Or prunes one table: what newer
-//! ones make void is left out, and they stay as they are. That takes little room, however large the group is.
+//! Executes a compaction in small steps: merges SSTables that are adjacent in age, or prunes one SSTable.
 //!
-//! Keeps: what a look-up finds is the same before and after, wherever a crash comes; the tables merged are gone from the
-//! manifest in the same write that lists the new ones. A large group's tables end where partitions do, as far as that
-//! leaves them large enough, so that a partition can be dropped or moved with few others. What the tables change of hash
-//! trees is summed up. What was dropped before a merge began is left out; what is dropped meanwhile is void in its result too.
+//! A merge keeps the newest state of each key, and sums the inputs' Merkle deltas. Pruning omits the entries
+//! that newer SSTables supersede and leaves those SSTables unchanged, so it needs little space however large
+//! the group is. Large outputs are split at partition boundaries where possible, so that dropping or moving a
+//! partition touches few others.
+//!
+//! Invariant: lookups return the same results before and after, even across a crash, because one manifest
+//! write replaces the inputs with the outputs. Data dropped before the compaction starts is omitted; data
+//! dropped while it runs is obsolete in the output too.
 
 use super::newest::{Newest, Popped};
 use crate::leaves::{Leaves, count, fingerprint_of, tree_of};
@@ -17,73 +20,74 @@ use anser_machine::{Group, Inputs, PlainKeyspaces, TableId};
 use anser_model::merkle::{Delta, Tally, TreeId, depth_for};
 use bytes::Bytes;
 
-/// A table of so many bytes ends with its partition.
+/// An output of this size ends at the next partition boundary.
 const TABLE_BYTES: u64 = 16 << 20;
-/// A table of so many bytes ends: what is kept in memory while it is written stays small.
+/// An output of this size ends immediately, which bounds the metadata kept in memory while writing.
 const TABLE_BYTES_MAX: u64 = 64 << 20;
-/// The bytes of a key that name its partition.
+/// Length of the partition number at the start of a store key.
 const PARTITION_BYTES: usize = 2;
 
-/// The state of a key that was forgotten: nothing is known of it.
+/// The empty state with which tombstone GC overwrites a key.
 pub(super) const FORGOTTEN: &[u8] = &[1, 0, 0, 0];
 
-/// A merge under way.
+/// A compaction in progress.
 #[derive(Debug)]
 pub struct Merge {
     shard: u32,
     group: Group,
     age: u64,
-    /// As the result is listed.
+    /// The outputs' values for the [`TableEntry`] fields with these names.
     pruned: u64,
     lacks: u64,
-    /// What was dropped through this number is left out.
+    /// Data covered by drop markers up to this number is omitted.
     clear_through: u64,
-    /// Whether there are no older tables: keys that were forgotten are left out.
+    /// Whether the group has no older SSTables, so that keys purged by tombstone GC can be omitted.
     is_oldest: bool,
-    /// Whether its tables tell what may be forgotten: if one of the inputs does, older builds don't open them any more.
+    /// Whether the outputs get a tombstone index. If an input has one, older releases are already locked out.
     tells_dead: bool,
     plain: PlainKeyspaces,
-    /// The newest first.
     inputs: Newest,
-    /// The tables that the result takes the place of.
+    /// The SSTables that the outputs replace.
     replaced: Vec<TableId>,
-    /// Whether only the oldest input is written anew.
+    /// Whether this is pruning: only the oldest input is rewritten.
     alone: bool,
-    /// About how many bytes of tables that are not merged the result makes void.
+    /// Estimated bytes that the outputs make obsolete in SSTables outside this compaction.
     voids: u64,
-    /// So many inputs, the newest ones, count for that: of what the others make void, older tables were pruned.
+    /// How many of the newest inputs contribute to that estimate. Older SSTables are already pruned of the
+    /// entries that the other inputs supersede.
     voiding: usize,
     writing: Option<Installing>,
     written: Vec<(TableEntry, Bytes)>,
     last: Vec<u8>,
-    /// What the tables that are not written yet change of hash trees.
+    /// Merkle deltas for the outputs not yet finished.
     leaves: Leaves,
-    /// Those trees of which finer leaves are told than before: they are summed up from the keys. Only of the oldest tables,
-    /// whose changes are all that there is.
+    /// Trees whose deltas are recomputed from the keys at a greater depth. This requires the group's oldest
+    /// SSTables, whose deltas sum to the entire tree.
     finer: BTreeSet<TreeId>,
 }
 
-/// What a merge came to.
+/// The result of a compaction, to be recorded in the manifest.
 #[derive(Debug)]
 pub struct Merged {
-    /// Whose tables.
+    /// The shard that owns the SSTables.
     pub shard: u32,
-    /// They are no more.
+    /// The replaced SSTables.
     pub removed: Vec<TableId>,
-    /// They hold what those held, each with its metadata.
+    /// The new SSTables, each with its encoded metadata.
     pub added: Vec<(TableEntry, Bytes)>,
-    /// They hold nothing that was dropped through this number.
+    /// The new SSTables contain no data covered by drop markers up to this number.
     pub clear_through: u64,
 }
 
 impl Merged {
-    /// Bytes that were written.
+    /// The total size of the new SSTables.
     pub fn bytes(&self) -> u64 {
         self.added.iter().map(|(entry, _)| entry.bytes).sum()
     }
 }
 
-/// The entries of tables to be merged, the newest first; none if they can't be: one is gone, or another lies between them.
+/// The manifest entries of `inputs`, newest first. `None` unless all exist, belong to one group and are
+/// adjacent in age.
 fn neighbours(manifest: &Manifest, shard: u32, inputs: &[TableId]) -> Option<Vec<TableEntry>> {
     let of_shard: Vec<&TableEntry> = manifest.tables_of(shard).collect();
     let find = |id: &TableId| of_shard.iter().find(|entry| entry.id == id.0).map(|entry| (*entry).clone());
@@ -98,7 +102,8 @@ fn neighbours(manifest: &Manifest, shard: u32, inputs: &[TableId]) -> Option<Vec
 }
 
 impl Merge {
-    /// Begins to merge tables; none if they can't be merged any more. Blocks of the `plain` keyspaces are not compressed.
+    /// Starts a compaction, or returns `None` if the inputs are no longer valid. Blocks of the `plain`
+    /// keyspaces are not compressed.
     pub fn begin(
         trees: &impl TreeStore,
         manifest: &Manifest,
@@ -145,7 +150,7 @@ impl Merge {
             writing: None,
             written: Vec::new(),
             last: Vec::new(),
-            // What newer tables change of hash trees is told on top of all that this one did.
+            // All deltas are kept, because those of newer SSTables are relative to them.
             leaves,
             finer: BTreeSet::new(),
         }))
@@ -163,11 +168,13 @@ impl Merge {
         };
         let oldest = chosen.last().map_or(age, |entry| entry.age);
         let older = manifest.tables_of(shard).filter(|entry| entry.group == group && entry.age < oldest);
-        // Of what older tables were pruned of nothing is void in them; without any, nothing at all.
+        // Entries already pruned from older SSTables no longer count as obsolete. With no older SSTables,
+        // none do.
         let pruned_before = older.map(|entry| entry.pruned).min().unwrap_or(u64::MAX);
         let voiding = chosen.iter().take_while(|entry| entry.age > pruned_before).count();
         let voids = chosen.iter().take(voiding).map(|entry| entry.voids).sum();
-        // What newer ones make void in an input is void in the result; and what an input lacks, unless they are merged too.
+        // The output inherits the inputs' obsolete entries and missing keys, unless the SSTables that caused
+        // them are inputs too.
         let pruned = chosen.iter().map(|entry| entry.pruned).min().unwrap_or(age).max(age);
         let lacks = chosen.iter().map(|entry| entry.lacks).max().unwrap_or(age).max(age);
         let (inputs, sum) = Newest::open(trees, manifest, &chosen)?;
@@ -195,23 +202,24 @@ impl Merge {
         }))
     }
 
-    /// Whether it is of this group of this shard.
+    /// Whether this compacts the given group of the given shard.
     pub fn is_of(&self, shard: u32, group: Group) -> bool {
         self.shard == shard && self.group == group
     }
 
-    /// Whose tables.
+    /// The partition group being compacted.
     pub fn group(&self) -> Group {
         self.group
     }
 
-    /// What was written so far, to be dropped if the merge is given up.
+    /// The outputs started so far, which must be dropped if the compaction is abandoned.
     pub fn written(&self) -> impl Iterator<Item = TableId> + '_ {
         let whole = self.written.iter().map(|(entry, _)| TableId(entry.id));
         whole.chain(self.writing.as_ref().map(Installing::id))
     }
 
-    /// Merges about so many bytes of entries. Whether it is done. New tables are numbered by `next_id`.
+    /// Processes about `bytes` of entries, and returns whether the compaction is complete. `next_id`
+    /// allocates IDs for new SSTables.
     pub fn step(
         &mut self,
         trees: &impl TreeStore,
@@ -241,7 +249,8 @@ impl Merge {
         Ok(false)
     }
 
-    /// A table that is pruned keeps its first entry, void or not: there must be a table to tell what it changed of hash trees.
+    /// Pruning keeps the first entry even if it is obsolete, so that an SSTable remains to carry the Merkle
+    /// deltas.
     fn keep_first(
         &mut self,
         trees: &impl TreeStore,
@@ -254,8 +263,8 @@ impl Merge {
         }
     }
 
-    /// If all keys were dropped, and tables that were pruned tell changes of other hash trees: one of those keys stays, void as it is,
-    /// so that there is a table to tell them.
+    /// Keeps one dropped key if no other key is left but pruned inputs have deltas for other trees, so that
+    /// an SSTable remains to carry those deltas.
     fn keep_dropped(
         &mut self,
         trees: &impl TreeStore,
@@ -265,7 +274,7 @@ impl Merge {
         if tells_nothing || self.writing.is_some() || !self.written.is_empty() {
             return Ok(());
         }
-        // Of the table whose age the result has: what is void there is void here.
+        // Use the input that has the output's age, so that the same drop markers hide the key.
         let place = if self.alone { self.inputs.last_place() } else { 0 };
         match self.inputs.first_of(trees, place)? {
             Some((key, state)) => {
@@ -295,35 +304,37 @@ impl Merge {
         Ok(())
     }
 
-    /// What is to be listed, once all of it is synced.
+    /// Returns the result. The outputs must be synced before it is recorded in the manifest.
     pub fn finish(self) -> Merged {
         let clear_through = self.clear_through;
         Merged { shard: self.shard, removed: self.replaced, added: self.written, clear_through }
     }
 
-    /// Whether the present table ends before this key.
+    /// Whether the current output should end before this key.
     fn is_full_for(&self, key: &[u8]) -> bool {
         let bytes = self.writing.as_ref().map_or(0, Installing::bytes);
         let same_partition = self.last.get(..PARTITION_BYTES) == key.get(..PARTITION_BYTES);
         bytes >= TABLE_BYTES_MAX || (bytes >= TABLE_BYTES && !same_partition)
     }
 
-    /// Sums up leaves that are told finer than before.
+    /// Adds a key to its tree's delta, if that delta is being recomputed.
     fn count(&mut self, key: &[u8], state: &Bytes) -> Result<(), StoreError> {
         let Some((tree, within)) = tree_of(key).filter(|(tree, _)| self.finer.contains(tree)) else {
             return Ok(());
         };
-        let counts = fingerprint_of(key, state)
-            .map_err(|error| StoreError::Damaged(format!("a state in tables that are merged: {error}")))?;
-        // Its depth is known: it is there already.
+        let counts = fingerprint_of(key, state).map_err(|error| {
+            StoreError::Damaged(format!("invalid key state in a compaction input: {error}"))
+        })?;
+        // The tree is already present, so the depth argument is ignored.
         self.leaves.push(tree, 0, within, Tally::of(counts));
         Ok(())
     }
 
-    /// Ends the present table, before a key of the tree `next`. A tree is told of by the table that it ends in.
+    /// Finishes the current output before a key of the tree `next`. A tree's delta is stored in the SSTable
+    /// in which the tree ends.
     fn end_table(&mut self, trees: &impl TreeStore, next: Option<TreeId>) -> Result<(), StoreError> {
         if let Some(table) = self.writing.take() {
-            // Of all tables of one age the first one stands for what they make void together.
+            // The first SSTable of a run carries the obsolete bytes of the entire run.
             let (entry, meta) = table.finish(trees, 0, &self.leaves.take_before(next))?;
             self.written.push((TableEntry { pruned: self.pruned, lacks: self.lacks, ..entry }, meta));
         }
@@ -334,8 +345,8 @@ impl Merge {
     }
 }
 
-/// What merged tables change of hash trees, at the depth that their keys want as far as that is known; and the trees of
-/// which it is not, but can be summed up from the keys: from all of them.
+/// Adjusts the inputs' summed deltas to the depth that suits each tree's key count, where that count is
+/// known. Also returns the trees that need a greater depth, and must be recomputed from all their keys.
 fn as_deep_as_wanted(sum: &Leaves, is_oldest: bool, has_all_keys: bool) -> (Leaves, BTreeSet<TreeId>) {
     let (mut leaves, mut finer) = (Leaves::default(), BTreeSet::new());
     for (tree, delta) in sum.iter() {

@@ -1,6 +1,6 @@
-//! Compaction: which tables of a group are worth merging ([`choice`]), and the merging itself ([`merge`]).
+//! SSTable compaction: the strategy ([`choice`]) and its execution ([`merge`]).
 //!
-//! Deliberately absent: when, and how fast; that is the compactor's business.
+//! Deliberately absent: scheduling and throttling, which belong to the compactor actor.
 
 pub mod choice;
 pub mod merge;

@@ -1,7 +1,6 @@
-//! Walks through tables of one group, key by key: of each key the newest state. What was dropped is passed over, unread but for the
-//! block in which it begins.
+//! A merging iterator over SSTables of one group, which yields the newest state of each key.
 //!
-//! Deliberately absent: what is done with it.
+//! It skips dropped trees, reading only the block in which each begins.
 
 use crate::leaves::Leaves;
 use crate::store::install::held_bytes;
@@ -15,40 +14,39 @@ use alloc::vec::Vec;
 use anser_machine::TableId;
 use bytes::Bytes;
 
-/// Tables of one group.
+/// Iterates over several SSTables in key order.
 #[derive(Debug)]
 pub(crate) struct Newest {
-    /// The newest the first.
+    /// Newest first.
     inputs: Vec<Input>,
 }
 
-/// A key.
+/// A key with its newest state.
 #[derive(Debug)]
 pub(crate) struct Popped {
     pub key: Vec<u8>,
-    /// Its newest state.
     pub state: Bytes,
-    /// The place of the table that it is in, among the inputs.
+    /// Index of the input that contains the state.
     pub place: usize,
-    /// Bytes of the key and its older states.
+    /// Total size of the key's older entries in the other inputs.
     pub voided: u64,
 }
 
-/// One of the tables.
+/// The read position in one SSTable.
 #[derive(Debug)]
 struct Input {
     table: Table,
     rows: Rows,
-    /// The place of the next block.
+    /// Index position of the next block.
     next: usize,
-    /// The walk through the present block; none at the table's end.
+    /// The position in the current block; `None` at the end of the SSTable.
     walk: Option<Entries>,
-    /// What of it is passed over.
+    /// Trees to skip.
     void: VoidTrees,
 }
 
 impl Newest {
-    /// Opens tables, the newest the first; and what they change of hash trees together.
+    /// Opens SSTables, given newest first. Also returns the sum of their Merkle deltas.
     pub fn open(
         trees: &impl TreeStore,
         manifest: &Manifest,
@@ -64,8 +62,8 @@ impl Newest {
         Ok((Newest { inputs }, sum))
     }
 
-    /// Opens a table, and before it those newer ones that hold keys within its range, from its first key on; and what the table
-    /// changes of hash trees.
+    /// Opens `table` for pruning, as the last input. The `newer` SSTables that overlap its key range precede
+    /// it, positioned at its first key. Also returns the Merkle deltas of `table`.
     pub fn over(
         trees: &impl TreeStore,
         manifest: &Manifest,
@@ -76,7 +74,7 @@ impl Newest {
         let leaves = last.take_leaves();
         let (first, greatest) = last.table.range();
         let mut inputs = Vec::new();
-        // Where all was dropped nothing is left to be void.
+        // If all its data was dropped, there is nothing to prune.
         let newer = if last.entry().is_some() { newer } else { &[] };
         for entry in newer {
             let mut input = Input::open_from(trees, manifest, entry, first)?;
@@ -89,27 +87,27 @@ impl Newest {
         Ok((Newest { inputs }, leaves))
     }
 
-    /// The place of the oldest table.
+    /// Index of the oldest input.
     pub fn last_place(&self) -> usize {
         self.inputs.len().saturating_sub(1)
     }
 
-    /// The next entry of the oldest table.
+    /// The next entry of the oldest input.
     pub fn next_of_last(&self) -> Option<(&[u8], StateIn<'_>)> {
         self.inputs.last().and_then(Input::entry)
     }
 
-    /// Whether one of the tables tells what may be forgotten.
+    /// Whether any input has a tombstone index.
     pub fn tells_dead(&self) -> bool {
         self.inputs.iter().any(|input| input.table.tells_dead())
     }
 
-    /// The tables.
+    /// The IDs of the inputs.
     pub fn tables(&self) -> impl Iterator<Item = TableId> + '_ {
         self.inputs.iter().map(|input| input.table.id())
     }
 
-    /// The first entry of the table at this place, dropped or not.
+    /// The first entry of an input, even if it was dropped.
     pub fn first_of(
         &self,
         trees: &impl TreeStore,
@@ -122,11 +120,11 @@ impl Newest {
         Ok(walk.entry().map(|(key, state)| (key.to_vec(), state.share())))
     }
 
-    /// The smallest key with its newest state; older ones are passed over.
+    /// Returns the smallest remaining key with its newest state, and skips its older states.
     pub fn pop(&mut self, trees: &impl TreeStore) -> Result<Option<Popped>, StoreError> {
         let mut smallest: Option<(usize, &[u8], StateIn<'_>)> = None;
         for (place, input) in self.inputs.iter().enumerate() {
-            // Of equal keys the first one stays, which is the newest.
+            // Among equal keys the first input wins, since it is the newest.
             if let Some((key, state)) = input.entry()
                 && smallest.is_none_or(|(_, other, _)| key < other)
             {
@@ -157,7 +155,7 @@ impl Input {
         Ok(input)
     }
 
-    /// At the first entry whose key is not before `key`.
+    /// Opens an SSTable at its first entry that is at or after `key`, and not dropped.
     fn open_from(
         trees: &impl TreeStore,
         manifest: &Manifest,
@@ -179,14 +177,14 @@ impl Input {
         Ok(Input { table, rows, next: 0, walk: None, void })
     }
 
-    /// Takes out what it changes of hash trees, but for those that were dropped.
+    /// Takes the SSTable's Merkle deltas, except those of dropped trees.
     fn take_leaves(&mut self) -> Leaves {
         let mut leaves = self.table.take_leaves();
         leaves.retain(|tree, _| !self.void.has(tree));
         leaves
     }
 
-    /// To the first entry whose key is not before `key`, dropped or not.
+    /// Moves to the first entry at or after `key`, even if it was dropped.
     fn seek(&mut self, trees: &impl TreeStore, key: &[u8]) -> Result<(), StoreError> {
         self.walk = None;
         let Some(place) = self.table.place_from(key) else { return Ok(()) };
@@ -198,7 +196,7 @@ impl Input {
         Ok(())
     }
 
-    /// Passes over what was dropped.
+    /// Skips dropped trees.
     fn pass_void(&mut self, trees: &impl TreeStore) -> Result<(), StoreError> {
         while let Some(end) = self.entry().and_then(|(key, _)| self.void.end_of(key)) {
             self.seek(trees, &end)?;
@@ -221,13 +219,13 @@ impl Input {
         Ok(())
     }
 
-    /// To the next entry that was not dropped.
+    /// Moves to the next entry that was not dropped.
     fn advance(&mut self, trees: &impl TreeStore) -> Result<(), StoreError> {
         self.step(trees)?;
         self.pass_void(trees)
     }
 
-    /// To the next entry.
+    /// Moves to the next entry.
     fn step(&mut self, trees: &impl TreeStore) -> Result<(), StoreError> {
         let Some(walk) = &mut self.walk else { return Ok(()) };
         if let Err(error) = walk.advance() {

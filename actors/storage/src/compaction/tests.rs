@@ -1,4 +1,4 @@
-//! Merges over trees in memory, crashed anywhere.
+//! Tests of compaction on an in-memory store, with crashes at arbitrary points.
 
 use super::Merge;
 use crate::store::memory::Memory;
@@ -26,7 +26,7 @@ struct Shop {
     manifest: Manifest,
     next: u64,
     plain: PlainKeyspaces,
-    /// What look-ups must find.
+    /// The expected result of each lookup.
     map: Map,
 }
 
@@ -101,7 +101,7 @@ impl Shop {
     }
 }
 
-/// All that a store's tables hold, of each key the newest.
+/// The newest state of every key in the store's SSTables.
 fn content(trees: &Memory, manifest: &Manifest) -> Map {
     let mut tables: Vec<&TableEntry> = manifest.tables.iter().collect();
     tables.sort_by_key(|table| table.age);
@@ -127,7 +127,7 @@ fn three_runs() -> Shop {
 }
 
 #[test]
-fn a_merge_stores_keyspaces_as_they_are_to_be_stored_now() {
+fn compaction_applies_the_current_compression_setting() {
     let mut shop = Shop::new();
     let key = |number: u8| Bytes::from(vec![0, 0, 0, 0, 0, 5, 0, 0, 0, number, b'k']);
     let entry = |number| {
@@ -151,7 +151,7 @@ fn a_merge_stores_keyspaces_as_they_are_to_be_stored_now() {
 }
 
 #[test]
-fn a_merge_changes_no_answer_wherever_a_crash_comes() {
+fn crash_during_compaction_changes_no_lookup() {
     let mut shop = three_runs();
     let expected = shop.map.clone();
     assert_eq!(content(&shop.trees, &shop.manifest), expected);
@@ -169,7 +169,7 @@ fn a_merge_changes_no_answer_wherever_a_crash_comes() {
 }
 
 #[test]
-fn what_is_void_is_counted_until_it_is_gone() {
+fn obsolete_bytes_are_tracked_until_reclaimed() {
     let mut shop = three_runs();
     let voids = |shop: &Shop| shop.manifest.tables.iter().map(|table| table.voids).collect::<Vec<_>>();
     let held = |numbers: &mut dyn Iterator<Item = u32>| -> u64 {
@@ -188,23 +188,23 @@ fn what_is_void_is_counted_until_it_is_gone() {
 }
 
 #[test]
-fn a_table_is_pruned_of_what_newer_ones_make_void_and_no_answer_changes() {
+fn pruning_removes_superseded_entries_and_changes_no_lookup() {
     for step_bytes in [1, 500, usize::MAX] {
         let mut shop = three_runs();
         let expected = shop.map.clone();
         let ages: Vec<u64> = shop.manifest.tables.iter().map(|table| table.age).collect();
         let oldest = shop.ids()[0];
         assert!(shop.write_anew(&Inputs::Alone(oldest), step_bytes));
-        assert!(!shop.write_anew(&Inputs::Alone(oldest), step_bytes), "it is gone");
+        assert!(!shop.write_anew(&Inputs::Alone(oldest), step_bytes), "the input no longer exists");
         assert_eq!(content(&shop.trees, &shop.manifest), expected);
         let pruned = shop.manifest.tables.last().unwrap();
         assert_eq!((pruned.age, pruned.pruned, pruned.voids), (ages[0], ages[2], 0));
-        // Of 40 keys 10 are in the second run, 14 in the third, 4 of them in both; the first key stays.
+        // Of 40 keys, 10 are in the second run, 14 in the third and 4 in both. The first key is always kept.
         let left =
             (0..40).filter(|number| *number == 0 || (number % 2 != 0 || *number >= 20) && number % 3 != 0);
         let held = left.map(|number| (key(3, number).len() + state(1, number).len()) as u64).sum::<u64>();
         assert_eq!(pruned.held, held);
-        // It is merged as any other; what is merged of pruned ones is pruned as far as all of them were.
+        // A pruned SSTable merges like any other. The output is pruned only as far as all inputs were.
         let ids = shop.ids();
         assert!(shop.merge(&[ids[2], ids[0]], 500));
         let merged = shop.manifest.tables.last().unwrap();
@@ -214,7 +214,7 @@ fn a_table_is_pruned_of_what_newer_ones_make_void_and_no_answer_changes() {
 }
 
 #[test]
-fn what_was_pruned_is_void_no_more_when_newer_runs_are_merged() {
+fn pruned_entries_no_longer_count_as_obsolete_after_a_merge() {
     let mut shop = three_runs();
     let ids = shop.ids();
     assert!(shop.write_anew(&Inputs::Alone(ids[0]), 500));
@@ -223,11 +223,11 @@ fn what_was_pruned_is_void_no_more_when_newer_runs_are_merged() {
     assert!(shop.merge(&[ids[1], ids[2], newest], 500));
     let merged = shop.manifest.tables.last().unwrap();
     let one = (key(3, 1).len() + state(0, 1).len()) as u64;
-    assert_eq!(merged.voids, one, "else the oldest would be pruned again and again");
+    assert_eq!(merged.voids, one, "otherwise the oldest would be pruned repeatedly");
 }
 
 #[test]
-fn a_table_that_is_all_void_leaves_its_first_key() {
+fn pruning_an_entirely_obsolete_sstable_keeps_its_first_key() {
     let mut shop = Shop::new();
     shop.flush(1, (10..20).map(|number| (3, number)));
     shop.flush(2, (0..30).map(|number| (3, number)));
@@ -242,12 +242,12 @@ fn a_table_that_is_all_void_leaves_its_first_key() {
     let newest = ids[2];
     let before = held(&shop, newest.0);
     assert!(shop.write_anew(&Inputs::Alone(newest), 500));
-    assert_eq!(held(&shop, newest.0), before, "nothing is newer, so all of it stays, and once");
+    assert_eq!(held(&shop, newest.0), before, "the newest SSTable keeps each entry exactly once");
     assert_eq!(content(&shop.trees, &shop.manifest), expected);
 }
 
 #[test]
-fn forgotten_keys_are_left_out_where_nothing_older_is() {
+fn purged_keys_are_omitted_only_with_the_oldest_sstable() {
     let mut shop = three_runs();
     let keys = content(&shop.trees, &shop.manifest);
     let forgotten: Vec<Bytes> = keys.keys().step_by(2).cloned().collect();
@@ -267,7 +267,7 @@ fn forgotten_keys_are_left_out_where_nothing_older_is() {
     assert!(shop.merge(&newest, 500));
     assert!(
         content(&shop.trees, &shop.manifest).values().any(|state| *state == nothing),
-        "older ones are there"
+        "older SSTables still exist"
     );
     let all = shop.ids();
     assert!(shop.merge(&all, 500));
@@ -275,11 +275,11 @@ fn forgotten_keys_are_left_out_where_nothing_older_is() {
 }
 
 #[test]
-fn only_neighbours_of_one_group_are_merged() {
+fn only_adjacent_sstables_of_one_group_are_merged() {
     let mut shop = three_runs();
     let ids = shop.ids();
-    assert!(!shop.merge(&[ids[0], ids[2]], 500), "one lies between");
-    assert!(!shop.merge(&[ids[0], TableId(99)], 500), "it is gone");
+    assert!(!shop.merge(&[ids[0], ids[2]], 500), "not adjacent");
+    assert!(!shop.merge(&[ids[0], TableId(99)], 500), "an input does not exist");
     assert!(!shop.merge(&[], 500));
     shop.flush(4, [(16, 1)].into_iter());
     let ids = shop.ids();
@@ -288,7 +288,7 @@ fn only_neighbours_of_one_group_are_merged() {
 }
 
 #[test]
-fn large_tables_end_with_their_partition() {
+fn large_outputs_are_split_at_partition_boundaries() {
     let mut shop = Shop::new();
     let noise = |number: u32| -> Bytes {
         let mut word = u64::from(number) | 1 << 40;

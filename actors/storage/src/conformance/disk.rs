@@ -1,4 +1,4 @@
-//! What every disk must answer to those who ask it.
+//! Conformance checks for a disk's replies to [`DiskRequest`]s.
 
 use super::shard::{Shard, noise, state, tree};
 use crate::{Limits, StoreKey};
@@ -11,15 +11,15 @@ use anser_model::ring::Within;
 use anser_model::{Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
 
-/// A disk with its folder, as its askers meet it. All that asks is in the first of its lives.
+/// A disk under test, with its data directory. All requests come from the first generation of their actor.
 pub trait Port: Sized {
-    /// Asks it for something.
+    /// Submits a request.
     fn ask(&mut self, asker: Asker, request: DiskRequest);
-    /// Waits for the next answer to who asked.
+    /// Waits for the next reply to the given actor.
     fn answer(&mut self, asker: Asker) -> Feedback;
-    /// Closes it in good order, with all that was asked for done, and opens it again.
+    /// Completes all requests, shuts down cleanly, and reopens the directory.
     fn reopened(self) -> Self;
-    /// Kills its process as it is, and opens what is left. Of what was not durable, some may be there.
+    /// Simulates a process kill and reopens the directory. Writes that were not yet durable may survive.
     fn killed(self) -> Self;
 }
 
@@ -27,7 +27,7 @@ const SHARD: Asker = Asker::Shard(0);
 /// Small, so that a few writes fill a memtable.
 const LIMITS: Limits = Limits { memtable_bytes: 12_000, frozen_max: 2, cache_bytes: 0 };
 
-/// Runs all checks, each on a disk of its own with two shards.
+/// Runs all checks. `fresh` must return an empty disk with two shards.
 pub fn check<P: Port>(mut fresh: impl FnMut() -> P) {
     a_directory_is_left_to_newer_builds_for_good(fresh());
     for version in [Version::ONE, Version::TWO] {
@@ -48,7 +48,7 @@ fn check_left_to<P: Port>(mut fresh: impl FnMut() -> P) {
     what_was_dropped_stays_gone_and_its_room_comes_back(fresh());
 }
 
-/// Leaves a disk's folder to builds that speak this version, and tells to which it is left then.
+/// Upgrades the data directory for a protocol version, and returns the version that it then has.
 pub fn leave_to(disk: &mut impl Port, version: Version) -> Version {
     disk.ask(Asker::Control, DiskRequest::LeaveTo(version));
     match disk.answer(Asker::Control) {
@@ -57,7 +57,7 @@ pub fn leave_to(disk: &mut impl Port, version: Version) -> Version {
     }
 }
 
-/// What a shard is read back from: tables, records, and the next position.
+/// Recovers a shard: its SSTables, its unflushed records and its next LSN.
 fn recover(disk: &mut impl Port, asker: Asker) -> (Vec<StoredTable>, Vec<LogRecord>, Lsn) {
     disk.ask(asker, DiskRequest::Recover);
     let (mut found, mut log) = (Vec::new(), Vec::new());
@@ -73,7 +73,7 @@ fn recover(disk: &mut impl Port, asker: Asker) -> (Vec<StoredTable>, Vec<LogReco
                     return (found, log, next);
                 }
             }
-            // Of what was asked for before.
+            // Replies to earlier appends.
             Feedback::Durable { .. } => {}
             other => panic!("{other:?}"),
         }
@@ -133,7 +133,7 @@ fn a_directory_is_left_to_newer_builds_for_good<P: Port>(mut disk: P) {
     assert_eq!(leave_to(&mut disk, Version::TWO), Version::TWO);
     for restart in [P::killed, P::reopened] {
         disk = restart(disk);
-        assert_eq!(leave_to(&mut disk, Version::ONE), Version::TWO, "it is never taken back");
+        assert_eq!(leave_to(&mut disk, Version::ONE), Version::TWO, "an upgrade is irreversible");
     }
 }
 
@@ -162,7 +162,7 @@ fn what_was_asked_before_is_read_back(mut disk: impl Port) {
     assert_eq!((log.len(), next), (300, Lsn(301)));
 }
 
-/// A shard with tables of several groups.
+/// A shard with SSTables in several groups.
 fn with_tables<P: Port>(disk: P) -> Shard<P> {
     let mut shard = Shard::over(disk, LIMITS).unwrap();
     for number in 0..60_u16 {
@@ -181,7 +181,7 @@ fn a_group_is_wiped_alone(disk: impl Port) {
     let mut disk = shard.disk;
     let (before, ..) = recover(&mut disk, SHARD);
     let group = before[0].group;
-    assert!(before.iter().any(|table| table.group != group), "there are several");
+    assert!(before.iter().any(|table| table.group != group), "there are several groups");
     disk.ask(SHARD, DiskRequest::Wipe { group });
     assert!(matches!(disk.answer(SHARD), Feedback::Wiped { group: of } if of == group));
     let left: Vec<StoredTable> = before.into_iter().filter(|table| table.group != group).collect();
@@ -214,9 +214,9 @@ fn what_was_dropped_stays_gone_and_its_room_comes_back<P: Port>(disk: P) {
     let keys = |shard: &mut Shard<P>| [0, 16, 32].map(|at| shard.scan(PartitionId(at)).unwrap().len());
     assert_eq!(keys(&mut shard), [20; 3]);
     let (again, _) = shard.scan(PartitionId(0)).unwrap().remove(7);
-    // All that a keyspace can have, but for one.
+    // Every possible partition of the keyspace except one.
     shard.begin_drop((0..32_768).filter(|partition| *partition != 16).map(tree));
-    assert_eq!(keys(&mut shard), [0, 20, 0], "from the request on");
+    assert_eq!(keys(&mut shard), [0, 20, 0], "a drop takes effect when it is requested");
     shard.end_drops();
     let before = shard.table_bytes();
     for (round, restart) in [P::killed, P::reopened, P::killed].into_iter().enumerate() {

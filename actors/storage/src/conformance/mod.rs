@@ -1,12 +1,13 @@
-//! What every disk must do, as checks that each of them runs in its tests: the node's on sled, and the simulator's. They panic at the
-//! first thing that is wrong.
+//! Conformance checks that every disk implementation runs in its tests: the node's sled backend and the
+//! simulator's disk. They panic at the first violation.
 //!
-//! [`trees`] is about the ordered trees below a store, [`disk`] about what a disk answers, and [`model`] about a whole shard over one.
+//! [`trees`] checks the ordered trees beneath a store, [`disk`] the replies to disk requests, and [`model`] a
+//! complete shard against a map.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::indexing_slicing,
-    reason = "these are tests, kept where all who need them can reach them"
+    reason = "test code, exported for use by other crates"
 )]
 
 pub mod disk;

@@ -1,4 +1,5 @@
-//! A whole shard over a disk, against a map: written, flushed, merged, partly dropped, read, closed, killed, opened again.
+//! A model-based test of a shard on a disk. Random writes, flushes, compactions, drops, reads, restarts and
+//! kills are checked against a map.
 
 use super::disk::{Port, leave_to};
 use super::shard::{PARTITIONS, Shard, counts, key, state, tree, within};
@@ -13,13 +14,13 @@ use bytes::Bytes;
 const KEYS: u32 = 40;
 /// Small, so that a few writes fill a memtable.
 const LIMITS: Limits = Limits { memtable_bytes: 12_000, frozen_max: 2, cache_bytes: 20_000 };
-/// The longest value.
+/// Maximum length of a value.
 const VALUE_BYTES_MAX: u32 = 90_000;
 
-/// Numbers that stand for a kill.
+/// The input to [`check`] that selects a kill.
 pub const KILL: [u32; 3] = [45, 0, 0];
 
-/// What happens next.
+/// One operation of a run.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Put {
@@ -31,29 +32,29 @@ enum Step {
     Merge,
     Get(u32),
     Reopen,
-    /// The folder is left to builds of today.
+    /// Upgrade the data directory to protocol 2.
     LeaveToUs,
-    /// The process is killed, with whatever it had in flight.
+    /// Kill the process, with requests in flight.
     Kill,
-    /// The data of these partitions is dropped.
+    /// Drop the data of these partitions.
     Drop(Partitions, Moment),
 }
 
-/// A bit for each partition.
+/// A bitmap of partitions.
 type Partitions = u32;
 
-/// What else comes while something is dropped.
+/// The activity that overlaps with a drop.
 #[derive(Clone, Copy, Debug)]
 enum Moment {
-    /// Flushes that were under way.
+    /// Only flushes already in flight.
     Any,
-    /// Merges.
+    /// Compactions.
     Merging,
-    /// The process is killed.
+    /// A process kill.
     Killed,
 }
 
-/// What three random numbers stand for: the lower the first one, the more usual the step.
+/// Maps three random numbers to a step. The first selects the kind; low values select the common kinds.
 fn step([kind, key, length]: [u32; 3]) -> Step {
     let length = match length % 10 {
         0..8 => length % 900,
@@ -80,7 +81,7 @@ fn step([kind, key, length]: [u32; 3]) -> Step {
     }
 }
 
-/// Takes a step for each three random numbers. Gives the disk back, with all that was written.
+/// Executes one step per triple of random numbers, and returns the disk with the resulting data.
 pub fn check<P: Port>(disk: P, steps: impl IntoIterator<Item = [u32; 3]>) -> P {
     let mut model = Model {
         shard: Some(Shard::over(disk, LIMITS).unwrap()),
@@ -94,13 +95,13 @@ pub fn check<P: Port>(disk: P, steps: impl IntoIterator<Item = [u32; 3]>) -> P {
 }
 
 struct Model<P> {
-    /// There is one but for the moment of a restart.
+    /// `None` only during a restart.
     shard: Option<Shard<P>>,
-    /// All that was written, in the order of the log.
+    /// All writes, in log order.
     written: Vec<(StoreKey, Bytes)>,
-    /// So many of them are durable.
+    /// The number of durable writes.
     durable: usize,
-    /// Of which partitions the first so many were dropped.
+    /// Each drop, as the number of writes before it and its partitions.
     dropped: Vec<(usize, Partitions)>,
 }
 
@@ -155,7 +156,7 @@ impl<P: Port> Model<P> {
             if let Some((before, _)) = self.dropped.last_mut() {
                 *before = self.written.len().min(*before);
             }
-            // All of it or nothing.
+            // The drop must be atomic.
             let found: Vec<Option<Bytes>> =
                 (0..KEYS).map(|number| self.shard().get(&key(number)).unwrap()).collect();
             if found != self.expected() {
@@ -169,7 +170,7 @@ impl<P: Port> Model<P> {
         }
     }
 
-    /// Opens the disk anew: what was durable is there, and of the rest the first ones.
+    /// Restarts the disk. All durable writes must survive, followed by a prefix of the rest.
     fn restart(&mut self, restart: impl FnOnce(P) -> P) {
         self.reopen(restart);
         self.compare();
@@ -185,7 +186,7 @@ impl<P: Port> Model<P> {
         self.shard = Some(shard);
     }
 
-    /// What there is, by key: what was written last and not dropped.
+    /// The expected contents: each key's last write, unless it was dropped.
     fn map(&self) -> BTreeMap<StoreKey, Bytes> {
         let is_there = |(place, (key, _)): &(usize, &(StoreKey, Bytes))| {
             let partition = key.parts().unwrap().0.0;
@@ -211,7 +212,7 @@ impl<P: Port> Model<P> {
         }
     }
 
-    /// The leaves that are kept are those of what was written last.
+    /// Checks that the Merkle trees match the expected contents.
     fn check_leaves(&mut self) {
         let map = self.map();
         for partition in 0..PARTITIONS {

@@ -1,4 +1,4 @@
-//! One shard's engine over a disk, driven by hand: what it asks for, it is given at once.
+//! A synchronous test driver for one shard's [`Engine`] on a disk, and generators for keys and states.
 
 use super::disk::Port;
 use crate::compaction::choice::runs;
@@ -18,28 +18,28 @@ use anser_model::{
 use bytes::Bytes;
 
 const SHARD: Asker = Asker::Shard(0);
-/// Entries of a page.
+/// Entries per scan page.
 const PAGE_ENTRIES: usize = 3;
-/// Blocks that one look-up may need.
+/// Bound on the fetches of one lookup or scan.
 const FETCHES_MAX: usize = 1000;
 
-/// When nobody writes.
+/// An idle shard with unlimited disk space.
 const IDLE: Occasion = Occasion { idle: true, short: false, free_bytes: u64::MAX };
 
-/// So many partitions have keys.
+/// The number of partitions that [`key`] uses.
 pub const PARTITIONS: u16 = 5;
 
-/// Where a number's key is within its partition.
+/// The hash position of test key `number` within its partition.
 pub fn within(number: u32) -> Within {
     Within(number.wrapping_mul(0x9e37_79b9))
 }
 
-/// The hash tree of a partition.
+/// The Merkle tree of a partition in the test keyspace.
 pub fn tree(partition: u16) -> TreeId {
     TreeId { partition: PartitionId(partition), keyspace: KeyspaceId(1) }
 }
 
-/// The store key of a number.
+/// The store key of test key `number`.
 pub fn key(number: u32) -> StoreKey {
     let partition = PartitionId(u16::try_from(number % u32::from(PARTITIONS)).unwrap());
     let within = within(number);
@@ -51,7 +51,7 @@ pub fn key(number: u32) -> StoreKey {
     )
 }
 
-/// So many bytes that don't compress.
+/// Incompressible pseudorandom bytes.
 pub fn noise(seed: u64, length: usize) -> Bytes {
     let mut word = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut bytes = Vec::with_capacity(length + 8);
@@ -65,12 +65,12 @@ pub fn noise(seed: u64, length: usize) -> Bytes {
     bytes.into()
 }
 
-/// A key's whole state, with a value of so many bytes that don't compress.
+/// An encoded key state with an incompressible value of `length` bytes.
 pub fn state(seed: u64, length: usize) -> Bytes {
     whole_state(seed, noise(seed, length))
 }
 
-/// A key's whole state, with this value, as the write of this number left it.
+/// An encoded key state with one version, whose dot and request ID derive from `seed`.
 pub fn whole_state(seed: u64, value: Bytes) -> Bytes {
     let mut state = KeyState::default();
     let write = Write {
@@ -85,7 +85,7 @@ pub fn whole_state(seed: u64, value: Bytes) -> Bytes {
     state.encode()
 }
 
-/// What a state counts as in its hash tree.
+/// The fingerprint of a state in its Merkle tree.
 pub fn counts(key: &StoreKey, state: &Bytes) -> Fingerprint {
     fingerprint_of(key.as_bytes(), state).unwrap()
 }
@@ -93,29 +93,29 @@ pub fn counts(key: &StoreKey, state: &Bytes) -> Fingerprint {
 /// The engine of shard 0 and its disk.
 #[derive(Debug)]
 pub struct Shard<P> {
-    /// The disk.
+    /// The disk under test.
     pub disk: P,
     engine: Engine,
     next: u64,
     durable: u64,
     flushing: usize,
-    /// How often tables were merged.
+    /// The number of completed compactions.
     replaced: usize,
-    /// Drops of hash trees that were not answered.
+    /// The number of drops in flight.
     dropping: usize,
     ticket: u64,
 }
 
-/// A shard that could not be read back.
+/// The shard could not be recovered.
 #[derive(Debug)]
 pub struct Refused;
 
-/// Something that could not be read, and was said to be so.
+/// A read reported corruption or a disk failure.
 #[derive(Debug)]
 pub struct Unreadable;
 
 impl<P: Port> Shard<P> {
-    /// Reads the shard back from its disk.
+    /// Recovers the shard from a disk.
     pub fn over(disk: P, limits: Limits) -> Result<Shard<P>, Refused> {
         let engine = Engine::new(limits);
         let mut shard =
@@ -141,22 +141,22 @@ impl<P: Port> Shard<P> {
         Ok(shard)
     }
 
-    /// The position of the last record.
+    /// The LSN of the last record.
     pub fn last(&self) -> u64 {
         self.next - 1
     }
 
-    /// How many tables it has.
+    /// The number of SSTables.
     pub fn tables(&self) -> usize {
         self.engine.tables().len()
     }
 
-    /// Bytes of its tables.
+    /// The total size of the SSTables on disk.
     pub fn table_bytes(&self) -> u64 {
         self.engine.tables().iter().map(|table| table.bytes).sum()
     }
 
-    /// Asks for hash trees to be dropped.
+    /// Requests a drop of Merkle trees, without waiting for it.
     pub fn begin_drop(&mut self, trees: impl IntoIterator<Item = TreeId>) {
         let trees: BTreeSet<TreeId> = trees.into_iter().collect();
         let request = self.engine.drop_trees(Arc::new(trees), Lsn(self.last()));
@@ -164,19 +164,19 @@ impl<P: Port> Shard<P> {
         self.ask(request);
     }
 
-    /// Waits until all that was asked to be dropped is, for good.
+    /// Waits until all requested drops are durable.
     pub fn end_drops(&mut self) {
         while self.dropping > 0 {
             self.take_in();
         }
     }
 
-    /// The hash tree of a partition's keys.
+    /// The Merkle tree of a partition.
     pub fn leaves(&self, partition: u16) -> Option<&Tree> {
         self.engine.leaves(PartitionId(partition), KeyspaceId(1))
     }
 
-    /// Writes a key's whole state; durable with the next [`Shard::sync`].
+    /// Writes a key's complete state, which is durable after the next [`Shard::sync`].
     pub fn put(&mut self, key: &StoreKey, state: &Bytes) {
         while self.engine.is_full() {
             self.take_in();
@@ -191,29 +191,29 @@ impl<P: Port> Shard<P> {
         self.freeze();
     }
 
-    /// Waits until all that was written is durable.
+    /// Waits until all writes are durable.
     pub fn sync(&mut self) {
         while self.durable < self.last() {
             self.take_in();
         }
     }
 
-    /// Waits until everything frozen is in tables.
+    /// Waits until all frozen memtables are flushed.
     pub fn settle(&mut self) {
         while self.flushing > 0 {
             self.take_in();
         }
     }
 
-    /// Has tables merged that are worth it when nobody writes; how many merges were done.
+    /// Runs the compactions chosen for an idle shard, and returns their number.
     pub fn merge(&mut self) -> usize {
         self.merge_while(|_| ())
     }
 
-    /// The same, while something else is done.
+    /// Like [`Shard::merge`], but calls `meanwhile` while each compaction is in flight.
     pub fn merge_while(&mut self, mut meanwhile: impl FnMut(&mut Shard<P>)) -> usize {
         let mut merges = 0;
-        // So that the next that the shard hears is of its merge.
+        // Drain other replies first, so that the shard's next one concerns the compaction.
         self.sync();
         self.settle();
         for group in runs(&self.engine.tables()).into_values() {
@@ -225,7 +225,7 @@ impl<P: Port> Shard<P> {
             meanwhile(self);
             let answer = self.disk.answer(Asker::Compactor);
             assert!(matches!(answer, Feedback::Merged { bytes: Some(_), .. }), "{answer:?}");
-            // What was answered before comes first, and no table that is gone may be chosen again.
+            // Process replies up to the replacement, so that a replaced SSTable is not chosen again.
             while self.replaced == before {
                 self.take_in();
             }
@@ -234,7 +234,7 @@ impl<P: Port> Shard<P> {
         merges
     }
 
-    /// Looks a key up.
+    /// Looks up a key.
     pub fn get(&mut self, key: &StoreKey) -> Result<Option<Bytes>, Unreadable> {
         let mut out = Outbox::new();
         let mut lookup = self.engine.lookup(key, &mut out);
@@ -250,10 +250,10 @@ impl<P: Port> Shard<P> {
                 None => self.engine.again(&search, &mut out),
             };
         }
-        panic!("a look-up that does not end");
+        panic!("the lookup does not terminate");
     }
 
-    /// All keys of a partition with their states, page by page.
+    /// Reads all keys and states of a partition, page by page.
     pub fn scan(&mut self, partition: PartitionId) -> Result<Vec<(StoreKey, Bytes)>, Unreadable> {
         let mut scan = Scan::new(partition, None, PAGE_ENTRIES, usize::MAX);
         let mut all = Vec::new();
@@ -274,10 +274,10 @@ impl<P: Port> Shard<P> {
                 Scanned::Damaged { .. } => return Err(Unreadable),
             }
         }
-        panic!("a scan that does not end");
+        panic!("the scan does not terminate");
     }
 
-    /// What a fetch comes to; nothing of a table that is gone.
+    /// Fetches blocks. Returns none if the SSTable no longer exists.
     fn fetch(&mut self, request: impl FnOnce(Ticket) -> DiskRequest) -> Result<Vec<Bytes>, Unreadable> {
         self.ticket += 1;
         let ticket = Ticket(self.ticket);
@@ -303,7 +303,6 @@ impl<P: Port> Shard<P> {
         self.disk.ask(SHARD, request);
     }
 
-    /// The next answer, in order.
     fn answer(&mut self) -> Feedback {
         self.disk.answer(SHARD)
     }
@@ -330,7 +329,7 @@ impl<P: Port> Shard<P> {
                 self.dropping -= 1;
                 self.freeze();
             }
-            other => panic!("{other:?} was not asked for"),
+            other => panic!("unexpected reply: {other:?}"),
         }
     }
 }

@@ -1,5 +1,4 @@
-//! What every implementation of [`TreeStore`] must do, as checks that each of them runs: the one on sled, the simulator's, the
-//! one in memory. They panic at the first thing that is wrong.
+//! Conformance checks for implementations of [`TreeStore`]: sled, the simulator's and the in-memory one.
 
 use crate::store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX};
 use alloc::collections::BTreeMap;
@@ -7,26 +6,25 @@ use alloc::vec::Vec;
 use anser_machine::TableId;
 use core::ops::ControlFlow;
 
-/// Where trees are made, killed and opened again.
+/// Creates, kills and reopens the store under test.
 pub trait Stand {
-    /// The implementation.
+    /// The implementation under test.
     type Trees: TreeStore;
-    /// Empty ones.
+    /// Creates an empty store.
     fn fresh(&mut self) -> Self::Trees;
-    /// Closes them in good order, after a sync, and opens them again.
+    /// Closes a synced store cleanly and reopens it.
     fn reopened(&mut self, trees: Self::Trees) -> Self::Trees;
-    /// Kills them as they are, and opens what is left. Of what was not synced, the first changes of each
-    /// part may be there.
+    /// Simulates a process kill and reopens the store. A prefix of each part's unsynced changes may survive.
     fn killed(&mut self, trees: Self::Trees) -> Self::Trees;
 }
 
 const TREES: [TreeName; 5] =
     [TreeName::Manifest, TreeName::Slots, TreeName::Log(1), TreeName::Log(300), TreeName::Table(TableId(2))];
-/// Steps of a random story, and how many stories there are.
+/// The length and number of random scenarios.
 const STORY_STEPS: usize = 250;
 const STORIES: u64 = 4;
 
-/// All that there is, trees without keys left out.
+/// The contents of a store, without empty trees.
 type Content = BTreeMap<TreeName, BTreeMap<Vec<u8>, Vec<u8>>>;
 
 /// Runs all checks.
@@ -60,12 +58,12 @@ fn content(trees: &impl TreeStore) -> Content {
     content
 }
 
-/// A key that the tree may have: those of the log are sequences.
+/// A valid key for the tree. Log segments accept only sequence numbers.
 fn key(tree: TreeName, number: u64) -> Vec<u8> {
     match tree {
         TreeName::Log(_) => number.to_be_bytes().to_vec(),
         TreeName::Manifest | TreeName::Slots | TreeName::Table(_) => {
-            // Of one to three bytes, so that some begin with others.
+            // One to three bytes, so that some keys are prefixes of others.
             let bytes = number.to_le_bytes();
             bytes[..1 + usize::try_from(number % 3).unwrap()].to_vec()
         }
@@ -84,7 +82,7 @@ fn values_are_put_replaced_and_removed(stand: &mut impl Stand) {
         assert_eq!(
             trees.get(tree, &other).unwrap().as_deref(),
             Some(b"".as_slice()),
-            "{tree}: empty is a value"
+            "{tree}: an empty value is a value"
         );
         trees.remove(tree, &one).unwrap();
         trees.remove(tree, &one).unwrap();
@@ -109,7 +107,7 @@ fn a_walk_is_in_order_and_ends_when_told(stand: &mut impl Stand) {
                 seen.push(key.to_vec());
                 if seen.len() < stop { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             });
-            walked.expect("to stop is no error");
+            walked.expect("stopping early is not an error");
             assert!(seen.iter().eq(all.keys().take(stop)), "{tree}: the first {stop}");
         }
     }
@@ -141,7 +139,7 @@ fn a_tree_is_dropped_whole(stand: &mut impl Stand) {
     let [.., log, table] = TREES;
     for tree in [log, table] {
         trees.drop_tree(tree).unwrap();
-        trees.drop_tree(tree).expect("to drop what is not there is no error");
+        trees.drop_tree(tree).expect("dropping a missing tree is not an error");
         assert!(!trees.names().unwrap().contains(&tree), "{tree}");
     }
     trees.put(log, &key(log, 3), b"anew").unwrap();
@@ -149,7 +147,11 @@ fn a_tree_is_dropped_whole(stand: &mut impl Stand) {
     let trees = stand.reopened(trees);
     let left = content(&trees);
     assert_eq!(left.len(), 4, "{:?}", left.keys());
-    assert_eq!(left[&log], BTreeMap::from([(key(log, 3), b"anew".to_vec())]), "a tree begins anew");
+    assert_eq!(
+        left[&log],
+        BTreeMap::from([(key(log, 3), b"anew".to_vec())]),
+        "a recreated tree starts empty"
+    );
 }
 
 fn reading_makes_no_tree(stand: &mut impl Stand) {
@@ -176,7 +178,7 @@ fn what_was_synced_outlives_a_kill(stand: &mut impl Stand) {
     }
 }
 
-/// Random numbers from a seed.
+/// A seeded pseudorandom generator.
 struct Dice(u64);
 
 impl Dice {
@@ -191,13 +193,13 @@ fn of_part(content: &Content, part: Part) -> Content {
     trees.map(|(tree, keys)| (*tree, keys.clone())).collect()
 }
 
-/// Random changes, syncs, kills and reopenings, against a map: after a kill there is what was synced, and of the changes
-/// since then the first ones of each part, over all of its trees in their order.
+/// Checks random changes, syncs, kills and restarts against a map. After a kill, each part must contain its
+/// synced changes and a prefix of the later ones, in order across all its trees.
 fn a_story_is_a_map(stand: &mut impl Stand, seed: u64) {
     let mut dice = Dice(seed);
     let mut trees = stand.fresh();
     let mut map = Content::new();
-    // Of each part: the map as it was at the last sync, and after each change since.
+    // For each part: its contents at the last sync, and after each later change.
     let mut since = Part::ALL.map(|part| (part, alloc::vec![Content::new()]));
     for step in 0..STORY_STEPS {
         let tree = TREES[usize::try_from(dice.below(5)).unwrap()];
@@ -229,7 +231,7 @@ fn a_story_is_a_map(stand: &mut impl Stand, seed: u64) {
                     let left = of_part(&map, *part);
                     assert!(
                         since.contains(&left),
-                        "seed {seed}, step {step}: not the first changes of {part:?}"
+                        "seed {seed}, step {step}: not a prefix of the changes to {part:?}"
                     );
                     *since = alloc::vec![left];
                 }

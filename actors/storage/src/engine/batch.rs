@@ -1,8 +1,10 @@
-//! Many keys at once, all as of one moment, with one fetch for blocks that are neighbours.
+//! Batched lookups: reads many keys from one snapshot, and fetches adjacent blocks together.
 //!
-//! Keeps: what a batch finds is what it held when it was given: blocks never change, and everything else is looked at in
-//! one step. Deliberately absent: partitions, since keys may be of any that the shard has; and a bound of the bytes that are
-//! found, which whoever asks knows better: what a batch comes to is held in memory as a whole.
+//! Invariant: the result reflects the moment at which it is returned, because blocks are immutable and
+//! everything else is read in a single step.
+//!
+//! The keys may belong to any of the shard's partitions. Deliberately absent: a bound on the size of the
+//! result, which is held in memory in full. The caller is better placed to limit it.
 
 use super::Engine;
 use super::block_range::{BlockRange, Held, Missing, ranges};
@@ -13,62 +15,63 @@ use alloc::vec::Vec;
 use anser_machine::{Count, Lsn, Outbox, TableId};
 use bytes::Bytes;
 
-/// Most keys of one batch: with that many, each in a block of its own of the usual size, it holds a few megabytes.
+/// Maximum keys per batch. At one typical block per key, a batch then holds a few megabytes.
 pub const BATCH_KEYS_MAX: usize = 1024;
 
-/// Keys that are looked up together.
+/// A set of keys that are looked up together, with the blocks fetched so far.
 #[derive(Debug)]
 pub struct Batch {
     keys: Vec<StoreKey>,
     held: Held,
-    /// Whether it was looked at before: filters and cache are counted once.
+    /// Whether this is a repeated attempt. Bloom filter and cache metrics count only the first.
     begun: bool,
 }
 
-/// What is known of a key of a batch.
+/// The result for one key of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// Its whole encoded state, if it has one.
+    /// The complete encoded state, if the key has one.
     pub state: Option<Bytes>,
-    /// It survives a power cut once the log is synced through here; none if it does already.
+    /// The state is durable once the log is synced up to this LSN; `None` if it is known to be durable.
     pub lsn: Option<Lsn>,
 }
 
-/// How a batch stands.
+/// The result of [`Engine::batch`].
 #[derive(Debug)]
 pub enum Batched {
-    /// It is complete: what was found, in the order of the keys.
+    /// The results, in the order of the keys.
     Done(Vec<Found>),
-    /// These ranges of blocks must be fetched first: [`Batch::hold`] each, then [`Engine::batch`] again.
+    /// Fetch these ranges, pass each to [`Batch::hold`], and call [`Engine::batch`] again.
     Fetch(Vec<BlockRange>),
-    /// A block that is not what a table's block can be: the copy is damaged.
+    /// A block is malformed, so the replica is corrupt.
     Damaged {
-        /// The table.
+        /// The SSTable.
         table: TableId,
-        /// Its block.
+        /// The block number.
         block: u32,
     },
 }
 
 impl Batch {
-    /// Of these keys, in any order; none if there are more than [`BATCH_KEYS_MAX`].
+    /// Creates a batch of keys in any order. Returns `None` for more than [`BATCH_KEYS_MAX`].
     pub fn new(keys: Vec<StoreKey>) -> Option<Batch> {
         (keys.len() <= BATCH_KEYS_MAX).then(|| Batch { keys, held: Held::default(), begun: false })
     }
 
-    /// Its keys.
+    /// The keys, in the order given.
     pub fn keys(&self) -> &[StoreKey] {
         &self.keys
     }
 
-    /// Takes what a range came to. Nothing of a table that is gone: it is looked for anew.
+    /// Stores the blocks fetched for a range. If the SSTable no longer exists, pass none; the keys are then
+    /// looked up again.
     pub fn hold(&mut self, range: &BlockRange, contents: Vec<Bytes>) {
         self.held.hold(range, contents);
     }
 }
 
 impl Engine {
-    /// Looks a batch up as of now, as far as its blocks are here.
+    /// Looks up all keys in the current state, or lists the blocks that are still needed.
     pub fn batch(&mut self, batch: &mut Batch, out: &mut Outbox) -> Batched {
         let counts = !core::mem::replace(&mut batch.begun, true);
         let mut missing = BTreeSet::new();
@@ -91,7 +94,7 @@ impl Engine {
         }
     }
 
-    /// Looks a key up in tables; none if a block is missing.
+    /// Looks up a key in the SSTables. Returns `None`, and extends `missing`, if a block is needed.
     fn in_held(
         &mut self,
         key: &StoreKey,

@@ -1,4 +1,5 @@
-//! Blocks that a scan or a batch has fetched: neighbours of a table in one request, kept for as long as they may be needed.
+//! Block fetches for scans and batches: coalesces adjacent blocks into one request, and holds the fetched
+//! blocks while they are needed.
 
 use crate::cache::Cache;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -6,13 +7,14 @@ use alloc::vec::Vec;
 use anser_machine::{DiskRequest, FETCH_BYTES_MAX, TableId, Ticket};
 use bytes::Bytes;
 
-/// Most blocks of one request, of the size that blocks have as a rule.
+/// Maximum blocks per request, assuming blocks of the usual size.
 pub(super) const RANGE_BLOCKS_MAX: usize = FETCH_BYTES_MAX / crate::table::BLOCK_BYTES;
 
-/// A range of so many blocks is worth a second thread, though both may read the row where it is cut.
+/// A range of this many blocks is worth splitting across two threads, although both may read the row at the
+/// split.
 const SPLIT_BLOCKS_MIN: usize = 16;
 
-/// Neighbouring blocks of a table, at least one, that are fetched by one request.
+/// One or more adjacent blocks of an SSTable, fetched by one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockRange {
     table: TableId,
@@ -20,12 +22,11 @@ pub struct BlockRange {
 }
 
 impl BlockRange {
-    /// Of these; none without any.
     fn new(table: TableId, blocks: Vec<u32>) -> Option<BlockRange> {
         (!blocks.is_empty()).then_some(BlockRange { table, blocks })
     }
 
-    /// Two halves of it, if it is long: more than one thread reads.
+    /// Splits a long range in two, so that two threads read it.
     pub(super) fn halves(mut self) -> impl Iterator<Item = BlockRange> {
         let half = self.blocks.len() / 2;
         let rest =
@@ -34,22 +35,22 @@ impl BlockRange {
         core::iter::once(self).chain(rest)
     }
 
-    /// Its blocks' places.
+    /// The SSTable and number of each block.
     pub(super) fn places(&self) -> impl Iterator<Item = (TableId, u32)> {
         self.blocks.iter().map(|block| (self.table, *block))
     }
 
-    /// The table.
+    /// The SSTable to read.
     pub fn table(&self) -> TableId {
         self.table
     }
 
-    /// The table, and the first block's number.
+    /// The SSTable and the number of the first block.
     pub fn place(&self) -> (TableId, u32) {
         (self.table, self.blocks.first().copied().unwrap_or_default())
     }
 
-    /// What to ask the disk.
+    /// The disk request for the range.
     pub fn request(&self, ticket: Ticket) -> DiskRequest {
         let (table, block) = self.place();
         let count = u32::try_from(self.blocks.len()).unwrap_or(u32::MAX);
@@ -57,10 +58,10 @@ impl BlockRange {
     }
 }
 
-/// A block that is missing: its table, its place there, its number.
+/// A block to fetch: its SSTable, index position and number.
 pub(super) type Missing = (TableId, usize, u32);
 
-/// Ranges of blocks that are missing, neighbours together. They come by table and place.
+/// Coalesces blocks into ranges. The input must be grouped by SSTable and ordered by index position.
 pub(super) fn ranges(missing: impl IntoIterator<Item = Missing>) -> Vec<BlockRange> {
     let mut ranges: Vec<(TableId, usize, Vec<u32>)> = Vec::new();
     for (table, place, block) in missing {
@@ -75,7 +76,7 @@ pub(super) fn ranges(missing: impl IntoIterator<Item = Missing>) -> Vec<BlockRan
     ranges.into_iter().filter_map(|(table, _, blocks)| BlockRange::new(table, blocks)).collect()
 }
 
-/// Blocks that came.
+/// The blocks fetched for one scan or batch.
 #[derive(Debug, Default)]
 pub(super) struct Held {
     blocks: BTreeMap<(TableId, u32), Bytes>,
@@ -83,7 +84,7 @@ pub(super) struct Held {
 }
 
 impl Held {
-    /// Takes what a range came to: its first blocks, or all of them.
+    /// Stores the blocks fetched for a range, which may be only a prefix of it.
     pub fn hold(&mut self, range: &BlockRange, contents: Vec<Bytes>) {
         for (place, content) in range.places().zip(contents) {
             self.bytes += content.len();
@@ -92,28 +93,27 @@ impl Held {
         }
     }
 
-    /// A block, if it came.
     pub fn get(&self, table: TableId, block: u32) -> Option<&Bytes> {
         self.blocks.get(&(table, block))
     }
 
-    /// Bytes of all of them.
+    /// The total size of the blocks.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Bytes of one, on an average; none if there is none.
+    /// The mean block size, if there are any blocks.
     pub fn average(&self) -> Option<usize> {
         self.bytes.checked_div(self.blocks.len())
     }
 
-    /// Lets go of all but these.
+    /// Releases all blocks except the `useful` ones.
     pub fn retain(&mut self, useful: &BTreeSet<(TableId, u32)>) {
         self.blocks.retain(|place, _| useful.contains(place));
         self.bytes = self.blocks.values().map(Bytes::len).sum();
     }
 
-    /// Hands everything over.
+    /// Moves all blocks into the cache.
     pub fn cache(&mut self, cache: &mut Cache) {
         for ((table, block), content) in core::mem::take(self).blocks {
             cache.insert(table, block, content);

@@ -1,9 +1,10 @@
-//! Dropping hash trees with all their data: from memory at once, and from tables as far as anybody sees.
+//! Dropping Merkle trees with all their data: removes it from the memtable, and hides it in SSTables.
 //!
-//! Keeps: from the moment of the request nothing of it shows that was there before, whatever comes of flushes and merges that were under
-//! way: the disk answers in the order in which its tables count, so all that come before its answer are older than the drop, and for
-//! those after it the disk tells what is void in them. Deliberately absent: a refusal of writes between request and answer, which is
-//! the caller's.
+//! Invariant: once a drop is requested, no earlier data of its trees is visible, even if flushes or
+//! compactions were in flight. The disk replies in the order of its manifest changes, so SSTables reported
+//! before the drop's reply predate the drop. For later ones, the disk lists the dropped trees.
+//!
+//! Deliberately absent: refusing writes between request and reply, which is the caller's duty.
 
 use super::{Engine, Trees};
 use crate::leaves::tree_of;
@@ -13,17 +14,17 @@ use anser_machine::{DiskRequest, Group, Lsn};
 use anser_model::merkle::TreeId;
 use anser_model::{KeyspaceId, PartitionId};
 
-/// After so many requests a memtable is written, however little is in it: with it the log goes in which the dropped keys are, and the
-/// marks that tell so.
+/// After this many drops a memtable is flushed regardless of its size. That releases the log records of the
+/// dropped keys, and with them the drop markers.
 pub(super) const DROPS_MAX: usize = 256;
 
-/// Whether a key is of one of these trees.
+/// Whether a key belongs to one of the dropped trees.
 pub(super) fn is_dropped(dropped: &[Trees], key: &[u8]) -> bool {
     !dropped.is_empty()
         && tree_of(key).is_some_and(|(tree, _)| dropped.iter().any(|trees| trees.contains(&tree)))
 }
 
-/// Those of a group.
+/// The dropped trees that belong to a partition group.
 pub(super) fn trees_in<'a>(dropped: impl Iterator<Item = &'a Trees>, group: Group) -> Vec<TreeId> {
     let first = |partition: PartitionId| TreeId { partition, keyspace: KeyspaceId(0) };
     let last = |partition: PartitionId| TreeId { partition, keyspace: KeyspaceId(u32::MAX) };
@@ -33,14 +34,14 @@ pub(super) fn trees_in<'a>(dropped: impl Iterator<Item = &'a Trees>, group: Grou
 }
 
 impl Engine {
-    /// The trees of which it holds something, as far as tables and memtables tell. (A tree is not told of whose keys are all without a live
-    /// version: nobody is shown those.)
+    /// The trees that have data, according to SSTables and memtables. A tree whose keys have no live version
+    /// may be omitted, since reads return none of them.
     pub fn trees(&self) -> impl Iterator<Item = TreeId> + '_ {
         self.trees.ids()
     }
 
-    /// Nothing of these trees is here any more. What to ask the disk, so that it stays so; the log ends at `through`. Until
-    /// [`Engine::trees_dropped`] nothing may be inserted into them.
+    /// Drops the trees, and returns the disk request that makes the drop durable. `through` is the last LSN.
+    /// The caller must not insert into these trees until [`Engine::trees_dropped`].
     #[must_use]
     pub fn drop_trees(&mut self, trees: Trees, through: Lsn) -> DiskRequest {
         self.generation += 1;
@@ -52,7 +53,7 @@ impl Engine {
         DiskRequest::DropTrees { trees, through, is_log_done: self.active.is_empty() }
     }
 
-    /// The disk has dropped the trees that it was asked to drop first.
+    /// Records that the oldest drop in flight is durable.
     pub fn trees_dropped(&mut self) {
         self.dropping.pop_front();
     }

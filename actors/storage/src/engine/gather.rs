@@ -1,4 +1,4 @@
-//! Filling a page: a merge of all sources, of which the newest state of each key counts.
+//! Fills a scan page by merging memtables and SSTables in key order, keeping the newest state of each key.
 
 use super::scan::{Page, Scan};
 use super::walk::{Source, Stop};
@@ -10,7 +10,7 @@ use anser_machine::Lsn;
 use bytes::Bytes;
 use core::cmp::Ordering;
 
-/// What was gathered: all keys one behind the other, where each ends, and its state.
+/// A page under construction: the concatenated keys, and each key's end offset and state.
 #[derive(Default)]
 struct Gathered {
     keys: Vec<u8>,
@@ -35,20 +35,20 @@ impl Gathered {
         let mut start = 0;
         let entry = |(end, state): (usize, Bytes)| {
             let key = keys.slice(core::mem::replace(&mut start, end)..end);
-            // What is no store key was never written.
+            // Invalid store keys are never written.
             Some((StoreKey::parse(key)?, state))
         };
         self.entries.into_iter().filter_map(entry).collect()
     }
 }
 
-/// The smallest key that sources stand at, the newest of them first.
+/// The smallest current key among the sources, from the newest source that has it.
 struct Smallest<'a> {
     source: usize,
     key: &'a [u8],
     state: StateIn<'a>,
     lsn: Option<Lsn>,
-    /// Whether another source stands at it too.
+    /// Whether an older source is at the same key.
     is_shared: bool,
 }
 
@@ -67,7 +67,7 @@ fn smallest<'a>(sources: &'a mut [Source<'_>]) -> Option<Smallest<'a>> {
     smallest
 }
 
-/// Fills a page.
+/// Merges the sources until the page is full or the scan ends.
 pub(super) fn gather(sources: &mut [Source<'_>], scan: &Scan, cache: &Cache) -> Result<Page, Stop> {
     for source in &mut *sources {
         if let Source::Table(walk) = source {
@@ -84,7 +84,7 @@ pub(super) fn gather(sources: &mut [Source<'_>], scan: &Scan, cache: &Cache) -> 
         gathered.push(next.key, next.state.share());
         page.lsn = page.lsn.max(next.lsn);
         let (source, is_shared) = (next.source, next.is_shared);
-        // The older ones have it no further down.
+        // Only this source and older ones can be at the key.
         for (place, other) in sources.iter_mut().enumerate().skip(source) {
             let has_it = |other: &mut Source<'_>| {
                 is_shared && other.peek().is_some_and(|(key, ..)| key == gathered.last_key())

@@ -1,8 +1,11 @@
-//! The hash trees of a shard's copies, in memory: sums of what the tables and the memtables change.
+//! A shard's in-memory Merkle trees, maintained as the sum of the deltas of its SSTables and memtables.
 //!
-//! A tree is as deep as its keys want and its tables allow: their changes can be made coarser, not finer. So what a table
-//! tells finer than the tree is today is kept beside it until the tree is as deep, and all else that it tells is forgotten.
-//! Keeps: a tree is that of what look-ups find, at every moment. Deliberately absent: building a tree from a table's keys.
+//! A tree's depth follows its key count, but is limited by its SSTables, because a delta can be coarsened but
+//! not refined. SSTable deltas that are finer than the tree stay in memory until the tree reaches their
+//! depth; the rest are discarded once applied.
+//!
+//! Invariant: each tree always matches the results of lookups. Deliberately absent: building a tree by
+//! reading an SSTable's keys.
 
 use super::tables::Tables;
 use super::{Engine, Waiting};
@@ -15,11 +18,11 @@ use anser_model::merkle::{Fingerprint, Tally, Tree, TreeId, depth_for};
 use anser_model::{KeyspaceId, PartitionId};
 use bytes::Bytes;
 
-/// A tree, and when it is to be deeper.
+/// A Merkle tree with its growth threshold.
 #[derive(Debug)]
 struct Grown {
     tree: Tree,
-    /// With more keys than this it is looked at whether it can be.
+    /// Above this number of keys, the engine tries to deepen the tree.
     keys_max: i64,
 }
 
@@ -29,14 +32,14 @@ impl Grown {
     }
 }
 
-/// See the module.
+/// A shard's Merkle trees, one per partition and keyspace.
 #[derive(Debug, Default)]
 pub(super) struct MerkleTrees {
     trees: BTreeMap<TreeId, Grown>,
 }
 
 impl MerkleTrees {
-    /// A key counts as `new`, and did as `old`. The tree, if it is to be looked at whether it can be deeper.
+    /// Replaces a key's fingerprint. Returns the key's tree if that has passed its growth threshold.
     fn change(&mut self, key: &[u8], old: Fingerprint, new: Fingerprint) -> Option<TreeId> {
         let (id, within) = tree_of(key)?;
         let grown = self.trees.entry(id).or_insert_with(|| Grown::new(0));
@@ -44,34 +47,33 @@ impl MerkleTrees {
         (grown.tree.root().keys > grown.keys_max).then_some(id)
     }
 
-    /// How deep each tree should be.
+    /// The depth that suits each tree's key count.
     pub fn depths(&self) -> Depths {
         let depth = |grown: &Grown| depth_for(count(grown.tree.root().keys));
         self.trees.iter().map(|(id, grown)| (*id, depth(grown))).collect()
     }
 
-    /// How deep a tree is; none if there is none.
+    /// The current depth of a tree, if it exists.
     pub fn depth(&self, id: TreeId) -> Option<u8> {
         self.trees.get(&id).map(|grown| grown.tree.depth())
     }
 
-    /// With more keys than this it is looked at whether a tree can be deeper; none if there is none.
+    /// The growth threshold of a tree, if it exists.
     #[cfg(test)]
     pub fn keys_max(&self, id: TreeId) -> Option<i64> {
         self.trees.get(&id).map(|grown| grown.keys_max)
     }
 
-    /// All of them.
     pub fn ids(&self) -> impl Iterator<Item = TreeId> + '_ {
         self.trees.keys().copied()
     }
 
-    /// These are no more.
+    /// Removes the given trees.
     pub fn forget(&mut self, trees: &BTreeSet<TreeId>) {
         trees.iter().for_each(|tree| drop(self.trees.remove(tree)));
     }
 
-    /// Those of a group.
+    /// The trees of a partition group.
     fn of(&self, group: Group) -> Vec<TreeId> {
         self.trees.keys().copied().filter(|id| group_of(id.partition) == group).collect()
     }
@@ -81,7 +83,7 @@ impl MerkleTrees {
     }
 }
 
-/// The entries of a memtable from a beginning of keys on, as far as they begin so.
+/// The memtable entries whose keys start with `prefix`.
 fn beginning<'a>(entries: &'a Entries, prefix: &'a [u8]) -> impl Iterator<Item = (&'a Bytes, &'a Stored)> {
     let from = Headed::from(Bytes::copy_from_slice(prefix));
     let entries = entries.range(&from).map(|(key, stored)| (key.as_bytes(), stored));
@@ -89,18 +91,18 @@ fn beginning<'a>(entries: &'a Entries, prefix: &'a [u8]) -> impl Iterator<Item =
 }
 
 impl Engine {
-    /// The hash tree of a copy of a partition's keyspace: the keys that are here now, on their way to the disk or on it. None
-    /// if there never was one since the start.
+    /// The Merkle tree of a keyspace in a partition, including writes that are not yet durable. `None` if the
+    /// tree has had no keys since startup.
     pub fn leaves(&self, partition: PartitionId, keyspace: KeyspaceId) -> Option<&Tree> {
         self.trees.trees.get(&TreeId { partition, keyspace }).map(|grown| &grown.tree)
     }
 
-    /// Bytes of hash trees, and of what tables tell that is finer than they are.
+    /// The memory used by Merkle trees and retained SSTable deltas.
     pub fn tree_bytes(&self) -> usize {
         self.trees.bytes() + self.tables.leaf_bytes()
     }
 
-    /// A key counts as `new`, and did as `old`.
+    /// Replaces a key's fingerprint in its tree, and deepens the tree if it has outgrown its depth.
     pub(super) fn count(&mut self, key: &StoreKey, old: Fingerprint, new: Fingerprint) {
         if let Some(outgrown) = self.trees.change(key.as_bytes(), old, new) {
             self.deepen(outgrown);
@@ -108,9 +110,11 @@ impl Engine {
         }
     }
 
-    /// The key's state that was written last before a record that is read back: that of memory, or of tables, which the record
-    /// remembers. Where its group has no tables any more, they were lost after the record was written: so a
-    /// loss needs no mark in the manifest, which only the right flush could clear.
+    /// The state that a replayed record supersedes: the one in a memtable, or else the SSTable state that the
+    /// record describes.
+    ///
+    /// If the group has no SSTables, they were wiped after the record was written. A wipe therefore needs no
+    /// marker in the manifest, which only one particular flush could clear.
     pub(super) fn voided(&self, key: &StoreKey, remembered: Voided) -> Voided {
         match self.stored(key) {
             Some(stored) => Voided::of(&stored.state, stored.counts),
@@ -119,7 +123,8 @@ impl Engine {
         }
     }
 
-    /// Tables came: the trees of their groups are made of them, or as deep as they are now known.
+    /// Updates the trees of groups that received SSTables: builds them if `are_new`, and deepens them if
+    /// possible.
     pub(super) fn tables_came(&mut self, groups: &BTreeSet<Group>, are_new: bool) {
         for group in groups {
             if are_new {
@@ -135,19 +140,19 @@ impl Engine {
         }
     }
 
-    /// Makes a tree as deep as its keys want, and its tables allow.
+    /// Deepens a tree as far as its key count requires and its SSTables allow.
     fn deepen(&mut self, id: TreeId) {
         let Some(grown) = self.trees.trees.get_mut(&id) else { return };
         let wanted = depth_for(count(grown.tree.root().keys));
         let depth = wanted.min(self.tables.depth_of(id));
-        // Until other tables come it is looked at no more.
+        // If the SSTables limit the depth, do not try again until they change.
         grown.keys_max = if depth < wanted { i64::MAX } else { keys_at(depth) };
         if depth > grown.tree.depth() {
             self.rebuild(id, depth);
         }
     }
 
-    /// Sums a tree up, at a depth that all its tables tell.
+    /// Recomputes a tree from the deltas, at a depth that all its SSTables support.
     fn rebuild(&mut self, id: TreeId, depth: u8) {
         let mut tree = Tree::new(depth);
         self.tables.add_to(id, &mut tree);
@@ -167,7 +172,7 @@ impl Engine {
         }
     }
 
-    /// A group has lost its tables, and memtables on their way into some: what is left is the active memtable.
+    /// Recomputes a wiped group's trees from the active memtable alone.
     pub(super) fn count_anew(&mut self, group: Group) {
         let first = Headed::from(Bytes::copy_from_slice(&first_of(group)));
         self.active.replaces_nothing(first, |key| group_of_key(key) == Some(group));
@@ -178,20 +183,20 @@ impl Engine {
         }
     }
 
-    /// What memory holds of a key.
+    /// The newest memtable entry of a key.
     pub(super) fn stored(&self, key: &StoreKey) -> Option<&Stored> {
         let frozen = || self.waiting.iter().rev().find_map(|waiting: &Waiting| waiting.get(key));
         self.active.get(key).or_else(frozen)
     }
 }
 
-/// The beginning of the first keys of a group.
+/// The key prefix of a group's first partition.
 fn first_of(group: Group) -> [u8; 2] {
     partitions_of(group).next().map_or([0; 2], |partition| partition.0.to_be_bytes())
 }
 
 impl Tables {
-    /// Keeps of what a group's tables tell only what is finer than the trees are.
+    /// Discards the deltas of a group's SSTables that are no finer than their trees.
     fn forget_leaves(&mut self, group: Group, trees: &MerkleTrees) {
         for open in self.in_group_mut(group) {
             open.leaves.retain(|id, delta| trees.depth(id).is_none_or(|depth| delta.depth() > depth));

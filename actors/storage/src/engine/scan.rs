@@ -1,10 +1,11 @@
-//! An ordered walk through a partition, page by page.
+//! Paged, ordered scans of a partition, with read-ahead.
 //!
-//! Keeps: a page shows what the partition held at one moment, the one at which it was given: blocks of tables never change,
-//! and everything else is looked at in one step. The next page is of a later moment. Between two pages a scan knows where the
-//! last one ended, and holds blocks for the next: once a page's own blocks are here it asks for those behind them, so that the
-//! disk reads on while the page is gathered and shown. Deliberately absent: anything that must be kept from page to page. A
-//! new scan that begins behind a key shows the same.
+//! Invariant: each page is a snapshot of the moment at which it is returned, because blocks are immutable and
+//! everything else is read in a single step. Different pages are different snapshots.
+//!
+//! Once a page's blocks have arrived, the scan requests those of the next page, so the disk works while the
+//! page is merged and sent. Between pages a scan keeps only its position and those blocks. Neither is
+//! essential: a new scan that starts after the last key returns the same page.
 
 use super::block_range::{BlockRange, Held, Missing, RANGE_BLOCKS_MAX, ranges};
 use super::gather::gather;
@@ -19,65 +20,66 @@ use anser_model::PartitionId;
 use bytes::Bytes;
 use core::ops::Range;
 
-/// Blocks that are asked for beyond what a page should take of a table: it begins and ends within one.
+/// Blocks requested beyond an SSTable's estimated share of a page, since a page starts and ends mid-block.
 const SPARE_BLOCKS: usize = 2;
-/// What is in a block as a rule: it ends before the entry that it has no room for.
+/// Typical fill of a block, which ends before the first entry that does not fit.
 const FILLED_BYTES: usize = BLOCK_BYTES / 4 * 3;
-/// A scan that holds blocks of more than so many pages does not read ahead: those of large states are large.
+/// Read-ahead stops while the scan holds this many pages' worth of blocks, as it may with large states.
 const HELD_PAGES_MAX: usize = 3;
-/// Times that what is asked for at least is doubled.
+/// Bound on how often the minimum request size doubles within one page.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// A walk through a partition.
+/// The state of a scan through one partition.
 #[derive(Debug)]
 pub struct Scan {
-    /// The first key bytes to be shown.
+    /// Inclusive lower bound of the next page.
     pub(super) from: Bytes,
-    /// The first ones that are past the partition; none for the last one.
+    /// Exclusive upper bound; `None` if the scan runs to the end of the last possible partition.
     pub(super) to: Option<Bytes>,
     pub(super) entries_max: usize,
     pub(super) bytes_max: usize,
     pub(super) held: Held,
-    /// Blocks that were asked for and have not come.
+    /// Blocks in flight.
     asked: BTreeSet<(TableId, u32)>,
-    /// Those of them that the present page should need.
+    /// The blocks in flight that the current page is expected to need.
     pub(super) needs: BTreeSet<(TableId, u32)>,
-    /// How often the present page has asked for what it needs.
+    /// The number of fetch rounds for the current page.
     rounds: u32,
-    /// Whether it has asked for what the next one should need.
+    /// Whether the blocks of the next page were requested.
     has_read_ahead: bool,
 }
 
-/// A part of a partition, in key order.
+/// Consecutive entries of a partition, in key order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// Keys and their whole encoded states. All keys of a page are parts of one allocation.
+    /// Keys with their complete encoded states. The keys share one allocation.
     pub entries: Vec<(StoreKey, Bytes)>,
-    /// What it shows survives a power cut once the log is synced through here; none if it does already.
+    /// The page is durable once the log is synced up to this LSN; `None` if it is known to be durable.
     pub lsn: Option<Lsn>,
-    /// Whether the partition has more keys behind the last one.
+    /// Whether more keys follow.
     pub more: bool,
 }
 
-/// How a scan stands.
+/// The result of [`Engine::scan`].
 #[derive(Debug)]
 pub enum Scanned {
-    /// The next page. The scan stands behind it.
+    /// The next page. The scan has advanced past it.
     Page(Page),
-    /// These ranges of blocks are to be fetched, [`Scan::hold`] each. Once it is ready, [`Engine::scan`] again: it may be at once.
+    /// Fetch these ranges and pass each to [`Scan::hold`]. Call [`Engine::scan`] again once
+    /// [`Scan::is_ready`], which may be immediately.
     Fetch(Vec<BlockRange>),
-    /// A block that is not what a table's block can be: the copy is damaged.
+    /// A block is malformed, so the replica is corrupt.
     Damaged {
-        /// The table.
+        /// The SSTable.
         table: TableId,
-        /// Its block.
+        /// The block number.
         block: u32,
     },
 }
 
 impl Scan {
-    /// Through a partition from behind a key. A page ends with so many entries or bytes, and has at least one entry if there is
-    /// any.
+    /// Starts a scan of a partition, after the given key if any. A page ends on reaching `entries_max` or
+    /// `bytes_max`, but contains at least one entry if any remain.
     pub fn new(
         partition: PartitionId,
         after: Option<&StoreKey>,
@@ -89,7 +91,7 @@ impl Scan {
         Scan::between(from, partition.0.checked_add(1).map(prefix), entries_max, bytes_max)
     }
 
-    /// The same from these bytes of a key on, up to others, if any, within a partition.
+    /// Like [`Scan::new`], for the encoded keys in `from..to`, which must lie within one partition.
     pub fn between(from: Bytes, to: Option<Bytes>, entries_max: usize, bytes_max: usize) -> Scan {
         Scan {
             from,
@@ -104,12 +106,12 @@ impl Scan {
         }
     }
 
-    /// Whether its next page begins and ends there.
+    /// Whether the remaining range of the scan is exactly `from..to`.
     pub fn is_between(&self, from: &Bytes, to: Option<&Bytes>) -> bool {
         self.from == *from && self.to.as_ref() == to
     }
 
-    /// Takes what a range came to: all of it, its first blocks, or, if its table is gone, nothing.
+    /// Stores the blocks fetched for a range: all of them, a prefix, or none if the SSTable no longer exists.
     pub fn hold(&mut self, range: &BlockRange, contents: Vec<Bytes>) {
         for place in range.places() {
             self.asked.remove(&place);
@@ -118,7 +120,7 @@ impl Scan {
         self.held.hold(range, contents);
     }
 
-    /// Whether no block is to come that its page needs.
+    /// Whether no block that the current page needs is still in flight.
     pub fn is_ready(&self) -> bool {
         self.needs.is_empty()
     }
@@ -127,7 +129,7 @@ impl Scan {
         self.to.as_ref().is_some_and(|to| key >= to.as_ref())
     }
 
-    /// What to ask for, to have these blocks: nothing that was asked for.
+    /// The ranges to request for the wanted blocks, excluding blocks in flight.
     fn ask(&mut self, wanted: Vec<Missing>) -> Vec<BlockRange> {
         let mut ranges =
             ranges(wanted.into_iter().filter(|(table, _, block)| self.asked.insert((*table, *block))));
@@ -137,12 +139,12 @@ impl Scan {
         }
     }
 
-    /// Whether what it holds leaves room for another page.
+    /// Whether the held blocks leave memory for another page.
     fn may_read_ahead(&self) -> bool {
         self.held.bytes() < self.bytes_max.min(FETCH_BYTES_MAX).saturating_mul(HELD_PAGES_MAX)
     }
 
-    /// Stands behind a page, and keeps what the next one may need.
+    /// Advances past a page, keeping only the blocks that the next page may need.
     fn turn(&mut self, last: &StoreKey, useful: &BTreeSet<(TableId, u32)>) {
         self.from = last.behind();
         (self.rounds, self.has_read_ahead) = (0, false);
@@ -151,7 +153,7 @@ impl Scan {
 }
 
 impl Engine {
-    /// Gathers the next page as of now, as far as its blocks are here.
+    /// Returns the next page in the current state, or lists the blocks to fetch first.
     pub fn scan(&mut self, scan: &mut Scan) -> Scanned {
         if !scan.is_ready() {
             return Scanned::Fetch(Vec::new());
@@ -182,7 +184,7 @@ impl Engine {
         }
     }
 
-    /// What a scan looks at, the newest first: of equal keys the first source has the newest state.
+    /// The memtables and SSTables of a scan, newest first.
     fn sources(&self, scan: &Scan) -> Vec<Source<'_>> {
         let start = Headed::from(scan.from.clone());
         let mut sources: Vec<Source<'_>> = Vec::new();
@@ -199,8 +201,8 @@ impl Engine {
         sources
     }
 
-    /// The ranges that a page of so many bytes so far goes on with: of each table its share of what is left of the page. Where
-    /// that was too little, more and more.
+    /// The ranges needed to complete a page that has `bytes` so far. Each SSTable contributes its share of
+    /// the remainder, with a minimum that doubles in each round.
     fn needed(&self, sources: &[Source<'_>], bytes: usize, scan: &mut Scan) -> Vec<BlockRange> {
         let least = SPARE_BLOCKS << scan.rounds.min(DOUBLINGS_MAX);
         scan.rounds += 1;
@@ -211,14 +213,15 @@ impl Engine {
         scan.ask(missing)
     }
 
-    /// The ranges behind those of a page, as many.
+    /// The ranges to read ahead: as many blocks again, after those of the current page.
     fn ahead(&self, sources: &[Source<'_>], scan: &mut Scan) -> Vec<BlockRange> {
         let share = shares(sources, 0, scan);
         let missing = self.missing(sources, scan, |walk| share(walk)..2 * share(walk));
         scan.ask(missing)
     }
 
-    /// Those of these blocks of each table, counted from where a scan stands in it, that are not here.
+    /// The blocks that are neither held nor cached, within a range relative to the scan's position in each
+    /// SSTable.
     fn missing(
         &self,
         sources: &[Source<'_>],
@@ -229,7 +232,8 @@ impl Engine {
     }
 }
 
-/// How many blocks of each table a page of so many bytes so far should take: a share by those that it has left.
+/// Estimates how many blocks each SSTable contributes to the rest of a page that has `bytes` so far, in
+/// proportion to its remaining blocks.
 fn shares(sources: &[Source<'_>], bytes: usize, scan: &Scan) -> impl Fn(&Walk<'_>) -> usize + use<> {
     let left = walks(sources).map(Walk::left).sum::<usize>().max(1);
     let block_bytes = scan.held.average().unwrap_or_default().max(FILLED_BYTES);

@@ -1,4 +1,4 @@
-//! One shard's tables, by group, the newest first.
+//! The open SSTables of one shard, by partition group and newest first.
 
 use crate::leaves::{Leaves, behind, count, is_too_coarse, prefix_of};
 use crate::store_key::{group_of, group_of_key};
@@ -11,7 +11,7 @@ use anser_machine::{Group, StoredTable, TableId, TableSummary};
 use anser_model::merkle::{DEPTH_MAX, Delta, Tree, TreeId};
 use bytes::Bytes;
 
-/// A table that is open.
+/// An SSTable's in-memory metadata and statistics.
 #[derive(Debug)]
 pub(super) struct Open {
     pub table: Table,
@@ -20,24 +20,24 @@ pub(super) struct Open {
     held: u64,
     voids: u64,
     pruned: u64,
-    /// The hash trees that it changes: how finely it tells that, and by how many keys.
+    /// For each Merkle tree that it changes: the depth of the delta and the change in key count.
     trees: Vec<(TreeId, u8, i64)>,
-    /// Those of its changes that are finer than the trees are.
+    /// Its deltas that are finer than their trees.
     pub leaves: Leaves,
-    /// What of it was dropped.
+    /// Its dropped trees.
     pub void: VoidTrees,
-    /// About how many bytes of it that are.
+    /// Estimated bytes on disk that belong to dropped trees.
     dropped: u64,
 }
 
-/// With dropped trees of so many keyspaces a table is worth to be written anew, however little it holds of them: so what is kept of
-/// that stays small.
+/// An SSTable with dropped trees in this many keyspaces counts as entirely dropped. That forces a rewrite,
+/// and bounds the memory used to track them.
 const VOID_KEYSPACES_MAX: usize = 64;
-/// Blocks in which a tree may begin and end, and others too.
+/// A tree's first and last block, which it may share with other trees.
 const SHARED_BLOCKS: usize = 2;
 
 impl Open {
-    /// Trees of its group are void in it from now on.
+    /// Hides trees of this SSTable's group, and updates the estimate of dropped bytes.
     fn drop_trees(&mut self, trees: impl Iterator<Item = TreeId>) {
         let all = self.table.block_count().max(1);
         let mut blocks: usize = 0;
@@ -46,10 +46,10 @@ impl Open {
                 continue;
             }
             let within = self.table.blocks_between(&prefix_of(tree), &behind(tree));
-            // Of a tree that it tells no change of it hardly has a key, or the one for which it was kept (`compaction/merge.rs`).
+            // Without a delta the tree has few keys here, perhaps only a placeholder (`compaction/merge.rs`).
             let is_told = self.trees.iter().any(|(told, ..)| *told == tree);
             blocks += if is_told { within } else { within.saturating_sub(SHARED_BLOCKS) };
-            // One that was pruned may tell of a tree whose keys it has no more.
+            // A pruned SSTable may have a delta for a tree without any of its keys.
             if within > 0 || is_told {
                 self.void.add(tree);
             }
@@ -65,7 +65,7 @@ impl Open {
         }
     }
 
-    /// The place and the number of the block that holds a key if the table does.
+    /// The index position and number of the block that would contain a key, unless the key is dropped.
     pub fn place_of(&self, key: &[u8]) -> Option<(usize, u32)> {
         if self.void.hide(key) { None } else { self.table.place_of(key) }
     }
@@ -75,15 +75,15 @@ fn wide(count: usize) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX)
 }
 
-/// See the module.
+/// A shard's SSTables.
 #[derive(Debug, Default)]
 pub(super) struct Tables {
     groups: BTreeMap<Group, Vec<Open>>,
 }
 
 impl Tables {
-    /// Takes tables away and others in; nothing is changed if one of those can't be opened. Of those that come, `dropped` names trees of
-    /// their group that are void too.
+    /// Removes and adds SSTables, or changes nothing if an added one cannot be opened. `dropped` lists
+    /// further trees to hide in the added SSTables of a group.
     pub fn replace(
         &mut self,
         removed: &[TableId],
@@ -127,34 +127,34 @@ impl Tables {
         Ok(())
     }
 
-    /// The next place, from a key on, where tables may have keys that can be forgotten at a time.
+    /// The first position at or after `key` where SSTables may contain a tombstone, or a value expired by
+    /// `at_ms`.
     pub fn dead_from(&self, key: &[u8], at_ms: u64) -> Option<Bytes> {
         let from = group_of_key(key).unwrap_or_default();
         let groups = self.groups.range(from..);
-        // Groups come in the order of their keys.
+        // Groups are in key order.
         groups
             .filter_map(|(_, tables)| tables.iter().filter_map(|open| open.table.dead_from(key, at_ms)).min())
             .map(|found| Bytes::copy_from_slice(found.max(key)))
             .next()
     }
 
-    /// Takes a group's tables away.
+    /// Removes all SSTables of a group.
     pub fn drop_group(&mut self, group: Group) {
         self.groups.remove(&group);
     }
 
-    /// The group of a table.
+    /// The partition group of an SSTable.
     pub fn group_of(&self, table: TableId) -> Option<Group> {
         let holds = |tables: &Vec<Open>| tables.iter().any(|open| open.table.id() == table);
         self.groups.iter().find(|(_, tables)| holds(tables)).map(|(group, _)| *group)
     }
 
-    /// The tables that may hold a key, the newest first.
+    /// The SSTables of a key's group, newest first.
     pub fn of(&self, key: &[u8]) -> &[Open] {
         group_of_key(key).and_then(|group| self.groups.get(&group)).map_or(&[], Vec::as_slice)
     }
 
-    /// A group's tables.
     fn in_group(&self, group: Group) -> &[Open] {
         self.groups.get(&group).map_or(&[], Vec::as_slice)
     }
@@ -163,7 +163,7 @@ impl Tables {
         self.groups.get_mut(&group).map_or(&mut [], Vec::as_mut_slice)
     }
 
-    /// Trees are void in all tables that there are.
+    /// Hides trees in all current SSTables.
     pub fn drop_trees(&mut self, in_group: impl Fn(Group) -> Vec<TreeId>) {
         for (group, tables) in &mut self.groups {
             let dropped = in_group(*group);
@@ -173,36 +173,35 @@ impl Tables {
         }
     }
 
-    /// The hash trees that a group's tables change.
+    /// The Merkle trees for which a group's SSTables have deltas.
     pub fn trees_of(&self, group: Group) -> BTreeSet<TreeId> {
         self.in_group(group).iter().flat_map(|open| &open.trees).map(|(id, ..)| *id).collect()
     }
 
-    /// How deep a tree can be, for its tables.
+    /// The greatest depth that all SSTable deltas of a tree support.
     pub fn depth_of(&self, id: TreeId) -> u8 {
         let told = self.in_group(group_of(id.partition)).iter().flat_map(|open| &open.trees);
         told.filter(|(other, ..)| *other == id).map(|(_, depth, _)| *depth).min().unwrap_or(DEPTH_MAX)
     }
 
-    /// Adds to a tree what tables tell of it that is fine enough and not forgotten: all of it, for a tree that is deeper
-    /// than it was.
+    /// Applies the retained deltas to a tree. These are all of its deltas if the tree is deeper than before.
     pub fn add_to(&self, id: TreeId, tree: &mut Tree) {
         for delta in self.in_group(group_of(id.partition)).iter().filter_map(|open| open.leaves.of(id)) {
             tree.apply(delta);
         }
     }
 
-    /// Bytes of what is kept of the tables' changes.
+    /// The memory used by retained deltas.
     pub fn leaf_bytes(&self) -> usize {
         self.groups.values().flatten().map(|open| open.leaves.bytes()).sum()
     }
 
-    /// Bytes of their indexes and filters.
+    /// The memory used by indexes and Bloom filters.
     pub fn index_bytes(&self) -> usize {
         self.groups.values().flatten().map(|open| open.table.index_bytes()).sum()
     }
 
-    /// How many keys a group's tables count in each tree.
+    /// The number of keys per tree in a group's SSTables.
     fn keys_of(&self, group: Group) -> BTreeMap<TreeId, i64> {
         let mut keys = BTreeMap::new();
         for (id, _, more) in self.in_group(group).iter().flat_map(|open| &open.trees) {
@@ -211,7 +210,7 @@ impl Tables {
         keys
     }
 
-    /// What there is to know of them for whoever decides what to merge.
+    /// The statistics from which compactions are chosen.
     pub fn summaries(&self) -> Arc<[TableSummary]> {
         let of_group = |(group, tables): (&Group, &Vec<Open>)| -> Vec<TableSummary> {
             let keys = self.keys_of(*group);

@@ -1,4 +1,4 @@
-//! The engine against a map, through freezes, flushes, fetches and reopening.
+//! Model-based tests of the engine against a map, through freezes, flushes, fetches and restarts.
 
 mod dead;
 mod dropping;
@@ -20,7 +20,7 @@ use anser_model::{
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// A disk that does at once what it is asked, with the store's own logic.
+/// A synchronous disk, built on the real store logic.
 #[derive(Default)]
 struct Store {
     trees: Memory,
@@ -46,7 +46,8 @@ impl Store {
         stored
     }
 
-    /// Merges the `count` neighbours of a group behind the `skip` newest ones, or prunes a lone one; what was removed and added.
+    /// Merges `count` adjacent SSTables of a group after its `skip` newest, or prunes a single one. Returns
+    /// the removed and added SSTables.
     fn merge(&mut self, group: u16, skip: usize, count: usize) -> Option<(Vec<TableId>, Vec<StoredTable>)> {
         self.begin_merge(group, skip, count).map(|merge| self.end_merge(merge))
     }
@@ -110,7 +111,7 @@ fn key(number: u16) -> StoreKey {
     )
 }
 
-/// A whole state with a value of so many bytes. Its dot is of number and length.
+/// An encoded state with a value of `length` bytes. Its dot derives from `number` and `length`.
 fn state(number: u16, length: usize) -> Bytes {
     let value: Bytes = (0..length).map(|at| (at * usize::from(number + 1) % 253) as u8).collect();
     let counter = 1 + u64::from(number) + (length as u64) * 1000;
@@ -135,7 +136,7 @@ fn voided(key: &StoreKey, state: Option<&Bytes>) -> Voided {
     Voided::of(state.map_or(&[], |state| state), counts(key, state))
 }
 
-/// Puts a state in the place of the one that is in memory.
+/// Inserts a state that replaces the key's state in the memtables.
 fn put(engine: &mut Engine, number: u16, state: Bytes, lsn: u64) {
     let key = key(number);
     let before = engine.remembered(&key).map(|(state, _)| state);
@@ -144,7 +145,7 @@ fn put(engine: &mut Engine, number: u16, state: Bytes, lsn: u64) {
     engine.insert(&key, state, new, Lsn(lsn), replaces);
 }
 
-/// Looks a key up, fetching as often as it takes; `meanwhile` is called before each block is handed over.
+/// Looks up a key, fetching blocks as needed. Calls `meanwhile` before delivering each block.
 fn get(
     engine: &mut Engine,
     store: &Store,
@@ -165,7 +166,7 @@ fn get(
             Lookup::Damaged { table, block } => panic!("{table:?} {block}"),
         }
     }
-    panic!("no end")
+    panic!("the lookup does not terminate")
 }
 
 #[derive(Clone, Debug)]
@@ -176,12 +177,12 @@ enum Step {
     },
     Flush,
     Get(u16),
-    /// Something is written and flushed while the block is fetched.
+    /// A write and a flush occur during the fetch.
     GetMeanwhile {
         key: u16,
         length: usize,
     },
-    /// The table is merged away while its block is fetched.
+    /// The SSTable is compacted away during the fetch.
     GetMerged(u16),
     Merge {
         group: u16,
@@ -193,7 +194,7 @@ enum Step {
         entries: usize,
         bytes: usize,
     },
-    /// Something is written, flushed and merged while its blocks are fetched.
+    /// Writes, flushes and compactions occur during the fetches.
     Batch {
         first: u16,
         keys: usize,
@@ -265,14 +266,14 @@ impl Model {
         }
     }
 
-    /// Walks through a partition, with a write between two pages.
+    /// Scans a partition page by page, and compares the result with the map.
     fn scan(&mut self, partition: u16, entries: usize, bytes: usize) {
         let mut shown: Vec<(StoreKey, Bytes)> = Vec::new();
         let begin = |after: Option<&StoreKey>| Scan::new(PartitionId(partition * 16), after, entries, bytes);
         let mut scan = begin(None);
         for number in 0..100 {
             if number % 3 == 2 {
-                // A new one shows the same as one that goes on.
+                // A new scan must return the same as a continued one.
                 scan = begin(shown.last().map(|(key, _)| key));
             }
             let page = loop {
@@ -285,7 +286,7 @@ impl Model {
                         }
                         assert!(scan.is_ready());
                     }
-                    Scanned::Damaged { .. } => panic!("damaged"),
+                    Scanned::Damaged { .. } => panic!("corrupt block"),
                 }
             };
             let last = page.entries.last().map(|(key, _)| key);
@@ -327,9 +328,9 @@ impl Model {
                     Lookup::Memory { state, .. } | Lookup::Table { state } => Some(state),
                     Lookup::Absent => None,
                     Lookup::Fetch(_) => get(&mut self.engine, &self.store, &key(number), &mut |_| ()),
-                    Lookup::Damaged { .. } => panic!("damaged"),
+                    Lookup::Damaged { .. } => panic!("corrupt block"),
                 };
-                assert_eq!(found, self.map.get(&number).cloned(), "key {number}, written meanwhile");
+                assert_eq!(found, self.map.get(&number).cloned(), "key {number}, written during the fetch");
             }
             Step::GetMerged(number) => {
                 let mut out = Outbox::new();
@@ -342,14 +343,14 @@ impl Model {
                     Lookup::Memory { state, .. } | Lookup::Table { state } => Some(state),
                     Lookup::Absent => None,
                     Lookup::Fetch(_) => get(&mut self.engine, &self.store, &key(number), &mut |_| ()),
-                    Lookup::Damaged { .. } => panic!("damaged"),
+                    Lookup::Damaged { .. } => panic!("corrupt block"),
                 };
-                assert_eq!(found, self.map.get(&number).cloned(), "key {number}, merged meanwhile");
+                assert_eq!(found, self.map.get(&number).cloned(), "key {number}, compacted during the fetch");
             }
             Step::Merge { group, skip, count } => self.merge(group, skip, count),
             Step::Scan { partition, entries, bytes } => self.scan(partition, entries, bytes),
             Step::Batch { first, keys, length } => {
-                // Not in order.
+                // The keys are deliberately unsorted.
                 let numbers: Vec<u16> =
                     (0..70).cycle().skip(usize::from(first)).step_by(11).take(keys).collect();
                 let mut written = 0;
@@ -377,7 +378,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn the_engine_is_a_map(steps in prop::collection::vec(step(), 1..250), cache_bytes in 0..60_000_usize) {
+    fn engine_matches_a_map(steps in prop::collection::vec(step(), 1..250), cache_bytes in 0..60_000_usize) {
         let limits = Limits { memtable_bytes: 4000, frozen_max: 2, cache_bytes };
         let mut model = Model::new(limits);
         steps.into_iter().for_each(|step| model.step(step));
@@ -392,7 +393,7 @@ proptest! {
 }
 
 #[test]
-fn bytes_are_counted_exactly_and_a_full_engine_says_so() {
+fn memtable_bytes_are_exact_and_a_full_engine_is_reported() {
     use crate::memtable::ENTRY_OVERHEAD_BYTES;
     let limits = Limits { memtable_bytes: 1000, frozen_max: 1, cache_bytes: 0 };
     let mut engine = Engine::new(limits);
@@ -406,11 +407,11 @@ fn bytes_are_counted_exactly_and_a_full_engine_says_so() {
     let (frozen, through) = engine.freeze().unwrap();
     assert_eq!((frozen.entries.len(), through), (2, Lsn(3)));
     let both = state(1, 30).len() + state(2, 2000).len();
-    assert_eq!(engine.memtable_bytes(), 2 * entry + both, "a frozen one counts until it is a table");
+    assert_eq!(engine.memtable_bytes(), 2 * entry + both, "a frozen memtable counts until it is flushed");
     assert!(!engine.is_full());
     put(&mut engine, 2, state(2, 2000), 4);
     assert!(engine.is_full());
-    assert_eq!(engine.freeze(), None, "one waits already");
+    assert_eq!(engine.freeze(), None, "the flush queue is full");
     let tables = Store::default().flush(&frozen, through);
     engine.flushed(tables, through).unwrap();
     assert!(!engine.is_full());
@@ -419,7 +420,7 @@ fn bytes_are_counted_exactly_and_a_full_engine_says_so() {
 }
 
 #[test]
-fn keys_written_over_and_over_do_not_keep_the_log_for_ever() {
+fn overwrites_do_not_pin_the_log_forever() {
     let limits = Limits { memtable_bytes: 1000, frozen_max: 1, cache_bytes: 0 };
     let mut engine = Engine::new(limits);
     let mut written = 0;
@@ -431,11 +432,11 @@ fn keys_written_over_and_over_do_not_keep_the_log_for_ever() {
     assert_eq!(frozen, Some((1, true)));
     let bound = LOG_PER_MEMTABLE * limits.memtable_bytes;
     assert!((bound..bound + 300).contains(&written), "{written}");
-    assert_eq!(engine.freeze(), None, "an empty one is not frozen");
+    assert_eq!(engine.freeze(), None, "an empty memtable is not frozen");
 }
 
 #[test]
-fn a_group_without_its_tables_keeps_what_is_in_memory() {
+fn wiped_group_keeps_the_active_memtable() {
     let limits = Limits { memtable_bytes: 400, frozen_max: 2, cache_bytes: 0 };
     let mut engine = Engine::new(limits);
     let mut store = Store::default();
@@ -451,7 +452,7 @@ fn a_group_without_its_tables_keeps_what_is_in_memory() {
         tables.iter().map(|table| engine.group_of_table(table.id)).collect::<Vec<_>>(),
         [Some(0), Some(1), Some(2)]
     );
-    // Keys 0, 3 and 6 are of group 0. One is in a memtable whose tables are being written.
+    // Keys 0, 3 and 6 belong to group 0. Key 6 is in a memtable that is being flushed.
     put(&mut engine, 6, state(6, 600), 8);
     let (_, through) = engine.freeze().unwrap();
     put(&mut engine, 3, state(9, 20), 9);
@@ -466,7 +467,7 @@ fn a_group_without_its_tables_keeps_what_is_in_memory() {
 }
 
 #[test]
-fn a_state_in_memory_comes_with_its_position() {
+fn memtable_hit_includes_its_lsn() {
     let mut engine = Engine::new(Limits::default());
     put(&mut engine, 1, state(1, 5), 7);
     let mut out = Outbox::new();

@@ -1,4 +1,4 @@
-//! Where the entries of a page come from.
+//! The sources of a scan: cursors over memtables and SSTables that skip dropped trees.
 
 use super::Trees;
 use super::block_range::{Missing, RANGE_BLOCKS_MAX};
@@ -11,13 +11,13 @@ use anser_machine::{EntriesFrom, Headed, Lsn, Stored, TableId};
 use bytes::Bytes;
 use core::iter::Peekable;
 
-/// A memtable or a table.
+/// A cursor over a memtable or an SSTable.
 pub(super) enum Source<'a> {
     Memory(Peekable<Remembered<'a>>),
     Table(Walk<'a>),
 }
 
-/// The entries of a memtable, but for those of trees that were dropped since it was frozen.
+/// Iterates over a memtable, skipping trees dropped since it was frozen.
 pub(super) struct Remembered<'a> {
     pub range: EntriesFrom<'a>,
     pub dropped: &'a [Trees],
@@ -32,27 +32,27 @@ impl<'a> Iterator for Remembered<'a> {
     }
 }
 
-/// A walk through one table.
+/// A cursor over one SSTable.
 pub(super) struct Walk<'a> {
     open: &'a Open,
-    /// The first key bytes to be shown.
+    /// Inclusive lower bound of the keys.
     from: Bytes,
     place: usize,
-    /// The place behind the last block of the partition.
+    /// Index position after the last block in the scan's range.
     end: usize,
     entries: Option<Entries>,
 }
 
-/// Why a page can't be gathered.
+/// The reason why a page could not be completed.
 pub(super) enum Stop {
-    /// Blocks are missing, after so many bytes of the page.
+    /// A block is missing; the page had `bytes` so far.
     Missing { bytes: usize },
-    /// This is none.
+    /// This block is malformed.
     Bad(TableId, u32),
 }
 
 impl Stop {
-    /// The same, after so many bytes of a page.
+    /// Records the size of the page so far.
     pub fn after(self, bytes: usize) -> Stop {
         match self {
             Stop::Missing { .. } => Stop::Missing { bytes },
@@ -62,7 +62,7 @@ impl Stop {
 }
 
 impl<'a> Walk<'a> {
-    /// Through a table's part of a scan; none if it has none.
+    /// A cursor over the scan's range; `None` if the SSTable has no block in it.
     pub fn new(open: &'a Open, scan: &Scan) -> Option<Walk<'a>> {
         let place = open.table.place_from(&scan.from)?;
         let end = scan.to.as_ref().map_or(open.table.block_count(), |to| open.table.place_behind(to));
@@ -73,7 +73,7 @@ impl<'a> Walk<'a> {
         if place < self.end { self.open.table.block_at(place) } else { None }
     }
 
-    /// Whether it stands at an entry. What was dropped is passed over.
+    /// Whether the cursor is at a visible entry. If not, moves past the finished block or dropped tree.
     fn stands(&mut self) -> bool {
         let Some(entries) = &self.entries else { return false };
         let Some((key, _)) = entries.entry() else {
@@ -87,7 +87,7 @@ impl<'a> Walk<'a> {
         false
     }
 
-    /// Sees to it that it stands at an entry, or is at its end.
+    /// Loads blocks until the cursor is at a visible entry or at its end.
     pub fn settle(&mut self, scan: &Scan, cache: &Cache) -> Result<(), Stop> {
         let id = self.open.table.id();
         while !self.stands() {
@@ -100,20 +100,20 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Blocks that it has not come to the end of.
+    /// The number of remaining blocks, including the current one.
     pub fn left(&self) -> usize {
         self.end.saturating_sub(self.place)
     }
 
-    /// As many of those as two pages may take, and the one before them: the index can't tell that a page ended with the last
-    /// key of its block.
+    /// The blocks that the next two pages may need. Includes the previous block, because the index cannot
+    /// show that a page ended with a block's last key.
     pub fn next_blocks(&self) -> impl Iterator<Item = (TableId, u32)> {
         (self.place.saturating_sub(1)..self.end)
             .take(1 + 2 * RANGE_BLOCKS_MAX)
             .filter_map(|place| Some((self.open.table.id(), self.open.table.block_at(place)?)))
     }
 
-    /// Those of its next blocks, counted from where it stands, that are not here.
+    /// The blocks in `ahead`, relative to the cursor, that are neither held nor cached.
     pub fn missing(
         &self,
         ahead: core::ops::Range<usize>,
@@ -131,7 +131,7 @@ impl<'a> Walk<'a> {
 }
 
 impl Source<'_> {
-    /// The entry that it stands at: key, state, and where the log has it.
+    /// The current key and state, with the LSN for a memtable entry.
     pub fn peek(&mut self) -> Option<(&[u8], StateIn<'_>, Option<Lsn>)> {
         match self {
             Source::Memory(range) => range.peek().map(|(key, stored)| {
@@ -141,7 +141,7 @@ impl Source<'_> {
         }
     }
 
-    /// Moves on to the next one.
+    /// Moves to the next entry.
     pub fn advance(&mut self, scan: &Scan, cache: &Cache) -> Result<(), Stop> {
         match self {
             Source::Memory(range) => {
@@ -160,7 +160,7 @@ impl Source<'_> {
     }
 }
 
-/// The tables among sources.
+/// The SSTable cursors among the sources.
 pub(super) fn walks<'a, 'b>(sources: &'b [Source<'a>]) -> impl Iterator<Item = &'b Walk<'a>> {
     sources.iter().filter_map(|source| match source {
         Source::Memory(_) => None,

@@ -1,9 +1,11 @@
-//! A cell: a small content that is replaced as a whole, in one key when it is short, else with its pieces written before
-//! the key that names them. Whoever reads has the old content or the new one.
+//! Cells: small durable values that are replaced atomically. They store the slots and the manifest.
 //!
-//! Head, under the cell's name (1 byte): version (1 byte), generation (8 bytes), pieces beside it (4 bytes), checksum of the
-//! whole content (4 bytes), the content if it has no pieces, CRC-32C of all. A piece, under name, generation and index
-//! (big endian): content only.
+//! A short value lives in the cell's head key. A longer one is written in pieces first, and the head that
+//! refers to them last, so a reader always finds either the old value or the new one.
+//!
+//! Head, keyed by the cell's name (1 byte): version (1 byte), generation (8 bytes), number of pieces (4
+//! bytes), checksum of the entire value (4 bytes), the value if it has no pieces, CRC-32C of the head. A
+//! piece is keyed by name, generation and index (big endian), and contains only data.
 
 use super::tree_store::{StoreError, TreeName, TreeStore};
 use crate::cursor::{Cursor, checked, put_checksum};
@@ -13,22 +15,22 @@ use anser_machine::SlotName;
 use bytes::Bytes;
 use core::ops::ControlFlow;
 
-/// Most bytes of content that lie in the head, or in one piece.
+/// Maximum bytes of a value in the head, or in one piece.
 pub(super) const PIECE_BYTES: usize = 16 * 1024;
-/// Most bytes of a content.
+/// Maximum size of a cell's value.
 pub const CELL_BYTES_MAX: usize = 64 << 20;
 const VERSION: u8 = 1;
 
-/// A cell's name, in its tree.
+/// The address of a cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cell {
-    /// The tree.
+    /// The tree that contains the cell.
     pub tree: TreeName,
-    /// The name.
+    /// The cell's key in that tree.
     pub name: u8,
 }
 
-/// Pieces of a content that was replaced: to be swept once the new one is synced.
+/// The pieces of a replaced value, to be removed once the new value is synced.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Stale {
@@ -45,11 +47,11 @@ struct Head {
     inline: Bytes,
 }
 
-/// The first shard's cell of its copies; the others' follow.
+/// Name of shard 0's replica slot. The other shards' slots follow it.
 const FIRST_COPIES: u8 = 16;
 
 impl Cell {
-    /// Where a slot is stored. Only that of copies is of one `shard`; the others are the node's.
+    /// The cell of a slot. `shard` applies only to the replica slot; the other slots belong to the node.
     pub fn of(slot: SlotName, shard: u32) -> Cell {
         let name = match slot {
             SlotName::Ring => 1,
@@ -60,7 +62,7 @@ impl Cell {
         Cell { tree: TreeName::Slots, name }
     }
 
-    /// Its content, if it was ever written.
+    /// Reads and verifies the value. Returns `None` if the cell was never written.
     pub fn read(self, trees: &impl TreeStore) -> Result<Option<Bytes>, StoreError> {
         let Some(head) = self.head(trees)? else { return Ok(None) };
         if head.pieces == 0 {
@@ -74,11 +76,12 @@ impl Cell {
         if crc32c::crc32c(&content) == head.content_checksum {
             Ok(Some(content.into()))
         } else {
-            Err(self.damaged("a checksum is wrong"))
+            Err(self.damaged("checksum mismatch"))
         }
     }
 
-    /// Replaces its content; durable with the next sync, after which the stale pieces are to be swept.
+    /// Replaces the value. The write is durable after the next sync, and the caller must then sweep the old
+    /// pieces.
     pub fn write(self, trees: &impl TreeStore, content: &[u8]) -> Result<Stale, StoreError> {
         if content.len() > CELL_BYTES_MAX {
             return Err(StoreError::Failed(format!("{} of {} bytes is too large", self.tree, content.len())));
@@ -109,18 +112,18 @@ impl Cell {
         Ok(Stale { cell: self, generation: before.generation, pieces: before.pieces })
     }
 
-    /// How often it was written.
+    /// The number of times that the cell has been written.
     pub fn generation(self, trees: &impl TreeStore) -> Result<u64, StoreError> {
         Ok(self.head(trees)?.map_or(0, |head| head.generation))
     }
 
     fn head(self, trees: &impl TreeStore) -> Result<Option<Head>, StoreError> {
         let Some(stored) = trees.get(self.tree, &[self.name])? else { return Ok(None) };
-        let body = checked(&stored).ok_or_else(|| self.damaged("a checksum is wrong"))?;
+        let body = checked(&stored).ok_or_else(|| self.damaged("checksum mismatch"))?;
         let mut cursor = Cursor(body);
         match cursor.byte() {
             Some(VERSION) => {}
-            Some(_) | None => return Err(self.damaged("an unknown format version")),
+            Some(_) | None => return Err(self.damaged("unknown format version")),
         }
         let mut read = || {
             let (generation, pieces, content_checksum) = (cursor.u64()?, cursor.u32()?, cursor.u32()?);
@@ -143,7 +146,7 @@ impl Cell {
 }
 
 impl Stale {
-    /// The cell, and how often it was written with the write that made this stale.
+    /// The cell, and the generation of the write that replaced these pieces.
     pub fn replaced_in(&self) -> (Cell, u64) {
         (self.cell, self.generation + 1)
     }
@@ -157,7 +160,7 @@ impl Stale {
     }
 }
 
-/// Reads every cell of a tree, as proof that it can be.
+/// Verifies that every cell of a tree can be read.
 pub fn check_tree(trees: &impl TreeStore, tree: TreeName) -> Result<(), StoreError> {
     let mut names = Vec::new();
     trees.walk(tree, &mut |key, _| {
@@ -169,7 +172,7 @@ pub fn check_tree(trees: &impl TreeStore, tree: TreeName) -> Result<(), StoreErr
     names.into_iter().try_for_each(|name| Cell { tree, name }.read(trees).map(drop))
 }
 
-/// Removes all pieces that no head names: left by a crash between a write and its sweep.
+/// Removes the unreferenced pieces that a crash between a write and its sweep leaves behind.
 pub fn sweep_tree(trees: &impl TreeStore, tree: TreeName) -> Result<(), StoreError> {
     let mut pieces: Vec<Vec<u8>> = Vec::new();
     trees.walk(tree, &mut |key, _| {

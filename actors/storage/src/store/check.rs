@@ -1,8 +1,11 @@
-//! Reading all of a store and telling what of it is damaged, changing nothing: manifest, slots, every record of the log,
-//! every block of every table. A damage does not end it; what it hides is left out.
+//! Offline, read-only verification of a store: the manifest, the slots, every log record and every SSTable
+//! block.
 //!
-//! Keeps: whatever a reader of the store would be given, it has verified, and whatever it passes over is told. Deliberately
-//! absent: what lies outside of the trees (a folder's identity, its witness), and repair.
+//! The check continues after corruption, and skips only the data that it makes unreachable.
+//!
+//! Invariant: all data that a reader of the store could receive is verified, and every skip is reported.
+//!
+//! Deliberately absent: files outside the trees (the data directory's identity and witness), and repair.
 
 mod leaves;
 mod table;
@@ -28,62 +31,63 @@ use core::fmt;
 use core::ops::ControlFlow;
 use leaves::{Change, Replaced};
 
-/// Where a damage is.
+/// The location of corruption in a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The list of what counts.
+    /// The manifest.
     Manifest,
-    /// A small cell of the node's control actors.
+    /// One slot, by its cell name.
     Slot(u8),
-    /// All slots.
+    /// The tree that contains the slots.
     Slots,
-    /// A segment of the log.
+    /// A commit log segment.
     Segment(u64),
-    /// One shard's log over all segments.
+    /// One shard's log, across all segments.
     Log {
         /// The shard.
         shard: u32,
     },
-    /// A whole table.
+    /// An entire SSTable.
     Table {
-        /// Its id.
+        /// The SSTable's ID.
         table: u64,
-        /// Whose it is.
+        /// The shard that owns it.
         shard: u32,
     },
-    /// The hash trees of a group of partitions.
+    /// The Merkle trees of a partition group.
     Leaves {
-        /// Whose they are.
+        /// The shard that owns them.
         shard: u32,
-        /// The group.
+        /// The partition group.
         group: Group,
     },
-    /// One block of a table.
+    /// One block of an SSTable.
     Block {
-        /// The table's id.
+        /// The SSTable's ID.
         table: u64,
-        /// Whose it is.
+        /// The shard that owns it.
         shard: u32,
-        /// The block's number.
+        /// The block number.
         block: u32,
     },
 }
 
 impl Place {
-    /// What a damage there means for who uses the store.
+    /// The consequence of corruption at this location, for the operator.
     pub fn meaning(self) -> &'static str {
         match self {
             Place::Manifest | Place::Slot(_) | Place::Slots | Place::Segment(_) | Place::Log { .. } => {
-                "acknowledged writes may be missing: the node's next start sets the folder aside, and refills an empty one from \
-                 other replicas"
+                "acknowledged writes may be missing; at its next start the node quarantines the directory \
+                 and rebuilds from other replicas"
             }
             Place::Table { .. } => {
-                "none of its keys can be read: the node gives its group of partitions up, and refills it from other replicas"
+                "none of its keys can be read; the node drops the partition group and rebuilds it \
+                 from other replicas"
             }
-            Place::Leaves { .. } => "copies would be taken for equal that are not, or the other way round",
+            Place::Leaves { .. } => "anti-entropy may miss differences or report false ones",
             Place::Block { .. } => {
-                "its keys can't be read from this copy: once a read or a merge meets it, the node gives its group of partitions up, \
-                 and refills it from other replicas"
+                "its keys cannot be read from this replica; when a read or compaction reaches the block, \
+                 the node drops the partition group and rebuilds it from other replicas"
             }
         }
     }
@@ -95,94 +99,95 @@ impl fmt::Display for Place {
             Place::Manifest => f.write_str("the manifest"),
             Place::Slot(name) => write!(f, "slot {name}"),
             Place::Slots => f.write_str("the slots"),
-            Place::Segment(segment) => write!(f, "segment {segment} of the log"),
-            Place::Log { shard } => write!(f, "the log of shard {shard}"),
-            Place::Table { table, shard } => write!(f, "table {table} of shard {shard}"),
+            Place::Segment(segment) => write!(f, "commit log segment {segment}"),
+            Place::Log { shard } => write!(f, "the commit log of shard {shard}"),
+            Place::Table { table, shard } => write!(f, "SSTable {table} of shard {shard}"),
             Place::Leaves { shard, group } => {
-                write!(f, "the hash trees of group {group} of shard {shard}")
+                write!(f, "the Merkle trees of partition group {group} of shard {shard}")
             }
             Place::Block { table, shard, block } => {
-                write!(f, "table {table} of shard {shard}, block {block}")
+                write!(f, "SSTable {table} of shard {shard}, block {block}")
             }
         }
     }
 }
 
-/// Keys by partition.
+/// Key counts by partition.
 pub type ByPartition = BTreeMap<PartitionId, u64>;
 
-/// A table that was read.
+/// Statistics of a checked SSTable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableSeen {
-    /// As the manifest lists it.
+    /// Its manifest entry.
     pub entry: TableEntry,
-    /// Its blocks that are sound.
+    /// The number of intact blocks.
     pub blocks: u64,
-    /// Its keys in them.
+    /// The number of keys in those blocks.
     pub keys: u64,
-    /// The first of them.
+    /// The smallest of those keys.
     pub first: Bytes,
-    /// The last of them.
+    /// The greatest of those keys.
     pub last: Bytes,
-    /// How they are spread.
+    /// Their distribution, excluding dropped keys.
     pub by_partition: ByPartition,
 }
 
-/// A segment of the log that was read.
+/// Statistics of a checked log segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentSeen {
-    /// Its number.
+    /// The segment number.
     pub segment: u64,
-    /// Its pieces.
+    /// The number of pieces.
     pub pieces: u64,
-    /// Bytes of its pieces.
+    /// The total size of the pieces.
     pub bytes: u64,
-    /// Its records.
+    /// The number of records.
     pub records: u64,
-    /// Those that no table holds.
+    /// The number of records that are in no SSTable yet.
     pub unflushed: u64,
-    /// Whether it ended in an unfinished group, which was never acknowledged.
+    /// Whether the segment ends in a torn group, which was never acknowledged.
     pub torn: bool,
-    /// How the keys of those that no table holds are spread.
+    /// The distribution of the unflushed records, excluding dropped ones.
     pub by_partition: ByPartition,
 }
 
-/// What is found on the way, in the order in which it is read.
+/// One result of the check. Findings are reported in reading order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// What counts, and how many bytes say so.
+    /// The manifest and its encoded size.
     Manifest(Manifest, u64),
-    /// Trees that don't count: a crash left them, and the next opening drops them.
+    /// The number of trees that the manifest does not list. A crash leaves them behind, and the next start
+    /// drops them.
     Void(u64),
-    /// A sound slot.
+    /// An intact slot.
     Slot {
-        /// Its name.
+        /// The slot's cell name.
         name: u8,
-        /// Bytes of its content.
+        /// The size of its value.
         bytes: u64,
     },
-    /// A segment of the log.
+    /// An intact log segment.
     Segment(SegmentSeen),
-    /// A sound block of a table, or a table's sound metadata.
+    /// An intact SSTable block, or an SSTable's intact metadata.
     Block {
-        /// Bytes that are stored of it.
+        /// Its size on disk.
         bytes: u64,
     },
-    /// All of a table was read; its damaged blocks were told before.
+    /// An SSTable was read completely. Its corrupt blocks were reported earlier.
     Table(TableSeen),
-    /// Something is not as it was stored.
+    /// Corruption was found.
     Damage {
-        /// Where.
+        /// The location.
         place: Place,
-        /// What is wrong with it.
+        /// A description of the problem.
         what: String,
     },
 }
 
-/// Takes what is found.
+/// Receives the findings of a check.
 pub type Tell<'a> = dyn FnMut(Finding) + 'a;
 
-/// Reads a whole store of so many shards. What comes of it is told on the way.
+/// Verifies a store with the given number of shards, and reports findings as it proceeds.
 pub fn check(trees: &impl TreeStore, shards: u32, tell: &mut Tell<'_>) {
     let stored = Manifest::CELL.read(trees).map_err(what_of);
     let decoded = stored.and_then(|stored| {
@@ -206,7 +211,7 @@ pub fn check(trees: &impl TreeStore, shards: u32, tell: &mut Tell<'_>) {
     for entry in &manifest.tables {
         if entry.shard >= shards {
             let place = Place::Table { table: entry.id, shard: entry.shard };
-            tell(Finding::Damage { place, what: format!("there are {shards} shards only") });
+            tell(Finding::Damage { place, what: format!("the store has only {shards} shards") });
         }
         table::check(trees, &manifest, entry, tell);
     }
@@ -244,11 +249,11 @@ fn slots(trees: &impl TreeStore, tell: &mut Tell<'_>) {
     }
 }
 
-/// What records do, by shard and position; none where that was dropped.
+/// The effect of each unflushed record, by shard and LSN; `None` if the record was dropped.
 type Positions = BTreeMap<u32, BTreeMap<Lsn, Option<Change>>>;
 
-/// Reads all segments, and sees that none of a shard's positions is missing among them. Of the records that no table holds:
-/// what they say that they replace.
+/// Verifies all segments, and that no shard's LSNs have gaps. Returns the fingerprints that the unflushed
+/// records claim to replace.
 fn logs(trees: &impl TreeStore, manifest: &Manifest, shards: u32, tell: &mut Tell<'_>) -> Replaced {
     let mut positions = Positions::new();
     let mut whole = true;
@@ -261,12 +266,12 @@ fn logs(trees: &impl TreeStore, manifest: &Manifest, shards: u32, tell: &mut Tel
             }
         }
     }
-    // With a segment that can't be read something is missing for sure, and told already.
+    // An unreadable segment implies gaps, and is already reported.
     for (shard, positions) in positions.iter().filter(|_| whole) {
         let expected = (manifest.flushed(*shard).0..).skip(1);
         let positions = positions.keys();
         if let Some((expected, _)) = expected.zip(positions).find(|(expected, found)| *expected != found.0) {
-            let what = format!("the record at position {expected} is missing, and later ones are there");
+            let what = format!("the record at LSN {expected} is missing, but later ones exist");
             tell(Finding::Damage { place: Place::Log { shard: *shard }, what });
         }
     }
@@ -307,7 +312,7 @@ fn segment_of(
             Ok(_) => {}
             Err(what) => {
                 first_wrong.get_or_insert(format!(
-                    "the record of shard {} at position {}: {what}",
+                    "the record of shard {} at LSN {}: {what}",
                     entry.shard, entry.lsn.0
                 ));
             }
@@ -318,23 +323,23 @@ fn segment_of(
     first_wrong.map_or(Ok(seen), Err)
 }
 
-/// Verifies a record: its own checksum, its key, its state.
+/// Verifies a record's checksum, key and state.
 fn change_of(entry: &log::Entry<&[u8]>, shards: u32) -> Result<(PartitionId, Change), String> {
     if entry.shard >= shards {
-        return Err(format!("there are {shards} shards only"));
+        return Err(format!("the store has only {shards} shards"));
     }
     let record = record::decode(&Bytes::copy_from_slice(entry.bytes)).map_err(|error| error.to_string())?;
     let state = KeyState::decode(&record.state).map_err(|error| error.to_string())?;
-    let parts = record.key.parts().ok_or_else(|| "its key is none".to_string())?;
+    let parts = record.key.parts().ok_or_else(|| "invalid store key".to_string())?;
     let key = record.key.as_bytes().clone();
     let counts = Fingerprint::of(&key, &state);
     Ok((parts.0, Change { key, replaces: record.replaces.counts, counts }))
 }
 
-/// Verifies a key with its state, as a table holds them.
+/// Verifies the key and state of an SSTable entry, and returns its partition.
 fn partition_in_table(key: &Bytes, state: &[u8]) -> Result<PartitionId, String> {
     let parts = StoreKey::parse(key.clone()).and_then(|key| key.parts());
-    let (partition, _, _) = parts.ok_or_else(|| "a key is none of the store's".to_string())?;
+    let (partition, _, _) = parts.ok_or_else(|| "invalid store key".to_string())?;
     KeyState::decode(state).map_err(|error| error.to_string())?;
     Ok(partition)
 }

@@ -1,9 +1,11 @@
-//! Dropped hash trees whose data is still stored: marks in the manifest, by which nobody sees it any more.
+//! Drop markers: manifest entries that hide the data of dropped Merkle trees until its space is reclaimed.
 //!
-//! A mark says which trees, through where the log is void for them, and a number from the row in which tables are numbered: the trees
-//! are void in every table that is older and was not written anew since. It ends with the last of those tables and the last of that
-//! log. Keeps: a tree is in one mark of its shard at most, the newest, so there are never more marks than trees; and those of a whole
-//! keyspace take a few bytes, as partitions at even distances are one [`Run`].
+//! A marker names the trees, the LSN up to which their log records are obsolete, and a number from the
+//! sequence of SSTable IDs. The trees are obsolete in every older SSTable that has not been rewritten since.
+//! The marker is removed with the last such SSTable and log record.
+//!
+//! Invariant: a tree is in at most one marker of its shard, the newest, so markers never outnumber trees.
+//! Dropping an entire keyspace takes a few bytes, because evenly spaced partitions form one [`Run`].
 
 use super::manifest::{Manifest, TableEntry};
 use crate::record;
@@ -15,7 +17,7 @@ use anser_model::merkle::TreeId;
 use anser_model::{KeyspaceId, PartitionId};
 use serde::{Deserialize, Serialize};
 
-/// Partitions at even distances.
+/// An arithmetic sequence of partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Run {
     first: u16,
@@ -28,7 +30,7 @@ impl Run {
         Run { first: partition, step: 1, count: 1 }
     }
 
-    /// Takes a later partition, if it is at the right distance.
+    /// Appends a greater partition if it continues the sequence, and returns whether it did.
     fn takes(&mut self, partition: u16) -> bool {
         let step = partition.saturating_sub(self.last());
         if self.count > 1 && step != self.step {
@@ -53,12 +55,12 @@ impl Run {
     }
 }
 
-/// Hash trees, in little room.
+/// A compact set of Merkle trees.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeSet(BTreeMap<KeyspaceId, Vec<Run>>);
 
 impl TreeSet {
-    /// Of trees in their order.
+    /// Builds a set from trees in ascending order.
     fn of(trees: impl IntoIterator<Item = TreeId>) -> TreeSet {
         let mut set = TreeSet::default();
         for TreeId { partition, keyspace } in trees {
@@ -70,12 +72,12 @@ impl TreeSet {
         set
     }
 
-    /// Whether a tree is in it.
+    /// Whether the set contains a tree.
     pub fn has(&self, tree: TreeId) -> bool {
         self.0.get(&tree.keyspace).is_some_and(|runs| runs.iter().any(|run| run.has(tree.partition.0)))
     }
 
-    /// All of them.
+    /// Iterates over the trees, by keyspace and then partition.
     pub fn iter(&self) -> impl Iterator<Item = TreeId> + '_ {
         let tree = |keyspace: KeyspaceId| {
             move |partition: u16| TreeId { partition: PartitionId(partition), keyspace }
@@ -85,55 +87,55 @@ impl TreeSet {
         })
     }
 
-    /// The same without some.
+    /// The set difference.
     fn without(&self, others: &BTreeSet<TreeId>) -> TreeSet {
-        // Within a keyspace they come in order, and that is enough.
+        // `of` needs ascending order only within each keyspace.
         TreeSet::of(self.iter().filter(|tree| !others.contains(tree)))
     }
 }
 
-/// Trees that were dropped at once.
+/// A drop marker: the trees of one drop request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dropped {
-    /// Whose.
+    /// The shard that dropped the trees.
     pub shard: u32,
-    /// Tables of lesser numbers hold nothing of them that counts.
+    /// The trees are obsolete in SSTables with a lower ID.
     pub number: u64,
-    /// Nor does the log through here.
+    /// The trees' log records are obsolete up to this LSN.
     pub through: u64,
-    /// Which.
+    /// The dropped trees.
     pub trees: TreeSet,
 }
 
-/// All that is dropped and still stored.
+/// The drop markers of a manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drops {
     marks: Vec<Dropped>,
-    /// Tables that were written anew: without what was dropped through this number.
+    /// For each compaction output, the marker number up to which it omits dropped data.
     clear: BTreeMap<u64, u64>,
 }
 
 impl Drops {
-    /// Whether nothing is.
+    /// Whether there are no markers.
     pub fn is_empty(&self) -> bool {
         self.marks.is_empty()
     }
 
-    /// What is.
+    /// The markers, oldest first.
     pub fn marks(&self) -> &[Dropped] {
         &self.marks
     }
 
-    /// Through which number a table holds nothing that was dropped.
+    /// The marker number up to which an SSTable contains no dropped data.
     fn clear_through(&self, table: &TableEntry) -> u64 {
-        // A table has the age of its newest part, and what is written comes after all that was dropped before.
+        // An SSTable has the age of its newest data, and a flush omits everything dropped before it.
         self.clear.get(&table.id).copied().unwrap_or_default().max(table.age)
     }
 }
 
 impl Manifest {
-    /// Trees of a shard are dropped. `number` is that of a table which is never written; `through` and `is_log_done` are those of
-    /// [`DropTrees`](anser_machine::DiskRequest::DropTrees).
+    /// Adds a drop marker for a shard. `number` is an SSTable ID reserved for the marker; `through` and
+    /// `is_log_done` come from [`DropTrees`](anser_machine::DiskRequest::DropTrees).
     pub fn drop_trees(
         &mut self,
         shard: u32,
@@ -154,20 +156,20 @@ impl Manifest {
         self.install(shard, [], flushed);
     }
 
-    /// The number of what was dropped last of a shard: a merge that begins now leaves out all through it.
+    /// The number of a shard's newest marker. A compaction that starts now applies all markers up to it.
     pub(crate) fn newest_drop(&self, shard: u32) -> u64 {
         let numbers = self.drops.marks.iter().filter(|mark| mark.shard == shard).map(|mark| mark.number);
         numbers.max().unwrap_or_default()
     }
 
-    /// A table was written without what was dropped through this number.
+    /// Records that an SSTable omits the data of all markers up to `through`.
     pub(super) fn note_clear(&mut self, table: TableId, through: u64) {
         if !self.drops.is_empty() {
             self.drops.clear.insert(table.0, through);
         }
     }
 
-    /// The trees that are void in a table.
+    /// The trees that are obsolete in an SSTable.
     pub fn dropped_in(&self, table: &TableEntry) -> GroupTrees {
         let mut dropped = GroupTrees::new();
         let clear = self.drops.clear_through(table);
@@ -182,7 +184,7 @@ impl Manifest {
         dropped
     }
 
-    /// Tells of tables that were listed what is void in them.
+    /// Fills in [`StoredTable::dropped`] for SSTables that this manifest lists.
     pub fn tell_dropped(&self, tables: &mut [StoredTable]) {
         if self.drops.is_empty() {
             return;
@@ -193,20 +195,20 @@ impl Manifest {
         }
     }
 
-    /// Whether a record of a shard's log is void, since its key was dropped later.
+    /// Whether a log record is obsolete because its tree was dropped later.
     pub fn is_dropped(&self, shard: u32, lsn: Lsn, bytes: &[u8]) -> bool {
         let mut marks = self.drops.marks.iter().filter(|mark| mark.shard == shard && lsn.0 <= mark.through);
         marks.any(|mark| record::tree_in(bytes).is_some_and(|tree| mark.trees.has(tree)))
     }
 
-    /// Lets go of marks that nothing needs any more.
+    /// Removes the markers that no SSTable or log record needs any more.
     pub(super) fn end_drops(&mut self) {
         if self.drops.is_empty() {
             return;
         }
         let listed: BTreeSet<u64> = self.tables.iter().map(|table| table.id).collect();
         self.drops.clear.retain(|table, _| listed.contains(table));
-        // The table of each group that was written first, or was not written anew for the longest time.
+        // For each group, the lowest marker number that all its SSTables have applied.
         let mut oldest: BTreeMap<(u32, Group), u64> = BTreeMap::new();
         for table in &self.tables {
             let clear = self.drops.clear_through(table);
@@ -263,10 +265,10 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_with_drops_has_its_golden_bytes() {
+    fn manifest_with_drop_markers_matches_golden_bytes() {
         let mut manifest = with_tables(&[(2, 0)]);
         let plain = manifest.encode();
-        assert_eq!(plain.first(), Some(&3), "as it was released");
+        assert_eq!(plain.first(), Some(&3), "the released format");
         let trees = BTreeSet::from([tree(1, 300), tree(5, 300), tree(9, 300), tree(10, 300), tree(5, 2)]);
         manifest.drop_trees(1, TableId(3), &trees, Lsn(400), false);
         manifest.replace(&[TableId(2)], [TableEntry { id: 4, ..table(2, 0) }], 3);
@@ -282,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keyspace_that_is_dropped_everywhere_takes_little_room() {
+    fn dropping_an_entire_keyspace_takes_few_bytes() {
         for shards in [1, 3, 16] {
             let mut manifest = with_tables(&[(2, 0)]);
             let plain = manifest.encode().len();
@@ -299,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_has_one_mark_however_often_it_is_dropped() {
+    fn repeated_drops_of_a_tree_share_one_marker() {
         let mut manifest = with_tables(&[(2, 0)]);
         for number in 3..50 {
             manifest.drop_trees(
@@ -311,15 +313,15 @@ mod tests {
             );
             manifest.drop_trees(2, TableId(number), &BTreeSet::from([tree(1, 1)]), Lsn(number), false);
         }
-        assert_eq!(manifest.drops.marks().len(), 2, "one for each shard");
+        assert_eq!(manifest.drops.marks().len(), 2, "one per shard");
         manifest.drop_trees(1, TableId(50), &BTreeSet::from([tree(2, 1)]), Lsn(50), false);
         let of_first = manifest.drops.marks().iter().filter(|mark| mark.shard == 1);
         assert_eq!(of_first.map(|mark| mark.trees.iter().count()).collect::<Vec<_>>(), [1, 1]);
-        assert_eq!(manifest.next_table, 51, "no table is taken for an older one");
+        assert_eq!(manifest.next_table, 51, "new SSTables are numbered after the marker");
     }
 
     #[test]
-    fn a_mark_ends_with_the_last_table_and_the_last_log_that_need_it() {
+    fn marker_ends_with_the_last_sstable_and_log_record_that_need_it() {
         let mut manifest = with_tables(&[(2, 0), (3, 1), (4, 0)]);
         manifest.drop_trees(1, TableId(5), &BTreeSet::from([tree(1, 1)]), Lsn(9), false);
         let void = |manifest: &Manifest, id| {
@@ -327,15 +329,15 @@ mod tests {
             manifest.dropped_in(entry)
         };
         assert_eq!(void(&manifest, 2), GroupTrees::from([(KeyspaceId(1), 2)]));
-        assert_eq!(void(&manifest, 3), GroupTrees::new(), "another group's");
+        assert_eq!(void(&manifest, 3), GroupTrees::new(), "another group");
         manifest.install(1, [table(6, 0)], Lsn(8));
-        assert_eq!(void(&manifest, 6), GroupTrees::new(), "it was written later");
-        // One merge knew of the drop, the other had begun before.
+        assert_eq!(void(&manifest, 6), GroupTrees::new(), "written after the drop");
+        // The first compaction started after the drop, the second before it.
         manifest.replace(&[TableId(2)], [TableEntry { id: 7, ..table(2, 0) }], 5);
         manifest.replace(&[TableId(4)], [TableEntry { id: 8, ..table(4, 0) }], 0);
         assert_eq!([void(&manifest, 7), void(&manifest, 8)].map(|void| void.len()), [0, 1]);
         manifest.install(1, [], Lsn(9));
-        assert!(!manifest.drops.is_empty(), "a table needs it");
+        assert!(!manifest.drops.is_empty(), "an SSTable still needs the marker");
         let mut wiped = manifest.clone();
         wiped.wipe(1, 0);
         manifest.replace(&[TableId(8)], [], 5);

@@ -1,7 +1,8 @@
-//! Writing tables into trees. A table counts once it is synced, and then listed in the manifest.
+//! Writes SSTables into a [`TreeStore`], for flushes and compactions. An SSTable is live once it has been
+//! synced and then listed in the manifest.
 //!
-//! Chunks lie in rows (`row.rs`). Rows are laid out, empty, before they are put in, so that a tree's leaves split while they are
-//! small.
+//! Chunks are stored in rows (`row.rs`). Rows are preallocated as empty values, so that the tree's leaves
+//! split while they are still small.
 
 use super::manifest::TableEntry;
 use super::row::{ROW_CHUNKS, lay_out, put_chunk};
@@ -14,30 +15,30 @@ use anser_machine::{Frozen, Group, GroupTrees, PlainKeyspaces, Stored, StoredTab
 use anser_model::merkle::Fingerprint;
 use bytes::Bytes;
 
-/// So many chunks are stored at a time: a row, since work in the background gives way between two of them.
+/// Chunks stored per batch: one row, because background work can yield only between batches.
 const BATCH_CHUNKS: usize = 8;
-/// Rows of so many chunks are laid out at a time; those that the table does not come to need stay empty.
+/// Chunks for which rows are preallocated at a time. Unused rows stay empty.
 const LAY_OUT_CHUNKS: u32 = 256;
 
-/// A table that is being written.
+/// An SSTable that is being written to the store.
 #[derive(Debug)]
 pub struct Installing {
     writer: Writer,
     shelf: Shelf,
 }
 
-/// Where its chunks go.
+/// Packs an SSTable's chunks into rows and stores them.
 #[derive(Debug)]
 struct Shelf {
     entry: TableEntry,
-    /// Chunks whose rows are laid out.
+    /// The number of chunks whose rows are preallocated.
     laid: u32,
-    /// The row that is being filled.
+    /// The row being filled.
     row: Vec<u8>,
 }
 
 impl Installing {
-    /// A table without entries.
+    /// Starts an empty SSTable.
     pub fn new(
         id: TableId,
         shard: u32,
@@ -62,7 +63,7 @@ impl Installing {
         Installing { writer, shelf: Shelf { entry, laid: 0, row: Vec::new() } }
     }
 
-    /// Adds an entry; its key is greater than all before.
+    /// Adds an entry. Keys must be strictly ascending.
     pub fn push(&mut self, trees: &impl TreeStore, key: &[u8], state: &[u8]) -> Result<(), StoreError> {
         self.writer.push(key, state);
         self.shelf.entry.held += held_bytes(key, state.len());
@@ -72,7 +73,7 @@ impl Installing {
         self.shelf.store(trees, &self.writer.take(), LAY_OUT_CHUNKS)
     }
 
-    /// Its id.
+    /// The SSTable's ID.
     pub fn id(&self) -> TableId {
         TableId(self.shelf.entry.id)
     }
@@ -82,8 +83,8 @@ impl Installing {
         self.shelf.entry.bytes
     }
 
-    /// Stores the rest: the table's entry for the manifest, and its metadata. It makes so many bytes of older tables void, and
-    /// these changes of hash trees.
+    /// Stores the remaining chunks, and returns the manifest entry and the encoded metadata. The arguments
+    /// are the bytes that the SSTable makes obsolete, and its Merkle deltas.
     pub fn finish(
         self,
         trees: &impl TreeStore,
@@ -99,7 +100,7 @@ impl Installing {
 }
 
 impl Shelf {
-    /// Stores chunks, laying out rows for at least so many if there are none left.
+    /// Stores chunks. If the preallocated rows run out, preallocates rows for at least `ahead` more chunks.
     fn store(&mut self, trees: &impl TreeStore, chunks: &[Vec<u8>], ahead: u32) -> Result<(), StoreError> {
         let after = self.entry.chunks.saturating_add(u32::try_from(chunks.len()).unwrap_or(u32::MAX));
         if after > self.laid {
@@ -120,7 +121,7 @@ impl Shelf {
         Ok(())
     }
 
-    /// Stores the row that is being filled.
+    /// Stores the current row.
     fn end_row(&mut self, trees: &impl TreeStore) -> Result<(), StoreError> {
         if self.row.is_empty() {
             return Ok(());
@@ -133,7 +134,7 @@ impl Shelf {
 }
 
 impl TableEntry {
-    /// The table as its shard is told of it, if nothing is void in it.
+    /// Describes the SSTable for its shard, with no dropped trees.
     pub fn with(&self, meta: Bytes) -> StoredTable {
         let TableEntry { id, group, age, held, voids, pruned, bytes, .. } = *self;
         let dropped = GroupTrees::new();
@@ -141,12 +142,12 @@ impl TableEntry {
     }
 }
 
-/// What a key with a state of so many bytes counts for in [`TableEntry::held`].
+/// The contribution of one entry to an SSTable's uncompressed size.
 pub(crate) fn held_bytes(key: &[u8], state_bytes: usize) -> u64 {
     u64::try_from(key.len().saturating_add(state_bytes)).unwrap_or(u64::MAX)
 }
 
-/// What of that it makes void in older tables.
+/// The uncompressed bytes that a memtable entry makes obsolete in older SSTables.
 fn voided_bytes(key: &[u8], stored: &Stored) -> u64 {
     let Voided { counts, bytes } = stored.replaces;
     if counts == Fingerprint::NONE {
@@ -156,7 +157,7 @@ fn voided_bytes(key: &[u8], stored: &Stored) -> u64 {
     }
 }
 
-/// Writes a shard's frozen memtable as tables, one for each group, numbered by `next_id`.
+/// Flushes a frozen memtable as one SSTable per partition group, with IDs from `next_id`.
 pub fn write_frozen(
     trees: &impl TreeStore,
     next_id: &mut dyn FnMut() -> TableId,
@@ -173,7 +174,7 @@ pub fn write_frozen(
         }
         let into = writing.get_or_insert_with(|| {
             let id = next_id();
-            // Newer than all that were written before.
+            // Its ID serves as its age, which makes it newer than all earlier SSTables.
             let table = Installing::new(id, shard, (group, id.0), frozen.tells_dead, &frozen.plain);
             Flushing { table, voids: 0, leaves: Leaves::default() }
         });
@@ -190,7 +191,7 @@ pub fn write_frozen(
     Ok(tables)
 }
 
-/// One group's table of a memtable.
+/// The SSTable of one group during a flush.
 struct Flushing {
     table: Installing,
     voids: u64,

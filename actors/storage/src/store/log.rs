@@ -1,9 +1,12 @@
-//! The commit log: groups of records of all shards, in segments. A group is what became durable by one sync; it is
-//! replayed whole or not at all.
+//! The commit log format, with its writer and reader. All shards share one log, divided into segments.
 //!
-//! A segment is a tree from sequence (8 bytes, big endian) to piece; an empty value is a key laid out and not yet written.
-//! Piece: version (1 byte), flags (1 byte: 1 = the group's last), sequence of the group's first piece (8 bytes), content,
-//! CRC-32C over segment, sequence, and all before. A group's content is entries: shard, log position, length (LEB128 each),
+//! A *group* is the records that one sync makes durable. It is stored as one or more *pieces*, and replayed
+//! completely or not at all.
+//!
+//! A segment is a tree that maps a sequence number (8 bytes, big endian) to a piece; an empty value is a
+//! preallocated key. Piece: version (1 byte), flags (1 byte: 1 = last of its group), sequence number of the
+//! group's first piece (8 bytes), content, CRC-32C of the segment number, the sequence number and all
+//! preceding bytes. A group's content is a list of entries: shard, LSN and length (LEB128 each), then the
 //! record.
 
 #[cfg(test)]
@@ -18,31 +21,31 @@ use anser_machine::Lsn;
 use bytes::Bytes;
 use core::ops::{ControlFlow, Range};
 
-/// Most bytes of a group's content in one piece.
+/// Maximum content per piece.
 const PIECE_BYTES: usize = 60 * 1024;
-/// Pieces from which a segment takes no new group.
+/// A segment with this many pieces accepts no further group.
 const SEGMENT_KEYS: u64 = 4096;
-/// Bytes of pieces from which it doesn't.
+/// The same limit, in bytes.
 const SEGMENT_BYTES: u64 = 32 << 20;
-/// So many keys are laid out at a time.
+/// Keys preallocated at a time.
 const LAY_OUT_KEYS: u64 = 128;
 const VERSION: u8 = 1;
 const LAST: u8 = 1;
-/// In the place of a shard: nothing to replay.
+/// The shard number of a sync marker, which replay skips.
 const MARK: u32 = u32::MAX;
 
-/// One record in a group; its bytes are borrowed while a segment is read.
+/// One record of a group. Its bytes are borrowed during replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry<B = Bytes> {
-    /// Whose log.
+    /// The shard that wrote the record.
     pub shard: u32,
-    /// Its position there.
+    /// The record's position in that shard's log.
     pub lsn: Lsn,
-    /// The record.
+    /// The encoded record.
     pub bytes: B,
 }
 
-/// Takes a record that is read.
+/// Receives each replayed record.
 pub type VisitEntry<'a> = dyn FnMut(Entry<&[u8]>) + 'a;
 
 /// Appends a record to a group's content.
@@ -52,7 +55,7 @@ pub fn put_entry(content: &mut Vec<u8>, shard: u32, lsn: Lsn, record: &[u8]) {
     put_counted(content, record);
 }
 
-/// Cuts a group's content into pieces; the first has the sequence `first`.
+/// Splits a group's content into pieces, numbered from `first`.
 pub(super) fn pieces(segment: u64, first: u64, content: &[u8]) -> Vec<Vec<u8>> {
     let last = content.len().div_ceil(PIECE_BYTES).saturating_sub(1);
     let cut = content.chunks(PIECE_BYTES).enumerate();
@@ -75,11 +78,11 @@ fn checksum(segment: u64, sequence: u64, body: &[u8]) -> u32 {
     crc32c::crc32c_append(place, body)
 }
 
-/// The segment that is written.
+/// The writer of the open segment.
 ///
-/// Keys are laid out, empty, shortly before they are filled, so that the tree's leaves split while they are small. Only
-/// shortly: the tree store cleans its file by writing whole leaves again whose first parts lie far behind, and a leaf of
-/// the log is large once it is filled.
+/// Keys are preallocated as empty values, so that the tree's leaves split while they are small. This happens
+/// only shortly before use: the tree store cleans its file by rewriting entire leaves whose first fragments
+/// are old, and a filled log leaf is large.
 #[derive(Debug)]
 pub struct Tail {
     segment: u64,
@@ -88,7 +91,7 @@ pub struct Tail {
     bytes: u64,
 }
 
-/// Makes a segment, so that it can be listed before it holds anything.
+/// Creates a segment's tree, so that the manifest can list it before it contains records.
 pub fn begin(trees: &impl TreeStore, segment: u64) -> Result<(), StoreError> {
     lay_out(trees, segment, 0..LAY_OUT_KEYS)
 }
@@ -98,32 +101,32 @@ fn lay_out(trees: &impl TreeStore, segment: u64, mut keys: Range<u64>) -> Result
 }
 
 impl Tail {
-    /// A segment that was begun and not written yet.
+    /// A writer for an empty segment that [`begin`] has created.
     pub fn new(segment: u64) -> Tail {
         Tail { segment, next: 0, laid: LAY_OUT_KEYS, bytes: 0 }
     }
 
-    /// Its number.
+    /// The segment number.
     pub fn segment(&self) -> u64 {
         self.segment
     }
 
-    /// How many pieces it holds.
+    /// The number of pieces written.
     pub fn pieces(&self) -> u64 {
         self.next
     }
 
-    /// Whether it takes no more groups.
+    /// Whether the segment accepts no further group.
     pub fn is_full(&self) -> bool {
         self.next >= SEGMENT_KEYS || self.bytes >= SEGMENT_BYTES
     }
 
-    /// Whether the segment after it should be made.
+    /// Whether the next segment should be prepared.
     pub fn is_half_full(&self) -> bool {
         self.next > SEGMENT_KEYS / 2 || self.bytes > SEGMENT_BYTES / 2
     }
 
-    /// Writes a group's content; how many bytes it took. It is durable with the next sync.
+    /// Writes a group, and returns its stored size. The group is durable after the next sync.
     pub fn append(&mut self, trees: &impl TreeStore, content: &[u8]) -> Result<u64, StoreError> {
         let mut bytes = 0;
         let pieces = pieces(self.segment, self.next, content);
@@ -143,25 +146,26 @@ impl Tail {
     }
 }
 
-/// Appends what makes a group of something that is not in the log, so that the log shows that it was synced.
+/// Appends a sync marker, so that a commit without log records, such as a slot write, still leaves a group in
+/// the log.
 pub fn put_mark(content: &mut Vec<u8>) {
     put_entry(content, MARK, Lsn(0), &[]);
 }
 
-/// What a replay saw of a segment.
+/// Statistics of a replayed segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
-    /// The last position of each shard in it.
+    /// Each shard's last LSN in the segment.
     pub last: BTreeMap<u32, Lsn>,
-    /// Bytes of its pieces.
+    /// The total size of the pieces.
     pub bytes: u64,
-    /// How many pieces.
+    /// The number of pieces.
     pub pieces: u64,
-    /// Whether it ended in an unfinished group, which was left out: it was never acknowledged.
+    /// Whether the segment ends in a torn group. That group was never acknowledged, and is skipped.
     pub torn: bool,
 }
 
-/// Reads a segment's whole groups, in order. Nobody may write to it meanwhile.
+/// Replays a segment's complete groups in order. The segment must not be written concurrently.
 pub fn replay(
     trees: &impl TreeStore,
     segment: u64,
@@ -170,8 +174,8 @@ pub fn replay(
     read(trees, SegmentReader { segment, ..SegmentReader::default() }, visit)
 }
 
-/// Reads the whole groups of a segment that may be written meanwhile. It ends at the first key that was not written yet:
-/// a later one may be by the time it is met, which in a segment at rest is damage.
+/// Replays the complete groups of a segment that may be written concurrently. Stops at the first unwritten
+/// key: a later key may be filled by the time it is read, which in a sealed segment would be corruption.
 pub fn replay_open(
     trees: &impl TreeStore,
     segment: u64,
@@ -195,17 +199,17 @@ fn read(
     Ok(Replayed { torn: !reader.group.is_empty(), ..reader.replayed })
 }
 
-/// Puts pieces together to groups, and checks that none is missing between two.
+/// Reassembles groups from pieces, and detects gaps.
 #[derive(Default)]
 struct SegmentReader {
     segment: u64,
-    /// Whether it may be written meanwhile.
+    /// Whether the segment may be written concurrently.
     open: bool,
     next: u64,
-    /// Where the present group began.
+    /// Sequence number of the current group's first piece.
     first: u64,
     group: Vec<u8>,
-    /// Whether a key was met that is not written yet.
+    /// Whether an unwritten key has been seen.
     ended: bool,
     replayed: Replayed,
 }
@@ -227,11 +231,11 @@ impl SegmentReader {
         let (body, expected) =
             value.split_last_chunk().ok_or_else(|| self.damaged("a piece is too short"))?;
         if checksum(self.segment, sequence, body) != u32::from_le_bytes(*expected) {
-            return Err(self.damaged("a checksum is wrong"));
+            return Err(self.damaged("checksum mismatch"));
         }
         let mut cursor = Cursor(body);
         if cursor.byte() != Some(VERSION) {
-            return Err(self.damaged("an unknown format version"));
+            return Err(self.damaged("unknown format version"));
         }
         let (Some(flags), Some(first)) = (cursor.byte(), cursor.u64()) else {
             return Err(self.damaged("a piece is too short"));
@@ -240,11 +244,11 @@ impl SegmentReader {
             self.first = sequence;
         }
         if first != self.first {
-            return Err(self.damaged("an unfinished group within"));
+            return Err(self.damaged("an incomplete group is followed by another"));
         }
         self.replayed.pieces += 1;
         self.replayed.bytes += u64::try_from(value.len()).unwrap_or(u64::MAX);
-        // Nearly all groups are one piece, which need not be put together.
+        // Most groups have one piece, which needs no copy.
         let last = flags & LAST != 0;
         if !last || !self.group.is_empty() {
             self.group.extend_from_slice(cursor.0);
@@ -275,6 +279,6 @@ impl SegmentReader {
 
     fn damaged(&self, what: &str) -> StoreError {
         let place = self.next.saturating_sub(1);
-        StoreError::Damaged(format!("segment {} of the log, piece {place}: {what}", self.segment))
+        StoreError::Damaged(format!("commit log segment {}, piece {place}: {what}", self.segment))
     }
 }

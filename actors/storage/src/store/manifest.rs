@@ -1,6 +1,8 @@
-//! The manifest: which tables and log segments count, and how far each shard's log is in tables. What it doesn't list is
-//! void. Version (1 byte), fields (postcard), CRC-32C. While something is dropped and still stored, the version is another, and what
-//! that is stands behind the fields: a folder without has the form that was released.
+//! The manifest: lists the live SSTables and log segments, and how far each shard's log is flushed. Any tree
+//! that it does not list is obsolete.
+//!
+//! Encoding: version (1 byte), fields (postcard), CRC-32C. While drop markers exist, the version is 4 and
+//! they follow the fields. Without them the manifest keeps the format that older releases read.
 
 use super::cell::Cell;
 use super::dropped::Drops;
@@ -12,71 +14,73 @@ use anser_machine::{Group, Lsn, TableId};
 use serde::{Deserialize, Serialize};
 
 const VERSION: u8 = 3;
-/// With drops behind the fields.
+/// The version in which drop markers follow the fields.
 const VERSION_WITH_DROPS: u8 = 4;
 
-/// One table.
+/// The manifest's description of one SSTable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableEntry {
-    /// Its id; grows with each table.
+    /// The SSTable's ID. IDs only increase.
     pub id: u64,
-    /// Whose it is.
+    /// The shard that owns it.
     pub shard: u32,
-    /// The partitions that it holds.
+    /// The partition group of its keys.
     pub group: Group,
-    /// Of two tables of a group that hold one key, the one with the greater age is the newer.
+    /// Orders the SSTables of a group: a *greater* age means newer data.
     pub age: u64,
-    /// Bytes of its keys and states.
+    /// Uncompressed size of its keys and states, in bytes.
     pub held: u64,
-    /// About how many of those bytes of older tables of its group it makes void.
+    /// Estimated uncompressed bytes that it makes obsolete in older SSTables of its group.
     pub voids: u64,
-    /// It holds nothing that tables of its group of this age, or a lesser one, make void.
+    /// It contains no entry made obsolete by an SSTable of this age or less.
     pub pruned: u64,
-    /// It may lack keys that tables of its group hold which are not newer than this.
+    /// Pruning may have removed keys from it that SSTables up to this age supersede.
     pub lacks: u64,
-    /// The number of its metadata's first chunk.
+    /// The number of the first metadata chunk.
     pub meta_at: u32,
-    /// Its chunks, metadata and all.
+    /// The number of chunks, including metadata.
     pub chunks: u32,
-    /// Bytes of its chunks.
+    /// The total size of the chunks.
     pub bytes: u64,
 }
 
-/// What counts.
+/// The live SSTables and log segments of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// How often it was changed.
+    /// The number of times that the manifest has changed.
     pub changes: u64,
-    /// The next table's id.
+    /// The ID of the next SSTable.
     pub next_table: u64,
-    /// The next segment's number.
+    /// The number of the next log segment.
     pub next_segment: u64,
-    /// The log position of each shard through which tables hold everything.
+    /// For each shard, the LSN up to which all records are in SSTables.
     pub flushed: BTreeMap<u32, u64>,
-    /// The tables, in any order.
+    /// The SSTables, in any order.
     pub tables: Vec<TableEntry>,
-    /// The log's segments, the oldest first.
+    /// The log segments, oldest first.
     pub segments: Vec<u64>,
-    /// What was dropped and is still stored.
+    /// Markers for dropped data that is still stored.
     #[serde(skip)]
     pub drops: Drops,
 }
 
 fn put_fields(out: &mut Vec<u8>, fields: &impl Serialize) {
     let fields = postcard::to_allocvec(fields);
-    out.extend_from_slice(&fields.unwrap_or_else(|error| unreachable!("a manifest has no layout: {error}")));
+    out.extend_from_slice(
+        &fields.unwrap_or_else(|error| unreachable!("cannot encode the manifest: {error}")),
+    );
 }
 
-/// Bytes that are no manifest.
+/// The manifest could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the manifest is malformed, or of an unknown format version")]
+#[error("the manifest is malformed or has an unknown format version")]
 pub struct BadManifest;
 
 impl Manifest {
-    /// Where it is stored.
+    /// The cell that stores the manifest.
     pub const CELL: Cell = Cell { tree: TreeName::Manifest, name: 0 };
 
-    /// Lays it out.
+    /// Encodes the manifest with its version and checksum.
     pub fn encode(&self) -> Vec<u8> {
         let is_plain = self.drops.is_empty();
         let mut out = alloc::vec![if is_plain { VERSION } else { VERSION_WITH_DROPS }];
@@ -88,7 +92,7 @@ impl Manifest {
         out
     }
 
-    /// Reads it back. Total.
+    /// Decodes and verifies a manifest. Never panics.
     pub fn decode(bytes: &[u8]) -> Result<Manifest, BadManifest> {
         match checked(bytes).and_then(<[u8]>::split_first) {
             Some((&VERSION, fields)) => match postcard::take_from_bytes(fields) {
@@ -107,17 +111,17 @@ impl Manifest {
         }
     }
 
-    /// Through where tables hold all of a shard's log.
+    /// The LSN up to which all of a shard's records are in SSTables.
     pub fn flushed(&self, shard: u32) -> Lsn {
         Lsn(self.flushed.get(&shard).copied().unwrap_or_default())
     }
 
-    /// A shard's tables.
+    /// A shard's SSTables.
     pub fn tables_of(&self, shard: u32) -> impl Iterator<Item = &TableEntry> {
         self.tables.iter().filter(move |table| table.shard == shard)
     }
 
-    /// Tables of a shard's memtable are written: they count from now on, and the log through `through` no longer does.
+    /// Records a flush: the SSTables become live, and the shard's log up to `through` obsolete.
     pub fn install(&mut self, shard: u32, tables: impl IntoIterator<Item = TableEntry>, through: Lsn) {
         let flushed = self.flushed.entry(shard).or_default();
         *flushed = through.0.max(*flushed);
@@ -125,7 +129,7 @@ impl Manifest {
         self.end_drops();
     }
 
-    /// Tables take the place of others, without what had been dropped through this number.
+    /// Records a compaction whose outputs omit the data of all drop markers up to `clear_through`.
     pub fn replace(
         &mut self,
         removed: &[TableId],
@@ -140,7 +144,7 @@ impl Manifest {
         self.end_drops();
     }
 
-    /// All tables of a group of a shard are no more; tells which they were.
+    /// Removes all SSTables of one of a shard's partition groups, and returns their IDs.
     pub fn wipe(&mut self, shard: u32, group: Group) -> Vec<TableId> {
         let of_group = |table: &TableEntry| table.shard == shard && table.group == group;
         let wiped =
@@ -157,7 +161,7 @@ impl Manifest {
         }
     }
 
-    /// Whether a tree counts.
+    /// Whether a tree is live.
     pub fn lists(&self, tree: TreeName) -> bool {
         match tree {
             TreeName::Manifest | TreeName::Slots => true,

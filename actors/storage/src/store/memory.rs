@@ -1,4 +1,5 @@
-//! Trees in memory, for the tests of this crate: a crash keeps a prefix of what was put after the last sync.
+//! An in-memory [`TreeStore`] for this crate's tests. A simulated crash keeps a prefix of the unsynced
+//! changes.
 
 use super::row::{ROW_CHUNKS, Rows, put_chunk};
 use super::tree_store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};
@@ -55,7 +56,7 @@ impl Memory {
         self.since.borrow().len()
     }
 
-    /// What a crash leaves that keeps the first `kept` changes since the last sync.
+    /// The store after a crash that keeps the first `kept` unsynced changes.
     pub fn crash(&self, kept: usize) -> Memory {
         let mut content = self.synced.borrow().clone();
         self.since.borrow().iter().take(kept).for_each(|change| apply(&mut content, change));
@@ -66,13 +67,13 @@ impl Memory {
         }
     }
 
-    /// A table's chunks, as they lie in its rows.
+    /// Reads an SSTable's chunks from its rows.
     pub fn chunks(&self, table: TableId, count: u32) -> Vec<Vec<u8>> {
         let mut rows = Rows::of(table);
         (0..count).map(|number| rows.chunk(self, number).unwrap().unwrap().to_vec()).collect()
     }
 
-    /// Lays a table's chunks out anew.
+    /// Overwrites an SSTable's rows with these chunks.
     pub fn put_chunks(&self, table: TableId, chunks: &[Vec<u8>]) {
         for (first, row) in (0_u32..).step_by(ROW_CHUNKS as usize).zip(chunks.chunks(ROW_CHUNKS as usize)) {
             let mut value = Vec::new();

@@ -1,8 +1,10 @@
-//! What is stored where, over a few operations on ordered trees ([`TreeStore`]): commit log segments, tables, slots, and the
-//! manifest that says which of them count. Pure: whoever has trees (a disk, a simulated one) can use it.
+//! The persistent layout of a node's data: commit log segments, SSTables, slots and the manifest.
 //!
-//! Keeps: what was synced is read back or reported as damaged, never silently missing; a group of records is there whole
-//! or not at all. Deliberately absent: threads, batching, files.
+//! It is built on a few operations on ordered trees ([`TreeStore`]), so the real and the simulated disk share
+//! it.
+//!
+//! Invariant: synced data is either read back or reported as corrupt, never silently missing, and a group of
+//! log records is atomic. Deliberately absent: threads, batching and files.
 
 pub mod cell;
 pub mod check;

@@ -1,4 +1,4 @@
-//! Reading a store back.
+//! Opens a store after a restart, recovers each shard's SSTables and log, and reads SSTable blocks.
 
 use super::cell;
 use super::log;
@@ -13,32 +13,32 @@ use alloc::vec::Vec;
 use anser_machine::{FETCH_BYTES_MAX, Group, LogRecord, Lsn, StoredTable, TableId};
 use bytes::Bytes;
 
-/// Most blocks that are read at once.
+/// Maximum blocks per read.
 const READ_BLOCKS_MAX: usize = 64;
-/// The last segments of the log that are not sealed at most: the one that it goes on in, and the one after it.
+/// Maximum number of unsealed segments at the end of the log: the current one and its prepared successor.
 const OPEN_SEGMENTS_MAX: usize = 2;
 
-/// A store read back.
+/// The recovered state of a store.
 #[derive(Debug, Default)]
 pub struct Opened {
-    /// What counts.
+    /// The manifest.
     pub manifest: Manifest,
-    /// Its segments, all sealed.
+    /// The log segments, all sealed.
     pub segments: Segments,
-    /// Segments that ended in an unfinished group.
+    /// The segments that end in a torn group.
     pub torn: Vec<u64>,
-    /// Pieces in each segment.
+    /// The number of pieces in each segment.
     pub pieces: BTreeMap<u64, u64>,
-    /// What the log holds of each shard and no table does.
+    /// The log records that are in no SSTable yet.
     pub unflushed: Unflushed,
 }
 
-/// Log records that no table holds, by shard and position, each once: a segment's rest may have been written again at the
-/// log's end. They fit in memory: what memtables keep of the log is bounded (see [`crate::LOG_PER_MEMTABLE`]).
+/// Unflushed log records, by shard and LSN. Duplicates are merged, since an old segment's live records may
+/// have been appended again. The records fit in memory because [`crate::LOG_PER_MEMTABLE`] bounds them.
 #[derive(Debug, Default)]
 pub struct Unflushed {
     records: BTreeMap<u32, BTreeMap<Lsn, Bytes>>,
-    /// Shards that have got theirs.
+    /// Shards for which these records are no longer available.
     taken: BTreeSet<u32>,
 }
 
@@ -50,31 +50,32 @@ impl Unflushed {
         }
     }
 
-    /// Whether positions are missing between others. Each segment may be whole, and older than it was: trees on a damaged disk
-    /// can fall back one by one.
+    /// Checks that no shard's LSNs have gaps. Valid segments are not enough: on a faulty disk, individual
+    /// trees can roll back to an earlier state.
     fn check(&self, manifest: &Manifest) -> Result<(), StoreError> {
         for (shard, records) in &self.records {
             let mut expected = (manifest.flushed(*shard).0..).skip(1).zip(records.keys());
             if let Some((expected, _)) = expected.find(|(at, lsn)| *at != lsn.0) {
-                let what = format!("the log of shard {shard}: the record at position {expected} is missing");
+                let what =
+                    format!("the commit log of shard {shard}: the record at LSN {expected} is missing");
                 return Err(StoreError::Damaged(what));
             }
         }
         Ok(())
     }
 
-    /// A shard has written more.
+    /// Discards a shard's records, because it has written more since they were read.
     pub fn forget(&mut self, shard: u32) {
         self.taken.insert(shard);
         self.records.remove(&shard);
     }
 
-    /// What a shard is read back from, once: after that it may have written more.
+    /// Takes a shard's records and next LSN. Succeeds only once, since the shard may write more afterwards.
     pub fn take_once(&mut self, manifest: &Manifest, shard: u32) -> Option<(Vec<LogRecord>, Lsn)> {
         self.taken.insert(shard).then(|| self.take(manifest, shard))
     }
 
-    /// A shard's records, in order, and the position of the next one.
+    /// A shard's records in order, without dropped ones, and its next LSN.
     fn take(&mut self, manifest: &Manifest, shard: u32) -> (Vec<LogRecord>, Lsn) {
         let records = self.records.remove(&shard).unwrap_or_default();
         let last = records.last_key_value().map_or(manifest.flushed(shard), |(lsn, _)| *lsn);
@@ -85,7 +86,8 @@ impl Unflushed {
 }
 
 impl Opened {
-    /// Whether the store has come as far as it once had: so many changes of the manifest, so many pieces in a segment.
+    /// Whether the store is at least as recent as a position recorded earlier: `changes` manifest changes,
+    /// and `pieces` pieces in `segment`. If not, it was rolled back.
     pub fn has_reached(&self, changes: u64, segment: u64, pieces: u64) -> bool {
         let dropped = segment < self.manifest.next_segment;
         let written = self.pieces.get(&segment).map_or(dropped, |found| *found >= pieces);
@@ -93,18 +95,18 @@ impl Opened {
     }
 }
 
-/// Makes an empty store; durable with the next sync.
+/// Creates an empty store, which is durable after the next sync.
 pub fn create(trees: &impl TreeStore) -> Result<(), StoreError> {
     Manifest::CELL.write(trees, &Manifest::default().encode())?.sweep(trees)
 }
 
-/// Reads a store back, verifying the manifest, the slots and the whole log; drops what doesn't count. Tables are verified as
-/// they are read: one that is damaged costs its group, not the store.
+/// Opens a store: verifies the manifest, the slots and the entire log, and drops unlisted trees. SSTables are
+/// verified when they are read, and a corrupt one invalidates only its partition group.
 pub fn open(trees: &impl TreeStore) -> Result<Opened, StoreError> {
     open_telling(trees, &mut |_, _| ())
 }
 
-/// The same; `tell` hears how many segments of the log are read, and of how many.
+/// Like [`open`], but reports progress as the number of log segments read and their total.
 pub fn open_telling(
     trees: &impl TreeStore,
     tell: &mut dyn FnMut(usize, usize),
@@ -113,7 +115,7 @@ pub fn open_telling(
     let stored = stored.ok_or_else(|| StoreError::Damaged("the manifest is missing".into()))?;
     let mut manifest = Manifest::decode(&stored).map_err(|error| StoreError::Damaged(format!("{error}")))?;
     let names = trees.names()?;
-    // A tree that is damaged may not go for good: no other gets its name.
+    // A corrupt tree may survive its drop, so its name must never be reused.
     for name in &names {
         match name {
             TreeName::Table(table) => {
@@ -135,7 +137,7 @@ pub fn open_telling(
     for (place, segment) in opened.manifest.segments.iter().copied().enumerate() {
         tell(place, opened.manifest.segments.len());
         if !names.contains(&TreeName::Log(segment)) {
-            return Err(StoreError::Damaged(format!("segment {segment} of the log is missing")));
+            return Err(StoreError::Damaged(format!("commit log segment {segment} is missing")));
         }
         let mut keep = |entry: log::Entry<&[u8]>| opened.unflushed.add(&entry, &opened.manifest);
         let log::Replayed { last, bytes, pieces, torn } = log::replay(trees, segment, &mut keep)?;
@@ -149,16 +151,16 @@ pub fn open_telling(
     Ok(opened)
 }
 
-/// A shard's tables, read back.
+/// The recovered SSTables of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardTables {
-    /// Those that can be read, with their metadata.
+    /// The readable SSTables, with their metadata.
     pub tables: Vec<StoredTable>,
-    /// The groups of those that can't.
+    /// The partition groups that have an unreadable SSTable.
     pub damaged: Vec<Group>,
 }
 
-/// A shard's tables with their metadata, verified, and what is void in them.
+/// Reads and verifies the metadata of a shard's SSTables, and notes their dropped trees.
 pub fn tables_of(trees: &impl TreeStore, manifest: &Manifest, shard: u32) -> Result<ShardTables, StoreError> {
     let mut read = ShardTables::default();
     for entry in manifest.tables_of(shard) {
@@ -182,8 +184,10 @@ pub fn tables_of(trees: &impl TreeStore, manifest: &Manifest, shard: u32) -> Res
     Ok(read)
 }
 
-/// A shard's log records that no table holds and that were not dropped, in order, and the position of the next one. Other shards may write meanwhile,
-/// but not this one: what it asked for before is synced, so nothing is handed out that a power cut could take back.
+/// Reads a shard's unflushed log records in order, without dropped ones, and its next LSN.
+///
+/// Other shards may write concurrently, but this one must not. Its earlier appends must be synced, so that no
+/// record is returned that a power failure could undo.
 pub fn log_of(
     trees: &impl TreeStore,
     manifest: &Manifest,
@@ -197,7 +201,7 @@ pub fn log_of(
                 unflushed.add(&entry, manifest);
             }
         };
-        // Other shards go on writing while this one is read back.
+        // Other shards may be appending to the open segments.
         let replay = if place < sealed { log::replay } else { log::replay_open };
         replay(trees, *segment, &mut visit)?;
     }
@@ -205,7 +209,7 @@ pub fn log_of(
     Ok(unflushed.take(manifest, shard))
 }
 
-/// What a segment holds that no table does.
+/// The unflushed records of a segment.
 pub fn rest_of(
     trees: &impl TreeStore,
     manifest: &Manifest,
@@ -221,13 +225,13 @@ pub fn rest_of(
     Ok(rest)
 }
 
-/// A block of a table, verified and decompressed.
+/// Reads, verifies and decompresses one SSTable block.
 pub fn read_block(trees: &impl TreeStore, table: TableId, block: u32) -> Result<Bytes, StoreError> {
     read_block_of(trees, &mut Rows::of(table), block).map(|(content, _)| content)
 }
 
-/// A run of blocks, verified and decompressed: `count` neighbours from `first` on, or as many as come to
-/// [`FETCH_BYTES_MAX`], and at least one. Blocks before one that can't be read are worth having.
+/// Reads, verifies and decompresses up to `count` adjacent blocks, starting at `first`. Stops early at
+/// [`FETCH_BYTES_MAX`] or at an unreadable block, and fails only if the first block is unreadable.
 pub fn read_blocks(
     trees: &impl TreeStore,
     table: TableId,
@@ -238,10 +242,10 @@ pub fn read_blocks(
     read_blocks_by(table, first, count, &mut |number| rows.chunk(trees, number))
 }
 
-/// Has a table's chunk by its number, if it is there.
+/// Returns an SSTable's chunk by number, if it exists.
 pub type GetChunk<'a> = dyn FnMut(u32) -> Result<Option<Bytes>, StoreError> + 'a;
 
-/// The same, of chunks that somebody else has.
+/// Like [`read_blocks`], with chunks supplied by the caller.
 pub fn read_blocks_by(
     table: TableId,
     first: u32,
@@ -264,7 +268,7 @@ pub fn read_blocks_by(
     Ok(blocks)
 }
 
-/// A block, and the number of the one behind it.
+/// Reads a block, and also returns the number of the next one.
 pub(crate) fn read_block_of(
     trees: &impl TreeStore,
     rows: &mut Rows,
@@ -279,7 +283,7 @@ fn read_block_by(table: TableId, block: u32, get: &mut GetChunk<'_>) -> Result<(
     Ok((content, block.saturating_add(chunks)))
 }
 
-/// A table's metadata.
+/// Reads an SSTable's encoded metadata.
 pub(crate) fn meta_of(trees: &impl TreeStore, entry: &TableEntry) -> Result<Bytes, StoreError> {
     let mut rows = Rows::of(TableId(entry.id));
     let read = read_chunks(rows.table(), entry.meta_at, &mut |number| rows.chunk(trees, number));
@@ -293,7 +297,7 @@ fn read_chunks(table: TableId, first: u32, get: &mut GetChunk<'_>) -> Result<(By
     })
 }
 
-/// Why chunks can't be read.
+/// Why chunks could not be read.
 enum ReadError {
     Store(StoreError),
     Chunk(chunk::BadChunk),
@@ -306,5 +310,5 @@ impl From<chunk::BadChunk> for ReadError {
 }
 
 pub(crate) fn damaged(table: u64, error: &dyn core::fmt::Display) -> StoreError {
-    StoreError::Damaged(format!("table {table}: {error}"))
+    StoreError::Damaged(format!("SSTable {table}: {error}"))
 }

@@ -1,22 +1,25 @@
-//! Rows: how chunks lie in a table's tree. Eight neighbours are one value, under the number of the first. Eight empty keys follow it,
-//! so that a leaf of sled has one value.
+//! Rows: the packing of an SSTable's chunks into the values of its tree.
 //!
-//! Why: sled reads a leaf as a whole, and one record after the other as they were put into it. With a value for each chunk
-//! a leaf was nine records of eight chunks; with a row it is two. A row: for each chunk its length (4 bytes) and its bytes,
-//! which have their own checksum. Deliberately absent: a checksum of the row, since each chunk is bound to its place.
+//! Eight adjacent chunks form one value, keyed by the number of the first. Eight empty keys follow it, so
+//! that each sled leaf holds one row. sled reads a leaf in full, replaying each record that was written to
+//! it: a value per chunk would take nine records for eight chunks, whereas a row takes two.
+//!
+//! Encoding: for each chunk, its length (4 bytes) and its bytes. Deliberately absent: a checksum of the row,
+//! since each chunk's checksum covers its position.
 
 use super::tree_store::{StoreError, TreeName, TreeStore};
 use alloc::vec::Vec;
 use anser_machine::TableId;
 use bytes::Bytes;
 
-/// Chunks of one row.
+/// Chunks per row.
 pub const ROW_CHUNKS: u32 = 8;
-/// Empty keys behind a row's. sled splits a leaf once it has seventeen keys, and leaves nine in the first half: all leaves have nine when
-/// keys come in order. (From the last to the first, seven would do, and take nearly twice the time.)
+/// Empty keys after each row's key. sled splits a leaf at seventeen keys and keeps nine in the first half, so
+/// with ascending inserts every leaf has nine. Descending inserts would need only seven, but take nearly
+/// twice as long.
 const FILLERS: u8 = 8;
 
-/// Lays out a row, empty, under the number of its first chunk, behind all that were laid out before.
+/// Preallocates an empty row for the chunks from `first`. Rows must be preallocated in ascending order.
 pub fn lay_out(trees: &impl TreeStore, table: TableId, first: u32) -> Result<(), StoreError> {
     let tree = TreeName::Table(table);
     let key = first.to_be_bytes();
@@ -33,7 +36,7 @@ pub fn put_chunk(row: &mut Vec<u8>, chunk: &[u8]) {
     row.extend_from_slice(chunk);
 }
 
-/// Where each chunk of a row begins, with the length before it.
+/// The offset of each chunk's length prefix in a row.
 pub fn begins(row: &[u8]) -> impl Iterator<Item = usize> {
     let mut rest = row;
     core::iter::from_fn(move || {
@@ -43,7 +46,7 @@ pub fn begins(row: &[u8]) -> impl Iterator<Item = usize> {
     })
 }
 
-/// The chunk at a place of a row; none if it does not come so far. Total.
+/// The chunk at an index of a row, or `None` if the row is too short. Never panics.
 pub fn chunk_at(row: &Bytes, place: u32) -> Option<Bytes> {
     let mut rest: &[u8] = row;
     for _ in 0..place {
@@ -58,7 +61,7 @@ fn split_chunk(rest: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(usize::try_from(u32::from_le_bytes(*length)).ok()?)
 }
 
-/// Reads a table's chunks, and remembers the row where the last one was.
+/// Reads an SSTable's chunks, caching the last row.
 #[derive(Debug)]
 pub struct Rows {
     table: TableId,
@@ -66,17 +69,17 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Of a table.
+    /// Creates a reader for an SSTable.
     pub fn of(table: TableId) -> Rows {
         Rows { table, held: None }
     }
 
-    /// Whose rows.
+    /// The SSTable being read.
     pub fn table(&self) -> TableId {
         self.table
     }
 
-    /// A chunk, if it is there.
+    /// Reads a chunk, if it exists.
     pub fn chunk(&mut self, trees: &impl TreeStore, number: u32) -> Result<Option<Bytes>, StoreError> {
         let place = number % ROW_CHUNKS;
         let first = number.saturating_sub(place);
@@ -100,7 +103,7 @@ mod tests {
     use crate::store::memory::Memory;
 
     #[test]
-    fn chunks_come_back_and_no_others() {
+    fn chunks_round_trip_and_missing_ones_are_absent() {
         let trees = Memory::default();
         let tree = TreeName::Table(TableId(1));
         let mut row = Vec::new();

@@ -1,52 +1,52 @@
-//! What each segment of the log holds, and so when it is no longer needed.
+//! Tracks the contents of each commit log segment, to decide when it can be dropped.
 
 use super::manifest::Manifest;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::Lsn;
 
-/// One segment.
+/// A summary of one segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Segment {
-    /// The last position of each shard in it.
+    /// Each shard's last LSN in the segment.
     pub last: BTreeMap<u32, Lsn>,
-    /// Bytes of its pieces.
+    /// The total size of its pieces.
     pub bytes: u64,
-    /// Whether it takes no more groups.
+    /// Whether it accepts no further groups.
     pub sealed: bool,
 }
 
-/// All segments, by number.
+/// The live segments, by number.
 #[derive(Clone, Debug, Default)]
 pub struct Segments {
     live: BTreeMap<u64, Segment>,
 }
 
 impl Segments {
-    /// A segment, made if it is new.
+    /// A segment's summary, created if it is new.
     pub fn entry(&mut self, segment: u64) -> &mut Segment {
         self.live.entry(segment).or_default()
     }
 
-    /// What a segment held is synced elsewhere by now. It may have been dropped meanwhile, and must not come back: a
-    /// segment that is never sealed would stand before all others for ever.
+    /// Records that a segment's live records were appended again and synced. If the segment was dropped
+    /// meanwhile it must not be recreated: it would never be sealed, and would block all later segments.
     pub fn carried(&mut self, segment: u64) {
         if let Some(known) = self.live.get_mut(&segment) {
             known.last.clear();
         }
     }
 
-    /// It is dropped.
+    /// Removes a segment that was dropped.
     pub fn remove(&mut self, segment: u64) {
         self.live.remove(&segment);
     }
 
-    /// Bytes of all.
+    /// The total size of all segments.
     pub fn bytes(&self) -> u64 {
         self.live.values().map(|segment| segment.bytes).sum()
     }
 
-    /// Sealed ones of which tables hold everything.
+    /// The sealed segments whose records are all flushed.
     pub fn needless(&self, manifest: &Manifest) -> Vec<u64> {
         let needless = |segment: &Segment| {
             segment.sealed && segment.last.iter().all(|(shard, last)| *last <= manifest.flushed(*shard))
@@ -54,8 +54,8 @@ impl Segments {
         self.live.iter().filter(|(_, segment)| needless(segment)).map(|(number, _)| *number).collect()
     }
 
-    /// The oldest segment, if the log has outgrown `bytes_max` and it is sealed: what it still holds is to be written
-    /// again at the log's end, so that a shard that writes little doesn't keep the whole log.
+    /// The oldest segment, if it is sealed and the log exceeds `bytes_max`. Its live records should be
+    /// appended again, so that a shard with few writes does not pin the entire log.
     pub fn overdue(&self, bytes_max: u64) -> Option<u64> {
         let (number, oldest) = self.live.first_key_value()?;
         (oldest.sealed && self.bytes() > bytes_max).then_some(*number)
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_segment_goes_when_every_shard_has_passed_it() {
+    fn segment_is_obsolete_once_every_shard_has_flushed_it() {
         let mut segments = Segments::default();
         for (number, last) in [(1, [(0, 5), (1, 3)]), (2, [(0, 9), (1, 4)])] {
             let segment = segments.entry(number);
@@ -89,14 +89,14 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_that_was_dropped_while_it_was_carried_stays_gone() {
+    fn segment_dropped_during_relocation_is_not_recreated() {
         let mut segments = Segments::default();
         for number in 1..=2 {
             *segments.entry(number) = Segment { last: [(0, Lsn(number))].into(), bytes: 100, sealed: true };
         }
         segments.remove(1);
         segments.carried(1);
-        assert_eq!(segments.overdue(50), Some(2), "the next one is carried in its turn");
+        assert_eq!(segments.overdue(50), Some(2), "the next segment is relocated in turn");
         segments.carried(2);
         assert_eq!(segments.needless(&Manifest::default()), [2]);
     }

@@ -1,4 +1,4 @@
-//! Cells, manifest and recovery over trees in memory, crashed anywhere.
+//! Tests of cells, the manifest and recovery on an in-memory store, with crashes at arbitrary points.
 
 use super::cell::PIECE_BYTES;
 use super::cell::{Cell, sweep_tree};
@@ -11,7 +11,7 @@ use anser_model::merkle::Fingerprint;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Crashes keep more with each one.
+/// Each simulated crash keeps a longer prefix of the unsynced changes.
 #[derive(Default)]
 struct InMemory(usize);
 
@@ -34,7 +34,7 @@ impl Stand for InMemory {
 }
 
 #[test]
-fn memory_is_as_all_trees_are() {
+fn memory_store_passes_conformance_checks() {
     check(&mut InMemory::default());
 }
 
@@ -45,7 +45,7 @@ fn content(byte: u8, length: usize) -> Vec<u8> {
 }
 
 #[test]
-fn tree_names_come_back() {
+fn tree_names_round_trip() {
     for name in [TreeName::Manifest, TreeName::Slots, TreeName::Log(12), TreeName::Table(TableId(3))] {
         assert_eq!(TreeName::parse(&name.to_string()), Some(name));
     }
@@ -65,13 +65,13 @@ fn keys_in(trees: &Memory) -> usize {
     keys
 }
 
-/// A cell's head, and its pieces.
+/// The number of keys that a cell needs: its head and its pieces.
 fn keys_of(content: &[u8]) -> usize {
     if content.len() > PIECE_BYTES { 1 + content.len().div_ceil(PIECE_BYTES) } else { 1 }
 }
 
 #[test]
-fn a_cell_has_its_old_content_or_its_new_one() {
+fn cell_write_is_atomic() {
     for (old, new) in [(10, 20), (10, 100_000), (100_000, 10), (100_000, 70_000), (0, PIECE_BYTES)] {
         let (old, new) = (content(1, old), content(2, new));
         let trees = Memory::default();
@@ -95,7 +95,7 @@ fn a_cell_has_its_old_content_or_its_new_one() {
 }
 
 #[test]
-fn a_flip_in_a_cell_is_noticed() {
+fn bit_flip_in_a_cell_is_detected() {
     for length in [20, 40_000] {
         let trees = Memory::default();
         CELL.write(&trees, &content(1, length)).unwrap().sweep(&trees).unwrap();
@@ -115,7 +115,7 @@ fn a_flip_in_a_cell_is_noticed() {
 }
 
 #[test]
-fn slots_have_their_cells_and_a_damaged_one_damages_the_store() {
+fn slots_map_to_cells_and_a_corrupt_slot_fails_recovery() {
     let cells = [
         (SlotName::Ring, 3, 1),
         (SlotName::Incarnation, 3, 2),
@@ -136,7 +136,7 @@ fn slots_have_their_cells_and_a_damaged_one_damages_the_store() {
 }
 
 #[test]
-fn a_group_is_wiped_and_no_other() {
+fn wipe_removes_only_its_group() {
     let entry = |id, shard, group| TableEntry {
         id,
         shard,
@@ -158,7 +158,7 @@ fn a_group_is_wiped_and_no_other() {
 }
 
 #[test]
-fn the_manifest_has_its_golden_bytes() {
+fn manifest_matches_golden_bytes() {
     let manifest = Manifest {
         changes: 9,
         next_table: 3,
@@ -213,7 +213,7 @@ fn install(trees: &Memory, manifest: &mut Manifest, id: u64, frozen: &Frozen, th
 }
 
 #[test]
-fn a_table_counts_whole_or_not_at_all() {
+fn sstable_install_is_atomic() {
     let trees = Memory::default();
     recovery::create(&trees).unwrap();
     let mut manifest = Manifest::default();
@@ -236,7 +236,7 @@ fn a_table_counts_whole_or_not_at_all() {
 }
 
 #[test]
-fn a_flip_in_a_table_is_noticed() {
+fn bit_flip_in_an_sstable_is_detected() {
     let trees = Memory::default();
     recovery::create(&trees).unwrap();
     let mut manifest = Manifest::default();
@@ -269,7 +269,7 @@ fn a_flip_in_a_table_is_noticed() {
                 let block = *blocks.iter().rev().find(|block| **block <= chunk).unwrap();
                 let read = recovery::read_block(&trees, TableId(1), block);
                 assert!(matches!(read, Err(StoreError::Damaged(_))), "chunk {chunk}, byte {at}");
-                // Neighbours before it are read all the same.
+                // The preceding blocks are still returned.
                 let before = blocks.iter().position(|other| *other == block).unwrap();
                 let run = recovery::read_blocks(&trees, TableId(1), 0, 64);
                 assert_eq!(run.map_or(0, |run| run.len()), before, "chunk {chunk}, byte {at}");
@@ -289,7 +289,7 @@ fn noise(length: usize) -> Bytes {
 }
 
 #[test]
-fn the_log_comes_back_by_shard_and_without_what_tables_hold() {
+fn recovery_returns_each_shards_unflushed_records() {
     let trees = Memory::default();
     recovery::create(&trees).unwrap();
     let manifest = Manifest {
@@ -308,12 +308,12 @@ fn the_log_comes_back_by_shard_and_without_what_tables_hold() {
         trees.put(TreeName::Log(segment), &0_u64.to_be_bytes(), piece).unwrap();
     };
     put(1, &[(0, 1), (0, 2), (1, 1), (0, 3)]);
-    // The second segment repeats, behind newer records, what is left of an older one.
+    // The second segment repeats a live record of the first, after newer records.
     put(2, &[(0, 4), (0, 3), (1, 2)]);
     let opened = recovery::open(&trees).unwrap();
     assert!(opened.has_reached(0, 2, 1) && !opened.has_reached(0, 2, 2) && !opened.has_reached(1, 2, 1));
-    assert!(!opened.has_reached(0, 3, 1), "a segment that never was");
-    assert!(opened.has_reached(0, 0, 9), "one that was dropped");
+    assert!(!opened.has_reached(0, 3, 1), "the segment never existed");
+    assert!(opened.has_reached(0, 0, 9), "the segment was dropped");
     let log_of = |shard| {
         let (records, next) = recovery::log_of(&trees, &opened.manifest, shard).unwrap();
         (records.iter().map(|record| record.lsn.0).collect::<Vec<_>>(), next.0)
@@ -326,21 +326,21 @@ fn the_log_comes_back_by_shard_and_without_what_tables_hold() {
     for shard in [0, 1, 5, 6] {
         let read = unflushed.take_once(&opened.manifest, shard);
         assert_eq!(read, recovery::log_of(&trees, &opened.manifest, shard).ok(), "shard {shard}");
-        assert_eq!(unflushed.take_once(&opened.manifest, shard), None, "it may have written since");
+        assert_eq!(unflushed.take_once(&opened.manifest, shard), None, "the shard may have written since");
     }
     let rest = recovery::rest_of(&trees, &opened.manifest, 1).unwrap();
     assert_eq!(rest.iter().map(|entry| (entry.shard, entry.lsn.0)).collect::<Vec<_>>(), [(1, 1), (0, 3)]);
     put(2, &[(0, 5), (0, 3), (1, 2)]);
     let gap = recovery::log_of(&trees, &opened.manifest, 0);
-    assert!(matches!(gap, Err(StoreError::Damaged(_))), "a position is missing in whole segments: {gap:?}");
-    assert!(matches!(recovery::open(&trees), Err(StoreError::Damaged(_))), "and the store is not opened");
-    assert_eq!(log_of(1), (vec![1, 2], 3), "another shard's");
+    assert!(matches!(gap, Err(StoreError::Damaged(_))), "an LSN is missing from valid segments: {gap:?}");
+    assert!(matches!(recovery::open(&trees), Err(StoreError::Damaged(_))), "the store does not open");
+    assert_eq!(log_of(1), (vec![1, 2], 3), "other shards are unaffected");
     put(2, &[(0, 4), (0, 3), (1, 2)]);
     log::begin(&trees, 7).unwrap();
     trees.put(TreeName::Table(TableId(9)), b"k", b"v").unwrap();
     let next =
         recovery::open(&trees).map(|opened| (opened.manifest.next_segment, opened.manifest.next_table));
-    assert_eq!(next, Ok((8, 10)), "what is void is dropped, and its number not used again");
+    assert_eq!(next, Ok((8, 10)), "unlisted trees are dropped, and their numbers not reused");
     trees.drop_tree(TreeName::Log(2)).unwrap();
     assert!(matches!(recovery::open(&trees), Err(StoreError::Damaged(_))), "a segment is missing");
     trees.drop_tree(TreeName::Manifest).unwrap();
@@ -348,7 +348,7 @@ fn the_log_comes_back_by_shard_and_without_what_tables_hold() {
 }
 
 #[test]
-fn a_shard_is_read_back_while_others_write() {
+fn shard_recovers_while_other_shards_write() {
     let trees = Memory::default();
     recovery::create(&trees).unwrap();
     let manifest = Manifest { next_segment: 4, segments: vec![1, 2, 3], ..Manifest::default() };
@@ -361,16 +361,16 @@ fn a_shard_is_read_back_while_others_write() {
     (1..=3).for_each(|segment| log::begin(&trees, segment).unwrap());
     put(1, 0, 1);
     put(2, 0, 2);
-    // What a reader sees that was between two keys when both were written: the later one only.
+    // A reader that is between two keys while both are written sees only the later one.
     put(2, 2, 4);
     let log_of = || {
         let (records, next) = recovery::log_of(&trees, &manifest, 0)?;
         Ok((records.iter().map(|record| record.lsn.0).collect::<Vec<_>>(), next.0))
     };
-    assert_eq!(log_of(), Ok((vec![1, 2], 3)), "up to where the log ended");
+    assert_eq!(log_of(), Ok((vec![1, 2], 3)), "replay stops at the first unwritten key");
     assert!(
         matches!(recovery::open(&trees), Err(StoreError::Damaged(_))),
-        "nobody writes while it is opened"
+        "opening allows no concurrent writes"
     );
     put(2, 1, 3);
     put(1, 2, 9);

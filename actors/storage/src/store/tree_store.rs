@@ -1,4 +1,4 @@
-//! The narrow part of a disk that the store's logic needs.
+//! The interface between the store and its backend: named, ordered key-value trees, as in sled.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -7,52 +7,54 @@ use bytes::Bytes;
 use core::fmt;
 use core::ops::ControlFlow;
 
-/// Most bytes of a stored value. Larger ones would leave the tree store's log for files that are never synced.
+/// Maximum size of a stored value. sled would move larger values out of its log, into files that are never
+/// synced.
 pub const VALUE_BYTES_MAX: usize = 64 * 1024;
 
-/// Why the store stopped. Nothing is tried again: what a failed sync left behind is not known.
+/// A failed store operation. A failed write or sync is never retried, because its effect is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// Reading, writing or syncing failed.
-    #[error("the disk failed: {0}")]
+    /// A read, write or sync failed.
+    #[error("disk failure: {0}")]
     Failed(String),
-    /// The disk refuses to read something. That may pass, and says nothing of what is stored.
-    #[error("the disk can't read it: {0}")]
+    /// A read returned an I/O error. This may be transient, and does not imply corruption.
+    #[error("disk read error: {0}")]
     Unreadable(String),
-    /// What was stored is not what is there.
-    #[error("the data is damaged: {0}")]
+    /// The data differs from what was written.
+    #[error("corrupt data: {0}")]
     Damaged(String),
 }
 
-/// An ordered tree of the store.
+/// The name of one of the store's trees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TreeName {
-    /// The manifest's cell.
+    /// Contains the manifest's cell.
     Manifest,
-    /// The slots' cells.
+    /// Contains the slots' cells.
     Slots,
-    /// A segment of the commit log.
+    /// A commit log segment.
     Log(u64),
-    /// A table.
+    /// An SSTable.
     Table(TableId),
 }
 
-/// The two parts of a store, synced and crashing apart: what is written for every commit, and dropped soon, and what stays.
+/// The two parts of a store, which are synced and lose data independently. One holds the short-lived data of
+/// each commit, the other long-lived data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
     /// The commit log and the slots.
     Log,
-    /// The tables and the manifest.
+    /// The SSTables and the manifest.
     Tables,
 }
 
 impl Part {
-    /// Both.
+    /// Both parts.
     pub const ALL: [Part; 2] = [Part::Log, Part::Tables];
 }
 
 impl TreeName {
-    /// The part that it is in.
+    /// The part that contains this tree.
     pub fn part(self) -> Part {
         match self {
             TreeName::Log(_) | TreeName::Slots => Part::Log,
@@ -60,7 +62,7 @@ impl TreeName {
         }
     }
 
-    /// Reads a name back.
+    /// Parses the output of `Display`.
     pub fn parse(name: &str) -> Option<TreeName> {
         let (kind, number) = name.split_once('/').unwrap_or((name, ""));
         match kind {
@@ -84,27 +86,29 @@ impl fmt::Display for TreeName {
     }
 }
 
-/// Takes a key and its value.
+/// Receives each key and value of a tree, and decides whether to continue.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// Ordered trees of keys and values of at most [`VALUE_BYTES_MAX`]. After a crash, all of a part that was put before its
-/// last `sync_part` that returned is there; of what came after, whatever was put first in that part.
+/// Ordered trees of keys, with values of at most [`VALUE_BYTES_MAX`].
+///
+/// After a crash, each part contains all changes made before its last successful `sync_part`, followed by a
+/// prefix of its later changes.
 pub trait TreeStore {
-    /// A value.
+    /// Reads a value.
     fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
-    /// Puts a value; a tree begins with its first one.
+    /// Writes a value, creating the tree if necessary.
     fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError>;
     /// Removes a key.
     fn remove(&self, tree: TreeName, key: &[u8]) -> Result<(), StoreError>;
-    /// Visits keys and values in order, until told to stop or the first error.
+    /// Visits keys and values in order, until `visit` breaks or an error occurs.
     fn walk(&self, tree: TreeName, visit: &mut Visit<'_>) -> Result<(), StoreError>;
-    /// All trees that there are.
+    /// Lists all existing trees.
     fn names(&self) -> Result<Vec<TreeName>, StoreError>;
     /// Removes a tree with all its keys.
     fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError>;
-    /// Makes durable all that was put into a part before. After an error the store is at its end.
+    /// Makes all earlier changes to a part durable. After an error the store must not be used again.
     fn sync_part(&self, part: Part) -> Result<(), StoreError>;
-    /// The same of all parts.
+    /// Syncs all parts.
     fn sync(&self) -> Result<(), StoreError> {
         Part::ALL.into_iter().try_for_each(|part| self.sync_part(part))
     }

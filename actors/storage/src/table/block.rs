@@ -1,9 +1,11 @@
-//! One block: sorted entries whose keys drop what they share with the key before, but for every
-//! sixteenth, where a search can begin.
+//! The SSTable block format: sorted entries with prefix-compressed keys. Every sixteenth key is stored in
+//! full, as a *restart point* for binary search.
 //!
-//! Entry: shared, unshared, state length (LEB128 each), unshared key bytes, state. After the entries: the offset of each
-//! restart (4 bytes each), their count (4 bytes). Packed: compression (1 byte: 0 none, 1 LZ4), length before compression
-//! (4 bytes), content. Its checksum is that of the chunks it is stored in.
+//! Entry: shared key length, unshared key length and state length (LEB128 each), unshared key bytes, state.
+//! After the entries: the offset of each restart point (4 bytes each), and their count (4 bytes).
+//!
+//! Packed block: compression (1 byte: 0 none, 1 LZ4), uncompressed length (4 bytes), content. The chunks that
+//! store a block provide its checksum.
 
 use super::chunk::CHUNK_BYTES;
 use crate::cursor::{Cursor, put_length};
@@ -12,24 +14,24 @@ use anser_model::ring::Compression;
 use bytes::Bytes;
 use core::ops::Range;
 
-/// Most bytes of a block of several entries, before compression. An entry larger than that has a block of its own.
-/// Smaller blocks make a get a little cheaper, and scans, writing and the index in memory dearer.
+/// Maximum uncompressed size of a block with several entries. A larger entry gets its own block. Smaller
+/// blocks would make gets slightly cheaper, but scans, writes and the in-memory index more expensive.
 pub const BLOCK_BYTES: usize = 4096;
-/// One key in this many is written whole.
+/// Entries per restart point.
 const RESTART_INTERVAL: usize = 16;
 /// Not compressed.
 const PLAIN: u8 = 0;
 /// LZ4, as a raw block.
 const LZ4: u8 = 1;
-/// LZ4 can't make more of a byte than this, so a length that claims more is false.
+/// Upper bound on LZ4's compression ratio. A length that implies more is corrupt.
 const LZ4_RATIO_MAX: usize = 256;
 
-/// Bytes that are no block.
+/// A block could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a block of a table is malformed")]
+#[error("malformed SSTable block")]
 pub struct BadBlock;
 
-/// Lays out one block, entry by entry.
+/// Encodes a block, entry by entry.
 #[derive(Debug, Default)]
 pub struct BlockWriter {
     out: Vec<u8>,
@@ -39,18 +41,18 @@ pub struct BlockWriter {
 }
 
 impl BlockWriter {
-    /// Whether it has no entry yet.
+    /// Whether the block has no entries.
     pub fn is_empty(&self) -> bool {
         self.restarts.is_empty()
     }
 
-    /// Whether another entry would make it larger than [`BLOCK_BYTES`].
+    /// Whether this entry would take a non-empty block beyond [`BLOCK_BYTES`].
     pub fn is_full_for(&self, key: &[u8], state: &[u8]) -> bool {
         let frame = 3 * 5 + 4 * (self.restarts.len() + 2);
         !self.is_empty() && self.out.len() + key.len() + state.len() + frame > BLOCK_BYTES
     }
 
-    /// Adds an entry; its key is greater than all before.
+    /// Adds an entry. Keys must be strictly ascending.
     pub fn push(&mut self, key: &[u8], state: &[u8]) {
         let restart = self.is_empty() || self.since_restart == RESTART_INTERVAL;
         if restart {
@@ -71,7 +73,7 @@ impl BlockWriter {
         self.since_restart += 1;
     }
 
-    /// The block; the writer begins anew.
+    /// Returns the encoded block, and resets the writer.
     pub fn finish(&mut self) -> Vec<u8> {
         let mut out = core::mem::take(&mut self.out);
         let count = u32::try_from(self.restarts.len()).unwrap_or(u32::MAX);
@@ -85,12 +87,12 @@ impl BlockWriter {
     }
 }
 
-/// How many first bytes two keys have in common.
+/// The length of the common prefix of two keys.
 pub(super) fn shared_prefix(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-/// Compresses a block if that is wanted and makes it smaller.
+/// Packs a block, compressing it if that is enabled and saves space.
 pub fn pack(block: &[u8], compression: Compression) -> Vec<u8> {
     let compressed = match compression {
         Compression::Lz4 => Some(lz4_flex::block::compress(block)),
@@ -107,15 +109,15 @@ pub fn pack(block: &[u8], compression: Compression) -> Vec<u8> {
     out
 }
 
-/// Reads a packed block back. Total, in memory bounded by the input.
+/// Unpacks a block. Never panics, and uses memory bounded by the size of the input.
 pub fn unpack(packed: &Bytes) -> Result<Bytes, BadBlock> {
     let mut cursor = Cursor(packed);
     let kind = cursor.byte().ok_or(BadBlock)?;
     let length = cursor.u32().and_then(|length| usize::try_from(length).ok()).ok_or(BadBlock)?;
     match kind {
-        // A block of several chunks was joined into an allocation of its own.
+        // A block of several chunks was already copied into its own allocation.
         PLAIN if cursor.0.len() == length && length > CHUNK_BYTES => Ok(packed.slice_ref(cursor.0)),
-        // Not a part of what it was read with, which is larger and would stay as long.
+        // Copy, so that the block does not pin the larger buffer that it was read from.
         PLAIN if cursor.0.len() == length => Ok(Bytes::copy_from_slice(cursor.0)),
         LZ4 if length / LZ4_RATIO_MAX <= cursor.0.len() => {
             let block = lz4_flex::block::decompress(cursor.0, length).map_err(|_| BadBlock)?;
@@ -125,7 +127,7 @@ pub fn unpack(packed: &Bytes) -> Result<Bytes, BadBlock> {
     }
 }
 
-/// Looks a key up. Total.
+/// Looks up a key's state in a block. Never panics.
 pub fn search(block: &Bytes, key: &[u8]) -> Result<Option<Bytes>, BadBlock> {
     let (entries, restarts) = split(block)?;
     let from = restart_before(entries, restarts, key)?;
@@ -140,20 +142,20 @@ pub fn search(block: &Bytes, key: &[u8]) -> Result<Option<Bytes>, BadBlock> {
     Ok(None)
 }
 
-/// A walk through a block's entries, in order. It stands at an entry, or at the end.
+/// A cursor over a block's entries. None of its methods panics on a malformed block.
 #[derive(Debug)]
 pub struct Entries {
     block: Bytes,
-    /// Where the entries behind the present one begin, and where they end.
+    /// Offsets of the next entry, and of the end of the entries.
     at: usize,
     end: usize,
     key: Vec<u8>,
-    /// Where the present one's state lies.
+    /// Location of the current state.
     state: Range<usize>,
     ended: bool,
 }
 
-/// A state in the bytes that it is a part of. Whoever only looks at it takes no share of those.
+/// A borrowed state that can become an owned `Bytes`. Inspecting it does not touch the reference count.
 #[derive(Clone, Copy, Debug)]
 pub struct StateIn<'a> {
     within: &'a Bytes,
@@ -161,31 +163,31 @@ pub struct StateIn<'a> {
 }
 
 impl<'a> StateIn<'a> {
-    /// All of these bytes.
+    /// Borrows an entire buffer.
     pub fn whole(state: &'a Bytes) -> StateIn<'a> {
         StateIn { within: state, state }
     }
 
-    /// How many bytes it has.
+    /// The length of the encoded state.
     pub fn length(&self) -> usize {
         self.state.len()
     }
 
-    /// Its bytes, shared.
+    /// An owned handle that shares the underlying buffer.
     pub fn share(self) -> Bytes {
         self.within.slice_ref(self.state)
     }
 }
 
 impl Entries {
-    /// At the first entry. Total, as all of it.
+    /// A cursor at the first entry.
     pub fn of(block: Bytes) -> Result<Entries, BadBlock> {
         let (entries, _) = split(&block)?;
         let end = entries.len();
         Entries::at(block, 0, end)
     }
 
-    /// At the first entry whose key is not before `key`.
+    /// A cursor at the first entry whose key is at or after `key`.
     pub fn from(block: Bytes, key: &[u8]) -> Result<Entries, BadBlock> {
         let (entries, restarts) = split(&block)?;
         let (at, end) = (restart_before(entries, restarts, key)?, entries.len());
@@ -202,20 +204,20 @@ impl Entries {
         Ok(walk)
     }
 
-    /// The present entry's key and state; none at the end.
+    /// The current key and state; `None` at the end.
     pub fn entry(&self) -> Option<(&[u8], StateIn<'_>)> {
         let state = self.block.get(self.state.clone()).filter(|_| !self.ended)?;
         Some((self.key.as_slice(), StateIn { within: &self.block, state }))
     }
 
-    /// Moves on to the next entry.
+    /// Moves to the next entry.
     pub fn advance(&mut self) -> Result<(), BadBlock> {
         let rest = self.block.get(self.at..self.end).ok_or(BadBlock)?;
         let mut walk = Walk { rest: Cursor(rest), key: core::mem::take(&mut self.key) };
         let state = walk.next()?.map(<[u8]>::len);
         self.at = self.end.checked_sub(walk.rest.0.len()).ok_or(BadBlock)?;
         match state {
-            // The last part of its entry.
+            // The state is the last field of its entry.
             Some(length) => self.state = self.at.checked_sub(length).ok_or(BadBlock)?..self.at,
             None => self.ended = true,
         }
@@ -224,7 +226,7 @@ impl Entries {
     }
 }
 
-/// All entries in order.
+/// Decodes all entries, in order.
 pub fn entries(block: &Bytes) -> Result<Vec<(Bytes, Bytes)>, BadBlock> {
     let mut walk = Entries::of(block.clone())?;
     let mut all = Vec::new();
@@ -235,7 +237,7 @@ pub fn entries(block: &Bytes) -> Result<Vec<(Bytes, Bytes)>, BadBlock> {
     Ok(all)
 }
 
-/// The entries and the offsets of the restarts.
+/// Splits a block into its entries and its restart offsets.
 fn split(block: &[u8]) -> Result<(&[u8], &[[u8; 4]]), BadBlock> {
     let (rest, count) = block.split_last_chunk().ok_or(BadBlock)?;
     let bytes = usize::try_from(u32::from_le_bytes(*count)).ok().and_then(|count| count.checked_mul(4));
@@ -245,7 +247,7 @@ fn split(block: &[u8]) -> Result<(&[u8], &[[u8; 4]]), BadBlock> {
     if restarts.is_empty() { Err(BadBlock) } else { Ok((entries, restarts)) }
 }
 
-/// Where the last restart lies whose key is not after `key`; the first one if there is none.
+/// The offset of the last restart point whose key is at or before `key`, or else of the first.
 fn restart_before(entries: &[u8], restarts: &[[u8; 4]], key: &[u8]) -> Result<usize, BadBlock> {
     let mut bad = false;
     let after = restarts.partition_point(|offset| match whole_key(entries, *offset) {
@@ -259,7 +261,7 @@ fn restart_before(entries: &[u8], restarts: &[[u8; 4]], key: &[u8]) -> Result<us
     if bad { Err(BadBlock) } else { usize::try_from(u32::from_le_bytes(*offset)).map_err(|_| BadBlock) }
 }
 
-/// The key of the entry at a restart.
+/// The key at a restart point.
 fn whole_key(entries: &[u8], offset: [u8; 4]) -> Option<&[u8]> {
     let mut cursor = Cursor(entries.get(usize::try_from(u32::from_le_bytes(offset)).ok()?..)?);
     if cursor.varint()? != 0 {
@@ -270,14 +272,14 @@ fn whole_key(entries: &[u8], offset: [u8; 4]) -> Option<&[u8]> {
     cursor.take(length)
 }
 
-/// A walk over entries, the key of the present one rebuilt.
+/// Decodes consecutive entries, reconstructing the current key.
 struct Walk<'a> {
     rest: Cursor<'a>,
     key: Vec<u8>,
 }
 
 impl<'a> Walk<'a> {
-    /// The next entry's state; none at the end.
+    /// Decodes the next entry and returns its state; `None` at the end.
     fn next(&mut self) -> Result<Option<&'a [u8]>, BadBlock> {
         if self.rest.0.is_empty() {
             return Ok(None);

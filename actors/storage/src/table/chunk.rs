@@ -1,38 +1,38 @@
-//! What is stored: a block or a table's metadata, cut into chunks, each bound to its place by its checksum, so that a
-//! right chunk in a wrong place is as damaged as a wrong one.
+//! Chunks: the checksummed units into which SSTable blocks and metadata are split for storage. The checksum
+//! covers the chunk's position, so a misplaced chunk is detected like a corrupt one.
 //!
-//! Version (1 byte), index among its chunks and their count (4 bytes each), content, CRC-32C (4 bytes) over table id,
-//! chunk number, and all before.
+//! Encoding: version (1 byte); index within its block and the block's chunk count (4 bytes each); content;
+//! CRC-32C (4 bytes) of the SSTable ID, the chunk number and all preceding bytes.
 
 use crate::cursor::Cursor;
 use alloc::vec::Vec;
 use anser_machine::TableId;
 use bytes::Bytes;
 
-/// Most bytes of content in one chunk.
+/// Maximum content per chunk.
 pub const CHUNK_BYTES: usize = 4096 + 512;
-/// Most chunks of one block or of one table's metadata.
+/// Maximum chunks per block, or per SSTable's metadata.
 pub const CHUNKS_MAX: u32 = 1 << 20;
 const VERSION: u8 = 1;
 
-/// Why a stored block can't be had.
+/// Why a block could not be reassembled from its chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadChunk {
-    /// A chunk is not there.
+    /// The chunk does not exist.
     #[error("chunk {0} is missing")]
     Missing(u32),
-    /// A chunk's checksum is wrong.
-    #[error("the checksum of chunk {0} is wrong")]
+    /// The chunk's checksum is wrong.
+    #[error("checksum mismatch in chunk {0}")]
     Checksum(u32),
-    /// A chunk is of a format that this version doesn't know.
+    /// The chunk's format version is unknown to this release.
     #[error("chunk {0} has an unknown format version")]
     Version(u32),
-    /// A chunk is not the one that belongs here.
-    #[error("chunk {0} is not the expected one")]
+    /// The chunk's index or count does not fit its position.
+    #[error("chunk {0} is out of sequence")]
     Misplaced(u32),
 }
 
-/// Cuts a block or metadata into chunks, numbered from `first` on.
+/// Splits a block or metadata into chunks, numbered from `first`.
 pub fn cut(table: TableId, first: u32, content: &[u8]) -> Vec<Vec<u8>> {
     let count = content.len().div_ceil(CHUNK_BYTES).max(1);
     let size = content.len().div_ceil(count).max(1);
@@ -63,7 +63,7 @@ fn checksum(table: TableId, number: u32, body: &[u8]) -> u32 {
     crc32c::crc32c_append(place, body)
 }
 
-/// One chunk, verified.
+/// A verified chunk.
 struct Opened<'a> {
     index: u32,
     count: u32,
@@ -87,7 +87,8 @@ fn open(table: TableId, number: u32, stored: &[u8]) -> Result<Opened<'_>, BadChu
     }
 }
 
-/// Reads what was cut into chunks from `first` on, by `get`, and tells how many they were.
+/// Reassembles the block or metadata that starts at chunk `first`, reading chunks with `get`. Also returns
+/// the number of chunks.
 pub fn join<E: From<BadChunk>>(
     table: TableId,
     first: u32,

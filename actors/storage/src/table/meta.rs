@@ -1,8 +1,15 @@
-//! A table's metadata: what is kept in memory of it.
+//! SSTable metadata, which stays in memory: the block index, Bloom filter, tombstone index and Merkle deltas.
 //!
-//! Version (1 byte), changes of hash trees ([`Leaves`]; with their length before them), what may be forgotten (see [`Dead`]), entries, blocks (LEB128 each), greatest
-//! key, Bloom filter's bits (each with its length before it), then for each block its number (LEB128, as the difference to the one before) and a key (with its length before it) that is not
-//! after the block's first and after all keys of the blocks before. CRC-32C of all.
+//! Encoding, with all numbers and length prefixes in LEB128:
+//!
+//! 1. Version (1 byte).
+//! 2. Merkle deltas ([`Leaves`]), length-prefixed.
+//! 3. In version 3, the tombstone index ([`Dead`]).
+//! 4. The number of entries and of blocks.
+//! 5. The greatest key and the Bloom filter's bits, each length-prefixed.
+//! 6. For each block, its number (as the difference from the previous one) and a length-prefixed separator:
+//!    a key that is at most the block's first key, and greater than all keys of earlier blocks.
+//! 7. CRC-32C of all preceding bytes.
 
 use super::block::shared_prefix;
 use super::bloom::{self, Bloom};
@@ -14,26 +21,26 @@ use anser_model::KeyState;
 use bytes::Bytes;
 
 const VERSION: u8 = 3;
-/// Without what may be forgotten: as long as nodes of protocol version 1 may open the folder, tables are written so.
+/// The version without a tombstone index, written while releases of protocol 1 may open the data directory.
 const VERSION_UNTOLD: u8 = 2;
-/// Fewest bytes of a block's entry in the index.
+/// Minimum encoded size of an index entry.
 const BLOCK_ENTRY_BYTES_MIN: usize = 2;
 
-/// Bytes that are no table's metadata.
+/// Why an SSTable's metadata could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadTable {
     /// The checksum is wrong.
-    #[error("the checksum of a table's metadata is wrong")]
+    #[error("checksum mismatch in SSTable metadata")]
     Checksum,
-    /// A format that this version doesn't know.
-    #[error("a table has the unknown format version {0}")]
+    /// The format version is unknown to this release.
+    #[error("unknown SSTable format version {0}")]
     UnknownVersion(u8),
-    /// Something else that can't be.
-    #[error("a table's metadata is malformed")]
+    /// Any other violation of the format.
+    #[error("malformed SSTable metadata")]
     Malformed,
 }
 
-/// One block in the index: where its separating key lies in the metadata, and its number.
+/// One block in the index: the location of its separator in the metadata, and its number.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     from: u32,
@@ -41,9 +48,10 @@ struct Place {
     block: u32,
 }
 
-/// Where a table has keys of which nothing is left but that they were deleted, or whose values have an end: from when on the first one may
-/// be forgotten (milliseconds since 1970, LEB128), then the places in the index of the blocks that hold some (their count, then each as
-/// the difference to the one before; LEB128).
+/// Lists the blocks that contain tombstones or expiring values, for tombstone GC.
+///
+/// Encoding (LEB128): the earliest time at which one of those keys has no live version (milliseconds since
+/// 1970); the number of blocks; each block's index position, as the difference from the previous one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Dead {
     from_ms: u64,
@@ -51,7 +59,7 @@ struct Dead {
 }
 
 impl Dead {
-    /// A key of the last block, that is written at this place, may be forgotten from then on.
+    /// Notes that the current block has a key with no live version from `from_ms` onwards.
     fn add(&mut self, place: u32, from_ms: u64) {
         self.from_ms = if self.places.is_empty() { from_ms } else { self.from_ms.min(from_ms) };
         if self.places.last() != Some(&place) {
@@ -83,14 +91,14 @@ impl Dead {
     }
 }
 
-/// A table: which block would hold a key, and whether it might; and what it changes of hash trees.
+/// The decoded metadata of an SSTable, which locates keys without reading blocks.
 #[derive(Clone, Debug)]
 pub struct Table {
     id: TableId,
-    /// What of the metadata is behind the leaves, which are not kept twice.
+    /// The encoded metadata after the Merkle deltas and tombstone index, which are kept only in decoded form.
     index_bytes: Bytes,
     leaves: Leaves,
-    /// None if it does not tell: then any block may have some.
+    /// `None` in version 2, where any block may contain tombstones.
     dead: Option<Dead>,
     entries: u64,
     greatest: Bytes,
@@ -99,7 +107,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// Reads a table's metadata. Total, in memory bounded by the input.
+    /// Decodes and verifies metadata. Never panics, and uses memory bounded by the size of the input.
     pub fn open(id: TableId, meta: Bytes) -> Result<Table, BadTable> {
         let body = checked(&meta).ok_or(BadTable::Checksum)?;
         let mut cursor = Cursor(body);
@@ -115,51 +123,52 @@ impl Table {
         read(id, (leaves, dead), &index_bytes).ok_or(BadTable::Malformed)
     }
 
-    /// What it changes of hash trees.
+    /// The SSTable's Merkle deltas.
     pub fn leaves(&self) -> &Leaves {
         &self.leaves
     }
 
-    /// Takes that out.
+    /// Removes and returns the Merkle deltas.
     pub fn take_leaves(&mut self) -> Leaves {
         core::mem::take(&mut self.leaves)
     }
 
-    /// Whether it tells what of it may be forgotten.
+    /// Whether the SSTable has a tombstone index.
     pub fn tells_dead(&self) -> bool {
         self.dead.is_some()
     }
 
-    /// Its id.
+    /// The SSTable's ID.
     pub fn id(&self) -> TableId {
         self.id
     }
 
-    /// How many keys it holds.
+    /// The number of keys.
     pub fn entries(&self) -> u64 {
         self.entries
     }
 
-    /// Bytes that its index and its filter take in memory.
+    /// The memory used by the indexes and the Bloom filter.
     pub fn index_bytes(&self) -> usize {
         let dead = self.dead.as_ref().map_or(0, |dead| dead.places.capacity() * size_of::<u32>());
         self.index_bytes.len() + self.index.capacity() * size_of::<Place>() + dead
     }
 
-    /// Its smallest and its greatest key.
+    /// The smallest and the greatest key.
     pub fn range(&self) -> (&[u8], &[u8]) {
         let smallest = self.index.first().and_then(|place| self.separator(place));
         (smallest.unwrap_or_default(), &self.greatest)
     }
 
-    /// The place in [`Table::blocks`] of the block where a walk from `key` on begins; none if all its keys are before.
+    /// The index position of the block where a scan from `key` starts; `None` if all keys are smaller.
     pub fn place_from(&self, key: &[u8]) -> Option<usize> {
         let after =
             self.index.partition_point(|place| self.separator(place).is_some_and(|first| first <= key));
         (key <= self.greatest.as_ref()).then_some(after.saturating_sub(1))
     }
 
-    /// Where the next block begins that has keys which may be forgotten at a time (milliseconds since 1970), if it ends behind `key`.
+    /// The separator of the first block, from that of `key` onwards, that may contain a tombstone or a value
+    /// expired by `at_ms` (milliseconds since 1970).
     pub fn dead_from(&self, key: &[u8], at_ms: u64) -> Option<&[u8]> {
         let mut place = self.place_from(key)?;
         if let Some(Dead { from_ms, places }) = &self.dead {
@@ -169,42 +178,42 @@ impl Table {
         self.index.get(place).and_then(|place| self.separator(place))
     }
 
-    /// The number of the block at a place.
+    /// The number of the block at an index position.
     pub fn block_at(&self, place: usize) -> Option<u32> {
         self.index.get(place).map(|place| place.block)
     }
 
-    /// The place behind the last block that may hold keys before `key`.
+    /// The index position after the last block that may contain keys less than `key`.
     pub fn place_behind(&self, key: &[u8]) -> usize {
         self.index.partition_point(|place| self.separator(place).is_some_and(|first| first < key))
     }
 
-    /// In how many blocks the keys from `from` on and before `to` may be.
+    /// The number of blocks that may contain keys in `from..to`.
     pub fn blocks_between(&self, from: &[u8], to: &[u8]) -> usize {
         self.place_from(from).map_or(0, |place| self.place_behind(to).saturating_sub(place))
     }
 
-    /// How many blocks it has.
+    /// The number of blocks.
     pub fn block_count(&self) -> usize {
         self.index.len()
     }
 
-    /// Its blocks' numbers, in key order.
+    /// The block numbers, in key order.
     pub fn blocks(&self) -> impl Iterator<Item = u32> + '_ {
         self.index.iter().map(|place| place.block)
     }
 
-    /// Whether the filter lets a key pass.
+    /// Whether the Bloom filter admits a key.
     pub fn might_hold(&self, key: &[u8]) -> bool {
         self.bloom.might_hold(bloom::hash(key))
     }
 
-    /// The block that holds a key if the table does; none if the key is out of the table's range.
+    /// The number of the block that would contain a key; `None` if the key is outside the SSTable's range.
     pub fn block_of(&self, key: &[u8]) -> Option<u32> {
         self.place_of(key).map(|(_, block)| block)
     }
 
-    /// The same, and its place in [`Table::blocks`].
+    /// Like [`Table::block_of`], but returns the index position as well as the number.
     pub fn place_of(&self, key: &[u8]) -> Option<(usize, u32)> {
         if key > self.greatest.as_ref() {
             return None;
@@ -248,7 +257,7 @@ fn read(id: TableId, (leaves, dead): (Leaves, Option<Dead>), bytes: &Bytes) -> O
     ends.then_some(Table { id, index_bytes: bytes.clone(), leaves, dead, entries, greatest, bloom, index })
 }
 
-/// Gathers metadata while a table is written.
+/// Accumulates metadata while an SSTable is written.
 #[derive(Debug, Default)]
 pub(super) struct MetaWriter {
     hashes: Vec<u64>,
@@ -260,14 +269,14 @@ pub(super) struct MetaWriter {
 }
 
 impl MetaWriter {
-    /// Of a table that tells what may be forgotten, or of one that does not.
+    /// Creates a writer, with or without a tombstone index.
     pub fn new(tells_dead: bool) -> MetaWriter {
         MetaWriter { dead: tells_dead.then(Dead::default), ..MetaWriter::default() }
     }
 
-    /// A block begins, with this number and first key.
+    /// Starts a block with the given number and first key.
     pub fn begin_block(&mut self, number: u32, first: &[u8]) {
-        // The first bytes of the key that tell it from the last one before are enough; all of it for the first block.
+        // Use the shortest prefix that exceeds the previous key, but the entire key for the first block.
         let enough = if self.blocks == 0 { first.len() } else { shared_prefix(&self.last, first) + 1 };
         put_varint(&mut self.index, u64::from(number.saturating_sub(self.block)));
         put_counted(&mut self.index, first.get(..enough).unwrap_or(first));
@@ -275,7 +284,7 @@ impl MetaWriter {
         self.block = number;
     }
 
-    /// An entry is written.
+    /// Adds an entry of the current block.
     pub fn push(&mut self, key: &[u8], state: &[u8]) {
         if let Some(dead) = &mut self.dead
             && let Some(from_ms) = KeyState::encoded_dead_from_ms(state)
@@ -287,7 +296,7 @@ impl MetaWriter {
         self.last.extend_from_slice(key);
     }
 
-    /// The metadata of a table that makes these changes.
+    /// Encodes the metadata with the given Merkle deltas.
     pub fn finish(self, leaves: &Leaves) -> Vec<u8> {
         let bloom = Bloom::over(&self.hashes);
         let leaves = leaves.encode();

@@ -1,11 +1,12 @@
-//! The table format: an immutable, sorted set of keys with their whole states.
+//! The SSTable format: an immutable, sorted map from keys to complete key states.
 //!
-//! A table is blocks (about [`BLOCK_BYTES`] each before compression, [`block`]), then its metadata ([`Table`]): key range,
-//! counts, the first key of each block, and a Bloom filter. A block and the metadata are stored as one or more chunks of
-//! at most [`chunk::CHUNK_BYTES`] ([`chunk`]), numbered from 0 through the whole table; a block's number is that of its
-//! first chunk. So the number of a block stays small to keep, and no stored value is large.
+//! An SSTable consists of blocks of about [`BLOCK_BYTES`] before compression ([`block`]), followed by its
+//! metadata ([`Table`]): key range, counts, block index and Bloom filter. Each block, and the metadata, is
+//! stored as one or more chunks of at most [`chunk::CHUNK_BYTES`] ([`chunk`]). Chunks are numbered from 0
+//! across the SSTable, and a block's number is that of its first chunk. Block addresses therefore stay small,
+//! and so do stored values.
 //!
-//! Deliberately absent: where chunks are stored, and versions of an entry: a table has each key once.
+//! Deliberately absent: where chunks are stored, and multiple entries per key.
 
 pub mod block;
 mod bloom;

@@ -1,4 +1,4 @@
-//! Tables against the map that they were written from.
+//! Tests of the SSTable format: golden bytes, round trips against a map, and corrupt input.
 
 use super::*;
 use crate::StoreKey;
@@ -25,7 +25,7 @@ fn read(finished: &Finished, number: u32) -> Result<Bytes, chunk::BadChunk> {
     chunk::join(TABLE, number, get).map(|(bytes, _)| bytes)
 }
 
-/// One block, however large.
+/// Encodes the entries as one block, regardless of size.
 fn block_of(entries: &BTreeMap<Vec<u8>, Vec<u8>>) -> Bytes {
     let mut writer = block::BlockWriter::default();
     entries.iter().for_each(|(key, state)| writer.push(key, state));
@@ -39,7 +39,7 @@ fn lookup(finished: &Finished, table: &Table, key: &[u8]) -> Option<Bytes> {
 }
 
 #[test]
-fn block_and_metadata_have_their_golden_bytes() {
+fn block_and_metadata_match_golden_bytes() {
     let entries = [("apple", "red"), ("apply", "now"), ("bee", "")];
     let entries = entries.map(|(key, state)| (key.into(), state.into()));
     let finished = write(&entries.into_iter().collect());
@@ -64,7 +64,7 @@ fn block_and_metadata_have_their_golden_bytes() {
 }
 
 #[test]
-fn repeated_text_is_compressed_and_large_states_are_cut() {
+fn blocks_are_compressed_and_large_ones_split_into_chunks() {
     let mut block = block::BlockWriter::default();
     block.push(b"key", &[b'a'; 4000]);
     let content = block.finish();
@@ -81,12 +81,12 @@ fn repeated_text_is_compressed_and_large_states_are_cut() {
         let (joined, count) = chunk::join(TABLE, 3, get).unwrap();
         assert_eq!((joined.len(), count as usize), (length, chunks.len()));
         assert!(chunk::join(TABLE, 4, get).is_err(), "not the first chunk");
-        assert!(chunk::join(TableId(6), 3, get).is_err(), "another table's");
+        assert!(chunk::join(TableId(6), 3, get).is_err(), "another SSTable's chunk");
     }
 }
 
 #[test]
-fn a_plain_keyspace_has_blocks_of_its_own_that_are_not_compressed() {
+fn uncompressed_keyspace_gets_separate_blocks() {
     let key = |partition: u16, keyspace: u32| {
         let key = Key::new(b"key".to_vec()).unwrap();
         StoreKey::new(PartitionId(partition), KeyspaceId(keyspace), Within(7), &key).as_bytes().to_vec()
@@ -104,7 +104,7 @@ fn a_plain_keyspace_has_blocks_of_its_own_that_are_not_compressed() {
 }
 
 #[test]
-fn blocks_with_deleted_keys_are_found_from_their_first_end_on() {
+fn tombstone_index_finds_blocks_from_the_earliest_deletion_time() {
     let state = |number: u32| {
         let (rid, issued) = (RequestId { writer: 1, seq: 1 }, Hlc::from_ms(u64::from(number)));
         let body = if number % 100 == 50 { Body::Tombstone } else { Body::Value(vec![7; 900].into()) };
@@ -117,7 +117,7 @@ fn blocks_with_deleted_keys_are_found_from_their_first_end_on() {
     let mut writer = Writer::new(TABLE, true, PlainKeyspaces::default());
     (0..300).for_each(|number| writer.push(&key(number), &state(number)));
     let meta = writer.finish(&Default::default()).meta;
-    // The first end, then three places of blocks.
+    // The earliest time, followed by a count of three blocks.
     assert!(meta.starts_with(b"\x03\x01\x00\x32\x03"), "{}", meta[..16].escape_ascii());
     let table = Table::open(TABLE, meta).unwrap();
     assert!(table.tells_dead());
@@ -129,14 +129,18 @@ fn blocks_with_deleted_keys_are_found_from_their_first_end_on() {
         let next = dead.into_iter().flatten().find(|dead| Some(*dead) >= block);
         let told = table.dead_from(&key(number), 50).map(|from| table.block_of(from).unwrap());
         assert_eq!(told, next, "{number}");
-        assert_eq!(table.dead_from(&key(number), 49), None, "too early for all");
+        assert_eq!(table.dead_from(&key(number), 49), None, "before the earliest deletion");
         let any = untold.dead_from(&key(number), 0).map(|from| untold.block_of(from));
-        assert_eq!(any, Some(untold.block_of(&key(number))), "any block may have some");
+        assert_eq!(
+            any,
+            Some(untold.block_of(&key(number))),
+            "without an index, any block may have tombstones"
+        );
     }
 }
 
 #[test]
-fn the_index_is_small_for_long_keys() {
+fn index_stays_small_for_long_keys() {
     let entries = (0..200_u32).map(|key| {
         let long = [vec![b'x'; 1000], key.to_be_bytes().to_vec(), vec![b'y'; 9000]].concat();
         (long, vec![1])
@@ -164,7 +168,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_table_is_the_map_it_was_written_from(
+    fn sstable_matches_its_input(
         entries in some_entries(),
         others in prop::collection::vec(prop::collection::vec(0..4_u8, 0..13), 50),
     ) {
@@ -189,7 +193,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_without_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), key in any::<[u8; 3]>()) {
+    fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), key in any::<[u8; 3]>()) {
         let mut sealed = bytes.clone();
         crate::cursor::put_checksum(&mut sealed);
         let bytes = Bytes::from(bytes);
@@ -201,7 +205,7 @@ proptest! {
     }
 
     #[test]
-    fn a_walk_from_a_key_is_the_rest_of_a_whole_walk(entries in some_entries(), from in prop::collection::vec(0..5_u8, 0..4)) {
+    fn seek_yields_a_suffix_of_the_entries(entries in some_entries(), from in prop::collection::vec(0..5_u8, 0..4)) {
         let block = block_of(&entries);
         let mut walk = block::Entries::from(block.clone(), &from).unwrap();
         let mut rest = Vec::new();
@@ -213,9 +217,9 @@ proptest! {
         prop_assert_eq!(rest, expected.collect::<Vec<_>>());
     }
 
-    /// Past the checksums: what is walked here no table returns.
+    /// Bypasses the checksums, which would normally reject these blocks.
     #[test]
-    fn damaged_blocks_are_walked_without_a_panic(
+    fn corrupt_blocks_do_not_panic(
         entries in some_entries(), key in any::<[u8; 3]>(),
         flips in prop::collection::vec((any::<prop::sample::Index>(), 1..=u8::MAX), 1..8),
     ) {
@@ -233,7 +237,7 @@ proptest! {
     }
 
     #[test]
-    fn every_flip_is_noticed(entries in some_entries(), at in any::<prop::sample::Index>(), bit in 0..8_u8) {
+    fn every_bit_flip_is_detected(entries in some_entries(), at in any::<prop::sample::Index>(), bit in 0..8_u8) {
         let mut finished = write(&entries);
         let chunk = at.index(finished.chunks.len());
         let byte = at.index(finished.chunks[chunk].len());

@@ -1,4 +1,4 @@
-//! Writes a table, entry by entry.
+//! Encodes an SSTable as a stream of chunks, entry by entry.
 
 use super::block::{BlockWriter, pack};
 use super::chunk;
@@ -9,33 +9,34 @@ use anser_machine::{PlainKeyspaces, TableId};
 use anser_model::ring::Compression;
 use bytes::Bytes;
 
-/// A table that is being written. Its chunks are to be taken away as they come, and are numbered in the order of coming.
+/// An SSTable encoder. The caller takes chunks as they become ready; they are numbered in that order.
 #[derive(Debug)]
 pub struct Writer {
     table: TableId,
     chunks: Vec<Vec<u8>>,
-    /// How many chunks were taken away.
+    /// The number of chunks already taken.
     taken: u32,
     block: BlockWriter,
-    /// How the present block is stored.
+    /// The compression of the current block.
     compression: Compression,
     plain: PlainKeyspaces,
     meta: MetaWriter,
 }
 
-/// What is left of a table when all its entries are written.
+/// The final output of a [`Writer`].
 #[derive(Debug)]
 pub struct Finished {
-    /// The last chunks: those of the blocks that were not taken away, then those of the metadata.
+    /// The chunks not yet taken: those of the last blocks, then those of the metadata.
     pub chunks: Vec<Vec<u8>>,
-    /// The number of the metadata's first chunk.
+    /// The number of the first metadata chunk.
     pub meta_at: u32,
-    /// The metadata itself.
+    /// The encoded metadata.
     pub meta: Bytes,
 }
 
 impl Writer {
-    /// A table without entries, which tells what of it may be forgotten or does not. The blocks of these keyspaces are not compressed.
+    /// Starts an empty SSTable, with or without a tombstone index. Blocks of the `plain` keyspaces are not
+    /// compressed.
     pub fn new(table: TableId, tells_dead: bool, plain: PlainKeyspaces) -> Writer {
         Writer {
             table,
@@ -52,7 +53,7 @@ impl Writer {
         self.taken.saturating_add(u32::try_from(self.chunks.len()).unwrap_or(u32::MAX))
     }
 
-    /// Adds an entry; its key is greater than all before.
+    /// Adds an entry. Keys must be strictly ascending.
     pub fn push(&mut self, key: &[u8], state: &[u8]) {
         let compression = self.compression_of(key);
         let is_other = compression != self.compression && !self.block.is_empty();
@@ -79,7 +80,7 @@ impl Writer {
         self.chunks.extend(chunk::cut(self.table, number, &packed));
     }
 
-    /// Chunks that are ready and were not taken yet.
+    /// The number of chunks ready to be taken.
     pub fn ready(&self) -> usize {
         self.chunks.len()
     }
@@ -90,7 +91,7 @@ impl Writer {
         core::mem::take(&mut self.chunks)
     }
 
-    /// The rest of a table that makes these changes of hash trees.
+    /// Completes the SSTable with the given Merkle deltas.
     pub fn finish(mut self, leaves: &Leaves) -> Finished {
         if !self.block.is_empty() {
             self.end_block();
@@ -102,7 +103,7 @@ impl Writer {
     }
 }
 
-/// Writes a small table as a whole, one that changes no hash tree.
+/// Encodes a small SSTable in one call, without Merkle deltas or a tombstone index.
 pub fn write<'a>(table: TableId, entries: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Finished {
     let mut writer = Writer::new(table, false, PlainKeyspaces::default());
     for (key, state) in entries {

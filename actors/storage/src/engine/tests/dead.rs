@@ -1,9 +1,9 @@
-//! Deleted keys in the active memtable.
+//! Tests of the search for tombstones in the active memtable.
 
 use super::*;
 
 #[test]
-fn what_was_deleted_is_found_in_the_memtable_in_parts() {
+fn memtable_tombstones_are_found_incrementally() {
     let mut engine = Engine::new(Limits { memtable_bytes: 1 << 30, frozen_max: 1, cache_bytes: 0 });
     let deleted = |counter| {
         let rid = RequestId { writer: 1, seq: counter };

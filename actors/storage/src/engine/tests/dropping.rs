@@ -1,11 +1,11 @@
-//! Hash trees that are dropped against a map, with flushes, merges and crashes at any moment between: what was there before shows nowhere,
-//! what is written later is there, and the room comes back.
+//! Model-based tests of dropping Merkle trees amid flushes, compactions and crashes: earlier data is never
+//! visible, later writes survive, and the space is reclaimed.
 
 use super::*;
 use anser_model::merkle::{Tally, Tree};
 use std::collections::BTreeSet;
 
-/// Partitions of one group, and keyspaces of each.
+/// The number of partitions, all in one group, and of keyspaces in each.
 const PARTITIONS: u16 = 2;
 const KEYSPACES: u16 = 3;
 const TREES: u16 = PARTITIONS * KEYSPACES;
@@ -35,20 +35,20 @@ enum Change {
     Crash,
 }
 
-/// What else happens while trees are dropped.
+/// The activity that overlaps with a drop.
 #[derive(Clone, Copy, Debug)]
 enum Meanwhile {
     Nothing,
     /// Other keys are written.
     Write,
-    /// A merge, which had begun, ends after it.
+    /// A compaction starts before the drop and finishes after it.
     Merge {
         skip: usize,
         count: usize,
     },
-    /// The process ends before the disk has dropped anything.
+    /// A crash before the disk has recorded the drop.
     CrashBefore,
-    /// And after that.
+    /// A crash after the disk has recorded the drop.
     CrashAfter,
 }
 
@@ -133,14 +133,14 @@ impl Dropping {
             return self.crash();
         }
         self.map.retain(|number, _| !is_dropped(number));
-        self.check("it was asked for");
+        self.check("the drop request");
         if let Meanwhile::Write = meanwhile {
             (0..KEYS)
                 .step_by(7)
                 .filter(|number| !is_dropped(number))
                 .for_each(|number| self.write(number, 250));
         }
-        // The disk does first what it was asked for first.
+        // The disk processes requests in order.
         let asked_before = self.frozen.iter().filter(|(_, last)| *last <= through).count();
         (0..asked_before).for_each(|_| self.flush());
         self.store.next += 1;
@@ -156,7 +156,7 @@ impl Dropping {
     }
 
     fn crash(&mut self) {
-        // As the store's own format has it.
+        // Round-trip the manifest through its encoding.
         self.store.manifest = Manifest::decode(&self.store.manifest.encode()).unwrap();
         let manifest = &self.store.manifest;
         let mut engine = Engine::new(LIMITS);
@@ -193,7 +193,7 @@ impl Dropping {
         }
     }
 
-    /// Flushes all that is in memory.
+    /// Flushes all memtables.
     fn flush_all(&mut self) {
         while !self.frozen.is_empty() {
             self.flush();
@@ -204,27 +204,27 @@ impl Dropping {
 }
 
 #[test]
-fn what_a_pruned_table_tells_of_others_outlives_its_own_keys() {
+fn deltas_of_a_pruned_sstable_outlive_its_keys() {
     let mut dropping = Dropping::new();
     let of = |trees: &'static [u16]| (0..30).filter(|number| trees.contains(&(number % TREES)));
     of(&[0, 2]).for_each(|number| dropping.write(number, 10));
     dropping.flush_all();
     of(&[2]).for_each(|number| dropping.write(number, 20));
     dropping.flush_all();
-    // Of the older table's second tree nothing is left but what it tells.
+    // Only the delta remains of the older SSTable's second tree.
     dropping.merge(1, 1);
     dropping.drop_trees(1, Meanwhile::Nothing);
     assert!(dropping.engine.tables().iter().any(|table| table.dropped > 0));
     dropping.merge(1, 1);
     assert!(
         dropping.engine.tables().iter().all(|table| table.dropped == 0),
-        "or it is written anew for ever"
+        "otherwise it would be rewritten forever"
     );
     dropping.crash();
     dropping.check("a crash");
     dropping.merge(0, 2);
     dropping.crash();
-    dropping.check("all was merged");
+    dropping.check("a full compaction");
     assert_eq!((dropping.store.manifest.tables.len(), dropping.store.manifest.drops.is_empty()), (1, true));
 }
 
@@ -232,7 +232,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_was_dropped_shows_nowhere(changes in prop::collection::vec(change(), 1..25)) {
+    fn dropped_data_is_never_visible(changes in prop::collection::vec(change(), 1..25)) {
         let mut dropping = Dropping::new();
         for change in changes {
             match change {
@@ -246,12 +246,12 @@ proptest! {
             }
             dropping.check(&format!("{change:?}"));
         }
-        // The log goes as far as its last record that counts.
+        // The log is released only up to the last record that is not dropped.
         dropping.write(0, 1);
         dropping.flush_all();
         dropping.merge(0, usize::MAX);
-        dropping.check("all was merged");
-        prop_assert!(dropping.store.manifest.drops.is_empty(), "no mark is left: {:?}", dropping.store.manifest);
+        dropping.check("a full compaction");
+        prop_assert!(dropping.store.manifest.drops.is_empty(), "drop markers remain: {:?}", dropping.store.manifest);
         let held: u64 = dropping.map.iter().map(|(number, state)| (key(*number).as_bytes().len() + state.len()) as u64).sum();
         prop_assert_eq!(dropping.store.manifest.tables.iter().map(|table| table.held).sum::<u64>(), held);
     }

@@ -1,14 +1,14 @@
-//! The hash trees of the engine are those of what it holds: through flushes, merges, losses of a group's tables, and crashes
-//! between all of them.
+//! Tests that the engine's Merkle trees match its contents through flushes, compactions, group wipes and
+//! crashes.
 
 use super::*;
 use anser_model::merkle::{Tally, Tree, TreeId};
 use anser_model::ring::Within;
 
-/// The partitions of the test's keys, each of a group of its own.
+/// The partitions of the test keys, each in a different group.
 const PARTITIONS: [u16; 3] = [0, 16, 32];
 
-/// All that the engine holds of a partition.
+/// The engine's entries in a partition.
 pub fn all_of(engine: &mut Engine, store: &Store, partition: u16) -> Vec<(StoreKey, Bytes)> {
     let mut scan = Scan::new(PartitionId(partition), None, usize::MAX, usize::MAX);
     loop {
@@ -19,12 +19,12 @@ pub fn all_of(engine: &mut Engine, store: &Store, partition: u16) -> Vec<(StoreK
                     scan.hold(&range, store.fetch_range(&range));
                 }
             }
-            Scanned::Damaged { .. } => panic!("damaged"),
+            Scanned::Damaged { .. } => panic!("corrupt block"),
         }
     }
 }
 
-/// A partition's tree from nothing, at this depth.
+/// Computes a Merkle tree from scratch.
 fn summed_up(entries: &[(StoreKey, Bytes)], depth: u8) -> Tree {
     let mut tree = Tree::new(depth);
     for (key, state) in entries {
@@ -46,7 +46,7 @@ fn check(engine: &mut Engine, store: &Store, when: &dyn std::fmt::Debug) {
 
 #[derive(Clone, Copy, Debug)]
 enum Change {
-    /// So many keys from this one on are written.
+    /// Write `keys` consecutive keys.
     Write {
         from: u16,
         keys: u16,
@@ -58,11 +58,11 @@ enum Change {
         skip: usize,
         count: usize,
     },
-    /// A group's tables can't be trusted; keys are written while they are dropped.
+    /// Wipe a corrupt group, with concurrent writes.
     Lose {
         group: u16,
         keys: u16,
-        /// The process ends after this many stages of it.
+        /// Crash after this many stages of the wipe.
         crash: Option<u8>,
     },
     Crash,
@@ -81,13 +81,13 @@ fn change() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// An engine and its store, driven as a replica does it.
+/// An engine and its store, driven in the same way as by the replica actor.
 struct Kept {
     engine: Engine,
     store: Store,
     frozen: Vec<(Arc<Frozen>, Lsn)>,
     limits: Limits,
-    /// Whether a group's tables are being dropped: nothing is frozen meanwhile.
+    /// Whether a group is being wiped, which suspends freezing.
     losing: bool,
 }
 
@@ -112,7 +112,7 @@ impl Kept {
         }
     }
 
-    /// The first frozen memtable becomes tables; those of a void group are not looked at.
+    /// Flushes the oldest frozen memtable, ignoring the SSTables of the group being wiped, if any.
     fn flush(&mut self, void: Option<u16>) {
         if self.frozen.is_empty() {
             return;
@@ -130,7 +130,7 @@ impl Kept {
         }
     }
 
-    /// The process ends, and is started again. `void` is a group whose tables are known to be void.
+    /// Crashes and recovers, optionally with a group that is known to be corrupt.
     fn crash(&mut self, void: Option<u16>) {
         let mut engine = Engine::new(self.limits);
         let tables = recovery::tables_of(&self.store.trees, &self.store.manifest, 0).unwrap().tables;
@@ -157,9 +157,9 @@ impl Kept {
         self.losing = true;
         self.engine.drop_group(group);
         check(&mut self.engine, &self.store, &"the loss");
-        // Of the group and of others.
+        // These keys belong to this group and to others.
         (0..keys).for_each(|number| self.write(number * 4 + group, usize::from(keys)));
-        // Tables that were asked for before are written, and dropped.
+        // Flushes requested earlier complete, and their SSTables are wiped too.
         if crash != Some(0) {
             while !self.frozen.is_empty() {
                 self.flush(Some(group));
@@ -202,7 +202,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_leaves_are_those_of_what_is_held(
+    fn merkle_trees_match_the_contents(
         changes in prop::collection::vec(change(), 1..40), memtable_bytes in 4000..40_000_usize,
     ) {
         let mut kept = kept(Limits { memtable_bytes, frozen_max: 2, cache_bytes: 1 << 20 });
@@ -212,8 +212,8 @@ proptest! {
 }
 
 #[test]
-fn a_tree_is_as_deep_as_its_tables_allow_and_a_merge_of_the_oldest_makes_it_deeper() {
-    // A cache that its tree alone is too large for.
+fn sstables_limit_tree_depth_until_the_oldest_is_compacted() {
+    // The tree alone exceeds this cache size.
     let mut kept = kept(Limits { memtable_bytes: 20_000, frozen_max: 1, cache_bytes: 400 });
     let depth = |kept: &Kept| kept.engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap().depth();
     let id = TreeId { partition: PartitionId(0), keyspace: KeyspaceId(1) };
@@ -227,10 +227,10 @@ fn a_tree_is_as_deep_as_its_tables_allow_and_a_merge_of_the_oldest_makes_it_deep
     write(&mut kept, 0..60);
     assert!(kept.store.manifest.tables.len() == 1 && depth(&kept) == 0);
     write(&mut kept, 60..400);
-    assert_eq!(depth(&kept), 0, "the first table tells one leaf");
+    assert_eq!(depth(&kept), 0, "the first SSTable's delta has one leaf");
     assert!(kept.engine.tables().iter().any(|table| table.coarse));
-    assert_eq!(kept.engine.trees.keys_max(id), Some(i64::MAX), "until other tables come");
-    assert!(kept.engine.tree_bytes() > size_of::<Tally>() * 17, "what is finer is kept for later");
+    assert_eq!(kept.engine.trees.keys_max(id), Some(i64::MAX), "no retry until the SSTables change");
+    assert!(kept.engine.tree_bytes() > size_of::<Tally>() * 17, "finer deltas are retained");
     kept.crash(None);
     assert_eq!(depth(&kept), 0);
     let tables = kept.store.manifest.tables.len();
@@ -238,23 +238,23 @@ fn a_tree_is_as_deep_as_its_tables_allow_and_a_merge_of_the_oldest_makes_it_deep
     check(&mut kept.engine, &kept.store, &"a merge without the oldest");
     assert_eq!(depth(&kept), 0);
     kept.merge(0, 0, 2);
-    check(&mut kept.engine, &kept.store, &"a merge of all");
+    check(&mut kept.engine, &kept.store, &"a full compaction");
     assert_eq!(depth(&kept), 1);
     let (cache, trees) = (kept.engine.cache.bytes_max(), kept.engine.tree_bytes());
     let index = kept.engine.index_bytes();
-    assert_eq!(cache, kept.limits.cache_beside(trees + index), "the cache knows of what is kept of tables");
+    assert_eq!(cache, kept.limits.cache_beside(trees + index), "SSTable metadata shrinks the cache");
     assert!(index > 0 && cache < kept.limits.cache_bytes, "beside {trees} and {index} bytes");
     assert_eq!(kept.engine.trees.keys_max(id), Some(1024));
     assert!(kept.engine.tables().iter().all(|table| !table.coarse));
     let tree_bytes = kept.engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap().bytes();
-    assert_eq!(kept.engine.tree_bytes(), tree_bytes, "nothing is kept twice");
+    assert_eq!(kept.engine.tree_bytes(), tree_bytes, "no delta is retained");
     kept.crash(None);
     assert_eq!(depth(&kept), 1);
     check(&mut kept.engine, &kept.store, &"a crash");
 }
 
 #[test]
-fn a_merge_that_lacks_what_was_pruned_makes_no_tree_deeper() {
+fn merge_without_the_pruned_keys_does_not_deepen_trees() {
     let mut kept = kept(Limits::default());
     let write = |kept: &mut Kept, keys: std::ops::Range<u16>| {
         keys.for_each(|number| kept.write(number * 3, 10));
@@ -268,17 +268,17 @@ fn a_merge_that_lacks_what_was_pruned_makes_no_tree_deeper() {
     check(&mut kept.engine, &kept.store, &"pruning the oldest");
     kept.merge(0, 1, 2);
     kept.crash(None);
-    check(&mut kept.engine, &kept.store, &"a merge without what makes some of it void");
+    check(&mut kept.engine, &kept.store, &"a merge without the superseding SSTable");
     let depth = |kept: &Kept| kept.engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap().depth();
     assert_eq!(depth(&kept), 0);
     kept.merge(0, 0, 2);
     kept.crash(None);
-    check(&mut kept.engine, &kept.store, &"a merge of all");
+    check(&mut kept.engine, &kept.store, &"a full compaction");
     assert_eq!(depth(&kept), 1);
 }
 
 #[test]
-fn trees_in_memory_become_deeper_as_keys_come() {
+fn trees_deepen_as_the_memtable_grows() {
     let mut engine = Engine::new(Limits::default());
     for number in 0..200 {
         put(&mut engine, number * 3, state(number, 1), u64::from(number) + 1);
@@ -290,10 +290,10 @@ fn trees_in_memory_become_deeper_as_keys_come() {
 }
 
 #[test]
-fn the_cache_gives_way_to_hash_trees_but_keeps_a_part() {
+fn cache_yields_to_metadata_but_keeps_a_minimum() {
     let limits = Limits { cache_bytes: 800, ..Limits::default() };
     let table = [(0, 800), (800, 800), (801, 799), (1500, 100), (1501, 100), (usize::MAX, 100)];
     for (trees, cache) in table {
-        assert_eq!(limits.cache_beside(trees), cache, "beside trees of {trees} bytes");
+        assert_eq!(limits.cache_beside(trees), cache, "with {trees} bytes of trees");
     }
 }

@@ -1,8 +1,9 @@
-//! Pages and batches: what they ask for, and that they show one moment.
+//! Tests of scans and batches: which blocks they fetch, and that each result is a snapshot.
 
 use super::*;
 
-/// A batch as the disk answers it; `meanwhile` is called before each range is handed over, with the number of it.
+/// Runs a batch to completion, and returns its states and the number of fetches. Calls `meanwhile` with the
+/// fetch count before delivering each range.
 pub(super) fn batch(
     model: &mut Model,
     numbers: &[u16],
@@ -29,22 +30,22 @@ pub(super) fn batch(
             Batched::Damaged { table, block } => panic!("{table:?} {block}"),
         }
     }
-    panic!("a batch that does not end");
+    panic!("the batch does not terminate");
 }
 
-/// Keys 0, 3, 6 and so on, all of one partition, in one table of many blocks.
+/// A model with keys 0, 3, 6 and so on, all in one partition and in one SSTable of many blocks.
 fn settled(keys: u16, cache_bytes: usize) -> Model {
     let limits = Limits { memtable_bytes: 300_000, frozen_max: 2, cache_bytes };
     let mut model = Model::new(limits);
     (0..keys).for_each(|number| model.insert(number * 3, 400));
-    // What makes the memtable due is of another group.
+    // Fill the memtable with a key of another group.
     model.insert(1, 300_000);
     model.flush();
     assert_eq!(model.store.manifest.tables.len(), 2);
     model
 }
 
-/// What a page asked for: blocks that it needed, round by round, and all with those ahead of it.
+/// The blocks that a page fetched: those that it needed in each round, and the total including read-ahead.
 #[derive(Debug, Default)]
 struct Asked {
     needed: Vec<usize>,
@@ -66,7 +67,7 @@ fn page(model: &mut Model, scan: &mut Scan) -> (Page, Asked) {
                     scan.hold(&range, contents);
                 }
             }
-            Scanned::Damaged { .. } => panic!("damaged"),
+            Scanned::Damaged { .. } => panic!("corrupt block"),
         }
     }
 }
@@ -77,13 +78,13 @@ fn blocks_of_group_0(model: &Model) -> usize {
 }
 
 #[test]
-fn pages_are_read_ahead_of_and_no_block_is_fetched_twice() {
+fn scan_reads_ahead_and_fetches_no_block_twice() {
     let mut model = settled(300, 0);
     let mut scan = Scan::new(PartitionId(0), None, 1000, 20_000);
     let (mut pages, mut keys, mut blocks) = (0, 0, 0);
     loop {
         let (page, asked) = page(&mut model, &mut scan);
-        // The first one has nobody to read ahead of it.
+        // Only the first page gets no read-ahead.
         assert_eq!(asked.needed.len(), usize::from(pages == 0), "{asked:?}");
         pages += 1;
         keys += page.entries.len();
@@ -97,7 +98,7 @@ fn pages_are_read_ahead_of_and_no_block_is_fetched_twice() {
 }
 
 #[test]
-fn a_page_waits_for_what_is_read_ahead_and_asks_for_it_once() {
+fn page_waits_for_read_ahead_without_requesting_it_again() {
     let mut model = settled(300, 0);
     let mut scan = Scan::new(PartitionId(0), None, 1000, 20_000);
     let ask = |model: &mut Model, scan: &mut Scan| match model.engine.scan(scan) {
@@ -108,20 +109,20 @@ fn a_page_waits_for_what_is_read_ahead_and_asks_for_it_once() {
     assert_eq!((own.len(), scan.is_ready()), (1, false));
     scan.hold(&own[0], model.store.fetch_range(&own[0]));
     let ahead = ask(&mut model, &mut scan);
-    assert_eq!((ahead.len(), scan.is_ready()), (1, true), "the page needs no more");
-    let Scanned::Page(first) = model.engine.scan(&mut scan) else { panic!("its blocks are here") };
-    assert_eq!((ask(&mut model, &mut scan), scan.is_ready()), (vec![], false), "it was asked for ahead");
+    assert_eq!((ahead.len(), scan.is_ready()), (1, true), "the page has all its blocks");
+    let Scanned::Page(first) = model.engine.scan(&mut scan) else { panic!("expected a page") };
+    assert_eq!((ask(&mut model, &mut scan), scan.is_ready()), (vec![], false), "read-ahead is in flight");
     scan.hold(&ahead[0], model.store.fetch_range(&ahead[0]));
     let further = ask(&mut model, &mut scan);
     let before: Vec<_> = own.iter().chain(&ahead).flat_map(BlockRange::places).collect();
     assert!(further.iter().flat_map(BlockRange::places).all(|block| !before.contains(&block)), "{further:?}");
-    let Scanned::Page(second) = model.engine.scan(&mut scan) else { panic!("its blocks are here") };
+    let Scanned::Page(second) = model.engine.scan(&mut scan) else { panic!("expected a page") };
     let mut anew = Scan::new(PartitionId(0), first.entries.last().map(|(key, _)| key), 1000, 20_000);
     assert_eq!(second, page(&mut model, &mut anew).0);
 }
 
 #[test]
-fn pages_of_large_states_are_held_one_by_one() {
+fn scan_of_large_states_holds_few_blocks() {
     let limits = Limits { memtable_bytes: 12_000_000, frozen_max: 2, cache_bytes: 0 };
     let mut model = Model::new(limits);
     (0..40).for_each(|number| model.insert(number * 3, 300_000));
@@ -137,7 +138,7 @@ fn pages_of_large_states_are_held_one_by_one() {
                 }
             }
             Scanned::Page(page) => (keys, more) = (keys + page.entries.len(), page.more),
-            Scanned::Damaged { .. } => panic!("damaged"),
+            Scanned::Damaged { .. } => panic!("corrupt block"),
         }
         assert!(scan.held.bytes() <= 4 * 301_000, "{} bytes are held", scan.held.bytes());
     }
@@ -146,7 +147,7 @@ fn pages_of_large_states_are_held_one_by_one() {
 }
 
 #[test]
-fn a_page_that_is_here_in_part_asks_for_the_rest() {
+fn partly_cached_page_fetches_only_the_rest() {
     let fetched = |model: &mut Model| page(model, &mut Scan::new(PartitionId(0), None, 1000, 20_000)).1;
     let all = fetched(&mut settled(300, 200_000));
     let mut model = settled(300, 200_000);
@@ -158,9 +159,9 @@ fn a_page_that_is_here_in_part_asks_for_the_rest() {
 }
 
 #[test]
-fn a_page_of_a_table_that_has_little_of_it_asks_for_little() {
+fn small_sstable_contributes_few_blocks_to_a_page() {
     let mut model = settled(300, 0);
-    // Newer states of a few keys, in a table of their own.
+    // Newer states of a few keys, in a separate SSTable.
     (0..3).for_each(|number| model.insert(number * 3, 10));
     model.insert(1, 300_000);
     model.flush();
@@ -171,9 +172,9 @@ fn a_page_of_a_table_that_has_little_of_it_asks_for_little() {
 }
 
 #[test]
-fn voids_make_a_page_ask_for_more_and_more() {
+fn obsolete_entries_make_fetches_grow() {
     let mut model = settled(300, 0);
-    // All is written again, small: a page of it goes through all of the older table.
+    // Overwrite every key with a small state, so that one page spans the entire older SSTable.
     (0..300).for_each(|number| model.insert(number * 3, 1));
     model.insert(1, 300_000);
     model.flush();
@@ -183,7 +184,7 @@ fn voids_make_a_page_ask_for_more_and_more() {
 }
 
 #[test]
-fn a_long_run_is_asked_for_in_two_halves_and_a_short_one_at_once() {
+fn long_range_is_split_in_two_and_a_short_one_is_not() {
     let mut model = settled(300, 0);
     let mut runs_of =
         |bytes_max: usize| match model.engine.scan(&mut Scan::new(PartitionId(0), None, 1000, bytes_max)) {
@@ -198,29 +199,29 @@ fn a_long_run_is_asked_for_in_two_halves_and_a_short_one_at_once() {
     assert!(halves[0].abs_diff(halves[1]) <= 1, "{halves:?}");
     let (page, asked) = page(&mut model, &mut Scan::new(PartitionId(0), None, 1000, 60_000));
     let of_page = (page.entries.len(), asked.needed.as_slice());
-    assert_eq!(of_page, (125, &[halves[0] + halves[1]][..]), "both halves are of the page");
+    assert_eq!(of_page, (125, &[halves[0] + halves[1]][..]), "the page needs both halves");
 }
 
 #[test]
-fn a_run_ends_with_its_bytes() {
+fn fetch_stops_at_its_byte_limit() {
     let limits = Limits { memtable_bytes: 900_000, frozen_max: 2, cache_bytes: 0 };
     let mut model = Model::new(limits);
     (0..30).for_each(|number| model.insert(number * 3, 40_000));
     model.flush();
     let mut scan = Scan::new(PartitionId(0), None, 1000, 600_000);
-    let Scanned::Fetch(ranges) = model.engine.scan(&mut scan) else { panic!("it is in a table") };
+    let Scanned::Fetch(ranges) = model.engine.scan(&mut scan) else { panic!("expected a fetch") };
     let most = anser_machine::FETCH_BYTES_MAX / 40_000 + 1;
     for range in ranges {
         let contents = model.store.fetch_range(&range);
         assert!(contents.len() <= most && range.places().count() > most, "{} of {range:?}", contents.len());
         scan.hold(&range, contents);
     }
-    assert!(scan.is_ready(), "what did not come is asked for anew");
+    assert!(scan.is_ready(), "undelivered blocks are no longer awaited");
     assert_eq!(page(&mut model, &mut scan).0.entries.len(), 15);
 }
 
 #[test]
-fn a_batch_of_neighbours_is_one_fetch_and_repeats_come_from_the_cache() {
+fn batch_of_adjacent_keys_is_one_fetch_and_then_cached() {
     let mut model = settled(300, 200_000);
     let mut ordered: Vec<u16> = (0..300).map(|number| number * 3).collect();
     ordered.sort_by_key(|number| key(*number));
@@ -228,7 +229,7 @@ fn a_batch_of_neighbours_is_one_fetch_and_repeats_come_from_the_cache() {
     let expected: Vec<Option<Bytes>> = numbers.iter().map(|number| Some(state(*number, 400))).collect();
     assert_eq!(batch(&mut model, &numbers, &mut |_, _| ()), (expected.clone(), 1));
     assert_eq!(batch(&mut model, &numbers, &mut |_, _| ()), (expected, 0));
-    // Far apart, and one that is not there.
+    // Distant keys, and one that does not exist.
     let (found, fetches) = batch(&mut model, &[ordered[0], ordered[150], ordered[299], 900], &mut |_, _| ());
     let whole = |place: usize| Some(state(ordered[place], 400));
     assert_eq!(found, [whole(0), whole(150), whole(299), None]);
@@ -236,34 +237,34 @@ fn a_batch_of_neighbours_is_one_fetch_and_repeats_come_from_the_cache() {
 }
 
 #[test]
-fn a_batch_shows_one_moment_and_says_what_is_not_durable_yet() {
+fn batch_is_a_snapshot_and_reports_lsns() {
     let mut model = settled(300, 0);
     let (found, _) = batch(&mut model, &[0, 600], &mut |model, _| {
         model.insert(0, 7);
         model.insert(600, 8);
     });
-    assert_eq!(found, [Some(state(0, 7)), Some(state(600, 8))], "both as of the moment it was given");
+    assert_eq!(found, [Some(state(0, 7)), Some(state(600, 8))], "both reflect the moment of the result");
     let mut out = Outbox::new();
     let newest = Lsn(model.store.log.len() as u64);
     let Batched::Done(found) = model.engine.batch(&mut Batch::new(vec![key(600)]).unwrap(), &mut out) else {
-        panic!("it is in memory");
+        panic!("expected a memtable hit");
     };
     assert_eq!(found, [Found { state: Some(state(600, 8)), lsn: Some(newest) }]);
     assert!(Batch::new((0..=1024).map(key).collect()).is_none(), "one too many");
 }
 
 #[test]
-fn a_block_that_is_none_makes_a_batch_and_a_page_damaged() {
+fn malformed_block_fails_batch_and_scan() {
     let mut model = settled(20, 0);
     let mut asked = Batch::new(vec![key(3)]).unwrap();
     let mut out = Outbox::new();
-    let Batched::Fetch(ranges) = model.engine.batch(&mut asked, &mut out) else { panic!("it is in a table") };
+    let Batched::Fetch(ranges) = model.engine.batch(&mut asked, &mut out) else { panic!("expected a fetch") };
     let [range] = ranges.as_slice() else { panic!("{ranges:?}") };
     asked.hold(range, vec![Bytes::from_static(b"no block")]);
     let damaged = model.engine.batch(&mut asked, &mut out);
     assert!(matches!(damaged, Batched::Damaged { table, .. } if table == range.table()), "{damaged:?}");
     let mut scan = Scan::new(PartitionId(0), None, 10, 1000);
-    let Scanned::Fetch(ranges) = model.engine.scan(&mut scan) else { panic!("it is in a table") };
+    let Scanned::Fetch(ranges) = model.engine.scan(&mut scan) else { panic!("expected a fetch") };
     scan.hold(&ranges[0], vec![Bytes::from_static(b"no block")]);
     let damaged = model.engine.scan(&mut scan);
     assert!(matches!(damaged, Scanned::Damaged { table, .. } if table == range.table()), "{damaged:?}");

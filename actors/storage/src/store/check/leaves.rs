@@ -1,5 +1,5 @@
-//! The hash trees of a store: what its tables say that they change against what their keys sum up to, and what the log's
-//! records say that they replace against what they do.
+//! Verifies the stored Merkle deltas: each group's deltas must sum to the fingerprints of its keys, and each
+//! log record must name the fingerprint that it really replaces.
 
 use super::{Finding, Place, Tell};
 use crate::compaction::newest::{Newest, Popped};
@@ -15,33 +15,34 @@ use anser_machine::Group;
 use anser_model::merkle::{Fingerprint, Tally};
 use bytes::Bytes;
 
-/// What a record of the log does.
+/// The fingerprint change made by one log record.
 #[derive(Debug)]
 pub(super) struct Change {
     pub key: Bytes,
-    /// What the state before counted as, as the record says.
+    /// The previous fingerprint, according to the record.
     pub replaces: Fingerprint,
     pub counts: Fingerprint,
 }
 
-/// What the log's records, of each shard in order, say that they replace.
+/// Follows the fingerprints of the unflushed records, by shard and key.
 #[derive(Debug, Default)]
 pub(super) struct Replaced {
-    /// Of each key's first record: what tables hold of it should count so.
+    /// The fingerprint that each key's first record replaces, which must match the SSTables.
     first: BTreeMap<(u32, Bytes), Fingerprint>,
-    /// What the last record of each key counts as.
+    /// The fingerprint of each key's latest record.
     last: BTreeMap<(u32, Bytes), Fingerprint>,
 }
 
 impl Replaced {
-    /// The next record of a shard.
+    /// Checks a shard's next record against the previous one for the same key.
     pub fn follow(&mut self, shard: u32, change: Change, tell: &mut Tell<'_>) {
         let Change { key, replaces, counts } = change;
         let key = (shard, key);
         match self.last.insert(key.clone(), counts) {
             Some(before) if before != replaces => {
                 let group = group_of_key(&key.1).unwrap_or_default();
-                let what = "a log record does not say what the one before it counts as".to_string();
+                let what =
+                    "a log record's previous fingerprint differs from the preceding record".to_string();
                 tell(Finding::Damage { place: Place::Leaves { shard, group }, what });
             }
             Some(_) => {}
@@ -58,8 +59,8 @@ impl Replaced {
     }
 }
 
-/// Checks the groups that have tables; of others nothing is replaced, whatever the log remembers. Where a table can't be read
-/// that is told elsewhere.
+/// Checks every group that has SSTables. In other groups nothing is replaced, whatever the log says.
+/// Unreadable SSTables are reported elsewhere.
 pub(super) fn check(trees: &impl TreeStore, manifest: &Manifest, replaced: &Replaced, tell: &mut Tell<'_>) {
     let mut groups: BTreeMap<(u32, Group), Vec<TableEntry>> = BTreeMap::new();
     for entry in &manifest.tables {
@@ -74,7 +75,7 @@ pub(super) fn check(trees: &impl TreeStore, manifest: &Manifest, replaced: &Repl
     }
 }
 
-/// What is wrong with a group's trees.
+/// Describes a mismatch in a group's Merkle trees, if there is one.
 fn of_group(
     trees: &impl TreeStore,
     manifest: &Manifest,
@@ -90,23 +91,23 @@ fn of_group(
         let depth = told.of(tree).map_or(0, |delta| delta.depth());
         found.push(tree, depth, within, Tally::of(counts));
         if replaced.remove(key.as_slice()).is_some_and(|replaces| replaces != counts) {
-            wrong.get_or_insert("a log record does not say what the tables hold of its key counts as");
+            wrong.get_or_insert("a log record's previous fingerprint differs from the SSTables");
         }
     }
     if replaced.values().any(|replaces| *replaces != Fingerprint::NONE) {
-        wrong.get_or_insert("a log record says that it replaces what no table holds");
+        wrong.get_or_insert("a log record replaces a key that is in no SSTable");
     }
     for (tree, delta) in found.iter() {
         let told = told.of(tree).map_or(&[][..], |delta| delta.leaves());
         if told != delta.leaves() {
             let (partition, keyspace) = (tree.partition.0, tree.keyspace.0);
             return Ok(Some(format!(
-                "the tables' leaves of keyspace {keyspace} in partition {partition} are not those of their keys"
+                "the Merkle leaves of keyspace {keyspace} in partition {partition} do not match the keys"
             )));
         }
     }
     if told.iter().any(|(tree, delta)| found.of(tree).is_none() && !delta.leaves().is_empty()) {
-        wrong.get_or_insert("the tables have leaves of a keyspace of which they have no key");
+        wrong.get_or_insert("the SSTables have Merkle leaves for a keyspace without keys");
     }
     Ok(wrong.map(String::from))
 }

@@ -1,4 +1,5 @@
-//! One table: its chunks, its metadata, and its blocks against both.
+//! Verifies one SSTable: its chunks, its metadata, and that its blocks agree with the metadata and the
+//! manifest.
 
 use super::{Finding, Place, TableSeen, Tell, count, partition_in_table, what_of};
 use crate::store::manifest::{Manifest, TableEntry};
@@ -14,7 +15,7 @@ use anser_machine::TableId;
 use anser_model::KeyState;
 use bytes::Bytes;
 
-/// Reads a whole table.
+/// Verifies an entire SSTable.
 pub(super) fn check(trees: &impl TreeStore, manifest: &Manifest, entry: &TableEntry, tell: &mut Tell<'_>) {
     let place = Place::Table { table: entry.id, shard: entry.shard };
     let opened = join(trees, &mut Rows::of(TableId(entry.id)), entry.meta_at).and_then(|joined| {
@@ -23,7 +24,7 @@ pub(super) fn check(trees: &impl TreeStore, manifest: &Manifest, entry: &TableEn
         if end == u64::from(entry.chunks) {
             Ok((table, joined.bytes))
         } else {
-            Err(format!("it ends at chunk {end}, and is listed with {} chunks", entry.chunks))
+            Err(format!("the metadata ends at chunk {end}, but the manifest lists {} chunks", entry.chunks))
         }
     });
     match opened {
@@ -32,15 +33,15 @@ pub(super) fn check(trees: &impl TreeStore, manifest: &Manifest, entry: &TableEn
             let void = VoidTrees::of(manifest.dropped_in(entry));
             Reader::new(trees, entry, &table, void).read(bytes, tell);
         }
-        Err(what) => tell(Finding::Damage { place, what: format!("its index and filter: {what}") }),
+        Err(what) => tell(Finding::Damage { place, what: format!("index and Bloom filter: {what}") }),
     }
 }
 
-/// Chunks put together.
+/// A block or metadata, reassembled from its chunks.
 struct Joined {
     content: Bytes,
     chunks: u32,
-    /// As they are stored.
+    /// Size on disk.
     bytes: u64,
 }
 
@@ -71,18 +72,18 @@ fn join(trees: &impl TreeStore, rows: &mut Rows, first: u32) -> Result<Joined, S
     }
 }
 
-/// Reads a table's blocks in order.
+/// Verifies an SSTable's blocks in order.
 struct Reader<'a, T> {
     trees: &'a T,
     entry: &'a TableEntry,
     table: &'a Table,
     rows: Rows,
     seen: TableSeen,
-    /// What of it was dropped, and is no key of its partition any more.
+    /// Dropped trees, whose keys are excluded from the partition counts.
     void: VoidTrees,
-    /// Where the next block begins; none after one that could not be read.
+    /// The expected number of the next block; `None` after an unreadable one.
     next: Option<u32>,
-    /// Bytes of all chunks.
+    /// Total size of the chunks read.
     bytes: u64,
     damaged: bool,
 }
@@ -120,18 +121,18 @@ impl<'a, T: TreeStore> Reader<'a, T> {
         tell(Finding::Table(self.seen));
     }
 
-    /// Verifies a block; how many bytes of it are stored.
+    /// Verifies a block, and returns its size on disk.
     fn block(&mut self, number: u32) -> Result<u64, String> {
         let expected = self.next.take();
         let joined = join(self.trees, &mut self.rows, number)?;
         self.next = number.checked_add(joined.chunks);
         if expected.is_some_and(|expected| expected != number) {
-            return Err("it does not begin where the one before it ends".into());
+            return Err("the block does not start where the previous one ends".into());
         }
         let content = block::unpack(&joined.content).map_err(|error| error.to_string())?;
         let entries = block::entries(&content).map_err(|error| error.to_string())?;
         if entries.is_empty() {
-            return Err("it has no entry".into());
+            return Err("the block is empty".into());
         }
         for (key, state) in entries {
             self.entry(number, &content, &key, &state)?;
@@ -143,25 +144,25 @@ impl<'a, T: TreeStore> Reader<'a, T> {
 
     fn entry(&mut self, number: u32, content: &Bytes, key: &Bytes, state: &Bytes) -> Result<(), String> {
         if self.seen.keys > 0 && *key <= self.seen.last {
-            return Err("its keys are not in order".into());
+            return Err("the keys are out of order".into());
         }
         if self.table.block_of(key) != Some(number) {
-            return Err("a key is outside of the range that the index gives it".into());
+            return Err("a key is outside the block's range in the index".into());
         }
         let dead_from = KeyState::encoded_dead_from_ms(state);
         let is_told = |from| self.table.dead_from(key, from).is_some_and(|told| told <= key.as_ref());
         if !dead_from.is_none_or(is_told) {
-            return Err("a deleted key is not among those that may be forgotten".into());
+            return Err("a tombstone or expiring value is missing from the tombstone index".into());
         }
         if !self.table.might_hold(key) {
-            return Err("a key is not in the table's filter".into());
+            return Err("a key is missing from the Bloom filter".into());
         }
         match block::search(content, key) {
             Ok(Some(found)) if found == *state => {}
-            Ok(_) | Err(_) => return Err("a key is not found where it is".into()),
+            Ok(_) | Err(_) => return Err("a search of the block does not find one of its keys".into()),
         }
         if group_of_key(key) != Some(self.entry.group) {
-            return Err("a key is of another group of partitions".into());
+            return Err("a key belongs to another partition group".into());
         }
         let partition = partition_in_table(key, state)?;
         if self.seen.keys == 0 {
@@ -175,20 +176,20 @@ impl<'a, T: TreeStore> Reader<'a, T> {
         Ok(())
     }
 
-    /// Verifies what only all blocks together show.
+    /// Verifies the totals, after all blocks have been read.
     fn whole(&self) -> Result<(), String> {
         let (keys, expected) = (self.seen.keys, self.table.entries());
         if keys != expected {
-            return Err(format!("it has {keys} keys, and should have {expected}"));
+            return Err(format!("found {keys} keys, but the metadata lists {expected}"));
         }
         if self.next != Some(self.entry.meta_at) {
-            return Err("its blocks don't end where its index begins".into());
+            return Err("the blocks do not end where the metadata starts".into());
         }
         if self.seen.last != self.table.range().1 {
-            return Err("its last key is not its greatest".into());
+            return Err("the last key differs from the metadata's greatest key".into());
         }
         if self.bytes != self.entry.bytes {
-            return Err(format!("it has {} bytes, and is listed with {}", self.bytes, self.entry.bytes));
+            return Err(format!("found {} bytes, but the manifest lists {}", self.bytes, self.entry.bytes));
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! A sound store is called sound, and whatever byte of what counts is changed, it is told where.
+//! Tests that the check passes an intact store, and detects and locates any corrupted byte.
 
 use super::*;
 use crate::fingerprint_of;
@@ -40,7 +40,7 @@ fn state(number: u32, length: usize) -> Bytes {
     state.encode()
 }
 
-/// A memtable of these keys; `replaces` tells whether all of them are in a table.
+/// A memtable with these keys. `replaces` says whether they supersede entries in an SSTable.
 fn frozen(keys: std::ops::Range<u32>, replaces: bool) -> Frozen {
     let length = |number: u32| if number % 40 == 3 { 9000 } else { 150 };
     let stored = |number| {
@@ -53,7 +53,7 @@ fn frozen(keys: std::ops::Range<u32>, replaces: bool) -> Frozen {
     Frozen { tells_dead: true, ..entries.collect() }
 }
 
-/// Two tables of the first shard, two segments, slots in the head and in pieces.
+/// A store with two SSTables of shard 0, two log segments, an inline slot and a slot in pieces.
 fn store() -> (Memory, Manifest) {
     let trees = Memory::default();
     let mut manifest =
@@ -71,7 +71,7 @@ fn store() -> (Memory, Manifest) {
             for shard in [0, 1, 1] {
                 lsn[shard as usize] += 1;
                 let length = if group == 2 { 50_000 } else { 100 };
-                // All states of a key count as the same here: they have one dot.
+                // All states of a key have the same dot here, and therefore the same fingerprint.
                 let counts = fingerprint_of(key(group).as_bytes(), &state(group, length)).unwrap();
                 let replaces = Voided { counts, bytes: 7 };
                 let encoded = record::encode(&key(group), &state(group, length), replaces);
@@ -112,7 +112,7 @@ fn damages(trees: &Memory) -> Vec<(Place, String)> {
     .collect()
 }
 
-/// Every value that counts, by tree and key.
+/// The tree, key and length of every stored value.
 fn values(trees: &Memory) -> Vec<(TreeName, Vec<u8>, usize)> {
     let mut all = Vec::new();
     for tree in trees.names().unwrap() {
@@ -127,7 +127,7 @@ fn values(trees: &Memory) -> Vec<(TreeName, Vec<u8>, usize)> {
 }
 
 #[test]
-fn a_sound_store_is_called_sound_and_counted() {
+fn intact_store_passes_with_correct_statistics() {
     let (trees, manifest) = store();
     trees.put(TreeName::Table(TableId(9)), b"left by a crash", b"x").unwrap();
     assert_eq!(damages(&trees), []);
@@ -148,7 +148,7 @@ fn a_sound_store_is_called_sound_and_counted() {
                 assert_eq!(seen.by_partition.values().sum::<u64>(), seen.keys);
                 assert!(seen.first < seen.last);
             }
-            Finding::Damage { .. } => unreachable!("it is sound"),
+            Finding::Damage { .. } => unreachable!("the store is intact"),
         }
     }
     assert_eq!((keys, records, unflushed, slots), (80, 24, 20, 2));
@@ -156,11 +156,11 @@ fn a_sound_store_is_called_sound_and_counted() {
 }
 
 #[test]
-fn every_changed_byte_is_told() {
+fn every_corrupted_byte_is_reported() {
     let (trees, _) = store();
     let mut changed = 0;
     for (tree, key, length) in values(&trees) {
-        // All of the first and the last bytes, which are the frame, and some of the content.
+        // All framing bytes at both ends, and a sample of the content.
         let places = (0..length).filter(|at| *at < 24 || length - at < 12 || at % 173 == 0);
         for at in places {
             trees.edit(tree, &key, |value| value[at] ^= 1 << (at % 8));
@@ -174,12 +174,12 @@ fn every_changed_byte_is_told() {
 }
 
 #[test]
-fn what_is_cut_short_emptied_or_gone_is_told() {
+fn truncated_emptied_and_missing_values_are_reported() {
     let (trees, _) = store();
     let written: Vec<_> = values(&trees).into_iter().filter(|(_, _, length)| *length > 0).collect();
     let end = written.iter().rfind(|(tree, _, _)| *tree == TreeName::Log(2)).unwrap().clone();
     for (tree, key, length) in written {
-        // A slot that was never saved has no key either; where the log ends, a folder's witness knows.
+        // A missing slot looks like one never saved, and only the witness file knows where the log ends.
         let may_go = (tree == TreeName::Slots && key.len() == 1) || (tree, &key) == (end.0, &end.1);
         let whole = trees.get(tree, &key).unwrap().unwrap();
         for kept in [0, 1, length / 2, length - 1] {
@@ -199,7 +199,7 @@ fn what_is_cut_short_emptied_or_gone_is_told() {
 }
 
 #[test]
-fn a_damage_hides_nothing_else() {
+fn one_corruption_does_not_hide_another() {
     let (trees, manifest) = store();
     let edit = |table: usize, chunk: u32| {
         let entry = &manifest.tables[table];
@@ -219,7 +219,7 @@ fn a_damage_hides_nothing_else() {
     assert_eq!(told, expected);
 }
 
-/// Lays a table out whose parts are sound, and which as a whole is not.
+/// Checks a store after a change that leaves an SSTable's chunks valid but inconsistent.
 fn tampered(change: impl Fn(&mut Vec<Vec<u8>>, &mut TableEntry)) -> Vec<(Place, String)> {
     let (trees, mut manifest) = store();
     let entry = manifest.tables.first_mut().unwrap();
@@ -231,7 +231,7 @@ fn tampered(change: impl Fn(&mut Vec<Vec<u8>>, &mut TableEntry)) -> Vec<(Place, 
 }
 
 #[test]
-fn a_table_of_sound_parts_that_do_not_fit_is_told() {
+fn inconsistent_sstable_is_reported() {
     assert_eq!(tampered(|_, _| ()), []);
     let block_of = |keys: std::ops::Range<u32>| {
         let mut writer = table::block::BlockWriter::default();
@@ -241,21 +241,21 @@ fn a_table_of_sound_parts_that_do_not_fit_is_told() {
         chunk::cut(TableId(1), 0, &table::block::pack(&writer.finish(), Compression::Lz4)).remove(0)
     };
     let told = tampered(|chunks, _| chunks[0] = block_of(1000..1001));
-    assert!(told[0].1.contains("outside of the range"), "{told:?}");
-    // Of the first partition, and before the second key of it.
+    assert!(told[0].1.contains("outside the block's range"), "{told:?}");
+    // A key of the first partition that precedes its second key.
     let told = tampered(|chunks, _| chunks[0] = block_of(0..1));
-    assert!(told[0].1.contains("keys, and should have"), "{told:?}");
+    assert!(told[0].1.contains("keys, but the metadata lists"), "{told:?}");
     let told = tampered(|_, entry| entry.bytes += 1);
-    assert!(told[0].1.contains("is listed with"), "{told:?}");
+    assert!(told[0].1.contains("the manifest lists"), "{told:?}");
     let told = tampered(|_, entry| entry.chunks += 1);
-    assert!(told[0].1.contains("is listed with"), "{told:?}");
+    assert!(told[0].1.contains("the manifest lists"), "{told:?}");
     let told = tampered(|_, entry| entry.group += 1);
-    assert!(told[0].1.contains("another group"), "{told:?}");
+    assert!(told[0].1.contains("another partition group"), "{told:?}");
     let told = tampered(|_, entry| entry.shard = SHARDS);
-    assert!(told[0].1.contains("shards only"), "{told:?}");
+    assert!(told[0].1.contains("has only 2 shards"), "{told:?}");
 }
 
-/// Changes a table's metadata, and seals it again.
+/// Checks a store after changing an SSTable's metadata and recomputing its checksum.
 fn with_meta(change: impl Fn(&mut Vec<u8>)) -> Vec<(Place, String)> {
     tampered(|chunks, entry| {
         let get =
@@ -270,13 +270,13 @@ fn with_meta(change: impl Fn(&mut Vec<u8>)) -> Vec<(Place, String)> {
 }
 
 #[test]
-fn a_filter_or_an_index_that_does_not_fit_is_told() {
+fn wrong_bloom_filter_or_index_is_reported() {
     assert_eq!(with_meta(|_| ()), []);
-    // Where the counts of entries and blocks are, behind the changes of hash trees.
+    // The offset of the entry and block counts, which follow the Merkle deltas.
     let counts_at = |meta: &[u8]| {
         let mut cursor = crate::cursor::Cursor(&meta[1..]);
         cursor.counted().unwrap();
-        // And behind the blocks that have deleted keys.
+        // Skip the tombstone index too.
         cursor.varint().unwrap();
         (0..cursor.varint().unwrap()).for_each(|_| _ = cursor.varint().unwrap());
         meta.len() - cursor.0.len()
@@ -292,21 +292,21 @@ fn a_filter_or_an_index_that_does_not_fit_is_told() {
         let place = filter(meta);
         meta[place].fill(0);
     });
-    assert!(told[0].1.contains("not in the table's filter"), "{told:?}");
+    assert!(told[0].1.contains("missing from the Bloom filter"), "{told:?}");
     let told = with_meta(|meta| {
         let at = counts_at(meta);
         meta[at + 2 + 5] ^= 1;
     });
-    assert!(told[0].1.contains("greatest") || told[0].1.contains("outside of the range"), "{told:?}");
+    assert!(told[0].1.contains("greatest") || told[0].1.contains("outside the block's range"), "{told:?}");
     let told = with_meta(|meta| {
         let at = counts_at(meta);
         meta[at] += 1;
     });
-    assert!(told[0].1.contains("should have 61"), "{told:?}");
+    assert!(told[0].1.contains("the metadata lists 61"), "{told:?}");
 }
 
 #[test]
-fn deleted_keys_that_a_table_does_not_tell_of_are_told() {
+fn incomplete_tombstone_index_is_reported() {
     let told = with_meta(|meta| {
         let mut cursor = crate::cursor::Cursor(&meta[1..]);
         cursor.counted().unwrap();
@@ -314,23 +314,23 @@ fn deleted_keys_that_a_table_does_not_tell_of_are_told() {
         cursor.varint().unwrap();
         (0..cursor.varint().unwrap()).for_each(|_| _ = cursor.varint().unwrap());
         let to = meta.len() - cursor.0.len();
-        assert!(to > from + 2, "there are some");
+        assert!(to > from + 2, "the index is not empty");
         meta.splice(from..to, [0, 0]);
     });
-    assert!(told[0].1.contains("a deleted key is not among those"), "{told:?}");
+    assert!(told[0].1.contains("missing from the tombstone index"), "{told:?}");
 }
 
 #[test]
-fn leaves_that_are_not_those_of_the_keys_are_told() {
+fn wrong_merkle_leaves_are_reported() {
     let leaves = Place::Leaves { shard: 0, group: 0 };
     // The hash of the first leaf of the first tree.
     let told = with_meta(|meta| meta[12] ^= 1);
     assert_eq!(told.iter().map(|(place, _)| *place).collect::<Vec<_>>(), [leaves], "{told:?}");
-    assert!(told[0].1.contains("keyspace 1 in partition 0 are not those of their keys"), "{told:?}");
+    assert!(told[0].1.contains("keyspace 1 in partition 0 do not match the keys"), "{told:?}");
 }
 
 #[test]
-fn a_record_that_does_not_say_what_it_replaces_is_told() {
+fn wrong_previous_fingerprint_in_a_record_is_reported() {
     let (trees, manifest) = store();
     let append = |key: &StoreKey, counts: Fingerprint| {
         let bytes = record::encode(key, &state(1, 10), Voided { counts, bytes: 7 }).bytes;
@@ -351,25 +351,25 @@ fn a_record_that_does_not_say_what_it_replaces_is_told() {
             "{told:?}"
         );
     };
-    of_group(&append(&key(20), counts(21)), "what the tables hold");
-    of_group(&append(&key(20), Fingerprint::NONE), "what the tables hold");
-    of_group(&append(&key(100), counts(100)), "what no table holds");
+    of_group(&append(&key(20), counts(21)), "differs from the SSTables");
+    of_group(&append(&key(20), Fingerprint::NONE), "differs from the SSTables");
+    of_group(&append(&key(100), counts(100)), "in no SSTable");
     assert_eq!(append(&key(100), Fingerprint::NONE), []);
-    // The log has that key already, in a record that no table holds.
-    of_group(&append(&key(3), counts(4)), "the one before it");
+    // This key already has an unflushed record.
+    of_group(&append(&key(3), counts(4)), "the preceding record");
     assert_eq!(append(&key(3), counts(3)), []);
 }
 
 #[test]
-fn a_position_that_is_missing_between_segments_is_told() {
+fn lsn_gap_between_segments_is_reported() {
     let (trees, _) = store();
     let mut last =
         values(&trees).into_iter().filter(|(tree, _, length)| *tree == TreeName::Log(1) && *length > 0);
     let (tree, key, _) = last.next_back().unwrap();
-    // As if the segment had never come so far.
+    // Make the segment look as if its last piece had never been written.
     trees.put(tree, &key, &[]).unwrap();
     let told = damages(&trees);
     assert_eq!(told.len(), 1, "{told:?}");
     assert_eq!(told[0].0, Place::Log { shard: 1 });
-    assert!(told[0].1.contains("position 7"), "{told:?}");
+    assert!(told[0].1.contains("LSN 7"), "{told:?}");
 }

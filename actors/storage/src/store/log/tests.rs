@@ -1,4 +1,4 @@
-//! Groups that are whole, torn, flipped and misplaced.
+//! Tests of log replay with intact, torn, corrupted and misplaced groups.
 
 use super::*;
 use crate::store::memory::Memory;
@@ -15,7 +15,7 @@ fn write(trees: &Memory, segment: u64, first: u64, entries: &[(u32, u64, Vec<u8>
     first + cut.len() as u64
 }
 
-/// Shard, position and length of each record.
+/// Shard, LSN and length of each record.
 type Seen = Vec<(u32, u64, usize)>;
 
 fn read(trees: &Memory, segment: u64) -> Result<(Seen, bool), StoreError> {
@@ -27,7 +27,7 @@ fn read(trees: &Memory, segment: u64) -> Result<(Seen, bool), StoreError> {
 }
 
 #[test]
-fn a_piece_has_its_golden_bytes() {
+fn piece_matches_golden_bytes() {
     let mut content = Vec::new();
     put_entry(&mut content, 3, Lsn(300), b"record");
     assert_eq!(content, b"\x03\xac\x02\x06record");
@@ -41,12 +41,12 @@ fn a_piece_has_its_golden_bytes() {
 }
 
 #[test]
-fn groups_come_back_in_order() {
+fn groups_are_replayed_in_order() {
     let trees = Memory::default();
     begin(&trees, 1).unwrap();
     let next = write(&trees, 1, 0, &[(0, 1, vec![1; 10]), (1, 1, vec![2; 20])]);
     let next = write(&trees, 1, next, &[(0, 2, vec![3; 200_000])]);
-    assert_eq!(next, 1 + 4, "a large record is several pieces");
+    assert_eq!(next, 1 + 4, "a large record spans several pieces");
     write(&trees, 1, next, &[(0, 3, vec![])]);
     let seen = [(0, 1, 10), (1, 1, 20), (0, 2, 200_000), (0, 3, 0)];
     assert_eq!(read(&trees, 1), Ok((seen.to_vec(), false)));
@@ -56,7 +56,7 @@ fn groups_come_back_in_order() {
 }
 
 #[test]
-fn a_crash_anywhere_keeps_whole_groups_only() {
+fn crash_keeps_only_complete_groups() {
     let trees = Memory::default();
     begin(&trees, 1).unwrap();
     trees.sync().unwrap();
@@ -73,7 +73,7 @@ fn a_crash_anywhere_keeps_whole_groups_only() {
 }
 
 #[test]
-fn damage_is_an_error() {
+fn corruption_is_an_error() {
     let trees = || {
         let trees = Memory::default();
         begin(&trees, 1).unwrap();
@@ -93,21 +93,21 @@ fn damage_is_an_error() {
     }
     let cut = trees();
     cut.edit(tree, &key(1), |value| value.truncate(3));
-    assert!(is_damaged(&cut), "cut short");
+    assert!(is_damaged(&cut), "truncated piece");
     let hole = trees();
     hole.put(tree, &key(1), &[]).unwrap();
-    assert!(is_damaged(&hole), "a piece undone within");
+    assert!(is_damaged(&hole), "empty piece before later ones");
     let missing = trees();
     missing.remove(tree, &key(LAY_OUT_KEYS - 1)).unwrap();
     missing.remove(tree, &key(7)).unwrap();
-    assert!(is_damaged(&missing), "a key gone");
+    assert!(is_damaged(&missing), "missing key");
     let moved = trees();
     let piece = moved.get(tree, &key(3)).unwrap().unwrap();
     moved.put(tree, &key(0), &piece).unwrap();
-    assert!(is_damaged(&moved), "a right piece in a wrong place");
+    assert!(is_damaged(&moved), "valid piece at the wrong position");
     let unfinished = trees();
     let group = pieces(1, 1, &[0; 100_000]);
     unfinished.put(tree, &key(2), &pieces(1, 2, &[0; 10])[0]).unwrap();
     unfinished.put(tree, &key(1), &group[0]).unwrap();
-    assert!(is_damaged(&unfinished), "an unfinished group before another");
+    assert!(is_damaged(&unfinished), "incomplete group before another");
 }
