@@ -1,7 +1,7 @@
 //! Disk requests and their replies. A request is an effect and its reply a later event, so no machine blocks
 //! on the disk.
 
-use crate::frozen::{Frozen, PlainKeyspaces};
+use crate::memtable::{Frozen, PlainKeyspaces};
 use crate::table::{Group, Inputs, StoredTable, TableId};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;

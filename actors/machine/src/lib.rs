@@ -10,25 +10,22 @@ extern crate alloc;
 mod byte_budget;
 mod count;
 mod disk;
-mod entries;
 mod event;
 mod facts;
-mod frozen;
+mod memtable;
 mod outbox;
 mod random;
 mod table;
-mod words;
 
 pub use byte_budget::charged_bytes;
 pub use count::{Count, Op, OutcomeKind};
 pub use disk::{Asker, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, Lsn, SlotName, Ticket};
-pub use entries::{Entries, EntriesFrom};
 pub use event::{
     AcceptedLoss, ArrivalsSummary, Clocks, CopiesSummary, DirectoryTrust, Event, Fact, HintedTrees, PeerView,
     Peers, Room, RoomLevel, TreeRoots,
 };
 pub use facts::Facts;
-pub use frozen::{Depths, Frozen, Headed, PlainKeyspaces, Stored, Voided};
+pub use memtable::{Depths, Entries, EntriesFrom, Frozen, Headed, PlainKeyspaces, Stored, Voided};
 pub use outbox::{Effect, Outbox};
 pub use random::Random;
 pub use table::{Group, GroupTrees, Inputs, StoredTable, TableId, TableSummary};

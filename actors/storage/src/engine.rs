@@ -11,17 +11,17 @@
 mod batch;
 mod block_range;
 mod dropping;
-mod gather;
 mod merkle;
 mod scan;
+mod scan_merge;
+mod scan_source;
 mod tables;
 #[cfg(test)]
 mod tests;
-mod walk;
 
 use crate::cache::Cache;
-use crate::leaves::fingerprint_of;
 use crate::memtable::Memtable;
+use crate::merkle_deltas::fingerprint_of;
 use crate::record::{self, BadRecord};
 use crate::store_key::{StoreKey, group_of_key};
 use crate::table::{BadTable, block};

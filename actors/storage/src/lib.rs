@@ -15,20 +15,20 @@ pub mod compaction;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
 mod cursor;
+mod dropped_trees;
 mod engine;
-mod leaves;
 mod memtable;
+mod merkle_deltas;
 pub mod record;
 pub mod store;
 mod store_key;
 pub mod table;
-mod void_trees;
 
 pub use cache::Cache;
 pub use engine::{
     BATCH_KEYS_MAX, Batch, Batched, BlockRange, Engine, Found, LOG_PER_MEMTABLE, Limits, Lookup, Page, Scan,
     Scanned, Search,
 };
-pub use leaves::{Leaves, fingerprint_of};
 pub use memtable::Memtable;
+pub use merkle_deltas::{Leaves, fingerprint_of};
 pub use store_key::{StoreKey, group_of, partitions_of};

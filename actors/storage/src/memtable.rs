@@ -2,7 +2,7 @@
 //!
 //! It has one owner and needs no lock. The underlying map is [`Entries`].
 
-use crate::leaves::{behind, prefix_of};
+use crate::merkle_deltas::{behind, prefix_of};
 use crate::store_key::StoreKey;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;

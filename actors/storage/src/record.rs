@@ -5,7 +5,7 @@
 //! length (LEB128); encoded state; CRC-32C of all preceding bytes (4 bytes).
 
 use crate::cursor::{Cursor, checked, put_checksum, put_counted, put_varint};
-use crate::leaves::tree_of;
+use crate::merkle_deltas::tree_of;
 use crate::store_key::StoreKey;
 use alloc::vec::Vec;
 use anser_machine::Voided;

@@ -9,8 +9,8 @@
 //! write replaces the inputs with the outputs. Data dropped before the compaction starts is omitted; data
 //! dropped while it runs is obsolete in the output too.
 
-use super::newest::{Newest, Popped};
-use crate::leaves::{Leaves, count, fingerprint_of, tree_of};
+use super::merge_iterator::{Newest, Popped};
+use crate::merkle_deltas::{Leaves, count, fingerprint_of, tree_of};
 use crate::store::install::Installing;
 use crate::store::{Manifest, StoreError, TableEntry, TreeStore};
 use alloc::collections::BTreeSet;

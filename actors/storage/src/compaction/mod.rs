@@ -4,7 +4,7 @@
 
 pub mod choice;
 pub mod merge;
-pub(crate) mod newest;
+pub(crate) mod merge_iterator;
 
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@
 //! Deliberately absent: refusing writes between request and reply, which is the caller's duty.
 
 use super::{Engine, Trees};
-use crate::leaves::tree_of;
+use crate::merkle_deltas::tree_of;
 use crate::store_key::partitions_of;
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Group, Lsn};

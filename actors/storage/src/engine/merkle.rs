@@ -9,7 +9,7 @@
 
 use super::tables::Tables;
 use super::{Engine, Waiting};
-use crate::leaves::{count, keys_at, prefix_of, tree_of};
+use crate::merkle_deltas::{count, keys_at, prefix_of, tree_of};
 use crate::store_key::{StoreKey, group_of, group_of_key, partitions_of};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -8,8 +8,8 @@
 //! essential: a new scan that starts after the last key returns the same page.
 
 use super::block_range::{BlockRange, Held, Missing, RANGE_BLOCKS_MAX, ranges};
-use super::gather::gather;
-use super::walk::{Remembered, Source, Stop, Walk, walks};
+use super::scan_merge::gather;
+use super::scan_source::{Remembered, Source, Stop, Walk, walks};
 use super::{Engine, Waiting};
 use crate::store_key::{StoreKey, group_of_key};
 use crate::table::BLOCK_BYTES;

@@ -1,9 +1,9 @@
 //! The open SSTables of one shard, by partition group and newest first.
 
-use crate::leaves::{Leaves, behind, count, is_too_coarse, prefix_of};
+use crate::dropped_trees::VoidTrees;
+use crate::merkle_deltas::{Leaves, behind, count, is_too_coarse, prefix_of};
 use crate::store_key::{group_of, group_of_key};
 use crate::table::{BadTable, Table};
-use crate::void_trees::VoidTrees;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;

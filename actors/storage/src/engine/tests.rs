@@ -1,13 +1,13 @@
 //! Model-based tests of the engine against a map, through freezes, flushes, fetches and restarts.
 
-mod dead;
 mod dropping;
-mod leaves;
-mod ranges;
+mod fetches;
+mod merkle;
+mod tombstones;
 
 use super::*;
 use crate::compaction::Merge;
-use crate::leaves::fingerprint_of;
+use crate::merkle_deltas::fingerprint_of;
 use crate::record;
 use crate::store::memory::Memory;
 use crate::store::{Manifest, TableEntry, TreeName, TreeStore, install, recovery};
@@ -354,7 +354,7 @@ impl Model {
                 let numbers: Vec<u16> =
                     (0..70).cycle().skip(usize::from(first)).step_by(11).take(keys).collect();
                 let mut written = 0;
-                let (found, _) = ranges::batch(self, &numbers, &mut |model, _| {
+                let (found, _) = fetches::batch(self, &numbers, &mut |model, _| {
                     written += 1;
                     if written <= 3 {
                         model.insert(first + written, length);

@@ -7,7 +7,7 @@
 //!
 //! Deliberately absent: files outside the trees (the data directory's identity and witness), and repair.
 
-mod leaves;
+mod merkle;
 mod table;
 
 #[cfg(test)]
@@ -29,7 +29,7 @@ use anser_model::{KeyState, PartitionId};
 use bytes::Bytes;
 use core::fmt;
 use core::ops::ControlFlow;
-use leaves::{Change, Replaced};
+use merkle::{Change, Replaced};
 
 /// The location of corruption in a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -215,7 +215,7 @@ pub fn check(trees: &impl TreeStore, shards: u32, tell: &mut Tell<'_>) {
         }
         table::check(trees, &manifest, entry, tell);
     }
-    leaves::check(trees, &manifest, &replaced, tell);
+    merkle::check(trees, &manifest, &replaced, tell);
 }
 
 fn what_of(error: StoreError) -> String {

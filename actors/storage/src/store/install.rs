@@ -7,7 +7,7 @@
 use super::manifest::TableEntry;
 use super::row::{ROW_CHUNKS, lay_out, put_chunk};
 use super::tree_store::{StoreError, TreeName, TreeStore};
-use crate::leaves::{Leaves, tree_of};
+use crate::merkle_deltas::{Leaves, tree_of};
 use crate::store_key::group_of_key;
 use crate::table::{Finished, Writer};
 use alloc::vec::Vec;

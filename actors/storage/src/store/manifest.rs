@@ -5,7 +5,7 @@
 //! they follow the fields. Without them the manifest keeps the format that older releases read.
 
 use super::cell::Cell;
-use super::dropped::Drops;
+use super::drop_markers::Drops;
 use super::tree_store::TreeName;
 use crate::cursor::{checked, put_checksum};
 use alloc::collections::BTreeMap;

@@ -8,7 +8,7 @@
 
 pub mod cell;
 pub mod check;
-mod dropped;
+mod drop_markers;
 pub mod install;
 pub mod log;
 mod manifest;
@@ -22,7 +22,7 @@ pub(crate) mod memory;
 #[cfg(test)]
 mod tests;
 
-pub use dropped::{Dropped, Drops, TreeSet};
+pub use drop_markers::{Dropped, Drops, TreeSet};
 pub use manifest::{BadManifest, Manifest, TableEntry};
 pub use segments::{Segment, Segments};
 pub use tree_store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};

@@ -14,7 +14,7 @@
 use super::block::shared_prefix;
 use super::bloom::{self, Bloom};
 use crate::cursor::{Cursor, checked, put_checksum, put_counted, put_length, put_varint};
-use crate::leaves::Leaves;
+use crate::merkle_deltas::Leaves;
 use alloc::vec::Vec;
 use anser_machine::TableId;
 use anser_model::KeyState;

@@ -3,7 +3,7 @@
 use super::block::{BlockWriter, pack};
 use super::chunk;
 use super::meta::MetaWriter;
-use crate::leaves::{Leaves, tree_of};
+use crate::merkle_deltas::{Leaves, tree_of};
 use alloc::vec::Vec;
 use anser_machine::{PlainKeyspaces, TableId};
 use anser_model::ring::Compression;

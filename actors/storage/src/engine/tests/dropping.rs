@@ -176,7 +176,7 @@ impl Dropping {
             assert_eq!(found.as_ref(), self.map.get(&number), "{number} after {when}");
         }
         for partition in 0..PARTITIONS {
-            let shown = leaves::all_of(&mut self.engine, &self.store, partition);
+            let shown = merkle::all_of(&mut self.engine, &self.store, partition);
             let there = self.map.iter().filter(|(number, _)| *number % PARTITIONS == partition);
             let there: BTreeMap<StoreKey, Bytes> =
                 there.map(|(number, state)| (key(*number), state.clone())).collect();

@@ -2,13 +2,13 @@
 //! manifest.
 
 use super::{Finding, Place, TableSeen, Tell, count, partition_in_table, what_of};
+use crate::dropped_trees::VoidTrees;
 use crate::store::manifest::{Manifest, TableEntry};
 use crate::store::row::Rows;
 use crate::store::tree_store::{StoreError, TreeStore};
 use crate::store_key::group_of_key;
 use crate::table::chunk::{self, BadChunk};
 use crate::table::{Table, block};
-use crate::void_trees::VoidTrees;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use anser_machine::TableId;

@@ -7,8 +7,8 @@
 //! Invariant: the prefix set and the hash tables contain the same prefixes; buckets are sorted and never
 //! empty; no result depends on the iteration order of a hash table.
 
-use crate::frozen::{Headed, Stored};
-use crate::words::{Words, WordsFrom};
+use super::prefix_set::{Words, WordsFrom};
+use super::{Headed, Stored};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

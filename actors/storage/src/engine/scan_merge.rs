@@ -1,7 +1,7 @@
 //! Fills a scan page by merging memtables and SSTables in key order, keeping the newest state of each key.
 
 use super::scan::{Page, Scan};
-use super::walk::{Source, Stop};
+use super::scan_source::{Source, Stop};
 use crate::cache::Cache;
 use crate::store_key::StoreKey;
 use crate::table::block::StateIn;

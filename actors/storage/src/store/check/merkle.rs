@@ -2,8 +2,8 @@
 //! log record must name the fingerprint that it really replaces.
 
 use super::{Finding, Place, Tell};
-use crate::compaction::newest::{Newest, Popped};
-use crate::leaves::{Leaves, fingerprint_of, tree_of};
+use crate::compaction::merge_iterator::{Newest, Popped};
+use crate::merkle_deltas::{Leaves, fingerprint_of, tree_of};
 use crate::store::manifest::{Manifest, TableEntry};
 use crate::store::tree_store::{StoreError, TreeStore};
 use crate::store_key::group_of_key;

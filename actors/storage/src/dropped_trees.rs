@@ -3,7 +3,7 @@
 //! Invariant: every reader of an SSTable consults this set, so dropped data is never visible while it is
 //! still stored. An empty set costs one comparison.
 
-use crate::leaves::{behind, tree_of};
+use crate::merkle_deltas::{behind, tree_of};
 use crate::store_key::{bit_of, partitions_of};
 use alloc::vec::Vec;
 use anser_machine::{Group, GroupTrees};

@@ -2,14 +2,14 @@
 //!
 //! It skips dropped trees, reading only the block in which each begins.
 
-use crate::leaves::Leaves;
+use crate::dropped_trees::VoidTrees;
+use crate::merkle_deltas::Leaves;
 use crate::store::install::held_bytes;
 use crate::store::recovery::{damaged, meta_of, read_block_of};
 use crate::store::row::Rows;
 use crate::store::{Manifest, StoreError, TableEntry, TreeStore};
 use crate::table::Table;
 use crate::table::block::{Entries, StateIn};
-use crate::void_trees::VoidTrees;
 use alloc::vec::Vec;
 use anser_machine::TableId;
 use bytes::Bytes;
