@@ -20,6 +20,7 @@ use anser_machine::{
     Count, DiskRequest, Event, Fact, Feedback, Group, Inputs, Machine, Now, Outbox, PlainKeyspaces, Room,
     RoomLevel, TableSummary,
 };
+use anser_model::backoff;
 use anser_proto::Tick;
 use anser_storage::compaction::choice::runs;
 use anser_storage::compaction::{Choice, Occasion, SortedRun, choose};
@@ -56,7 +57,6 @@ type Place = (u32, Group);
 #[derive(Clone, Copy, Debug)]
 struct LetBe {
     until: Tick,
-    for_ms: u64,
     /// Free space at the time of the last failure.
     free_bytes: u64,
     /// Consecutive failures. Each one excludes another old run, provided that the remaining runs are worth
@@ -74,7 +74,7 @@ struct Candidate {
 }
 
 /// The state machine that schedules a node's compactions and scrubbing.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Compactor {
     shards: BTreeMap<u32, Shard>,
     room: Room,
@@ -112,17 +112,7 @@ fn lets_be(let_be: &BTreeMap<Place, LetBe>, place: Place, now: Now) -> bool {
 impl Compactor {
     /// Creates a compactor that scrubs every SSTable once per `scrub_within_ms`, or never if that is `None`.
     pub fn new(scrub_within_ms: Option<u64>) -> Compactor {
-        Compactor {
-            shards: BTreeMap::new(),
-            room: Room::default(),
-            plain: PlainKeyspaces::default(),
-            busy: None,
-            let_be: BTreeMap::new(),
-            not_before: Tick(0),
-            look: None,
-            scrub: Scrub::new(scrub_within_ms),
-            has_scrubbed: false,
-        }
+        Compactor { scrub: Scrub::new(scrub_within_ms), ..Compactor::default() }
     }
 
     fn learn(&mut self, now: Now, shard: u32, tables: Arc<[TableSummary]>) {
@@ -157,10 +147,10 @@ impl Compactor {
         if let Some(place) = self.busy.take() {
             let before = self.let_be.remove(&place);
             if bytes.is_none() {
-                let for_ms = before.map_or(LET_BE_MS, |before| (before.for_ms * 2).min(LET_BE_MS_MAX));
-                let times = before.map_or(1, |before| before.times + 1);
-                let (until, free_bytes) = (now.tick.plus_ms(for_ms), self.room.free_bytes);
-                self.let_be.insert(place, LetBe { until, for_ms, free_bytes, times });
+                let times = before.map_or(0, |before| before.times);
+                let delay_ms = backoff(LET_BE_MS, LET_BE_MS_MAX, u32::try_from(times).unwrap_or(u32::MAX));
+                let (until, free_bytes) = (now.tick.plus_ms(delay_ms), self.room.free_bytes);
+                self.let_be.insert(place, LetBe { until, free_bytes, times: times + 1 });
             }
         }
         self.not_before = now.tick.plus_ms(PAUSE_MS);

@@ -15,7 +15,7 @@ const FIRST_AFTER_MS: u64 = 600_000;
 const FIRST_AFTER_PART: u64 = 8;
 
 /// Decides which SSTable to scrub next, and when.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Scrub {
     /// Duration of one pass over all SSTables; `None` disables scrubbing.
     within_ms: Option<u64>,

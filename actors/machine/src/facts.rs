@@ -1,152 +1,101 @@
-//! The newest fact of each kind. A fact is a whole, so this is all a rebuilt machine needs to be told; and since newer
-//! facts replace older ones, facts that wait for an actor take bounded room.
+//! A store of the latest fact on each topic.
+//!
+//! Facts are snapshots, so this is all that a restarted machine needs. Since newer facts replace older ones,
+//! the facts that await a slow actor take bounded memory.
 
-use crate::{
-    AcceptedLoss, Clocks, CopiesSummary, DirectoryTrust, Fact, HintedTrees, Peers, Room, TableSummary,
-    TreeRoots,
-};
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::sync::Arc;
+use crate::Fact;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use anser_model::ring::Record;
-use anser_model::{NodeId, RingVersion};
-use anser_proto::Version;
+use anser_model::NodeId;
+use core::mem::discriminant;
 use core::net::SocketAddr;
 
-/// Addresses remembered at most for which [`Fact::PeerSeen`] waits, and nodes whose versions are; the surplus is dropped, as it is
-/// told again at the next dial.
-const SEEN_MAX: usize = 4096;
+/// Maximum topics of one kind, which bounds the facts about peers. Excess facts are dropped, since the next
+/// connection publishes them again.
+const TOPICS_PER_KIND_MAX: usize = 4096;
 
-/// The newest fact of each kind; of shards, the newest for each.
-#[derive(Clone, Debug, Default)]
-pub struct Facts {
-    ring: Option<Arc<Record>>,
-    peers: Option<Arc<Peers>>,
-    shards: BTreeMap<u32, bool>,
-    copies: BTreeMap<u32, Arc<CopiesSummary>>,
-    tables: BTreeMap<u32, Arc<[TableSummary]>>,
-    roots: BTreeMap<u32, (Arc<TreeRoots>, u64)>,
-    hinted: BTreeMap<u32, (Arc<HintedTrees>, RingVersion)>,
-    forgetting_waits: Option<Arc<BTreeSet<NodeId>>>,
-    room: Option<Room>,
-    grown: BTreeMap<u32, Option<u64>>,
-    directory: Option<DirectoryTrust>,
-    cluster_speaks: Option<Version>,
-    clocks: Option<Arc<Clocks>>,
-    peers_speak: BTreeMap<NodeId, Version>,
-    seen: BTreeMap<SocketAddr, NodeId>,
-    loss_accepted: Option<Arc<AcceptedLoss>>,
+/// The subject of a fact. Facts are delivered in the order of these variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Topic {
+    /// Precedes `Ring`, with which actors start working.
+    ClusterProtocol,
+    ClockSkew,
+    PeerProtocol(NodeId),
+    Ring,
+    Peers,
+    DiskSpace,
+    Directory,
+    Serving(u32),
+    Replicas(u32),
+    Tables(u32),
+    Roots(u32),
+    Hints(u32),
+    Log(u32),
+    TombstoneGc,
+    /// Follows `Replicas`, because it applies to the replicas that are lost by then.
+    AcceptedLoss,
+    Address(SocketAddr),
 }
 
+impl Topic {
+    fn of(fact: &Fact) -> Topic {
+        match *fact {
+            Fact::ClusterSpeaks(_) => Topic::ClusterProtocol,
+            Fact::ClocksCompared(_) => Topic::ClockSkew,
+            Fact::PeerSpeaks { node, .. } => Topic::PeerProtocol(node),
+            Fact::RingAdopted(_) => Topic::Ring,
+            Fact::PeersChanged(_) => Topic::Peers,
+            Fact::RoomChanged(_) => Topic::DiskSpace,
+            Fact::DirectoryJudged(_) => Topic::Directory,
+            Fact::ShardChanged { shard, .. } => Topic::Serving(shard),
+            Fact::CopiesChanged { shard, .. } => Topic::Replicas(shard),
+            Fact::TablesChanged { shard, .. } => Topic::Tables(shard),
+            Fact::RootsChanged { shard, .. } => Topic::Roots(shard),
+            Fact::HintsChanged { shard, .. } => Topic::Hints(shard),
+            Fact::LogGrown { shard, .. } => Topic::Log(shard),
+            Fact::ForgettingWaits(_) => Topic::TombstoneGc,
+            Fact::LossAccepted(_) => Topic::AcceptedLoss,
+            Fact::PeerSeen { address, .. } => Topic::Address(address),
+        }
+    }
+}
+
+/// The latest fact of each kind, and for facts about shards or peers the latest for each of those.
+#[derive(Clone, Debug, Default)]
+pub struct Facts(BTreeMap<Topic, Fact>);
+
 impl Facts {
-    /// Takes a fact in, in place of the one before it.
+    /// Stores a fact, replacing the previous one on its topic.
     pub fn learn(&mut self, fact: Fact) {
-        match fact {
-            Fact::RingAdopted(record) => self.ring = Some(record),
-            Fact::PeersChanged(peers) => self.peers = Some(peers),
-            Fact::ShardChanged { shard, serving } => {
-                self.shards.insert(shard, serving);
-            }
-            Fact::CopiesChanged { shard, copies } => {
-                self.copies.insert(shard, copies);
-            }
-            Fact::TablesChanged { shard, tables } => {
-                self.tables.insert(shard, tables);
-            }
-            Fact::RootsChanged { shard, roots, graves } => {
-                self.roots.insert(shard, (roots, graves));
-            }
-            Fact::HintsChanged { shard, trees, step } => {
-                self.hinted.insert(shard, (trees, step));
-            }
-            Fact::ForgettingWaits(nodes) => self.forgetting_waits = Some(nodes),
-            Fact::RoomChanged(room) => self.room = Some(room),
-            Fact::LossAccepted(accepted) => self.loss_accepted = Some(accepted),
-            Fact::LogGrown { shard, records } => {
-                self.grown.insert(shard, records);
-            }
-            Fact::DirectoryJudged(trust) => self.directory = Some(trust),
-            Fact::ClusterSpeaks(version) => self.cluster_speaks = Some(version),
-            Fact::ClocksCompared(clocks) => self.clocks = Some(clocks),
-            Fact::PeerSpeaks { node, version } => {
-                if self.peers_speak.len() < SEEN_MAX || self.peers_speak.contains_key(&node) {
-                    self.peers_speak.insert(node, version);
-                }
-            }
-            Fact::PeerSeen { node, address } => {
-                if self.seen.len() < SEEN_MAX || self.seen.contains_key(&address) {
-                    self.seen.insert(address, node);
-                }
-            }
+        let topic = Topic::of(&fact);
+        let same_kind = |other: &&Topic| **other != topic && discriminant(*other) == discriminant(&topic);
+        if self.0.len() < TOPICS_PER_KIND_MAX || self.0.keys().filter(same_kind).count() < TOPICS_PER_KIND_MAX
+        {
+            self.0.insert(topic, fact);
         }
     }
 
-    /// Forgets what is told only once.
+    /// Removes the facts that are delivered only once.
     pub fn forget_events(&mut self) {
-        self.seen.clear();
-        self.loss_accepted = None;
+        self.0.retain(|topic, _| !matches!(topic, Topic::AcceptedLoss | Topic::Address(_)));
     }
 
-    /// Whether there is none.
+    /// Whether no fact is stored.
     pub fn is_empty(&self) -> bool {
-        let wholes = self.ring.is_none() && self.peers.is_none() && self.shards.is_empty();
-        let shards = self.copies.is_empty()
-            && self.tables.is_empty()
-            && self.roots.is_empty()
-            && self.hinted.is_empty()
-            && self.grown.is_empty();
-        let versions =
-            self.cluster_speaks.is_none() && self.peers_speak.is_empty() && self.forgetting_waits.is_none();
-        let rest = self.clocks.is_none()
-            && self.room.is_none()
-            && self.directory.is_none()
-            && self.seen.is_empty()
-            && self.loss_accepted.is_none();
-        wholes && shards && versions && rest
+        self.0.is_empty()
     }
 
-    /// All of them, in a fixed order.
+    /// All stored facts, in delivery order.
     pub fn all(&self) -> Vec<Fact> {
-        // Before the record, with which actors begin to work.
-        let cluster = self.cluster_speaks.iter().copied().map(Fact::ClusterSpeaks);
-        let peers_speak = self.peers_speak.iter().map(|(&node, &version)| Fact::PeerSpeaks { node, version });
-        let clocks = self.clocks.iter().cloned().map(Fact::ClocksCompared);
-        let ring = self.ring.iter().cloned().map(Fact::RingAdopted);
-        let peers = self.peers.iter().cloned().map(Fact::PeersChanged);
-        let shards = self.shards.iter().map(|(&shard, &serving)| Fact::ShardChanged { shard, serving });
-        let copies =
-            self.copies.iter().map(|(&shard, copies)| Fact::CopiesChanged { shard, copies: copies.clone() });
-        let tables =
-            self.tables.iter().map(|(&shard, tables)| Fact::TablesChanged { shard, tables: tables.clone() });
-        let roots = self.roots.iter();
-        let roots = roots.map(|(&shard, (roots, graves))| Fact::RootsChanged {
-            shard,
-            roots: roots.clone(),
-            graves: *graves,
-        });
-        let hinted = self.hinted.iter();
-        let hinted = hinted.map(|(&shard, (trees, step))| Fact::HintsChanged {
-            shard,
-            trees: trees.clone(),
-            step: *step,
-        });
-        let waits = self.forgetting_waits.iter().cloned().map(Fact::ForgettingWaits);
-        let room = self.room.iter().copied().map(Fact::RoomChanged);
-        let grown = self.grown.iter().map(|(&shard, &records)| Fact::LogGrown { shard, records });
-        let directory = self.directory.iter().copied().map(Fact::DirectoryJudged);
-        let seen = self.seen.iter().map(|(&address, &node)| Fact::PeerSeen { node, address });
-        let wholes =
-            cluster.chain(clocks).chain(peers_speak).chain(ring).chain(peers).chain(room).chain(directory);
-        // After the copies: it is about those that are lost by now.
-        let accepted = self.loss_accepted.iter().cloned().map(Fact::LossAccepted);
-        let of_shards = shards.chain(copies).chain(tables).chain(roots).chain(hinted).chain(grown);
-        wholes.chain(of_shards).chain(waits).chain(accepted).chain(seen).collect()
+        self.0.values().cloned().collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Peers;
+    use alloc::sync::Arc;
 
     #[test]
     fn latest_fact_of_each_kind_and_shard_is_kept() {
@@ -166,5 +115,25 @@ mod tests {
                 Fact::ShardChanged { shard: 1, serving: false },
             ]
         ));
+    }
+
+    #[test]
+    fn addresses_are_bounded_without_displacing_other_facts() {
+        let seen =
+            |node, port| Fact::PeerSeen { node: NodeId([node; 16]), address: ([127, 0, 0, 1], port).into() };
+        let mut facts = Facts::default();
+        (0..4100).for_each(|port| facts.learn(seen(1, port)));
+        facts.learn(seen(2, 0));
+        facts.learn(Fact::LossAccepted(Arc::default()));
+        facts.learn(Fact::PeersChanged(Arc::default()));
+        let all = facts.all();
+        assert_eq!(all.len(), TOPICS_PER_KIND_MAX + 2);
+        assert!(matches!(all[..2], [Fact::PeersChanged(_), Fact::LossAccepted(_)]));
+        assert!(
+            matches!(all[2], Fact::PeerSeen { node, .. } if node == NodeId([2; 16])),
+            "a known address is updated"
+        );
+        facts.forget_events();
+        assert!(matches!(facts.all()[..], [Fact::PeersChanged(_)]));
     }
 }
