@@ -49,8 +49,8 @@ impl Queue {
 }
 
 /// A block cache, keyed by SSTable and block number.
-#[derive(Debug)]
-pub struct Cache {
+#[derive(Debug, Default)]
+pub(crate) struct Cache {
     bytes_max: usize,
     slots: BTreeMap<Place, Slot>,
     small: Queue,
@@ -66,14 +66,7 @@ fn weight(block: &Bytes) -> usize {
 impl Cache {
     /// Creates an empty cache with a capacity of `bytes_max`.
     pub fn new(bytes_max: usize) -> Cache {
-        Cache {
-            bytes_max,
-            slots: BTreeMap::new(),
-            small: Queue::default(),
-            main: Queue::default(),
-            ghosts: VecDeque::new(),
-            ghost_set: BTreeSet::new(),
-        }
+        Cache { bytes_max, ..Cache::default() }
     }
 
     /// The capacity in bytes.

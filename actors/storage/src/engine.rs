@@ -394,11 +394,7 @@ impl Engine {
 
     /// A key's state and LSN, if the key is in a memtable.
     pub fn remembered(&self, key: &StoreKey) -> Option<(Bytes, Lsn)> {
-        match self.in_memory(key) {
-            Some(Lookup::Memory { state, lsn, .. }) => Some((state, lsn)),
-            Some(Lookup::Table { .. } | Lookup::Absent | Lookup::Fetch(_) | Lookup::Damaged { .. })
-            | None => None,
-        }
+        self.stored(key).map(|stored| (stored.state.clone(), stored.lsn))
     }
 
     fn in_memory(&self, key: &StoreKey) -> Option<Lookup> {

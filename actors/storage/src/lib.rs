@@ -11,10 +11,10 @@
 extern crate alloc;
 
 mod cache;
+mod checksum;
 pub mod compaction;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
-mod cursor;
 mod dropped_trees;
 mod engine;
 mod memtable;
@@ -24,7 +24,6 @@ pub mod store;
 mod store_key;
 pub mod table;
 
-pub use cache::Cache;
 pub use engine::{
     BATCH_KEYS_MAX, Batch, Batched, BlockRange, Engine, Found, LOG_PER_MEMTABLE, Limits, Lookup, Page, Scan,
     Scanned, Search,

@@ -11,10 +11,10 @@
 //! depth (1 byte) and number of leaves; for each leaf, its index (as the difference from the previous one),
 //! hash (16 bytes) and change in key count (zigzag).
 
-use crate::cursor::{Cursor, put_length, put_varint};
 use alloc::collections::BTreeMap;
 use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
+use anser_model::encoding::{ByteReader, put_length, put_varint};
 use anser_model::merkle::{Delta, Fingerprint, LEAF_KEYS_MAX, Tally, TreeId, depth_for};
 use anser_model::ring::Within;
 use anser_model::state::BadState;
@@ -30,10 +30,10 @@ const LEAF_BYTES_MIN: usize = 1 + 16 + 1;
 /// The Merkle tree of an encoded store key, and the key's hash position in it. `None` if the key is too
 /// short.
 pub(crate) fn tree_of(key: &[u8]) -> Option<(TreeId, Within)> {
-    let mut cursor = Cursor(key);
-    let partition = PartitionId(cursor.array().map(u16::from_be_bytes)?);
-    let keyspace = KeyspaceId(cursor.array().map(u32::from_be_bytes)?);
-    let within = Within(cursor.array().map(u32::from_be_bytes)?);
+    let mut reader = ByteReader::new(key);
+    let partition = PartitionId(reader.array().map(u16::from_be_bytes)?);
+    let keyspace = KeyspaceId(reader.array().map(u32::from_be_bytes)?);
+    let within = Within(reader.array().map(u32::from_be_bytes)?);
     Some((TreeId { partition, keyspace }, within))
 }
 
@@ -143,39 +143,39 @@ impl Leaves {
 
     /// Decodes deltas, in memory bounded by the size of the input.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Leaves> {
-        let mut cursor = Cursor(bytes);
-        let trees = cursor.varint()?;
+        let mut reader = ByteReader::new(bytes);
+        let trees = reader.varint()?;
         if trees > u64::try_from(bytes.len() / TREE_BYTES_MIN).ok()? {
             return None;
         }
         let mut leaves = Leaves::default();
         for _ in 0..trees {
-            let partition = PartitionId(u16::try_from(cursor.varint()?).ok()?);
-            let keyspace = KeyspaceId(u32::try_from(cursor.varint()?).ok()?);
+            let partition = PartitionId(u16::try_from(reader.varint()?).ok()?);
+            let keyspace = KeyspaceId(u32::try_from(reader.varint()?).ok()?);
             let tree = TreeId { partition, keyspace };
-            let delta = decode_delta(&mut cursor)?;
+            let delta = decode_delta(&mut reader)?;
             let in_order = leaves.0.last_key_value().is_none_or(|(last, _)| *last < tree);
             if !in_order || delta.leaves().is_empty() {
                 return None;
             }
             leaves.0.insert(tree, delta);
         }
-        cursor.0.is_empty().then_some(leaves)
+        reader.rest().is_empty().then_some(leaves)
     }
 }
 
-fn decode_delta(cursor: &mut Cursor<'_>) -> Option<Delta> {
-    let depth = cursor.byte()?;
-    let count = usize::try_from(cursor.varint()?).ok()?;
-    if count > cursor.0.len() / LEAF_BYTES_MIN {
+fn decode_delta(reader: &mut ByteReader<'_>) -> Option<Delta> {
+    let depth = reader.byte()?;
+    let count = usize::try_from(reader.varint()?).ok()?;
+    if count > reader.rest().len() / LEAF_BYTES_MIN {
         return None;
     }
     let mut leaves = Vec::with_capacity(count);
     let mut leaf = 0_u32;
     for _ in 0..count {
-        leaf = leaf.checked_add(u32::try_from(cursor.varint()?).ok()?)?;
-        let hash = u128::from_le_bytes(cursor.array()?);
-        leaves.push((leaf, Tally { hash, keys: unzigzag(cursor.varint()?) }));
+        leaf = leaf.checked_add(u32::try_from(reader.varint()?).ok()?)?;
+        let hash = u128::from_le_bytes(reader.array()?);
+        leaves.push((leaf, Tally { hash, keys: unzigzag(reader.varint()?) }));
     }
     Delta::from_parts(depth, leaves)
 }

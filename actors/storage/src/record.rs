@@ -4,11 +4,12 @@
 //! length of the store key (LEB128); store key; for kind 3, the previous state's fingerprint (16 bytes) and
 //! length (LEB128); encoded state; CRC-32C of all preceding bytes (4 bytes).
 
-use crate::cursor::{Cursor, checked, put_checksum, put_counted, put_varint};
+use crate::checksum::{checked, put_checksum};
 use crate::merkle_deltas::tree_of;
 use crate::store_key::StoreKey;
 use alloc::vec::Vec;
 use anser_machine::Voided;
+use anser_model::encoding::{ByteReader, put_length_prefixed, put_varint};
 use anser_model::merkle::{Fingerprint, TreeId};
 use anser_model::state::BadState;
 use bytes::Bytes;
@@ -63,7 +64,7 @@ pub fn encode(key: &StoreKey, state: &[u8], replaces: Voided) -> Encoded {
     let mut out = Vec::with_capacity(key.len() + state.len() + RECORD_OVERHEAD_BYTES);
     let first = replaces.counts == Fingerprint::NONE;
     out.push(if first { KIND_FIRST } else { KIND_NEXT });
-    put_counted(&mut out, key);
+    put_length_prefixed(&mut out, key);
     if !first {
         out.extend_from_slice(&replaces.counts.0.to_le_bytes());
         put_varint(&mut out, u64::from(replaces.bytes));
@@ -78,36 +79,36 @@ pub fn encode(key: &StoreKey, state: &[u8], replaces: Voided) -> Encoded {
 
 /// Decodes and verifies a record. Never panics.
 pub fn decode(bytes: &Bytes) -> Result<Record, BadRecord> {
-    let mut cursor = Cursor(checked(bytes).ok_or(BadRecord::Checksum)?);
-    let first = match cursor.byte() {
+    let mut reader = ByteReader::new(checked(bytes).ok_or(BadRecord::Checksum)?);
+    let first = match reader.byte() {
         Some(KIND_FIRST) => true,
         Some(KIND_NEXT) => false,
         Some(kind) => return Err(BadRecord::UnknownKind(kind)),
         None => return Err(BadRecord::Malformed),
     };
     // Copy the key, so that the memtable's key does not pin the record of a state that was since overwritten.
-    let key = cursor.counted().map(Bytes::copy_from_slice).ok_or(BadRecord::Malformed)?;
+    let key = reader.length_prefixed().map(Bytes::copy_from_slice).ok_or(BadRecord::Malformed)?;
     let key = StoreKey::parse(key).ok_or(BadRecord::Malformed)?;
     let replaces = match first {
         true => Voided::NOTHING,
-        false => voided(&mut cursor).ok_or(BadRecord::Malformed)?,
+        false => voided(&mut reader).ok_or(BadRecord::Malformed)?,
     };
     if !first && replaces.counts == Fingerprint::NONE {
         return Err(BadRecord::Malformed);
     }
-    Ok(Record { key, state: bytes.slice_ref(cursor.0), replaces })
+    Ok(Record { key, state: bytes.slice_ref(reader.rest()), replaces })
 }
 
 /// The Merkle tree of a record's key, without decoding or verifying the rest.
 pub(crate) fn tree_in(bytes: &[u8]) -> Option<TreeId> {
-    let mut cursor = Cursor(bytes);
-    cursor.byte()?;
-    tree_of(cursor.counted()?).map(|(tree, _)| tree)
+    let mut reader = ByteReader::new(bytes);
+    reader.byte()?;
+    tree_of(reader.length_prefixed()?).map(|(tree, _)| tree)
 }
 
-fn voided(cursor: &mut Cursor<'_>) -> Option<Voided> {
-    let counts = Fingerprint(cursor.array().map(u128::from_le_bytes)?);
-    Some(Voided { counts, bytes: u32::try_from(cursor.varint()?).ok()? })
+fn voided(reader: &mut ByteReader<'_>) -> Option<Voided> {
+    let counts = Fingerprint(reader.array().map(u128::from_le_bytes)?);
+    Some(Voided { counts, bytes: u32::try_from(reader.varint()?).ok()? })
 }
 
 #[cfg(test)]

@@ -133,26 +133,13 @@ impl Merge {
         let (inputs, leaves) = Newest::over(trees, manifest, entry, &newer)?;
         let newest = newer.first().map_or(entry.age, |newest| newest.age);
         Ok(Some(Merge {
-            shard,
-            group: entry.group,
-            age: entry.age,
             pruned: newest,
             lacks: newest.max(entry.lacks),
-            clear_through: manifest.newest_drop(shard),
-            is_oldest: false,
-            tells_dead: inputs.tells_dead(),
-            plain: PlainKeyspaces::default(),
-            inputs,
             replaced: alloc::vec![table],
             alone: true,
             voids: entry.voids,
-            voiding: 0,
-            writing: None,
-            written: Vec::new(),
-            last: Vec::new(),
             // All deltas are kept, because those of newer SSTables are relative to them.
-            leaves,
-            finer: BTreeSet::new(),
+            ..Merge::new(manifest, entry, inputs, leaves)
         }))
     }
 
@@ -163,9 +150,7 @@ impl Merge {
         inputs: &[TableId],
     ) -> Result<Option<Merge>, StoreError> {
         let Some(chosen) = neighbours(manifest, shard, inputs) else { return Ok(None) };
-        let Some((group, age)) = chosen.first().map(|entry| (entry.group, entry.age)) else {
-            return Ok(None);
-        };
+        let Some(newest @ &TableEntry { group, age, .. }) = chosen.first() else { return Ok(None) };
         let oldest = chosen.last().map_or(age, |entry| entry.age);
         let older = manifest.tables_of(shard).filter(|entry| entry.group == group && entry.age < oldest);
         // Entries already pruned from older SSTables no longer count as obsolete. With no older SSTables,
@@ -178,28 +163,35 @@ impl Merge {
         let pruned = chosen.iter().map(|entry| entry.pruned).min().unwrap_or(age).max(age);
         let lacks = chosen.iter().map(|entry| entry.lacks).max().unwrap_or(age).max(age);
         let (inputs, sum) = Newest::open(trees, manifest, &chosen)?;
-        let (leaves, finer) = as_deep_as_wanted(&sum, pruned_before == u64::MAX, lacks == age);
-        Ok(Some(Merge {
-            shard,
-            group,
-            age,
-            pruned,
-            lacks,
-            clear_through: manifest.newest_drop(shard),
-            replaced: inputs.tables().collect(),
-            is_oldest: pruned_before == u64::MAX,
+        let is_oldest = pruned_before == u64::MAX;
+        let (leaves, finer) = as_deep_as_wanted(&sum, is_oldest, lacks == age);
+        let merge = Merge::new(manifest, newest, inputs, leaves);
+        Ok(Some(Merge { pruned, lacks, is_oldest, voids, voiding, finer, ..merge }))
+    }
+
+    /// A plain merge of `inputs`, whose outputs have the shard, group and age of `like`.
+    fn new(manifest: &Manifest, like: &TableEntry, inputs: Newest, leaves: Leaves) -> Merge {
+        Merge {
+            shard: like.shard,
+            group: like.group,
+            age: like.age,
+            pruned: like.age,
+            lacks: like.age,
+            clear_through: manifest.newest_drop(like.shard),
+            is_oldest: false,
             tells_dead: inputs.tells_dead(),
             plain: PlainKeyspaces::default(),
+            replaced: inputs.tables().collect(),
             inputs,
             alone: false,
-            voids,
-            voiding,
+            voids: 0,
+            voiding: 0,
             writing: None,
             written: Vec::new(),
             last: Vec::new(),
             leaves,
-            finer,
-        }))
+            finer: BTreeSet::new(),
+        }
     }
 
     /// Whether this compacts the given group of the given shard.

@@ -55,7 +55,7 @@ impl Newest {
         let mut inputs = Vec::with_capacity(entries.len());
         let mut sum = Leaves::default();
         for entry in entries {
-            let mut input = Input::open(trees, manifest, entry)?;
+            let mut input = Input::open(trees, manifest, entry, &[])?;
             input.take_leaves().iter().for_each(|(tree, delta)| sum.add(tree, delta.clone()));
             inputs.push(input);
         }
@@ -70,14 +70,14 @@ impl Newest {
         table: &TableEntry,
         newer: &[TableEntry],
     ) -> Result<(Newest, Leaves), StoreError> {
-        let mut last = Input::open(trees, manifest, table)?;
+        let mut last = Input::open(trees, manifest, table, &[])?;
         let leaves = last.take_leaves();
         let (first, greatest) = last.table.range();
         let mut inputs = Vec::new();
         // If all its data was dropped, there is nothing to prune.
         let newer = if last.entry().is_some() { newer } else { &[] };
         for entry in newer {
-            let mut input = Input::open_from(trees, manifest, entry, first)?;
+            let mut input = Input::open(trees, manifest, entry, first)?;
             input.take_leaves();
             if input.entry().is_some_and(|(key, _)| key <= greatest) {
                 inputs.push(input);
@@ -148,33 +148,20 @@ impl Newest {
 }
 
 impl Input {
-    fn open(trees: &impl TreeStore, manifest: &Manifest, entry: &TableEntry) -> Result<Input, StoreError> {
-        let mut input = Input::closed(trees, manifest, entry)?;
-        input.next_block(trees)?;
-        input.pass_void(trees)?;
-        Ok(input)
-    }
-
     /// Opens an SSTable at its first entry that is at or after `key`, and not dropped.
-    fn open_from(
+    fn open(
         trees: &impl TreeStore,
         manifest: &Manifest,
         entry: &TableEntry,
         key: &[u8],
     ) -> Result<Input, StoreError> {
-        let mut input = Input::closed(trees, manifest, entry)?;
+        let meta = meta_of(trees, entry)?;
+        let table = Table::open(TableId(entry.id), meta).map_err(|error| damaged(entry.id, &error))?;
+        let void = VoidTrees::of(manifest.dropped_in(entry));
+        let mut input = Input { rows: Rows::of(table.id()), table, next: 0, walk: None, void };
         input.seek(trees, key)?;
         input.pass_void(trees)?;
         Ok(input)
-    }
-
-    /// At no entry.
-    fn closed(trees: &impl TreeStore, manifest: &Manifest, entry: &TableEntry) -> Result<Input, StoreError> {
-        let meta = meta_of(trees, entry)?;
-        let table = Table::open(TableId(entry.id), meta).map_err(|error| damaged(entry.id, &error))?;
-        let rows = Rows::of(table.id());
-        let void = VoidTrees::of(manifest.dropped_in(entry));
-        Ok(Input { table, rows, next: 0, walk: None, void })
     }
 
     /// Takes the SSTable's Merkle deltas, except those of dropped trees.

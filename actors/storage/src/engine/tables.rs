@@ -15,19 +15,14 @@ use bytes::Bytes;
 #[derive(Debug)]
 pub(super) struct Open {
     pub table: Table,
-    age: u64,
-    bytes: u64,
-    held: u64,
-    voids: u64,
-    pruned: u64,
+    /// Its statistics. `coarse` is not kept here, since it depends on the other SSTables of the group.
+    summary: TableSummary,
     /// For each Merkle tree that it changes: the depth of the delta and the change in key count.
     trees: Vec<(TreeId, u8, i64)>,
     /// Its deltas that are finer than their trees.
     pub leaves: Leaves,
     /// Its dropped trees.
     pub void: VoidTrees,
-    /// Estimated bytes on disk that belong to dropped trees.
-    dropped: u64,
 }
 
 /// An SSTable with dropped trees in this many keyspaces counts as entirely dropped. That forces a rewrite,
@@ -59,9 +54,10 @@ impl Open {
         }
         self.trees.retain(|(tree, ..)| !self.void.has(*tree));
         self.leaves.retain(|tree, _| !self.void.has(tree));
-        self.dropped = self.dropped.saturating_add(self.bytes / wide(all) * wide(blocks)).min(self.bytes);
+        let TableSummary { bytes, dropped, .. } = &mut self.summary;
+        *dropped = dropped.saturating_add(*bytes / wide(all) * wide(blocks)).min(*bytes);
         if self.void.keyspaces() >= VOID_KEYSPACES_MAX {
-            self.dropped = self.bytes;
+            *dropped = *bytes;
         }
     }
 
@@ -96,18 +92,9 @@ impl Tables {
             let leaves = table.take_leaves();
             let tree = |(id, delta): (TreeId, &Delta)| (id, delta.depth(), delta.total().keys);
             let trees = leaves.iter().map(tree).collect();
-            let mut open = Open {
-                table,
-                age,
-                bytes,
-                held,
-                voids,
-                pruned,
-                trees,
-                leaves,
-                void: VoidTrees::default(),
-                dropped: 0,
-            };
+            let summary =
+                TableSummary { id, group, age, bytes, held, voids, pruned, dropped: 0, coarse: false };
+            let mut open = Open { table, summary, trees, leaves, void: VoidTrees::default() };
             let void = VoidTrees::of(void);
             open.drop_trees(void.iter(group).chain(dropped(group)));
             Ok((group, open))
@@ -120,7 +107,7 @@ impl Tables {
         }
         for (group, open) in added {
             let tables = self.groups.entry(group).or_default();
-            let place = tables.partition_point(|other| other.age >= open.age);
+            let place = tables.partition_point(|other| other.summary.age >= open.summary.age);
             tables.insert(place, open);
         }
         self.groups.retain(|_, tables| !tables.is_empty());
@@ -217,17 +204,8 @@ impl Tables {
             let coarse = |(id, depth, _): &(TreeId, u8, i64)| {
                 is_too_coarse(*depth, count(keys.get(id).copied().unwrap_or_default()))
             };
-            let summary = |open: &Open| TableSummary {
-                id: open.table.id(),
-                group: *group,
-                age: open.age,
-                bytes: open.bytes,
-                held: open.held,
-                voids: open.voids,
-                pruned: open.pruned,
-                dropped: open.dropped,
-                coarse: open.trees.iter().any(coarse),
-            };
+            let summary =
+                |open: &Open| TableSummary { coarse: open.trees.iter().any(coarse), ..open.summary };
             tables.iter().map(summary).collect()
         };
         self.groups.iter().flat_map(of_group).collect()

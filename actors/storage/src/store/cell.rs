@@ -8,10 +8,11 @@
 //! piece is keyed by name, generation and index (big endian), and contains only data.
 
 use super::tree_store::{StoreError, TreeName, TreeStore};
-use crate::cursor::{Cursor, checked, put_checksum};
+use crate::checksum::{checked, put_checksum};
 use alloc::format;
 use alloc::vec::Vec;
 use anser_machine::SlotName;
+use anser_model::encoding::ByteReader;
 use bytes::Bytes;
 use core::ops::ControlFlow;
 
@@ -120,14 +121,14 @@ impl Cell {
     fn head(self, trees: &impl TreeStore) -> Result<Option<Head>, StoreError> {
         let Some(stored) = trees.get(self.tree, &[self.name])? else { return Ok(None) };
         let body = checked(&stored).ok_or_else(|| self.damaged("checksum mismatch"))?;
-        let mut cursor = Cursor(body);
-        match cursor.byte() {
+        let mut reader = ByteReader::new(body);
+        match reader.byte() {
             Some(VERSION) => {}
             Some(_) | None => return Err(self.damaged("unknown format version")),
         }
         let mut read = || {
-            let (generation, pieces, content_checksum) = (cursor.u64()?, cursor.u32()?, cursor.u32()?);
-            Some(Head { generation, pieces, content_checksum, inline: stored.slice_ref(cursor.0) })
+            let (generation, pieces, content_checksum) = (reader.u64()?, reader.u32()?, reader.u32()?);
+            Some(Head { generation, pieces, content_checksum, inline: stored.slice_ref(reader.rest()) })
         };
         read().map(Some).ok_or_else(|| self.damaged("malformed"))
     }
@@ -182,8 +183,8 @@ pub fn sweep_tree(trees: &impl TreeStore, tree: TreeName) -> Result<(), StoreErr
         ControlFlow::Continue(())
     })?;
     for key in pieces {
-        let mut cursor = Cursor(&key);
-        let (Some(name), Some(generation)) = (cursor.byte(), cursor.array()) else { continue };
+        let mut reader = ByteReader::new(&key);
+        let (Some(name), Some(generation)) = (reader.byte(), reader.array()) else { continue };
         let head = Cell { tree, name }.head(trees)?;
         if head.is_none_or(|head| head.generation != u64::from_be_bytes(generation)) {
             trees.remove(tree, &key)?;

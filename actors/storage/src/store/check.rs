@@ -116,7 +116,7 @@ impl fmt::Display for Place {
 pub type ByPartition = BTreeMap<PartitionId, u64>;
 
 /// Statistics of a checked SSTable.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableSeen {
     /// Its manifest entry.
     pub entry: TableEntry,

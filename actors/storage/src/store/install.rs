@@ -46,19 +46,8 @@ impl Installing {
         tells_dead: bool,
         plain: &PlainKeyspaces,
     ) -> Installing {
-        let entry = TableEntry {
-            id: id.0,
-            shard,
-            group,
-            age,
-            held: 0,
-            voids: 0,
-            pruned: age,
-            lacks: age,
-            meta_at: 0,
-            chunks: 0,
-            bytes: 0,
-        };
+        let entry =
+            TableEntry { id: id.0, shard, group, age, pruned: age, lacks: age, ..TableEntry::default() };
         let writer = Writer::new(id, tells_dead, plain.clone());
         Installing { writer, shelf: Shelf { entry, laid: 0, row: Vec::new() } }
     }

@@ -13,11 +13,11 @@
 mod tests;
 
 use super::tree_store::{StoreError, TreeName, TreeStore};
-use crate::cursor::{Cursor, put_counted, put_varint};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use anser_machine::Lsn;
+use anser_model::encoding::{ByteReader, put_length_prefixed, put_varint};
 use bytes::Bytes;
 use core::ops::{ControlFlow, Range};
 
@@ -52,7 +52,7 @@ pub type VisitEntry<'a> = dyn FnMut(Entry<&[u8]>) + 'a;
 pub fn put_entry(content: &mut Vec<u8>, shard: u32, lsn: Lsn, record: &[u8]) {
     put_varint(content, u64::from(shard));
     put_varint(content, lsn.0);
-    put_counted(content, record);
+    put_length_prefixed(content, record);
 }
 
 /// Splits a group's content into pieces, numbered from `first`.
@@ -233,11 +233,11 @@ impl SegmentReader {
         if checksum(self.segment, sequence, body) != u32::from_le_bytes(*expected) {
             return Err(self.damaged("checksum mismatch"));
         }
-        let mut cursor = Cursor(body);
-        if cursor.byte() != Some(VERSION) {
+        let mut input = ByteReader::new(body);
+        if input.byte() != Some(VERSION) {
             return Err(self.damaged("unknown format version"));
         }
-        let (Some(flags), Some(first)) = (cursor.byte(), cursor.u64()) else {
+        let (Some(flags), Some(first)) = (input.byte(), input.u64()) else {
             return Err(self.damaged("a piece is too short"));
         };
         if self.group.is_empty() {
@@ -251,22 +251,22 @@ impl SegmentReader {
         // Most groups have one piece, which needs no copy.
         let last = flags & LAST != 0;
         if !last || !self.group.is_empty() {
-            self.group.extend_from_slice(cursor.0);
+            self.group.extend_from_slice(input.rest());
         }
         if !last {
             return Ok(());
         }
         let group = core::mem::take(&mut self.group);
-        let content = if group.is_empty() { cursor.0 } else { &group };
+        let content = if group.is_empty() { input.rest() } else { &group };
         self.entries(content, visit).ok_or_else(|| self.damaged("a group is malformed"))
     }
 
     fn entries(&mut self, group: &[u8], visit: &mut VisitEntry<'_>) -> Option<()> {
-        let mut cursor = Cursor(group);
-        while !cursor.0.is_empty() {
-            let shard = u32::try_from(cursor.varint()?).ok()?;
-            let lsn = Lsn(cursor.varint()?);
-            let bytes = cursor.counted()?;
+        let mut input = ByteReader::new(group);
+        while !input.rest().is_empty() {
+            let shard = u32::try_from(input.varint()?).ok()?;
+            let lsn = Lsn(input.varint()?);
+            let bytes = input.length_prefixed()?;
             if shard == MARK {
                 continue;
             }

@@ -7,7 +7,7 @@
 use super::cell::Cell;
 use super::drop_markers::Drops;
 use super::tree_store::TreeName;
-use crate::cursor::{checked, put_checksum};
+use crate::checksum::{checked, put_checksum};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{Group, Lsn, TableId};
@@ -18,7 +18,7 @@ const VERSION: u8 = 3;
 const VERSION_WITH_DROPS: u8 = 4;
 
 /// The manifest's description of one SSTable.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableEntry {
     /// The SSTable's ID. IDs only increase.
     pub id: u64,
@@ -146,10 +146,8 @@ impl Manifest {
 
     /// Removes all SSTables of one of a shard's partition groups, and returns their IDs.
     pub fn wipe(&mut self, shard: u32, group: Group) -> Vec<TableId> {
-        let of_group = |table: &TableEntry| table.shard == shard && table.group == group;
-        let wiped =
-            self.tables.iter().filter(|table| of_group(table)).map(|table| TableId(table.id)).collect();
-        self.tables.retain(|table| !of_group(table));
+        let of_group = |table: &mut TableEntry| table.shard == shard && table.group == group;
+        let wiped = self.tables.extract_if(.., of_group).map(|table| TableId(table.id)).collect();
         self.end_drops();
         wiped
     }

@@ -298,7 +298,7 @@ fn read_chunks(table: TableId, first: u32, get: &mut GetChunk<'_>) -> Result<(By
 }
 
 /// Why chunks could not be read.
-enum ReadError {
+pub(super) enum ReadError {
     Store(StoreError),
     Chunk(chunk::BadChunk),
 }

@@ -8,8 +8,8 @@
 //! store a block provide its checksum.
 
 use super::chunk::CHUNK_BYTES;
-use crate::cursor::{Cursor, put_length};
 use alloc::vec::Vec;
+use anser_model::encoding::{ByteReader, put_length};
 use anser_model::ring::Compression;
 use bytes::Bytes;
 use core::ops::Range;
@@ -111,16 +111,16 @@ pub fn pack(block: &[u8], compression: Compression) -> Vec<u8> {
 
 /// Unpacks a block. Never panics, and uses memory bounded by the size of the input.
 pub fn unpack(packed: &Bytes) -> Result<Bytes, BadBlock> {
-    let mut cursor = Cursor(packed);
-    let kind = cursor.byte().ok_or(BadBlock)?;
-    let length = cursor.u32().and_then(|length| usize::try_from(length).ok()).ok_or(BadBlock)?;
+    let mut reader = ByteReader::new(packed);
+    let kind = reader.byte().ok_or(BadBlock)?;
+    let length = reader.u32().and_then(|length| usize::try_from(length).ok()).ok_or(BadBlock)?;
     match kind {
         // A block of several chunks was already copied into its own allocation.
-        PLAIN if cursor.0.len() == length && length > CHUNK_BYTES => Ok(packed.slice_ref(cursor.0)),
+        PLAIN if reader.rest().len() == length && length > CHUNK_BYTES => Ok(packed.slice_ref(reader.rest())),
         // Copy, so that the block does not pin the larger buffer that it was read from.
-        PLAIN if cursor.0.len() == length => Ok(Bytes::copy_from_slice(cursor.0)),
-        LZ4 if length / LZ4_RATIO_MAX <= cursor.0.len() => {
-            let block = lz4_flex::block::decompress(cursor.0, length).map_err(|_| BadBlock)?;
+        PLAIN if reader.rest().len() == length => Ok(Bytes::copy_from_slice(reader.rest())),
+        LZ4 if length / LZ4_RATIO_MAX <= reader.rest().len() => {
+            let block = lz4_flex::block::decompress(reader.rest(), length).map_err(|_| BadBlock)?;
             if block.len() == length { Ok(block.into()) } else { Err(BadBlock) }
         }
         _ => Err(BadBlock),
@@ -131,7 +131,7 @@ pub fn unpack(packed: &Bytes) -> Result<Bytes, BadBlock> {
 pub fn search(block: &Bytes, key: &[u8]) -> Result<Option<Bytes>, BadBlock> {
     let (entries, restarts) = split(block)?;
     let from = restart_before(entries, restarts, key)?;
-    let mut walk = Walk { rest: Cursor(entries.get(from..).ok_or(BadBlock)?), key: Vec::new() };
+    let mut walk = Walk { reader: ByteReader::new(entries.get(from..).ok_or(BadBlock)?), key: Vec::new() };
     while let Some(state) = walk.next()? {
         match walk.key.as_slice().cmp(key) {
             core::cmp::Ordering::Less => {}
@@ -213,9 +213,9 @@ impl Entries {
     /// Moves to the next entry.
     pub fn advance(&mut self) -> Result<(), BadBlock> {
         let rest = self.block.get(self.at..self.end).ok_or(BadBlock)?;
-        let mut walk = Walk { rest: Cursor(rest), key: core::mem::take(&mut self.key) };
+        let mut walk = Walk { reader: ByteReader::new(rest), key: core::mem::take(&mut self.key) };
         let state = walk.next()?.map(<[u8]>::len);
-        self.at = self.end.checked_sub(walk.rest.0.len()).ok_or(BadBlock)?;
+        self.at = self.end.checked_sub(walk.reader.rest().len()).ok_or(BadBlock)?;
         match state {
             // The state is the last field of its entry.
             Some(length) => self.state = self.at.checked_sub(length).ok_or(BadBlock)?..self.at,
@@ -263,39 +263,39 @@ fn restart_before(entries: &[u8], restarts: &[[u8; 4]], key: &[u8]) -> Result<us
 
 /// The key at a restart point.
 fn whole_key(entries: &[u8], offset: [u8; 4]) -> Option<&[u8]> {
-    let mut cursor = Cursor(entries.get(usize::try_from(u32::from_le_bytes(offset)).ok()?..)?);
-    if cursor.varint()? != 0 {
+    let mut reader = ByteReader::new(entries.get(usize::try_from(u32::from_le_bytes(offset)).ok()?..)?);
+    if reader.varint()? != 0 {
         return None;
     }
-    let length = usize::try_from(cursor.varint()?).ok()?;
-    cursor.varint()?;
-    cursor.take(length)
+    let length = usize::try_from(reader.varint()?).ok()?;
+    reader.varint()?;
+    reader.take(length)
 }
 
 /// Decodes consecutive entries, reconstructing the current key.
 struct Walk<'a> {
-    rest: Cursor<'a>,
+    reader: ByteReader<'a>,
     key: Vec<u8>,
 }
 
 impl<'a> Walk<'a> {
     /// Decodes the next entry and returns its state; `None` at the end.
     fn next(&mut self) -> Result<Option<&'a [u8]>, BadBlock> {
-        if self.rest.0.is_empty() {
+        if self.reader.rest().is_empty() {
             return Ok(None);
         }
         self.entry().map(Some).ok_or(BadBlock)
     }
 
     fn entry(&mut self) -> Option<&'a [u8]> {
-        let shared = usize::try_from(self.rest.varint()?).ok()?;
-        let unshared = self.rest.length()?;
-        let length = self.rest.length()?;
+        let shared = usize::try_from(self.reader.varint()?).ok()?;
+        let unshared = self.reader.length()?;
+        let length = self.reader.length()?;
         if shared > self.key.len() {
             return None;
         }
         self.key.truncate(shared);
-        self.key.extend_from_slice(self.rest.take(unshared)?);
-        self.rest.take(length)
+        self.key.extend_from_slice(self.reader.take(unshared)?);
+        self.reader.take(length)
     }
 }

@@ -4,9 +4,9 @@
 //! Encoding: version (1 byte); index within its block and the block's chunk count (4 bytes each); content;
 //! CRC-32C (4 bytes) of the SSTable ID, the chunk number and all preceding bytes.
 
-use crate::cursor::Cursor;
 use alloc::vec::Vec;
 use anser_machine::TableId;
+use anser_model::encoding::ByteReader;
 use bytes::Bytes;
 
 /// Maximum content per chunk.
@@ -75,13 +75,13 @@ fn open(table: TableId, number: u32, stored: &[u8]) -> Result<Opened<'_>, BadChu
     if checksum(table, number, body) != u32::from_le_bytes(*expected) {
         return Err(BadChunk::Checksum(number));
     }
-    let mut cursor = Cursor(body);
-    if cursor.byte() != Some(VERSION) {
+    let mut reader = ByteReader::new(body);
+    if reader.byte() != Some(VERSION) {
         return Err(BadChunk::Version(number));
     }
-    match (cursor.u32(), cursor.u32()) {
+    match (reader.u32(), reader.u32()) {
         (Some(index), Some(count)) if index < count && count <= CHUNKS_MAX => {
-            Ok(Opened { index, count, content: cursor.0 })
+            Ok(Opened { index, count, content: reader.rest() })
         }
         (Some(_) | None, Some(_) | None) => Err(BadChunk::Misplaced(number)),
     }
@@ -103,7 +103,8 @@ pub fn join<E: From<BadChunk>>(
     if count == 1 {
         return Ok((stored.slice_ref(opened.content), 1));
     }
-    // No chunk is longer than the first, whose checksum covers the count. Growing instead would copy a large block twice.
+    // No chunk is longer than the first, whose checksum covers the count. Growing instead would copy a large
+    // block twice.
     let mut out = Vec::with_capacity(opened.content.len().min(CHUNK_BYTES).saturating_mul(count as usize));
     out.extend_from_slice(opened.content);
     for index in 1..count {

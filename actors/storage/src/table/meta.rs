@@ -13,11 +13,12 @@
 
 use super::block::shared_prefix;
 use super::bloom::{self, Bloom};
-use crate::cursor::{Cursor, checked, put_checksum, put_counted, put_length, put_varint};
+use crate::checksum::{checked, put_checksum};
 use crate::merkle_deltas::Leaves;
 use alloc::vec::Vec;
 use anser_machine::TableId;
 use anser_model::KeyState;
+use anser_model::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use bytes::Bytes;
 
 const VERSION: u8 = 3;
@@ -77,12 +78,12 @@ impl Dead {
         }
     }
 
-    fn read(cursor: &mut Cursor<'_>) -> Option<Dead> {
-        let from_ms = cursor.varint()?;
-        let count = usize::try_from(cursor.varint()?).ok().filter(|count| *count <= cursor.0.len())?;
+    fn read(reader: &mut ByteReader<'_>) -> Option<Dead> {
+        let from_ms = reader.varint()?;
+        let count = usize::try_from(reader.varint()?).ok().filter(|count| *count <= reader.rest().len())?;
         let mut places: Vec<u32> = Vec::with_capacity(count);
         for _ in 0..count {
-            let step = u32::try_from(cursor.varint()?).ok()?;
+            let step = u32::try_from(reader.varint()?).ok()?;
             let place =
                 places.last().map_or(Some(step), |last| last.checked_add(step).filter(|_| step > 0))?;
             places.push(place);
@@ -110,22 +111,17 @@ impl Table {
     /// Decodes and verifies metadata. Never panics, and uses memory bounded by the size of the input.
     pub fn open(id: TableId, meta: Bytes) -> Result<Table, BadTable> {
         let body = checked(&meta).ok_or(BadTable::Checksum)?;
-        let mut cursor = Cursor(body);
-        let tells_dead = match cursor.byte() {
+        let mut reader = ByteReader::new(body);
+        let tells_dead = match reader.byte() {
             Some(VERSION) => true,
             Some(VERSION_UNTOLD) => false,
             Some(version) => return Err(BadTable::UnknownVersion(version)),
             None => return Err(BadTable::Malformed),
         };
-        let leaves = cursor.counted().and_then(Leaves::decode).ok_or(BadTable::Malformed)?;
-        let dead = if tells_dead { Some(Dead::read(&mut cursor).ok_or(BadTable::Malformed)?) } else { None };
-        let index_bytes = Bytes::copy_from_slice(cursor.0);
+        let leaves = reader.length_prefixed().and_then(Leaves::decode).ok_or(BadTable::Malformed)?;
+        let dead = if tells_dead { Some(Dead::read(&mut reader).ok_or(BadTable::Malformed)?) } else { None };
+        let index_bytes = Bytes::copy_from_slice(reader.rest());
         read(id, (leaves, dead), &index_bytes).ok_or(BadTable::Malformed)
-    }
-
-    /// The SSTable's Merkle deltas.
-    pub fn leaves(&self) -> &Leaves {
-        &self.leaves
     }
 
     /// Removes and returns the Merkle deltas.
@@ -230,30 +226,30 @@ impl Table {
 }
 
 fn read(id: TableId, (leaves, dead): (Leaves, Option<Dead>), bytes: &Bytes) -> Option<Table> {
-    let mut cursor = Cursor(bytes);
-    let entries = cursor.varint()?;
-    let blocks = usize::try_from(cursor.varint()?).ok()?;
-    let greatest = bytes.slice_ref(cursor.counted()?);
-    let bloom = Bloom::from_bits(bytes.slice_ref(cursor.counted()?))?;
-    if blocks > cursor.0.len() / BLOCK_ENTRY_BYTES_MIN {
+    let mut reader = ByteReader::new(bytes);
+    let entries = reader.varint()?;
+    let blocks = usize::try_from(reader.varint()?).ok()?;
+    let greatest = bytes.slice_ref(reader.length_prefixed()?);
+    let bloom = Bloom::from_bits(bytes.slice_ref(reader.length_prefixed()?))?;
+    if blocks > reader.rest().len() / BLOCK_ENTRY_BYTES_MIN {
         return None;
     }
     let mut index: Vec<Place> = Vec::with_capacity(blocks);
     let mut block = 0_u32;
     let mut before: Option<&[u8]> = None;
     for _ in 0..blocks {
-        let step = u32::try_from(cursor.varint()?).ok()?;
+        let step = u32::try_from(reader.varint()?).ok()?;
         block = block.checked_add(step)?;
-        let key = cursor.counted()?;
+        let key = reader.length_prefixed()?;
         if before.is_some_and(|before| before >= key) || (before.is_some() && step == 0) {
             return None;
         }
         before = Some(key);
-        let to = bytes.len().checked_sub(cursor.0.len())?;
+        let to = bytes.len().checked_sub(reader.rest().len())?;
         let from = to.checked_sub(key.len())?;
         index.push(Place { from: u32::try_from(from).ok()?, to: u32::try_from(to).ok()?, block });
     }
-    let ends = cursor.0.is_empty() && !index.is_empty();
+    let ends = reader.rest().is_empty() && !index.is_empty();
     ends.then_some(Table { id, index_bytes: bytes.clone(), leaves, dead, entries, greatest, bloom, index })
 }
 
@@ -279,7 +275,7 @@ impl MetaWriter {
         // Use the shortest prefix that exceeds the previous key, but the entire key for the first block.
         let enough = if self.blocks == 0 { first.len() } else { shared_prefix(&self.last, first) + 1 };
         put_varint(&mut self.index, u64::from(number.saturating_sub(self.block)));
-        put_counted(&mut self.index, first.get(..enough).unwrap_or(first));
+        put_length_prefixed(&mut self.index, first.get(..enough).unwrap_or(first));
         self.blocks += 1;
         self.block = number;
     }
@@ -303,14 +299,14 @@ impl MetaWriter {
         let known = leaves.len() + self.index.len() + bloom.bits().len() + self.last.len();
         let mut out = Vec::with_capacity(known + 32);
         out.push(if self.dead.is_some() { VERSION } else { VERSION_UNTOLD });
-        put_counted(&mut out, &leaves);
+        put_length_prefixed(&mut out, &leaves);
         if let Some(dead) = &self.dead {
             dead.encode(&mut out);
         }
         put_length(&mut out, self.hashes.len());
         put_length(&mut out, self.blocks);
-        put_counted(&mut out, &self.last);
-        put_counted(&mut out, bloom.bits());
+        put_length_prefixed(&mut out, &self.last);
+        put_length_prefixed(&mut out, bloom.bits());
         out.extend_from_slice(&self.index);
         put_checksum(&mut out);
         out

@@ -18,6 +18,5 @@ mod writer;
 mod tests;
 
 pub use block::BLOCK_BYTES;
-pub use bloom::Bloom;
 pub use meta::{BadTable, Table};
 pub use writer::{Finished, Writer, write};

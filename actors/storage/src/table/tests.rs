@@ -195,7 +195,7 @@ proptest! {
     #[test]
     fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), key in any::<[u8; 3]>()) {
         let mut sealed = bytes.clone();
-        crate::cursor::put_checksum(&mut sealed);
+        crate::checksum::put_checksum(&mut sealed);
         let bytes = Bytes::from(bytes);
         let _ = block::search(&bytes, &key);
         let _ = block::entries(&bytes);

@@ -4,11 +4,11 @@
 use super::{Finding, Place, TableSeen, Tell, count, partition_in_table, what_of};
 use crate::dropped_trees::VoidTrees;
 use crate::store::manifest::{Manifest, TableEntry};
+use crate::store::recovery::ReadError;
 use crate::store::row::Rows;
-use crate::store::tree_store::{StoreError, TreeStore};
+use crate::store::tree_store::TreeStore;
 use crate::store_key::group_of_key;
-use crate::table::chunk::{self, BadChunk};
-use crate::table::{Table, block};
+use crate::table::{Table, block, chunk};
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use anser_machine::TableId;
@@ -45,30 +45,18 @@ struct Joined {
     bytes: u64,
 }
 
-/// Why chunks can't be put together.
-enum Unread {
-    Store(StoreError),
-    Chunk(BadChunk),
-}
-
-impl From<BadChunk> for Unread {
-    fn from(error: BadChunk) -> Unread {
-        Unread::Chunk(error)
-    }
-}
-
 fn join(trees: &impl TreeStore, rows: &mut Rows, first: u32) -> Result<Joined, String> {
     let id = rows.table();
     let mut bytes = 0;
     let get = |number: u32| {
-        let stored = rows.chunk(trees, number).map_err(Unread::Store)?;
+        let stored = rows.chunk(trees, number).map_err(ReadError::Store)?;
         bytes += stored.as_ref().map_or(0, |stored| count(stored.len()));
         Ok(stored)
     };
     match chunk::join(id, first, get) {
         Ok((content, chunks)) => Ok(Joined { content, chunks, bytes }),
-        Err(Unread::Store(error)) => Err(what_of(error)),
-        Err(Unread::Chunk(error)) => Err(error.to_string()),
+        Err(ReadError::Store(error)) => Err(what_of(error)),
+        Err(ReadError::Chunk(error)) => Err(error.to_string()),
     }
 }
 
@@ -90,14 +78,7 @@ struct Reader<'a, T> {
 
 impl<'a, T: TreeStore> Reader<'a, T> {
     fn new(trees: &'a T, entry: &'a TableEntry, table: &'a Table, void: VoidTrees) -> Reader<'a, T> {
-        let seen = TableSeen {
-            entry: entry.clone(),
-            blocks: 0,
-            keys: 0,
-            first: Bytes::new(),
-            last: Bytes::new(),
-            by_partition: super::ByPartition::new(),
-        };
+        let seen = TableSeen { entry: entry.clone(), ..TableSeen::default() };
         let rows = Rows::of(table.id());
         Reader { trees, entry, table, rows, seen, void, next: Some(0), bytes: 0, damaged: false }
     }

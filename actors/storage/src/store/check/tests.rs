@@ -263,7 +263,7 @@ fn with_meta(change: impl Fn(&mut Vec<u8>)) -> Vec<(Place, String)> {
         let (meta, _) = chunk::join(TableId(1), entry.meta_at, get).unwrap();
         let mut meta = meta[..meta.len() - 4].to_vec();
         change(&mut meta);
-        crate::cursor::put_checksum(&mut meta);
+        crate::checksum::put_checksum(&mut meta);
         chunks.truncate(entry.meta_at as usize);
         chunks.extend(chunk::cut(TableId(1), entry.meta_at, &meta));
     })
@@ -274,18 +274,18 @@ fn wrong_bloom_filter_or_index_is_reported() {
     assert_eq!(with_meta(|_| ()), []);
     // The offset of the entry and block counts, which follow the Merkle deltas.
     let counts_at = |meta: &[u8]| {
-        let mut cursor = crate::cursor::Cursor(&meta[1..]);
-        cursor.counted().unwrap();
+        let mut reader = anser_model::ByteReader::new(&meta[1..]);
+        reader.length_prefixed().unwrap();
         // Skip the tombstone index too.
-        cursor.varint().unwrap();
-        (0..cursor.varint().unwrap()).for_each(|_| _ = cursor.varint().unwrap());
-        meta.len() - cursor.0.len()
+        reader.varint().unwrap();
+        (0..reader.varint().unwrap()).for_each(|_| _ = reader.varint().unwrap());
+        meta.len() - reader.rest().len()
     };
     let filter = |meta: &[u8]| {
         let at = counts_at(meta) + 2;
-        let mut cursor = crate::cursor::Cursor(&meta[at..]);
-        let greatest = cursor.counted().unwrap().len();
-        let bits = cursor.counted().unwrap().len();
+        let mut reader = anser_model::ByteReader::new(&meta[at..]);
+        let greatest = reader.length_prefixed().unwrap().len();
+        let bits = reader.length_prefixed().unwrap().len();
         (at + 1 + greatest + 1)..(at + 1 + greatest + 1 + bits)
     };
     let told = with_meta(|meta| {
@@ -308,12 +308,12 @@ fn wrong_bloom_filter_or_index_is_reported() {
 #[test]
 fn incomplete_tombstone_index_is_reported() {
     let told = with_meta(|meta| {
-        let mut cursor = crate::cursor::Cursor(&meta[1..]);
-        cursor.counted().unwrap();
-        let from = meta.len() - cursor.0.len();
-        cursor.varint().unwrap();
-        (0..cursor.varint().unwrap()).for_each(|_| _ = cursor.varint().unwrap());
-        let to = meta.len() - cursor.0.len();
+        let mut reader = anser_model::ByteReader::new(&meta[1..]);
+        reader.length_prefixed().unwrap();
+        let from = meta.len() - reader.rest().len();
+        reader.varint().unwrap();
+        (0..reader.varint().unwrap()).for_each(|_| _ = reader.varint().unwrap());
+        let to = meta.len() - reader.rest().len();
         assert!(to > from + 2, "the index is not empty");
         meta.splice(from..to, [0, 0]);
     });
