@@ -32,12 +32,12 @@ const PAUSE_MS: u64 = 20;
 /// A group's first backoff after a failed compaction (its SSTables had changed, or the disk was nearly full).
 /// The delay doubles up to the maximum, because the cause may be a corrupt SSTable that no replica can
 /// repair.
-const LET_BE_MS: u64 = 500;
-const LET_BE_MS_MAX: u64 = 600_000;
+const BACKOFF_MS: u64 = 500;
+const BACKOFF_MS_MAX: u64 = 600_000;
 /// A shard without a flush for this long is idle, which lowers the thresholds for compaction.
 const IDLE_AFTER_MS: u64 = 10_000;
 /// Interval between checks for idle shards.
-const LOOK_EVERY_MS: u64 = 5_000;
+const CHECK_INTERVAL_MS: u64 = 5_000;
 /// Duty cycle of a normal compaction, in percent.
 const DUTY: u8 = 50;
 /// Duty cycle when a group has so many runs that lookups are slow, or writes are refused for lack of space.
@@ -47,26 +47,26 @@ const DUTY_URGENT: u8 = 100;
 struct Shard {
     tables: Arc<[TableSummary]>,
     /// When the shard last flushed a memtable.
-    written: Tick,
+    last_flush: Tick,
 }
 
 /// A shard and one of its partition groups.
-type Place = (u32, Group);
+type GroupId = (u32, Group);
 
 /// Backoff state of a group whose latest compactions failed.
 #[derive(Clone, Copy, Debug)]
-struct LetBe {
+struct Backoff {
     until: Tick,
     /// Free space at the time of the last failure.
     free_bytes: u64,
     /// Consecutive failures. Each one excludes another old run, provided that the remaining runs are worth
     /// compacting, so that a corrupt run does not block the rest.
-    times: usize,
+    failures: usize,
 }
 
 /// A compaction that could be started.
 struct Candidate {
-    place: Place,
+    group_id: GroupId,
     inputs: Inputs,
     urgent: bool,
     /// Priority: urgent first, then most runs merged, then fewest bytes.
@@ -77,16 +77,16 @@ struct Candidate {
 #[derive(Debug, Default)]
 pub struct Compactor {
     shards: BTreeMap<u32, Shard>,
-    room: Room,
+    space: Room,
     /// Keyspaces whose SSTables are not compressed.
     plain: PlainKeyspaces,
     /// The group that is being compacted.
-    busy: Option<Place>,
-    let_be: BTreeMap<Place, LetBe>,
+    busy: Option<GroupId>,
+    backoffs: BTreeMap<GroupId, Backoff>,
     /// Earliest start of the next compaction.
     not_before: Tick,
     /// When to look for work next; `None` during a compaction and before any shard has reported its SSTables.
-    look: Option<Tick>,
+    next_check: Option<Tick>,
     scrub: Scrub,
     /// Whether the last job was a scrub. If so, a pending compaction goes before the next scrub.
     has_scrubbed: bool,
@@ -98,137 +98,138 @@ fn newest(tables: &[TableSummary]) -> Option<u64> {
 }
 
 /// A shard's SSTables, each with its group.
-fn placed<'a>(
+fn with_groups<'a>(
     (number, shard): (&'a u32, &'a Shard),
-) -> impl Iterator<Item = (Place, &'a TableSummary)> + Clone {
+) -> impl Iterator<Item = (GroupId, &'a TableSummary)> + Clone {
     shard.tables.iter().map(|table| ((*number, table.group), table))
 }
 
 /// Whether a group is still backing off after a failure.
-fn lets_be(let_be: &BTreeMap<Place, LetBe>, place: Place, now: Now) -> bool {
-    let_be.get(&place).is_some_and(|let_be| now.tick < let_be.until)
+fn is_backing_off(backoffs: &BTreeMap<GroupId, Backoff>, group_id: GroupId, now: Now) -> bool {
+    backoffs.get(&group_id).is_some_and(|backoff| now.tick < backoff.until)
 }
 
 impl Compactor {
-    /// Creates a compactor that scrubs every SSTable once per `scrub_within_ms`, or never if that is `None`.
-    pub fn new(scrub_within_ms: Option<u64>) -> Compactor {
-        Compactor { scrub: Scrub::new(scrub_within_ms), ..Compactor::default() }
+    /// Creates a compactor that scrubs every SSTable once per `scrub_period_ms`, or never if that is `None`.
+    pub fn new(scrub_period_ms: Option<u64>) -> Compactor {
+        Compactor { scrub: Scrub::new(scrub_period_ms), ..Compactor::default() }
     }
 
     fn learn(&mut self, now: Now, shard: u32, tables: Arc<[TableSummary]>) {
         let before = self.shards.get(&shard);
-        let written = match before {
-            Some(before) if newest(&before.tables) >= newest(&tables) => before.written,
+        let last_flush = match before {
+            Some(before) if newest(&before.tables) >= newest(&tables) => before.last_flush,
             Some(_) | None => now.tick,
         };
         if !tables.is_empty() {
             self.scrub.begin(now.tick);
         }
-        self.shards.insert(shard, Shard { tables, written });
-        self.look = Some(self.not_before.max(now.tick));
+        self.shards.insert(shard, Shard { tables, last_flush });
+        self.next_check = Some(self.not_before.max(now.tick));
     }
 
     /// Records the free space, and looks for work if the change may allow other compactions.
-    fn on_room(&mut self, now: Now, room: Room) {
-        let is_other = room.level != self.room.level;
-        let has_more = room.level == RoomLevel::Low && room.free_bytes > self.room.free_bytes;
+    fn on_disk_space(&mut self, now: Now, space: Room) {
+        let level_changed = space.level != self.space.level;
+        let has_more = space.level == RoomLevel::Low && space.free_bytes > self.space.free_bytes;
         if has_more {
             // A compaction that was too large may fit once the free space has grown by a quarter.
-            let little = |let_be: &LetBe| let_be.free_bytes.saturating_add(let_be.free_bytes / 4);
-            self.let_be.retain(|_, let_be| room.free_bytes <= little(let_be));
+            let threshold = |backoff: &Backoff| backoff.free_bytes.saturating_add(backoff.free_bytes / 4);
+            self.backoffs.retain(|_, backoff| space.free_bytes <= threshold(backoff));
         }
-        if (is_other || has_more) && !self.shards.is_empty() {
-            self.look = Some(self.not_before.max(now.tick));
+        if (level_changed || has_more) && !self.shards.is_empty() {
+            self.next_check = Some(self.not_before.max(now.tick));
         }
-        self.room = room;
+        self.space = space;
     }
 
-    fn ended(&mut self, now: Now, bytes: Option<u64>, out: &mut Outbox) {
-        if let Some(place) = self.busy.take() {
-            let before = self.let_be.remove(&place);
+    fn on_finished(&mut self, now: Now, bytes: Option<u64>, out: &mut Outbox) {
+        if let Some(group_id) = self.busy.take() {
+            let before = self.backoffs.remove(&group_id);
             if bytes.is_none() {
-                let times = before.map_or(0, |before| before.times);
-                let delay_ms = backoff(LET_BE_MS, LET_BE_MS_MAX, u32::try_from(times).unwrap_or(u32::MAX));
-                let (until, free_bytes) = (now.tick.plus_ms(delay_ms), self.room.free_bytes);
-                self.let_be.insert(place, LetBe { until, free_bytes, times: times + 1 });
+                let failures = before.map_or(0, |before| before.failures);
+                let delay_ms =
+                    backoff(BACKOFF_MS, BACKOFF_MS_MAX, u32::try_from(failures).unwrap_or(u32::MAX));
+                let (until, free_bytes) = (now.tick.plus_ms(delay_ms), self.space.free_bytes);
+                self.backoffs.insert(group_id, Backoff { until, free_bytes, failures: failures + 1 });
             }
         }
         self.not_before = now.tick.plus_ms(PAUSE_MS);
-        self.look = Some(self.not_before);
+        self.next_check = Some(self.not_before);
         if let Some(bytes) = bytes {
             out.count(Count::Compacted { bytes });
         }
     }
 
     /// Starts the best compaction or a due scrub, unless the disk is busy with one.
-    fn look(&mut self, now: Now, out: &mut Outbox) {
-        self.look = None;
+    fn start_next(&mut self, now: Now, out: &mut Outbox) {
+        self.next_check = None;
         if self.busy.is_some() {
             return;
         }
         let best = self.best(now);
-        let urgent = self.is_short() || best.as_ref().is_some_and(|best| best.urgent);
+        let urgent = self.is_space_low() || best.as_ref().is_some_and(|best| best.urgent);
         let waits = urgent || (self.has_scrubbed && best.is_some());
         let scrubbed = if waits { None } else { self.scrub(now) };
         self.has_scrubbed = scrubbed.is_some();
-        let best = best.map(|best| (best.place, best.inputs));
-        if let Some((place, inputs)) = scrubbed.or(best) {
-            self.busy = Some(place);
+        let best = best.map(|best| (best.group_id, best.inputs));
+        if let Some((group_id, inputs)) = scrubbed.or(best) {
+            self.busy = Some(group_id);
             let duty = if urgent { DUTY_URGENT } else { DUTY };
-            out.disk(DiskRequest::Merge { shard: place.0, inputs, plain: self.plain.clone(), duty });
+            out.disk(DiskRequest::Merge { shard: group_id.0, inputs, plain: self.plain.clone(), duty });
         } else if !self.shards.is_empty() {
-            let look = now.tick.plus_ms(LOOK_EVERY_MS);
+            let next_check = now.tick.plus_ms(CHECK_INTERVAL_MS);
             let scrubs = self.scrub.due().filter(|due| *due > now.tick);
-            self.look = Some(scrubs.map_or(look, |due| look.min(due)));
+            self.next_check = Some(scrubs.map_or(next_check, |due| next_check.min(due)));
         }
     }
 
     /// Selects the SSTable to scrub, if a scrub is due.
-    fn scrub(&mut self, now: Now) -> Option<(Place, Inputs)> {
-        let all = self.shards.iter().flat_map(placed);
-        let let_be = &self.let_be;
-        let ready = all.clone().filter(|(place, _)| !lets_be(let_be, *place, now));
-        let (place, table) = self.scrub.choose(now.tick, ready)?;
-        self.scrub.begun(now.tick, table, all.map(|(_, table)| table));
-        Some((place, Inputs::Alone(table.id)))
+    fn scrub(&mut self, now: Now) -> Option<(GroupId, Inputs)> {
+        let all = self.shards.iter().flat_map(with_groups);
+        let backoffs = &self.backoffs;
+        let ready = all.clone().filter(|(group_id, _)| !is_backing_off(backoffs, *group_id, now));
+        let (group_id, table) = self.scrub.choose(now.tick, ready)?;
+        self.scrub.on_started(now.tick, table, all.map(|(_, table)| table));
+        Some((group_id, Inputs::Alone(table.id)))
     }
 
     /// Whether writes are refused for lack of disk space that compaction could reclaim.
-    fn is_short(&self) -> bool {
-        self.room.level == RoomLevel::Low
+    fn is_space_low(&self) -> bool {
+        self.space.level == RoomLevel::Low
     }
 
     /// The conditions under which to choose for a group with this many consecutive failures.
-    fn occasion(&self, idle: bool, in_vain: usize) -> Occasion {
-        let short = self.is_short();
+    fn conditions(&self, idle: bool, failures: usize) -> Occasion {
+        let short = self.is_space_low();
         // When space is low, each failure shrinks the space that the next attempt may use.
-        let share = if short { u64::try_from(in_vain).unwrap_or(u64::MAX).saturating_add(1) } else { 1 };
-        Occasion { idle, short, free_bytes: self.room.free_bytes / share }
+        let share = if short { u64::try_from(failures).unwrap_or(u64::MAX).saturating_add(1) } else { 1 };
+        Occasion { idle, short, free_bytes: self.space.free_bytes / share }
     }
 
     /// The highest-ranked compaction among all groups.
     fn best(&self, now: Now) -> Option<Candidate> {
         let of_shard = |(&number, shard): (&u32, &Shard)| -> Vec<Candidate> {
-            let idle = now.tick.since_us(shard.written) >= IDLE_AFTER_MS * 1000;
+            let idle = now.tick.since_us(shard.last_flush) >= IDLE_AFTER_MS * 1000;
             let candidate = |(group, runs): (Group, Vec<SortedRun>)| {
-                let place = (number, group);
-                let in_vain = self.let_be.get(&place).map_or(0, |let_be| let_be.times);
-                let occasion = self.occasion(idle, in_vain);
-                let newer = runs.get(..runs.len() - in_vain % runs.len().max(1)).unwrap_or_default();
-                let choice = match choose(newer, occasion) {
-                    Choice::Nothing => choose(&runs, occasion),
+                let group_id = (number, group);
+                let failures = self.backoffs.get(&group_id).map_or(0, |backoff| backoff.failures);
+                let conditions = self.conditions(idle, failures);
+                let newer = runs.get(..runs.len() - failures % runs.len().max(1)).unwrap_or_default();
+                let choice = match choose(newer, conditions) {
+                    Choice::Nothing => choose(&runs, conditions),
                     worth @ Choice::Merge { .. } => worth,
                 };
                 match choice {
                     Choice::Nothing => None,
                     Choice::Merge { inputs, bytes, runs, urgent } => {
-                        Some(Candidate { place, inputs, urgent, rank: (urgent, runs, Reverse(bytes)) })
+                        Some(Candidate { group_id, inputs, urgent, rank: (urgent, runs, Reverse(bytes)) })
                     }
                 }
             };
             let groups = runs(&shard.tables).into_iter();
             groups
-                .filter(|(group, _)| !lets_be(&self.let_be, (number, *group), now))
+                .filter(|(group, _)| !is_backing_off(&self.backoffs, (number, *group), now))
                 .filter_map(candidate)
                 .collect()
         };
@@ -240,21 +241,21 @@ impl Machine for Compactor {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         match event {
             Event::Fact(Fact::TablesChanged { shard, tables }) => self.learn(now, shard, tables),
-            Event::Fact(Fact::RoomChanged(room)) => self.on_room(now, room),
+            Event::Fact(Fact::RoomChanged(space)) => self.on_disk_space(now, space),
             Event::Fact(Fact::RingAdopted(record)) => self.plain = Arc::new(record.plain_keyspaces()),
-            Event::Own(Feedback::Merged { bytes, .. }) => self.ended(now, bytes, out),
+            Event::Own(Feedback::Merged { bytes, .. }) => self.on_finished(now, bytes, out),
             // The compactor receives no messages, makes no other disk requests, and needs no other facts.
             Event::Message(_) | Event::Own(_) | Event::Fact(_) => {}
         }
     }
 
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
-        self.look.map(|at| (at, "look"))
+        self.next_check.map(|at| (at, "look"))
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
-        if self.look.is_some_and(|at| at <= now.tick) {
-            self.look(now, out);
+        if self.next_check.is_some_and(|at| at <= now.tick) {
+            self.start_next(now, out);
         }
     }
 }

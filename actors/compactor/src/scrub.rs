@@ -10,25 +10,25 @@ use anser_machine::{TableId, TableSummary};
 use anser_proto::Tick;
 
 /// Delay from the first known SSTable to the first scrub.
-const FIRST_AFTER_MS: u64 = 600_000;
+const FIRST_DELAY_MS: u64 = 600_000;
 /// Limits that delay to this fraction (one in n) of the scrub period.
-const FIRST_AFTER_PART: u64 = 8;
+const FIRST_DELAY_SHARE: u64 = 8;
 
 /// Decides which SSTable to scrub next, and when.
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
     /// Duration of one pass over all SSTables; `None` disables scrubbing.
-    within_ms: Option<u64>,
+    period_ms: Option<u64>,
     /// Time of the next scrub; `None` until there are SSTables.
     due: Option<Tick>,
     /// For each SSTable whose scrub was started, the newest SSTable at that time. If the rewrite fails, the
     /// SSTable queues behind that one.
-    had_turn: BTreeMap<TableId, TableId>,
+    attempted: BTreeMap<TableId, TableId>,
 }
 
 impl Scrub {
-    pub(crate) fn new(within_ms: Option<u64>) -> Scrub {
-        Scrub { within_ms, due: None, had_turn: BTreeMap::new() }
+    pub(crate) fn new(period_ms: Option<u64>) -> Scrub {
+        Scrub { period_ms, due: None, attempted: BTreeMap::new() }
     }
 
     /// Time of the next scrub.
@@ -38,8 +38,8 @@ impl Scrub {
 
     /// Schedules the first scrub. Called whenever a shard reports SSTables.
     pub(crate) fn begin(&mut self, now: Tick) {
-        if let (Some(within_ms), None) = (self.within_ms, self.due) {
-            self.due = Some(now.plus_ms(FIRST_AFTER_MS.min(within_ms / FIRST_AFTER_PART)));
+        if let (Some(period_ms), None) = (self.period_ms, self.due) {
+            self.due = Some(now.plus_ms(FIRST_DELAY_MS.min(period_ms / FIRST_DELAY_SHARE)));
         }
     }
 
@@ -50,7 +50,7 @@ impl Scrub {
         tables: impl Iterator<Item = (P, &'a TableSummary)>,
     ) -> Option<(P, &'a TableSummary)> {
         let is_due = self.due.is_some_and(|due| due <= now);
-        let turn = |id: TableId| match self.had_turn.get(&id) {
+        let turn = |id: TableId| match self.attempted.get(&id) {
             None => (id, false, id),
             Some(behind) => (*behind, true, id),
         };
@@ -58,18 +58,18 @@ impl Scrub {
     }
 
     /// Records that the scrub of `table` has started, and schedules the next by its share of `all` SSTables.
-    pub(crate) fn begun<'a>(
+    pub(crate) fn on_started<'a>(
         &mut self,
         now: Tick,
         table: &TableSummary,
         all: impl Iterator<Item = &'a TableSummary> + Clone,
     ) {
-        self.had_turn.retain(|id, _| all.clone().any(|table| table.id == *id));
+        self.attempted.retain(|id, _| all.clone().any(|table| table.id == *id));
         let newest = all.clone().map(|table| table.id).max();
-        self.had_turn.insert(table.id, newest.unwrap_or(table.id));
+        self.attempted.insert(table.id, newest.unwrap_or(table.id));
         let bytes: u64 = all.map(|table| table.bytes).sum();
-        let rest_ms = u128::from(self.within_ms.unwrap_or(u64::MAX)) * u128::from(table.bytes)
+        let pause_ms = u128::from(self.period_ms.unwrap_or(u64::MAX)) * u128::from(table.bytes)
             / u128::from(bytes.max(1));
-        self.due = Some(now.plus_ms(u64::try_from(rest_ms).unwrap_or(u64::MAX)));
+        self.due = Some(now.plus_ms(u64::try_from(pause_ms).unwrap_or(u64::MAX)));
     }
 }

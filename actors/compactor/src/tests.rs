@@ -29,7 +29,7 @@ fn tables(ids: core::ops::Range<u64>, voids: u64) -> Arc<[TableSummary]> {
 }
 
 /// The requested compactions, as shard, number of SSTables and duty cycle.
-fn asked(out: &mut Outbox) -> Vec<(u32, usize, u8)> {
+fn requested(out: &mut Outbox) -> Vec<(u32, usize, u8)> {
     out.drain()
         .map(|effect| match effect {
             Effect::Disk(DiskRequest::Merge { shard, inputs, duty, .. }) => {
@@ -57,7 +57,7 @@ fn wait(compactor: &mut Compactor) -> (u64, Vec<(u32, usize, u8)>) {
     let now = Now { tick, wall_ms: 0 };
     compactor.handle_timeout(now, &mut out);
     compactor.handle_timeout(now, &mut out);
-    (tick.0 / 1000, asked(&mut out))
+    (tick.0 / 1000, requested(&mut out))
 }
 
 #[test]
@@ -89,8 +89,8 @@ fn failed_compaction_backs_off_without_blocking_other_groups() {
         assert!(out.is_empty(), "a failed compaction is not counted");
     };
     let next = |compactor: &mut Compactor| loop {
-        let (ms, asked) = wait(compactor);
-        if let [(shard, inputs, _)] = asked[..] {
+        let (ms, requested) = wait(compactor);
+        if let [(shard, inputs, _)] = requested[..] {
             return (ms, shard, inputs);
         }
     };
@@ -109,9 +109,9 @@ fn failed_compaction_backs_off_without_blocking_other_groups() {
         pauses_ms.push(later - now);
         now = later;
     }
-    assert!(pauses_ms.is_sorted() && pauses_ms[0] >= 2 * LET_BE_MS, "{pauses_ms:?}");
+    assert!(pauses_ms.is_sorted() && pauses_ms[0] >= 2 * BACKOFF_MS, "{pauses_ms:?}");
     let longest = pauses_ms.last().unwrap();
-    assert!((LET_BE_MS_MAX..=LET_BE_MS_MAX + LOOK_EVERY_MS).contains(longest), "{pauses_ms:?}");
+    assert!((BACKOFF_MS_MAX..=BACKOFF_MS_MAX + CHECK_INTERVAL_MS).contains(longest), "{pauses_ms:?}");
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn group_with_few_runs_is_retried_in_full() {
 
 #[test]
 fn low_space_lowers_the_threshold_and_falls_back_to_pruning() {
-    let tell = |compactor: &mut Compactor, level, free_bytes| {
+    let report_space = |compactor: &mut Compactor, level, free_bytes| {
         compactor.handle(
             at(6000),
             Event::Fact(Fact::RoomChanged(Room { level, free_bytes })),
@@ -138,35 +138,35 @@ fn low_space_lowers_the_threshold_and_falls_back_to_pruning() {
         );
     };
     let mut compactor = Compactor::new(None);
-    tell(&mut compactor, RoomLevel::Low, 10 * SMALL);
+    report_space(&mut compactor, RoomLevel::Low, 10 * SMALL);
     assert_eq!(compactor.next_timeout(), None, "there are no SSTables");
-    tell(&mut compactor, RoomLevel::Enough, 10 * SMALL);
+    report_space(&mut compactor, RoomLevel::Enough, 10 * SMALL);
     // One byte in 20 is obsolete.
     let mut some = tables(0..2, 0).to_vec();
     some[1].voids = 1;
     learn(&mut compactor, 1, 0, some.into());
     assert_eq!(wait(&mut compactor), (1, vec![]));
-    tell(&mut compactor, RoomLevel::Low, 10 * SMALL);
+    report_space(&mut compactor, RoomLevel::Low, 10 * SMALL);
     assert_eq!(wait(&mut compactor), (6000, vec![(0, 2, DUTY_URGENT)]), "starts immediately");
     compactor.handle(at(6001), Event::Own(Feedback::Merged { shard: 0, bytes: None }), &mut Outbox::new());
-    tell(&mut compactor, RoomLevel::Low, 7 * SMALL / 2);
+    report_space(&mut compactor, RoomLevel::Low, 7 * SMALL / 2);
     compactor.handle(at(8000), Event::Own(Feedback::Merged { shard: 0, bytes: None }), &mut Outbox::new());
-    let pruned = std::iter::repeat_with(|| wait(&mut compactor).1).find(|asked| !asked.is_empty());
+    let pruned = std::iter::repeat_with(|| wait(&mut compactor).1).find(|requested| !requested.is_empty());
     assert_eq!(pruned.unwrap(), [(0, 1, DUTY_URGENT)]);
 }
 
 /// The time of the idle compaction of a shard that flushed three SSTables at 1 ms, and reports `learned` at
 /// `learned_ms`.
-fn tidied_ms(learned_ms: u64, learned: Arc<[TableSummary]>) -> u64 {
+fn idle_compaction_ms(learned_ms: u64, learned: Arc<[TableSummary]>) -> u64 {
     let mut compactor = Compactor::new(None);
     learn(&mut compactor, 1, 0, tables(0..3, 0));
     assert_eq!(wait(&mut compactor), (1, vec![]));
     learn(&mut compactor, learned_ms, 0, learned);
     loop {
-        let (ms, asked) = wait(&mut compactor);
-        assert!(ms <= learned_ms + IDLE_AFTER_MS + LOOK_EVERY_MS);
-        if !asked.is_empty() {
-            assert_eq!(asked, [(0, 3, DUTY)]);
+        let (ms, requested) = wait(&mut compactor);
+        assert!(ms <= learned_ms + IDLE_AFTER_MS + CHECK_INTERVAL_MS);
+        if !requested.is_empty() {
+            assert_eq!(requested, [(0, 3, DUTY)]);
             return ms;
         }
     }
@@ -176,28 +176,28 @@ fn tidied_ms(learned_ms: u64, learned: Arc<[TableSummary]>) -> u64 {
 fn idle_shard_is_compacted() {
     let late = IDLE_AFTER_MS - 1000;
     // Compaction output has the age of its inputs, so it does not count as a write.
-    assert_eq!(tidied_ms(late, tables(0..3, 0)), late + LOOK_EVERY_MS);
-    assert_eq!(tidied_ms(late, tables(1..4, 0)), late + IDLE_AFTER_MS);
+    assert_eq!(idle_compaction_ms(late, tables(0..3, 0)), late + CHECK_INTERVAL_MS);
+    assert_eq!(idle_compaction_ms(late, tables(1..4, 0)), late + IDLE_AFTER_MS);
 }
 
 /// The first `count` scrubs, as time in milliseconds and SSTable ID. A scrub gives its SSTable a new ID,
 /// unless the SSTable is `unreadable`.
-fn turns(within_ms: u64, sizes: &[u64], unreadable: &[u64], count: usize) -> Vec<(u64, u64)> {
+fn scrubs(period_ms: u64, sizes: &[u64], unreadable: &[u64], count: usize) -> Vec<(u64, u64)> {
     let mut tables: Vec<TableSummary> = tables(0..sizes.len() as u64, 0).to_vec();
     for (table, bytes) in tables.iter_mut().zip(sizes) {
         // Groups with one SSTable need no compaction.
         (table.group, table.bytes) = (table.id.0 as u16, *bytes);
     }
-    let mut compactor = Compactor::new(Some(within_ms));
+    let mut compactor = Compactor::new(Some(period_ms));
     learn(&mut compactor, 0, 0, tables.clone().into());
-    let mut turns = Vec::new();
-    while turns.len() < count {
+    let mut scrubs = Vec::new();
+    while scrubs.len() < count {
         let (tick, _) = compactor.next_timeout().unwrap();
         let (now, mut out) = (Now { tick, wall_ms: 0 }, Outbox::new());
         compactor.handle_timeout(now, &mut out);
         for effect in out.drain() {
             let Effect::Disk(DiskRequest::Merge { inputs: Inputs::Alone(id), .. }) = effect else { panic!() };
-            turns.push((tick.0 / 1000, id.0));
+            scrubs.push((tick.0 / 1000, id.0));
             let next = tables.iter().map(|table| table.id.0).max().unwrap() + 1;
             let table = tables.iter_mut().find(|table| table.id == id).unwrap();
             let read = !unreadable.contains(&id.0);
@@ -209,21 +209,21 @@ fn turns(within_ms: u64, sizes: &[u64], unreadable: &[u64], count: usize) -> Vec
             compactor.handle(now, Event::Own(merged), &mut Outbox::new());
         }
     }
-    turns
+    scrubs
 }
 
 #[test]
 fn scrub_visits_every_sstable_and_pauses_in_proportion_to_size() {
     assert_eq!(
-        turns(8_000, &[1, 1, 2], &[], 5),
+        scrubs(8_000, &[1, 1, 2], &[], 5),
         [(1_000, 0), (3_000, 1), (5_000, 2), (9_000, 3), (11_000, 4)]
     );
 }
 
 #[test]
 fn unreadable_sstable_does_not_block_scrubbing() {
-    let turns = turns(8_000, &[1; 4], &[0], 9);
-    let tables: Vec<u64> = turns.iter().map(|(_, table)| *table).collect();
+    let scrubs = scrubs(8_000, &[1; 4], &[0], 9);
+    let tables: Vec<u64> = scrubs.iter().map(|(_, table)| *table).collect();
     assert_eq!(tables, [0, 1, 2, 3, 0, 4, 5, 6, 0]);
 }
 

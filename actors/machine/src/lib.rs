@@ -25,7 +25,7 @@ pub use event::{
     Peers, Room, RoomLevel, TreeRoots,
 };
 pub use facts::Facts;
-pub use memtable::{Depths, Entries, EntriesFrom, Frozen, Headed, PlainKeyspaces, Stored, Voided};
+pub use memtable::{Depths, Frozen, MemtableIter, MemtableKey, MemtableMap, PlainKeyspaces, Stored, Voided};
 pub use outbox::{Effect, Outbox};
 pub use random::Random;
 pub use table::{Group, GroupTrees, Inputs, StoredTable, TableId, TableSummary};

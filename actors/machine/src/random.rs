@@ -36,8 +36,8 @@ mod tests {
     fn below_yields_every_number_under_the_bound() {
         let mut random = Random::new(1);
         assert_eq!(random.below(0), 0);
-        let met: BTreeSet<u64> = (0..100).map(|_| random.below(5)).collect();
-        assert!(met.into_iter().eq(0..5));
+        let seen: BTreeSet<u64> = (0..100).map(|_| random.below(5)).collect();
+        assert!(seen.into_iter().eq(0..5));
         let many: BTreeSet<u64> = (0..100).map(|_| random.u64()).collect();
         assert_eq!(many.len(), 100);
     }

@@ -9,7 +9,7 @@ use anser_machine::TableId;
 use bytes::Bytes;
 
 /// An SSTable and a block number.
-type Place = (TableId, u32);
+type BlockId = (TableId, u32);
 
 /// Bytes charged per entry in addition to its block.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
@@ -23,7 +23,7 @@ const HITS_MAX: u8 = 3;
 const GHOSTS_MIN: usize = 64;
 
 #[derive(Debug)]
-struct Slot {
+struct CachedBlock {
     block: Bytes,
     hits: u8,
 }
@@ -31,20 +31,20 @@ struct Slot {
 /// A FIFO queue of blocks, with their total weight.
 #[derive(Debug, Default)]
 struct Queue {
-    places: VecDeque<Place>,
+    ids: VecDeque<BlockId>,
     bytes: usize,
 }
 
 impl Queue {
-    fn push(&mut self, place: Place, bytes: usize) {
-        self.places.push_back(place);
+    fn push(&mut self, id: BlockId, bytes: usize) {
+        self.ids.push_back(id);
         self.bytes += bytes;
     }
 
-    fn pop(&mut self, slots: &BTreeMap<Place, Slot>) -> Option<Place> {
-        let place = self.places.pop_front()?;
-        self.bytes = self.bytes.saturating_sub(slots.get(&place).map_or(0, |slot| weight(&slot.block)));
-        Some(place)
+    fn pop(&mut self, blocks: &BTreeMap<BlockId, CachedBlock>) -> Option<BlockId> {
+        let id = self.ids.pop_front()?;
+        self.bytes = self.bytes.saturating_sub(blocks.get(&id).map_or(0, |cached| weight(&cached.block)));
+        Some(id)
     }
 }
 
@@ -52,11 +52,11 @@ impl Queue {
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     bytes_max: usize,
-    slots: BTreeMap<Place, Slot>,
+    blocks: BTreeMap<BlockId, CachedBlock>,
     small: Queue,
     main: Queue,
-    ghosts: VecDeque<Place>,
-    ghost_set: BTreeSet<Place>,
+    ghosts: VecDeque<BlockId>,
+    ghost_set: BTreeSet<BlockId>,
 }
 
 fn weight(block: &Bytes) -> usize {
@@ -83,29 +83,29 @@ impl Cache {
 
     /// Returns a cached block and counts the hit.
     pub fn get(&mut self, table: TableId, block: u32) -> Option<Bytes> {
-        let slot = self.slots.get_mut(&(table, block))?;
-        slot.hits = HITS_MAX.min(slot.hits + 1);
-        Some(slot.block.clone())
+        let cached = self.blocks.get_mut(&(table, block))?;
+        cached.hits = HITS_MAX.min(cached.hits + 1);
+        Some(cached.block.clone())
     }
 
     /// Returns a cached block without counting a hit, so that scans do not affect eviction.
     pub fn peek(&self, table: TableId, block: u32) -> Option<&Bytes> {
-        self.slots.get(&(table, block)).map(|slot| &slot.block)
+        self.blocks.get(&(table, block)).map(|cached| &cached.block)
     }
 
     /// Caches a block, unless it is too large or already present.
     pub fn insert(&mut self, table: TableId, number: u32, block: Bytes) {
-        let place = (table, number);
+        let id = (table, number);
         let bytes = weight(&block);
-        if bytes > self.bytes_max / LARGEST_SHARE || self.slots.contains_key(&place) {
+        if bytes > self.bytes_max / LARGEST_SHARE || self.blocks.contains_key(&id) {
             return;
         }
-        if self.ghost_set.remove(&place) {
-            self.main.push(place, bytes);
+        if self.ghost_set.remove(&id) {
+            self.main.push(id, bytes);
         } else {
-            self.small.push(place, bytes);
+            self.small.push(id, bytes);
         }
-        self.slots.insert(place, Slot { block, hits: 0 });
+        self.blocks.insert(id, CachedBlock { block, hits: 0 });
         self.shrink();
     }
 
@@ -122,37 +122,37 @@ impl Cache {
     }
 
     fn evict(&mut self) {
-        if self.small.bytes > self.bytes_max / SMALL_SHARE || self.main.places.is_empty() {
-            let Some(place) = self.small.pop(&self.slots) else { return };
-            match self.slots.get_mut(&place) {
-                Some(slot) if slot.hits > 0 => {
-                    slot.hits = 0;
-                    self.main.push(place, weight(&slot.block));
+        if self.small.bytes > self.bytes_max / SMALL_SHARE || self.main.ids.is_empty() {
+            let Some(id) = self.small.pop(&self.blocks) else { return };
+            match self.blocks.get_mut(&id) {
+                Some(cached) if cached.hits > 0 => {
+                    cached.hits = 0;
+                    self.main.push(id, weight(&cached.block));
                 }
                 Some(_) | None => {
-                    self.slots.remove(&place);
-                    self.remember(place);
+                    self.blocks.remove(&id);
+                    self.add_ghost(id);
                 }
             }
         } else {
-            let Some(place) = self.main.pop(&self.slots) else { return };
-            match self.slots.get_mut(&place) {
-                Some(slot) if slot.hits > 0 => {
-                    slot.hits -= 1;
-                    self.main.push(place, weight(&slot.block));
+            let Some(id) = self.main.pop(&self.blocks) else { return };
+            match self.blocks.get_mut(&id) {
+                Some(cached) if cached.hits > 0 => {
+                    cached.hits -= 1;
+                    self.main.push(id, weight(&cached.block));
                 }
                 Some(_) | None => {
-                    self.slots.remove(&place);
+                    self.blocks.remove(&id);
                 }
             }
         }
     }
 
-    fn remember(&mut self, place: Place) {
-        if self.ghost_set.insert(place) {
-            self.ghosts.push_back(place);
+    fn add_ghost(&mut self, id: BlockId) {
+        if self.ghost_set.insert(id) {
+            self.ghosts.push_back(id);
         }
-        while self.ghosts.len() > GHOSTS_MIN.max(self.slots.len()) {
+        while self.ghosts.len() > GHOSTS_MIN.max(self.blocks.len()) {
             let Some(oldest) = self.ghosts.pop_front() else { return };
             self.ghost_set.remove(&oldest);
         }

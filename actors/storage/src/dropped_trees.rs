@@ -3,7 +3,7 @@
 //! Invariant: every reader of an SSTable consults this set, so dropped data is never visible while it is
 //! still stored. An empty set costs one comparison.
 
-use crate::merkle_deltas::{behind, tree_of};
+use crate::merkle_deltas::{end_of_tree, tree_of};
 use crate::store_key::{bit_of, partitions_of};
 use alloc::vec::Vec;
 use anser_machine::{Group, GroupTrees};
@@ -11,11 +11,11 @@ use anser_model::merkle::TreeId;
 
 /// The dropped trees of one SSTable, all in its partition group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct VoidTrees(GroupTrees);
+pub(crate) struct DroppedTrees(GroupTrees);
 
-impl VoidTrees {
-    pub fn of(trees: GroupTrees) -> VoidTrees {
-        VoidTrees(trees)
+impl DroppedTrees {
+    pub fn of(trees: GroupTrees) -> DroppedTrees {
+        DroppedTrees(trees)
     }
 
     /// Adds a tree of the same group.
@@ -38,14 +38,14 @@ impl VoidTrees {
     }
 
     /// Whether a key belongs to a dropped tree.
-    pub fn hide(&self, key: &[u8]) -> bool {
+    pub fn hides(&self, key: &[u8]) -> bool {
         !self.0.is_empty() && tree_of(key).is_some_and(|(tree, _)| self.has(tree))
     }
 
     /// If a key belongs to a dropped tree, the exclusive upper bound of that tree's keys.
     pub fn end_of(&self, key: &[u8]) -> Option<Vec<u8>> {
         let (tree, _) = if self.0.is_empty() { None } else { tree_of(key) }?;
-        self.has(tree).then(|| behind(tree))
+        self.has(tree).then(|| end_of_tree(tree))
     }
 
     /// Iterates over the trees, which belong to `group`.
@@ -68,14 +68,14 @@ mod tests {
 
     #[test]
     fn dropped_tree_hides_its_keys_but_not_its_neighbours() {
-        let mut void = VoidTrees::default();
+        let mut hidden = DroppedTrees::default();
         let key = b"\x00\x11\x00\x00\x00\xff\x03\x04\x05\x06k";
-        assert!(!void.hide(key));
-        [tree(17, 255), tree(31, 255), tree(16, 3)].into_iter().for_each(|tree| void.add(tree));
-        assert!(void.hide(key) && !void.hide(&key[..9]), "a truncated key is not hidden");
-        assert_eq!(void.end_of(key).as_deref(), Some(&b"\x00\x11\x00\x00\x01\x00"[..]));
-        assert_eq!(void.end_of(b"\x00\x10\x00\x00\x00\xff\x03\x04\x05\x06k"), None, "a neighbour");
-        assert_eq!(void.iter(1).collect::<Vec<_>>(), [tree(16, 3), tree(17, 255), tree(31, 255)]);
-        assert_eq!(void.keyspaces(), 2);
+        assert!(!hidden.hides(key));
+        [tree(17, 255), tree(31, 255), tree(16, 3)].into_iter().for_each(|tree| hidden.add(tree));
+        assert!(hidden.hides(key) && !hidden.hides(&key[..9]), "a truncated key is not hidden");
+        assert_eq!(hidden.end_of(key).as_deref(), Some(&b"\x00\x11\x00\x00\x01\x00"[..]));
+        assert_eq!(hidden.end_of(b"\x00\x10\x00\x00\x00\xff\x03\x04\x05\x06k"), None, "a neighbour");
+        assert_eq!(hidden.iter(1).collect::<Vec<_>>(), [tree(16, 3), tree(17, 255), tree(31, 255)]);
+        assert_eq!(hidden.keyspaces(), 2);
     }
 }

@@ -29,8 +29,8 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    Count, DiskRequest, Frozen, Group, Headed, LogRecord, Lsn, Outbox, PlainKeyspaces, Stored, StoredTable,
-    TableId, TableSummary, Ticket, Voided,
+    Count, DiskRequest, Frozen, Group, LogRecord, Lsn, MemtableKey, Outbox, PlainKeyspaces, Stored,
+    StoredTable, TableId, TableSummary, Ticket, Voided,
 };
 use anser_model::KeyState;
 use anser_model::merkle::{Fingerprint, TreeId};
@@ -59,15 +59,15 @@ pub struct Limits {
 }
 
 /// Maximum number of memtable entries examined per call when searching for tombstones.
-const LOOKS_MAX: usize = 8192;
+const TOMBSTONE_SEARCH_MAX: usize = 8192;
 
 /// The block cache keeps at least this share (one in n) of its configured size.
 const CACHE_SHARE_MIN: usize = 8;
 
 impl Limits {
-    /// The size of the block cache when indexes, Bloom filters and Merkle trees use `kept_bytes`.
-    fn cache_beside(&self, kept_bytes: usize) -> usize {
-        let over = kept_bytes.saturating_sub(self.cache_bytes);
+    /// The size of the block cache when indexes, Bloom filters and Merkle trees use `metadata_bytes`.
+    fn cache_bytes_given(&self, metadata_bytes: usize) -> usize {
+        let over = metadata_bytes.saturating_sub(self.cache_bytes);
         self.cache_bytes.saturating_sub(over).max(self.cache_bytes / CACHE_SHARE_MIN)
     }
 }
@@ -114,7 +114,7 @@ pub struct Search {
     key: StoreKey,
     table: TableId,
     block: u32,
-    place: usize,
+    position: usize,
     generation: u64,
 }
 
@@ -142,26 +142,26 @@ impl Search {
 
 /// A frozen memtable that awaits its flush.
 #[derive(Debug)]
-struct Waiting {
+struct PendingFlush {
     frozen: Arc<Frozen>,
     bytes: usize,
     through: Lsn,
     /// Groups wiped since the freeze. Their entries are obsolete, as their SSTables will be.
-    void: Vec<Group>,
+    wiped: Vec<Group>,
     /// Trees dropped since the freeze.
-    dropped: Vec<Trees>,
+    dropped: Vec<DropSet>,
 }
 
 /// The trees of one drop request.
-type Trees = Arc<BTreeSet<TreeId>>;
+type DropSet = Arc<BTreeSet<TreeId>>;
 
-impl Waiting {
+impl PendingFlush {
     fn get(&self, key: &StoreKey) -> Option<&Stored> {
-        let is_void = group_of_key(key.as_bytes()).is_some_and(|group| self.void.contains(&group));
-        if is_void || is_dropped(&self.dropped, key.as_bytes()) {
+        let is_wiped = group_of_key(key.as_bytes()).is_some_and(|group| self.wiped.contains(&group));
+        if is_wiped || is_dropped(&self.dropped, key.as_bytes()) {
             return None;
         }
-        self.frozen.entries.get(key.headed())
+        self.frozen.entries.get(key.memtable_key())
     }
 }
 
@@ -171,13 +171,13 @@ pub struct Engine {
     limits: Limits,
     active: Memtable,
     /// Oldest first.
-    waiting: VecDeque<Waiting>,
+    flushing: VecDeque<PendingFlush>,
     tables: Tables,
     trees: MerkleTrees,
     /// Drops in flight. SSTables that arrive before a drop's reply predate the drop.
-    dropping: VecDeque<Trees>,
+    dropping: VecDeque<DropSet>,
     /// Whether new SSTables get a tombstone index.
-    tells_dead: bool,
+    indexes_tombstones: bool,
     plain: PlainKeyspaces,
     /// Incremented when `tables` changes, which invalidates the position of a suspended lookup.
     generation: u64,
@@ -190,11 +190,11 @@ impl Engine {
         Engine {
             limits,
             active: Memtable::new(),
-            waiting: VecDeque::new(),
+            flushing: VecDeque::new(),
             tables: Tables::default(),
             trees: MerkleTrees::default(),
             dropping: VecDeque::new(),
-            tells_dead: false,
+            indexes_tombstones: false,
             plain: PlainKeyspaces::default(),
             generation: 0,
             cache: Cache::new(limits.cache_bytes),
@@ -222,7 +222,7 @@ impl Engine {
             let record = record::decode(&log_record.bytes)?;
             see(&record.key, &record.state);
             let counts = fingerprint_of(record.key.as_bytes(), &record.state).map_err(BadRecord::State)?;
-            let replaces = self.voided(&record.key, record.replaces);
+            let replaces = self.superseded(&record.key, record.replaces);
             self.insert(&record.key, record.state, counts, log_record.lsn, replaces);
         }
         Ok(())
@@ -232,17 +232,17 @@ impl Engine {
     /// replaces. LSNs must ascend.
     pub fn insert(&mut self, key: &StoreKey, state: Bytes, counts: Fingerprint, lsn: Lsn, replaces: Voided) {
         let old = self.active.insert(key, state, counts, lsn, replaces);
-        self.count(key, old, counts);
+        self.update_tree(key, old, counts);
     }
 
     /// Whether writes must be refused as busy until a flush completes.
     pub fn is_full(&self) -> bool {
-        self.is_due() && self.waiting.len() >= self.limits.frozen_max
+        self.is_due() && self.flushing.len() >= self.limits.frozen_max
     }
 
     /// Gives new SSTables a tombstone index. Releases of protocol 1 cannot open such SSTables.
     pub fn tell_dead(&mut self) {
-        self.tells_dead = true;
+        self.indexes_tombstones = true;
     }
 
     /// Sets the keyspaces that new SSTables store uncompressed.
@@ -260,11 +260,11 @@ impl Engine {
     /// each such key with the time from which it has no live version (milliseconds since 1970), and the key
     /// at which to continue.
     pub fn dead_in_memory(&self, from: &Bytes) -> (Vec<(StoreKey, u64)>, Option<Bytes>) {
-        let mut entries = self.active.range(&Headed::from(from.clone()));
-        let dead = |(key, stored): (&Headed, &Stored)| {
+        let mut entries = self.active.range(&MemtableKey::from(from.clone()));
+        let dead = |(key, stored): (&MemtableKey, &Stored)| {
             Some((StoreKey::parse(key.as_bytes().clone())?, KeyState::encoded_dead_from_ms(&stored.state)?))
         };
-        let found = entries.by_ref().take(LOOKS_MAX).filter_map(dead).collect();
+        let found = entries.by_ref().take(TOMBSTONE_SEARCH_MAX).filter_map(dead).collect();
         (found, entries.next().map(|(key, _)| key.as_bytes().clone()))
     }
 
@@ -284,16 +284,16 @@ impl Engine {
 
     /// Like [`Engine::freeze`], but for a non-empty memtable of any size.
     pub fn freeze_early(&mut self) -> Option<(Arc<Frozen>, Lsn)> {
-        if self.active.is_empty() || self.waiting.len() >= self.limits.frozen_max {
+        if self.active.is_empty() || self.flushing.len() >= self.limits.frozen_max {
             return None;
         }
         let (bytes, through) = (self.active.bytes(), self.active.through());
-        let frozen = self.active.freeze(self.trees.depths(), self.tells_dead, self.plain.clone());
-        self.waiting.push_back(Waiting {
+        let frozen = self.active.freeze(self.trees.depths(), self.indexes_tombstones, self.plain.clone());
+        self.flushing.push_back(PendingFlush {
             frozen: frozen.clone(),
             bytes,
             through,
-            void: Vec::new(),
+            wiped: Vec::new(),
             dropped: Vec::new(),
         });
         Some((frozen, through))
@@ -301,7 +301,7 @@ impl Engine {
 
     /// Replaces a frozen memtable with its SSTables.
     pub fn flushed(&mut self, tables: Vec<StoredTable>, through: Lsn) -> Result<(), BadTable> {
-        self.waiting.retain(|waiting| waiting.through != through);
+        self.flushing.retain(|flushing| flushing.through != through);
         self.replace(&[], tables, false)
     }
 
@@ -320,8 +320,8 @@ impl Engine {
         let groups = added.iter().map(|table| table.group).collect();
         let dropping = &self.dropping;
         self.tables.replace(removed, added, |group| trees_in(dropping.iter(), group))?;
-        self.tables_came(&groups, are_new);
-        self.cache.resize(self.limits.cache_beside(self.tree_bytes() + self.index_bytes()));
+        self.on_tables_added(&groups, are_new);
+        self.cache.resize(self.limits.cache_bytes_given(self.tree_bytes() + self.index_bytes()));
         Ok(())
     }
 
@@ -329,9 +329,9 @@ impl Engine {
     /// each of its entries is a complete state.
     pub fn drop_group(&mut self, group: Group) {
         self.generation += 1;
-        self.waiting.iter_mut().for_each(|waiting| waiting.void.push(group));
+        self.flushing.iter_mut().for_each(|flushing| flushing.wiped.push(group));
         self.tables.drop_group(group);
-        self.count_anew(group);
+        self.reset_group_trees(group);
     }
 
     /// The partition group of an SSTable, if the SSTable exists.
@@ -345,13 +345,13 @@ impl Engine {
     }
 
     /// Loads the active memtable's entries for these prefixes ([`StoreKey::first_word`]) into the CPU cache.
-    pub fn prefetch(&self, words: &[u64]) {
-        self.active.entries().prefetch(words);
+    pub fn prefetch(&self, prefixes: &[u64]) {
+        self.active.entries().prefetch(prefixes);
     }
 
     /// Continues a lookup with the block that it requested.
     pub fn resume(&mut self, search: Search, content: Bytes, out: &mut Outbox) -> Lookup {
-        let Search { key, table, block, place, generation } = search;
+        let Search { key, table, block, position, generation } = search;
         self.cache.insert(table, block, content.clone());
         // A write since the fetch began is newer than any SSTable.
         if let Some(found) = self.in_memory(&key) {
@@ -362,7 +362,7 @@ impl Engine {
         }
         match block::search(&content, key.as_bytes()) {
             Ok(Some(state)) => Lookup::Table { state },
-            Ok(None) => self.in_tables(&key, place + 1, out),
+            Ok(None) => self.in_tables(&key, position + 1, out),
             Err(block::BadBlock) => Lookup::Damaged { table, block },
         }
     }
@@ -374,7 +374,7 @@ impl Engine {
 
     /// The total size of the active and frozen memtables.
     pub fn memtable_bytes(&self) -> usize {
-        self.active.bytes() + self.waiting.iter().map(|waiting| waiting.bytes).sum::<usize>()
+        self.active.bytes() + self.flushing.iter().map(|flushing| flushing.bytes).sum::<usize>()
     }
 
     /// The memory used by SSTable indexes and Bloom filters.
@@ -404,10 +404,10 @@ impl Engine {
 
     /// Searches the key's SSTables from newest to oldest, skipping the first `from`.
     fn in_tables(&mut self, key: &StoreKey, from: usize, out: &mut Outbox) -> Lookup {
-        for (place, open) in self.tables.of(key.as_bytes()).iter().enumerate().skip(from) {
+        for (position, open) in self.tables.of(key.as_bytes()).iter().enumerate().skip(from) {
             let table = &open.table;
-            let Some((_, block)) = open.place_of(key.as_bytes()) else { continue };
-            let ruled_out = !table.might_hold(key.as_bytes());
+            let Some((_, block)) = open.locate(key.as_bytes()) else { continue };
+            let ruled_out = !table.may_contain(key.as_bytes());
             out.count(Count::Bloom { ruled_out });
             if ruled_out {
                 continue;
@@ -417,7 +417,7 @@ impl Engine {
             let table = table.id();
             let Some(content) = cached else {
                 let generation = self.generation;
-                return Lookup::Fetch(Search { key: key.clone(), table, block, place, generation });
+                return Lookup::Fetch(Search { key: key.clone(), table, block, position, generation });
             };
             match block::search(&content, key.as_bytes()) {
                 Ok(Some(state)) => return Lookup::Table { state },

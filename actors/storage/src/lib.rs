@@ -29,5 +29,5 @@ pub use engine::{
     Scanned, Search,
 };
 pub use memtable::Memtable;
-pub use merkle_deltas::{Leaves, fingerprint_of};
+pub use merkle_deltas::{MerkleDeltas, fingerprint_of};
 pub use store_key::{StoreKey, group_of, partitions_of};

@@ -1,12 +1,14 @@
 //! The active memtable: a shard's newest key states, in key order, with size accounting.
 //!
-//! It has one owner and needs no lock. The underlying map is [`Entries`].
+//! It has one owner and needs no lock. The underlying map is [`MemtableMap`].
 
-use crate::merkle_deltas::{behind, prefix_of};
+use crate::merkle_deltas::{end_of_tree, prefix_of};
 use crate::store_key::StoreKey;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
-use anser_machine::{Depths, Entries, EntriesFrom, Frozen, Headed, Lsn, PlainKeyspaces, Stored, Voided};
+use anser_machine::{
+    Depths, Frozen, Lsn, MemtableIter, MemtableKey, MemtableMap, PlainKeyspaces, Stored, Voided,
+};
 use anser_model::merkle::{Fingerprint, TreeId};
 use bytes::Bytes;
 
@@ -18,7 +20,7 @@ pub const ENTRY_OVERHEAD_BYTES: usize = 272;
 /// A mutable, ordered map of complete key states, each with the LSN that wrote it.
 #[derive(Debug, Default)]
 pub struct Memtable {
-    entries: Entries,
+    entries: MemtableMap,
     bytes: usize,
     logged: usize,
     through: Lsn,
@@ -45,7 +47,7 @@ impl Memtable {
         self.through = self.through.max(lsn);
         let added = state.len();
         self.logged = self.logged.saturating_add(key.as_bytes().len() + added);
-        match self.entries.insert(key.headed().clone(), Stored { state, lsn, counts, replaces }) {
+        match self.entries.insert(key.memtable_key().clone(), Stored { state, lsn, counts, replaces }) {
             Some(old) => {
                 self.bytes = (self.bytes + added).saturating_sub(old.state.len());
                 old.counts
@@ -58,7 +60,7 @@ impl Memtable {
     }
 
     /// Records that no older state exists for the keys from `from` onwards that are `within`, after a wipe.
-    pub fn replaces_nothing(&mut self, from: Headed, within: impl Fn(&[u8]) -> bool) {
+    pub fn clear_replaced(&mut self, from: MemtableKey, within: impl Fn(&[u8]) -> bool) {
         self.entries.change(&from, |key| within(key.as_bytes()), |stored| stored.replaces = Voided::NOTHING);
     }
 
@@ -66,7 +68,8 @@ impl Memtable {
     pub fn drop_trees(&mut self, trees: &BTreeSet<TreeId>) {
         self.drops += 1;
         let ranges = trees.iter().map(|tree| {
-            let [from, to] = [prefix_of(*tree), behind(*tree)].map(|end| Headed::from(Bytes::from(end)));
+            let [from, to] =
+                [prefix_of(*tree), end_of_tree(*tree)].map(|end| MemtableKey::from(Bytes::from(end)));
             from..to
         });
         self.entries.remove(ranges, |key, stored| {
@@ -86,15 +89,15 @@ impl Memtable {
 
     /// The entry of a key.
     pub fn get(&self, key: &StoreKey) -> Option<&Stored> {
-        self.entries.get(key.headed())
+        self.entries.get(key.memtable_key())
     }
 
     /// Iterates over the entries from `from` onwards.
-    pub fn range(&self, from: &Headed) -> EntriesFrom<'_> {
+    pub fn range(&self, from: &MemtableKey) -> MemtableIter<'_> {
         self.entries.range(from)
     }
 
-    pub(crate) fn entries(&self) -> &Entries {
+    pub(crate) fn entries(&self) -> &MemtableMap {
         &self.entries
     }
 
@@ -127,8 +130,8 @@ impl Memtable {
 
     /// Moves all entries into an immutable memtable, leaving this one empty. The arguments become the
     /// corresponding fields of [`Frozen`].
-    pub fn freeze(&mut self, depths: Depths, tells_dead: bool, plain: PlainKeyspaces) -> Arc<Frozen> {
+    pub fn freeze(&mut self, depths: Depths, indexes_tombstones: bool, plain: PlainKeyspaces) -> Arc<Frozen> {
         (self.bytes, self.logged, self.drops) = (0, 0, 0);
-        Arc::new(Frozen { entries: core::mem::take(&mut self.entries), depths, tells_dead, plain })
+        Arc::new(Frozen { entries: core::mem::take(&mut self.entries), depths, indexes_tombstones, plain })
     }
 }

@@ -43,7 +43,7 @@ pub(crate) fn prefix_of(tree: TreeId) -> Vec<u8> {
 }
 
 /// The exclusive upper bound of a tree's store keys. No ring has enough partitions for this to overflow.
-pub(crate) fn behind(tree: TreeId) -> Vec<u8> {
+pub(crate) fn end_of_tree(tree: TreeId) -> Vec<u8> {
     let number = u64::from(tree.partition.0) << u32::BITS | u64::from(tree.keyspace.0);
     let [_, _, next @ ..] = number.saturating_add(1).to_be_bytes();
     next.to_vec()
@@ -72,9 +72,9 @@ pub(crate) fn count(keys: i64) -> u64 {
 
 /// The deltas of several Merkle trees.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Leaves(BTreeMap<TreeId, Delta>);
+pub struct MerkleDeltas(BTreeMap<TreeId, Delta>);
 
-impl Leaves {
+impl MerkleDeltas {
     /// Adds the change of one key. Keys must be in order; `depth` applies only to a tree's first key.
     pub fn push(&mut self, tree: TreeId, depth: u8, within: Within, by: Tally) {
         self.0.entry(tree).or_insert_with(|| Delta::new(depth)).push(within, by);
@@ -115,9 +115,9 @@ impl Leaves {
     }
 
     /// Removes and returns the deltas of the trees before `end`, or all deltas if `end` is `None`.
-    pub fn take_before(&mut self, end: Option<TreeId>) -> Leaves {
+    pub fn take_before(&mut self, end: Option<TreeId>) -> MerkleDeltas {
         let rest = end.map(|end| self.0.split_off(&end)).unwrap_or_default();
-        Leaves(core::mem::replace(&mut self.0, rest))
+        MerkleDeltas(core::mem::replace(&mut self.0, rest))
     }
 
     /// Encodes the deltas, omitting empty ones.
@@ -142,13 +142,13 @@ impl Leaves {
     }
 
     /// Decodes deltas, in memory bounded by the size of the input.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Leaves> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<MerkleDeltas> {
         let mut reader = ByteReader::new(bytes);
         let trees = reader.varint()?;
         if trees > u64::try_from(bytes.len() / TREE_BYTES_MIN).ok()? {
             return None;
         }
-        let mut leaves = Leaves::default();
+        let mut leaves = MerkleDeltas::default();
         for _ in 0..trees {
             let partition = PartitionId(u16::try_from(reader.varint()?).ok()?);
             let keyspace = KeyspaceId(u32::try_from(reader.varint()?).ok()?);
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn deltas_match_golden_bytes() {
-        let mut leaves = Leaves::default();
+        let mut leaves = MerkleDeltas::default();
         leaves.push(tree(1, 2), 1, Within(0x3000_0000), Tally { hash: 5, keys: 1 });
         leaves.push(tree(1, 2), 1, Within(0xf000_0000), Tally { hash: 6, keys: -2 });
         leaves.push(tree(1, 300), 0, Within(9), Tally { hash: 7, keys: 0 });
@@ -232,20 +232,21 @@ mod tests {
 
     #[test]
     fn take_before_splits_at_a_tree() {
-        let mut leaves = Leaves::default();
+        let mut leaves = MerkleDeltas::default();
         for keyspace in 0..4 {
             leaves.push(tree(1, keyspace), 0, Within(0), Tally { hash: 1, keys: 1 });
         }
-        let trees = |leaves: &Leaves| leaves.iter().map(|(tree, _)| tree.keyspace.0).collect::<Vec<_>>();
+        let trees =
+            |leaves: &MerkleDeltas| leaves.iter().map(|(tree, _)| tree.keyspace.0).collect::<Vec<_>>();
         assert_eq!(trees(&leaves.take_before(Some(tree(1, 2)))), [0, 1]);
         assert_eq!(trees(&leaves.take_before(None)), [2, 3]);
-        assert_eq!(leaves, Leaves::default());
+        assert_eq!(leaves, MerkleDeltas::default());
     }
 
     #[test]
     fn memory_usage_counts_trees_and_leaves() {
         let bytes = |trees: u32, leaves: u32| {
-            let mut all = Leaves::default();
+            let mut all = MerkleDeltas::default();
             for (keyspace, leaf) in (0..trees).flat_map(|tree| (0..leaves).map(move |leaf| (tree, leaf))) {
                 all.push(tree(1, keyspace), 2, Within(leaf << 24), Tally { hash: 1, keys: 1 });
             }
@@ -258,11 +259,11 @@ mod tests {
         assert!(bytes(1, 1) > of_leaf, "per-tree overhead");
     }
 
-    fn any_leaves() -> impl Strategy<Value = Leaves> {
+    fn any_leaves() -> impl Strategy<Value = MerkleDeltas> {
         let change = any::<(u32, u128, i64)>();
         let delta = (0..=6_u8, prop::collection::btree_map(any::<u32>(), change, 1..9));
         prop::collection::btree_map((0..4_u16, 0..300_u32), delta, 0..5).prop_map(|trees| {
-            let mut leaves = Leaves::default();
+            let mut leaves = MerkleDeltas::default();
             for ((partition, keyspace), (depth, changes)) in trees {
                 for (within, (_, hash, keys)) in changes {
                     leaves.push(tree(partition, keyspace), depth, Within(within), Tally { hash, keys });
@@ -278,18 +279,18 @@ mod tests {
         #[test]
         fn deltas_round_trip(leaves in any_leaves(), cut in any::<prop::sample::Index>()) {
             let bytes = leaves.encode();
-            let back = Leaves::decode(&bytes).unwrap();
+            let back = MerkleDeltas::decode(&bytes).unwrap();
             prop_assert_eq!(back.encode(), bytes.clone());
             for (tree, delta) in leaves.iter().filter(|(_, delta)| !delta.leaves().is_empty()) {
                 prop_assert_eq!(back.of(tree), Some(delta));
             }
-            prop_assert_eq!(Leaves::decode(&bytes[..cut.index(bytes.len())]), None);
+            prop_assert_eq!(MerkleDeltas::decode(&bytes[..cut.index(bytes.len())]), None);
         }
 
         #[test]
         fn arbitrary_bytes_decode_or_fail(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            if let Some(leaves) = Leaves::decode(&bytes) {
-                prop_assert_eq!(Leaves::decode(&leaves.encode()), Some(leaves));
+            if let Some(leaves) = MerkleDeltas::decode(&bytes) {
+                prop_assert_eq!(MerkleDeltas::decode(&leaves.encode()), Some(leaves));
             }
         }
     }

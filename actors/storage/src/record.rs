@@ -91,7 +91,7 @@ pub fn decode(bytes: &Bytes) -> Result<Record, BadRecord> {
     let key = StoreKey::parse(key).ok_or(BadRecord::Malformed)?;
     let replaces = match first {
         true => Voided::NOTHING,
-        false => voided(&mut reader).ok_or(BadRecord::Malformed)?,
+        false => superseded(&mut reader).ok_or(BadRecord::Malformed)?,
     };
     if !first && replaces.counts == Fingerprint::NONE {
         return Err(BadRecord::Malformed);
@@ -106,7 +106,7 @@ pub(crate) fn tree_in(bytes: &[u8]) -> Option<TreeId> {
     tree_of(reader.length_prefixed()?).map(|(tree, _)| tree)
 }
 
-fn voided(reader: &mut ByteReader<'_>) -> Option<Voided> {
+fn superseded(reader: &mut ByteReader<'_>) -> Option<Voided> {
     let counts = Fingerprint(reader.array().map(u128::from_le_bytes)?);
     Some(Voided { counts, bytes: u32::try_from(reader.varint()?).ok()? })
 }

@@ -2,7 +2,7 @@
 //! therefore a contiguous range of an SSTable.
 
 use alloc::vec::Vec;
-use anser_machine::{Group, Headed};
+use anser_machine::{Group, MemtableKey};
 use anser_model::ring::{Record, Within};
 use anser_model::{Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
@@ -37,7 +37,7 @@ pub(crate) fn group_of_key(key: &[u8]) -> Option<Group> {
 /// A key as stored: partition (u16), keyspace (u32) and hash position within the partition (u32), all big
 /// endian, followed by the user's key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct StoreKey(Headed);
+pub struct StoreKey(MemtableKey);
 
 impl StoreKey {
     /// Builds a store key in a new allocation.
@@ -47,7 +47,7 @@ impl StoreKey {
         bytes.extend_from_slice(&keyspace.0.to_be_bytes());
         bytes.extend_from_slice(&within.0.to_be_bytes());
         bytes.extend_from_slice(key.as_bytes());
-        StoreKey(Headed::from(Bytes::from(bytes)))
+        StoreKey(MemtableKey::from(Bytes::from(bytes)))
     }
 
     /// The store key of a user's key under a ring record.
@@ -93,7 +93,7 @@ impl StoreKey {
     }
 
     /// The key in the form that memtables use.
-    pub fn headed(&self) -> &Headed {
+    pub fn memtable_key(&self) -> &MemtableKey {
         &self.0
     }
 }

@@ -10,43 +10,43 @@ const WORD_BYTES: usize = size_of::<u64>();
 /// A key that sorts by its bytes. Its first 32 bytes are also stored inline, so that most comparisons avoid
 /// the cache miss of following a pointer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Headed {
+pub struct MemtableKey {
     /// Big endian, padded with zeros.
     head: [u64; HEAD_WORDS],
     bytes: Bytes,
 }
 
-impl Headed {
+impl MemtableKey {
     /// The complete key.
     pub fn as_bytes(&self) -> &Bytes {
         &self.bytes
     }
 
     /// The first eight bytes, as a number with the same order.
-    pub(crate) fn first_word(&self) -> u64 {
+    pub(crate) fn prefix(&self) -> u64 {
         self.head[0]
     }
 }
 
-impl Ord for Headed {
-    fn cmp(&self, other: &Headed) -> Ordering {
-        let (own, others) = (&self.bytes, &other.bytes);
+impl Ord for MemtableKey {
+    fn cmp(&self, other: &MemtableKey) -> Ordering {
+        let (ours, theirs) = (&self.bytes, &other.bytes);
         // If the heads are equal and one key fits in its head, that key is a prefix of the other.
-        let is_told = own.len().min(others.len()) <= HEAD_WORDS * WORD_BYTES;
+        let is_prefix = ours.len().min(theirs.len()) <= HEAD_WORDS * WORD_BYTES;
         self.head
             .cmp(&other.head)
-            .then_with(|| if is_told { own.len().cmp(&others.len()) } else { own.cmp(others) })
+            .then_with(|| if is_prefix { ours.len().cmp(&theirs.len()) } else { ours.cmp(theirs) })
     }
 }
 
-impl PartialOrd for Headed {
-    fn partial_cmp(&self, other: &Headed) -> Option<Ordering> {
+impl PartialOrd for MemtableKey {
+    fn partial_cmp(&self, other: &MemtableKey) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl From<Bytes> for Headed {
-    fn from(bytes: Bytes) -> Headed {
+impl From<Bytes> for MemtableKey {
+    fn from(bytes: Bytes) -> MemtableKey {
         let (words, rest) = bytes.as_chunks::<WORD_BYTES>();
         let mut last = [0; WORD_BYTES];
         last.iter_mut().zip(rest).for_each(|(to, from)| *to = *from);
@@ -54,7 +54,7 @@ impl From<Bytes> for Headed {
         for (to, from) in head.iter_mut().zip(words.iter().chain([&last])) {
             *to = u64::from_be_bytes(*from);
         }
-        Headed { head, bytes }
+        MemtableKey { head, bytes }
     }
 }
 
@@ -72,8 +72,8 @@ mod tests {
         keys.extend([long[1..].to_vec(), longer(&[]), longer(&[0]), longer(&[1]), longer(&[1, 0])]);
         for a in &keys {
             for b in &keys {
-                let headed = |key: &Vec<u8>| Headed::from(Bytes::from(key.clone()));
-                assert_eq!(headed(a).cmp(&headed(b)), a.cmp(b), "{a:?} {b:?}");
+                let memtable_key = |key: &Vec<u8>| MemtableKey::from(Bytes::from(key.clone()));
+                assert_eq!(memtable_key(a).cmp(&memtable_key(b)), a.cmp(b), "{a:?} {b:?}");
             }
         }
     }

@@ -13,8 +13,8 @@ use alloc::sync::Arc;
 use anser_model::KeyspaceId;
 use anser_model::merkle::{Fingerprint, Tally, TreeId};
 use bytes::Bytes;
-pub use key::Headed;
-pub use map::{Entries, EntriesFrom};
+pub use key::MemtableKey;
+pub use map::{MemtableIter, MemtableMap};
 
 /// The fingerprint and size of a key state that a newer state supersedes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,11 +62,11 @@ pub type Depths = BTreeMap<TreeId, u8>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frozen {
     /// The keys and their states.
-    pub entries: Entries,
+    pub entries: MemtableMap,
     /// The depth at which the SSTables record each Merkle tree's deltas; 0 for trees not listed.
     pub depths: Depths,
     /// Whether the SSTables get a tombstone index, which releases of protocol 1 cannot read.
-    pub tells_dead: bool,
+    pub indexes_tombstones: bool,
     /// Keyspaces whose blocks are not compressed.
     pub plain: PlainKeyspaces,
 }
@@ -75,8 +75,8 @@ pub struct Frozen {
 /// [`Compression::Off`](anser_model::ring::Compression::Off).
 pub type PlainKeyspaces = Arc<BTreeSet<KeyspaceId>>;
 
-impl FromIterator<(Headed, Stored)> for Frozen {
-    fn from_iter<I: IntoIterator<Item = (Headed, Stored)>>(entries: I) -> Frozen {
+impl FromIterator<(MemtableKey, Stored)> for Frozen {
+    fn from_iter<I: IntoIterator<Item = (MemtableKey, Stored)>>(entries: I) -> Frozen {
         Frozen { entries: entries.into_iter().collect(), ..Frozen::default() }
     }
 }

@@ -12,40 +12,40 @@ const RECENT_MAX: usize = 4096;
 
 /// A sorted set of prefixes. Its two parts are disjoint.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Words {
+pub(crate) struct PrefixSet {
     merged: Vec<u64>,
     recent: BTreeSet<u64>,
 }
 
 /// An iterator over prefixes, in ascending order.
 #[derive(Clone, Debug)]
-pub(crate) struct WordsFrom<'a> {
+pub(crate) struct PrefixIter<'a> {
     merged: &'a [u64],
     recent: Peekable<btree_set::Range<'a, u64>>,
 }
 
-impl Words {
+impl PrefixSet {
     /// Adds a prefix, which must not be in the set.
-    pub fn add(&mut self, word: u64) {
-        self.recent.insert(word);
+    pub fn add(&mut self, prefix: u64) {
+        self.recent.insert(prefix);
         if self.recent.len() >= RECENT_MAX {
             self.merge();
         }
     }
 
     /// Removes prefixes in one pass. All of them must be in the set.
-    pub fn remove(&mut self, gone: BTreeSet<u64>) {
-        if !gone.is_empty() {
+    pub fn remove(&mut self, removed: BTreeSet<u64>) {
+        if !removed.is_empty() {
             self.merge();
-            let mut gone = gone.into_iter().peekable();
-            self.merged.retain(|word| gone.next_if_eq(word).is_none());
+            let mut removed = removed.into_iter().peekable();
+            self.merged.retain(|prefix| removed.next_if_eq(prefix).is_none());
         }
     }
 
     /// Iterates over the prefixes from `from` onwards.
-    pub fn range(&self, from: u64) -> WordsFrom<'_> {
-        let (_, merged) = self.merged.split_at(self.merged.partition_point(|word| *word < from));
-        WordsFrom { merged, recent: self.recent.range(from..).peekable() }
+    pub fn range(&self, from: u64) -> PrefixIter<'_> {
+        let (_, merged) = self.merged.split_at(self.merged.partition_point(|prefix| *prefix < from));
+        PrefixIter { merged, recent: self.recent.range(from..).peekable() }
     }
 
     /// Consumes the set and returns its prefixes in order.
@@ -61,15 +61,15 @@ impl Words {
     }
 }
 
-impl PartialEq for Words {
-    fn eq(&self, other: &Words) -> bool {
+impl PartialEq for PrefixSet {
+    fn eq(&self, other: &PrefixSet) -> bool {
         self.range(0).eq(other.range(0))
     }
 }
 
-impl Eq for Words {}
+impl Eq for PrefixSet {}
 
-impl<'a> Iterator for WordsFrom<'a> {
+impl<'a> Iterator for PrefixIter<'a> {
     type Item = &'a u64;
 
     fn next(&mut self) -> Option<&'a u64> {
@@ -87,20 +87,20 @@ mod tests {
     #[test]
     fn set_matches_a_btree_set() {
         let mut random = Random::new(1);
-        let (mut words, mut set) = (Words::default(), BTreeSet::new());
+        let (mut prefixes, mut set) = (PrefixSet::default(), BTreeSet::new());
         for nth in 1..8 * RECENT_MAX {
-            let word = random.below(100_000);
-            if set.insert(word) {
-                words.add(word);
+            let prefix = random.below(100_000);
+            if set.insert(prefix) {
+                prefixes.add(prefix);
             }
             if nth % (3 * RECENT_MAX) == 0 {
-                words.remove(set.extract_if(.., |word| word % 3 == 0).collect());
+                prefixes.remove(set.extract_if(.., |prefix| prefix % 3 == 0).collect());
             }
             let from = random.below(100_000);
-            assert!(words.range(from).take(8).eq(set.range(from..).take(8)));
-            assert!(words.recent.len() < RECENT_MAX);
+            assert!(prefixes.range(from).take(8).eq(set.range(from..).take(8)));
+            assert!(prefixes.recent.len() < RECENT_MAX);
         }
-        assert!(words.range(0).eq(&set));
-        assert_eq!(words.into_sorted(), Vec::from_iter(set));
+        assert!(prefixes.range(0).eq(&set));
+        assert_eq!(prefixes.into_sorted(), Vec::from_iter(set));
     }
 }

@@ -19,28 +19,28 @@ use alloc::vec::Vec;
 use anser_machine::{Group, Inputs, TableSummary};
 
 /// Number of adjacent runs of similar size that triggers a merge.
-const WIDTH: usize = 8;
+const MERGE_WIDTH: usize = 8;
 /// Size ratio between consecutive tiers.
-const STEP: u64 = 8;
+const TIER_RATIO: u64 = 8;
 /// Runs smaller than this are all in the lowest tier.
 const SMALL_BYTES: u64 = 256 << 10;
 /// With more runs than this, lookups are slow, and the smallest adjacent runs are merged regardless of tier.
 const RUNS_MAX: usize = 24;
 /// Percentage of obsolete bytes at which all runs are merged. Bounds space amplification.
-const VOID_PERCENT: u64 = 30;
+const OBSOLETE_PERCENT: u64 = 30;
 /// The threshold while the shard is idle.
-const VOID_PERCENT_IDLE: u64 = 8;
+const OBSOLETE_PERCENT_IDLE: u64 = 8;
 /// The threshold while disk space is low: up to fifty bytes are written to reclaim one.
-const VOID_PERCENT_SHORT: u64 = 2;
+const OBSOLETE_PERCENT_LOW_SPACE: u64 = 2;
 /// While the shard is idle, a group with more runs than this is merged completely.
 const RUNS_IDLE: usize = 2;
 /// A merge uses at most this share of the free space (one in n), because other writes continue and the store
 /// has overhead. Pruning one SSTable may use all of it.
-const SHARE: u64 = 2;
+const SPACE_SHARE: u64 = 2;
 /// The share while space is low, for a merge that reclaims nothing.
-const SHARE_SHORT: u64 = 8;
+const SPACE_SHARE_LOW: u64 = 8;
 /// Such a merge may always use this many bytes: deletes continue, and their SSTables must not pile up.
-const LITTLE_BYTES: u64 = 2 << 20;
+const SMALL_MERGE_BYTES: u64 = 2 << 20;
 
 /// All SSTables of a group that have the same age.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -108,15 +108,16 @@ pub fn runs(tables: &[TableSummary]) -> BTreeMap<Group, Vec<SortedRun>> {
 }
 
 /// Chooses a compaction for one group. `runs` is ordered from newest to oldest.
-pub fn choose(runs: &[SortedRun], occasion: Occasion) -> Choice {
+pub fn choose(runs: &[SortedRun], conditions: Occasion) -> Choice {
     let within = |bytes_max: u64| move |candidate: &&[SortedRun]| bytes_of(candidate) <= bytes_max;
-    let void = is_void_enough(runs, occasion);
-    let whole =
-        Some(runs).filter(|_| void || is_untidy(runs, occasion)).filter(within(occasion.free_bytes / SHARE));
+    let obsolete = is_obsolete_enough(runs, conditions);
+    let full = Some(runs)
+        .filter(|_| obsolete || needs_idle_merge(runs, conditions))
+        .filter(within(conditions.free_bytes / SPACE_SHARE));
     let crowded = || if runs.len() > RUNS_MAX { smallest_neighbours(runs) } else { None };
-    let some =
-        |bytes_max| alike(runs).filter(within(bytes_max)).or_else(|| crowded().filter(within(bytes_max)));
-    let table = || if void { prunable(runs, occasion.free_bytes) } else { None };
+    let partial =
+        |bytes_max| same_tier(runs).filter(within(bytes_max)).or_else(|| crowded().filter(within(bytes_max)));
+    let table = || if obsolete { prunable(runs, conditions.free_bytes) } else { None };
     let neighbours = |merged: &[SortedRun]| Choice::Merge {
         inputs: Inputs::Neighbours(merged.iter().flat_map(|run| &run.tables).map(|table| table.id).collect()),
         bytes: bytes_of(merged),
@@ -129,14 +130,14 @@ pub fn choose(runs: &[SortedRun], occasion: Occasion) -> Choice {
         runs: 1,
         urgent: false,
     };
-    let dropped = || dropped_most(runs, occasion).map(alone);
-    let chosen = if occasion.short {
-        let little = || some((occasion.free_bytes / SHARE_SHORT).max(LITTLE_BYTES));
-        let voided = || whole.map(neighbours).or_else(|| table().map(alone));
+    let dropped = || most_dropped(runs, conditions).map(alone);
+    let chosen = if conditions.short {
+        let small_merge = || partial((conditions.free_bytes / SPACE_SHARE_LOW).max(SMALL_MERGE_BYTES));
+        let reclaiming = || full.map(neighbours).or_else(|| table().map(alone));
         // Removing dropped data reclaims the most space per byte written.
-        dropped().or_else(voided).or_else(|| little().map(neighbours))
+        dropped().or_else(reclaiming).or_else(|| small_merge().map(neighbours))
     } else {
-        let merged = whole.or_else(|| some(occasion.free_bytes / SHARE)).map(neighbours);
+        let merged = full.or_else(|| partial(conditions.free_bytes / SPACE_SHARE)).map(neighbours);
         merged.or_else(dropped).or_else(|| table().map(alone))
     };
     chosen.unwrap_or(Choice::Nothing)
@@ -147,42 +148,42 @@ fn bytes_of(runs: &[SortedRun]) -> u64 {
 }
 
 /// The percentage of obsolete bytes that justifies a rewrite.
-fn void_percent(occasion: Occasion) -> u64 {
-    match occasion {
-        Occasion { short: true, .. } => VOID_PERCENT_SHORT,
-        Occasion { idle: true, .. } => VOID_PERCENT_IDLE,
-        Occasion { .. } => VOID_PERCENT,
+fn obsolete_percent(conditions: Occasion) -> u64 {
+    match conditions {
+        Occasion { short: true, .. } => OBSOLETE_PERCENT_LOW_SPACE,
+        Occasion { idle: true, .. } => OBSOLETE_PERCENT_IDLE,
+        Occasion { .. } => OBSOLETE_PERCENT,
     }
 }
 
 /// The SSTable with the most dropped data, among those above the threshold whose remaining data fits on disk.
-fn dropped_most(runs: &[SortedRun], occasion: Occasion) -> Option<&TableSummary> {
+fn most_dropped(runs: &[SortedRun], conditions: Occasion) -> Option<&TableSummary> {
     let is_enough = |table: &&TableSummary| {
         let dropped = table.dropped.saturating_mul(100);
-        dropped >= table.bytes.saturating_mul(void_percent(occasion)).max(1)
+        dropped >= table.bytes.saturating_mul(obsolete_percent(conditions)).max(1)
     };
-    let fits = |table: &&TableSummary| table.bytes.saturating_sub(table.dropped) <= occasion.free_bytes;
+    let fits = |table: &&TableSummary| table.bytes.saturating_sub(table.dropped) <= conditions.free_bytes;
     let tables = runs.iter().flat_map(|run| &run.tables);
     tables.filter(is_enough).filter(fits).max_by_key(|table| table.dropped)
 }
 
 /// Whether the group's obsolete bytes reach the threshold.
-fn is_void_enough(runs: &[SortedRun], occasion: Occasion) -> bool {
-    let percent = void_percent(occasion);
+fn is_obsolete_enough(runs: &[SortedRun], conditions: Occasion) -> bool {
+    let percent = obsolete_percent(conditions);
     let held: u64 = runs.iter().map(|run| run.held).sum();
-    let mut void: u64 = 0;
+    let mut obsolete: u64 = 0;
     // All older SSTables are pruned up to this age.
     let mut pruned = u64::MAX;
     for run in runs.iter().rev() {
-        void = void.saturating_add(if run.age > pruned { run.voids } else { 0 });
+        obsolete = obsolete.saturating_add(if run.age > pruned { run.voids } else { 0 });
         pruned = run.tables.iter().map(|table| table.pruned).min().unwrap_or(u64::MAX).min(pruned);
     }
-    runs.len() > 1 && void.saturating_mul(100) >= held.saturating_mul(percent).max(1)
+    runs.len() > 1 && obsolete.saturating_mul(100) >= held.saturating_mul(percent).max(1)
 }
 
 /// Whether idle time should be used to speed up lookups or to refine Merkle trees.
-fn is_untidy(runs: &[SortedRun], occasion: Occasion) -> bool {
-    occasion.idle && !occasion.short && (runs.len() > RUNS_IDLE || runs.iter().any(|run| run.coarse))
+fn needs_idle_merge(runs: &[SortedRun], conditions: Occasion) -> bool {
+    conditions.idle && !conditions.short && (runs.len() > RUNS_IDLE || runs.iter().any(|run| run.coarse))
 }
 
 /// The next SSTable to prune: the least recently pruned, and among those the largest.
@@ -194,26 +195,26 @@ fn prunable(runs: &[SortedRun], bytes_max: u64) -> Option<&TableSummary> {
 }
 
 /// The size tier of a run.
-fn level(run: &SortedRun) -> u32 {
+fn tier(run: &SortedRun) -> u32 {
     let mut bytes = run.bytes / SMALL_BYTES;
-    let mut level = 0;
+    let mut tier = 0;
     while bytes > 0 {
-        bytes /= STEP;
-        level += 1;
+        bytes /= TIER_RATIO;
+        tier += 1;
     }
-    level
+    tier
 }
 
-/// The newest sequence of at least [`WIDTH`] adjacent runs whose tier is no higher than that of its first
-/// run.
-fn alike(runs: &[SortedRun]) -> Option<&[SortedRun]> {
+/// The newest sequence of at least [`MERGE_WIDTH`] adjacent runs whose tier is no higher than that of its
+/// first run.
+fn same_tier(runs: &[SortedRun]) -> Option<&[SortedRun]> {
     let mut from = 0;
     while from < runs.len() {
-        let top = runs.get(from).map(level)?;
+        let top = runs.get(from).map(tier)?;
         // Smaller runs in between are included: they result from repeated overwrites of the same keys.
         let rest = runs.get(from..)?;
-        let length = rest.iter().take_while(|run| level(run) <= top).count();
-        if length >= WIDTH {
+        let length = rest.iter().take_while(|run| tier(run) <= top).count();
+        if length >= MERGE_WIDTH {
             return rest.get(..length);
         }
         from += length.max(1);
@@ -221,9 +222,9 @@ fn alike(runs: &[SortedRun]) -> Option<&[SortedRun]> {
     None
 }
 
-/// The [`WIDTH`] adjacent runs with the smallest total size.
+/// The [`MERGE_WIDTH`] adjacent runs with the smallest total size.
 fn smallest_neighbours(runs: &[SortedRun]) -> Option<&[SortedRun]> {
-    runs.windows(WIDTH).min_by_key(|window| window.iter().map(|run| run.bytes).sum::<u64>())
+    runs.windows(MERGE_WIDTH).min_by_key(|window| window.iter().map(|run| run.bytes).sum::<u64>())
 }
 
 #[cfg(test)]
@@ -233,10 +234,10 @@ mod tests {
 
     const BUSY: Occasion = Occasion { idle: false, short: false, free_bytes: u64::MAX };
     const IDLE: Occasion = Occasion { idle: true, ..BUSY };
-    const SHORT: Occasion = Occasion { short: true, ..BUSY };
+    const LOW_SPACE: Occasion = Occasion { short: true, ..BUSY };
 
-    fn within(occasion: Occasion, free_bytes: u64) -> Occasion {
-        Occasion { free_bytes, ..occasion }
+    fn within(conditions: Occasion, free_bytes: u64) -> Occasion {
+        Occasion { free_bytes, ..conditions }
     }
 
     fn table(id: u64, age: u64, bytes: u64) -> TableSummary {
@@ -288,14 +289,14 @@ mod tests {
         let mut runs = sized(&[1 << 20, 4 << 20, 200 << 20]);
         let held: u64 = runs.iter().map(|run| run.held).sum();
         assert!(inputs(choose(&runs, BUSY)).is_empty());
-        runs[0].voids = held * VOID_PERCENT / 100 + 1;
+        runs[0].voids = held * OBSOLETE_PERCENT / 100 + 1;
         assert_eq!(inputs(choose(&runs, BUSY)), [0, 1, 2]);
         runs[0].voids -= 2;
         assert!(inputs(choose(&runs, BUSY)).is_empty());
-        runs[0].voids = held * VOID_PERCENT_IDLE / 100 + 1;
+        runs[0].voids = held * OBSOLETE_PERCENT_IDLE / 100 + 1;
         assert_eq!(inputs(choose(&runs[..2], within(IDLE, u64::MAX))), [0, 1]);
-        runs[0].voids = held * VOID_PERCENT_SHORT / 100 + 1;
-        assert_eq!(inputs(choose(&runs, SHORT)), [0, 1, 2]);
+        runs[0].voids = held * OBSOLETE_PERCENT_LOW_SPACE / 100 + 1;
+        assert_eq!(inputs(choose(&runs, LOW_SPACE)), [0, 1, 2]);
         assert!(inputs(choose(&runs, BUSY)).is_empty());
     }
 
@@ -306,11 +307,11 @@ mod tests {
         tables.push(TableSummary { voids: 200, ..table(6, 3, 10) });
         // This SSTable makes nothing obsolete.
         tables.push(table(7, 4, 10));
-        for occasion in [BUSY, IDLE, SHORT] {
+        for conditions in [BUSY, IDLE, LOW_SPACE] {
             let mut tables = tables.clone();
             let mut pruned = Vec::new();
             while let Choice::Merge { inputs, bytes, runs: 1, urgent: false } =
-                choose(&runs(&tables)[&0], within(occasion, 100))
+                choose(&runs(&tables)[&0], within(conditions, 100))
             {
                 let Inputs::Alone(id) = inputs else { panic!("{inputs:?}") };
                 let table = tables.iter_mut().find(|table| table.id == id).unwrap();
@@ -321,19 +322,25 @@ mod tests {
             assert_eq!(pruned, [4, 3, 2, 1, 0, 5], "the newest have no obsolete entries");
         }
         assert!(
-            inputs(choose(&runs(&tables)[&0], within(SHORT, 9))).is_empty(),
+            inputs(choose(&runs(&tables)[&0], within(LOW_SPACE, 9))).is_empty(),
             "no SSTable fits in the free space"
         );
         assert_eq!(
-            inputs(choose(&sized(&[SMALL_BYTES; WIDTH]), within(SHORT, 0))).len(),
-            WIDTH,
+            inputs(choose(&sized(&[SMALL_BYTES; MERGE_WIDTH]), within(LOW_SPACE, 0))).len(),
+            MERGE_WIDTH,
             "a small merge"
         );
-        let alike = sized(&[8 * SMALL_BYTES; WIDTH]);
-        assert_eq!(inputs(choose(&alike, within(SHORT, 64 * SMALL_BYTES * SHARE_SHORT))).len(), WIDTH);
-        assert!(inputs(choose(&alike, within(SHORT, 64 * SMALL_BYTES))).is_empty(), "reclaims no space");
-        let whole = choose(&runs(&tables)[&0], within(SHORT, 1000));
-        assert_eq!(inputs(whole).len(), tables.len(), "a full merge fits");
+        let same_tier = sized(&[8 * SMALL_BYTES; MERGE_WIDTH]);
+        assert_eq!(
+            inputs(choose(&same_tier, within(LOW_SPACE, 64 * SMALL_BYTES * SPACE_SHARE_LOW))).len(),
+            MERGE_WIDTH
+        );
+        assert!(
+            inputs(choose(&same_tier, within(LOW_SPACE, 64 * SMALL_BYTES))).is_empty(),
+            "reclaims no space"
+        );
+        let full = choose(&runs(&tables)[&0], within(LOW_SPACE, 1000));
+        assert_eq!(inputs(full).len(), tables.len(), "a full merge fits");
     }
 
     #[test]
@@ -341,19 +348,23 @@ mod tests {
         let mut tables = [table(0, 3, 1000), table(1, 2, 1000), table(2, 1, 1000)];
         tables[1].dropped = 299;
         tables[2].dropped = 10;
-        let chosen = |tables: &[TableSummary], occasion| inputs(choose(&runs(tables)[&0], occasion));
+        let chosen = |tables: &[TableSummary], conditions| inputs(choose(&runs(tables)[&0], conditions));
         assert!(chosen(&tables, BUSY).is_empty());
         tables[1].dropped = 300;
         assert_eq!(chosen(&tables, BUSY), [1]);
         assert!(chosen(&tables, within(BUSY, 699)).is_empty(), "the remaining data does not fit");
         assert_eq!(chosen(&tables[2..], IDLE), [0_u64; 0]);
         tables[2].dropped = 1000;
-        assert_eq!(chosen(&tables[1..], within(SHORT, 0)), [2], "an entirely dropped SSTable needs no space");
+        assert_eq!(
+            chosen(&tables[1..], within(LOW_SPACE, 0)),
+            [2],
+            "an entirely dropped SSTable needs no space"
+        );
         assert_eq!(chosen(&tables[1..], IDLE), [2], "most dropped data first");
         let mut many: Vec<TableSummary> = (0..8).map(|id| table(id, 100 - id, 1000)).collect();
         many[3].dropped = 1000;
         assert_eq!(chosen(&many, BUSY).len(), 8, "lookups take priority");
-        assert_eq!(chosen(&many, SHORT), [3]);
+        assert_eq!(chosen(&many, LOW_SPACE), [3]);
     }
 
     #[test]
@@ -381,7 +392,7 @@ mod tests {
             panic!("nothing chosen")
         };
         assert!(urgent);
-        assert_eq!(inputs.tables().len(), WIDTH);
+        assert_eq!(inputs.tables().len(), MERGE_WIDTH);
     }
 
     #[test]

@@ -9,9 +9,9 @@
 //! write replaces the inputs with the outputs. Data dropped before the compaction starts is omitted; data
 //! dropped while it runs is obsolete in the output too.
 
-use super::merge_iterator::{Newest, Popped};
-use crate::merkle_deltas::{Leaves, count, fingerprint_of, tree_of};
-use crate::store::install::Installing;
+use super::merge_iterator::{MergeIterator, MergedEntry};
+use crate::merkle_deltas::{MerkleDeltas, count, fingerprint_of, tree_of};
+use crate::store::install::TableInstaller;
 use crate::store::{Manifest, StoreError, TableEntry, TreeStore};
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -28,7 +28,7 @@ const TABLE_BYTES_MAX: u64 = 64 << 20;
 const PARTITION_BYTES: usize = 2;
 
 /// The empty state with which tombstone GC overwrites a key.
-pub(super) const FORGOTTEN: &[u8] = &[1, 0, 0, 0];
+pub(super) const PURGED_STATE: &[u8] = &[1, 0, 0, 0];
 
 /// A compaction in progress.
 #[derive(Debug)]
@@ -38,29 +38,29 @@ pub struct Merge {
     age: u64,
     /// The outputs' values for the [`TableEntry`] fields with these names.
     pruned: u64,
-    lacks: u64,
+    may_lack: u64,
     /// Data covered by drop markers up to this number is omitted.
     clear_through: u64,
     /// Whether the group has no older SSTables, so that keys purged by tombstone GC can be omitted.
     is_oldest: bool,
     /// Whether the outputs get a tombstone index. If an input has one, older releases are already locked out.
-    tells_dead: bool,
+    indexes_tombstones: bool,
     plain: PlainKeyspaces,
-    inputs: Newest,
+    inputs: MergeIterator,
     /// The SSTables that the outputs replace.
     replaced: Vec<TableId>,
     /// Whether this is pruning: only the oldest input is rewritten.
-    alone: bool,
+    is_prune: bool,
     /// Estimated bytes that the outputs make obsolete in SSTables outside this compaction.
     voids: u64,
     /// How many of the newest inputs contribute to that estimate. Older SSTables are already pruned of the
     /// entries that the other inputs supersede.
-    voiding: usize,
-    writing: Option<Installing>,
+    obsoleting_inputs: usize,
+    writing: Option<TableInstaller>,
     written: Vec<(TableEntry, Bytes)>,
     last: Vec<u8>,
     /// Merkle deltas for the outputs not yet finished.
-    leaves: Leaves,
+    deltas: MerkleDeltas,
     /// Trees whose deltas are recomputed from the keys at a greater depth. This requires the group's oldest
     /// SSTables, whose deltas sum to the entire tree.
     finer: BTreeSet<TreeId>,
@@ -96,9 +96,9 @@ fn neighbours(manifest: &Manifest, shard: u32, inputs: &[TableId]) -> Option<Vec
     let (newest, oldest) = (chosen.first()?, chosen.last()?);
     let between =
         |entry: &&&TableEntry| entry.group == newest.group && (oldest.age..=newest.age).contains(&entry.age);
-    let whole = of_shard.iter().filter(between).count() == chosen.len();
+    let adjacent = of_shard.iter().filter(between).count() == chosen.len();
     let one_group = chosen.iter().all(|entry| entry.group == newest.group);
-    (whole && one_group).then_some(chosen)
+    (adjacent && one_group).then_some(chosen)
 }
 
 impl Merge {
@@ -111,14 +111,14 @@ impl Merge {
         inputs: &Inputs,
         plain: &PlainKeyspaces,
     ) -> Result<Option<Merge>, StoreError> {
-        let begun = match inputs {
-            Inputs::Neighbours(tables) => Merge::begin_neighbours(trees, manifest, shard, tables),
-            Inputs::Alone(table) => Merge::begin_alone(trees, manifest, shard, *table),
+        let started = match inputs {
+            Inputs::Neighbours(tables) => Merge::begin_merge(trees, manifest, shard, tables),
+            Inputs::Alone(table) => Merge::begin_prune(trees, manifest, shard, *table),
         };
-        Ok(begun?.map(|merge| Merge { plain: plain.clone(), ..merge }))
+        Ok(started?.map(|merge| Merge { plain: plain.clone(), ..merge }))
     }
 
-    fn begin_alone(
+    fn begin_prune(
         trees: &impl TreeStore,
         manifest: &Manifest,
         shard: u32,
@@ -130,20 +130,20 @@ impl Merge {
         let newer = |other: &&TableEntry| other.group == entry.group && other.age > entry.age;
         let mut newer: Vec<TableEntry> = manifest.tables_of(shard).filter(newer).cloned().collect();
         newer.sort_by_key(|entry| core::cmp::Reverse(entry.age));
-        let (inputs, leaves) = Newest::over(trees, manifest, entry, &newer)?;
+        let (inputs, deltas) = MergeIterator::for_pruning(trees, manifest, entry, &newer)?;
         let newest = newer.first().map_or(entry.age, |newest| newest.age);
         Ok(Some(Merge {
             pruned: newest,
-            lacks: newest.max(entry.lacks),
+            may_lack: newest.max(entry.may_lack),
             replaced: alloc::vec![table],
-            alone: true,
+            is_prune: true,
             voids: entry.voids,
             // All deltas are kept, because those of newer SSTables are relative to them.
-            ..Merge::new(manifest, entry, inputs, leaves)
+            ..Merge::new(manifest, entry, inputs, deltas)
         }))
     }
 
-    fn begin_neighbours(
+    fn begin_merge(
         trees: &impl TreeStore,
         manifest: &Manifest,
         shard: u32,
@@ -156,40 +156,40 @@ impl Merge {
         // Entries already pruned from older SSTables no longer count as obsolete. With no older SSTables,
         // none do.
         let pruned_before = older.map(|entry| entry.pruned).min().unwrap_or(u64::MAX);
-        let voiding = chosen.iter().take_while(|entry| entry.age > pruned_before).count();
-        let voids = chosen.iter().take(voiding).map(|entry| entry.voids).sum();
+        let obsoleting_inputs = chosen.iter().take_while(|entry| entry.age > pruned_before).count();
+        let voids = chosen.iter().take(obsoleting_inputs).map(|entry| entry.voids).sum();
         // The output inherits the inputs' obsolete entries and missing keys, unless the SSTables that caused
         // them are inputs too.
         let pruned = chosen.iter().map(|entry| entry.pruned).min().unwrap_or(age).max(age);
-        let lacks = chosen.iter().map(|entry| entry.lacks).max().unwrap_or(age).max(age);
-        let (inputs, sum) = Newest::open(trees, manifest, &chosen)?;
+        let may_lack = chosen.iter().map(|entry| entry.may_lack).max().unwrap_or(age).max(age);
+        let (inputs, sum) = MergeIterator::open(trees, manifest, &chosen)?;
         let is_oldest = pruned_before == u64::MAX;
-        let (leaves, finer) = as_deep_as_wanted(&sum, is_oldest, lacks == age);
-        let merge = Merge::new(manifest, newest, inputs, leaves);
-        Ok(Some(Merge { pruned, lacks, is_oldest, voids, voiding, finer, ..merge }))
+        let (deltas, finer) = adjust_depths(&sum, is_oldest, may_lack == age);
+        let merge = Merge::new(manifest, newest, inputs, deltas);
+        Ok(Some(Merge { pruned, may_lack, is_oldest, voids, obsoleting_inputs, finer, ..merge }))
     }
 
     /// A plain merge of `inputs`, whose outputs have the shard, group and age of `like`.
-    fn new(manifest: &Manifest, like: &TableEntry, inputs: Newest, leaves: Leaves) -> Merge {
+    fn new(manifest: &Manifest, like: &TableEntry, inputs: MergeIterator, deltas: MerkleDeltas) -> Merge {
         Merge {
             shard: like.shard,
             group: like.group,
             age: like.age,
             pruned: like.age,
-            lacks: like.age,
+            may_lack: like.age,
             clear_through: manifest.newest_drop(like.shard),
             is_oldest: false,
-            tells_dead: inputs.tells_dead(),
+            indexes_tombstones: inputs.indexes_tombstones(),
             plain: PlainKeyspaces::default(),
             replaced: inputs.tables().collect(),
             inputs,
-            alone: false,
+            is_prune: false,
             voids: 0,
-            voiding: 0,
+            obsoleting_inputs: 0,
             writing: None,
             written: Vec::new(),
             last: Vec::new(),
-            leaves,
+            deltas,
             finer: BTreeSet::new(),
         }
     }
@@ -207,7 +207,7 @@ impl Merge {
     /// The outputs started so far, which must be dropped if the compaction is abandoned.
     pub fn written(&self) -> impl Iterator<Item = TableId> + '_ {
         let whole = self.written.iter().map(|(entry, _)| TableId(entry.id));
-        whole.chain(self.writing.as_ref().map(Installing::id))
+        whole.chain(self.writing.as_ref().map(TableInstaller::id))
     }
 
     /// Processes about `bytes` of entries, and returns whether the compaction is complete. `next_id`
@@ -221,19 +221,20 @@ impl Merge {
         self.keep_first(trees, next_id)?;
         let mut left = bytes;
         while left > 0 {
-            let ended = self.alone && self.inputs.next_of_last().is_none();
+            let ended = self.is_prune && self.inputs.next_of_last().is_none();
             let next = if ended { None } else { self.inputs.pop(trees)? };
-            let Some(Popped { key, state, place, voided }) = next else {
+            let Some(MergedEntry { key, state, index, superseded_bytes }) = next else {
                 self.keep_dropped(trees, next_id)?;
                 self.end_table(trees, None)?;
                 return Ok(true);
             };
             left = left.saturating_sub(key.len() + state.len());
-            if self.alone && (place < self.inputs.last_place() || key == self.last) {
+            if self.is_prune && (index < self.inputs.last_index() || key == self.last) {
                 continue;
             }
-            self.voids = self.voids.saturating_sub(if place < self.voiding { voided } else { 0 });
-            if self.is_oldest && state == FORGOTTEN {
+            self.voids =
+                self.voids.saturating_sub(if index < self.obsoleting_inputs { superseded_bytes } else { 0 });
+            if self.is_oldest && state == PURGED_STATE {
                 continue;
             }
             self.push(trees, key, &state, next_id)?;
@@ -248,7 +249,7 @@ impl Merge {
         trees: &impl TreeStore,
         next_id: &mut dyn FnMut() -> TableId,
     ) -> Result<(), StoreError> {
-        let first = self.inputs.next_of_last().filter(|_| self.alone && self.last.is_empty());
+        let first = self.inputs.next_of_last().filter(|_| self.is_prune && self.last.is_empty());
         match first.map(|(key, state)| (key.to_vec(), state.share())) {
             Some((key, state)) => self.push(trees, key, &state, next_id),
             None => Ok(()),
@@ -262,13 +263,13 @@ impl Merge {
         trees: &impl TreeStore,
         next_id: &mut dyn FnMut() -> TableId,
     ) -> Result<(), StoreError> {
-        let tells_nothing = self.leaves.iter().all(|(_, delta)| delta.leaves().is_empty());
+        let tells_nothing = self.deltas.iter().all(|(_, delta)| delta.leaves().is_empty());
         if tells_nothing || self.writing.is_some() || !self.written.is_empty() {
             return Ok(());
         }
         // Use the input that has the output's age, so that the same drop markers hide the key.
-        let place = if self.alone { self.inputs.last_place() } else { 0 };
-        match self.inputs.first_of(trees, place)? {
+        let index = if self.is_prune { self.inputs.last_index() } else { 0 };
+        match self.inputs.first_of(trees, index)? {
             Some((key, state)) => {
                 self.clear_through = 0;
                 self.push(trees, key, &state, next_id)
@@ -288,8 +289,8 @@ impl Merge {
             self.end_table(trees, tree_of(&key).map(|(tree, _)| tree))?;
         }
         self.count(&key, state)?;
-        let Merge { shard, group, age, tells_dead, plain, writing, .. } = self;
-        let begin = || Installing::new(next_id(), *shard, (*group, *age), *tells_dead, plain);
+        let Merge { shard, group, age, indexes_tombstones, plain, writing, .. } = self;
+        let begin = || TableInstaller::new(next_id(), *shard, (*group, *age), *indexes_tombstones, plain);
         let table = writing.get_or_insert_with(begin);
         table.push(trees, &key, state)?;
         self.last = key;
@@ -304,7 +305,7 @@ impl Merge {
 
     /// Whether the current output should end before this key.
     fn is_full_for(&self, key: &[u8]) -> bool {
-        let bytes = self.writing.as_ref().map_or(0, Installing::bytes);
+        let bytes = self.writing.as_ref().map_or(0, TableInstaller::bytes);
         let same_partition = self.last.get(..PARTITION_BYTES) == key.get(..PARTITION_BYTES);
         bytes >= TABLE_BYTES_MAX || (bytes >= TABLE_BYTES && !same_partition)
     }
@@ -318,7 +319,7 @@ impl Merge {
             StoreError::Damaged(format!("invalid key state in a compaction input: {error}"))
         })?;
         // The tree is already present, so the depth argument is ignored.
-        self.leaves.push(tree, 0, within, Tally::of(counts));
+        self.deltas.push(tree, 0, within, Tally::of(counts));
         Ok(())
     }
 
@@ -327,8 +328,8 @@ impl Merge {
     fn end_table(&mut self, trees: &impl TreeStore, next: Option<TreeId>) -> Result<(), StoreError> {
         if let Some(table) = self.writing.take() {
             // The first SSTable of a run carries the obsolete bytes of the entire run.
-            let (entry, meta) = table.finish(trees, 0, &self.leaves.take_before(next))?;
-            self.written.push((TableEntry { pruned: self.pruned, lacks: self.lacks, ..entry }, meta));
+            let (entry, meta) = table.finish(trees, 0, &self.deltas.take_before(next))?;
+            self.written.push((TableEntry { pruned: self.pruned, may_lack: self.may_lack, ..entry }, meta));
         }
         if let Some((first, _)) = self.written.first_mut() {
             first.voids = self.voids;
@@ -339,18 +340,22 @@ impl Merge {
 
 /// Adjusts the inputs' summed deltas to the depth that suits each tree's key count, where that count is
 /// known. Also returns the trees that need a greater depth, and must be recomputed from all their keys.
-fn as_deep_as_wanted(sum: &Leaves, is_oldest: bool, has_all_keys: bool) -> (Leaves, BTreeSet<TreeId>) {
-    let (mut leaves, mut finer) = (Leaves::default(), BTreeSet::new());
+fn adjust_depths(
+    sum: &MerkleDeltas,
+    is_oldest: bool,
+    has_all_keys: bool,
+) -> (MerkleDeltas, BTreeSet<TreeId>) {
+    let (mut deltas, mut finer) = (MerkleDeltas::default(), BTreeSet::new());
     for (tree, delta) in sum.iter() {
         let wanted = depth_for(count(delta.total().keys));
         if is_oldest && has_all_keys && wanted > delta.depth() {
-            leaves.add(tree, Delta::new(wanted));
+            deltas.add(tree, Delta::new(wanted));
             finer.insert(tree);
         } else if is_oldest {
-            leaves.add(tree, delta.coarsened(wanted));
+            deltas.add(tree, delta.coarsened(wanted));
         } else {
-            leaves.add(tree, delta.clone());
+            deltas.add(tree, delta.clone());
         }
     }
-    (leaves, finer)
+    (deltas, finer)
 }

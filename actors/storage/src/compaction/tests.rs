@@ -21,7 +21,7 @@ fn state(age: u8, number: u32) -> Bytes {
     vec![age; 30 + number as usize % 900].into()
 }
 
-struct Shop {
+struct Fixture {
     trees: Memory,
     manifest: Manifest,
     next: u64,
@@ -30,11 +30,11 @@ struct Shop {
     map: Map,
 }
 
-impl Shop {
-    fn new() -> Shop {
+impl Fixture {
+    fn new() -> Fixture {
         let trees = Memory::default();
         recovery::create(&trees).unwrap();
-        Shop {
+        Fixture {
             trees,
             manifest: Manifest::default(),
             next: 1,
@@ -78,10 +78,10 @@ impl Shop {
     }
 
     fn merge(&mut self, inputs: &[TableId], step_bytes: usize) -> bool {
-        self.write_anew(&Inputs::Neighbours(inputs.to_vec()), step_bytes)
+        self.compact(&Inputs::Neighbours(inputs.to_vec()), step_bytes)
     }
 
-    fn write_anew(&mut self, inputs: &Inputs, step_bytes: usize) -> bool {
+    fn compact(&mut self, inputs: &Inputs, step_bytes: usize) -> bool {
         let Some(mut merge) = Merge::begin(&self.trees, &self.manifest, 0, inputs, &self.plain).unwrap()
         else {
             return false;
@@ -118,17 +118,17 @@ fn content(trees: &Memory, manifest: &Manifest) -> Map {
     map
 }
 
-fn three_runs() -> Shop {
-    let mut shop = Shop::new();
-    shop.flush(1, (0..40).map(|number| (3, number)));
-    shop.flush(2, (20..60).map(|number| (4, number)).chain((0..10).map(|number| (3, number * 2))));
-    shop.flush(3, (0..50).map(|number| (3, number * 3)));
-    shop
+fn three_runs() -> Fixture {
+    let mut store = Fixture::new();
+    store.flush(1, (0..40).map(|number| (3, number)));
+    store.flush(2, (20..60).map(|number| (4, number)).chain((0..10).map(|number| (3, number * 2))));
+    store.flush(3, (0..50).map(|number| (3, number * 3)));
+    store
 }
 
 #[test]
 fn compaction_applies_the_current_compression_setting() {
-    let mut shop = Shop::new();
+    let mut store = Fixture::new();
     let key = |number: u8| Bytes::from(vec![0, 0, 0, 0, 0, 5, 0, 0, 0, number, b'k']);
     let entry = |number| {
         let state = Bytes::from(vec![number; 2000]);
@@ -137,30 +137,30 @@ fn compaction_applies_the_current_compression_setting() {
             Stored { state, lsn: Lsn(1), counts: Fingerprint::NONE, replaces: Voided::NOTHING },
         )
     };
-    shop.install(&(0..100).map(entry).collect());
-    let mut write_anew = |plain: &[KeyspaceId]| {
-        shop.plain = Arc::new(plain.iter().copied().collect());
-        assert!(shop.merge(&shop.ids(), usize::MAX));
-        assert_eq!(content(&shop.trees, &shop.manifest).len(), 100);
-        shop.manifest.tables[0].bytes
+    store.install(&(0..100).map(entry).collect());
+    let mut compact = |plain: &[KeyspaceId]| {
+        store.plain = Arc::new(plain.iter().copied().collect());
+        assert!(store.merge(&store.ids(), usize::MAX));
+        assert_eq!(content(&store.trees, &store.manifest).len(), 100);
+        store.manifest.tables[0].bytes
     };
-    let compressed = write_anew(&[KeyspaceId(4)]);
+    let compressed = compact(&[KeyspaceId(4)]);
     assert!(compressed < 20_000, "{compressed}");
-    assert!(write_anew(&[KeyspaceId(4), KeyspaceId(5)]) > 200_000);
-    assert_eq!(write_anew(&[]), compressed);
+    assert!(compact(&[KeyspaceId(4), KeyspaceId(5)]) > 200_000);
+    assert_eq!(compact(&[]), compressed);
 }
 
 #[test]
 fn crash_during_compaction_changes_no_lookup() {
-    let mut shop = three_runs();
-    let expected = shop.map.clone();
-    assert_eq!(content(&shop.trees, &shop.manifest), expected);
-    let inputs = shop.ids();
-    assert!(shop.merge(&inputs, 500));
-    assert_eq!(shop.manifest.tables.len(), 1);
-    let changes = shop.trees.unsynced();
+    let mut store = three_runs();
+    let expected = store.map.clone();
+    assert_eq!(content(&store.trees, &store.manifest), expected);
+    let inputs = store.ids();
+    assert!(store.merge(&inputs, 500));
+    assert_eq!(store.manifest.tables.len(), 1);
+    let changes = store.trees.unsynced();
     for kept in (0..=changes).step_by(3).chain([changes]) {
-        let crashed = shop.trees.crash(kept);
+        let crashed = store.trees.crash(kept);
         let opened = recovery::open(&crashed).unwrap();
         assert_eq!(opened.manifest.tables.len(), if kept == changes { 1 } else { 3 });
         assert_eq!(content(&crashed, &opened.manifest), expected, "{kept} of {changes}");
@@ -170,34 +170,34 @@ fn crash_during_compaction_changes_no_lookup() {
 
 #[test]
 fn obsolete_bytes_are_tracked_until_reclaimed() {
-    let mut shop = three_runs();
-    let voids = |shop: &Shop| shop.manifest.tables.iter().map(|table| table.voids).collect::<Vec<_>>();
+    let mut store = three_runs();
+    let voids = |store: &Fixture| store.manifest.tables.iter().map(|table| table.voids).collect::<Vec<_>>();
     let held = |numbers: &mut dyn Iterator<Item = u32>| -> u64 {
         numbers.map(|number| (key(3, number).len() + state(0, number).len()) as u64).sum()
     };
     let second = held(&mut (0..10).map(|number| number * 2));
     let third = held(&mut (0..14).map(|number| number * 3));
-    assert_eq!(voids(&shop), [0, second, third]);
-    let newest = shop.ids().split_off(1);
-    assert!(shop.merge(&newest, usize::MAX));
+    assert_eq!(voids(&store), [0, second, third]);
+    let newest = store.ids().split_off(1);
+    assert!(store.merge(&newest, usize::MAX));
     let both = held(&mut [0, 6, 12, 18].into_iter());
-    assert_eq!(voids(&shop), [0, second + third - both]);
-    let all = shop.ids();
-    assert!(shop.merge(&all, usize::MAX));
-    assert_eq!(voids(&shop), [0]);
+    assert_eq!(voids(&store), [0, second + third - both]);
+    let all = store.ids();
+    assert!(store.merge(&all, usize::MAX));
+    assert_eq!(voids(&store), [0]);
 }
 
 #[test]
 fn pruning_removes_superseded_entries_and_changes_no_lookup() {
     for step_bytes in [1, 500, usize::MAX] {
-        let mut shop = three_runs();
-        let expected = shop.map.clone();
-        let ages: Vec<u64> = shop.manifest.tables.iter().map(|table| table.age).collect();
-        let oldest = shop.ids()[0];
-        assert!(shop.write_anew(&Inputs::Alone(oldest), step_bytes));
-        assert!(!shop.write_anew(&Inputs::Alone(oldest), step_bytes), "the input no longer exists");
-        assert_eq!(content(&shop.trees, &shop.manifest), expected);
-        let pruned = shop.manifest.tables.last().unwrap();
+        let mut store = three_runs();
+        let expected = store.map.clone();
+        let ages: Vec<u64> = store.manifest.tables.iter().map(|table| table.age).collect();
+        let oldest = store.ids()[0];
+        assert!(store.compact(&Inputs::Alone(oldest), step_bytes));
+        assert!(!store.compact(&Inputs::Alone(oldest), step_bytes), "the input no longer exists");
+        assert_eq!(content(&store.trees, &store.manifest), expected);
+        let pruned = store.manifest.tables.last().unwrap();
         assert_eq!((pruned.age, pruned.pruned, pruned.voids), (ages[0], ages[2], 0));
         // Of 40 keys, 10 are in the second run, 14 in the third and 4 in both. The first key is always kept.
         let left =
@@ -205,53 +205,54 @@ fn pruning_removes_superseded_entries_and_changes_no_lookup() {
         let held = left.map(|number| (key(3, number).len() + state(1, number).len()) as u64).sum::<u64>();
         assert_eq!(pruned.held, held);
         // A pruned SSTable merges like any other. The output is pruned only as far as all inputs were.
-        let ids = shop.ids();
-        assert!(shop.merge(&[ids[2], ids[0]], 500));
-        let merged = shop.manifest.tables.last().unwrap();
+        let ids = store.ids();
+        assert!(store.merge(&[ids[2], ids[0]], 500));
+        let merged = store.manifest.tables.last().unwrap();
         assert_eq!((merged.age, merged.pruned), (ages[1], ages[1]), "the second run was not pruned");
-        assert_eq!(content(&shop.trees, &shop.manifest), expected);
+        assert_eq!(content(&store.trees, &store.manifest), expected);
     }
 }
 
 #[test]
 fn pruned_entries_no_longer_count_as_obsolete_after_a_merge() {
-    let mut shop = three_runs();
-    let ids = shop.ids();
-    assert!(shop.write_anew(&Inputs::Alone(ids[0]), 500));
-    shop.flush(4, [(3, 1), (3, 100)].into_iter());
-    let newest = shop.ids()[3];
-    assert!(shop.merge(&[ids[1], ids[2], newest], 500));
-    let merged = shop.manifest.tables.last().unwrap();
+    let mut store = three_runs();
+    let ids = store.ids();
+    assert!(store.compact(&Inputs::Alone(ids[0]), 500));
+    store.flush(4, [(3, 1), (3, 100)].into_iter());
+    let newest = store.ids()[3];
+    assert!(store.merge(&[ids[1], ids[2], newest], 500));
+    let merged = store.manifest.tables.last().unwrap();
     let one = (key(3, 1).len() + state(0, 1).len()) as u64;
     assert_eq!(merged.voids, one, "otherwise the oldest would be pruned repeatedly");
 }
 
 #[test]
 fn pruning_an_entirely_obsolete_sstable_keeps_its_first_key() {
-    let mut shop = Shop::new();
-    shop.flush(1, (10..20).map(|number| (3, number)));
-    shop.flush(2, (0..30).map(|number| (3, number)));
-    shop.flush(3, [(3, 5), (3, 25)].into_iter());
-    let expected = shop.map.clone();
-    let ids = shop.ids();
-    assert!(shop.write_anew(&Inputs::Alone(ids[0]), 500));
-    let pruned = shop.manifest.tables.last().unwrap();
+    let mut store = Fixture::new();
+    store.flush(1, (10..20).map(|number| (3, number)));
+    store.flush(2, (0..30).map(|number| (3, number)));
+    store.flush(3, [(3, 5), (3, 25)].into_iter());
+    let expected = store.map.clone();
+    let ids = store.ids();
+    assert!(store.compact(&Inputs::Alone(ids[0]), 500));
+    let pruned = store.manifest.tables.last().unwrap();
     assert_eq!(pruned.held, (key(3, 10).len() + state(1, 10).len()) as u64);
-    assert_eq!(content(&shop.trees, &shop.manifest), expected);
-    let held = |shop: &Shop, age| shop.manifest.tables.iter().find(|table| table.age == age).unwrap().held;
+    assert_eq!(content(&store.trees, &store.manifest), expected);
+    let held =
+        |store: &Fixture, age| store.manifest.tables.iter().find(|table| table.age == age).unwrap().held;
     let newest = ids[2];
-    let before = held(&shop, newest.0);
-    assert!(shop.write_anew(&Inputs::Alone(newest), 500));
-    assert_eq!(held(&shop, newest.0), before, "the newest SSTable keeps each entry exactly once");
-    assert_eq!(content(&shop.trees, &shop.manifest), expected);
+    let before = held(&store, newest.0);
+    assert!(store.compact(&Inputs::Alone(newest), 500));
+    assert_eq!(held(&store, newest.0), before, "the newest SSTable keeps each entry exactly once");
+    assert_eq!(content(&store.trees, &store.manifest), expected);
 }
 
 #[test]
 fn purged_keys_are_omitted_only_with_the_oldest_sstable() {
-    let mut shop = three_runs();
-    let keys = content(&shop.trees, &shop.manifest);
-    let forgotten: Vec<Bytes> = keys.keys().step_by(2).cloned().collect();
-    let nothing = Bytes::from_static(super::merge::FORGOTTEN);
+    let mut store = three_runs();
+    let keys = content(&store.trees, &store.manifest);
+    let purged: Vec<Bytes> = keys.keys().step_by(2).cloned().collect();
+    let nothing = Bytes::from_static(super::merge::PURGED_STATE);
     assert_eq!(nothing, KeyState::default().encode());
     let entry = |key: &Bytes| {
         let stored = Stored {
@@ -262,34 +263,34 @@ fn purged_keys_are_omitted_only_with_the_oldest_sstable() {
         };
         (key.clone().into(), stored)
     };
-    shop.install(&forgotten.iter().map(entry).collect());
-    let newest = shop.ids().split_off(2);
-    assert!(shop.merge(&newest, 500));
+    store.install(&purged.iter().map(entry).collect());
+    let newest = store.ids().split_off(2);
+    assert!(store.merge(&newest, 500));
     assert!(
-        content(&shop.trees, &shop.manifest).values().any(|state| *state == nothing),
+        content(&store.trees, &store.manifest).values().any(|state| *state == nothing),
         "older SSTables still exist"
     );
-    let all = shop.ids();
-    assert!(shop.merge(&all, 500));
-    assert!(content(&shop.trees, &shop.manifest).keys().eq(keys.keys().skip(1).step_by(2)));
+    let all = store.ids();
+    assert!(store.merge(&all, 500));
+    assert!(content(&store.trees, &store.manifest).keys().eq(keys.keys().skip(1).step_by(2)));
 }
 
 #[test]
 fn only_adjacent_sstables_of_one_group_are_merged() {
-    let mut shop = three_runs();
-    let ids = shop.ids();
-    assert!(!shop.merge(&[ids[0], ids[2]], 500), "not adjacent");
-    assert!(!shop.merge(&[ids[0], TableId(99)], 500), "an input does not exist");
-    assert!(!shop.merge(&[], 500));
-    shop.flush(4, [(16, 1)].into_iter());
-    let ids = shop.ids();
-    assert!(!shop.merge(&[ids[2], ids[3]], 500), "another group");
-    assert_eq!(content(&shop.trees, &shop.manifest), shop.map);
+    let mut store = three_runs();
+    let ids = store.ids();
+    assert!(!store.merge(&[ids[0], ids[2]], 500), "not adjacent");
+    assert!(!store.merge(&[ids[0], TableId(99)], 500), "an input does not exist");
+    assert!(!store.merge(&[], 500));
+    store.flush(4, [(16, 1)].into_iter());
+    let ids = store.ids();
+    assert!(!store.merge(&[ids[2], ids[3]], 500), "another group");
+    assert_eq!(content(&store.trees, &store.manifest), store.map);
 }
 
 #[test]
 fn large_outputs_are_split_at_partition_boundaries() {
-    let mut shop = Shop::new();
+    let mut store = Fixture::new();
     let noise = |number: u32| -> Bytes {
         let mut word = u64::from(number) | 1 << 40;
         let next = |_| {
@@ -311,22 +312,22 @@ fn large_outputs_are_split_at_partition_boundaries() {
                 )
             })
             .collect();
-        let next = &mut shop.next;
+        let next = &mut store.next;
         let mut next_id = || {
             *next += 1;
             TableId(*next)
         };
-        let tables = install::write_frozen(&shop.trees, &mut next_id, 0, &frozen).unwrap();
-        shop.manifest.install(0, tables.into_iter().map(|(entry, _)| entry), Lsn(1));
+        let tables = install::write_frozen(&store.trees, &mut next_id, 0, &frozen).unwrap();
+        store.manifest.install(0, tables.into_iter().map(|(entry, _)| entry), Lsn(1));
     }
-    let inputs = shop.ids();
-    assert!(shop.merge(&inputs, usize::MAX));
-    let tables = recovery::tables_of(&shop.trees, &shop.manifest, 0).unwrap().tables;
+    let inputs = store.ids();
+    assert!(store.merge(&inputs, usize::MAX));
+    let tables = recovery::tables_of(&store.trees, &store.manifest, 0).unwrap().tables;
     let partitions: Vec<(u8, u8)> = tables
         .into_iter()
         .map(|stored| Table::open(stored.id, stored.meta).unwrap())
         .map(|table| (table.range().0[1], table.range().1[1]))
         .collect();
     assert_eq!(partitions, [(0, 0), (1, 1), (2, 2)]);
-    assert!(shop.manifest.tables.windows(2).all(|pair| pair[0].age == pair[1].age));
+    assert!(store.manifest.tables.windows(2).all(|pair| pair[0].age == pair[1].age));
 }

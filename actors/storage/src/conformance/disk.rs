@@ -29,9 +29,9 @@ const LIMITS: Limits = Limits { memtable_bytes: 12_000, frozen_max: 2, cache_byt
 
 /// Runs all checks. `fresh` must return an empty disk with two shards.
 pub fn check<P: Port>(mut fresh: impl FnMut() -> P) {
-    a_directory_is_left_to_newer_builds_for_good(fresh());
+    format_upgrade_is_permanent(fresh());
     for version in [Version::ONE, Version::TWO] {
-        check_left_to(|| {
+        check_format(|| {
             let mut disk = fresh();
             assert_eq!(leave_to(&mut disk, version), version);
             disk
@@ -39,13 +39,13 @@ pub fn check<P: Port>(mut fresh: impl FnMut() -> P) {
     }
 }
 
-fn check_left_to<P: Port>(mut fresh: impl FnMut() -> P) {
-    slots_keep_what_was_saved(fresh());
-    each_shard_has_its_log_back(fresh());
-    what_was_asked_before_is_read_back(fresh());
-    a_group_is_wiped_alone(fresh());
-    tables_that_are_gone_are_told(fresh());
-    what_was_dropped_stays_gone_and_its_room_comes_back(fresh());
+fn check_format<P: Port>(mut fresh: impl FnMut() -> P) {
+    slots_survive_restarts(fresh());
+    each_shard_recovers_its_log(fresh());
+    recovery_follows_earlier_appends(fresh());
+    wipe_removes_only_its_group(fresh());
+    missing_sstables_are_reported(fresh());
+    drop_is_durable_and_reclaims_space(fresh());
 }
 
 /// Upgrades the data directory for a protocol version, and returns the version that it then has.
@@ -98,7 +98,7 @@ fn await_durable(disk: &mut impl Port, asker: Asker, last: u64) {
     }
 }
 
-fn slots_keep_what_was_saved<P: Port>(mut disk: P) {
+fn slots_survive_restarts<P: Port>(mut disk: P) {
     let slots = [
         (Asker::Control, SlotName::Ring),
         (Asker::Control, SlotName::Peers),
@@ -128,7 +128,7 @@ fn slots_keep_what_was_saved<P: Port>(mut disk: P) {
     }
 }
 
-fn a_directory_is_left_to_newer_builds_for_good<P: Port>(mut disk: P) {
+fn format_upgrade_is_permanent<P: Port>(mut disk: P) {
     assert_eq!(leave_to(&mut disk, Version::ONE), Version::ONE);
     assert_eq!(leave_to(&mut disk, Version::TWO), Version::TWO);
     for restart in [P::killed, P::reopened] {
@@ -137,7 +137,7 @@ fn a_directory_is_left_to_newer_builds_for_good<P: Port>(mut disk: P) {
     }
 }
 
-fn each_shard_has_its_log_back<P: Port>(mut disk: P) {
+fn each_shard_recovers_its_log<P: Port>(mut disk: P) {
     let shards = [SHARD, Asker::Shard(1)];
     for round in 1..4 {
         for (asker, records) in shards.into_iter().zip([10, 30]) {
@@ -156,7 +156,7 @@ fn each_shard_has_its_log_back<P: Port>(mut disk: P) {
     }
 }
 
-fn what_was_asked_before_is_read_back(mut disk: impl Port) {
+fn recovery_follows_earlier_appends(mut disk: impl Port) {
     append(&mut disk, SHARD, 1..=300);
     let (_, log, next) = recover(&mut disk, SHARD);
     assert_eq!((log.len(), next), (300, Lsn(301)));
@@ -176,7 +176,7 @@ fn with_tables<P: Port>(disk: P) -> Shard<P> {
     shard
 }
 
-fn a_group_is_wiped_alone(disk: impl Port) {
+fn wipe_removes_only_its_group(disk: impl Port) {
     let shard = with_tables(disk);
     let mut disk = shard.disk;
     let (before, ..) = recover(&mut disk, SHARD);
@@ -189,7 +189,7 @@ fn a_group_is_wiped_alone(disk: impl Port) {
     assert_eq!(recover(&mut disk.killed(), SHARD).0, left);
 }
 
-fn tables_that_are_gone_are_told(disk: impl Port) {
+fn missing_sstables_are_reported(disk: impl Port) {
     let mut disk = with_tables(disk).disk;
     let (before, ..) = recover(&mut disk, SHARD);
     let fetch = |table: TableId| DiskRequest::Fetch { ticket: Ticket(7), table, block: 0, count: 1 };
@@ -209,7 +209,7 @@ fn tables_that_are_gone_are_told(disk: impl Port) {
     assert!(matches!(disk.answer(Asker::Compactor), Feedback::Merged { shard: 0, bytes: None }));
 }
 
-fn what_was_dropped_stays_gone_and_its_room_comes_back<P: Port>(disk: P) {
+fn drop_is_durable_and_reclaims_space<P: Port>(disk: P) {
     let mut shard = with_tables(disk);
     let keys = |shard: &mut Shard<P>| [0, 16, 32].map(|at| shard.scan(PartitionId(at)).unwrap().len());
     assert_eq!(keys(&mut shard), [20; 3]);

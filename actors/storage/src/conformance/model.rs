@@ -28,12 +28,12 @@ enum Step {
         length: usize,
     },
     Sync,
-    Settle,
+    AwaitFlushes,
     Merge,
     Get(u32),
     Reopen,
     /// Upgrade the data directory to protocol 2.
-    LeaveToUs,
+    UpgradeFormat,
     /// Kill the process, with requests in flight.
     Kill,
     /// Drop the data of these partitions.
@@ -65,9 +65,9 @@ fn step([kind, key, length]: [u32; 3]) -> Step {
         0..24 => Step::Put { key: key % KEYS, length: usize::try_from(length).unwrap() },
         24..36 => Step::Get(key % (KEYS + 5)),
         36..40 => Step::Sync,
-        40..42 => Step::Settle,
+        40..42 => Step::AwaitFlushes,
         42..44 => Step::Merge,
-        44 if key % 3 == 0 => Step::LeaveToUs,
+        44 if key % 3 == 0 => Step::UpgradeFormat,
         44 => Step::Reopen,
         45 => Step::Kill,
         kind => {
@@ -121,7 +121,7 @@ impl<P: Port> Model<P> {
                 self.shard().sync();
                 self.durable = self.written.len();
             }
-            Step::Settle => self.shard().settle(),
+            Step::AwaitFlushes => self.shard().settle(),
             Step::Merge => {
                 self.shard().merge();
                 self.check_leaves();
@@ -131,7 +131,7 @@ impl<P: Port> Model<P> {
                 self.durable = self.written.len();
                 self.restart(P::reopened);
             }
-            Step::LeaveToUs => {
+            Step::UpgradeFormat => {
                 leave_to(&mut self.shard().disk, Version::TWO);
             }
             Step::Kill => self.restart(P::killed),

@@ -167,7 +167,7 @@ impl<P: Port> Shard<P> {
     /// Waits until all requested drops are durable.
     pub fn end_drops(&mut self) {
         while self.dropping > 0 {
-            self.take_in();
+            self.process_reply();
         }
     }
 
@@ -179,7 +179,7 @@ impl<P: Port> Shard<P> {
     /// Writes a key's complete state, which is durable after the next [`Shard::sync`].
     pub fn put(&mut self, key: &StoreKey, state: &Bytes) {
         while self.engine.is_full() {
-            self.take_in();
+            self.process_reply();
         }
         let before = self.get(key).unwrap();
         let replaces = before.map_or(Voided::NOTHING, |before| Voided::of(&before, counts(key, &before)));
@@ -194,14 +194,14 @@ impl<P: Port> Shard<P> {
     /// Waits until all writes are durable.
     pub fn sync(&mut self) {
         while self.durable < self.last() {
-            self.take_in();
+            self.process_reply();
         }
     }
 
     /// Waits until all frozen memtables are flushed.
     pub fn settle(&mut self) {
         while self.flushing > 0 {
-            self.take_in();
+            self.process_reply();
         }
     }
 
@@ -227,7 +227,7 @@ impl<P: Port> Shard<P> {
             assert!(matches!(answer, Feedback::Merged { bytes: Some(_), .. }), "{answer:?}");
             // Process replies up to the replacement, so that a replaced SSTable is not chosen again.
             while self.replaced == before {
-                self.take_in();
+                self.process_reply();
             }
             merges += 1;
         }
@@ -307,7 +307,7 @@ impl<P: Port> Shard<P> {
         self.disk.answer(SHARD)
     }
 
-    fn take_in(&mut self) {
+    fn process_reply(&mut self) {
         let answer = self.answer();
         self.take(answer);
     }

@@ -21,21 +21,21 @@ pub trait Stand {
 const TREES: [TreeName; 5] =
     [TreeName::Manifest, TreeName::Slots, TreeName::Log(1), TreeName::Log(300), TreeName::Table(TableId(2))];
 /// The length and number of random scenarios.
-const STORY_STEPS: usize = 250;
-const STORIES: u64 = 4;
+const SCENARIO_STEPS: usize = 250;
+const SCENARIOS: u64 = 4;
 
 /// The contents of a store, without empty trees.
 type Content = BTreeMap<TreeName, BTreeMap<Vec<u8>, Vec<u8>>>;
 
 /// Runs all checks.
 pub fn check(stand: &mut impl Stand) {
-    values_are_put_replaced_and_removed(stand);
-    a_walk_is_in_order_and_ends_when_told(stand);
-    values_have_any_length_up_to_the_longest(stand);
-    a_tree_is_dropped_whole(stand);
-    reading_makes_no_tree(stand);
-    what_was_synced_outlives_a_kill(stand);
-    (0..STORIES).for_each(|seed| a_story_is_a_map(stand, seed));
+    put_replace_and_remove_work(stand);
+    walk_is_ordered_and_can_stop(stand);
+    values_up_to_the_limit_are_stored(stand);
+    drop_removes_the_entire_tree(stand);
+    reading_creates_no_tree(stand);
+    synced_data_survives_a_kill(stand);
+    (0..SCENARIOS).for_each(|seed| random_scenario_matches_a_map(stand, seed));
 }
 
 fn content(trees: &impl TreeStore) -> Content {
@@ -70,7 +70,7 @@ fn key(tree: TreeName, number: u64) -> Vec<u8> {
     }
 }
 
-fn values_are_put_replaced_and_removed(stand: &mut impl Stand) {
+fn put_replace_and_remove_work(stand: &mut impl Stand) {
     let trees = stand.fresh();
     for tree in TREES {
         let (one, other) = (key(tree, 4), key(tree, 5));
@@ -93,7 +93,7 @@ fn values_are_put_replaced_and_removed(stand: &mut impl Stand) {
     assert!(TREES.iter().all(|tree| names.iter().filter(|name| *name == tree).count() == 1), "{names:?}");
 }
 
-fn a_walk_is_in_order_and_ends_when_told(stand: &mut impl Stand) {
+fn walk_is_ordered_and_can_stop(stand: &mut impl Stand) {
     let trees = stand.fresh();
     for tree in TREES {
         for number in (0..40).rev() {
@@ -113,7 +113,7 @@ fn a_walk_is_in_order_and_ends_when_told(stand: &mut impl Stand) {
     }
 }
 
-fn values_have_any_length_up_to_the_longest(stand: &mut impl Stand) {
+fn values_up_to_the_limit_are_stored(stand: &mut impl Stand) {
     let trees = stand.fresh();
     let lengths = [0, 1, 4096, VALUE_BYTES_MAX - 1, VALUE_BYTES_MAX];
     let value = |length: usize| -> Vec<u8> { (0..length).map(|at| (at % 251).to_le_bytes()[0]).collect() };
@@ -131,7 +131,7 @@ fn values_have_any_length_up_to_the_longest(stand: &mut impl Stand) {
     }
 }
 
-fn a_tree_is_dropped_whole(stand: &mut impl Stand) {
+fn drop_removes_the_entire_tree(stand: &mut impl Stand) {
     let trees = stand.fresh();
     for tree in TREES {
         (0..100).for_each(|number| trees.put(tree, &key(tree, number), b"value").unwrap());
@@ -154,7 +154,7 @@ fn a_tree_is_dropped_whole(stand: &mut impl Stand) {
     );
 }
 
-fn reading_makes_no_tree(stand: &mut impl Stand) {
+fn reading_creates_no_tree(stand: &mut impl Stand) {
     let trees = stand.fresh();
     let before = trees.names().unwrap();
     for tree in TREES {
@@ -165,7 +165,7 @@ fn reading_makes_no_tree(stand: &mut impl Stand) {
     assert_eq!(trees.names().unwrap(), before);
 }
 
-fn what_was_synced_outlives_a_kill(stand: &mut impl Stand) {
+fn synced_data_survives_a_kill(stand: &mut impl Stand) {
     let mut trees = stand.fresh();
     for round in 0..3_u64 {
         for tree in TREES {
@@ -179,9 +179,9 @@ fn what_was_synced_outlives_a_kill(stand: &mut impl Stand) {
 }
 
 /// A seeded pseudorandom generator.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % bound
@@ -195,18 +195,18 @@ fn of_part(content: &Content, part: Part) -> Content {
 
 /// Checks random changes, syncs, kills and restarts against a map. After a kill, each part must contain its
 /// synced changes and a prefix of the later ones, in order across all its trees.
-fn a_story_is_a_map(stand: &mut impl Stand, seed: u64) {
-    let mut dice = Dice(seed);
+fn random_scenario_matches_a_map(stand: &mut impl Stand, seed: u64) {
+    let mut rng = Rng(seed);
     let mut trees = stand.fresh();
     let mut map = Content::new();
     // For each part: its contents at the last sync, and after each later change.
     let mut since = Part::ALL.map(|part| (part, alloc::vec![Content::new()]));
-    for step in 0..STORY_STEPS {
-        let tree = TREES[usize::try_from(dice.below(5)).unwrap()];
-        let key = key(tree, dice.below(30));
-        match dice.below(40) {
+    for step in 0..SCENARIO_STEPS {
+        let tree = TREES[usize::try_from(rng.below(5)).unwrap()];
+        let key = key(tree, rng.below(30));
+        match rng.below(40) {
             0..24 => {
-                let length = usize::try_from(dice.below(9).pow(4)).unwrap();
+                let length = usize::try_from(rng.below(9).pow(4)).unwrap();
                 let value = alloc::vec![step.to_le_bytes()[0]; length];
                 trees.put(tree, &key, &value).unwrap();
                 map.entry(tree).or_default().insert(key, value);
@@ -220,7 +220,7 @@ fn a_story_is_a_map(stand: &mut impl Stand, seed: u64) {
                 map.remove(&tree);
             }
             32..38 => {
-                let (part, since) = &mut since[usize::try_from(dice.below(2)).unwrap()];
+                let (part, since) = &mut since[usize::try_from(rng.below(2)).unwrap()];
                 trees.sync_part(*part).unwrap();
                 since.clear();
             }

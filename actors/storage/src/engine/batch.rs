@@ -7,7 +7,7 @@
 //! result, which is held in memory in full. The caller is better placed to limit it.
 
 use super::Engine;
-use super::block_range::{BlockRange, Held, Missing, ranges};
+use super::block_range::{BlockRange, FetchedBlocks, Missing, ranges};
 use crate::store_key::StoreKey;
 use crate::table::block;
 use alloc::collections::BTreeSet;
@@ -22,9 +22,9 @@ pub const BATCH_KEYS_MAX: usize = 1024;
 #[derive(Debug)]
 pub struct Batch {
     keys: Vec<StoreKey>,
-    held: Held,
+    fetched: FetchedBlocks,
     /// Whether this is a repeated attempt. Bloom filter and cache metrics count only the first.
-    begun: bool,
+    is_repeat: bool,
 }
 
 /// The result for one key of a batch.
@@ -55,7 +55,11 @@ pub enum Batched {
 impl Batch {
     /// Creates a batch of keys in any order. Returns `None` for more than [`BATCH_KEYS_MAX`].
     pub fn new(keys: Vec<StoreKey>) -> Option<Batch> {
-        (keys.len() <= BATCH_KEYS_MAX).then(|| Batch { keys, held: Held::default(), begun: false })
+        (keys.len() <= BATCH_KEYS_MAX).then(|| Batch {
+            keys,
+            fetched: FetchedBlocks::default(),
+            is_repeat: false,
+        })
     }
 
     /// The keys, in the order given.
@@ -66,20 +70,20 @@ impl Batch {
     /// Stores the blocks fetched for a range. If the SSTable no longer exists, pass none; the keys are then
     /// looked up again.
     pub fn hold(&mut self, range: &BlockRange, contents: Vec<Bytes>) {
-        self.held.hold(range, contents);
+        self.fetched.hold(range, contents);
     }
 }
 
 impl Engine {
     /// Looks up all keys in the current state, or lists the blocks that are still needed.
     pub fn batch(&mut self, batch: &mut Batch, out: &mut Outbox) -> Batched {
-        let counts = !core::mem::replace(&mut batch.begun, true);
+        let is_first = !core::mem::replace(&mut batch.is_repeat, true);
         let mut missing = BTreeSet::new();
         let mut found = Vec::with_capacity(batch.keys.len());
         for key in &batch.keys {
             let lookup = match self.remembered(key) {
                 Some((state, lsn)) => Ok(Some(Found { state: Some(state), lsn: Some(lsn) })),
-                None => self.in_held(key, &batch.held, &mut missing, counts.then_some(&mut *out)),
+                None => self.lookup_fetched(key, &batch.fetched, &mut missing, is_first.then_some(&mut *out)),
             };
             match lookup {
                 Ok(known) => found.extend(known),
@@ -87,7 +91,7 @@ impl Engine {
             }
         }
         if missing.is_empty() {
-            batch.held.cache(&mut self.cache);
+            batch.fetched.cache(&mut self.cache);
             Batched::Done(found)
         } else {
             Batched::Fetch(ranges(missing))
@@ -95,30 +99,31 @@ impl Engine {
     }
 
     /// Looks up a key in the SSTables. Returns `None`, and extends `missing`, if a block is needed.
-    fn in_held(
+    fn lookup_fetched(
         &mut self,
         key: &StoreKey,
-        held: &Held,
+        fetched: &FetchedBlocks,
         missing: &mut BTreeSet<Missing>,
         mut out: Option<&mut Outbox>,
     ) -> Result<Option<Found>, (TableId, u32)> {
         let key = key.as_bytes();
         for open in self.tables.of(key) {
             let table = &open.table;
-            let Some((place, number)) = open.place_of(key) else { continue };
-            let ruled_out = !table.might_hold(key);
+            let Some((position, number)) = open.locate(key) else { continue };
+            let ruled_out = !table.may_contain(key);
             if let Some(out) = &mut out {
                 out.count(Count::Bloom { ruled_out });
             }
             if ruled_out {
                 continue;
             }
-            let cached = held.get(table.id(), number).cloned().or_else(|| self.cache.get(table.id(), number));
+            let cached =
+                fetched.get(table.id(), number).cloned().or_else(|| self.cache.get(table.id(), number));
             if let Some(out) = &mut out {
                 out.count(Count::Cache { hit: cached.is_some() });
             }
             let Some(content) = cached else {
-                missing.insert((table.id(), place, number));
+                missing.insert((table.id(), position, number));
                 return Ok(None);
             };
             match block::search(&content, key) {

@@ -36,7 +36,7 @@ impl BlockRange {
     }
 
     /// The SSTable and number of each block.
-    pub(super) fn places(&self) -> impl Iterator<Item = (TableId, u32)> {
+    pub(super) fn block_ids(&self) -> impl Iterator<Item = (TableId, u32)> {
         self.blocks.iter().map(|block| (self.table, *block))
     }
 
@@ -78,15 +78,15 @@ pub(super) fn ranges(missing: impl IntoIterator<Item = Missing>) -> Vec<BlockRan
 
 /// The blocks fetched for one scan or batch.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct FetchedBlocks {
     blocks: BTreeMap<(TableId, u32), Bytes>,
     bytes: usize,
 }
 
-impl Held {
+impl FetchedBlocks {
     /// Stores the blocks fetched for a range, which may be only a prefix of it.
     pub fn hold(&mut self, range: &BlockRange, contents: Vec<Bytes>) {
-        for (place, content) in range.places().zip(contents) {
+        for (place, content) in range.block_ids().zip(contents) {
             self.bytes += content.len();
             let before = self.blocks.insert(place, content);
             self.bytes -= before.map_or(0, |content| content.len());

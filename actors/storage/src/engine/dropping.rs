@@ -6,7 +6,7 @@
 //!
 //! Deliberately absent: refusing writes between request and reply, which is the caller's duty.
 
-use super::{Engine, Trees};
+use super::{DropSet, Engine};
 use crate::merkle_deltas::tree_of;
 use crate::store_key::partitions_of;
 use alloc::vec::Vec;
@@ -19,13 +19,13 @@ use anser_model::{KeyspaceId, PartitionId};
 pub(super) const DROPS_MAX: usize = 256;
 
 /// Whether a key belongs to one of the dropped trees.
-pub(super) fn is_dropped(dropped: &[Trees], key: &[u8]) -> bool {
+pub(super) fn is_dropped(dropped: &[DropSet], key: &[u8]) -> bool {
     !dropped.is_empty()
         && tree_of(key).is_some_and(|(tree, _)| dropped.iter().any(|trees| trees.contains(&tree)))
 }
 
 /// The dropped trees that belong to a partition group.
-pub(super) fn trees_in<'a>(dropped: impl Iterator<Item = &'a Trees>, group: Group) -> Vec<TreeId> {
+pub(super) fn trees_in<'a>(dropped: impl Iterator<Item = &'a DropSet>, group: Group) -> Vec<TreeId> {
     let first = |partition: PartitionId| TreeId { partition, keyspace: KeyspaceId(0) };
     let last = |partition: PartitionId| TreeId { partition, keyspace: KeyspaceId(u32::MAX) };
     let ends = partitions_of(group).next().zip(partitions_of(group).last());
@@ -43,12 +43,12 @@ impl Engine {
     /// Drops the trees, and returns the disk request that makes the drop durable. `through` is the last LSN.
     /// The caller must not insert into these trees until [`Engine::trees_dropped`].
     #[must_use]
-    pub fn drop_trees(&mut self, trees: Trees, through: Lsn) -> DiskRequest {
+    pub fn drop_trees(&mut self, trees: DropSet, through: Lsn) -> DiskRequest {
         self.generation += 1;
         self.active.drop_trees(&trees);
-        self.waiting.iter_mut().for_each(|waiting| waiting.dropped.push(trees.clone()));
+        self.flushing.iter_mut().for_each(|flushing| flushing.dropped.push(trees.clone()));
         self.tables.drop_trees(|group| trees_in(core::iter::once(&trees), group));
-        self.trees.forget(&trees);
+        self.trees.remove(&trees);
         self.dropping.push_back(trees.clone());
         DiskRequest::DropTrees { trees, through, is_log_done: self.active.is_empty() }
     }

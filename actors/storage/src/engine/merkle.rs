@@ -8,60 +8,60 @@
 //! reading an SSTable's keys.
 
 use super::tables::Tables;
-use super::{Engine, Waiting};
+use super::{Engine, PendingFlush};
 use crate::merkle_deltas::{count, keys_at, prefix_of, tree_of};
 use crate::store_key::{StoreKey, group_of, group_of_key, partitions_of};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{Depths, Entries, Group, Headed, Stored, Voided};
+use anser_machine::{Depths, Group, MemtableKey, MemtableMap, Stored, Voided};
 use anser_model::merkle::{Fingerprint, Tally, Tree, TreeId, depth_for};
 use anser_model::{KeyspaceId, PartitionId};
 use bytes::Bytes;
 
 /// A Merkle tree with its growth threshold.
 #[derive(Debug)]
-struct Grown {
+struct GrowingTree {
     tree: Tree,
     /// Above this number of keys, the engine tries to deepen the tree.
     keys_max: i64,
 }
 
-impl Grown {
-    fn new(depth: u8) -> Grown {
-        Grown { tree: Tree::new(depth), keys_max: keys_at(depth) }
+impl GrowingTree {
+    fn new(depth: u8) -> GrowingTree {
+        GrowingTree { tree: Tree::new(depth), keys_max: keys_at(depth) }
     }
 }
 
 /// A shard's Merkle trees, one per partition and keyspace.
 #[derive(Debug, Default)]
 pub(super) struct MerkleTrees {
-    trees: BTreeMap<TreeId, Grown>,
+    trees: BTreeMap<TreeId, GrowingTree>,
 }
 
 impl MerkleTrees {
     /// Replaces a key's fingerprint. Returns the key's tree if that has passed its growth threshold.
     fn change(&mut self, key: &[u8], old: Fingerprint, new: Fingerprint) -> Option<TreeId> {
         let (id, within) = tree_of(key)?;
-        let grown = self.trees.entry(id).or_insert_with(|| Grown::new(0));
-        grown.tree.change(within, Tally::change(old, new));
-        (grown.tree.root().keys > grown.keys_max).then_some(id)
+        let growing = self.trees.entry(id).or_insert_with(|| GrowingTree::new(0));
+        growing.tree.change(within, Tally::change(old, new));
+        (growing.tree.root().keys > growing.keys_max).then_some(id)
     }
 
     /// The depth that suits each tree's key count.
     pub fn depths(&self) -> Depths {
-        let depth = |grown: &Grown| depth_for(count(grown.tree.root().keys));
-        self.trees.iter().map(|(id, grown)| (*id, depth(grown))).collect()
+        let depth = |growing: &GrowingTree| depth_for(count(growing.tree.root().keys));
+        self.trees.iter().map(|(id, growing)| (*id, depth(growing))).collect()
     }
 
     /// The current depth of a tree, if it exists.
     pub fn depth(&self, id: TreeId) -> Option<u8> {
-        self.trees.get(&id).map(|grown| grown.tree.depth())
+        self.trees.get(&id).map(|growing| growing.tree.depth())
     }
 
     /// The growth threshold of a tree, if it exists.
     #[cfg(test)]
     pub fn keys_max(&self, id: TreeId) -> Option<i64> {
-        self.trees.get(&id).map(|grown| grown.keys_max)
+        self.trees.get(&id).map(|growing| growing.keys_max)
     }
 
     pub fn ids(&self) -> impl Iterator<Item = TreeId> + '_ {
@@ -69,7 +69,7 @@ impl MerkleTrees {
     }
 
     /// Removes the given trees.
-    pub fn forget(&mut self, trees: &BTreeSet<TreeId>) {
+    pub fn remove(&mut self, trees: &BTreeSet<TreeId>) {
         trees.iter().for_each(|tree| drop(self.trees.remove(tree)));
     }
 
@@ -79,13 +79,16 @@ impl MerkleTrees {
     }
 
     fn bytes(&self) -> usize {
-        self.trees.values().map(|grown| grown.tree.bytes()).sum()
+        self.trees.values().map(|growing| growing.tree.bytes()).sum()
     }
 }
 
 /// The memtable entries whose keys start with `prefix`.
-fn beginning<'a>(entries: &'a Entries, prefix: &'a [u8]) -> impl Iterator<Item = (&'a Bytes, &'a Stored)> {
-    let from = Headed::from(Bytes::copy_from_slice(prefix));
+fn with_prefix<'a>(
+    entries: &'a MemtableMap,
+    prefix: &'a [u8],
+) -> impl Iterator<Item = (&'a Bytes, &'a Stored)> {
+    let from = MemtableKey::from(Bytes::copy_from_slice(prefix));
     let entries = entries.range(&from).map(|(key, stored)| (key.as_bytes(), stored));
     entries.take_while(move |(key, _)| key.starts_with(prefix))
 }
@@ -94,7 +97,7 @@ impl Engine {
     /// The Merkle tree of a keyspace in a partition, including writes that are not yet durable. `None` if the
     /// tree has had no keys since startup.
     pub fn leaves(&self, partition: PartitionId, keyspace: KeyspaceId) -> Option<&Tree> {
-        self.trees.trees.get(&TreeId { partition, keyspace }).map(|grown| &grown.tree)
+        self.trees.trees.get(&TreeId { partition, keyspace }).map(|growing| &growing.tree)
     }
 
     /// The memory used by Merkle trees and retained SSTable deltas.
@@ -103,10 +106,10 @@ impl Engine {
     }
 
     /// Replaces a key's fingerprint in its tree, and deepens the tree if it has outgrown its depth.
-    pub(super) fn count(&mut self, key: &StoreKey, old: Fingerprint, new: Fingerprint) {
+    pub(super) fn update_tree(&mut self, key: &StoreKey, old: Fingerprint, new: Fingerprint) {
         if let Some(outgrown) = self.trees.change(key.as_bytes(), old, new) {
             self.deepen(outgrown);
-            self.tables.forget_leaves(group_of(outgrown.partition), &self.trees);
+            self.tables.discard_deltas(group_of(outgrown.partition), &self.trees);
         }
     }
 
@@ -115,7 +118,7 @@ impl Engine {
     ///
     /// If the group has no SSTables, they were wiped after the record was written. A wipe therefore needs no
     /// marker in the manifest, which only one particular flush could clear.
-    pub(super) fn voided(&self, key: &StoreKey, remembered: Voided) -> Voided {
+    pub(super) fn superseded(&self, key: &StoreKey, remembered: Voided) -> Voided {
         match self.stored(key) {
             Some(stored) => Voided::of(&stored.state, stored.counts),
             None if self.tables.of(key.as_bytes()).is_empty() => Voided::NOTHING,
@@ -125,29 +128,29 @@ impl Engine {
 
     /// Updates the trees of groups that received SSTables: builds them if `are_new`, and deepens them if
     /// possible.
-    pub(super) fn tables_came(&mut self, groups: &BTreeSet<Group>, are_new: bool) {
+    pub(super) fn on_tables_added(&mut self, groups: &BTreeSet<Group>, are_new: bool) {
         for group in groups {
             if are_new {
                 for id in self.tables.trees_of(*group) {
-                    self.trees.trees.insert(id, Grown::new(0));
+                    self.trees.trees.insert(id, GrowingTree::new(0));
                     self.rebuild(id, 0);
                 }
             }
             for id in self.trees.of(*group) {
                 self.deepen(id);
             }
-            self.tables.forget_leaves(*group, &self.trees);
+            self.tables.discard_deltas(*group, &self.trees);
         }
     }
 
     /// Deepens a tree as far as its key count requires and its SSTables allow.
     fn deepen(&mut self, id: TreeId) {
-        let Some(grown) = self.trees.trees.get_mut(&id) else { return };
-        let wanted = depth_for(count(grown.tree.root().keys));
+        let Some(growing) = self.trees.trees.get_mut(&id) else { return };
+        let wanted = depth_for(count(growing.tree.root().keys));
         let depth = wanted.min(self.tables.depth_of(id));
         // If the SSTables limit the depth, do not try again until they change.
-        grown.keys_max = if depth < wanted { i64::MAX } else { keys_at(depth) };
-        if depth > grown.tree.depth() {
+        growing.keys_max = if depth < wanted { i64::MAX } else { keys_at(depth) };
+        if depth > growing.tree.depth() {
             self.rebuild(id, depth);
         }
     }
@@ -158,26 +161,26 @@ impl Engine {
         self.tables.add_to(id, &mut tree);
         let prefix = prefix_of(id);
         let group = group_of(id.partition);
-        let is_dropped = |waiting: &Waiting| waiting.dropped.iter().any(|trees| trees.contains(&id));
+        let is_dropped = |flushing: &PendingFlush| flushing.dropped.iter().any(|trees| trees.contains(&id));
         let frozen =
-            self.waiting.iter().filter(|waiting| !waiting.void.contains(&group) && !is_dropped(waiting));
-        let memtables = frozen.map(|waiting| &waiting.frozen.entries).chain([self.active.entries()]);
-        for (key, stored) in memtables.flat_map(|entries| beginning(entries, &prefix)) {
+            self.flushing.iter().filter(|flushing| !flushing.wiped.contains(&group) && !is_dropped(flushing));
+        let memtables = frozen.map(|flushing| &flushing.frozen.entries).chain([self.active.entries()]);
+        for (key, stored) in memtables.flat_map(|entries| with_prefix(entries, &prefix)) {
             if let Some((_, within)) = tree_of(key) {
                 tree.change(within, stored.change());
             }
         }
-        if let Some(grown) = self.trees.trees.get_mut(&id) {
-            grown.tree = tree;
+        if let Some(growing) = self.trees.trees.get_mut(&id) {
+            growing.tree = tree;
         }
     }
 
     /// Recomputes a wiped group's trees from the active memtable alone.
-    pub(super) fn count_anew(&mut self, group: Group) {
-        let first = Headed::from(Bytes::copy_from_slice(&first_of(group)));
-        self.active.replaces_nothing(first, |key| group_of_key(key) == Some(group));
+    pub(super) fn reset_group_trees(&mut self, group: Group) {
+        let first = MemtableKey::from(Bytes::copy_from_slice(&first_of(group)));
+        self.active.clear_replaced(first, |key| group_of_key(key) == Some(group));
         for id in self.trees.of(group) {
-            self.trees.trees.insert(id, Grown::new(0));
+            self.trees.trees.insert(id, GrowingTree::new(0));
             self.rebuild(id, 0);
             self.deepen(id);
         }
@@ -185,7 +188,7 @@ impl Engine {
 
     /// The newest memtable entry of a key.
     pub(super) fn stored(&self, key: &StoreKey) -> Option<&Stored> {
-        let frozen = || self.waiting.iter().rev().find_map(|waiting: &Waiting| waiting.get(key));
+        let frozen = || self.flushing.iter().rev().find_map(|flushing: &PendingFlush| flushing.get(key));
         self.active.get(key).or_else(frozen)
     }
 }
@@ -197,9 +200,9 @@ fn first_of(group: Group) -> [u8; 2] {
 
 impl Tables {
     /// Discards the deltas of a group's SSTables that are no finer than their trees.
-    fn forget_leaves(&mut self, group: Group, trees: &MerkleTrees) {
+    fn discard_deltas(&mut self, group: Group, trees: &MerkleTrees) {
         for open in self.in_group_mut(group) {
-            open.leaves.retain(|id, delta| trees.depth(id).is_none_or(|depth| delta.depth() > depth));
+            open.deltas.retain(|id, delta| trees.depth(id).is_none_or(|depth| delta.depth() > depth));
         }
     }
 }

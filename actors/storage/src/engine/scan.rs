@@ -7,15 +7,15 @@
 //! page is merged and sent. Between pages a scan keeps only its position and those blocks. Neither is
 //! essential: a new scan that starts after the last key returns the same page.
 
-use super::block_range::{BlockRange, Held, Missing, RANGE_BLOCKS_MAX, ranges};
-use super::scan_merge::gather;
-use super::scan_source::{Remembered, Source, Stop, Walk, walks};
-use super::{Engine, Waiting};
+use super::block_range::{BlockRange, FetchedBlocks, Missing, RANGE_BLOCKS_MAX, ranges};
+use super::scan_merge::fill_page;
+use super::scan_source::{MemtableCursor, PageError, Source, TableCursor, table_cursors};
+use super::{Engine, PendingFlush};
 use crate::store_key::{StoreKey, group_of_key};
 use crate::table::BLOCK_BYTES;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::{FETCH_BYTES_MAX, Headed, Lsn, TableId};
+use anser_machine::{FETCH_BYTES_MAX, Lsn, MemtableKey, TableId};
 use anser_model::PartitionId;
 use bytes::Bytes;
 use core::ops::Range;
@@ -38,9 +38,9 @@ pub struct Scan {
     pub(super) to: Option<Bytes>,
     pub(super) entries_max: usize,
     pub(super) bytes_max: usize,
-    pub(super) held: Held,
+    pub(super) fetched: FetchedBlocks,
     /// Blocks in flight.
-    asked: BTreeSet<(TableId, u32)>,
+    in_flight: BTreeSet<(TableId, u32)>,
     /// The blocks in flight that the current page is expected to need.
     pub(super) needs: BTreeSet<(TableId, u32)>,
     /// The number of fetch rounds for the current page.
@@ -98,8 +98,8 @@ impl Scan {
             to,
             entries_max: entries_max.max(1),
             bytes_max,
-            held: Held::default(),
-            asked: BTreeSet::new(),
+            fetched: FetchedBlocks::default(),
+            in_flight: BTreeSet::new(),
             needs: BTreeSet::new(),
             rounds: 0,
             has_read_ahead: false,
@@ -113,11 +113,11 @@ impl Scan {
 
     /// Stores the blocks fetched for a range: all of them, a prefix, or none if the SSTable no longer exists.
     pub fn hold(&mut self, range: &BlockRange, contents: Vec<Bytes>) {
-        for place in range.places() {
-            self.asked.remove(&place);
+        for place in range.block_ids() {
+            self.in_flight.remove(&place);
             self.needs.remove(&place);
         }
-        self.held.hold(range, contents);
+        self.fetched.hold(range, contents);
     }
 
     /// Whether no block that the current page needs is still in flight.
@@ -130,9 +130,9 @@ impl Scan {
     }
 
     /// The ranges to request for the wanted blocks, excluding blocks in flight.
-    fn ask(&mut self, wanted: Vec<Missing>) -> Vec<BlockRange> {
+    fn request(&mut self, wanted: Vec<Missing>) -> Vec<BlockRange> {
         let mut ranges =
-            ranges(wanted.into_iter().filter(|(table, _, block)| self.asked.insert((*table, *block))));
+            ranges(wanted.into_iter().filter(|(table, _, block)| self.in_flight.insert((*table, *block))));
         match (ranges.pop(), ranges.is_empty()) {
             (Some(only), true) => only.halves().collect(),
             (last, _) => ranges.into_iter().chain(last).collect(),
@@ -141,14 +141,14 @@ impl Scan {
 
     /// Whether the held blocks leave memory for another page.
     fn may_read_ahead(&self) -> bool {
-        self.held.bytes() < self.bytes_max.min(FETCH_BYTES_MAX).saturating_mul(HELD_PAGES_MAX)
+        self.fetched.bytes() < self.bytes_max.min(FETCH_BYTES_MAX).saturating_mul(HELD_PAGES_MAX)
     }
 
     /// Advances past a page, keeping only the blocks that the next page may need.
-    fn turn(&mut self, last: &StoreKey, useful: &BTreeSet<(TableId, u32)>) {
+    fn advance_past(&mut self, last: &StoreKey, useful: &BTreeSet<(TableId, u32)>) {
         self.from = last.behind();
         (self.rounds, self.has_read_ahead) = (0, false);
-        self.held.retain(useful);
+        self.fetched.retain(useful);
     }
 }
 
@@ -171,33 +171,33 @@ impl Engine {
                 return Scanned::Fetch(ranges);
             }
         }
-        match gather(&mut sources, scan, &self.cache) {
+        match fill_page(&mut sources, scan, &self.cache) {
             Ok(page) => {
                 if let Some((last, _)) = page.entries.last().filter(|_| page.more) {
-                    let useful = walks(&sources).flat_map(Walk::next_blocks).collect();
-                    scan.turn(last, &useful);
+                    let useful = table_cursors(&sources).flat_map(TableCursor::next_blocks).collect();
+                    scan.advance_past(last, &useful);
                 }
                 Scanned::Page(page)
             }
-            Err(Stop::Missing { bytes }) => Scanned::Fetch(self.needed(&sources, bytes, scan)),
-            Err(Stop::Bad(table, block)) => Scanned::Damaged { table, block },
+            Err(PageError::Missing { bytes }) => Scanned::Fetch(self.needed(&sources, bytes, scan)),
+            Err(PageError::Malformed(table, block)) => Scanned::Damaged { table, block },
         }
     }
 
     /// The memtables and SSTables of a scan, newest first.
     fn sources(&self, scan: &Scan) -> Vec<Source<'_>> {
-        let start = Headed::from(scan.from.clone());
+        let start = MemtableKey::from(scan.from.clone());
         let mut sources: Vec<Source<'_>> = Vec::new();
         let range = self.active.range(&start);
-        sources.push(Source::Memory(Remembered { range, dropped: &[] }.peekable()));
+        sources.push(Source::Memory(MemtableCursor { range, dropped: &[] }.peekable()));
         let group = group_of_key(&scan.from);
-        let counts = |waiting: &&Waiting| group.is_none_or(|group| !waiting.void.contains(&group));
-        for waiting in self.waiting.iter().rev().filter(counts) {
-            let range = waiting.frozen.entries.range(&start);
-            sources.push(Source::Memory(Remembered { range, dropped: &waiting.dropped }.peekable()));
+        let is_live = |flushing: &&PendingFlush| group.is_none_or(|group| !flushing.wiped.contains(&group));
+        for flushing in self.flushing.iter().rev().filter(is_live) {
+            let range = flushing.frozen.entries.range(&start);
+            sources.push(Source::Memory(MemtableCursor { range, dropped: &flushing.dropped }.peekable()));
         }
-        let walks = self.tables.of(&scan.from).iter().filter_map(|open| Walk::new(open, scan));
-        sources.extend(walks.map(Source::Table));
+        let table_cursors = self.tables.of(&scan.from).iter().filter_map(|open| TableCursor::new(open, scan));
+        sources.extend(table_cursors.map(Source::Table));
         sources
     }
 
@@ -207,17 +207,17 @@ impl Engine {
         let least = SPARE_BLOCKS << scan.rounds.min(DOUBLINGS_MAX);
         scan.rounds += 1;
         let share = shares(sources, bytes, scan);
-        let next = |walk: &Walk<'_>| 0..share(walk).max(least).min(RANGE_BLOCKS_MAX);
+        let next = |cursor: &TableCursor<'_>| 0..share(cursor).max(least).min(RANGE_BLOCKS_MAX);
         let missing = self.missing(sources, scan, next);
         scan.needs.extend(missing.iter().map(|(table, _, block)| (*table, *block)));
-        scan.ask(missing)
+        scan.request(missing)
     }
 
     /// The ranges to read ahead: as many blocks again, after those of the current page.
     fn ahead(&self, sources: &[Source<'_>], scan: &mut Scan) -> Vec<BlockRange> {
         let share = shares(sources, 0, scan);
-        let missing = self.missing(sources, scan, |walk| share(walk)..2 * share(walk));
-        scan.ask(missing)
+        let missing = self.missing(sources, scan, |cursor| share(cursor)..2 * share(cursor));
+        scan.request(missing)
     }
 
     /// The blocks that are neither held nor cached, within a range relative to the scan's position in each
@@ -226,17 +226,17 @@ impl Engine {
         &self,
         sources: &[Source<'_>],
         scan: &Scan,
-        blocks: impl Fn(&Walk<'_>) -> Range<usize>,
+        blocks: impl Fn(&TableCursor<'_>) -> Range<usize>,
     ) -> Vec<Missing> {
-        walks(sources).flat_map(|walk| walk.missing(blocks(walk), scan, &self.cache)).collect()
+        table_cursors(sources).flat_map(|cursor| cursor.missing(blocks(cursor), scan, &self.cache)).collect()
     }
 }
 
 /// Estimates how many blocks each SSTable contributes to the rest of a page that has `bytes` so far, in
 /// proportion to its remaining blocks.
-fn shares(sources: &[Source<'_>], bytes: usize, scan: &Scan) -> impl Fn(&Walk<'_>) -> usize + use<> {
-    let left = walks(sources).map(Walk::left).sum::<usize>().max(1);
-    let block_bytes = scan.held.average().unwrap_or_default().max(FILLED_BYTES);
+fn shares(sources: &[Source<'_>], bytes: usize, scan: &Scan) -> impl Fn(&TableCursor<'_>) -> usize + use<> {
+    let left = table_cursors(sources).map(TableCursor::left).sum::<usize>().max(1);
+    let block_bytes = scan.fetched.average().unwrap_or_default().max(FILLED_BYTES);
     let wanted = scan.bytes_max.saturating_sub(bytes).min(FETCH_BYTES_MAX).div_ceil(block_bytes);
-    move |walk| ((wanted * walk.left()).div_ceil(left) + SPARE_BLOCKS).min(RANGE_BLOCKS_MAX)
+    move |cursor| ((wanted * cursor.left()).div_ceil(left) + SPARE_BLOCKS).min(RANGE_BLOCKS_MAX)
 }

@@ -1,10 +1,10 @@
 //! Fills a scan page by merging memtables and SSTables in key order, keeping the newest state of each key.
 
 use super::scan::{Page, Scan};
-use super::scan_source::{Source, Stop};
+use super::scan_source::{PageError, Source};
 use crate::cache::Cache;
 use crate::store_key::StoreKey;
-use crate::table::block::StateIn;
+use crate::table::block::StateRef;
 use alloc::vec::Vec;
 use anser_machine::Lsn;
 use bytes::Bytes;
@@ -12,13 +12,13 @@ use core::cmp::Ordering;
 
 /// A page under construction: the concatenated keys, and each key's end offset and state.
 #[derive(Default)]
-struct Gathered {
+struct PageBuilder {
     keys: Vec<u8>,
     entries: Vec<(usize, Bytes)>,
     bytes: usize,
 }
 
-impl Gathered {
+impl PageBuilder {
     fn push(&mut self, key: &[u8], state: Bytes) {
         self.bytes += key.len() + state.len();
         self.keys.extend_from_slice(key);
@@ -26,7 +26,7 @@ impl Gathered {
     }
 
     fn last_key(&self) -> &[u8] {
-        let before = self.entries.len().checked_sub(2).and_then(|place| self.entries.get(place));
+        let before = self.entries.len().checked_sub(2).and_then(|index| self.entries.get(index));
         self.keys.get(before.map_or(0, |(end, _)| *end)..).unwrap_or_default()
     }
 
@@ -46,7 +46,7 @@ impl Gathered {
 struct Smallest<'a> {
     source: usize,
     key: &'a [u8],
-    state: StateIn<'a>,
+    state: StateRef<'a>,
     lsn: Option<Lsn>,
     /// Whether an older source is at the same key.
     is_shared: bool,
@@ -68,32 +68,32 @@ fn smallest<'a>(sources: &'a mut [Source<'_>]) -> Option<Smallest<'a>> {
 }
 
 /// Merges the sources until the page is full or the scan ends.
-pub(super) fn gather(sources: &mut [Source<'_>], scan: &Scan, cache: &Cache) -> Result<Page, Stop> {
+pub(super) fn fill_page(sources: &mut [Source<'_>], scan: &Scan, cache: &Cache) -> Result<Page, PageError> {
     for source in &mut *sources {
-        if let Source::Table(walk) = source {
-            walk.settle(scan, cache)?;
+        if let Source::Table(cursor) = source {
+            cursor.load(scan, cache)?;
         }
     }
-    let (mut page, mut gathered) = (Page::default(), Gathered::default());
+    let (mut page, mut builder) = (Page::default(), PageBuilder::default());
     while let Some(next) = smallest(sources).filter(|next| !scan.is_past(next.key)) {
-        let is_full = gathered.entries.len() >= scan.entries_max || gathered.bytes >= scan.bytes_max;
-        if is_full && !gathered.entries.is_empty() {
+        let is_full = builder.entries.len() >= scan.entries_max || builder.bytes >= scan.bytes_max;
+        if is_full && !builder.entries.is_empty() {
             page.more = true;
             break;
         }
-        gathered.push(next.key, next.state.share());
+        builder.push(next.key, next.state.share());
         page.lsn = page.lsn.max(next.lsn);
         let (source, is_shared) = (next.source, next.is_shared);
         // Only this source and older ones can be at the key.
-        for (place, other) in sources.iter_mut().enumerate().skip(source) {
+        for (index, other) in sources.iter_mut().enumerate().skip(source) {
             let has_it = |other: &mut Source<'_>| {
-                is_shared && other.peek().is_some_and(|(key, ..)| key == gathered.last_key())
+                is_shared && other.peek().is_some_and(|(key, ..)| key == builder.last_key())
             };
-            if place == source || has_it(other) {
-                other.advance(scan, cache).map_err(|stop| stop.after(gathered.bytes))?;
+            if index == source || has_it(other) {
+                other.advance(scan, cache).map_err(|stop| stop.after(builder.bytes))?;
             }
         }
     }
-    page.entries = gathered.into_entries();
+    page.entries = builder.into_entries();
     Ok(page)
 }

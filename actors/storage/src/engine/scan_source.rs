@@ -1,30 +1,30 @@
 //! The sources of a scan: cursors over memtables and SSTables that skip dropped trees.
 
-use super::Trees;
+use super::DropSet;
 use super::block_range::{Missing, RANGE_BLOCKS_MAX};
 use super::dropping::is_dropped;
 use super::scan::Scan;
-use super::tables::Open;
+use super::tables::OpenTable;
 use crate::cache::Cache;
-use crate::table::block::{Entries, StateIn};
-use anser_machine::{EntriesFrom, Headed, Lsn, Stored, TableId};
+use crate::table::block::{BlockCursor, StateRef};
+use anser_machine::{Lsn, MemtableIter, MemtableKey, Stored, TableId};
 use bytes::Bytes;
 use core::iter::Peekable;
 
 /// A cursor over a memtable or an SSTable.
 pub(super) enum Source<'a> {
-    Memory(Peekable<Remembered<'a>>),
-    Table(Walk<'a>),
+    Memory(Peekable<MemtableCursor<'a>>),
+    Table(TableCursor<'a>),
 }
 
 /// Iterates over a memtable, skipping trees dropped since it was frozen.
-pub(super) struct Remembered<'a> {
-    pub range: EntriesFrom<'a>,
-    pub dropped: &'a [Trees],
+pub(super) struct MemtableCursor<'a> {
+    pub range: MemtableIter<'a>,
+    pub dropped: &'a [DropSet],
 }
 
-impl<'a> Iterator for Remembered<'a> {
-    type Item = (&'a Headed, &'a Stored);
+impl<'a> Iterator for MemtableCursor<'a> {
+    type Item = (&'a MemtableKey, &'a Stored);
 
     fn next(&mut self) -> Option<Self::Item> {
         let dropped = self.dropped;
@@ -33,68 +33,75 @@ impl<'a> Iterator for Remembered<'a> {
 }
 
 /// A cursor over one SSTable.
-pub(super) struct Walk<'a> {
-    open: &'a Open,
+pub(super) struct TableCursor<'a> {
+    open: &'a OpenTable,
     /// Inclusive lower bound of the keys.
     from: Bytes,
-    place: usize,
+    position: usize,
     /// Index position after the last block in the scan's range.
     end: usize,
-    entries: Option<Entries>,
+    entries: Option<BlockCursor>,
 }
 
 /// The reason why a page could not be completed.
-pub(super) enum Stop {
+pub(super) enum PageError {
     /// A block is missing; the page had `bytes` so far.
     Missing { bytes: usize },
     /// This block is malformed.
-    Bad(TableId, u32),
+    Malformed(TableId, u32),
 }
 
-impl Stop {
+impl PageError {
     /// Records the size of the page so far.
-    pub fn after(self, bytes: usize) -> Stop {
+    pub fn after(self, bytes: usize) -> PageError {
         match self {
-            Stop::Missing { .. } => Stop::Missing { bytes },
-            Stop::Bad(..) => self,
+            PageError::Missing { .. } => PageError::Missing { bytes },
+            PageError::Malformed(..) => self,
         }
     }
 }
 
-impl<'a> Walk<'a> {
+impl<'a> TableCursor<'a> {
     /// A cursor over the scan's range; `None` if the SSTable has no block in it.
-    pub fn new(open: &'a Open, scan: &Scan) -> Option<Walk<'a>> {
-        let place = open.table.place_from(&scan.from)?;
-        let end = scan.to.as_ref().map_or(open.table.block_count(), |to| open.table.place_behind(to));
-        (place < end).then_some(Walk { open, from: scan.from.clone(), place, end, entries: None })
+    pub fn new(open: &'a OpenTable, scan: &Scan) -> Option<TableCursor<'a>> {
+        let position = open.table.position_from(&scan.from)?;
+        let end = scan.to.as_ref().map_or(open.table.block_count(), |to| open.table.position_after(to));
+        (position < end).then_some(TableCursor {
+            open,
+            from: scan.from.clone(),
+            position,
+            end,
+            entries: None,
+        })
     }
 
-    fn block_at(&self, place: usize) -> Option<u32> {
-        if place < self.end { self.open.table.block_at(place) } else { None }
+    fn block_at(&self, position: usize) -> Option<u32> {
+        if position < self.end { self.open.table.block_at(position) } else { None }
     }
 
     /// Whether the cursor is at a visible entry. If not, moves past the finished block or dropped tree.
-    fn stands(&mut self) -> bool {
+    fn is_at_entry(&mut self) -> bool {
         let Some(entries) = &self.entries else { return false };
         let Some((key, _)) = entries.entry() else {
             self.entries = None;
-            self.place += 1;
+            self.position += 1;
             return false;
         };
-        let Some(end) = self.open.void.end_of(key) else { return true };
-        self.place = self.open.table.place_from(&end).unwrap_or(self.end);
+        let Some(end) = self.open.hidden.end_of(key) else { return true };
+        self.position = self.open.table.position_from(&end).unwrap_or(self.end);
         (self.from, self.entries) = (end.into(), None);
         false
     }
 
     /// Loads blocks until the cursor is at a visible entry or at its end.
-    pub fn settle(&mut self, scan: &Scan, cache: &Cache) -> Result<(), Stop> {
+    pub fn load(&mut self, scan: &Scan, cache: &Cache) -> Result<(), PageError> {
         let id = self.open.table.id();
-        while !self.stands() {
-            let Some(block) = self.block_at(self.place) else { return Ok(()) };
-            let held = scan.held.get(id, block).or_else(|| cache.peek(id, block));
-            let content = held.ok_or(Stop::Missing { bytes: 0 })?.clone();
-            let entries = Entries::from(content, &self.from).map_err(|_| Stop::Bad(id, block))?;
+        while !self.is_at_entry() {
+            let Some(block) = self.block_at(self.position) else { return Ok(()) };
+            let fetched = scan.fetched.get(id, block).or_else(|| cache.peek(id, block));
+            let content = fetched.ok_or(PageError::Missing { bytes: 0 })?.clone();
+            let entries =
+                BlockCursor::from(content, &self.from).map_err(|_| PageError::Malformed(id, block))?;
             self.entries = Some(entries);
         }
         Ok(())
@@ -102,15 +109,15 @@ impl<'a> Walk<'a> {
 
     /// The number of remaining blocks, including the current one.
     pub fn left(&self) -> usize {
-        self.end.saturating_sub(self.place)
+        self.end.saturating_sub(self.position)
     }
 
     /// The blocks that the next two pages may need. Includes the previous block, because the index cannot
     /// show that a page ended with a block's last key.
     pub fn next_blocks(&self) -> impl Iterator<Item = (TableId, u32)> {
-        (self.place.saturating_sub(1)..self.end)
+        (self.position.saturating_sub(1)..self.end)
             .take(1 + 2 * RANGE_BLOCKS_MAX)
-            .filter_map(|place| Some((self.open.table.id(), self.open.table.block_at(place)?)))
+            .filter_map(|position| Some((self.open.table.id(), self.open.table.block_at(position)?)))
     }
 
     /// The blocks in `ahead`, relative to the cursor, that are neither held nor cached.
@@ -122,38 +129,39 @@ impl<'a> Walk<'a> {
     ) -> impl Iterator<Item = Missing> {
         let id = self.open.table.id();
         let block = move |ahead: usize| {
-            let place = self.place.saturating_add(ahead);
-            Some((id, place, self.block_at(place)?))
+            let position = self.position.saturating_add(ahead);
+            Some((id, position, self.block_at(position)?))
         };
-        let is_here = move |block: u32| scan.held.get(id, block).is_some() || cache.peek(id, block).is_some();
+        let is_here =
+            move |block: u32| scan.fetched.get(id, block).is_some() || cache.peek(id, block).is_some();
         ahead.map_while(block).filter(move |(.., block)| !is_here(*block))
     }
 }
 
 impl Source<'_> {
     /// The current key and state, with the LSN for a memtable entry.
-    pub fn peek(&mut self) -> Option<(&[u8], StateIn<'_>, Option<Lsn>)> {
+    pub fn peek(&mut self) -> Option<(&[u8], StateRef<'_>, Option<Lsn>)> {
         match self {
             Source::Memory(range) => range.peek().map(|(key, stored)| {
-                (key.as_bytes().as_ref(), StateIn::whole(&stored.state), Some(stored.lsn))
+                (key.as_bytes().as_ref(), StateRef::whole(&stored.state), Some(stored.lsn))
             }),
-            Source::Table(walk) => walk.entries.as_ref()?.entry().map(|(key, state)| (key, state, None)),
+            Source::Table(cursor) => cursor.entries.as_ref()?.entry().map(|(key, state)| (key, state, None)),
         }
     }
 
     /// Moves to the next entry.
-    pub fn advance(&mut self, scan: &Scan, cache: &Cache) -> Result<(), Stop> {
+    pub fn advance(&mut self, scan: &Scan, cache: &Cache) -> Result<(), PageError> {
         match self {
             Source::Memory(range) => {
                 range.next();
             }
-            Source::Table(walk) => {
-                let id = walk.open.table.id();
-                let block = walk.open.table.block_at(walk.place).unwrap_or_default();
-                if let Some(entries) = &mut walk.entries {
-                    entries.advance().map_err(|_| Stop::Bad(id, block))?;
+            Source::Table(cursor) => {
+                let id = cursor.open.table.id();
+                let block = cursor.open.table.block_at(cursor.position).unwrap_or_default();
+                if let Some(entries) = &mut cursor.entries {
+                    entries.advance().map_err(|_| PageError::Malformed(id, block))?;
                 }
-                walk.settle(scan, cache)?;
+                cursor.load(scan, cache)?;
             }
         }
         Ok(())
@@ -161,9 +169,9 @@ impl Source<'_> {
 }
 
 /// The SSTable cursors among the sources.
-pub(super) fn walks<'a, 'b>(sources: &'b [Source<'a>]) -> impl Iterator<Item = &'b Walk<'a>> {
+pub(super) fn table_cursors<'a, 'b>(sources: &'b [Source<'a>]) -> impl Iterator<Item = &'b TableCursor<'a>> {
     sources.iter().filter_map(|source| match source {
         Source::Memory(_) => None,
-        Source::Table(walk) => Some(walk),
+        Source::Table(cursor) => Some(cursor),
     })
 }

@@ -1,7 +1,7 @@
 //! The open SSTables of one shard, by partition group and newest first.
 
-use crate::dropped_trees::VoidTrees;
-use crate::merkle_deltas::{Leaves, behind, count, is_too_coarse, prefix_of};
+use crate::dropped_trees::DroppedTrees;
+use crate::merkle_deltas::{MerkleDeltas, count, end_of_tree, is_too_coarse, prefix_of};
 use crate::store_key::{group_of, group_of_key};
 use crate::table::{BadTable, Table};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -13,57 +13,57 @@ use bytes::Bytes;
 
 /// An SSTable's in-memory metadata and statistics.
 #[derive(Debug)]
-pub(super) struct Open {
+pub(super) struct OpenTable {
     pub table: Table,
     /// Its statistics. `coarse` is not kept here, since it depends on the other SSTables of the group.
     summary: TableSummary,
     /// For each Merkle tree that it changes: the depth of the delta and the change in key count.
     trees: Vec<(TreeId, u8, i64)>,
     /// Its deltas that are finer than their trees.
-    pub leaves: Leaves,
+    pub deltas: MerkleDeltas,
     /// Its dropped trees.
-    pub void: VoidTrees,
+    pub hidden: DroppedTrees,
 }
 
 /// An SSTable with dropped trees in this many keyspaces counts as entirely dropped. That forces a rewrite,
 /// and bounds the memory used to track them.
-const VOID_KEYSPACES_MAX: usize = 64;
+const DROPPED_KEYSPACES_MAX: usize = 64;
 /// A tree's first and last block, which it may share with other trees.
 const SHARED_BLOCKS: usize = 2;
 
-impl Open {
+impl OpenTable {
     /// Hides trees of this SSTable's group, and updates the estimate of dropped bytes.
     fn drop_trees(&mut self, trees: impl Iterator<Item = TreeId>) {
         let all = self.table.block_count().max(1);
         let mut blocks: usize = 0;
         for tree in trees {
-            if self.void.has(tree) {
+            if self.hidden.has(tree) {
                 continue;
             }
-            let within = self.table.blocks_between(&prefix_of(tree), &behind(tree));
+            let within = self.table.blocks_between(&prefix_of(tree), &end_of_tree(tree));
             // Without a delta the tree has few keys here, perhaps only a placeholder (`compaction/merge.rs`).
-            let is_told = self.trees.iter().any(|(told, ..)| *told == tree);
-            blocks += if is_told { within } else { within.saturating_sub(SHARED_BLOCKS) };
+            let has_delta = self.trees.iter().any(|(changed, ..)| *changed == tree);
+            blocks += if has_delta { within } else { within.saturating_sub(SHARED_BLOCKS) };
             // A pruned SSTable may have a delta for a tree without any of its keys.
-            if within > 0 || is_told {
-                self.void.add(tree);
+            if within > 0 || has_delta {
+                self.hidden.add(tree);
             }
         }
-        if self.void.is_empty() {
+        if self.hidden.is_empty() {
             return;
         }
-        self.trees.retain(|(tree, ..)| !self.void.has(*tree));
-        self.leaves.retain(|tree, _| !self.void.has(tree));
+        self.trees.retain(|(tree, ..)| !self.hidden.has(*tree));
+        self.deltas.retain(|tree, _| !self.hidden.has(tree));
         let TableSummary { bytes, dropped, .. } = &mut self.summary;
         *dropped = dropped.saturating_add(*bytes / wide(all) * wide(blocks)).min(*bytes);
-        if self.void.keyspaces() >= VOID_KEYSPACES_MAX {
+        if self.hidden.keyspaces() >= DROPPED_KEYSPACES_MAX {
             *dropped = *bytes;
         }
     }
 
     /// The index position and number of the block that would contain a key, unless the key is dropped.
-    pub fn place_of(&self, key: &[u8]) -> Option<(usize, u32)> {
-        if self.void.hide(key) { None } else { self.table.place_of(key) }
+    pub fn locate(&self, key: &[u8]) -> Option<(usize, u32)> {
+        if self.hidden.hides(key) { None } else { self.table.locate(key) }
     }
 }
 
@@ -74,7 +74,7 @@ fn wide(count: usize) -> u64 {
 /// A shard's SSTables.
 #[derive(Debug, Default)]
 pub(super) struct Tables {
-    groups: BTreeMap<Group, Vec<Open>>,
+    groups: BTreeMap<Group, Vec<OpenTable>>,
 }
 
 impl Tables {
@@ -87,19 +87,19 @@ impl Tables {
         dropped: impl Fn(Group) -> Vec<TreeId>,
     ) -> Result<(), BadTable> {
         let open = |stored: StoredTable| {
-            let StoredTable { id, group, age, bytes, held, voids, pruned, dropped: void, meta } = stored;
+            let StoredTable { id, group, age, bytes, held, voids, pruned, dropped: hidden, meta } = stored;
             let mut table = Table::open(id, meta)?;
-            let leaves = table.take_leaves();
+            let deltas = table.take_deltas();
             let tree = |(id, delta): (TreeId, &Delta)| (id, delta.depth(), delta.total().keys);
-            let trees = leaves.iter().map(tree).collect();
+            let trees = deltas.iter().map(tree).collect();
             let summary =
                 TableSummary { id, group, age, bytes, held, voids, pruned, dropped: 0, coarse: false };
-            let mut open = Open { table, summary, trees, leaves, void: VoidTrees::default() };
-            let void = VoidTrees::of(void);
-            open.drop_trees(void.iter(group).chain(dropped(group)));
+            let mut open = OpenTable { table, summary, trees, deltas, hidden: DroppedTrees::default() };
+            let hidden = DroppedTrees::of(hidden);
+            open.drop_trees(hidden.iter(group).chain(dropped(group)));
             Ok((group, open))
         };
-        let added: Vec<(Group, Open)> = added.into_iter().map(open).collect::<Result<_, _>>()?;
+        let added: Vec<(Group, OpenTable)> = added.into_iter().map(open).collect::<Result<_, _>>()?;
         if !removed.is_empty() {
             for tables in self.groups.values_mut() {
                 tables.retain(|open| !removed.contains(&open.table.id()));
@@ -133,20 +133,20 @@ impl Tables {
 
     /// The partition group of an SSTable.
     pub fn group_of(&self, table: TableId) -> Option<Group> {
-        let holds = |tables: &Vec<Open>| tables.iter().any(|open| open.table.id() == table);
+        let holds = |tables: &Vec<OpenTable>| tables.iter().any(|open| open.table.id() == table);
         self.groups.iter().find(|(_, tables)| holds(tables)).map(|(group, _)| *group)
     }
 
     /// The SSTables of a key's group, newest first.
-    pub fn of(&self, key: &[u8]) -> &[Open] {
+    pub fn of(&self, key: &[u8]) -> &[OpenTable] {
         group_of_key(key).and_then(|group| self.groups.get(&group)).map_or(&[], Vec::as_slice)
     }
 
-    fn in_group(&self, group: Group) -> &[Open] {
+    fn in_group(&self, group: Group) -> &[OpenTable] {
         self.groups.get(&group).map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn in_group_mut(&mut self, group: Group) -> &mut [Open] {
+    pub(super) fn in_group_mut(&mut self, group: Group) -> &mut [OpenTable] {
         self.groups.get_mut(&group).map_or(&mut [], Vec::as_mut_slice)
     }
 
@@ -167,20 +167,20 @@ impl Tables {
 
     /// The greatest depth that all SSTable deltas of a tree support.
     pub fn depth_of(&self, id: TreeId) -> u8 {
-        let told = self.in_group(group_of(id.partition)).iter().flat_map(|open| &open.trees);
-        told.filter(|(other, ..)| *other == id).map(|(_, depth, _)| *depth).min().unwrap_or(DEPTH_MAX)
+        let changed = self.in_group(group_of(id.partition)).iter().flat_map(|open| &open.trees);
+        changed.filter(|(other, ..)| *other == id).map(|(_, depth, _)| *depth).min().unwrap_or(DEPTH_MAX)
     }
 
     /// Applies the retained deltas to a tree. These are all of its deltas if the tree is deeper than before.
     pub fn add_to(&self, id: TreeId, tree: &mut Tree) {
-        for delta in self.in_group(group_of(id.partition)).iter().filter_map(|open| open.leaves.of(id)) {
+        for delta in self.in_group(group_of(id.partition)).iter().filter_map(|open| open.deltas.of(id)) {
             tree.apply(delta);
         }
     }
 
     /// The memory used by retained deltas.
     pub fn leaf_bytes(&self) -> usize {
-        self.groups.values().flatten().map(|open| open.leaves.bytes()).sum()
+        self.groups.values().flatten().map(|open| open.deltas.bytes()).sum()
     }
 
     /// The memory used by indexes and Bloom filters.
@@ -199,13 +199,13 @@ impl Tables {
 
     /// The statistics from which compactions are chosen.
     pub fn summaries(&self) -> Arc<[TableSummary]> {
-        let of_group = |(group, tables): (&Group, &Vec<Open>)| -> Vec<TableSummary> {
+        let of_group = |(group, tables): (&Group, &Vec<OpenTable>)| -> Vec<TableSummary> {
             let keys = self.keys_of(*group);
             let coarse = |(id, depth, _): &(TreeId, u8, i64)| {
                 is_too_coarse(*depth, count(keys.get(id).copied().unwrap_or_default()))
             };
             let summary =
-                |open: &Open| TableSummary { coarse: open.trees.iter().any(coarse), ..open.summary };
+                |open: &OpenTable| TableSummary { coarse: open.trees.iter().any(coarse), ..open.summary };
             tables.iter().map(summary).collect()
         };
         self.groups.iter().flat_map(of_group).collect()

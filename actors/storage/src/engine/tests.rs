@@ -132,7 +132,7 @@ fn counts(key: &StoreKey, state: Option<&Bytes>) -> Fingerprint {
     state.map_or(Fingerprint::NONE, |state| fingerprint_of(key.as_bytes(), state).unwrap())
 }
 
-fn voided(key: &StoreKey, state: Option<&Bytes>) -> Voided {
+fn superseded(key: &StoreKey, state: Option<&Bytes>) -> Voided {
     Voided::of(state.map_or(&[], |state| state), counts(key, state))
 }
 
@@ -140,7 +140,7 @@ fn voided(key: &StoreKey, state: Option<&Bytes>) -> Voided {
 fn put(engine: &mut Engine, number: u16, state: Bytes, lsn: u64) {
     let key = key(number);
     let before = engine.remembered(&key).map(|(state, _)| state);
-    let replaces = voided(&key, before.as_ref());
+    let replaces = superseded(&key, before.as_ref());
     let new = counts(&key, Some(&state));
     engine.insert(&key, state, new, Lsn(lsn), replaces);
 }
@@ -241,7 +241,7 @@ impl Model {
         }
         let lsn = Lsn(self.store.log.len() as u64 + 1);
         let (key, state) = (key(number), state(number, length));
-        let replaces = voided(&key, self.map.get(&number));
+        let replaces = superseded(&key, self.map.get(&number));
         let encoded = record::encode(&key, &state, replaces);
         self.store.log.push(LogRecord { lsn, bytes: encoded.bytes });
         self.engine.insert(&key, encoded.state, counts(&key, Some(&state)), lsn, replaces);

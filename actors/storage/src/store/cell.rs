@@ -49,7 +49,7 @@ struct Head {
 }
 
 /// Name of shard 0's replica slot. The other shards' slots follow it.
-const FIRST_COPIES: u8 = 16;
+const FIRST_REPLICA_SLOT: u8 = 16;
 
 impl Cell {
     /// The cell of a slot. `shard` applies only to the replica slot; the other slots belong to the node.
@@ -58,7 +58,7 @@ impl Cell {
             SlotName::Ring => 1,
             SlotName::Incarnation => 2,
             SlotName::Peers => 3,
-            SlotName::Copies => FIRST_COPIES.saturating_add(u8::try_from(shard).unwrap_or(u8::MAX)),
+            SlotName::Copies => FIRST_REPLICA_SLOT.saturating_add(u8::try_from(shard).unwrap_or(u8::MAX)),
         };
         Cell { tree: TreeName::Slots, name }
     }
@@ -141,8 +141,8 @@ impl Cell {
         key
     }
 
-    fn damaged(self, what: &str) -> StoreError {
-        StoreError::Damaged(format!("cell {} of {}: {what}", self.name, self.tree))
+    fn damaged(self, problem: &str) -> StoreError {
+        StoreError::Damaged(format!("cell {} of {}: {problem}", self.name, self.tree))
     }
 }
 

@@ -33,7 +33,7 @@ use merkle::{Change, Replaced};
 
 /// The location of corruption in a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     /// The manifest.
     Manifest,
     /// One slot, by its cell name.
@@ -55,7 +55,7 @@ pub enum Place {
         shard: u32,
     },
     /// The Merkle trees of a partition group.
-    Leaves {
+    MerkleDeltas {
         /// The shard that owns them.
         shard: u32,
         /// The partition group.
@@ -72,20 +72,24 @@ pub enum Place {
     },
 }
 
-impl Place {
+impl Location {
     /// The consequence of corruption at this location, for the operator.
     pub fn meaning(self) -> &'static str {
         match self {
-            Place::Manifest | Place::Slot(_) | Place::Slots | Place::Segment(_) | Place::Log { .. } => {
+            Location::Manifest
+            | Location::Slot(_)
+            | Location::Slots
+            | Location::Segment(_)
+            | Location::Log { .. } => {
                 "acknowledged writes may be missing; at its next start the node quarantines the directory \
                  and rebuilds from other replicas"
             }
-            Place::Table { .. } => {
+            Location::Table { .. } => {
                 "none of its keys can be read; the node drops the partition group and rebuilds it \
                  from other replicas"
             }
-            Place::Leaves { .. } => "anti-entropy may miss differences or report false ones",
-            Place::Block { .. } => {
+            Location::MerkleDeltas { .. } => "anti-entropy may miss differences or report false ones",
+            Location::Block { .. } => {
                 "its keys cannot be read from this replica; when a read or compaction reaches the block, \
                  the node drops the partition group and rebuilds it from other replicas"
             }
@@ -93,19 +97,19 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Manifest => f.write_str("the manifest"),
-            Place::Slot(name) => write!(f, "slot {name}"),
-            Place::Slots => f.write_str("the slots"),
-            Place::Segment(segment) => write!(f, "commit log segment {segment}"),
-            Place::Log { shard } => write!(f, "the commit log of shard {shard}"),
-            Place::Table { table, shard } => write!(f, "SSTable {table} of shard {shard}"),
-            Place::Leaves { shard, group } => {
+            Location::Manifest => f.write_str("the manifest"),
+            Location::Slot(name) => write!(f, "slot {name}"),
+            Location::Slots => f.write_str("the slots"),
+            Location::Segment(segment) => write!(f, "commit log segment {segment}"),
+            Location::Log { shard } => write!(f, "the commit log of shard {shard}"),
+            Location::Table { table, shard } => write!(f, "SSTable {table} of shard {shard}"),
+            Location::MerkleDeltas { shard, group } => {
                 write!(f, "the Merkle trees of partition group {group} of shard {shard}")
             }
-            Place::Block { table, shard, block } => {
+            Location::Block { table, shard, block } => {
                 write!(f, "SSTable {table} of shard {shard}, block {block}")
             }
         }
@@ -178,18 +182,18 @@ pub enum Finding {
     /// Corruption was found.
     Damage {
         /// The location.
-        place: Place,
+        place: Location,
         /// A description of the problem.
         what: String,
     },
 }
 
 /// Receives the findings of a check.
-pub type Tell<'a> = dyn FnMut(Finding) + 'a;
+pub type Reporter<'a> = dyn FnMut(Finding) + 'a;
 
 /// Verifies a store with the given number of shards, and reports findings as it proceeds.
-pub fn check(trees: &impl TreeStore, shards: u32, tell: &mut Tell<'_>) {
-    let stored = Manifest::CELL.read(trees).map_err(what_of);
+pub fn check(trees: &impl TreeStore, shards: u32, report: &mut Reporter<'_>) {
+    let stored = Manifest::CELL.read(trees).map_err(message_of);
     let decoded = stored.and_then(|stored| {
         let stored = stored.ok_or_else(|| "it is missing".to_string())?;
         let manifest = Manifest::decode(&stored).map_err(|error| error.to_string())?;
@@ -197,28 +201,30 @@ pub fn check(trees: &impl TreeStore, shards: u32, tell: &mut Tell<'_>) {
     });
     let manifest = match decoded {
         Ok((manifest, bytes)) => {
-            tell(Finding::Manifest(manifest.clone(), bytes));
+            report(Finding::Manifest(manifest.clone(), bytes));
             manifest
         }
-        Err(what) => return tell(Finding::Damage { place: Place::Manifest, what }),
+        Err(what) => return report(Finding::Damage { place: Location::Manifest, what }),
     };
     match trees.names() {
-        Ok(names) => tell(Finding::Void(count(names.iter().filter(|name| !manifest.lists(**name)).count()))),
-        Err(error) => tell(Finding::Damage { place: Place::Manifest, what: what_of(error) }),
+        Ok(names) => {
+            report(Finding::Void(count(names.iter().filter(|name| !manifest.lists(**name)).count())))
+        }
+        Err(error) => report(Finding::Damage { place: Location::Manifest, what: message_of(error) }),
     }
-    slots(trees, tell);
-    let replaced = logs(trees, &manifest, shards, tell);
+    slots(trees, report);
+    let replaced = logs(trees, &manifest, shards, report);
     for entry in &manifest.tables {
         if entry.shard >= shards {
-            let place = Place::Table { table: entry.id, shard: entry.shard };
-            tell(Finding::Damage { place, what: format!("the store has only {shards} shards") });
+            let place = Location::Table { table: entry.id, shard: entry.shard };
+            report(Finding::Damage { place, what: format!("the store has only {shards} shards") });
         }
-        table::check(trees, &manifest, entry, tell);
+        table::check(trees, &manifest, entry, report);
     }
-    merkle::check(trees, &manifest, &replaced, tell);
+    merkle::check(trees, &manifest, &replaced, report);
 }
 
-fn what_of(error: StoreError) -> String {
+fn message_of(error: StoreError) -> String {
     match error {
         StoreError::Failed(what) | StoreError::Unreadable(what) | StoreError::Damaged(what) => what,
     }
@@ -228,7 +234,7 @@ fn count(count: usize) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX)
 }
 
-fn slots(trees: &impl TreeStore, tell: &mut Tell<'_>) {
+fn slots(trees: &impl TreeStore, report: &mut Reporter<'_>) {
     let mut names = Vec::new();
     let walked = trees.walk(TreeName::Slots, &mut |key, _| {
         if let [name] = key {
@@ -237,14 +243,14 @@ fn slots(trees: &impl TreeStore, tell: &mut Tell<'_>) {
         ControlFlow::Continue(())
     });
     if let Err(error) = walked {
-        tell(Finding::Damage { place: Place::Slots, what: what_of(error) });
+        report(Finding::Damage { place: Location::Slots, what: message_of(error) });
     }
     for name in names {
         match (Cell { tree: TreeName::Slots, name }).read(trees) {
             Ok(content) => {
-                tell(Finding::Slot { name, bytes: content.map_or(0, |content| count(content.len())) });
+                report(Finding::Slot { name, bytes: content.map_or(0, |content| count(content.len())) });
             }
-            Err(error) => tell(Finding::Damage { place: Place::Slot(name), what: what_of(error) }),
+            Err(error) => report(Finding::Damage { place: Location::Slot(name), what: message_of(error) }),
         }
     }
 }
@@ -254,30 +260,30 @@ type Positions = BTreeMap<u32, BTreeMap<Lsn, Option<Change>>>;
 
 /// Verifies all segments, and that no shard's LSNs have gaps. Returns the fingerprints that the unflushed
 /// records claim to replace.
-fn logs(trees: &impl TreeStore, manifest: &Manifest, shards: u32, tell: &mut Tell<'_>) -> Replaced {
+fn logs(trees: &impl TreeStore, manifest: &Manifest, shards: u32, report: &mut Reporter<'_>) -> Replaced {
     let mut positions = Positions::new();
-    let mut whole = true;
+    let mut intact = true;
     for segment in manifest.segments.iter().copied() {
         match segment_of(trees, manifest, segment, shards, &mut positions) {
-            Ok(seen) => tell(Finding::Segment(seen)),
+            Ok(seen) => report(Finding::Segment(seen)),
             Err(what) => {
-                whole = false;
-                tell(Finding::Damage { place: Place::Segment(segment), what });
+                intact = false;
+                report(Finding::Damage { place: Location::Segment(segment), what });
             }
         }
     }
     // An unreadable segment implies gaps, and is already reported.
-    for (shard, positions) in positions.iter().filter(|_| whole) {
+    for (shard, positions) in positions.iter().filter(|_| intact) {
         let expected = (manifest.flushed(*shard).0..).skip(1);
         let positions = positions.keys();
         if let Some((expected, _)) = expected.zip(positions).find(|(expected, found)| *expected != found.0) {
             let what = format!("the record at LSN {expected} is missing, but later ones exist");
-            tell(Finding::Damage { place: Place::Log { shard: *shard }, what });
+            report(Finding::Damage { place: Location::Log { shard: *shard }, what });
         }
     }
     let mut replaced = Replaced::default();
-    for (shard, changes) in positions.into_iter().filter(|_| whole) {
-        changes.into_values().flatten().for_each(|change| replaced.follow(shard, change, tell));
+    for (shard, changes) in positions.into_iter().filter(|_| intact) {
+        changes.into_values().flatten().for_each(|change| replaced.follow(shard, change, report));
     }
     replaced
 }
@@ -289,7 +295,7 @@ fn segment_of(
     shards: u32,
     positions: &mut Positions,
 ) -> Result<SegmentSeen, String> {
-    if !trees.names().map_err(what_of)?.contains(&TreeName::Log(segment)) {
+    if !trees.names().map_err(message_of)?.contains(&TreeName::Log(segment)) {
         return Err("it is missing".into());
     }
     let mut seen = SegmentSeen { segment, ..SegmentSeen::default() };
@@ -318,7 +324,7 @@ fn segment_of(
             }
         }
     });
-    let log::Replayed { bytes, pieces, torn, last: _ } = replayed.map_err(what_of)?;
+    let log::Replayed { bytes, pieces, torn, last: _ } = replayed.map_err(message_of)?;
     (seen.bytes, seen.pieces, seen.torn) = (bytes, pieces, torn);
     first_wrong.map_or(Ok(seen), Err)
 }

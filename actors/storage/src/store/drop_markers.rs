@@ -5,7 +5,7 @@
 //! The marker is removed with the last such SSTable and log record.
 //!
 //! Invariant: a tree is in at most one marker of its shard, the newest, so markers never outnumber trees.
-//! Dropping an entire keyspace takes a few bytes, because evenly spaced partitions form one [`Run`].
+//! Dropping an entire keyspace takes a few bytes, because evenly spaced partitions form one [`Stride`].
 
 use super::manifest::{Manifest, TableEntry};
 use crate::record;
@@ -19,19 +19,19 @@ use serde::{Deserialize, Serialize};
 
 /// An arithmetic sequence of partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Run {
+struct Stride {
     first: u16,
     step: u16,
     count: u16,
 }
 
-impl Run {
-    fn of(partition: u16) -> Run {
-        Run { first: partition, step: 1, count: 1 }
+impl Stride {
+    fn of(partition: u16) -> Stride {
+        Stride { first: partition, step: 1, count: 1 }
     }
 
     /// Appends a greater partition if it continues the sequence, and returns whether it did.
-    fn takes(&mut self, partition: u16) -> bool {
+    fn try_push(&mut self, partition: u16) -> bool {
         let step = partition.saturating_sub(self.last());
         if self.count > 1 && step != self.step {
             return false;
@@ -51,22 +51,22 @@ impl Run {
     }
 
     fn partitions(self) -> impl Iterator<Item = u16> {
-        (0..self.count).map(move |place| self.first.saturating_add(self.step.saturating_mul(place)))
+        (0..self.count).map(move |index| self.first.saturating_add(self.step.saturating_mul(index)))
     }
 }
 
 /// A compact set of Merkle trees.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TreeSet(BTreeMap<KeyspaceId, Vec<Run>>);
+pub struct TreeSet(BTreeMap<KeyspaceId, Vec<Stride>>);
 
 impl TreeSet {
     /// Builds a set from trees in ascending order.
     fn of(trees: impl IntoIterator<Item = TreeId>) -> TreeSet {
         let mut set = TreeSet::default();
         for TreeId { partition, keyspace } in trees {
-            let runs = set.0.entry(keyspace).or_default();
-            if !runs.last_mut().is_some_and(|run| run.takes(partition.0)) {
-                runs.push(Run::of(partition.0));
+            let strides = set.0.entry(keyspace).or_default();
+            if !strides.last_mut().is_some_and(|stride| stride.try_push(partition.0)) {
+                strides.push(Stride::of(partition.0));
             }
         }
         set
@@ -74,7 +74,9 @@ impl TreeSet {
 
     /// Whether the set contains a tree.
     pub fn has(&self, tree: TreeId) -> bool {
-        self.0.get(&tree.keyspace).is_some_and(|runs| runs.iter().any(|run| run.has(tree.partition.0)))
+        self.0
+            .get(&tree.keyspace)
+            .is_some_and(|strides| strides.iter().any(|stride| stride.has(tree.partition.0)))
     }
 
     /// Iterates over the trees, by keyspace and then partition.
@@ -82,8 +84,8 @@ impl TreeSet {
         let tree = |keyspace: KeyspaceId| {
             move |partition: u16| TreeId { partition: PartitionId(partition), keyspace }
         };
-        self.0.iter().flat_map(move |(keyspace, runs)| {
-            runs.iter().flat_map(|run| run.partitions()).map(tree(*keyspace))
+        self.0.iter().flat_map(move |(keyspace, strides)| {
+            strides.iter().flat_map(|stride| stride.partitions()).map(tree(*keyspace))
         })
     }
 
@@ -96,7 +98,7 @@ impl TreeSet {
 
 /// A drop marker: the trees of one drop request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Dropped {
+pub struct DropMarker {
     /// The shard that dropped the trees.
     pub shard: u32,
     /// The trees are obsolete in SSTables with a lower ID.
@@ -110,7 +112,7 @@ pub struct Dropped {
 /// The drop markers of a manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drops {
-    marks: Vec<Dropped>,
+    marks: Vec<DropMarker>,
     /// For each compaction output, the marker number up to which it omits dropped data.
     clear: BTreeMap<u64, u64>,
 }
@@ -122,7 +124,7 @@ impl Drops {
     }
 
     /// The markers, oldest first.
-    pub fn marks(&self) -> &[Dropped] {
+    pub fn marks(&self) -> &[DropMarker] {
         &self.marks
     }
 
@@ -145,20 +147,21 @@ impl Manifest {
         is_log_done: bool,
     ) {
         self.next_table = self.next_table.max(number.0.saturating_add(1));
-        for mark in self.drops.marks.iter_mut().filter(|mark| mark.shard == shard) {
-            if trees.iter().any(|tree| mark.trees.has(*tree)) {
-                mark.trees = mark.trees.without(trees);
+        for marker in self.drops.marks.iter_mut().filter(|marker| marker.shard == shard) {
+            if trees.iter().any(|tree| marker.trees.has(*tree)) {
+                marker.trees = marker.trees.without(trees);
             }
         }
         let dropped = TreeSet::of(trees.iter().copied());
-        self.drops.marks.push(Dropped { shard, number: number.0, through: through.0, trees: dropped });
+        self.drops.marks.push(DropMarker { shard, number: number.0, through: through.0, trees: dropped });
         let flushed = if is_log_done { through } else { Lsn(0) };
         self.install(shard, [], flushed);
     }
 
     /// The number of a shard's newest marker. A compaction that starts now applies all markers up to it.
     pub(crate) fn newest_drop(&self, shard: u32) -> u64 {
-        let numbers = self.drops.marks.iter().filter(|mark| mark.shard == shard).map(|mark| mark.number);
+        let numbers =
+            self.drops.marks.iter().filter(|marker| marker.shard == shard).map(|marker| marker.number);
         numbers.max().unwrap_or_default()
     }
 
@@ -173,9 +176,10 @@ impl Manifest {
     pub fn dropped_in(&self, table: &TableEntry) -> GroupTrees {
         let mut dropped = GroupTrees::new();
         let clear = self.drops.clear_through(table);
-        let marks = self.drops.marks.iter().filter(|mark| mark.shard == table.shard && mark.number > clear);
-        for (keyspace, runs) in marks.flat_map(|mark| &mark.trees.0) {
-            let has = |partition: &PartitionId| runs.iter().any(|run| run.has(partition.0));
+        let marks =
+            self.drops.marks.iter().filter(|marker| marker.shard == table.shard && marker.number > clear);
+        for (keyspace, strides) in marks.flat_map(|marker| &marker.trees.0) {
+            let has = |partition: &PartitionId| strides.iter().any(|stride| stride.has(partition.0));
             let bits = partitions_of(table.group).filter(has).fold(0, |bits, at| bits | bit_of(at));
             if bits != 0 {
                 *dropped.entry(*keyspace).or_default() |= bits;
@@ -197,12 +201,13 @@ impl Manifest {
 
     /// Whether a log record is obsolete because its tree was dropped later.
     pub fn is_dropped(&self, shard: u32, lsn: Lsn, bytes: &[u8]) -> bool {
-        let mut marks = self.drops.marks.iter().filter(|mark| mark.shard == shard && lsn.0 <= mark.through);
-        marks.any(|mark| record::tree_in(bytes).is_some_and(|tree| mark.trees.has(tree)))
+        let mut marks =
+            self.drops.marks.iter().filter(|marker| marker.shard == shard && lsn.0 <= marker.through);
+        marks.any(|marker| record::tree_in(bytes).is_some_and(|tree| marker.trees.has(tree)))
     }
 
     /// Removes the markers that no SSTable or log record needs any more.
-    pub(super) fn end_drops(&mut self) {
+    pub(super) fn remove_unused_markers(&mut self) {
         if self.drops.is_empty() {
             return;
         }
@@ -218,14 +223,14 @@ impl Manifest {
                 .or_insert(clear);
         }
         let flushed = &self.flushed;
-        self.drops.marks.retain(|mark| {
+        self.drops.marks.retain(|marker| {
             let is_in_table = |tree: TreeId| {
-                let oldest = oldest.get(&(mark.shard, group_of(tree.partition)));
-                oldest.is_some_and(|clear| *clear < mark.number)
+                let oldest = oldest.get(&(marker.shard, group_of(tree.partition)));
+                oldest.is_some_and(|clear| *clear < marker.number)
             };
-            let in_tables = mark.trees.iter().any(is_in_table);
-            let in_log = flushed.get(&mark.shard).copied().unwrap_or_default() < mark.through;
-            in_tables || (in_log && !mark.trees.0.is_empty())
+            let in_tables = marker.trees.iter().any(is_in_table);
+            let in_log = flushed.get(&marker.shard).copied().unwrap_or_default() < marker.through;
+            in_tables || (in_log && !marker.trees.0.is_empty())
         });
         if self.drops.is_empty() {
             self.drops.clear.clear();
@@ -250,7 +255,7 @@ mod tests {
             held: 0,
             voids: 0,
             pruned: id,
-            lacks: id,
+            may_lack: id,
             meta_at: 0,
             chunks: 1,
             bytes: 1,
@@ -315,8 +320,8 @@ mod tests {
         }
         assert_eq!(manifest.drops.marks().len(), 2, "one per shard");
         manifest.drop_trees(1, TableId(50), &BTreeSet::from([tree(2, 1)]), Lsn(50), false);
-        let of_first = manifest.drops.marks().iter().filter(|mark| mark.shard == 1);
-        assert_eq!(of_first.map(|mark| mark.trees.iter().count()).collect::<Vec<_>>(), [1, 1]);
+        let of_first = manifest.drops.marks().iter().filter(|marker| marker.shard == 1);
+        assert_eq!(of_first.map(|marker| marker.trees.iter().count()).collect::<Vec<_>>(), [1, 1]);
         assert_eq!(manifest.next_table, 51, "new SSTables are numbered after the marker");
     }
 
@@ -324,18 +329,18 @@ mod tests {
     fn marker_ends_with_the_last_sstable_and_log_record_that_need_it() {
         let mut manifest = with_tables(&[(2, 0), (3, 1), (4, 0)]);
         manifest.drop_trees(1, TableId(5), &BTreeSet::from([tree(1, 1)]), Lsn(9), false);
-        let void = |manifest: &Manifest, id| {
+        let hidden = |manifest: &Manifest, id| {
             let entry = manifest.tables.iter().find(|table| table.id == id).unwrap();
             manifest.dropped_in(entry)
         };
-        assert_eq!(void(&manifest, 2), GroupTrees::from([(KeyspaceId(1), 2)]));
-        assert_eq!(void(&manifest, 3), GroupTrees::new(), "another group");
+        assert_eq!(hidden(&manifest, 2), GroupTrees::from([(KeyspaceId(1), 2)]));
+        assert_eq!(hidden(&manifest, 3), GroupTrees::new(), "another group");
         manifest.install(1, [table(6, 0)], Lsn(8));
-        assert_eq!(void(&manifest, 6), GroupTrees::new(), "written after the drop");
+        assert_eq!(hidden(&manifest, 6), GroupTrees::new(), "written after the drop");
         // The first compaction started after the drop, the second before it.
         manifest.replace(&[TableId(2)], [TableEntry { id: 7, ..table(2, 0) }], 5);
         manifest.replace(&[TableId(4)], [TableEntry { id: 8, ..table(4, 0) }], 0);
-        assert_eq!([void(&manifest, 7), void(&manifest, 8)].map(|void| void.len()), [0, 1]);
+        assert_eq!([hidden(&manifest, 7), hidden(&manifest, 8)].map(|hidden| hidden.len()), [0, 1]);
         manifest.install(1, [], Lsn(9));
         assert!(!manifest.drops.is_empty(), "an SSTable still needs the marker");
         let mut wiped = manifest.clone();

@@ -5,9 +5,9 @@
 //! split while they are still small.
 
 use super::manifest::TableEntry;
-use super::row::{ROW_CHUNKS, lay_out, put_chunk};
+use super::row::{ROW_CHUNKS, preallocate, put_chunk};
 use super::tree_store::{StoreError, TreeName, TreeStore};
-use crate::merkle_deltas::{Leaves, tree_of};
+use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use crate::store_key::group_of_key;
 use crate::table::{Finished, Writer};
 use alloc::vec::Vec;
@@ -18,58 +18,58 @@ use bytes::Bytes;
 /// Chunks stored per batch: one row, because background work can yield only between batches.
 const BATCH_CHUNKS: usize = 8;
 /// Chunks for which rows are preallocated at a time. Unused rows stay empty.
-const LAY_OUT_CHUNKS: u32 = 256;
+const PREALLOCATED_CHUNKS: u32 = 256;
 
 /// An SSTable that is being written to the store.
 #[derive(Debug)]
-pub struct Installing {
+pub struct TableInstaller {
     writer: Writer,
-    shelf: Shelf,
+    rows: RowWriter,
 }
 
 /// Packs an SSTable's chunks into rows and stores them.
 #[derive(Debug)]
-struct Shelf {
+struct RowWriter {
     entry: TableEntry,
     /// The number of chunks whose rows are preallocated.
-    laid: u32,
+    allocated: u32,
     /// The row being filled.
     row: Vec<u8>,
 }
 
-impl Installing {
+impl TableInstaller {
     /// Starts an empty SSTable.
     pub fn new(
         id: TableId,
         shard: u32,
         (group, age): (Group, u64),
-        tells_dead: bool,
+        indexes_tombstones: bool,
         plain: &PlainKeyspaces,
-    ) -> Installing {
+    ) -> TableInstaller {
         let entry =
-            TableEntry { id: id.0, shard, group, age, pruned: age, lacks: age, ..TableEntry::default() };
-        let writer = Writer::new(id, tells_dead, plain.clone());
-        Installing { writer, shelf: Shelf { entry, laid: 0, row: Vec::new() } }
+            TableEntry { id: id.0, shard, group, age, pruned: age, may_lack: age, ..TableEntry::default() };
+        let writer = Writer::new(id, indexes_tombstones, plain.clone());
+        TableInstaller { writer, rows: RowWriter { entry, allocated: 0, row: Vec::new() } }
     }
 
     /// Adds an entry. Keys must be strictly ascending.
     pub fn push(&mut self, trees: &impl TreeStore, key: &[u8], state: &[u8]) -> Result<(), StoreError> {
         self.writer.push(key, state);
-        self.shelf.entry.held += held_bytes(key, state.len());
+        self.rows.entry.held += entry_bytes(key, state.len());
         if self.writer.ready() < BATCH_CHUNKS {
             return Ok(());
         }
-        self.shelf.store(trees, &self.writer.take(), LAY_OUT_CHUNKS)
+        self.rows.store(trees, &self.writer.take(), PREALLOCATED_CHUNKS)
     }
 
     /// The SSTable's ID.
     pub fn id(&self) -> TableId {
-        TableId(self.shelf.entry.id)
+        TableId(self.rows.entry.id)
     }
 
     /// Bytes stored so far.
     pub fn bytes(&self) -> u64 {
-        self.shelf.entry.bytes
+        self.rows.entry.bytes
     }
 
     /// Stores the remaining chunks, and returns the manifest entry and the encoded metadata. The arguments
@@ -78,25 +78,25 @@ impl Installing {
         self,
         trees: &impl TreeStore,
         voids: u64,
-        leaves: &Leaves,
+        deltas: &MerkleDeltas,
     ) -> Result<(TableEntry, Bytes), StoreError> {
-        let Installing { writer, mut shelf } = self;
-        let Finished { chunks, meta_at, meta } = writer.finish(leaves);
-        shelf.store(trees, &chunks, 0)?;
-        shelf.end_row(trees)?;
-        Ok((TableEntry { meta_at, voids, ..shelf.entry }, meta))
+        let TableInstaller { writer, mut rows } = self;
+        let Finished { chunks, meta_at, meta } = writer.finish(deltas);
+        rows.store(trees, &chunks, 0)?;
+        rows.end_row(trees)?;
+        Ok((TableEntry { meta_at, voids, ..rows.entry }, meta))
     }
 }
 
-impl Shelf {
+impl RowWriter {
     /// Stores chunks. If the preallocated rows run out, preallocates rows for at least `ahead` more chunks.
     fn store(&mut self, trees: &impl TreeStore, chunks: &[Vec<u8>], ahead: u32) -> Result<(), StoreError> {
         let after = self.entry.chunks.saturating_add(u32::try_from(chunks.len()).unwrap_or(u32::MAX));
-        if after > self.laid {
-            let until = after.max(self.laid.saturating_add(ahead));
-            while self.laid < until {
-                lay_out(trees, TableId(self.entry.id), self.laid)?;
-                self.laid = self.laid.saturating_add(ROW_CHUNKS);
+        if after > self.allocated {
+            let until = after.max(self.allocated.saturating_add(ahead));
+            while self.allocated < until {
+                preallocate(trees, TableId(self.entry.id), self.allocated)?;
+                self.allocated = self.allocated.saturating_add(ROW_CHUNKS);
             }
         }
         for chunk in chunks {
@@ -132,17 +132,17 @@ impl TableEntry {
 }
 
 /// The contribution of one entry to an SSTable's uncompressed size.
-pub(crate) fn held_bytes(key: &[u8], state_bytes: usize) -> u64 {
+pub(crate) fn entry_bytes(key: &[u8], state_bytes: usize) -> u64 {
     u64::try_from(key.len().saturating_add(state_bytes)).unwrap_or(u64::MAX)
 }
 
 /// The uncompressed bytes that a memtable entry makes obsolete in older SSTables.
-fn voided_bytes(key: &[u8], stored: &Stored) -> u64 {
+fn superseded_bytes(key: &[u8], stored: &Stored) -> u64 {
     let Voided { counts, bytes } = stored.replaces;
     if counts == Fingerprint::NONE {
         0
     } else {
-        held_bytes(key, usize::try_from(bytes).unwrap_or(usize::MAX))
+        entry_bytes(key, usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 }
 
@@ -154,24 +154,25 @@ pub fn write_frozen(
     frozen: &Frozen,
 ) -> Result<Vec<(TableEntry, Bytes)>, StoreError> {
     let mut tables = Vec::new();
-    let mut writing: Option<Flushing> = None;
+    let mut writing: Option<GroupFlush> = None;
     for (key, stored) in frozen.entries.iter() {
         let key = key.as_bytes();
         let group = group_of_key(key).unwrap_or_default();
-        if let Some(before) = writing.take_if(|writing| writing.table.shelf.entry.group != group) {
+        if let Some(before) = writing.take_if(|writing| writing.table.rows.entry.group != group) {
             tables.push(before.finish(trees)?);
         }
         let into = writing.get_or_insert_with(|| {
             let id = next_id();
             // Its ID serves as its age, which makes it newer than all earlier SSTables.
-            let table = Installing::new(id, shard, (group, id.0), frozen.tells_dead, &frozen.plain);
-            Flushing { table, voids: 0, leaves: Leaves::default() }
+            let table =
+                TableInstaller::new(id, shard, (group, id.0), frozen.indexes_tombstones, &frozen.plain);
+            GroupFlush { table, voids: 0, deltas: MerkleDeltas::default() }
         });
         into.table.push(trees, key, &stored.state)?;
-        into.voids += voided_bytes(key, stored);
+        into.voids += superseded_bytes(key, stored);
         if let Some((tree, within)) = tree_of(key) {
             let depth = frozen.depths.get(&tree).copied().unwrap_or_default();
-            into.leaves.push(tree, depth, within, stored.change());
+            into.deltas.push(tree, depth, within, stored.change());
         }
     }
     if let Some(last) = writing {
@@ -181,14 +182,14 @@ pub fn write_frozen(
 }
 
 /// The SSTable of one group during a flush.
-struct Flushing {
-    table: Installing,
+struct GroupFlush {
+    table: TableInstaller,
     voids: u64,
-    leaves: Leaves,
+    deltas: MerkleDeltas,
 }
 
-impl Flushing {
+impl GroupFlush {
     fn finish(self, trees: &impl TreeStore) -> Result<(TableEntry, Bytes), StoreError> {
-        self.table.finish(trees, self.voids, &self.leaves)
+        self.table.finish(trees, self.voids, &self.deltas)
     }
 }

@@ -28,11 +28,11 @@ const SEGMENT_KEYS: u64 = 4096;
 /// The same limit, in bytes.
 const SEGMENT_BYTES: u64 = 32 << 20;
 /// Keys preallocated at a time.
-const LAY_OUT_KEYS: u64 = 128;
+const PREALLOCATED_KEYS: u64 = 128;
 const VERSION: u8 = 1;
 const LAST: u8 = 1;
 /// The shard number of a sync marker, which replay skips.
-const MARK: u32 = u32::MAX;
+const SYNC_MARKER: u32 = u32::MAX;
 
 /// One record of a group. Its bytes are borrowed during replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,8 +74,8 @@ pub(super) fn pieces(segment: u64, first: u64, content: &[u8]) -> Vec<Vec<u8>> {
 }
 
 fn checksum(segment: u64, sequence: u64, body: &[u8]) -> u32 {
-    let place = crc32c::crc32c_append(crc32c::crc32c(&segment.to_le_bytes()), &sequence.to_le_bytes());
-    crc32c::crc32c_append(place, body)
+    let position = crc32c::crc32c_append(crc32c::crc32c(&segment.to_le_bytes()), &sequence.to_le_bytes());
+    crc32c::crc32c_append(position, body)
 }
 
 /// The writer of the open segment.
@@ -87,23 +87,23 @@ fn checksum(segment: u64, sequence: u64, body: &[u8]) -> u32 {
 pub struct Tail {
     segment: u64,
     next: u64,
-    laid: u64,
+    allocated: u64,
     bytes: u64,
 }
 
 /// Creates a segment's tree, so that the manifest can list it before it contains records.
 pub fn begin(trees: &impl TreeStore, segment: u64) -> Result<(), StoreError> {
-    lay_out(trees, segment, 0..LAY_OUT_KEYS)
+    preallocate(trees, segment, 0..PREALLOCATED_KEYS)
 }
 
-fn lay_out(trees: &impl TreeStore, segment: u64, mut keys: Range<u64>) -> Result<(), StoreError> {
+fn preallocate(trees: &impl TreeStore, segment: u64, mut keys: Range<u64>) -> Result<(), StoreError> {
     keys.try_for_each(|sequence| trees.put(TreeName::Log(segment), &sequence.to_be_bytes(), &[]))
 }
 
 impl Tail {
     /// A writer for an empty segment that [`begin`] has created.
     pub fn new(segment: u64) -> Tail {
-        Tail { segment, next: 0, laid: LAY_OUT_KEYS, bytes: 0 }
+        Tail { segment, next: 0, allocated: PREALLOCATED_KEYS, bytes: 0 }
     }
 
     /// The segment number.
@@ -131,10 +131,10 @@ impl Tail {
         let mut bytes = 0;
         let pieces = pieces(self.segment, self.next, content);
         let after = self.next + u64::try_from(pieces.len()).unwrap_or(u64::MAX);
-        if after > self.laid {
-            let laid = after.max(self.laid + LAY_OUT_KEYS);
-            lay_out(trees, self.segment, self.laid..laid)?;
-            self.laid = laid;
+        if after > self.allocated {
+            let allocated = after.max(self.allocated + PREALLOCATED_KEYS);
+            preallocate(trees, self.segment, self.allocated..allocated)?;
+            self.allocated = allocated;
         }
         for piece in pieces {
             trees.put(TreeName::Log(self.segment), &self.next.to_be_bytes(), &piece)?;
@@ -149,7 +149,7 @@ impl Tail {
 /// Appends a sync marker, so that a commit without log records, such as a slot write, still leaves a group in
 /// the log.
 pub fn put_mark(content: &mut Vec<u8>) {
-    put_entry(content, MARK, Lsn(0), &[]);
+    put_entry(content, SYNC_MARKER, Lsn(0), &[]);
 }
 
 /// Statistics of a replayed segment.
@@ -267,7 +267,7 @@ impl SegmentReader {
             let shard = u32::try_from(input.varint()?).ok()?;
             let lsn = Lsn(input.varint()?);
             let bytes = input.length_prefixed()?;
-            if shard == MARK {
+            if shard == SYNC_MARKER {
                 continue;
             }
             let last = self.replayed.last.entry(shard).or_default();
@@ -277,8 +277,8 @@ impl SegmentReader {
         Some(())
     }
 
-    fn damaged(&self, what: &str) -> StoreError {
-        let place = self.next.saturating_sub(1);
-        StoreError::Damaged(format!("commit log segment {}, piece {place}: {what}", self.segment))
+    fn damaged(&self, problem: &str) -> StoreError {
+        let position = self.next.saturating_sub(1);
+        StoreError::Damaged(format!("commit log segment {}, piece {position}: {problem}", self.segment))
     }
 }

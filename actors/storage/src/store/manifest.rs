@@ -35,7 +35,7 @@ pub struct TableEntry {
     /// It contains no entry made obsolete by an SSTable of this age or less.
     pub pruned: u64,
     /// Pruning may have removed keys from it that SSTables up to this age supersede.
-    pub lacks: u64,
+    pub may_lack: u64,
     /// The number of the first metadata chunk.
     pub meta_at: u32,
     /// The number of chunks, including metadata.
@@ -126,7 +126,7 @@ impl Manifest {
         let flushed = self.flushed.entry(shard).or_default();
         *flushed = through.0.max(*flushed);
         self.add(tables);
-        self.end_drops();
+        self.remove_unused_markers();
     }
 
     /// Records a compaction whose outputs omit the data of all drop markers up to `clear_through`.
@@ -141,14 +141,14 @@ impl Manifest {
             self.note_clear(TableId(table.id), clear_through);
             self.add([table]);
         }
-        self.end_drops();
+        self.remove_unused_markers();
     }
 
     /// Removes all SSTables of one of a shard's partition groups, and returns their IDs.
     pub fn wipe(&mut self, shard: u32, group: Group) -> Vec<TableId> {
         let of_group = |table: &mut TableEntry| table.shard == shard && table.group == group;
         let wiped = self.tables.extract_if(.., of_group).map(|table| TableId(table.id)).collect();
-        self.end_drops();
+        self.remove_unused_markers();
         wiped
     }
 

@@ -1,7 +1,7 @@
 //! An in-memory [`TreeStore`] for this crate's tests. A simulated crash keeps a prefix of the unsynced
 //! changes.
 
-use super::row::{ROW_CHUNKS, Rows, put_chunk};
+use super::row::{ROW_CHUNKS, RowReader, put_chunk};
 use super::tree_store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};
 use anser_machine::TableId;
 use bytes::Bytes;
@@ -69,7 +69,7 @@ impl Memory {
 
     /// Reads an SSTable's chunks from its rows.
     pub fn chunks(&self, table: TableId, count: u32) -> Vec<Vec<u8>> {
-        let mut rows = Rows::of(table);
+        let mut rows = RowReader::of(table);
         (0..count).map(|number| rows.chunk(self, number).unwrap().unwrap().to_vec()).collect()
     }
 

@@ -22,7 +22,7 @@ pub(crate) mod memory;
 #[cfg(test)]
 mod tests;
 
-pub use drop_markers::{Dropped, Drops, TreeSet};
+pub use drop_markers::{DropMarker, Drops, TreeSet};
 pub use manifest::{BadManifest, Manifest, TableEntry};
 pub use segments::{Segment, Segments};
 pub use tree_store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};

@@ -3,7 +3,7 @@
 use super::cell;
 use super::log;
 use super::manifest::{Manifest, TableEntry};
-use super::row::Rows;
+use super::row::RowReader;
 use super::segments::{Segment, Segments};
 use super::tree_store::{StoreError, TreeName, TreeStore};
 use crate::table::{self, Table, chunk};
@@ -56,9 +56,9 @@ impl Unflushed {
         for (shard, records) in &self.records {
             let mut expected = (manifest.flushed(*shard).0..).skip(1).zip(records.keys());
             if let Some((expected, _)) = expected.find(|(at, lsn)| *at != lsn.0) {
-                let what =
+                let problem =
                     format!("the commit log of shard {shard}: the record at LSN {expected} is missing");
-                return Err(StoreError::Damaged(what));
+                return Err(StoreError::Damaged(problem));
             }
         }
         Ok(())
@@ -109,7 +109,7 @@ pub fn open(trees: &impl TreeStore) -> Result<Opened, StoreError> {
 /// Like [`open`], but reports progress as the number of log segments read and their total.
 pub fn open_telling(
     trees: &impl TreeStore,
-    tell: &mut dyn FnMut(usize, usize),
+    on_progress: &mut dyn FnMut(usize, usize),
 ) -> Result<Opened, StoreError> {
     let stored = Manifest::CELL.read(trees)?;
     let stored = stored.ok_or_else(|| StoreError::Damaged("the manifest is missing".into()))?;
@@ -134,8 +134,8 @@ pub fn open_telling(
     cell::sweep_tree(trees, TreeName::Slots)?;
     cell::check_tree(trees, TreeName::Slots)?;
     let mut opened = Opened { manifest, ..Opened::default() };
-    for (place, segment) in opened.manifest.segments.iter().copied().enumerate() {
-        tell(place, opened.manifest.segments.len());
+    for (index, segment) in opened.manifest.segments.iter().copied().enumerate() {
+        on_progress(index, opened.manifest.segments.len());
         if !names.contains(&TreeName::Log(segment)) {
             return Err(StoreError::Damaged(format!("commit log segment {segment} is missing")));
         }
@@ -195,14 +195,14 @@ pub fn log_of(
 ) -> Result<(Vec<LogRecord>, Lsn), StoreError> {
     let mut unflushed = Unflushed::default();
     let sealed = manifest.segments.len().saturating_sub(OPEN_SEGMENTS_MAX);
-    for (place, segment) in manifest.segments.iter().enumerate() {
+    for (index, segment) in manifest.segments.iter().enumerate() {
         let mut visit = |entry: log::Entry<&[u8]>| {
             if entry.shard == shard {
                 unflushed.add(&entry, manifest);
             }
         };
         // Other shards may be appending to the open segments.
-        let replay = if place < sealed { log::replay } else { log::replay_open };
+        let replay = if index < sealed { log::replay } else { log::replay_open };
         replay(trees, *segment, &mut visit)?;
     }
     unflushed.check(manifest)?;
@@ -227,7 +227,7 @@ pub fn rest_of(
 
 /// Reads, verifies and decompresses one SSTable block.
 pub fn read_block(trees: &impl TreeStore, table: TableId, block: u32) -> Result<Bytes, StoreError> {
-    read_block_of(trees, &mut Rows::of(table), block).map(|(content, _)| content)
+    read_block_of(trees, &mut RowReader::of(table), block).map(|(content, _)| content)
 }
 
 /// Reads, verifies and decompresses up to `count` adjacent blocks, starting at `first`. Stops early at
@@ -238,7 +238,7 @@ pub fn read_blocks(
     first: u32,
     count: u32,
 ) -> Result<Vec<Bytes>, StoreError> {
-    let mut rows = Rows::of(table);
+    let mut rows = RowReader::of(table);
     read_blocks_by(table, first, count, &mut |number| rows.chunk(trees, number))
 }
 
@@ -271,7 +271,7 @@ pub fn read_blocks_by(
 /// Reads a block, and also returns the number of the next one.
 pub(crate) fn read_block_of(
     trees: &impl TreeStore,
-    rows: &mut Rows,
+    rows: &mut RowReader,
     block: u32,
 ) -> Result<(Bytes, u32), StoreError> {
     read_block_by(rows.table(), block, &mut |number| rows.chunk(trees, number))
@@ -285,7 +285,7 @@ fn read_block_by(table: TableId, block: u32, get: &mut GetChunk<'_>) -> Result<(
 
 /// Reads an SSTable's encoded metadata.
 pub(crate) fn meta_of(trees: &impl TreeStore, entry: &TableEntry) -> Result<Bytes, StoreError> {
-    let mut rows = Rows::of(TableId(entry.id));
+    let mut rows = RowReader::of(TableId(entry.id));
     let read = read_chunks(rows.table(), entry.meta_at, &mut |number| rows.chunk(trees, number));
     read.map(|(meta, _)| meta)
 }

@@ -20,7 +20,7 @@ pub const ROW_CHUNKS: u32 = 8;
 const FILLERS: u8 = 8;
 
 /// Preallocates an empty row for the chunks from `first`. Rows must be preallocated in ascending order.
-pub fn lay_out(trees: &impl TreeStore, table: TableId, first: u32) -> Result<(), StoreError> {
+pub fn preallocate(trees: &impl TreeStore, table: TableId, first: u32) -> Result<(), StoreError> {
     let tree = TreeName::Table(table);
     let key = first.to_be_bytes();
     trees.put(tree, &key, &[])?;
@@ -47,9 +47,9 @@ pub fn begins(row: &[u8]) -> impl Iterator<Item = usize> {
 }
 
 /// The chunk at an index of a row, or `None` if the row is too short. Never panics.
-pub fn chunk_at(row: &Bytes, place: u32) -> Option<Bytes> {
+pub fn chunk_at(row: &Bytes, index: u32) -> Option<Bytes> {
     let mut rest: &[u8] = row;
-    for _ in 0..place {
+    for _ in 0..index {
         (_, rest) = split_chunk(rest)?;
     }
     let (chunk, _) = split_chunk(rest)?;
@@ -63,15 +63,15 @@ fn split_chunk(rest: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Reads an SSTable's chunks, caching the last row.
 #[derive(Debug)]
-pub struct Rows {
+pub struct RowReader {
     table: TableId,
-    held: Option<(u32, Bytes)>,
+    cached: Option<(u32, Bytes)>,
 }
 
-impl Rows {
+impl RowReader {
     /// Creates a reader for an SSTable.
-    pub fn of(table: TableId) -> Rows {
-        Rows { table, held: None }
+    pub fn of(table: TableId) -> RowReader {
+        RowReader { table, cached: None }
     }
 
     /// The SSTable being read.
@@ -81,18 +81,18 @@ impl Rows {
 
     /// Reads a chunk, if it exists.
     pub fn chunk(&mut self, trees: &impl TreeStore, number: u32) -> Result<Option<Bytes>, StoreError> {
-        let place = number % ROW_CHUNKS;
-        let first = number.saturating_sub(place);
-        if let Some((at, row)) = &self.held
+        let index = number % ROW_CHUNKS;
+        let first = number.saturating_sub(index);
+        if let Some((at, row)) = &self.cached
             && *at == first
         {
-            return Ok(chunk_at(row, place));
+            return Ok(chunk_at(row, index));
         }
         let Some(row) = trees.get(TreeName::Table(self.table), &first.to_be_bytes())? else {
             return Ok(None);
         };
-        let chunk = chunk_at(&row, place);
-        self.held = Some((first, row));
+        let chunk = chunk_at(&row, index);
+        self.cached = Some((first, row));
         Ok(chunk)
     }
 }
@@ -111,7 +111,7 @@ mod tests {
         assert_eq!(row, b"\x03\0\0\0one\0\0\0\0\x05\0\0\0three");
         assert_eq!(begins(&row).collect::<Vec<_>>(), [0, 7, 11]);
         trees.put(tree, &8_u32.to_be_bytes(), &row).unwrap();
-        let mut rows = Rows::of(TableId(1));
+        let mut rows = RowReader::of(TableId(1));
         let mut read = |number| rows.chunk(&trees, number).unwrap();
         assert_eq!(read(8).as_deref(), Some(&b"one"[..]));
         assert_eq!(read(9).as_deref(), Some(&b""[..]));
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!([read(11), read(7), read(16)], [None, None, None]);
         for kept in 0..row.len() {
             trees.put(tree, &8_u32.to_be_bytes(), &row[..kept]).unwrap();
-            let read = |number| Rows::of(TableId(1)).chunk(&trees, number).unwrap();
+            let read = |number| RowReader::of(TableId(1)).chunk(&trees, number).unwrap();
             assert_eq!(read(10), None, "{kept} bytes");
             assert_eq!(read(8).is_some(), kept >= 7);
         }

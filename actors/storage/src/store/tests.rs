@@ -145,7 +145,7 @@ fn wipe_removes_only_its_group() {
         held: 0,
         voids: 0,
         pruned: id,
-        lacks: id,
+        may_lack: id,
         meta_at: 0,
         chunks: 1,
         bytes: 1,
@@ -172,7 +172,7 @@ fn manifest_matches_golden_bytes() {
             held: 7,
             voids: 8,
             pruned: 10,
-            lacks: 11,
+            may_lack: 11,
             meta_at: 4,
             chunks: 5,
             bytes: 6,
@@ -250,11 +250,11 @@ fn bit_flip_in_an_sstable_is_detected() {
     let meta = recovery::tables_of(&trees, &manifest, 0).unwrap().tables.remove(0).meta;
     let blocks: Vec<u32> = Table::open(TableId(1), meta).unwrap().blocks().collect();
     assert!(entry.chunks > 8 && blocks.len() < entry.chunks as usize);
-    let sound = trees.chunks(TableId(1), entry.chunks);
+    let intact = trees.chunks(TableId(1), entry.chunks);
     for chunk in 0..entry.chunks {
-        let length = sound[chunk as usize].len();
+        let length = intact[chunk as usize].len();
         for at in (0..length).step_by(61).chain([length - 1]) {
-            let mut chunks = sound.clone();
+            let mut chunks = intact.clone();
             chunks[chunk as usize][at] ^= 2;
             trees.put_chunks(TableId(1), &chunks);
             if chunk >= entry.meta_at {
@@ -274,7 +274,7 @@ fn bit_flip_in_an_sstable_is_detected() {
                 let run = recovery::read_blocks(&trees, TableId(1), 0, 64);
                 assert_eq!(run.map_or(0, |run| run.len()), before, "chunk {chunk}, byte {at}");
             }
-            trees.put_chunks(TableId(1), &sound);
+            trees.put_chunks(TableId(1), &intact);
         }
     }
 }

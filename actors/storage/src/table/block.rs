@@ -131,7 +131,8 @@ pub fn unpack(packed: &Bytes) -> Result<Bytes, BadBlock> {
 pub fn search(block: &Bytes, key: &[u8]) -> Result<Option<Bytes>, BadBlock> {
     let (entries, restarts) = split(block)?;
     let from = restart_before(entries, restarts, key)?;
-    let mut walk = Walk { reader: ByteReader::new(entries.get(from..).ok_or(BadBlock)?), key: Vec::new() };
+    let mut walk =
+        EntryDecoder { reader: ByteReader::new(entries.get(from..).ok_or(BadBlock)?), key: Vec::new() };
     while let Some(state) = walk.next()? {
         match walk.key.as_slice().cmp(key) {
             core::cmp::Ordering::Less => {}
@@ -144,7 +145,7 @@ pub fn search(block: &Bytes, key: &[u8]) -> Result<Option<Bytes>, BadBlock> {
 
 /// A cursor over a block's entries. None of its methods panics on a malformed block.
 #[derive(Debug)]
-pub struct Entries {
+pub struct BlockCursor {
     block: Bytes,
     /// Offsets of the next entry, and of the end of the entries.
     at: usize,
@@ -157,15 +158,15 @@ pub struct Entries {
 
 /// A borrowed state that can become an owned `Bytes`. Inspecting it does not touch the reference count.
 #[derive(Clone, Copy, Debug)]
-pub struct StateIn<'a> {
+pub struct StateRef<'a> {
     within: &'a Bytes,
     state: &'a [u8],
 }
 
-impl<'a> StateIn<'a> {
+impl<'a> StateRef<'a> {
     /// Borrows an entire buffer.
-    pub fn whole(state: &'a Bytes) -> StateIn<'a> {
-        StateIn { within: state, state }
+    pub fn whole(state: &'a Bytes) -> StateRef<'a> {
+        StateRef { within: state, state }
     }
 
     /// The length of the encoded state.
@@ -179,41 +180,41 @@ impl<'a> StateIn<'a> {
     }
 }
 
-impl Entries {
+impl BlockCursor {
     /// A cursor at the first entry.
-    pub fn of(block: Bytes) -> Result<Entries, BadBlock> {
+    pub fn of(block: Bytes) -> Result<BlockCursor, BadBlock> {
         let (entries, _) = split(&block)?;
         let end = entries.len();
-        Entries::at(block, 0, end)
+        BlockCursor::at(block, 0, end)
     }
 
     /// A cursor at the first entry whose key is at or after `key`.
-    pub fn from(block: Bytes, key: &[u8]) -> Result<Entries, BadBlock> {
+    pub fn from(block: Bytes, key: &[u8]) -> Result<BlockCursor, BadBlock> {
         let (entries, restarts) = split(&block)?;
         let (at, end) = (restart_before(entries, restarts, key)?, entries.len());
-        let mut walk = Entries::at(block, at, end)?;
+        let mut walk = BlockCursor::at(block, at, end)?;
         while walk.entry().is_some_and(|(before, _)| before < key) {
             walk.advance()?;
         }
         Ok(walk)
     }
 
-    fn at(block: Bytes, at: usize, end: usize) -> Result<Entries, BadBlock> {
-        let mut walk = Entries { block, at, end, key: Vec::new(), state: 0..0, ended: false };
+    fn at(block: Bytes, at: usize, end: usize) -> Result<BlockCursor, BadBlock> {
+        let mut walk = BlockCursor { block, at, end, key: Vec::new(), state: 0..0, ended: false };
         walk.advance()?;
         Ok(walk)
     }
 
     /// The current key and state; `None` at the end.
-    pub fn entry(&self) -> Option<(&[u8], StateIn<'_>)> {
+    pub fn entry(&self) -> Option<(&[u8], StateRef<'_>)> {
         let state = self.block.get(self.state.clone()).filter(|_| !self.ended)?;
-        Some((self.key.as_slice(), StateIn { within: &self.block, state }))
+        Some((self.key.as_slice(), StateRef { within: &self.block, state }))
     }
 
     /// Moves to the next entry.
     pub fn advance(&mut self) -> Result<(), BadBlock> {
         let rest = self.block.get(self.at..self.end).ok_or(BadBlock)?;
-        let mut walk = Walk { reader: ByteReader::new(rest), key: core::mem::take(&mut self.key) };
+        let mut walk = EntryDecoder { reader: ByteReader::new(rest), key: core::mem::take(&mut self.key) };
         let state = walk.next()?.map(<[u8]>::len);
         self.at = self.end.checked_sub(walk.reader.rest().len()).ok_or(BadBlock)?;
         match state {
@@ -228,7 +229,7 @@ impl Entries {
 
 /// Decodes all entries, in order.
 pub fn entries(block: &Bytes) -> Result<Vec<(Bytes, Bytes)>, BadBlock> {
-    let mut walk = Entries::of(block.clone())?;
+    let mut walk = BlockCursor::of(block.clone())?;
     let mut all = Vec::new();
     while let Some((key, state)) = walk.entry() {
         all.push((Bytes::copy_from_slice(key), state.share()));
@@ -273,12 +274,12 @@ fn whole_key(entries: &[u8], offset: [u8; 4]) -> Option<&[u8]> {
 }
 
 /// Decodes consecutive entries, reconstructing the current key.
-struct Walk<'a> {
+struct EntryDecoder<'a> {
     reader: ByteReader<'a>,
     key: Vec<u8>,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> EntryDecoder<'a> {
     /// Decodes the next entry and returns its state; `None` at the end.
     fn next(&mut self) -> Result<Option<&'a [u8]>, BadBlock> {
         if self.reader.rest().is_empty() {

@@ -44,7 +44,7 @@ impl Bloom {
     }
 
     /// Whether a key with this hash may be in the set.
-    pub fn might_hold(&self, hash: u64) -> bool {
+    pub fn may_contain(&self, hash: u64) -> bool {
         probes(hash, bit_count(&self.0))
             .all(|(byte, mask)| self.0.get(byte).is_none_or(|byte| byte & mask != 0))
     }
@@ -72,8 +72,8 @@ mod tests {
         let hashes: Vec<u64> = (0..1000_u32).map(|key| hash(&key.to_le_bytes())).collect();
         let bloom = Bloom::over(&hashes);
         assert_eq!(bloom.bits().len(), 1250);
-        assert!(hashes.iter().all(|hash| bloom.might_hold(*hash)));
-        let wrong = (1000..11_000_u32).filter(|key| bloom.might_hold(hash(&key.to_le_bytes()))).count();
+        assert!(hashes.iter().all(|hash| bloom.may_contain(*hash)));
+        let wrong = (1000..11_000_u32).filter(|key| bloom.may_contain(hash(&key.to_le_bytes()))).count();
         assert!(wrong < 200, "{wrong} of 10,000");
     }
 

@@ -59,18 +59,18 @@ fn seal(table: TableId, number: u32, index: u32, count: u32, content: &[u8]) -> 
 }
 
 fn checksum(table: TableId, number: u32, body: &[u8]) -> u32 {
-    let place = crc32c::crc32c_append(crc32c::crc32c(&table.0.to_le_bytes()), &number.to_le_bytes());
-    crc32c::crc32c_append(place, body)
+    let position = crc32c::crc32c_append(crc32c::crc32c(&table.0.to_le_bytes()), &number.to_le_bytes());
+    crc32c::crc32c_append(position, body)
 }
 
 /// A verified chunk.
-struct Opened<'a> {
+struct Verified<'a> {
     index: u32,
     count: u32,
     content: &'a [u8],
 }
 
-fn open(table: TableId, number: u32, stored: &[u8]) -> Result<Opened<'_>, BadChunk> {
+fn open(table: TableId, number: u32, stored: &[u8]) -> Result<Verified<'_>, BadChunk> {
     let (body, expected) = stored.split_last_chunk().ok_or(BadChunk::Checksum(number))?;
     if checksum(table, number, body) != u32::from_le_bytes(*expected) {
         return Err(BadChunk::Checksum(number));
@@ -81,7 +81,7 @@ fn open(table: TableId, number: u32, stored: &[u8]) -> Result<Opened<'_>, BadChu
     }
     match (reader.u32(), reader.u32()) {
         (Some(index), Some(count)) if index < count && count <= CHUNKS_MAX => {
-            Ok(Opened { index, count, content: reader.rest() })
+            Ok(Verified { index, count, content: reader.rest() })
         }
         (Some(_) | None, Some(_) | None) => Err(BadChunk::Misplaced(number)),
     }

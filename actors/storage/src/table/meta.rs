@@ -3,8 +3,8 @@
 //! Encoding, with all numbers and length prefixes in LEB128:
 //!
 //! 1. Version (1 byte).
-//! 2. Merkle deltas ([`Leaves`]), length-prefixed.
-//! 3. In version 3, the tombstone index ([`Dead`]).
+//! 2. Merkle deltas ([`MerkleDeltas`]), length-prefixed.
+//! 3. In version 3, the tombstone index ([`TombstoneIndex`]).
 //! 4. The number of entries and of blocks.
 //! 5. The greatest key and the Bloom filter's bits, each length-prefixed.
 //! 6. For each block, its number (as the difference from the previous one) and a length-prefixed separator:
@@ -14,7 +14,7 @@
 use super::block::shared_prefix;
 use super::bloom::{self, Bloom};
 use crate::checksum::{checked, put_checksum};
-use crate::merkle_deltas::Leaves;
+use crate::merkle_deltas::MerkleDeltas;
 use alloc::vec::Vec;
 use anser_machine::TableId;
 use anser_model::KeyState;
@@ -23,7 +23,7 @@ use bytes::Bytes;
 
 const VERSION: u8 = 3;
 /// The version without a tombstone index, written while releases of protocol 1 may open the data directory.
-const VERSION_UNTOLD: u8 = 2;
+const VERSION_NO_TOMBSTONE_INDEX: u8 = 2;
 /// Minimum encoded size of an index entry.
 const BLOCK_ENTRY_BYTES_MIN: usize = 2;
 
@@ -43,7 +43,7 @@ pub enum BadTable {
 
 /// One block in the index: the location of its separator in the metadata, and its number.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct IndexEntry {
     from: u32,
     to: u32,
     block: u32,
@@ -54,41 +54,41 @@ struct Place {
 /// Encoding (LEB128): the earliest time at which one of those keys has no live version (milliseconds since
 /// 1970); the number of blocks; each block's index position, as the difference from the previous one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Dead {
+struct TombstoneIndex {
     from_ms: u64,
-    places: Vec<u32>,
+    positions: Vec<u32>,
 }
 
-impl Dead {
+impl TombstoneIndex {
     /// Notes that the current block has a key with no live version from `from_ms` onwards.
-    fn add(&mut self, place: u32, from_ms: u64) {
-        self.from_ms = if self.places.is_empty() { from_ms } else { self.from_ms.min(from_ms) };
-        if self.places.last() != Some(&place) {
-            self.places.push(place);
+    fn add(&mut self, position: u32, from_ms: u64) {
+        self.from_ms = if self.positions.is_empty() { from_ms } else { self.from_ms.min(from_ms) };
+        if self.positions.last() != Some(&position) {
+            self.positions.push(position);
         }
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, self.from_ms);
-        put_length(out, self.places.len());
+        put_length(out, self.positions.len());
         let mut before = 0;
-        for place in &self.places {
-            put_varint(out, u64::from(place.saturating_sub(before)));
-            before = *place;
+        for position in &self.positions {
+            put_varint(out, u64::from(position.saturating_sub(before)));
+            before = *position;
         }
     }
 
-    fn read(reader: &mut ByteReader<'_>) -> Option<Dead> {
+    fn read(reader: &mut ByteReader<'_>) -> Option<TombstoneIndex> {
         let from_ms = reader.varint()?;
         let count = usize::try_from(reader.varint()?).ok().filter(|count| *count <= reader.rest().len())?;
-        let mut places: Vec<u32> = Vec::with_capacity(count);
+        let mut positions: Vec<u32> = Vec::with_capacity(count);
         for _ in 0..count {
             let step = u32::try_from(reader.varint()?).ok()?;
-            let place =
-                places.last().map_or(Some(step), |last| last.checked_add(step).filter(|_| step > 0))?;
-            places.push(place);
+            let position =
+                positions.last().map_or(Some(step), |last| last.checked_add(step).filter(|_| step > 0))?;
+            positions.push(position);
         }
-        Some(Dead { from_ms, places })
+        Some(TombstoneIndex { from_ms, positions })
     }
 }
 
@@ -98,13 +98,13 @@ pub struct Table {
     id: TableId,
     /// The encoded metadata after the Merkle deltas and tombstone index, which are kept only in decoded form.
     index_bytes: Bytes,
-    leaves: Leaves,
+    deltas: MerkleDeltas,
     /// `None` in version 2, where any block may contain tombstones.
-    dead: Option<Dead>,
+    tombstones: Option<TombstoneIndex>,
     entries: u64,
     greatest: Bytes,
     bloom: Bloom,
-    index: Vec<Place>,
+    index: Vec<IndexEntry>,
 }
 
 impl Table {
@@ -112,26 +112,30 @@ impl Table {
     pub fn open(id: TableId, meta: Bytes) -> Result<Table, BadTable> {
         let body = checked(&meta).ok_or(BadTable::Checksum)?;
         let mut reader = ByteReader::new(body);
-        let tells_dead = match reader.byte() {
+        let indexes_tombstones = match reader.byte() {
             Some(VERSION) => true,
-            Some(VERSION_UNTOLD) => false,
+            Some(VERSION_NO_TOMBSTONE_INDEX) => false,
             Some(version) => return Err(BadTable::UnknownVersion(version)),
             None => return Err(BadTable::Malformed),
         };
-        let leaves = reader.length_prefixed().and_then(Leaves::decode).ok_or(BadTable::Malformed)?;
-        let dead = if tells_dead { Some(Dead::read(&mut reader).ok_or(BadTable::Malformed)?) } else { None };
+        let deltas = reader.length_prefixed().and_then(MerkleDeltas::decode).ok_or(BadTable::Malformed)?;
+        let tombstones = if indexes_tombstones {
+            Some(TombstoneIndex::read(&mut reader).ok_or(BadTable::Malformed)?)
+        } else {
+            None
+        };
         let index_bytes = Bytes::copy_from_slice(reader.rest());
-        read(id, (leaves, dead), &index_bytes).ok_or(BadTable::Malformed)
+        read(id, (deltas, tombstones), &index_bytes).ok_or(BadTable::Malformed)
     }
 
     /// Removes and returns the Merkle deltas.
-    pub fn take_leaves(&mut self) -> Leaves {
-        core::mem::take(&mut self.leaves)
+    pub fn take_deltas(&mut self) -> MerkleDeltas {
+        core::mem::take(&mut self.deltas)
     }
 
     /// Whether the SSTable has a tombstone index.
-    pub fn tells_dead(&self) -> bool {
-        self.dead.is_some()
+    pub fn indexes_tombstones(&self) -> bool {
+        self.tombstones.is_some()
     }
 
     /// The SSTable's ID.
@@ -146,47 +150,48 @@ impl Table {
 
     /// The memory used by the indexes and the Bloom filter.
     pub fn index_bytes(&self) -> usize {
-        let dead = self.dead.as_ref().map_or(0, |dead| dead.places.capacity() * size_of::<u32>());
-        self.index_bytes.len() + self.index.capacity() * size_of::<Place>() + dead
+        let tombstones =
+            self.tombstones.as_ref().map_or(0, |index| index.positions.capacity() * size_of::<u32>());
+        self.index_bytes.len() + self.index.capacity() * size_of::<IndexEntry>() + tombstones
     }
 
     /// The smallest and the greatest key.
     pub fn range(&self) -> (&[u8], &[u8]) {
-        let smallest = self.index.first().and_then(|place| self.separator(place));
+        let smallest = self.index.first().and_then(|entry| self.separator(entry));
         (smallest.unwrap_or_default(), &self.greatest)
     }
 
     /// The index position of the block where a scan from `key` starts; `None` if all keys are smaller.
-    pub fn place_from(&self, key: &[u8]) -> Option<usize> {
+    pub fn position_from(&self, key: &[u8]) -> Option<usize> {
         let after =
-            self.index.partition_point(|place| self.separator(place).is_some_and(|first| first <= key));
+            self.index.partition_point(|entry| self.separator(entry).is_some_and(|first| first <= key));
         (key <= self.greatest.as_ref()).then_some(after.saturating_sub(1))
     }
 
     /// The separator of the first block, from that of `key` onwards, that may contain a tombstone or a value
     /// expired by `at_ms` (milliseconds since 1970).
     pub fn dead_from(&self, key: &[u8], at_ms: u64) -> Option<&[u8]> {
-        let mut place = self.place_from(key)?;
-        if let Some(Dead { from_ms, places }) = &self.dead {
-            let next = places.partition_point(|dead| usize::try_from(*dead).is_ok_and(|dead| dead < place));
-            place = usize::try_from(*places.get(next).filter(|_| *from_ms <= at_ms)?).ok()?;
+        let mut position = self.position_from(key)?;
+        if let Some(TombstoneIndex { from_ms, positions }) = &self.tombstones {
+            let next = positions.partition_point(|at| usize::try_from(*at).is_ok_and(|at| at < position));
+            position = usize::try_from(*positions.get(next).filter(|_| *from_ms <= at_ms)?).ok()?;
         }
-        self.index.get(place).and_then(|place| self.separator(place))
+        self.index.get(position).and_then(|entry| self.separator(entry))
     }
 
     /// The number of the block at an index position.
-    pub fn block_at(&self, place: usize) -> Option<u32> {
-        self.index.get(place).map(|place| place.block)
+    pub fn block_at(&self, position: usize) -> Option<u32> {
+        self.index.get(position).map(|entry| entry.block)
     }
 
     /// The index position after the last block that may contain keys less than `key`.
-    pub fn place_behind(&self, key: &[u8]) -> usize {
-        self.index.partition_point(|place| self.separator(place).is_some_and(|first| first < key))
+    pub fn position_after(&self, key: &[u8]) -> usize {
+        self.index.partition_point(|entry| self.separator(entry).is_some_and(|first| first < key))
     }
 
     /// The number of blocks that may contain keys in `from..to`.
     pub fn blocks_between(&self, from: &[u8], to: &[u8]) -> usize {
-        self.place_from(from).map_or(0, |place| self.place_behind(to).saturating_sub(place))
+        self.position_from(from).map_or(0, |position| self.position_after(to).saturating_sub(position))
     }
 
     /// The number of blocks.
@@ -196,36 +201,40 @@ impl Table {
 
     /// The block numbers, in key order.
     pub fn blocks(&self) -> impl Iterator<Item = u32> + '_ {
-        self.index.iter().map(|place| place.block)
+        self.index.iter().map(|entry| entry.block)
     }
 
     /// Whether the Bloom filter admits a key.
-    pub fn might_hold(&self, key: &[u8]) -> bool {
-        self.bloom.might_hold(bloom::hash(key))
+    pub fn may_contain(&self, key: &[u8]) -> bool {
+        self.bloom.may_contain(bloom::hash(key))
     }
 
     /// The number of the block that would contain a key; `None` if the key is outside the SSTable's range.
     pub fn block_of(&self, key: &[u8]) -> Option<u32> {
-        self.place_of(key).map(|(_, block)| block)
+        self.locate(key).map(|(_, block)| block)
     }
 
     /// Like [`Table::block_of`], but returns the index position as well as the number.
-    pub fn place_of(&self, key: &[u8]) -> Option<(usize, u32)> {
+    pub fn locate(&self, key: &[u8]) -> Option<(usize, u32)> {
         if key > self.greatest.as_ref() {
             return None;
         }
         let after =
-            self.index.partition_point(|place| self.separator(place).is_some_and(|first| first <= key));
+            self.index.partition_point(|entry| self.separator(entry).is_some_and(|first| first <= key));
         let at = after.checked_sub(1)?;
-        self.index.get(at).map(|place| (at, place.block))
+        self.index.get(at).map(|entry| (at, entry.block))
     }
 
-    fn separator(&self, place: &Place) -> Option<&[u8]> {
-        self.index_bytes.get(usize::try_from(place.from).ok()?..usize::try_from(place.to).ok()?)
+    fn separator(&self, entry: &IndexEntry) -> Option<&[u8]> {
+        self.index_bytes.get(usize::try_from(entry.from).ok()?..usize::try_from(entry.to).ok()?)
     }
 }
 
-fn read(id: TableId, (leaves, dead): (Leaves, Option<Dead>), bytes: &Bytes) -> Option<Table> {
+fn read(
+    id: TableId,
+    (deltas, tombstones): (MerkleDeltas, Option<TombstoneIndex>),
+    bytes: &Bytes,
+) -> Option<Table> {
     let mut reader = ByteReader::new(bytes);
     let entries = reader.varint()?;
     let blocks = usize::try_from(reader.varint()?).ok()?;
@@ -234,7 +243,7 @@ fn read(id: TableId, (leaves, dead): (Leaves, Option<Dead>), bytes: &Bytes) -> O
     if blocks > reader.rest().len() / BLOCK_ENTRY_BYTES_MIN {
         return None;
     }
-    let mut index: Vec<Place> = Vec::with_capacity(blocks);
+    let mut index: Vec<IndexEntry> = Vec::with_capacity(blocks);
     let mut block = 0_u32;
     let mut before: Option<&[u8]> = None;
     for _ in 0..blocks {
@@ -247,10 +256,19 @@ fn read(id: TableId, (leaves, dead): (Leaves, Option<Dead>), bytes: &Bytes) -> O
         before = Some(key);
         let to = bytes.len().checked_sub(reader.rest().len())?;
         let from = to.checked_sub(key.len())?;
-        index.push(Place { from: u32::try_from(from).ok()?, to: u32::try_from(to).ok()?, block });
+        index.push(IndexEntry { from: u32::try_from(from).ok()?, to: u32::try_from(to).ok()?, block });
     }
     let ends = reader.rest().is_empty() && !index.is_empty();
-    ends.then_some(Table { id, index_bytes: bytes.clone(), leaves, dead, entries, greatest, bloom, index })
+    ends.then_some(Table {
+        id,
+        index_bytes: bytes.clone(),
+        deltas,
+        tombstones,
+        entries,
+        greatest,
+        bloom,
+        index,
+    })
 }
 
 /// Accumulates metadata while an SSTable is written.
@@ -261,13 +279,13 @@ pub(super) struct MetaWriter {
     blocks: usize,
     block: u32,
     last: Vec<u8>,
-    dead: Option<Dead>,
+    tombstones: Option<TombstoneIndex>,
 }
 
 impl MetaWriter {
     /// Creates a writer, with or without a tombstone index.
-    pub fn new(tells_dead: bool) -> MetaWriter {
-        MetaWriter { dead: tells_dead.then(Dead::default), ..MetaWriter::default() }
+    pub fn new(indexes_tombstones: bool) -> MetaWriter {
+        MetaWriter { tombstones: indexes_tombstones.then(TombstoneIndex::default), ..MetaWriter::default() }
     }
 
     /// Starts a block with the given number and first key.
@@ -282,10 +300,10 @@ impl MetaWriter {
 
     /// Adds an entry of the current block.
     pub fn push(&mut self, key: &[u8], state: &[u8]) {
-        if let Some(dead) = &mut self.dead
+        if let Some(tombstones) = &mut self.tombstones
             && let Some(from_ms) = KeyState::encoded_dead_from_ms(state)
         {
-            dead.add(u32::try_from(self.blocks.saturating_sub(1)).unwrap_or(u32::MAX), from_ms);
+            tombstones.add(u32::try_from(self.blocks.saturating_sub(1)).unwrap_or(u32::MAX), from_ms);
         }
         self.hashes.push(bloom::hash(key));
         self.last.clear();
@@ -293,15 +311,15 @@ impl MetaWriter {
     }
 
     /// Encodes the metadata with the given Merkle deltas.
-    pub fn finish(self, leaves: &Leaves) -> Vec<u8> {
+    pub fn finish(self, deltas: &MerkleDeltas) -> Vec<u8> {
         let bloom = Bloom::over(&self.hashes);
-        let leaves = leaves.encode();
-        let known = leaves.len() + self.index.len() + bloom.bits().len() + self.last.len();
+        let deltas = deltas.encode();
+        let known = deltas.len() + self.index.len() + bloom.bits().len() + self.last.len();
         let mut out = Vec::with_capacity(known + 32);
-        out.push(if self.dead.is_some() { VERSION } else { VERSION_UNTOLD });
-        put_length_prefixed(&mut out, &leaves);
-        if let Some(dead) = &self.dead {
-            dead.encode(&mut out);
+        out.push(if self.tombstones.is_some() { VERSION } else { VERSION_NO_TOMBSTONE_INDEX });
+        put_length_prefixed(&mut out, &deltas);
+        if let Some(tombstones) = &self.tombstones {
+            tombstones.encode(&mut out);
         }
         put_length(&mut out, self.hashes.len());
         put_length(&mut out, self.blocks);

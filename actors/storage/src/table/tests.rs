@@ -120,20 +120,20 @@ fn tombstone_index_finds_blocks_from_the_earliest_deletion_time() {
     // The earliest time, followed by a count of three blocks.
     assert!(meta.starts_with(b"\x03\x01\x00\x32\x03"), "{}", meta[..16].escape_ascii());
     let table = Table::open(TABLE, meta).unwrap();
-    assert!(table.tells_dead());
+    assert!(table.indexes_tombstones());
     let entries = (0..300).map(|number| (key(number).to_vec(), state(number))).collect();
-    let untold = Table::open(TABLE, write(&entries).meta).unwrap();
+    let unindexed = Table::open(TABLE, write(&entries).meta).unwrap();
     for number in 0..300 {
         let block = table.block_of(&key(number));
         let dead = [50, 150, 250].into_iter().map(|dead| table.block_of(&key(dead)));
         let next = dead.into_iter().flatten().find(|dead| Some(*dead) >= block);
-        let told = table.dead_from(&key(number), 50).map(|from| table.block_of(from).unwrap());
-        assert_eq!(told, next, "{number}");
+        let indexed = table.dead_from(&key(number), 50).map(|from| table.block_of(from).unwrap());
+        assert_eq!(indexed, next, "{number}");
         assert_eq!(table.dead_from(&key(number), 49), None, "before the earliest deletion");
-        let any = untold.dead_from(&key(number), 0).map(|from| untold.block_of(from));
+        let any = unindexed.dead_from(&key(number), 0).map(|from| unindexed.block_of(from));
         assert_eq!(
             any,
-            Some(untold.block_of(&key(number))),
+            Some(unindexed.block_of(&key(number))),
             "without an index, any block may have tombstones"
         );
     }
@@ -176,7 +176,7 @@ proptest! {
         let table = Table::open(TABLE, finished.meta.clone()).unwrap();
         prop_assert_eq!(table.entries(), entries.len() as u64);
         for (key, state) in &entries {
-            prop_assert!(table.might_hold(key));
+            prop_assert!(table.may_contain(key));
             let found = lookup(&finished, &table, key);
             prop_assert_eq!(found.as_deref(), Some(state.as_slice()));
         }
@@ -207,7 +207,7 @@ proptest! {
     #[test]
     fn seek_yields_a_suffix_of_the_entries(entries in some_entries(), from in prop::collection::vec(0..5_u8, 0..4)) {
         let block = block_of(&entries);
-        let mut walk = block::Entries::from(block.clone(), &from).unwrap();
+        let mut walk = block::BlockCursor::from(block.clone(), &from).unwrap();
         let mut rest = Vec::new();
         while let Some((key, state)) = walk.entry() {
             rest.push((Bytes::copy_from_slice(key), state.share()));
@@ -231,7 +231,7 @@ proptest! {
         let block = Bytes::from(block);
         let _ = block::search(&block, &key);
         let _ = block::entries(&block);
-        if let Ok(mut walk) = block::Entries::from(block, &key) {
+        if let Ok(mut walk) = block::BlockCursor::from(block, &key) {
             while walk.entry().is_some() && walk.advance().is_ok() {}
         }
     }

@@ -3,7 +3,7 @@
 use super::block::{BlockWriter, pack};
 use super::chunk;
 use super::meta::MetaWriter;
-use crate::merkle_deltas::{Leaves, tree_of};
+use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use alloc::vec::Vec;
 use anser_machine::{PlainKeyspaces, TableId};
 use anser_model::ring::Compression;
@@ -37,7 +37,7 @@ pub struct Finished {
 impl Writer {
     /// Starts an empty SSTable, with or without a tombstone index. Blocks of the `plain` keyspaces are not
     /// compressed.
-    pub fn new(table: TableId, tells_dead: bool, plain: PlainKeyspaces) -> Writer {
+    pub fn new(table: TableId, indexes_tombstones: bool, plain: PlainKeyspaces) -> Writer {
         Writer {
             table,
             chunks: Vec::new(),
@@ -45,7 +45,7 @@ impl Writer {
             block: BlockWriter::default(),
             compression: Compression::Lz4,
             plain,
-            meta: MetaWriter::new(tells_dead),
+            meta: MetaWriter::new(indexes_tombstones),
         }
     }
 
@@ -92,12 +92,12 @@ impl Writer {
     }
 
     /// Completes the SSTable with the given Merkle deltas.
-    pub fn finish(mut self, leaves: &Leaves) -> Finished {
+    pub fn finish(mut self, deltas: &MerkleDeltas) -> Finished {
         if !self.block.is_empty() {
             self.end_block();
         }
         let meta_at = self.next_number();
-        let meta = Bytes::from(self.meta.finish(leaves));
+        let meta = Bytes::from(self.meta.finish(deltas));
         self.chunks.extend(chunk::cut(self.table, meta_at, &meta));
         Finished { chunks: self.chunks, meta_at, meta }
     }
@@ -109,5 +109,5 @@ pub fn write<'a>(table: TableId, entries: impl IntoIterator<Item = (&'a [u8], &'
     for (key, state) in entries {
         writer.push(key, state);
     }
-    writer.finish(&Leaves::default())
+    writer.finish(&MerkleDeltas::default())
 }

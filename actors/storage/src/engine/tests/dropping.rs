@@ -92,7 +92,7 @@ impl Dropping {
         let (key, state) = (key(number), state(number, length));
         let before = get(&mut self.engine, &self.store, &key, &mut |_| ());
         assert_eq!(before.as_ref(), self.map.get(&number), "{number}");
-        let replaces = voided(&key, before.as_ref());
+        let replaces = superseded(&key, before.as_ref());
         let encoded = record::encode(&key, &state, replaces);
         self.store.log.push(LogRecord { lsn, bytes: encoded.bytes });
         self.engine.insert(&key, encoded.state, counts(&key, Some(&state)), lsn, replaces);
@@ -161,10 +161,10 @@ impl Dropping {
         let manifest = &self.store.manifest;
         let mut engine = Engine::new(LIMITS);
         engine.recovered_tables(recovery::tables_of(&self.store.trees, manifest, 0).unwrap().tables).unwrap();
-        let counts = |record: &&LogRecord| {
+        let is_live = |record: &&LogRecord| {
             record.lsn > manifest.flushed(0) && !manifest.is_dropped(0, record.lsn, &record.bytes)
         };
-        let rest: Vec<LogRecord> = self.store.log.iter().filter(counts).cloned().collect();
+        let rest: Vec<LogRecord> = self.store.log.iter().filter(is_live).cloned().collect();
         engine.recovered_log(&rest, |_, _| ()).unwrap();
         self.engine = engine;
         self.frozen = self.engine.freeze().into_iter().collect();

@@ -34,7 +34,7 @@ pub(super) fn batch(
 }
 
 /// A model with keys 0, 3, 6 and so on, all in one partition and in one SSTable of many blocks.
-fn settled(keys: u16, cache_bytes: usize) -> Model {
+fn flushed_model(keys: u16, cache_bytes: usize) -> Model {
     let limits = Limits { memtable_bytes: 300_000, frozen_max: 2, cache_bytes };
     let mut model = Model::new(limits);
     (0..keys).for_each(|number| model.insert(number * 3, 400));
@@ -47,13 +47,13 @@ fn settled(keys: u16, cache_bytes: usize) -> Model {
 
 /// The blocks that a page fetched: those that it needed in each round, and the total including read-ahead.
 #[derive(Debug, Default)]
-struct Asked {
+struct Requested {
     needed: Vec<usize>,
     all: usize,
 }
 
-fn page(model: &mut Model, scan: &mut Scan) -> (Page, Asked) {
-    let mut asked = Asked::default();
+fn page(model: &mut Model, scan: &mut Scan) -> (Page, Requested) {
+    let mut asked = Requested::default();
     loop {
         match model.engine.scan(scan) {
             Scanned::Page(page) => return (page, asked),
@@ -79,7 +79,7 @@ fn blocks_of_group_0(model: &Model) -> usize {
 
 #[test]
 fn scan_reads_ahead_and_fetches_no_block_twice() {
-    let mut model = settled(300, 0);
+    let mut model = flushed_model(300, 0);
     let mut scan = Scan::new(PartitionId(0), None, 1000, 20_000);
     let (mut pages, mut keys, mut blocks) = (0, 0, 0);
     loop {
@@ -99,7 +99,7 @@ fn scan_reads_ahead_and_fetches_no_block_twice() {
 
 #[test]
 fn page_waits_for_read_ahead_without_requesting_it_again() {
-    let mut model = settled(300, 0);
+    let mut model = flushed_model(300, 0);
     let mut scan = Scan::new(PartitionId(0), None, 1000, 20_000);
     let ask = |model: &mut Model, scan: &mut Scan| match model.engine.scan(scan) {
         Scanned::Fetch(ranges) => ranges,
@@ -114,11 +114,14 @@ fn page_waits_for_read_ahead_without_requesting_it_again() {
     assert_eq!((ask(&mut model, &mut scan), scan.is_ready()), (vec![], false), "read-ahead is in flight");
     scan.hold(&ahead[0], model.store.fetch_range(&ahead[0]));
     let further = ask(&mut model, &mut scan);
-    let before: Vec<_> = own.iter().chain(&ahead).flat_map(BlockRange::places).collect();
-    assert!(further.iter().flat_map(BlockRange::places).all(|block| !before.contains(&block)), "{further:?}");
+    let before: Vec<_> = own.iter().chain(&ahead).flat_map(BlockRange::block_ids).collect();
+    assert!(
+        further.iter().flat_map(BlockRange::block_ids).all(|block| !before.contains(&block)),
+        "{further:?}"
+    );
     let Scanned::Page(second) = model.engine.scan(&mut scan) else { panic!("expected a page") };
-    let mut anew = Scan::new(PartitionId(0), first.entries.last().map(|(key, _)| key), 1000, 20_000);
-    assert_eq!(second, page(&mut model, &mut anew).0);
+    let mut fresh = Scan::new(PartitionId(0), first.entries.last().map(|(key, _)| key), 1000, 20_000);
+    assert_eq!(second, page(&mut model, &mut fresh).0);
 }
 
 #[test]
@@ -140,7 +143,7 @@ fn scan_of_large_states_holds_few_blocks() {
             Scanned::Page(page) => (keys, more) = (keys + page.entries.len(), page.more),
             Scanned::Damaged { .. } => panic!("corrupt block"),
         }
-        assert!(scan.held.bytes() <= 4 * 301_000, "{} bytes are held", scan.held.bytes());
+        assert!(scan.fetched.bytes() <= 4 * 301_000, "{} bytes are held", scan.fetched.bytes());
     }
     assert_eq!(keys, 40);
     assert!(fetches <= 50, "{fetches}");
@@ -149,8 +152,8 @@ fn scan_of_large_states_holds_few_blocks() {
 #[test]
 fn partly_cached_page_fetches_only_the_rest() {
     let fetched = |model: &mut Model| page(model, &mut Scan::new(PartitionId(0), None, 1000, 20_000)).1;
-    let all = fetched(&mut settled(300, 200_000));
-    let mut model = settled(300, 200_000);
+    let all = fetched(&mut flushed_model(300, 200_000));
+    let mut model = flushed_model(300, 200_000);
     let mut ordered: Vec<u16> = (0..300).map(|number| number * 3).collect();
     ordered.sort_by_key(|number| key(*number));
     batch(&mut model, &ordered[..40], &mut |_, _| ());
@@ -160,7 +163,7 @@ fn partly_cached_page_fetches_only_the_rest() {
 
 #[test]
 fn small_sstable_contributes_few_blocks_to_a_page() {
-    let mut model = settled(300, 0);
+    let mut model = flushed_model(300, 0);
     // Newer states of a few keys, in a separate SSTable.
     (0..3).for_each(|number| model.insert(number * 3, 10));
     model.insert(1, 300_000);
@@ -173,7 +176,7 @@ fn small_sstable_contributes_few_blocks_to_a_page() {
 
 #[test]
 fn obsolete_entries_make_fetches_grow() {
-    let mut model = settled(300, 0);
+    let mut model = flushed_model(300, 0);
     // Overwrite every key with a small state, so that one page spans the entire older SSTable.
     (0..300).for_each(|number| model.insert(number * 3, 1));
     model.insert(1, 300_000);
@@ -185,7 +188,7 @@ fn obsolete_entries_make_fetches_grow() {
 
 #[test]
 fn long_range_is_split_in_two_and_a_short_one_is_not() {
-    let mut model = settled(300, 0);
+    let mut model = flushed_model(300, 0);
     let mut runs_of =
         |bytes_max: usize| match model.engine.scan(&mut Scan::new(PartitionId(0), None, 1000, bytes_max)) {
             Scanned::Fetch(ranges) => {
@@ -213,7 +216,11 @@ fn fetch_stops_at_its_byte_limit() {
     let most = anser_machine::FETCH_BYTES_MAX / 40_000 + 1;
     for range in ranges {
         let contents = model.store.fetch_range(&range);
-        assert!(contents.len() <= most && range.places().count() > most, "{} of {range:?}", contents.len());
+        assert!(
+            contents.len() <= most && range.block_ids().count() > most,
+            "{} of {range:?}",
+            contents.len()
+        );
         scan.hold(&range, contents);
     }
     assert!(scan.is_ready(), "undelivered blocks are no longer awaited");
@@ -222,7 +229,7 @@ fn fetch_stops_at_its_byte_limit() {
 
 #[test]
 fn batch_of_adjacent_keys_is_one_fetch_and_then_cached() {
-    let mut model = settled(300, 200_000);
+    let mut model = flushed_model(300, 200_000);
     let mut ordered: Vec<u16> = (0..300).map(|number| number * 3).collect();
     ordered.sort_by_key(|number| key(*number));
     let numbers: Vec<u16> = ordered[100..140].iter().rev().chain([&ordered[120]]).copied().collect();
@@ -238,7 +245,7 @@ fn batch_of_adjacent_keys_is_one_fetch_and_then_cached() {
 
 #[test]
 fn batch_is_a_snapshot_and_reports_lsns() {
-    let mut model = settled(300, 0);
+    let mut model = flushed_model(300, 0);
     let (found, _) = batch(&mut model, &[0, 600], &mut |model, _| {
         model.insert(0, 7);
         model.insert(600, 8);
@@ -255,7 +262,7 @@ fn batch_is_a_snapshot_and_reports_lsns() {
 
 #[test]
 fn malformed_block_fails_batch_and_scan() {
-    let mut model = settled(20, 0);
+    let mut model = flushed_model(20, 0);
     let mut asked = Batch::new(vec![key(3)]).unwrap();
     let mut out = Outbox::new();
     let Batched::Fetch(ranges) = model.engine.batch(&mut asked, &mut out) else { panic!("expected a fetch") };

@@ -37,10 +37,10 @@ fn summed_up(entries: &[(StoreKey, Bytes)], depth: u8) -> Tree {
 fn check(engine: &mut Engine, store: &Store, when: &dyn std::fmt::Debug) {
     for partition in PARTITIONS {
         let entries = all_of(engine, store, partition);
-        let kept = engine.leaves(PartitionId(partition), KeyspaceId(1));
-        let depth = kept.map_or(0, Tree::depth);
-        let kept = kept.cloned().unwrap_or_else(|| Tree::new(0));
-        assert_eq!(kept, summed_up(&entries, depth), "partition {partition} after {when:?}");
+        let driver = engine.leaves(PartitionId(partition), KeyspaceId(1));
+        let depth = driver.map_or(0, Tree::depth);
+        let driver = driver.cloned().unwrap_or_else(|| Tree::new(0));
+        assert_eq!(driver, summed_up(&entries, depth), "partition {partition} after {when:?}");
     }
 }
 
@@ -82,7 +82,7 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 /// An engine and its store, driven in the same way as by the replica actor.
-struct Kept {
+struct Driver {
     engine: Engine,
     store: Store,
     frozen: Vec<(Arc<Frozen>, Lsn)>,
@@ -91,7 +91,7 @@ struct Kept {
     losing: bool,
 }
 
-impl Kept {
+impl Driver {
     fn write(&mut self, number: u16, length: usize) {
         if self.engine.is_full() && !self.losing {
             self.flush(None);
@@ -99,7 +99,7 @@ impl Kept {
         let lsn = Lsn(self.store.log.len() as u64 + 1);
         let (key, state) = (key(number), state(number, length));
         let before = get(&mut self.engine, &self.store, &key, &mut |_| ());
-        let replaces = voided(&key, before.as_ref());
+        let replaces = superseded(&key, before.as_ref());
         let encoded = record::encode(&key, &state, replaces);
         self.store.log.push(LogRecord { lsn, bytes: encoded.bytes });
         self.engine.insert(&key, encoded.state, counts(&key, Some(&state)), lsn, replaces);
@@ -113,13 +113,13 @@ impl Kept {
     }
 
     /// Flushes the oldest frozen memtable, ignoring the SSTables of the group being wiped, if any.
-    fn flush(&mut self, void: Option<u16>) {
+    fn flush(&mut self, wiped: Option<u16>) {
         if self.frozen.is_empty() {
             return;
         }
         let (frozen, through) = self.frozen.remove(0);
         let mut tables = self.store.flush(&frozen, through);
-        tables.retain(|table| Some(table.group) != void);
+        tables.retain(|table| Some(table.group) != wiped);
         self.engine.flushed(tables, through).unwrap();
         self.freeze();
     }
@@ -131,11 +131,11 @@ impl Kept {
     }
 
     /// Crashes and recovers, optionally with a group that is known to be corrupt.
-    fn crash(&mut self, void: Option<u16>) {
+    fn crash(&mut self, wiped: Option<u16>) {
         let mut engine = Engine::new(self.limits);
         let tables = recovery::tables_of(&self.store.trees, &self.store.manifest, 0).unwrap().tables;
         engine.recovered_tables(tables).unwrap();
-        if let Some(group) = void {
+        if let Some(group) = wiped {
             engine.drop_group(group);
         }
         let through = self.store.manifest.flushed(0);
@@ -193,9 +193,9 @@ impl Kept {
     }
 }
 
-fn kept(limits: Limits) -> Kept {
+fn driver(limits: Limits) -> Driver {
     let engine = Engine::new(limits);
-    Kept { engine, store: Store::default(), frozen: Vec::new(), limits, losing: false }
+    Driver { engine, store: Store::default(), frozen: Vec::new(), limits, losing: false }
 }
 
 proptest! {
@@ -205,76 +205,76 @@ proptest! {
     fn merkle_trees_match_the_contents(
         changes in prop::collection::vec(change(), 1..40), memtable_bytes in 4000..40_000_usize,
     ) {
-        let mut kept = kept(Limits { memtable_bytes, frozen_max: 2, cache_bytes: 1 << 20 });
-        changes.into_iter().for_each(|change| kept.change(change));
-        kept.change(Change::Crash);
+        let mut driver = driver(Limits { memtable_bytes, frozen_max: 2, cache_bytes: 1 << 20 });
+        changes.into_iter().for_each(|change| driver.change(change));
+        driver.change(Change::Crash);
     }
 }
 
 #[test]
 fn sstables_limit_tree_depth_until_the_oldest_is_compacted() {
     // The tree alone exceeds this cache size.
-    let mut kept = kept(Limits { memtable_bytes: 20_000, frozen_max: 1, cache_bytes: 400 });
-    let depth = |kept: &Kept| kept.engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap().depth();
+    let mut driver = driver(Limits { memtable_bytes: 20_000, frozen_max: 1, cache_bytes: 400 });
+    let depth = |driver: &Driver| driver.engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap().depth();
     let id = TreeId { partition: PartitionId(0), keyspace: KeyspaceId(1) };
-    let write = |kept: &mut Kept, keys: std::ops::Range<u16>| {
-        keys.for_each(|number| kept.write(number * 3, 10));
-        while !kept.frozen.is_empty() {
-            kept.flush(None);
+    let write = |driver: &mut Driver, keys: std::ops::Range<u16>| {
+        keys.for_each(|number| driver.write(number * 3, 10));
+        while !driver.frozen.is_empty() {
+            driver.flush(None);
         }
-        check(&mut kept.engine, &kept.store, &"a write");
+        check(&mut driver.engine, &driver.store, &"a write");
     };
-    write(&mut kept, 0..60);
-    assert!(kept.store.manifest.tables.len() == 1 && depth(&kept) == 0);
-    write(&mut kept, 60..400);
-    assert_eq!(depth(&kept), 0, "the first SSTable's delta has one leaf");
-    assert!(kept.engine.tables().iter().any(|table| table.coarse));
-    assert_eq!(kept.engine.trees.keys_max(id), Some(i64::MAX), "no retry until the SSTables change");
-    assert!(kept.engine.tree_bytes() > size_of::<Tally>() * 17, "finer deltas are retained");
-    kept.crash(None);
-    assert_eq!(depth(&kept), 0);
-    let tables = kept.store.manifest.tables.len();
-    kept.merge(0, 0, tables - 1);
-    check(&mut kept.engine, &kept.store, &"a merge without the oldest");
-    assert_eq!(depth(&kept), 0);
-    kept.merge(0, 0, 2);
-    check(&mut kept.engine, &kept.store, &"a full compaction");
-    assert_eq!(depth(&kept), 1);
-    let (cache, trees) = (kept.engine.cache.bytes_max(), kept.engine.tree_bytes());
-    let index = kept.engine.index_bytes();
-    assert_eq!(cache, kept.limits.cache_beside(trees + index), "SSTable metadata shrinks the cache");
-    assert!(index > 0 && cache < kept.limits.cache_bytes, "beside {trees} and {index} bytes");
-    assert_eq!(kept.engine.trees.keys_max(id), Some(1024));
-    assert!(kept.engine.tables().iter().all(|table| !table.coarse));
-    let tree_bytes = kept.engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap().bytes();
-    assert_eq!(kept.engine.tree_bytes(), tree_bytes, "no delta is retained");
-    kept.crash(None);
-    assert_eq!(depth(&kept), 1);
-    check(&mut kept.engine, &kept.store, &"a crash");
+    write(&mut driver, 0..60);
+    assert!(driver.store.manifest.tables.len() == 1 && depth(&driver) == 0);
+    write(&mut driver, 60..400);
+    assert_eq!(depth(&driver), 0, "the first SSTable's delta has one leaf");
+    assert!(driver.engine.tables().iter().any(|table| table.coarse));
+    assert_eq!(driver.engine.trees.keys_max(id), Some(i64::MAX), "no retry until the SSTables change");
+    assert!(driver.engine.tree_bytes() > size_of::<Tally>() * 17, "finer deltas are retained");
+    driver.crash(None);
+    assert_eq!(depth(&driver), 0);
+    let tables = driver.store.manifest.tables.len();
+    driver.merge(0, 0, tables - 1);
+    check(&mut driver.engine, &driver.store, &"a merge without the oldest");
+    assert_eq!(depth(&driver), 0);
+    driver.merge(0, 0, 2);
+    check(&mut driver.engine, &driver.store, &"a full compaction");
+    assert_eq!(depth(&driver), 1);
+    let (cache, trees) = (driver.engine.cache.bytes_max(), driver.engine.tree_bytes());
+    let index = driver.engine.index_bytes();
+    assert_eq!(cache, driver.limits.cache_bytes_given(trees + index), "SSTable metadata shrinks the cache");
+    assert!(index > 0 && cache < driver.limits.cache_bytes, "beside {trees} and {index} bytes");
+    assert_eq!(driver.engine.trees.keys_max(id), Some(1024));
+    assert!(driver.engine.tables().iter().all(|table| !table.coarse));
+    let tree_bytes = driver.engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap().bytes();
+    assert_eq!(driver.engine.tree_bytes(), tree_bytes, "no delta is retained");
+    driver.crash(None);
+    assert_eq!(depth(&driver), 1);
+    check(&mut driver.engine, &driver.store, &"a crash");
 }
 
 #[test]
 fn merge_without_the_pruned_keys_does_not_deepen_trees() {
-    let mut kept = kept(Limits::default());
-    let write = |kept: &mut Kept, keys: std::ops::Range<u16>| {
-        keys.for_each(|number| kept.write(number * 3, 10));
-        kept.frozen.extend(kept.engine.freeze_early());
-        kept.flush(None);
+    let mut driver = driver(Limits::default());
+    let write = |driver: &mut Driver, keys: std::ops::Range<u16>| {
+        keys.for_each(|number| driver.write(number * 3, 10));
+        driver.frozen.extend(driver.engine.freeze_early());
+        driver.flush(None);
     };
-    write(&mut kept, 0..60);
-    write(&mut kept, 60..100);
-    write(&mut kept, 0..30);
-    kept.merge(0, 2, 1);
-    check(&mut kept.engine, &kept.store, &"pruning the oldest");
-    kept.merge(0, 1, 2);
-    kept.crash(None);
-    check(&mut kept.engine, &kept.store, &"a merge without the superseding SSTable");
-    let depth = |kept: &Kept| kept.engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap().depth();
-    assert_eq!(depth(&kept), 0);
-    kept.merge(0, 0, 2);
-    kept.crash(None);
-    check(&mut kept.engine, &kept.store, &"a full compaction");
-    assert_eq!(depth(&kept), 1);
+    write(&mut driver, 0..60);
+    write(&mut driver, 60..100);
+    write(&mut driver, 0..30);
+    driver.merge(0, 2, 1);
+    check(&mut driver.engine, &driver.store, &"pruning the oldest");
+    driver.merge(0, 1, 2);
+    driver.crash(None);
+    check(&mut driver.engine, &driver.store, &"a merge without the superseding SSTable");
+    let depth = |driver: &Driver| driver.engine.leaves(PartitionId(0), KeyspaceId(1)).unwrap().depth();
+    assert_eq!(depth(&driver), 0);
+    driver.merge(0, 0, 2);
+    driver.crash(None);
+    check(&mut driver.engine, &driver.store, &"a full compaction");
+    assert_eq!(depth(&driver), 1);
 }
 
 #[test]
@@ -294,6 +294,6 @@ fn cache_yields_to_metadata_but_keeps_a_minimum() {
     let limits = Limits { cache_bytes: 800, ..Limits::default() };
     let table = [(0, 800), (800, 800), (801, 799), (1500, 100), (1501, 100), (usize::MAX, 100)];
     for (trees, cache) in table {
-        assert_eq!(limits.cache_beside(trees), cache, "with {trees} bytes of trees");
+        assert_eq!(limits.cache_bytes_given(trees), cache, "with {trees} bytes of trees");
     }
 }

@@ -19,7 +19,7 @@ fn memtable_tombstones_are_found_incrementally() {
         state.mint(DotAuthor { node: NodeId([7; 16]), instance: InstanceId(1) }, counter, &write).unwrap();
         state.encode()
     };
-    let keys = u16::try_from(LOOKS_MAX).unwrap() * 3 + 30;
+    let keys = u16::try_from(TOMBSTONE_SEARCH_MAX).unwrap() * 3 + 30;
     for number in (0..keys).step_by(3) {
         let state = if number % 2 == 0 { deleted(u64::from(number) + 1) } else { state(number, 1) };
         put(&mut engine, number, state, u64::from(number) + 1);
@@ -30,6 +30,6 @@ fn memtable_tombstones_are_found_incrementally() {
         found.extend(part);
         (parts, rest) = (parts + 1, next);
     }
-    assert_eq!((found.len(), parts), (LOOKS_MAX / 2 + 5, 2));
+    assert_eq!((found.len(), parts), (TOMBSTONE_SEARCH_MAX / 2 + 5, 2));
     assert!(found.iter().all(|(_, from_ms)| *from_ms == 7) && found.is_sorted());
 }

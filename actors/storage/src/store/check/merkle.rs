@@ -1,9 +1,9 @@
 //! Verifies the stored Merkle deltas: each group's deltas must sum to the fingerprints of its keys, and each
 //! log record must name the fingerprint that it really replaces.
 
-use super::{Finding, Place, Tell};
-use crate::compaction::merge_iterator::{Newest, Popped};
-use crate::merkle_deltas::{Leaves, fingerprint_of, tree_of};
+use super::{Finding, Location, Reporter};
+use crate::compaction::merge_iterator::{MergeIterator, MergedEntry};
+use crate::merkle_deltas::{MerkleDeltas, fingerprint_of, tree_of};
 use crate::store::manifest::{Manifest, TableEntry};
 use crate::store::tree_store::{StoreError, TreeStore};
 use crate::store_key::group_of_key;
@@ -35,7 +35,7 @@ pub(super) struct Replaced {
 
 impl Replaced {
     /// Checks a shard's next record against the previous one for the same key.
-    pub fn follow(&mut self, shard: u32, change: Change, tell: &mut Tell<'_>) {
+    pub fn follow(&mut self, shard: u32, change: Change, report: &mut Reporter<'_>) {
         let Change { key, replaces, counts } = change;
         let key = (shard, key);
         match self.last.insert(key.clone(), counts) {
@@ -43,7 +43,7 @@ impl Replaced {
                 let group = group_of_key(&key.1).unwrap_or_default();
                 let what =
                     "a log record's previous fingerprint differs from the preceding record".to_string();
-                tell(Finding::Damage { place: Place::Leaves { shard, group }, what });
+                report(Finding::Damage { place: Location::MerkleDeltas { shard, group }, what });
             }
             Some(_) => {}
             None => {
@@ -61,7 +61,12 @@ impl Replaced {
 
 /// Checks every group that has SSTables. In other groups nothing is replaced, whatever the log says.
 /// Unreadable SSTables are reported elsewhere.
-pub(super) fn check(trees: &impl TreeStore, manifest: &Manifest, replaced: &Replaced, tell: &mut Tell<'_>) {
+pub(super) fn check(
+    trees: &impl TreeStore,
+    manifest: &Manifest,
+    replaced: &Replaced,
+    report: &mut Reporter<'_>,
+) {
     let mut groups: BTreeMap<(u32, Group), Vec<TableEntry>> = BTreeMap::new();
     for entry in &manifest.tables {
         groups.entry((entry.shard, entry.group)).or_default().push(entry.clone());
@@ -70,7 +75,7 @@ pub(super) fn check(trees: &impl TreeStore, manifest: &Manifest, replaced: &Repl
         tables.sort_by_key(|entry| core::cmp::Reverse(entry.age));
         let found = of_group(trees, manifest, &tables, replaced.of_group(shard, group));
         if let Ok(Some(what)) = found {
-            tell(Finding::Damage { place: Place::Leaves { shard, group }, what });
+            report(Finding::Damage { place: Location::MerkleDeltas { shard, group }, what });
         }
     }
 }
@@ -82,13 +87,13 @@ fn of_group(
     tables: &[TableEntry],
     mut replaced: BTreeMap<&[u8], Fingerprint>,
 ) -> Result<Option<String>, StoreError> {
-    let (mut walk, told) = Newest::open(trees, manifest, tables)?;
-    let mut found = Leaves::default();
+    let (mut walk, stored) = MergeIterator::open(trees, manifest, tables)?;
+    let mut found = MerkleDeltas::default();
     let mut wrong = None;
-    while let Some(Popped { key, state, .. }) = walk.pop(trees)? {
+    while let Some(MergedEntry { key, state, .. }) = walk.pop(trees)? {
         let Some((tree, within)) = tree_of(&key) else { continue };
         let Ok(counts) = fingerprint_of(&key, &state) else { continue };
-        let depth = told.of(tree).map_or(0, |delta| delta.depth());
+        let depth = stored.of(tree).map_or(0, |delta| delta.depth());
         found.push(tree, depth, within, Tally::of(counts));
         if replaced.remove(key.as_slice()).is_some_and(|replaces| replaces != counts) {
             wrong.get_or_insert("a log record's previous fingerprint differs from the SSTables");
@@ -98,15 +103,15 @@ fn of_group(
         wrong.get_or_insert("a log record replaces a key that is in no SSTable");
     }
     for (tree, delta) in found.iter() {
-        let told = told.of(tree).map_or(&[][..], |delta| delta.leaves());
-        if told != delta.leaves() {
+        let stored = stored.of(tree).map_or(&[][..], |delta| delta.leaves());
+        if stored != delta.leaves() {
             let (partition, keyspace) = (tree.partition.0, tree.keyspace.0);
             return Ok(Some(format!(
                 "the Merkle leaves of keyspace {keyspace} in partition {partition} do not match the keys"
             )));
         }
     }
-    if told.iter().any(|(tree, delta)| found.of(tree).is_none() && !delta.leaves().is_empty()) {
+    if stored.iter().any(|(tree, delta)| found.of(tree).is_none() && !delta.leaves().is_empty()) {
         wrong.get_or_insert("the SSTables have Merkle leaves for a keyspace without keys");
     }
     Ok(wrong.map(String::from))

@@ -1,11 +1,11 @@
 //! Verifies one SSTable: its chunks, its metadata, and that its blocks agree with the metadata and the
 //! manifest.
 
-use super::{Finding, Place, TableSeen, Tell, count, partition_in_table, what_of};
-use crate::dropped_trees::VoidTrees;
+use super::{Finding, Location, Reporter, TableSeen, count, message_of, partition_in_table};
+use crate::dropped_trees::DroppedTrees;
 use crate::store::manifest::{Manifest, TableEntry};
 use crate::store::recovery::ReadError;
-use crate::store::row::Rows;
+use crate::store::row::RowReader;
 use crate::store::tree_store::TreeStore;
 use crate::store_key::group_of_key;
 use crate::table::{Table, block, chunk};
@@ -16,9 +16,14 @@ use anser_model::KeyState;
 use bytes::Bytes;
 
 /// Verifies an entire SSTable.
-pub(super) fn check(trees: &impl TreeStore, manifest: &Manifest, entry: &TableEntry, tell: &mut Tell<'_>) {
-    let place = Place::Table { table: entry.id, shard: entry.shard };
-    let opened = join(trees, &mut Rows::of(TableId(entry.id)), entry.meta_at).and_then(|joined| {
+pub(super) fn check(
+    trees: &impl TreeStore,
+    manifest: &Manifest,
+    entry: &TableEntry,
+    report: &mut Reporter<'_>,
+) {
+    let place = Location::Table { table: entry.id, shard: entry.shard };
+    let opened = join(trees, &mut RowReader::of(TableId(entry.id)), entry.meta_at).and_then(|joined| {
         let table = Table::open(TableId(entry.id), joined.content).map_err(|error| error.to_string())?;
         let end = u64::from(entry.meta_at) + u64::from(joined.chunks);
         if end == u64::from(entry.chunks) {
@@ -29,11 +34,11 @@ pub(super) fn check(trees: &impl TreeStore, manifest: &Manifest, entry: &TableEn
     });
     match opened {
         Ok((table, bytes)) => {
-            tell(Finding::Block { bytes });
-            let void = VoidTrees::of(manifest.dropped_in(entry));
-            Reader::new(trees, entry, &table, void).read(bytes, tell);
+            report(Finding::Block { bytes });
+            let hidden = DroppedTrees::of(manifest.dropped_in(entry));
+            Reader::new(trees, entry, &table, hidden).read(bytes, report);
         }
-        Err(what) => tell(Finding::Damage { place, what: format!("index and Bloom filter: {what}") }),
+        Err(what) => report(Finding::Damage { place, what: format!("index and Bloom filter: {what}") }),
     }
 }
 
@@ -45,7 +50,7 @@ struct Joined {
     bytes: u64,
 }
 
-fn join(trees: &impl TreeStore, rows: &mut Rows, first: u32) -> Result<Joined, String> {
+fn join(trees: &impl TreeStore, rows: &mut RowReader, first: u32) -> Result<Joined, String> {
     let id = rows.table();
     let mut bytes = 0;
     let get = |number: u32| {
@@ -55,7 +60,7 @@ fn join(trees: &impl TreeStore, rows: &mut Rows, first: u32) -> Result<Joined, S
     };
     match chunk::join(id, first, get) {
         Ok((content, chunks)) => Ok(Joined { content, chunks, bytes }),
-        Err(ReadError::Store(error)) => Err(what_of(error)),
+        Err(ReadError::Store(error)) => Err(message_of(error)),
         Err(ReadError::Chunk(error)) => Err(error.to_string()),
     }
 }
@@ -65,10 +70,10 @@ struct Reader<'a, T> {
     trees: &'a T,
     entry: &'a TableEntry,
     table: &'a Table,
-    rows: Rows,
+    rows: RowReader,
     seen: TableSeen,
     /// Dropped trees, whose keys are excluded from the partition counts.
-    void: VoidTrees,
+    hidden: DroppedTrees,
     /// The expected number of the next block; `None` after an unreadable one.
     next: Option<u32>,
     /// Total size of the chunks read.
@@ -77,29 +82,29 @@ struct Reader<'a, T> {
 }
 
 impl<'a, T: TreeStore> Reader<'a, T> {
-    fn new(trees: &'a T, entry: &'a TableEntry, table: &'a Table, void: VoidTrees) -> Reader<'a, T> {
+    fn new(trees: &'a T, entry: &'a TableEntry, table: &'a Table, hidden: DroppedTrees) -> Reader<'a, T> {
         let seen = TableSeen { entry: entry.clone(), ..TableSeen::default() };
-        let rows = Rows::of(table.id());
-        Reader { trees, entry, table, rows, seen, void, next: Some(0), bytes: 0, damaged: false }
+        let rows = RowReader::of(table.id());
+        Reader { trees, entry, table, rows, seen, hidden, next: Some(0), bytes: 0, damaged: false }
     }
 
-    fn read(mut self, meta_bytes: u64, tell: &mut Tell<'_>) {
+    fn read(mut self, meta_bytes: u64, report: &mut Reporter<'_>) {
         self.bytes = meta_bytes;
         for block in self.table.blocks() {
             match self.block(block) {
-                Ok(bytes) => tell(Finding::Block { bytes }),
+                Ok(bytes) => report(Finding::Block { bytes }),
                 Err(what) => {
                     self.damaged = true;
                     let TableEntry { id: table, shard, .. } = *self.entry;
-                    tell(Finding::Damage { place: Place::Block { table, shard, block }, what });
+                    report(Finding::Damage { place: Location::Block { table, shard, block }, what });
                 }
             }
         }
-        if let Some(what) = self.whole().err().filter(|_| !self.damaged) {
-            let place = Place::Table { table: self.entry.id, shard: self.entry.shard };
-            tell(Finding::Damage { place, what });
+        if let Some(what) = self.check_totals().err().filter(|_| !self.damaged) {
+            let place = Location::Table { table: self.entry.id, shard: self.entry.shard };
+            report(Finding::Damage { place, what });
         }
-        tell(Finding::Table(self.seen));
+        report(Finding::Table(self.seen));
     }
 
     /// Verifies a block, and returns its size on disk.
@@ -131,11 +136,12 @@ impl<'a, T: TreeStore> Reader<'a, T> {
             return Err("a key is outside the block's range in the index".into());
         }
         let dead_from = KeyState::encoded_dead_from_ms(state);
-        let is_told = |from| self.table.dead_from(key, from).is_some_and(|told| told <= key.as_ref());
-        if !dead_from.is_none_or(is_told) {
+        let is_indexed =
+            |from| self.table.dead_from(key, from).is_some_and(|indexed| indexed <= key.as_ref());
+        if !dead_from.is_none_or(is_indexed) {
             return Err("a tombstone or expiring value is missing from the tombstone index".into());
         }
-        if !self.table.might_hold(key) {
+        if !self.table.may_contain(key) {
             return Err("a key is missing from the Bloom filter".into());
         }
         match block::search(content, key) {
@@ -151,14 +157,14 @@ impl<'a, T: TreeStore> Reader<'a, T> {
         }
         self.seen.last = key.clone();
         self.seen.keys += 1;
-        if !self.void.hide(key) {
+        if !self.hidden.hides(key) {
             *self.seen.by_partition.entry(partition).or_default() += 1;
         }
         Ok(())
     }
 
     /// Verifies the totals, after all blocks have been read.
-    fn whole(&self) -> Result<(), String> {
+    fn check_totals(&self) -> Result<(), String> {
         let (keys, expected) = (self.seen.keys, self.table.entries());
         if keys != expected {
             return Err(format!("found {keys} keys, but the metadata lists {expected}"));

@@ -49,8 +49,8 @@ fn frozen(keys: std::ops::Range<u32>, replaces: bool) -> Frozen {
         let replaces = if replaces { Voided::of(&state, counts) } else { Voided::NOTHING };
         Stored { state, lsn: Lsn(1), counts, replaces }
     };
-    let entries = keys.map(|number| (key(number).headed().clone(), stored(number)));
-    Frozen { tells_dead: true, ..entries.collect() }
+    let entries = keys.map(|number| (key(number).memtable_key().clone(), stored(number)));
+    Frozen { indexes_tombstones: true, ..entries.collect() }
 }
 
 /// A store with two SSTables of shard 0, two log segments, an inline slot and a slot in pieces.
@@ -98,7 +98,7 @@ fn findings(trees: &Memory) -> Vec<Finding> {
     all
 }
 
-fn damages(trees: &Memory) -> Vec<(Place, String)> {
+fn corruptions(trees: &Memory) -> Vec<(Location, String)> {
     let all = findings(trees).into_iter();
     all.filter_map(|finding| match finding {
         Finding::Damage { place, what } => Some((place, what)),
@@ -130,7 +130,7 @@ fn values(trees: &Memory) -> Vec<(TreeName, Vec<u8>, usize)> {
 fn intact_store_passes_with_correct_statistics() {
     let (trees, manifest) = store();
     trees.put(TreeName::Table(TableId(9)), b"left by a crash", b"x").unwrap();
-    assert_eq!(damages(&trees), []);
+    assert_eq!(corruptions(&trees), []);
     let (mut keys, mut records, mut unflushed, mut slots, mut bytes) = (0, 0, 0, 0, 0);
     for finding in findings(&trees) {
         match finding {
@@ -164,13 +164,13 @@ fn every_corrupted_byte_is_reported() {
         let places = (0..length).filter(|at| *at < 24 || length - at < 12 || at % 173 == 0);
         for at in places {
             trees.edit(tree, &key, |value| value[at] ^= 1 << (at % 8));
-            assert!(!damages(&trees).is_empty(), "byte {at} of {key:?} in {tree}");
+            assert!(!corruptions(&trees).is_empty(), "byte {at} of {key:?} in {tree}");
             trees.edit(tree, &key, |value| value[at] ^= 1 << (at % 8));
             changed += 1;
         }
     }
     assert!(changed > 2000, "{changed}");
-    assert_eq!(damages(&trees), []);
+    assert_eq!(corruptions(&trees), []);
 }
 
 #[test]
@@ -184,17 +184,17 @@ fn truncated_emptied_and_missing_values_are_reported() {
         let whole = trees.get(tree, &key).unwrap().unwrap();
         for kept in [0, 1, length / 2, length - 1] {
             trees.put(tree, &key, &whole[..kept]).unwrap();
-            let told = !damages(&trees).is_empty();
-            assert!(told || (kept == 0 && may_go), "{kept} bytes of {key:?} in {tree}");
+            let errors = !corruptions(&trees).is_empty();
+            assert!(errors || (kept == 0 && may_go), "{kept} bytes of {key:?} in {tree}");
         }
         trees.remove(tree, &key).unwrap();
-        assert!(may_go || !damages(&trees).is_empty(), "{key:?} of {tree} is gone");
+        assert!(may_go || !corruptions(&trees).is_empty(), "{key:?} of {tree} is gone");
         trees.put(tree, &key, &whole).unwrap();
     }
     for tree in trees.names().unwrap() {
         let (trees, _) = store();
         trees.drop_tree(tree).unwrap();
-        assert!(tree == TreeName::Slots || !damages(&trees).is_empty(), "{tree} is gone");
+        assert!(tree == TreeName::Slots || !corruptions(&trees).is_empty(), "{tree} is gone");
     }
 }
 
@@ -212,22 +212,22 @@ fn one_corruption_does_not_hide_another() {
     edit(1, manifest.tables[1].meta_at);
     trees.edit(TreeName::Log(1), &1_u64.to_be_bytes(), |value| value[20] ^= 1);
     trees.edit(TreeName::Slots, &[1], |value| value[20] ^= 1);
-    let told: Vec<Place> = damages(&trees).into_iter().map(|(place, _)| place).collect();
-    let block = |block| Place::Block { table: 1, shard: 0, block };
+    let errors: Vec<Location> = corruptions(&trees).into_iter().map(|(place, _)| place).collect();
+    let block = |block| Location::Block { table: 1, shard: 0, block };
     let expected =
-        [Place::Slot(1), Place::Segment(1), block(0), block(3), Place::Table { table: 2, shard: 0 }];
-    assert_eq!(told, expected);
+        [Location::Slot(1), Location::Segment(1), block(0), block(3), Location::Table { table: 2, shard: 0 }];
+    assert_eq!(errors, expected);
 }
 
 /// Checks a store after a change that leaves an SSTable's chunks valid but inconsistent.
-fn tampered(change: impl Fn(&mut Vec<Vec<u8>>, &mut TableEntry)) -> Vec<(Place, String)> {
+fn tampered(change: impl Fn(&mut Vec<Vec<u8>>, &mut TableEntry)) -> Vec<(Location, String)> {
     let (trees, mut manifest) = store();
     let entry = manifest.tables.first_mut().unwrap();
     let mut chunks = trees.chunks(TableId(1), entry.chunks);
     change(&mut chunks, entry);
     trees.put_chunks(TableId(1), &chunks);
     Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
-    damages(&trees)
+    corruptions(&trees)
 }
 
 #[test]
@@ -240,23 +240,23 @@ fn inconsistent_sstable_is_reported() {
         }
         chunk::cut(TableId(1), 0, &table::block::pack(&writer.finish(), Compression::Lz4)).remove(0)
     };
-    let told = tampered(|chunks, _| chunks[0] = block_of(1000..1001));
-    assert!(told[0].1.contains("outside the block's range"), "{told:?}");
+    let errors = tampered(|chunks, _| chunks[0] = block_of(1000..1001));
+    assert!(errors[0].1.contains("outside the block's range"), "{errors:?}");
     // A key of the first partition that precedes its second key.
-    let told = tampered(|chunks, _| chunks[0] = block_of(0..1));
-    assert!(told[0].1.contains("keys, but the metadata lists"), "{told:?}");
-    let told = tampered(|_, entry| entry.bytes += 1);
-    assert!(told[0].1.contains("the manifest lists"), "{told:?}");
-    let told = tampered(|_, entry| entry.chunks += 1);
-    assert!(told[0].1.contains("the manifest lists"), "{told:?}");
-    let told = tampered(|_, entry| entry.group += 1);
-    assert!(told[0].1.contains("another partition group"), "{told:?}");
-    let told = tampered(|_, entry| entry.shard = SHARDS);
-    assert!(told[0].1.contains("has only 2 shards"), "{told:?}");
+    let errors = tampered(|chunks, _| chunks[0] = block_of(0..1));
+    assert!(errors[0].1.contains("keys, but the metadata lists"), "{errors:?}");
+    let errors = tampered(|_, entry| entry.bytes += 1);
+    assert!(errors[0].1.contains("the manifest lists"), "{errors:?}");
+    let errors = tampered(|_, entry| entry.chunks += 1);
+    assert!(errors[0].1.contains("the manifest lists"), "{errors:?}");
+    let errors = tampered(|_, entry| entry.group += 1);
+    assert!(errors[0].1.contains("another partition group"), "{errors:?}");
+    let errors = tampered(|_, entry| entry.shard = SHARDS);
+    assert!(errors[0].1.contains("has only 2 shards"), "{errors:?}");
 }
 
 /// Checks a store after changing an SSTable's metadata and recomputing its checksum.
-fn with_meta(change: impl Fn(&mut Vec<u8>)) -> Vec<(Place, String)> {
+fn with_meta(change: impl Fn(&mut Vec<u8>)) -> Vec<(Location, String)> {
     tampered(|chunks, entry| {
         let get =
             |number: u32| Ok::<_, chunk::BadChunk>(chunks.get(number as usize).cloned().map(Bytes::from));
@@ -273,7 +273,7 @@ fn with_meta(change: impl Fn(&mut Vec<u8>)) -> Vec<(Place, String)> {
 fn wrong_bloom_filter_or_index_is_reported() {
     assert_eq!(with_meta(|_| ()), []);
     // The offset of the entry and block counts, which follow the Merkle deltas.
-    let counts_at = |meta: &[u8]| {
+    let totals_at = |meta: &[u8]| {
         let mut reader = anser_model::ByteReader::new(&meta[1..]);
         reader.length_prefixed().unwrap();
         // Skip the tombstone index too.
@@ -282,32 +282,35 @@ fn wrong_bloom_filter_or_index_is_reported() {
         meta.len() - reader.rest().len()
     };
     let filter = |meta: &[u8]| {
-        let at = counts_at(meta) + 2;
+        let at = totals_at(meta) + 2;
         let mut reader = anser_model::ByteReader::new(&meta[at..]);
         let greatest = reader.length_prefixed().unwrap().len();
         let bits = reader.length_prefixed().unwrap().len();
         (at + 1 + greatest + 1)..(at + 1 + greatest + 1 + bits)
     };
-    let told = with_meta(|meta| {
+    let errors = with_meta(|meta| {
         let place = filter(meta);
         meta[place].fill(0);
     });
-    assert!(told[0].1.contains("missing from the Bloom filter"), "{told:?}");
-    let told = with_meta(|meta| {
-        let at = counts_at(meta);
+    assert!(errors[0].1.contains("missing from the Bloom filter"), "{errors:?}");
+    let errors = with_meta(|meta| {
+        let at = totals_at(meta);
         meta[at + 2 + 5] ^= 1;
     });
-    assert!(told[0].1.contains("greatest") || told[0].1.contains("outside the block's range"), "{told:?}");
-    let told = with_meta(|meta| {
-        let at = counts_at(meta);
+    assert!(
+        errors[0].1.contains("greatest") || errors[0].1.contains("outside the block's range"),
+        "{errors:?}"
+    );
+    let errors = with_meta(|meta| {
+        let at = totals_at(meta);
         meta[at] += 1;
     });
-    assert!(told[0].1.contains("the metadata lists 61"), "{told:?}");
+    assert!(errors[0].1.contains("the metadata lists 61"), "{errors:?}");
 }
 
 #[test]
 fn incomplete_tombstone_index_is_reported() {
-    let told = with_meta(|meta| {
+    let errors = with_meta(|meta| {
         let mut reader = anser_model::ByteReader::new(&meta[1..]);
         reader.length_prefixed().unwrap();
         let from = meta.len() - reader.rest().len();
@@ -317,16 +320,16 @@ fn incomplete_tombstone_index_is_reported() {
         assert!(to > from + 2, "the index is not empty");
         meta.splice(from..to, [0, 0]);
     });
-    assert!(told[0].1.contains("missing from the tombstone index"), "{told:?}");
+    assert!(errors[0].1.contains("missing from the tombstone index"), "{errors:?}");
 }
 
 #[test]
 fn wrong_merkle_leaves_are_reported() {
-    let leaves = Place::Leaves { shard: 0, group: 0 };
+    let leaves = Location::MerkleDeltas { shard: 0, group: 0 };
     // The hash of the first leaf of the first tree.
-    let told = with_meta(|meta| meta[12] ^= 1);
-    assert_eq!(told.iter().map(|(place, _)| *place).collect::<Vec<_>>(), [leaves], "{told:?}");
-    assert!(told[0].1.contains("keyspace 1 in partition 0 do not match the keys"), "{told:?}");
+    let errors = with_meta(|meta| meta[12] ^= 1);
+    assert_eq!(errors.iter().map(|(place, _)| *place).collect::<Vec<_>>(), [leaves], "{errors:?}");
+    assert!(errors[0].1.contains("keyspace 1 in partition 0 do not match the keys"), "{errors:?}");
 }
 
 #[test]
@@ -341,14 +344,14 @@ fn wrong_previous_fingerprint_in_a_record_is_reported() {
         let mut manifest = manifest.clone();
         manifest.segments.push(9);
         Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
-        damages(&trees)
+        corruptions(&trees)
     };
     let counts = |number| fingerprint_of(key(number).as_bytes(), &state(number, 10)).unwrap();
     assert_eq!(append(&key(20), counts(20)), []);
-    let of_group = |told: &[(Place, String)], what: &str| {
+    let of_group = |errors: &[(Location, String)], what: &str| {
         assert!(
-            matches!(told, [(Place::Leaves { shard: 0, group: 0 }, said)] if said.contains(what)),
-            "{told:?}"
+            matches!(errors, [(Location::MerkleDeltas { shard: 0, group: 0 }, message)] if message.contains(what)),
+            "{errors:?}"
         );
     };
     of_group(&append(&key(20), counts(21)), "differs from the SSTables");
@@ -368,8 +371,8 @@ fn lsn_gap_between_segments_is_reported() {
     let (tree, key, _) = last.next_back().unwrap();
     // Make the segment look as if its last piece had never been written.
     trees.put(tree, &key, &[]).unwrap();
-    let told = damages(&trees);
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert_eq!(told[0].0, Place::Log { shard: 1 });
-    assert!(told[0].1.contains("LSN 7"), "{told:?}");
+    let errors = corruptions(&trees);
+    assert_eq!(errors.len(), 1, "{errors:?}");
+    assert_eq!(errors[0].0, Location::Log { shard: 1 });
+    assert!(errors[0].1.contains("LSN 7"), "{errors:?}");
 }

@@ -16,9 +16,9 @@ fn write(trees: &Memory, segment: u64, first: u64, entries: &[(u32, u64, Vec<u8>
 }
 
 /// Shard, LSN and length of each record.
-type Seen = Vec<(u32, u64, usize)>;
+type Records = Vec<(u32, u64, usize)>;
 
-fn read(trees: &Memory, segment: u64) -> Result<(Seen, bool), StoreError> {
+fn read(trees: &Memory, segment: u64) -> Result<(Records, bool), StoreError> {
     let mut seen = Vec::new();
     let replayed = replay(trees, segment, &mut |entry| {
         seen.push((entry.shard, entry.lsn.0, entry.bytes.len()));
@@ -98,7 +98,7 @@ fn corruption_is_an_error() {
     hole.put(tree, &key(1), &[]).unwrap();
     assert!(is_damaged(&hole), "empty piece before later ones");
     let missing = trees();
-    missing.remove(tree, &key(LAY_OUT_KEYS - 1)).unwrap();
+    missing.remove(tree, &key(PREALLOCATED_KEYS - 1)).unwrap();
     missing.remove(tree, &key(7)).unwrap();
     assert!(is_damaged(&missing), "missing key");
     let moved = trees();
