@@ -122,28 +122,16 @@ impl Cache {
     }
 
     fn evict(&mut self) {
-        if self.small.bytes > self.bytes_max / SMALL_SHARE || self.main.ids.is_empty() {
-            let Some(id) = self.small.pop(&self.blocks) else { return };
-            match self.blocks.get_mut(&id) {
-                Some(cached) if cached.hits > 0 => {
-                    cached.hits = 0;
-                    self.main.push(id, weight(&cached.block));
-                }
-                Some(_) | None => {
-                    self.blocks.remove(&id);
-                    self.add_ghost(id);
-                }
-            }
+        let from_small = self.small.bytes > self.bytes_max / SMALL_SHARE || self.main.ids.is_empty();
+        let queue = if from_small { &mut self.small } else { &mut self.main };
+        let Some(id) = queue.pop(&self.blocks) else { return };
+        if let Some(cached) = self.blocks.get_mut(&id).filter(|cached| cached.hits > 0) {
+            cached.hits = if from_small { 0 } else { cached.hits - 1 };
+            self.main.push(id, weight(&cached.block));
         } else {
-            let Some(id) = self.main.pop(&self.blocks) else { return };
-            match self.blocks.get_mut(&id) {
-                Some(cached) if cached.hits > 0 => {
-                    cached.hits -= 1;
-                    self.main.push(id, weight(&cached.block));
-                }
-                Some(_) | None => {
-                    self.blocks.remove(&id);
-                }
+            self.blocks.remove(&id);
+            if from_small {
+                self.add_ghost(id);
             }
         }
     }

@@ -260,7 +260,7 @@ impl Engine {
     /// each such key with the time from which it has no live version (milliseconds since 1970), and the key
     /// at which to continue.
     pub fn dead_in_memory(&self, from: &Bytes) -> (Vec<(StoreKey, u64)>, Option<Bytes>) {
-        let mut entries = self.active.range(&MemtableKey::from(from.clone()));
+        let mut entries = self.active.entries().range(&MemtableKey::from(from.clone()));
         let dead = |(key, stored): (&MemtableKey, &Stored)| {
             Some((StoreKey::parse(key.as_bytes().clone())?, KeyState::encoded_dead_from_ms(&stored.state)?))
         };

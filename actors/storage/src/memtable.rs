@@ -6,9 +6,7 @@ use crate::merkle_deltas::{end_of_tree, prefix_of};
 use crate::store_key::StoreKey;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
-use anser_machine::{
-    Depths, Frozen, Lsn, MemtableIter, MemtableKey, MemtableMap, PlainKeyspaces, Stored, Voided,
-};
+use anser_machine::{Depths, Frozen, Lsn, MemtableKey, MemtableMap, PlainKeyspaces, Stored, Voided};
 use anser_model::merkle::{Fingerprint, TreeId};
 use bytes::Bytes;
 
@@ -47,7 +45,8 @@ impl Memtable {
         self.through = self.through.max(lsn);
         let added = state.len();
         self.logged = self.logged.saturating_add(key.as_bytes().len() + added);
-        match self.entries.insert(key.memtable_key().clone(), Stored { state, lsn, counts, replaces }) {
+        let entry = Stored { state, lsn, counts, replaces };
+        match self.entries.insert(key.memtable_key().clone(), entry) {
             Some(old) => {
                 self.bytes = (self.bytes + added).saturating_sub(old.state.len());
                 old.counts
@@ -90,11 +89,6 @@ impl Memtable {
     /// The entry of a key.
     pub fn get(&self, key: &StoreKey) -> Option<&Stored> {
         self.entries.get(key.memtable_key())
-    }
-
-    /// Iterates over the entries from `from` onwards.
-    pub fn range(&self, from: &MemtableKey) -> MemtableIter<'_> {
-        self.entries.range(from)
     }
 
     pub(crate) fn entries(&self) -> &MemtableMap {

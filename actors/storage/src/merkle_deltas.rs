@@ -12,7 +12,6 @@
 //! hash (16 bytes) and change in key count (zigzag).
 
 use alloc::collections::BTreeMap;
-use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 use anser_model::encoding::{ByteReader, put_length, put_varint};
 use anser_model::merkle::{Delta, Fingerprint, LEAF_KEYS_MAX, Tally, TreeId, depth_for};
@@ -82,15 +81,7 @@ impl MerkleDeltas {
 
     /// Adds a delta to that of its tree.
     pub fn add(&mut self, tree: TreeId, delta: Delta) {
-        match self.0.entry(tree) {
-            Entry::Vacant(vacant) => {
-                vacant.insert(delta);
-            }
-            Entry::Occupied(mut known) => {
-                let sum = known.get().plus(&delta);
-                known.insert(sum);
-            }
-        }
+        self.0.entry(tree).and_modify(|sum| *sum = sum.plus(&delta)).or_insert(delta);
     }
 
     /// The delta of a tree, if it has one.

@@ -232,8 +232,9 @@ impl Merge {
             if self.is_prune && (index < self.inputs.last_index() || key == self.last) {
                 continue;
             }
-            self.voids =
-                self.voids.saturating_sub(if index < self.obsoleting_inputs { superseded_bytes } else { 0 });
+            if index < self.obsoleting_inputs {
+                self.voids = self.voids.saturating_sub(superseded_bytes);
+            }
             if self.is_oldest && state == PURGED_STATE {
                 continue;
             }

@@ -19,7 +19,7 @@ use bytes::Bytes;
 pub const BATCH_KEYS_MAX: usize = 1024;
 
 /// A set of keys that are looked up together, with the blocks fetched so far.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Batch {
     keys: Vec<StoreKey>,
     fetched: FetchedBlocks,
@@ -55,11 +55,7 @@ pub enum Batched {
 impl Batch {
     /// Creates a batch of keys in any order. Returns `None` for more than [`BATCH_KEYS_MAX`].
     pub fn new(keys: Vec<StoreKey>) -> Option<Batch> {
-        (keys.len() <= BATCH_KEYS_MAX).then(|| Batch {
-            keys,
-            fetched: FetchedBlocks::default(),
-            is_repeat: false,
-        })
+        (keys.len() <= BATCH_KEYS_MAX).then(|| Batch { keys, ..Batch::default() })
     }
 
     /// The keys, in the order given.

@@ -30,7 +30,7 @@ const HELD_PAGES_MAX: usize = 3;
 const DOUBLINGS_MAX: u32 = 6;
 
 /// The state of a scan through one partition.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Scan {
     /// Inclusive lower bound of the next page.
     pub(super) from: Bytes,
@@ -93,17 +93,7 @@ impl Scan {
 
     /// Like [`Scan::new`], for the encoded keys in `from..to`, which must lie within one partition.
     pub fn between(from: Bytes, to: Option<Bytes>, entries_max: usize, bytes_max: usize) -> Scan {
-        Scan {
-            from,
-            to,
-            entries_max: entries_max.max(1),
-            bytes_max,
-            fetched: FetchedBlocks::default(),
-            in_flight: BTreeSet::new(),
-            needs: BTreeSet::new(),
-            rounds: 0,
-            has_read_ahead: false,
-        }
+        Scan { from, to, entries_max: entries_max.max(1), bytes_max, ..Scan::default() }
     }
 
     /// Whether the remaining range of the scan is exactly `from..to`.
@@ -188,7 +178,7 @@ impl Engine {
     fn sources(&self, scan: &Scan) -> Vec<Source<'_>> {
         let start = MemtableKey::from(scan.from.clone());
         let mut sources: Vec<Source<'_>> = Vec::new();
-        let range = self.active.range(&start);
+        let range = self.active.entries().range(&start);
         sources.push(Source::Memory(MemtableCursor { range, dropped: &[] }.peekable()));
         let group = group_of_key(&scan.from);
         let is_live = |flushing: &&PendingFlush| group.is_none_or(|group| !flushing.wiped.contains(&group));

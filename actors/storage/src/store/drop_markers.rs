@@ -217,10 +217,8 @@ impl Manifest {
         let mut oldest: BTreeMap<(u32, Group), u64> = BTreeMap::new();
         for table in &self.tables {
             let clear = self.drops.clear_through(table);
-            oldest
-                .entry((table.shard, table.group))
-                .and_modify(|oldest| *oldest = clear.min(*oldest))
-                .or_insert(clear);
+            let lowest = oldest.entry((table.shard, table.group)).or_insert(clear);
+            *lowest = clear.min(*lowest);
         }
         let flushed = &self.flushed;
         self.drops.marks.retain(|marker| {

@@ -94,20 +94,15 @@ impl Manifest {
 
     /// Decodes and verifies a manifest. Never panics.
     pub fn decode(bytes: &[u8]) -> Result<Manifest, BadManifest> {
-        match checked(bytes).and_then(<[u8]>::split_first) {
-            Some((&VERSION, fields)) => match postcard::take_from_bytes(fields) {
-                Ok((manifest, [])) => Ok(manifest),
+        let (version, fields) = checked(bytes).and_then(<[u8]>::split_first).ok_or(BadManifest)?;
+        let (manifest, rest): (Manifest, _) = postcard::take_from_bytes(fields).map_err(|_| BadManifest)?;
+        match *version {
+            VERSION if rest.is_empty() => Ok(manifest),
+            VERSION_WITH_DROPS => match postcard::take_from_bytes::<Drops>(rest) {
+                Ok((drops, [])) if !drops.is_empty() => Ok(Manifest { drops, ..manifest }),
                 Ok(_) | Err(_) => Err(BadManifest),
             },
-            Some((&VERSION_WITH_DROPS, fields)) => {
-                let (manifest, rest): (Manifest, _) =
-                    postcard::take_from_bytes(fields).map_err(|_| BadManifest)?;
-                match postcard::take_from_bytes::<Drops>(rest) {
-                    Ok((drops, [])) if !drops.is_empty() => Ok(Manifest { drops, ..manifest }),
-                    Ok(_) | Err(_) => Err(BadManifest),
-                }
-            }
-            Some(_) | None => Err(BadManifest),
+            _ => Err(BadManifest),
         }
     }
 
