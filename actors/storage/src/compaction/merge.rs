@@ -38,7 +38,7 @@ pub struct Merge {
     age: u64,
     /// The outputs' values for the [`TableEntry`] fields with these names.
     pruned: u64,
-    may_lack: u64,
+    lacks: u64,
     /// Data covered by drop markers up to this number is omitted.
     clear_through: u64,
     /// Whether the group has no older SSTables, so that keys purged by tombstone GC can be omitted.
@@ -134,7 +134,7 @@ impl Merge {
         let newest = newer.first().map_or(entry.age, |newest| newest.age);
         Ok(Some(Merge {
             pruned: newest,
-            may_lack: newest.max(entry.may_lack),
+            lacks: newest.max(entry.lacks),
             replaced: alloc::vec![table],
             is_prune: true,
             voids: entry.voids,
@@ -161,12 +161,12 @@ impl Merge {
         // The output inherits the inputs' obsolete entries and missing keys, unless the SSTables that caused
         // them are inputs too.
         let pruned = chosen.iter().map(|entry| entry.pruned).min().unwrap_or(age).max(age);
-        let may_lack = chosen.iter().map(|entry| entry.may_lack).max().unwrap_or(age).max(age);
+        let lacks = chosen.iter().map(|entry| entry.lacks).max().unwrap_or(age).max(age);
         let (inputs, sum) = MergeIterator::open(trees, manifest, &chosen)?;
         let is_oldest = pruned_before == u64::MAX;
-        let (deltas, finer) = adjust_depths(&sum, is_oldest, may_lack == age);
+        let (deltas, finer) = adjust_depths(&sum, is_oldest, lacks == age);
         let merge = Merge::new(manifest, newest, inputs, deltas);
-        Ok(Some(Merge { pruned, may_lack, is_oldest, voids, obsoleting_inputs, finer, ..merge }))
+        Ok(Some(Merge { pruned, lacks, is_oldest, voids, obsoleting_inputs, finer, ..merge }))
     }
 
     /// A plain merge of `inputs`, whose outputs have the shard, group and age of `like`.
@@ -176,7 +176,7 @@ impl Merge {
             group: like.group,
             age: like.age,
             pruned: like.age,
-            may_lack: like.age,
+            lacks: like.age,
             clear_through: manifest.newest_drop(like.shard),
             is_oldest: false,
             indexes_tombstones: inputs.indexes_tombstones(),
@@ -330,7 +330,7 @@ impl Merge {
         if let Some(table) = self.writing.take() {
             // The first SSTable of a run carries the obsolete bytes of the entire run.
             let (entry, meta) = table.finish(trees, 0, &self.deltas.take_before(next))?;
-            self.written.push((TableEntry { pruned: self.pruned, may_lack: self.may_lack, ..entry }, meta));
+            self.written.push((TableEntry { pruned: self.pruned, lacks: self.lacks, ..entry }, meta));
         }
         if let Some((first, _)) = self.written.first_mut() {
             first.voids = self.voids;

@@ -253,7 +253,7 @@ mod tests {
             held: 0,
             voids: 0,
             pruned: id,
-            may_lack: id,
+            lacks: id,
             meta_at: 0,
             chunks: 1,
             bytes: 1,

@@ -47,7 +47,7 @@ impl TableInstaller {
         plain: &PlainKeyspaces,
     ) -> TableInstaller {
         let entry =
-            TableEntry { id: id.0, shard, group, age, pruned: age, may_lack: age, ..TableEntry::default() };
+            TableEntry { id: id.0, shard, group, age, pruned: age, lacks: age, ..TableEntry::default() };
         let writer = Writer::new(id, indexes_tombstones, plain.clone());
         TableInstaller { writer, rows: RowWriter { entry, allocated: 0, row: Vec::new() } }
     }

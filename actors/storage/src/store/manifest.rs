@@ -35,7 +35,7 @@ pub struct TableEntry {
     /// It contains no entry made obsolete by an SSTable of this age or less.
     pub pruned: u64,
     /// Pruning may have removed keys from it that SSTables up to this age supersede.
-    pub may_lack: u64,
+    pub lacks: u64,
     /// The number of the first metadata chunk.
     pub meta_at: u32,
     /// The number of chunks, including metadata.
