@@ -171,7 +171,7 @@ mod tests {
             ("here:65536", "number"),
             (":7400", "missing or invalid"),
             ("a b:7400", "missing or invalid"),
-            ("missing or invalid", "names no host"),
+            ("http://n1:7400", "missing or invalid"),
             ("::1", "brackets"),
             ("fe80::1:7400", "brackets"),
             ("10.0.0.256:7400", "no address"),

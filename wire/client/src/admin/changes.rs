@@ -167,6 +167,9 @@ mod tests {
     fn unavailable_error_distinguishes_down_voters_from_lost_votes() {
         let message = |alive| RingError::Unavailable { alive, voters: 3 }.to_string();
         assert!(message(1).starts_with("unavailable: 1 of the 3") && message(1).contains("try again later"));
-        assert!(message(3).contains("have a vote") && message(3).ends_with("too few can vote"));
+        assert!(
+            message(3).contains("too few can vote")
+                && message(3).ends_with("see `anser cluster accept-loss`")
+        );
     }
 }
