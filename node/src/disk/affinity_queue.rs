@@ -1,14 +1,15 @@
-//! A queue for short work that somebody waits for. Its readers are pinned to processors: what is put in goes to the reader at
-//! the processor that it was put in from.
+//! A work queue for short, latency-sensitive jobs, with one reader thread pinned to each CPU. An item goes to
+//! the reader on the submitter's CPU.
 //!
-//! Whoever put it in sleeps until there is an answer, and so leaves its processor to the reader beside it. A reader at another
-//! processor comes later: that one sleeps and must wake first, or computes something else, and the scheduler lets it go on for
+//! The submitter sleeps until it has a reply, which frees its CPU for that reader. A reader on another CPU
+//! starts later: that CPU must first wake up, or is running a thread that the scheduler may leave there for
 //! milliseconds.
 //!
-//! Only readers are kept to a processor: a shard could not leave one that others crowd. And readers sleep at
-//! once: to look for work for some microseconds before makes a get take twice as long where others want the
-//! processor. They are not woken through a pipe, though that tells the scheduler that who wakes them sleeps
-//! soon: most gets then take longer.
+//! Rejected alternatives:
+//! - Pinning shards as well: a shard could not leave a crowded CPU.
+//! - Spinning for a few microseconds before sleeping: doubles get latency under CPU contention.
+//! - Waking readers through a pipe, which hints to the scheduler that the waker is about to sleep: slows most
+//!   gets.
 
 mod processors;
 
@@ -17,10 +18,10 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// From any thread to the readers.
+/// A multi-producer queue with a fixed set of readers.
 pub(super) struct AffinityQueue<T> {
     state: Mutex<State<T>>,
-    /// One for each reader, to wake it.
+    /// One per reader.
     wakers: Vec<Condvar>,
     processors: Processors,
 }
@@ -33,16 +34,16 @@ struct State<T> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reader {
-    /// At what it took.
+    /// Processing the items it took.
     Busy,
-    /// For items.
+    /// Asleep until items arrive.
     Waiting,
-    /// It has been woken, and is not here yet.
+    /// Notified, but not yet running.
     Woken,
 }
 
 impl<T> State<T> {
-    /// The reader to wake, if one waits: this one, or the next.
+    /// Marks the first waiting reader, starting at `nearest`, as woken and returns its index.
     fn wakes(&mut self, nearest: usize) -> Option<usize> {
         let mut places = (nearest..self.readers.len()).chain(0..nearest);
         let woken = places.find(|place| self.readers.get(*place) == Some(&Reader::Waiting))?;
@@ -58,7 +59,6 @@ impl<T> State<T> {
 }
 
 impl<T> AffinityQueue<T> {
-    /// An empty one.
     pub fn new() -> AffinityQueue<T> {
         let processors = Processors::allowed();
         let readers = processors.readers;
@@ -67,12 +67,12 @@ impl<T> AffinityQueue<T> {
         AffinityQueue { state: Mutex::new(state), wakers, processors }
     }
 
-    /// How many readers it is for.
+    /// The number of reader threads that the queue expects.
     pub fn readers(&self) -> usize {
         self.wakers.len()
     }
 
-    /// Has this thread, which is a reader, run at its processor only.
+    /// Pins the calling thread to the CPUs of `reader`.
     pub fn pin_to_processor(&self, reader: usize) {
         self.processors.pin(reader);
     }
@@ -81,7 +81,7 @@ impl<T> AffinityQueue<T> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Wakes a reader, if one waits: this one, or the next.
+    /// Wakes the first waiting reader, starting at `nearest`.
     fn wake(&self, mut state: MutexGuard<'_, State<T>>, nearest: usize) {
         let woken = state.wakes(nearest);
         drop(state);
@@ -90,7 +90,7 @@ impl<T> AffinityQueue<T> {
         }
     }
 
-    /// Puts items in, in order. After the close they are gone, and it says `false`.
+    /// Appends items in order. If the queue is closed, drops them and returns `false`.
     pub fn push(&self, items: impl IntoIterator<Item = T>) -> bool {
         let nearest = self.processors.nearest();
         let mut state = self.lock();
@@ -102,8 +102,8 @@ impl<T> AffinityQueue<T> {
         true
     }
 
-    /// As this reader, waits for items and takes the first ones, at most `count`, and no more than its share while other readers
-    /// wait or come. None after the close, once it is empty.
+    /// Waits for items and takes up to `count`, leaving a fair share for the other idle readers. Returns
+    /// `None` once the queue is closed and empty.
     pub fn take(&self, reader: usize, count: usize) -> Option<Vec<T>> {
         let waker = self.wakers.get(reader)?;
         let mut state = self.lock();
@@ -121,7 +121,7 @@ impl<T> AffinityQueue<T> {
         (!taken.is_empty()).then_some(taken)
     }
 
-    /// Takes nothing more in; what is in it is still taken out.
+    /// Rejects further items. Queued items can still be taken.
     pub fn close(&self) {
         self.lock().closed = true;
         self.wakers.iter().for_each(Condvar::notify_all);
@@ -139,14 +139,14 @@ mod tests {
     use super::*;
     use std::time::{Duration, Instant};
 
-    /// With so many readers, each of which takes once; what each has got.
+    /// Has every reader take once, and returns the items that each received.
     fn taken_by_each(queue: &AffinityQueue<u32>, put_in: impl FnOnce()) -> Vec<Option<Vec<u32>>> {
         std::thread::scope(|scope| {
             let take = |reader| scope.spawn(move || queue.take(reader, 16));
             let readers: Vec<_> = (0..queue.readers()).map(take).collect();
             let since = Instant::now();
             while queue.lock().readers.iter().any(|reader| *reader != Reader::Waiting) {
-                assert!(since.elapsed() < Duration::from_secs(10), "the readers don't come to wait");
+                assert!(since.elapsed() < Duration::from_secs(10), "the readers did not start waiting");
                 std::thread::yield_now();
             }
             put_in();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_that_wait_share_what_comes() {
+    fn waiting_readers_share_new_items() {
         let queue = AffinityQueue::new();
         let readers = u32::try_from(queue.readers()).unwrap();
         let shares = taken_by_each(&queue, || assert!(queue.push(0..readers * 5)));
@@ -164,22 +164,22 @@ mod tests {
             "{shares:?}"
         );
         assert!(queue.push(0..10));
-        assert_eq!(queue.take(0, 16).map(|taken| taken.len()), Some(10), "nobody else waits");
+        assert_eq!(queue.take(0, 16).map(|taken| taken.len()), Some(10), "no other reader is waiting");
     }
 
     #[test]
-    fn readers_that_are_on_their_way_share_too() {
+    fn woken_readers_get_a_share() {
         let queue = AffinityQueue::new();
         let shares = taken_by_each(&queue, || {
             let mut state = queue.lock();
             state.items.extend(0..10);
-            // As after two that were put in one after the other.
+            // The state after two consecutive pushes.
             let woken = [state.wakes(0), state.wakes(0)];
             drop(state);
             woken.into_iter().flatten().for_each(|reader| queue.wakers[reader].notify_one());
             let since = Instant::now();
             while !queue.lock().items.is_empty() {
-                assert!(since.elapsed() < Duration::from_secs(10), "nobody takes them");
+                assert!(since.elapsed() < Duration::from_secs(10), "no reader took the items");
                 std::thread::yield_now();
             }
             queue.close();
@@ -188,11 +188,11 @@ mod tests {
     }
 
     #[test]
-    fn an_item_goes_to_the_reader_at_the_processor_of_whoever_put_it_in() {
+    fn item_goes_to_the_reader_on_the_submitters_cpu() {
         for place in 0..AffinityQueue::<u32>::new().readers() {
             let queue = AffinityQueue::new();
             let got = taken_by_each(&queue, || {
-                // As the reader itself, so that it is at that processor.
+                // Push from that reader's CPU.
                 std::thread::scope(|scope| {
                     scope.spawn(|| {
                         queue.pin_to_processor(place);
@@ -201,27 +201,27 @@ mod tests {
                 });
                 let since = Instant::now();
                 while !queue.lock().items.is_empty() {
-                    assert!(since.elapsed() < Duration::from_secs(10), "nobody takes it");
+                    assert!(since.elapsed() < Duration::from_secs(10), "no reader took the item");
                     std::thread::yield_now();
                 }
                 queue.close();
             });
             let expected = place.min(queue.processors.allowed.len().saturating_sub(1));
             for (reader, got) in got.into_iter().enumerate() {
-                assert_eq!(got, (reader == expected).then(|| vec![7]), "reader {reader}, put in at {place}");
+                assert_eq!(got, (reader == expected).then(|| vec![7]), "reader {reader}, pushed on {place}");
             }
         }
     }
 
     #[test]
-    fn who_waits_takes_what_comes_while_the_nearest_does_not() {
+    fn another_reader_takes_the_item_if_the_nearest_is_busy() {
         let queue = AffinityQueue::new();
         let far = queue.readers() - 1;
         std::thread::scope(|scope| {
             let reader = scope.spawn(|| queue.take(far, 16));
             let since = Instant::now();
             while !queue.lock().readers.contains(&Reader::Waiting) {
-                assert!(since.elapsed() < Duration::from_secs(10), "the reader doesn't come to wait");
+                assert!(since.elapsed() < Duration::from_secs(10), "the reader did not start waiting");
                 std::thread::yield_now();
             }
             queue.pin_to_processor(0);

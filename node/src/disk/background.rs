@@ -1,4 +1,4 @@
-//! The trees for work that nobody waits for: flushes and merges. It offers the processor to others every now and then.
+//! Store access for background work (flushes and compaction), which yields the CPU at regular intervals.
 
 use super::retry::retry_refused;
 use super::sled_trees::garbage;
@@ -7,7 +7,7 @@ use super::time_slice::TimeSlice;
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 
-/// See the module.
+/// A [`TreeStore`] that checks its time slice before each operation, and retries transient read errors.
 #[derive(Debug)]
 pub(super) struct BackgroundTrees<'a> {
     trees: &'a StoreTrees,
@@ -15,12 +15,11 @@ pub(super) struct BackgroundTrees<'a> {
 }
 
 impl BackgroundTrees<'_> {
-    /// Of these trees.
     pub fn of(trees: &StoreTrees) -> BackgroundTrees<'_> {
         BackgroundTrees { trees, slice: TimeSlice::begin() }
     }
 
-    /// As [`TimeSlice::yield_if_over`]. What was replaced meanwhile goes before anything else is.
+    /// Yields if the time slice is over, then frees sled's garbage before more is produced.
     fn yield_if_over(&self) {
         if self.slice.yield_if_over() {
             garbage::collect();
@@ -72,7 +71,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     #[test]
-    fn each_turn_takes_apart_what_was_let_go_of() {
+    fn each_time_slice_collects_garbage() {
         let directory = tempfile::tempdir().unwrap();
         let trees = StoreTrees::open(directory.path(), 1 << 20).unwrap();
         let background = BackgroundTrees::of(&trees);
@@ -81,7 +80,7 @@ mod tests {
         sled::pin().defer(move || flag.store(true, Ordering::Release));
         let since = Instant::now();
         while !gone.load(Ordering::Acquire) {
-            assert!(since.elapsed() < Duration::from_secs(10), "it is still there");
+            assert!(since.elapsed() < Duration::from_secs(10), "the garbage was not collected");
             background.yield_if_over();
         }
     }

@@ -1,4 +1,4 @@
-//! What a node tells of the folder that it opens.
+//! Settings for opening a data directory.
 
 use anser_model::NodeId;
 
@@ -13,25 +13,26 @@ pub enum CommitLog {
     Files,
 }
 
-/// How a data folder is opened.
+/// Parameters of [`Disk::open`](super::Disk::open).
 #[derive(Clone, Debug)]
 pub struct DiskConfig {
-    /// Whose folder it must be, or becomes.
+    /// The owner. An existing directory must belong to this node.
     pub node: NodeId,
-    /// Shards of a folder that is made now. One that exists keeps what it was made with.
+    /// Shard count of a new directory. An existing one keeps its own.
     pub shards: u32,
-    /// What sled may cache, in bytes; it holds some more. Hot blocks are cached elsewhere.
+    /// Size of sled's cache, which sled exceeds somewhat. The shards cache hot blocks themselves.
     pub cache_bytes: u64,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
-    /// Bytes of the log from which its oldest segment is written anew at its end.
+    /// Log size above which the live records of the oldest segment are appended again, so that it can be
+    /// dropped.
     pub log_bytes_max: u64,
-    /// With less than so many bytes free, a merge under way is given up: what it wrote is room again.
+    /// With less free disk space than this, a running compaction is aborted and its output dropped.
     pub merge_free_bytes_min: u64,
 }
 
 impl DiskConfig {
-    /// A node's folder with the default sizes.
+    /// Returns a configuration with the default sizes.
     pub fn new(node: NodeId, shards: u32) -> DiskConfig {
         DiskConfig {
             node,

@@ -1,7 +1,9 @@
-//! The folder itself: how it is locked, made, and checked to be the node's own.
+//! Locks and creates a data directory, and verifies that it belongs to this node.
 //!
-//! `LOCK` is held by the process that uses it; `identity` says whose it is, and is there only once the folder is complete;
-//! `store/` has sled's files and the log's; `witness` tells how far it has come.
+//! - `LOCK` is locked by the process that uses the directory.
+//! - `identity` names the owner, and exists only once creation is complete.
+//! - `store/` holds the sled databases and log files.
+//! - `witness` records the last synced positions.
 
 mod aside;
 mod error;
@@ -27,12 +29,12 @@ use std::path::{Path, PathBuf};
 pub(super) const LOCK: &str = "LOCK";
 pub(super) const STORE: &str = "store";
 
-/// The lock on a folder, held until this is dropped.
+/// An exclusive lock on a data directory, released on drop.
 #[derive(Debug)]
 pub(super) struct Lock(File);
 
 impl Lock {
-    /// Takes it, unless somebody has it.
+    /// Locks `file` without blocking.
     pub fn take(file: File) -> Result<Lock, TryLockError> {
         file.try_lock()?;
         Ok(Lock(file))
@@ -40,25 +42,25 @@ impl Lock {
 }
 
 impl Drop for Lock {
-    /// Not by closing the file: a child process has it too until it runs its program.
+    /// Unlocks explicitly, because a forked child shares the descriptor until it calls `exec`.
     fn drop(&mut self) {
-        // If that fails, the lock ends with the last of those.
+        // On failure, the lock is released when the last descriptor is closed.
         let _ = self.0.unlock();
     }
 }
 
-/// A locked folder of the right node.
+/// A locked data directory that belongs to this node.
 #[derive(Debug)]
 pub(super) struct Directory {
     dir: PathBuf,
     pub lock: Lock,
     pub identity: Identity,
     pub store: PathBuf,
-    /// Whether it is being made.
+    /// Whether the directory is new, and still needs [`Directory::finish_creation`].
     pub created: bool,
 }
 
-/// Locks a folder and checks whose it is, or begins to make one.
+/// Locks `dir` and checks its identity, or starts creating it.
 pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Directory, OpenError> {
     let io = |error: io::Error| OpenError::io(dir, &error);
     fs::create_dir_all(dir).map_err(io)?;
@@ -77,32 +79,33 @@ pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Directory, OpenErr
                 return Err(OpenError::OtherNode { dir, owner: identity.node, own: config.node });
             }
             if !has_store(&store).map_err(io)? {
-                return Err(damaged("its store is missing"));
+                return Err(damaged("the store is missing"));
             }
             if identity.to_text() != text {
-                // It has a format that no release but this one's opens either.
+                // Rewrite the identity in the newest format of its protocol version. No older release opens
+                // either format.
                 identity.replace_in(dir).map_err(io)?;
             }
             (identity, false)
         }
         Err(error) if error.kind() == ErrorKind::NotFound => {
             if store.try_exists().map_err(io)? && !dir.join(IDENTITY_NEW).try_exists().map_err(io)? {
-                // Only what a node has made is renamed.
+                // Quarantine only directories that Anser created.
                 let is_own = has_store(&store).map_err(io)?;
                 let strange = OpenError::Strange { dir: dir.to_path_buf() };
-                return Err(if is_own { damaged("its identity is missing") } else { strange });
+                return Err(if is_own { damaged("the identity file is missing") } else { strange });
             }
             (begin_creation(dir, config).map_err(io)?, true)
         }
         Err(error) if error.kind() == ErrorKind::InvalidData => {
-            return Err(damaged("its identity is no text"));
+            return Err(damaged("the identity file is not valid UTF-8"));
         }
         Err(error) => return Err(io(error)),
     };
     Ok(Directory { dir: dir.to_path_buf(), lock, identity, store, created })
 }
 
-/// Whether the files of both databases are there.
+/// Whether the files of both databases exist.
 fn has_store(store: &Path) -> io::Result<bool> {
     for database in DATABASES {
         if !store.join(database).join("db").try_exists()? {
@@ -112,7 +115,7 @@ fn has_store(store: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Begins to make a folder, over what an attempt before may have left.
+/// Starts creating a data directory, removing the remains of any interrupted attempt.
 fn begin_creation(dir: &Path, config: &DiskConfig) -> io::Result<Identity> {
     for removed in [fs::remove_dir_all(dir.join(STORE)), fs::remove_file(dir.join(witness::NAME))] {
         match removed {
@@ -132,12 +135,11 @@ fn begin_creation(dir: &Path, config: &DiskConfig) -> io::Result<Identity> {
 }
 
 impl Directory {
-    /// Where it is.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The store is complete and synced: now the folder counts.
+    /// Commits the creation by renaming the identity file. The store must be complete and synced.
     pub fn finish_creation(&self) -> Result<(), StoreError> {
         let finish = || {
             DATABASES.iter().try_for_each(|database| sync_dir(&self.store.join(database)))?;
@@ -159,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_ends_though_a_child_process_has_the_file_still() {
+    fn lock_is_released_while_a_child_process_holds_the_descriptor() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(LOCK);
         let lock = Lock::take(File::create(&path).unwrap()).unwrap();

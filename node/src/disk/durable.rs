@@ -1,19 +1,19 @@
-//! What all need who make something durable.
+//! File system calls needed for durability.
 
 use rustix::fs::{Advice, fadvise};
 use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// Makes durable which names a folder has.
+/// Makes a directory's entries durable.
 pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Has the system forget what it holds of a file, so that the disk is read. What it could not write it would show as if it were there, also
-/// to the next process.
+/// Drops a file's pages from the OS page cache, so that later reads reach the disk. After a failed write the
+/// cache would otherwise keep serving the unwritten data, even to the next process.
 pub(super) fn forget_unwritten(file: &File) {
     if let Err(error) = fadvise(file, 0, None, Advice::DontNeed) {
-        tracing::warn!("the system may keep what it could not write: {error}");
+        tracing::warn!("cannot drop unwritten data from the page cache: {error}");
     }
 }

@@ -1,4 +1,5 @@
-//! What others hold of the disk: requests become jobs of its threads here, but for blocks that the system has in memory.
+//! The handle through which actors submit disk requests. Requests become jobs for the disk threads, except
+//! reads of blocks in the OS page cache, which are served on the calling thread.
 
 use super::jobs::{CommitJob, FetchJob, TableJob};
 use super::port::Port;
@@ -7,10 +8,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-/// Most blocks that are read at once by whoever asks: each takes its thread some microseconds.
+/// Maximum number of blocks read on the calling thread per submit. Each takes a few microseconds.
 const AT_ONCE_MAX: usize = 16;
 
-/// Reaches an open folder from any thread.
+/// A thread-safe handle to an open data directory.
 #[derive(Clone, Debug)]
 pub struct DiskHandle {
     port: Arc<Port>,
@@ -21,33 +22,33 @@ impl DiskHandle {
         DiskHandle { port }
     }
 
-    /// Makes each read, write and sync of the disk take so much longer, from now on.
+    /// Adds `delay_ms` to every subsequent read, write and sync.
     #[cfg(feature = "faults")]
     pub fn slow_down(&self, delay_ms: u64) {
         self.port.injected_delay.set(delay_ms);
     }
 
-    /// For how long the disk owes somebody an answer.
+    /// The age of the oldest disk call that has not returned.
     pub fn silent_for(&self) -> Duration {
         self.port.pending_calls.longest()
     }
 
-    /// Whether it only reads, until it is opened anew.
+    /// Whether writes have stopped. They resume only after the directory is reopened.
     pub fn is_read_only(&self) -> bool {
         self.port.is_read_only()
     }
 
-    /// Has a store that only reads stop, so that it is opened anew.
+    /// Stops a read-only store, so that it can be reopened for writing.
     pub fn end_reads(&self) {
-        self.port.fail(&"its disk takes writes again");
+        self.port.fail(&"the disk is writable again");
     }
 
-    /// Ends when the store has stopped, for one who waits. It does not come back but by being opened.
+    /// Completes when the store has stopped; supports one waiter. A stopped store must be reopened.
     pub async fn failed(&self) {
         self.port.failure.notified().await;
     }
 
-    /// How many bytes of tables can be written without a need for more room on the disk.
+    /// Bytes of SSTables that can be written without growing the database file.
     pub fn vacant_bytes(&self) -> u64 {
         self.port.vacant_bytes.load(Ordering::Relaxed)
     }
@@ -57,12 +58,13 @@ impl DiskHandle {
         self.port.commit.push([CommitJob::Reclaim]);
     }
 
-    /// Whether there are nearly as many tables as the store can have.
+    /// Whether the number of SSTables is near the store's limit.
     pub fn is_crowded(&self) -> bool {
         self.port.is_crowded.load(Ordering::Relaxed)
     }
 
-    /// Asks the disk, and never waits. One asker's appends and saves are carried out in order, and recovery after them.
+    /// Submits requests without blocking. An actor's appends and saves are executed in order, and a recovery
+    /// runs after them.
     pub fn submit(&self, asker: Asker, generation: u32, requests: Vec<DiskRequest>) {
         let origin = (asker, generation);
         self.port.lives.lock().unwrap_or_else(PoisonError::into_inner).insert(asker, generation);
@@ -97,11 +99,11 @@ impl DiskHandle {
         if !fetched.is_empty() {
             self.port.feed(origin, fetched);
         }
-        // The flushes of a life before the recovery of the next: they come by earlier calls, or here before.
+        // Queue flushes first: those of one actor generation must precede the recovery of the next.
         let written = (flushes.is_empty() || self.port.tables.push(flushes))
             && (commits.is_empty() || self.port.commit.push(commits));
         if !fetches.is_empty() && !self.port.fetch.push(fetches) {
-            // The folder is closed.
+            // The directory is closed.
             self.port.feed(origin, vec![Feedback::DiskFailed]);
         } else if !written || self.port.has_failed() {
             self.port.refuse(origin);

@@ -1,7 +1,7 @@
-//! How slow a test makes a node's disk. Without the feature `faults` it is nothing.
+//! Artificial disk latency for fault tests. A no-op without the `faults` feature.
 //!
-//! Felt beneath all threads of the disk, at the trees and at the witness, so that whoever touched those elsewhere, as from an
-//! actor's thread, would be held up just the same.
+//! The delay applies at the trees and the witness, below the disk threads, so that it would also stall an
+//! actor thread that accessed the disk directly.
 
 #[cfg(feature = "faults")]
 use std::sync::Arc;
@@ -10,22 +10,21 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 #[cfg(feature = "faults")]
 use std::time::Duration;
 
-/// Shared by all who feel it.
+/// A delay shared by all clones.
 #[derive(Clone, Debug, Default)]
 pub(super) struct InjectedDelay {
-    /// Milliseconds that each read, write and sync takes more.
+    /// Added to every read, write and sync.
     #[cfg(feature = "faults")]
     delay_ms: Arc<AtomicU64>,
 }
 
 impl InjectedDelay {
-    /// From now on each read, write and sync takes so much longer.
     #[cfg(feature = "faults")]
     pub fn set(&self, delay_ms: u64) {
         self.delay_ms.store(delay_ms, Relaxed);
     }
 
-    /// Takes as long as was asked for.
+    /// Sleeps for the configured delay.
     #[cfg(feature = "faults")]
     pub fn wait(&self) {
         let delay_ms = self.delay_ms.load(Relaxed);
@@ -34,20 +33,17 @@ impl InjectedDelay {
         }
     }
 
-    /// Whether anything takes longer.
     #[cfg(feature = "faults")]
     pub fn is_set(&self) -> bool {
         self.delay_ms.load(Relaxed) > 0
     }
 
-    /// Nothing does.
     #[cfg(not(feature = "faults"))]
     pub fn is_set(&self) -> bool {
         let InjectedDelay {} = self;
         false
     }
 
-    /// Nothing: no test is here to ask for it.
     #[cfg(not(feature = "faults"))]
     pub fn wait(&self) {
         let InjectedDelay {} = self;

@@ -1,4 +1,4 @@
-//! The jobs of the disk's threads.
+//! Job types for the disk threads.
 
 use anser_machine::{Asker, DiskRequest, Frozen, Group, Inputs, Lsn, PlainKeyspaces, TableId, Ticket};
 use anser_model::merkle::TreeId;
@@ -6,21 +6,21 @@ use anser_storage::store::log::Entry;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Who asked, and in which of its lives.
+/// The actor that made a request, and its generation.
 pub(super) type Origin = (Asker, u32);
 
-/// Work of the commit thread.
+/// A job for the commit thread.
 #[derive(Debug)]
 pub(super) enum CommitJob {
     /// A request for the log or the slots.
     Request(Origin, DiskRequest),
-    /// What is left of a segment, to be written anew.
+    /// The live records of a segment, to be appended again so that the segment can be dropped.
     Carry { segment: u64, rest: Vec<Entry> },
     /// Writes are refused for lack of disk space: seal the open segment, then continue with [`TableJob::Reclaim`].
     Reclaim,
 }
 
-/// Work of the thread that writes tables.
+/// A job for the SSTable thread.
 #[derive(Debug)]
 pub(super) enum TableJob {
     Flush {
@@ -42,22 +42,22 @@ pub(super) enum TableJob {
         origin: Origin,
         group: Group,
     },
-    /// The shard's log is synced as far as it is void for these trees.
+    /// Queued once the shard's log is synced up to the position that the drop covers.
     DropTrees {
         origin: Origin,
         trees: DroppedTrees,
     },
-    /// Lay out the segment that comes next.
+    /// Preallocate the next log segment.
     Prepare,
     /// Release disk space that holds no live data.
     Reclaim,
-    /// A segment's rest is synced elsewhere.
+    /// The live records of a segment were appended again and synced.
     Carried {
         segment: u64,
     },
 }
 
-/// Hash trees that are to be dropped, as [`DiskRequest::DropTrees`] says.
+/// The fields of [`DiskRequest::DropTrees`].
 #[derive(Debug)]
 pub(super) struct DroppedTrees {
     pub trees: Arc<BTreeSet<TreeId>>,
@@ -65,7 +65,7 @@ pub(super) struct DroppedTrees {
     pub is_log_done: bool,
 }
 
-/// Neighbouring blocks to read.
+/// A read of adjacent SSTable blocks.
 #[derive(Debug)]
 pub(super) struct FetchJob {
     pub origin: Origin,

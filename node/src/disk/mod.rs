@@ -1,23 +1,32 @@
-//! A node's data folder: the disk behind every machine's [`DiskRequest`](anser_machine::DiskRequest)s, on sled 0.34.7 and threads of its own.
+//! The node's disk: executes the machines' [`DiskRequest`](anser_machine::DiskRequest)s in a data directory,
+//! on sled 0.34.7 and dedicated threads.
 //!
-//! - `anser-commit` takes all that arrived while its last sync ran, writes it as one group of the log, syncs once, answers.
-//! - `anser-tables` writes frozen memtables as tables and merges tables, reads shards back, prepares and drops log segments.
-//! - `anser-fetch-N`, one at each processor, read blocks; `anser-again` those that the disk refused at first.
-//!   Whoever asks for a block that the system has in memory reads it itself, see `sled_trees/block_reader.rs`.
+//! - `anser-commit` writes everything queued during its previous sync as one log group, syncs once and
+//!   replies.
+//! - `anser-tables` flushes memtables, compacts SSTables, recovers shards, and prepares and drops log
+//!   segments.
+//! - `anser-fetch-N`, one per CPU, read blocks, and `anser-again` retries failed reads. Blocks in the OS page
+//!   cache are read on the requesting thread (`sled_trees/block_reader.rs`).
 //!
-//! Modules use only what stands further down:
+//! Each layer of modules uses only the layers below it:
 //!
-//! - `handle`, which takes requests, and `threads`, which carry them out; beside them `inspect`, which looks at a closed folder
-//! - `store`: what the threads share
-//! - `port`, with their queues and where answers go; `folder`, with `witness`: what lies beside the store; `background`
-//! - `store_trees`: where what is stored; below it `sled_trees`, all that deals with sled and its files, and `segment_files`, the opt-in file log
-//! - `jobs`, `config`, and what knows nothing of stores: queues, retries, time slices, syncs, the disk's room and how slow it is
+//! - `handle` accepts requests, `threads` execute them, and `inspect` checks a closed directory.
+//! - `store` is the state shared by the threads.
+//! - `port` holds the job queues and the reply sink; `directory` and `witness` manage the files next to the
+//!   store; `background` yields the CPU.
+//! - `store_trees` routes each tree to `sled_trees` (all sled-specific code) or `segment_files` (the opt-in
+//!   file log).
+//! - `jobs`, `config` and the generic parts: queues, retries, time slices, syncs, free space and injected
+//!   delays.
 //!
-//! Keeps: nothing is answered durable before a completed flush and `fdatasync`; after a failed write or sync nothing is written
-//! until the process starts anew, and reads are answered only where the disk is full or read-only; no stored value leaves
-//! sled's log for its `blobs/`, which is never synced.
-//! Deliberately absent: admission. Requests are queued without a bound of their own, since whoever submits them was
-//! admitted with credits for their bytes; and no caller ever waits.
+//! Invariants:
+//! - Nothing is reported durable before a completed flush and `fdatasync`.
+//! - After a failed write or sync, nothing is written until the process restarts. Reads continue only if the
+//!   disk is full or read-only.
+//! - No value goes to sled's `blobs/` directory, which is never synced.
+//!
+//! Deliberately absent: admission control and blocking calls. The queues are unbounded, because submitters
+//! have already been admitted with credits for their bytes.
 
 mod affinity_queue;
 mod background;
@@ -59,33 +68,33 @@ use std::sync::Arc;
 use store::Store;
 use threads::Threads;
 
-/// An open data folder.
+/// The result of opening a data directory.
 #[derive(Debug)]
 pub struct OpenedDirectory {
-    /// Ends with [`Disk::close`].
+    /// The running disk; shut it down with [`Disk::close`].
     pub disk: Disk,
-    /// The folder's identity: node and folder make a member.
+    /// The directory's ID. Together with the node ID it identifies a member.
     pub directory: DirectoryId,
-    /// How many shards it has, fixed when it was made.
+    /// The number of shards, fixed at creation.
     pub shards: u32,
-    /// Whether it was made now.
+    /// Whether this call created the directory.
     pub created: bool,
-    /// It is left to builds that speak this version.
+    /// The protocol version that a build must support to open the directory.
     pub left_to: Version,
 }
 
-/// The disk behind an open folder.
+/// Owns the store, threads and lock of an open data directory.
 #[derive(Debug)]
 pub struct Disk {
     port: Arc<Port>,
     store: Option<Arc<Store>>,
     threads: Threads,
-    // The last field: the folder is given free when all else is gone.
+    // Declared last, so that the lock is released after everything else is dropped.
     _lock: directory::Lock,
 }
 
 impl Disk {
-    /// Opens a node's data folder, or makes it; reads and verifies all of its log, and the metadata of its tables.
+    /// Opens or creates a data directory. Reads and verifies the whole commit log and the SSTable metadata.
     pub fn open(
         dir: &Path,
         config: &DiskConfig,
@@ -110,7 +119,7 @@ impl Disk {
         })
     }
 
-    /// The same; a folder that can't be trusted is set aside, never deleted, and a new one is made in its place.
+    /// Like [`Disk::open`], but quarantines a corrupt directory and creates an empty one in its place.
     pub fn open_or_set_aside(
         dir: &Path,
         config: &DiskConfig,
@@ -119,20 +128,20 @@ impl Disk {
         match Disk::open(dir, config, sink.clone()) {
             Err(error @ OpenError::Damaged { .. }) => {
                 let aside = directory::set_aside(dir)?;
-                tracing::error!("{error}; it is {} now, and an empty one takes its place", aside.display());
+                tracing::error!("{error}; quarantined it as {} and starting with an empty directory", aside.display());
                 Disk::open(dir, config, sink.clone())
             }
             opened => opened,
         }
     }
 
-    /// What others hold to reach it.
+    /// Returns a handle for submitting requests.
     pub fn handle(&self) -> DiskHandle {
         DiskHandle::new(self.port.clone())
     }
 
-    /// Carries out what was submitted, syncs, ends the threads and gives the folder free. What is submitted afterwards
-    /// is answered `DiskFailed`.
+    /// Completes the submitted requests, syncs, stops the threads and unlocks the directory. Later requests
+    /// are answered with `DiskFailed`.
     pub fn close(mut self) {
         self.end();
     }

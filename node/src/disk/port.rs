@@ -1,5 +1,5 @@
-//! Between the disk's handles and its threads: the threads' queues, and where answers go. It holds no part of the store, so whoever
-//! keeps a handle doesn't keep the folder.
+//! The state shared by disk handles and disk threads: job queues, the reply sink and failure flags. It does
+//! not own the store, so a leftover handle does not keep the directory open.
 
 use super::affinity_queue::AffinityQueue;
 use super::injected_delay::InjectedDelay;
@@ -14,35 +14,35 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use tokio::sync::Notify;
 
-/// Takes the disk's answers, many at once for one asker. Called from the disk's threads, or, when the store has stopped,
-/// from within `submit`: it must not block, and not submit.
+/// Receives the disk's replies, in batches per actor. It is called from the disk threads and from within
+/// `submit`, so it must neither block nor submit.
 pub trait FeedbackSink: Send + Sync {
-    /// Hands answers over; `life` is that of the requests.
+    /// Delivers replies. `generation` is the one given with the requests.
     fn feed(&self, asker: Asker, generation: u32, feedback: Vec<Feedback>);
 }
 
-/// The queues of the threads, and what is known of the askers.
+/// The job queues and the disk's status.
 pub(super) struct Port {
     pub commit: Queue<CommitJob>,
     pub tables: Queue<TableJob>,
     pub fetch: AffinityQueue<FetchJob>,
-    /// What the disk refused to read.
+    /// Reads to retry after an I/O error.
     pub again: Queue<FetchJob>,
     pub injected_delay: InjectedDelay,
     pub pending_calls: PendingCalls,
-    /// Bytes of the tables' file that can be written to again.
+    /// Reusable bytes within the SSTable database file.
     pub vacant_bytes: AtomicU64,
-    /// Whether there are nearly as many tables as the store can have.
+    /// Whether the number of SSTables is near the store's limit.
     pub is_crowded: AtomicBool,
-    /// Where blocks can be read without the disk's threads, while the folder is open.
+    /// Reads blocks on the calling thread. `None` once the directory is closed.
     block_reader: RwLock<Option<Arc<BlockReader>>>,
     sink: Arc<dyn FeedbackSink>,
-    /// Nothing is written any more; blocks are still read.
+    /// Writes have stopped, but blocks are still read.
     read_only: AtomicBool,
     failed: AtomicBool,
-    /// Woken when the store has failed.
+    /// Notified when the store fails.
     pub failure: Notify,
-    /// The newest life of each asker.
+    /// The latest generation of each actor.
     pub lives: Mutex<BTreeMap<Asker, u32>>,
 }
 
@@ -66,7 +66,7 @@ impl Port {
         }
     }
 
-    /// Tells a shard something that it did not ask for; nobody, while it has asked for nothing yet.
+    /// Sends unsolicited feedback to a shard, unless it has not submitted anything yet.
     pub fn tell_shard(&self, shard: u32, feedback: Feedback) {
         let asker = Asker::Shard(shard);
         let generation = self.lives.lock().unwrap_or_else(PoisonError::into_inner).get(&asker).copied();
@@ -75,12 +75,11 @@ impl Port {
         }
     }
 
-    /// From now on blocks may be read there, or nowhere any more.
     pub fn set_block_reader(&self, block_reader: Option<Arc<BlockReader>>) {
         *self.block_reader.write().unwrap_or_else(PoisonError::into_inner) = block_reader;
     }
 
-    /// What a request comes to, if it is for one block and the system has that in memory.
+    /// Serves a fetch on the calling thread, if it is for a single block that is in the OS page cache.
     pub fn fetch_at_once(&self, job: &FetchJob) -> Option<Feedback> {
         if job.count != 1 || self.injected_delay.is_set() || self.has_failed() {
             return None;
@@ -102,27 +101,27 @@ impl Port {
         self.read_only.load(Ordering::Acquire)
     }
 
-    /// Whether what is to be written may still be.
     pub fn takes_writes(&self) -> bool {
         !self.is_read_only() && !self.has_failed()
     }
 
-    /// Stops the store, for ever, and tells everybody once.
+    /// Stops the store permanently, and notifies every actor once.
     pub fn fail(&self, error: &dyn fmt::Display) {
         if !self.failed.swap(true, Ordering::AcqRel) {
-            tracing::error!("the store has stopped, and must be opened anew: {error}");
+            tracing::error!("the store has stopped and must be reopened: {error}");
             self.tell_all();
             self.failure.notify_one();
         }
     }
 
-    /// Stops all writing, for ever, and tells everybody once. Shards go on with what they can read.
+    /// Stops writes permanently, and notifies every actor once. Shards continue to serve reads.
     pub fn end_writes(&self, error: &dyn fmt::Display) {
         if !self.read_only.swap(true, Ordering::AcqRel) {
-            tracing::error!("the disk takes no writes ({error}): only reads until it does");
+            tracing::error!("the disk is not writable ({error}); serving only reads until it is");
             self.commit.close();
             self.tables.close();
-            // Last: whoever was in time for the queues is told here, and others by their push.
+            // Notify last: this covers actors whose jobs are already queued, and later ones see their push
+            // fail.
             self.tell_all();
         }
     }
@@ -132,7 +131,7 @@ impl Port {
         lives.into_iter().for_each(|origin| self.refuse(origin));
     }
 
-    /// Says why nothing is written for an asker any more.
+    /// Tells an actor that its writes will not be executed, and whether it can still read.
     pub fn refuse(&self, origin: Origin) {
         let can_go_on = matches!(origin.0, Asker::Shard(_)) && self.is_read_only() && !self.has_failed();
         self.feed(origin, vec![if can_go_on { Feedback::ReadOnly } else { Feedback::DiskFailed }]);

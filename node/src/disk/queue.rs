@@ -1,11 +1,11 @@
-//! A queue that whoever puts something in never waits for, and whose only reader takes many at once.
+//! An unbounded multi-producer, single-consumer queue whose consumer takes items in batches.
 
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// From any thread to one that takes from it.
+/// Producers never block.
 pub struct Queue<T> {
     state: Mutex<State<T>>,
     filled: Condvar,
@@ -14,14 +14,14 @@ pub struct Queue<T> {
 struct State<T> {
     items: VecDeque<T>,
     closed: bool,
-    /// Whether the reader waits, and has not been woken: waking nobody is a system call too.
+    /// Whether the reader is asleep and not yet notified. Saves the system call of a needless notification.
     waits: bool,
-    /// How many items there must be for the reader to be woken.
+    /// The number of items at which the reader is woken.
     wakes_at: usize,
 }
 
 impl<T> State<T> {
-    /// Whether to wake the reader now.
+    /// Returns whether to wake the reader, and if so marks it as notified.
     fn wakes(&mut self) -> bool {
         let wakes = self.waits && self.items.len() >= self.wakes_at;
         self.waits &= !wakes;
@@ -30,7 +30,6 @@ impl<T> State<T> {
 }
 
 impl<T> Queue<T> {
-    /// An empty one.
     pub fn new() -> Queue<T> {
         let state = State { items: VecDeque::new(), closed: false, waits: false, wakes_at: 1 };
         Queue { state: Mutex::new(state), filled: Condvar::new() }
@@ -40,7 +39,7 @@ impl<T> Queue<T> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts items in, in order. After the close they are gone, and it says `false`.
+    /// Appends items in order. If the queue is closed, drops them and returns `false`.
     pub fn push(&self, items: impl IntoIterator<Item = T>) -> bool {
         let mut state = self.lock();
         if state.closed {
@@ -55,7 +54,7 @@ impl<T> Queue<T> {
         true
     }
 
-    /// Waits until so many items are in it, for the close, or until then.
+    /// Waits until `count` items are queued, the queue is closed, or `until` has passed.
     fn wait_for<'a>(
         &'a self,
         mut state: MutexGuard<'a, State<T>>,
@@ -77,12 +76,12 @@ impl<T> Queue<T> {
         state
     }
 
-    /// Waits for items and takes the first ones, at most `count`. None after the close, once it is empty.
+    /// Waits for items and takes up to `count`. Returns `None` once the queue is closed and empty.
     pub fn take(&self, count: usize) -> Option<Vec<T>> {
         self.take_grown(count, 1, Duration::ZERO)
     }
 
-    /// As [`Queue::take`], but waits no longer than so: no items then.
+    /// Like [`Queue::take`], but returns an empty batch after `within`.
     pub fn take_within(&self, count: usize, within: Duration) -> Option<Vec<T>> {
         let mut state = self.wait_for(self.lock(), 1, Some(Instant::now() + within));
         let count = count.min(state.items.len());
@@ -90,7 +89,7 @@ impl<T> Queue<T> {
         (!ended).then(|| state.items.drain(..count).collect())
     }
 
-    /// As [`Queue::take`]. What is in it is let grow before: until there is `enough`, or for so long.
+    /// Like [`Queue::take`], but first waits up to `within` for `enough` items to accumulate.
     pub fn take_grown(&self, count: usize, enough: usize, within: Duration) -> Option<Vec<T>> {
         let mut state = self.lock();
         if !within.is_zero() {
@@ -104,12 +103,11 @@ impl<T> Queue<T> {
         (!taken.is_empty()).then_some(taken)
     }
 
-    /// How many items are in it now.
     pub fn len(&self) -> usize {
         self.lock().items.len()
     }
 
-    /// Takes nothing more in; what is in it is still taken out.
+    /// Rejects further items. Queued items can still be taken.
     pub fn close(&self) {
         self.lock().closed = true;
         self.filled.notify_all();
@@ -130,13 +128,13 @@ mod tests {
     fn until<T>(queue: &Queue<T>, comes: impl Fn(&State<T>) -> bool) {
         let since = Instant::now();
         while !comes(&queue.lock()) {
-            assert!(since.elapsed() < Duration::from_secs(10), "the reader doesn't come to wait");
+            assert!(since.elapsed() < Duration::from_secs(10), "the reader did not start waiting");
             std::thread::yield_now();
         }
     }
 
     #[test]
-    fn a_queue_is_let_grow_until_it_is_large_and_no_longer() {
+    fn batch_waits_only_until_enough_items_are_queued() {
         let (long, large) = (Duration::from_secs(60), 4);
         let queue = Queue::new();
         let begun = Instant::now();
@@ -144,21 +142,21 @@ mod tests {
             let grown = scope.spawn(|| queue.take_grown(16, large, long));
             until(&queue, |state| state.waits);
             (1..large).for_each(|item| assert!(queue.push([item])));
-            assert!(!grown.is_finished() && queue.lock().waits, "too few wake nobody");
+            assert!(!grown.is_finished() && queue.lock().waits, "too few items must not wake the reader");
             assert!(queue.push([0]));
             assert_eq!(grown.join().unwrap().map(|items| items.len()), Some(large));
         });
         assert!(queue.push(0..large));
-        assert_eq!(queue.take_grown(16, large, long), Some((0..large).collect()), "it is large already");
+        assert_eq!(queue.take_grown(16, large, long), Some((0..large).collect()), "enough are queued");
         assert!(queue.push([7]));
         assert_eq!(queue.take_grown(16, large, Duration::from_millis(1)), Some(vec![7]));
         queue.close();
         assert_eq!(queue.take_grown(16, large, long), None);
-        assert!(begun.elapsed() < long / 2, "it waits for what is there");
+        assert!(begun.elapsed() < long / 2, "waited although items were queued");
     }
 
     #[test]
-    fn whoever_waits_after_a_growth_in_vain_is_woken_by_one_item() {
+    fn one_item_wakes_the_reader_after_the_batch_wait_times_out() {
         let queue = Queue::new();
         std::thread::scope(|scope| {
             let reader = scope.spawn(|| queue.take_grown(16, 64, Duration::from_millis(1)));
@@ -169,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_is_on_its_way_is_not_woken_again() {
+    fn notified_reader_is_not_woken_again() {
         let queue = Queue::new();
         std::thread::scope(|scope| {
             let reader = scope.spawn(|| queue.take(16));

@@ -1,12 +1,14 @@
-//! The commit log with `[storage] commit_log = "files"`: segment 17 is in `store/segments/17`.
+//! The commit log with `[storage] commit_log = "files"`: segment 17 is the file `store/segments/17`.
 //!
-//! It is faster than the default log in sled: a group of the log takes one write and one `fdatasync` here. sled wakes four threads for
-//! it, and waits for the disk twice. A segment that is no longer needed leaves its file to a later one, which then is written to
-//! and synced without any change of the file system's own.
+//! It is faster than the default log in sled: a group commit takes one write and one `fdatasync`, whereas
+//! sled wakes four threads and waits for the disk twice. The file of a dropped segment is reused, so that
+//! writes and syncs need no file system metadata updates.
 //!
-//! Keeps: a damaged record that was durable is told from one that a crash has torn. Each record says how much was durable before it, and
-//! a segment is ended before the next one is written to.
-//! Deliberately absent: what records mean; that is the log's, in `actors/storage`.
+//! Invariant: corruption of a durable record is distinguishable from a write torn by a crash. Each record
+//! stores the number of records that were durable before it, and a segment is sealed before the next is
+//! written.
+//!
+//! Deliberately absent: the meaning of records, which `actors/storage` defines.
 
 mod file;
 mod record;
@@ -23,23 +25,23 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
-/// The file that waits for the next segment.
+/// The name of the file kept for reuse by the next segment.
 const SPARE: &str = "spare";
 
-/// See the module.
+/// All segment files of a store.
 #[derive(Debug)]
 pub(super) struct SegmentFiles {
     dir: PathBuf,
     files: RwLock<BTreeMap<u64, Arc<SegmentFile>>>,
-    /// The one that was written to last: all others are durable. Held over writing and syncing.
+    /// The segment written last; all others are durable. Locked during writes and syncs.
     written: Mutex<Option<Arc<SegmentFile>>>,
-    /// Whether there is a spare file. Held while that changes.
+    /// Whether the spare file exists. Locked while it is renamed or removed.
     has_spare: Mutex<bool>,
     is_broken: AtomicBool,
 }
 
 fn failed(error: io::Error) -> StoreError {
-    StoreError::Failed(format!("the log: {error}"))
+    StoreError::Failed(format!("commit log: {error}"))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -47,7 +49,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl SegmentFiles {
-    /// Opens those in a folder, if there are any, and reads them. What is damaged is told when it is walked: nobody may need it.
+    /// Opens and scans the segment files in `dir`, if it exists. Corruption is reported only when a segment
+    /// is walked, since the segment may be obsolete.
     pub fn open(dir: PathBuf) -> Result<SegmentFiles, StoreError> {
         let mut files = BTreeMap::new();
         let mut has_spare = false;
@@ -73,10 +76,10 @@ impl SegmentFiles {
         })
     }
 
-    /// Writes, or syncs, unless that has failed before: what is left of it is not known.
+    /// Runs a write or sync, unless an earlier one failed and left the files in an unknown state.
     fn guard<T>(&self, change: impl FnOnce() -> io::Result<T>) -> Result<T, StoreError> {
         if self.is_broken.load(Ordering::Acquire) {
-            return Err(StoreError::Failed("the log has failed before".into()));
+            return Err(StoreError::Failed("an earlier commit log write failed".into()));
         }
         change().map_err(|error| {
             self.give_up();
@@ -93,23 +96,22 @@ impl SegmentFiles {
         self.files.read().unwrap_or_else(PoisonError::into_inner).get(&segment).cloned()
     }
 
-    /// Whether a segment has a file.
     pub fn has(&self, segment: u64) -> bool {
         self.files.read().unwrap_or_else(PoisonError::into_inner).contains_key(&segment)
     }
 
-    /// The segments that there are.
+    /// The segment numbers, in ascending order.
     pub fn segments(&self) -> Vec<u64> {
         self.files.read().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
     }
 
-    /// Bytes of all files.
+    /// The total size of the files, including the spare.
     pub fn bytes(&self) -> u64 {
         let spare = fs::metadata(self.dir.join(SPARE)).map_or(0, |spare| spare.len());
         self.all().iter().map(|(_, file)| file.bytes()).sum::<u64>() + spare
     }
 
-    /// Makes a segment, durably.
+    /// Durably creates a segment.
     pub fn begin(&self, segment: u64) -> Result<(), StoreError> {
         let begun = self.guard(|| {
             let mut has_spare = lock(&self.has_spare);
@@ -129,10 +131,10 @@ impl SegmentFiles {
         Ok(())
     }
 
-    /// Writes a segment's next record; `key` is its number, big endian.
+    /// Appends a record to a segment. `key` is the record's number, in big-endian order.
     pub fn append(&self, segment: u64, key: &[u8], content: &[u8]) -> Result<(), StoreError> {
         let file =
-            self.file(segment).ok_or_else(|| StoreError::Failed(format!("segment {segment} is gone")))?;
+            self.file(segment).ok_or_else(|| StoreError::Failed(format!("log segment {segment} does not exist")))?;
         let mut written = lock(&self.written);
         self.guard(|| {
             if let Some(before) = written.as_ref().filter(|before| before.segment() != segment) {
@@ -144,19 +146,19 @@ impl SegmentFiles {
         Ok(())
     }
 
-    /// Makes durable what was written.
+    /// Makes all appended records durable.
     pub fn sync(&self) -> Result<(), StoreError> {
         let written = lock(&self.written);
         self.guard(|| written.as_ref().map_or(Ok(()), |file| file.sync()))
     }
 
-    /// Ends a segment, durably.
+    /// Durably seals a segment.
     pub fn end(&self, segment: u64) -> Result<(), StoreError> {
         let _alone = lock(&self.written);
         self.file(segment).map_or(Ok(()), |file| self.guard(|| file.end()))
     }
 
-    /// The same of all.
+    /// Durably seals all segments.
     pub fn end_all(&self) -> Result<(), StoreError> {
         self.segments().into_iter().try_for_each(|segment| self.end(segment))
     }
@@ -167,7 +169,7 @@ impl SegmentFiles {
             .map_or(Ok(()), |file| file.walk(&mut |number, content| visit(&number.to_be_bytes(), content)))
     }
 
-    /// Removes a segment. Its file is kept for another one, if none is.
+    /// Removes a segment. Its file becomes the spare, unless one exists.
     pub fn remove(&self, segment: u64) -> Result<(), StoreError> {
         self.guard(|| {
             let mut has_spare = lock(&self.has_spare);
@@ -206,7 +208,7 @@ impl SegmentFiles {
         self.all().iter().all(|(_, file)| file.is_synced())
     }
 
-    /// The store has stopped: nothing more is written.
+    /// Disables all further writes, and drops unwritten data from the page cache.
     pub fn give_up(&self) {
         self.is_broken.store(true, Ordering::Release);
         self.all().iter().for_each(|(_, file)| file.give_up());

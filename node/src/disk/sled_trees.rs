@@ -1,7 +1,8 @@
-//! Trees on sled 0.34.7: a database for the log and the slots, another for the tables. In one, each commit would write and
-//! sync what a flush or a merge has just written, and sled would move tables that stay out of the way of a log that goes.
+//! The [`TreeStore`] on sled 0.34.7, with one database for the commit log and slots and another for SSTables.
 //!
-//! Deliberately absent: how a database is opened, synced and told damaged; that is [`Database`]'s.
+//! With a single database, every commit would also sync the output of flushes and compactions, and sled would
+//! keep relocating long-lived SSTables to reclaim short-lived log data. [`Database`] opens and syncs each
+//! one.
 
 pub(super) mod block_reader;
 pub(super) mod database;
@@ -27,21 +28,21 @@ use std::ops::{Bound, ControlFlow};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Segments of the log's database: a leaf of it takes a quarter of one at most.
+/// sled's segment size in the log database. A leaf must fit into a quarter of it.
 const LOG_SEGMENT_BYTES: usize = 8 << 20;
-/// The cache of the log's database.
+/// The log database is read only at startup, so its cache is minimal.
 const LOG_CACHE_BYTES: u64 = 1 << 20;
 
-/// How often a leaf that was read is looked at again. sled lets go of leaves, in each of 256 parts of its cache, only after 64
-/// looks: leaves that are read once would stay by the thousands, ten times what its cache may hold.
+/// Extra accesses to a leaf after reading it. Each of sled's 256 cache shards evicts only after 64 accesses,
+/// so leaves that are read once would pile up to ten times the cache size.
 const LOOKS: usize = 7;
-/// Leaves of smaller values are small themselves.
+/// Leaves with smaller values are too small to need the extra accesses.
 const LOOKS_VALUE_BYTES_MIN: usize = 4 << 10;
 
-/// See [`SledTrees::vacant_bytes`].
+/// Subtracted in [`SledTrees::vacant_bytes`] for data that is written in one burst.
 const FEW_BYTES: u64 = 8 << 20;
 
-/// The two databases.
+/// The log database and the SSTable database.
 #[derive(Debug)]
 pub struct SledTrees {
     log: Database,
@@ -51,16 +52,15 @@ pub struct SledTrees {
     pending_calls: PendingCalls,
 }
 
-/// The folders of the databases, within the store's.
+/// The subdirectories of the databases within the store.
 pub(super) const DATABASES: [&str; 2] = ["log", "tables"];
 
 impl SledTrees {
-    /// Opens or makes the databases. sled panics over some damage. The log's is read at a start only, and has no cache to
-    /// speak of.
+    /// Opens or creates the databases. sled panics on some kinds of corruption.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<SledTrees, StoreError> {
         let [log, tables] = DATABASES.map(|name| dir.join(name));
         let segment_bytes = segment_bytes(&tables).map_err(failed)?;
-        // Both, before either is written to.
+        // Check both before sled writes to either.
         replay::read(&log, LOG_SEGMENT_BYTES)?;
         replay::read(&tables, segment_bytes)?;
         let log = Database::open(&log, LOG_SEGMENT_BYTES, LOG_CACHE_BYTES)?;
@@ -76,7 +76,7 @@ impl SledTrees {
         })
     }
 
-    /// The same, as slow as a test wants it, and watched.
+    /// Attaches the injected delay and the hang detector.
     pub(super) fn with_probes(
         self,
         injected_delay: &InjectedDelay,
@@ -85,12 +85,11 @@ impl SledTrees {
         SledTrees { injected_delay: injected_delay.clone(), pending_calls: pending_calls.clone(), ..self }
     }
 
-    /// Where rows of tables lie.
     pub(super) fn block_reader(&self) -> &Arc<BlockReader> {
         &self.block_reader
     }
 
-    /// Blocks of a table, read without sled if that does it.
+    /// Reads SSTable blocks directly from the file if possible, and otherwise through sled.
     pub fn blocks(&self, table: TableId, first: u32, count: u32) -> Result<Vec<Bytes>, StoreError> {
         let found = {
             let _call = self.pending_calls.begin();
@@ -100,60 +99,58 @@ impl SledTrees {
         found.map_or_else(|| recovery::read_blocks(self, table, first, count), Ok)
     }
 
-    /// As [`TreeStore::sync_part`], if anything was written since the last one.
+    /// Syncs `part` if it was written since its last sync.
     pub fn catch_up(&self, part: Part) -> Result<(), StoreError> {
         self.database(part).catch_up()
     }
 
-    /// Whether no value has left sled's log.
+    /// Fails if any value was stored in `blobs/`.
     pub fn check_blobs(&self) -> Result<(), StoreError> {
         self.log.check_blobs()?;
         self.tables.check_blobs()
     }
 
-    /// Bytes that a part's database takes.
+    /// The size of a part's database file.
     pub fn bytes_on_disk(&self, part: Part) -> u64 {
         self.database(part).bytes_on_disk()
     }
 
-    /// Bytes of the tables' file that can be written to before it becomes longer, but for a few that are written at one go.
+    /// Bytes that can be written to the SSTable database before its file grows, less a safety margin.
     pub fn vacant_bytes(&self) -> u64 {
         let few = self.segments(2).saturating_add(FEW_BYTES);
         self.tables.vacant_bytes().saturating_sub(few)
     }
 
-    /// Bytes of so many segments of the tables' file.
+    /// The size of `count` sled segments of the SSTable database.
     pub fn segments(&self, count: u64) -> u64 {
         u64::try_from(self.tables.segment_bytes).unwrap_or(u64::MAX).saturating_mul(count)
     }
 
-    /// Whether there are nearly as many tables as can be named.
+    /// Whether the number of SSTables is near sled's limit on tree names.
     pub fn is_crowded(&self) -> bool {
         self.tables.is_crowded()
     }
 
-    /// See [`Database::clean`]: of the tables' file.
+    /// Runs [`Database::clean`] on the SSTable database.
     pub fn clean(&self, cleaning: &mut Cleaning) -> Result<bool, StoreError> {
         self.injected_delay.wait();
         self.tables.clean(cleaning)
     }
 
-    /// See [`Database::cleaning`].
+    /// Starts a cleaning pass over the SSTable database.
     pub fn cleaning(&self) -> Cleaning {
         self.tables.cleaning()
     }
 
-    /// See [`Database::give_up`].
+    /// Disables all further writes to both databases.
     pub fn give_up(&self) {
         self.databases().into_iter().for_each(Database::give_up);
     }
 
-    /// Log and tables.
     pub(super) fn databases(&self) -> [&Database; 2] {
         [&self.log, &self.tables]
     }
 
-    /// The database of a part.
     pub(super) fn database(&self, part: Part) -> &Database {
         match part {
             Part::Log => &self.log,
@@ -165,7 +162,7 @@ impl SledTrees {
         self.database(tree.part())
     }
 
-    /// A value, if the disk gives it at once.
+    /// Reads a value without retrying I/O errors.
     fn get_once(&self, name: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let _call = self.pending_calls.begin();
         self.injected_delay.wait();
@@ -177,7 +174,7 @@ impl SledTrees {
                 tree.contains_key(key).map_err(of_reading)?;
             }
         }
-        // Without a copy: sled shares what it has read.
+        // Shares sled's buffer instead of copying it.
         Ok(value.map(Bytes::from_owner))
     }
 }
@@ -185,7 +182,7 @@ impl SledTrees {
 impl TreeStore for SledTrees {
     fn get(&self, name: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         match name {
-            // Whoever reads a table knows whether it may wait.
+            // The caller decides whether an SSTable read may block for retries.
             TreeName::Table(_) => self.get_once(name, key),
             TreeName::Manifest | TreeName::Slots | TreeName::Log(_) => {
                 retry_refused(|| self.get_once(name, key))
@@ -197,7 +194,7 @@ impl TreeStore for SledTrees {
         let _call = self.pending_calls.begin();
         self.injected_delay.wait();
         if value.len() > VALUE_BYTES_MAX {
-            return Err(StoreError::Failed(format!("a value of {} bytes for {name}", value.len())));
+            return Err(StoreError::Failed(format!("a value of {} bytes is too large for {name}", value.len())));
         }
         self.of(name).put(Piece::of(name, key), key, value)?;
         if let TreeName::Table(_) = name {
@@ -219,7 +216,7 @@ impl TreeStore for SledTrees {
             let mut last = None;
             let flow = retry_refused(|| {
                 let after = last.clone().map_or(Bound::Unbounded, Bound::Excluded);
-                // Ends at the first error: sled's iterators can give errors for ever.
+                // Stop at the first error: sled's iterators can yield errors endlessly.
                 for entry in tree.range::<sled::IVec, _>((after, Bound::Unbounded)) {
                     let (key, value) = entry.map_err(|error| of_reading(name, error))?;
                     let flow = visit(&key, &value);
@@ -240,7 +237,7 @@ impl TreeStore for SledTrees {
     fn names(&self) -> Result<Vec<TreeName>, StoreError> {
         let pieces = [&self.log, &self.tables].into_iter().flat_map(Database::pieces);
         let mut names: Vec<TreeName> = pieces.map(|piece| piece.tree).collect();
-        // The pieces of a table are neighbours.
+        // The pieces of an SSTable are adjacent.
         names.dedup();
         Ok(names)
     }
@@ -251,7 +248,7 @@ impl TreeStore for SledTrees {
         self.of(tree).pieces_of(tree).into_iter().try_for_each(|piece| {
             self.block_reader.forget(piece);
             self.of(tree).drop_piece(piece)?;
-            // Its leaves are in memory until then.
+            // The piece's leaves stay in memory until they are collected.
             garbage::collect_all();
             Ok(())
         })
@@ -276,8 +273,8 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn what_is_idle_writes_nothing_however_much_was_dropped() {
-        /// Values of a table: two of sled's segments.
+    fn idle_database_writes_nothing_after_large_drops() {
+        /// Values per table; they fill two sled segments.
         const VALUES: u32 = 1024;
         let directory = tempfile::tempdir().unwrap();
         let trees = SledTrees::open(directory.path(), 1 << 20).unwrap();
@@ -299,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_lies_in_pieces_and_goes_with_all_that_are_left() {
+    fn dropping_a_table_removes_all_remaining_pieces() {
         let directory = tempfile::tempdir().unwrap();
         let tables = [7, 8].map(|id| TreeName::Table(TableId(id)));
         let chunks: Vec<u32> = (0..48).map(|piece| piece * 4096).collect();
@@ -309,7 +306,7 @@ mod tests {
             trees.put(table, &chunk.to_be_bytes(), &chunk.to_le_bytes()).unwrap();
         }
         assert_eq!(trees.names().unwrap(), tables);
-        // As a crash in the middle of a drop leaves it.
+        // Simulate a crash in the middle of a drop.
         let pieces = trees.tables.pieces_of(tables[0]);
         assert_eq!(pieces.len(), 34);
         pieces.iter().take(3).for_each(|piece| trees.tables.drop_piece(*piece).unwrap());
@@ -331,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_dropped_is_vacant_until_it_is_written_to() {
+    fn dropped_space_is_vacant_until_reused() {
         let directory = tempfile::tempdir().unwrap();
         let trees = SledTrees::open(directory.path(), 1 << 20).unwrap();
         let segment = trees.tables.segment_bytes as u64;
@@ -352,7 +349,7 @@ mod tests {
         assert!(vacant >= 2 * segment, "{vacant} of {file}");
         drop(trees);
         let trees = SledTrees::open(directory.path(), 1 << 20).unwrap();
-        assert!(trees.tables.vacant_bytes() >= 2 * segment, "also after a start");
+        assert!(trees.tables.vacant_bytes() >= 2 * segment, "after reopening");
         for id in 3.. {
             let before = trees.tables.vacant_bytes();
             trees.put(TreeName::Table(TableId(id)), b"key", &[7; 60 << 10]).unwrap();
@@ -364,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_that_is_still_held_for_a_moment_is_waited_for() {
+    fn open_waits_for_a_briefly_held_lock() {
         let directory = tempfile::tempdir().unwrap();
         drop(SledTrees::open(directory.path(), 1 << 20).unwrap());
         let db = directory.path().join("tables/db");
@@ -373,7 +370,7 @@ mod tests {
         let opened = std::thread::scope(|scope| {
             let opening = scope.spawn(|| SledTrees::open(directory.path(), 1 << 20).map(drop));
             std::thread::sleep(Duration::from_millis(100));
-            assert!(!opening.is_finished(), "it waits");
+            assert!(!opening.is_finished(), "open must wait for the lock");
             drop(held);
             opening.join().unwrap()
         });

@@ -1,4 +1,4 @@
-//! What the disk's threads share: the trees, the manifest, and what the log's segments hold.
+//! The state shared by the disk threads: the trees, the manifest and the bookkeeping of log segments.
 
 mod opening;
 mod room;
@@ -24,7 +24,7 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
-/// What the threads share. Locks are taken in the order of the fields.
+/// An open store. Locks are acquired in field order.
 #[derive(Debug)]
 pub(super) struct Store {
     pub port: Arc<Port>,
@@ -33,17 +33,17 @@ pub(super) struct Store {
     configured_log: CommitLog,
     dir: PathBuf,
     merge_free_bytes_min: u64,
-    /// What the log held at the start, until each shard is read back.
+    /// The log records found at startup, kept until each shard has recovered.
     unflushed: Mutex<Unflushed>,
-    /// The segment that the log goes on in, laid out and listed.
+    /// The next log segment, already created and listed in the manifest.
     prepared: Mutex<Option<u64>>,
-    /// Held over writing and syncing it.
+    /// Locked while it is written and synced.
     manifest: Mutex<Manifest>,
-    /// Tables that there are. Held while a block is read, so that none is dropped meanwhile.
+    /// The existing SSTables. Read-locked during a block read, so that the table is not dropped meanwhile.
     live: RwLock<BTreeSet<TableId>>,
-    /// The next table's number: some are being written that the manifest doesn't list yet.
+    /// The next SSTable ID. It runs ahead of the manifest while tables are being written.
     next_table: AtomicU64,
-    /// Held briefly.
+    /// Locked only briefly.
     segments: Mutex<Segments>,
     witness: Mutex<Witness>,
     identity: Mutex<Identity>,
@@ -54,7 +54,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Store {
-    /// The trees, for work that nobody waits for.
+    /// A view of the trees for background work, which yields the CPU regularly.
     pub fn background(&self) -> BackgroundTrees<'_> {
         BackgroundTrees::of(&self.trees)
     }
@@ -63,7 +63,7 @@ impl Store {
         lock(&self.manifest)
     }
 
-    /// Changes the manifest, durably.
+    /// Durably applies `change` to the manifest.
     pub fn change_manifest(&self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
         let mut manifest = self.manifest();
         let mut changed = manifest.clone();
@@ -76,15 +76,15 @@ impl Store {
         stale.sweep(&self.trees)
     }
 
-    /// Leaves the folder to builds that speak this version, durably. Tells to which it is left then: if that can't be written, the
-    /// store goes on as before.
+    /// Durably raises the directory's format to that of `version`, and returns the version now required. If
+    /// the write fails, the store continues in its old format.
     pub fn leave_to(&self, version: Version) -> Version {
         let mut identity = lock(&self.identity);
         if let Some(next) = identity.leave_to(version) {
             match next.replace_in(&self.dir) {
                 Ok(()) => *identity = next,
                 Err(error) => tracing::warn!(
-                    "the data folder's format can't be raised to {} now, and is so later: {error}",
+                    "cannot raise the data directory's format to {}, will retry later: {error}",
                     next.format()
                 ),
             }
@@ -92,18 +92,19 @@ impl Store {
         identity.left_to
     }
 
-    /// Notes how far the store has come, after the sync.
+    /// Updates the witness. Call it after the sync that it records.
     pub fn note(&self, change: impl FnOnce(&mut Reached)) -> Result<(), StoreError> {
         let mut witness = lock(&self.witness);
         self.port.injected_delay.wait();
         witness.note(change)
     }
 
-    /// Something could not be written. On a disk that is read-only or full, reads go on: what was durable is there. After any other
-    /// error nobody knows that.
+    /// Handles a failed write. If the disk is read-only or full, durable data is intact and reads continue.
+    /// Any other error stops the store.
     ///
-    /// sled can be read then: it writes nothing after its first failure, and refuses to read what is neither in its memory nor
-    /// written. The blocks of tables were synced before the tables counted; only what it moved since is refused until a new start.
+    /// sled stays readable: it writes nothing after its first failure, and refuses to read data that is
+    /// neither cached nor written. SSTable blocks are synced before installation, so only blocks relocated
+    /// since then are unreadable until a restart.
     pub fn write_failed(&self, error: &StoreError) {
         use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
         match try_to_write(&self.dir).map_err(|error| error.kind()) {
@@ -112,7 +113,7 @@ impl Store {
         }
     }
 
-    /// The last sync, unless the store has stopped.
+    /// Performs the final sync, unless writes have stopped.
     pub fn end(&self) {
         let sync = || {
             self.trees.sync()?;

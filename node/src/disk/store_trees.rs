@@ -1,8 +1,10 @@
-//! A store's trees: all [in sled](super::sled_trees), except for commit log segments that are [files](super::segment_files).
+//! Routes a store's trees to [sled](super::sled_trees), except for commit log segments that are
+//! [files](super::segment_files).
 //!
-//! A segment stays where it was created until it is dropped, so `[storage] commit_log` can change at any restart without a migration.
+//! A segment stays where it was created until it is dropped, so `[storage] commit_log` can change at any
+//! restart without a migration.
 //!
-//! Keeps: of what was written to a part, a crash leaves what was written first, whichever of the two it is in.
+//! Invariant: a crash preserves a prefix of the writes to each part, across both backends.
 
 use super::injected_delay::InjectedDelay;
 use super::pending_calls::PendingCalls;
@@ -13,10 +15,10 @@ use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::path::Path;
 
-/// The folder of the log's files, within the store's. It is made with the first one.
+/// The subdirectory for segment files, created with the first one.
 pub(super) const SEGMENTS: &str = "segments";
 
-/// See the module.
+/// The [`TreeStore`] of a data directory.
 #[derive(Debug)]
 pub(super) struct StoreTrees {
     pub sled: SledTrees,
@@ -26,7 +28,7 @@ pub(super) struct StoreTrees {
 }
 
 impl StoreTrees {
-    /// Opens or makes them. Nothing is written to before all is read that must be.
+    /// Opens or creates the trees. Nothing is written until all required reads have succeeded.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<StoreTrees, StoreError> {
         Ok(StoreTrees {
             segments: SegmentFiles::open(dir.join(SEGMENTS))?,
@@ -36,7 +38,7 @@ impl StoreTrees {
         })
     }
 
-    /// The same, as slow as a test wants it, and watched.
+    /// Attaches the injected delay and the hang detector.
     pub fn with_probes(self, injected_delay: &InjectedDelay, pending_calls: &PendingCalls) -> StoreTrees {
         let sled = self.sled.with_probes(injected_delay, pending_calls);
         StoreTrees {
@@ -47,7 +49,7 @@ impl StoreTrees {
         }
     }
 
-    /// Bytes that a part takes.
+    /// The size of a part's files.
     pub fn bytes_on_disk(&self, part: Part) -> u64 {
         let in_files = match part {
             Part::Log => self.segments.bytes(),
@@ -56,13 +58,13 @@ impl StoreTrees {
         self.sled.bytes_on_disk(part) + in_files
     }
 
-    /// The store has stopped: nothing more is written.
+    /// Disables all further writes.
     pub fn give_up(&self) {
         self.sled.give_up();
         self.segments.give_up();
     }
 
-    /// The segment that a tree is, if that has a file.
+    /// The segment number, if `tree` is a log segment stored in a file.
     fn segment(&self, tree: TreeName) -> Option<u64> {
         match tree {
             TreeName::Log(segment) => Some(segment).filter(|segment| self.segments.has(*segment)),
@@ -70,7 +72,7 @@ impl StoreTrees {
         }
     }
 
-    /// Before sled writes: what is in files was written first.
+    /// Syncs the segment files before a write to the log database, to preserve write order.
     fn keep_order(&self, tree: TreeName) -> Result<(), StoreError> {
         match tree.part() {
             Part::Log => self.segments.sync(),
@@ -95,7 +97,8 @@ impl TreeStore for StoreTrees {
         Ok(found)
     }
 
-    /// A segment in a file takes its records in order. Keys that are laid out, empty, take no room there.
+    /// Records in a segment file must be appended in order. Empty values, which preallocate keys in sled, are
+    /// skipped there.
     fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let Some(segment) = self.segment(tree) else {
             self.keep_order(tree)?;
@@ -112,7 +115,7 @@ impl TreeStore for StoreTrees {
 
     fn remove(&self, tree: TreeName, key: &[u8]) -> Result<(), StoreError> {
         match self.segment(tree) {
-            Some(_) => Err(StoreError::Failed(format!("{tree} is only appended to"))),
+            Some(_) => Err(StoreError::Failed(format!("{tree} is append-only"))),
             None => {
                 self.keep_order(tree)?;
                 self.sled.remove(tree, key)
@@ -157,7 +160,7 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
     #[test]
-    fn what_is_written_first_is_durable_first_whichever_of_the_two_it_is_in() {
+    fn writes_become_durable_in_order_across_backends() {
         let directory = tempfile::tempdir().unwrap();
         let trees = StoreTrees::open(directory.path(), 1 << 20).unwrap();
         trees.sync().unwrap();
@@ -172,7 +175,7 @@ mod tests {
         let synced = || (syncs.load(Ordering::Relaxed), trees.segments.is_synced());
 
         in_log(0);
-        assert_eq!(synced(), (0, false), "nothing is written before it");
+        assert_eq!(synced(), (0, false), "no earlier write needs a sync");
         trees.put(TreeName::Slots, b"slot", b"1").unwrap();
         assert_eq!(synced(), (0, true));
         in_log(1);
@@ -182,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_stays_where_it_was_begun() {
+    fn segment_stays_in_the_backend_where_it_was_created() {
         let directory = tempfile::tempdir().unwrap();
         let trees = StoreTrees::open(directory.path(), 1 << 20).unwrap();
         let (in_sled, in_file) = (TreeName::Log(1), TreeName::Log(2));

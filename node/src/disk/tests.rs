@@ -1,4 +1,4 @@
-//! A node's folder as the tests use it: requests, and waits for their answers.
+//! The fixture for disk tests: opens a data directory, submits requests and waits for the replies.
 
 mod block_reader;
 mod commit_logs;
@@ -29,10 +29,10 @@ use std::time::Duration;
 
 const NODE: NodeId = NodeId([7; 16]);
 const COMMIT_LOGS: [CommitLog; 2] = [CommitLog::Sled, CommitLog::Files];
-/// How long a test waits for an answer: syncs may be slow, and the machine busy.
+/// The timeout for a reply, generous enough for slow syncs on a busy machine.
 const WAIT: Duration = Duration::from_secs(120);
 
-/// Keeps all answers, and lets a test wait for one.
+/// Collects all replies, so that a test can wait for a specific one.
 #[derive(Default)]
 struct Answers {
     all: Mutex<Vec<(Asker, u32, Feedback)>>,
@@ -48,7 +48,7 @@ impl FeedbackSink for Answers {
 }
 
 impl Answers {
-    /// Takes the first answer that `pick` wants, with its asker.
+    /// Removes and maps the first reply to `asker` that `pick` accepts.
     fn wait<T>(&self, asker: Asker, mut pick: impl FnMut(&Feedback) -> Option<T>) -> T {
         let mut picked = None;
         let all = self.all.lock().unwrap();
@@ -64,7 +64,7 @@ impl Answers {
                 place.map(|place| all.remove(place)).is_none()
             })
             .unwrap();
-        assert!(!timeout.timed_out(), "waited in vain; there is {all:?}");
+        assert!(!timeout.timed_out(), "timed out; received {all:?}");
         all.retain(|_| true);
         picked.unwrap()
     }
@@ -152,7 +152,7 @@ impl Node {
         }
     }
 
-    /// Gives up a group of shard 0. Fails at once if the store has stopped.
+    /// Wipes a partition group of shard 0. Panics if the store has stopped.
     fn wipe(&self, group: Group) {
         let asker = Asker::Shard(0);
         self.handle.submit(asker, 2, vec![DiskRequest::Wipe { group }]);
@@ -200,8 +200,9 @@ impl Node {
         self.opened.disk.store.as_ref().unwrap().manifest().segments.len()
     }
 
-    /// About what a kill now would leave of its folder. The manifest stays as it is meanwhile: a segment of the log is listed once
-    /// it is there, and dropped once it is not listed, so that the copy has all that are listed, whichever file is copied first.
+    /// Copies the directory roughly as a kill would leave it. The manifest is locked meanwhile. A segment is
+    /// listed after its creation and dropped after its removal from the list, so the copy has every listed
+    /// segment in any copy order.
     fn copy(&self, from: &Path, to: &Path) {
         let _unchanged = self.opened.disk.store.as_ref().unwrap().manifest();
         copy_witness(from, to);
@@ -214,7 +215,7 @@ impl Node {
     }
 }
 
-/// The files as they are now, the witness before what it speaks of.
+/// Copies a directory, the witness first so that it is never ahead of the store.
 fn copy(from: &Path, to: &Path) {
     copy_witness(from, to);
     for entry in std::fs::read_dir(from).unwrap() {
@@ -228,7 +229,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Once: a later one would speak of more.
+/// Copies the witness only once, since a later version could be ahead of the store.
 fn copy_witness(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     if !to.join("witness").exists() {

@@ -1,5 +1,4 @@
-//! The threads of an open folder, how they start, and in which order they end. They share the [`Store`], and each waits for jobs of
-//! its own.
+//! Starts and stops the disk threads. They share the [`Store`], and each kind has its own job queue.
 
 mod again;
 mod commit;
@@ -15,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-/// Those that have started.
+/// The running disk threads.
 #[derive(Debug, Default)]
 pub(super) struct Threads {
     commit: Option<JoinHandle<()>>,
@@ -25,7 +24,7 @@ pub(super) struct Threads {
 }
 
 impl Threads {
-    /// Starts all of them. After an error, those that have started must be ended.
+    /// Starts all threads. After an error, call [`Threads::end`] to stop those already started.
     pub fn start(&mut self, store: &Arc<Store>) -> std::io::Result<()> {
         self.commit = Some(spawn("anser-commit", store, commit::run)?);
         self.tables = Some(spawn("anser-tables", store, tables::run)?);
@@ -37,9 +36,9 @@ impl Threads {
         Ok(())
     }
 
-    /// Has them carry out what was submitted, and waits for their ends.
+    /// Lets the threads finish their queued jobs, and joins them.
     pub fn end(&mut self, port: &Port) {
-        // In this order, since commits hand work to the tables.
+        // The order matters: commits queue jobs for the SSTable thread.
         port.commit.close();
         join(self.commit.take());
         port.tables.close();
@@ -51,7 +50,7 @@ impl Threads {
     }
 }
 
-/// Starts a thread of the disk; a panic in it stops the store.
+/// Spawns a disk thread. A panic in it stops the store.
 fn spawn(
     name: &str,
     store: &Arc<Store>,
@@ -60,12 +59,12 @@ fn spawn(
     let (called, store) = (name.to_owned(), store.clone());
     std::thread::Builder::new().name(called.clone()).spawn(move || {
         if catch_unwind(AssertUnwindSafe(|| body(&store))).is_err() {
-            store.port.fail(&format_args!("the thread {called} panicked"));
+            store.port.fail(&format_args!("thread {called} panicked"));
         }
     })
 }
 
 fn join(thread: Option<JoinHandle<()>>) {
-    // A thread catches its panics itself, and reports them.
+    // Each thread catches and reports its own panics.
     let _ = thread.map(JoinHandle::join);
 }

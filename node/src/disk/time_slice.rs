@@ -1,23 +1,23 @@
-//! Time slices of threads whose work nobody waits for: each offers the processor to others every now and then.
+//! Cooperative time slices, with which background work yields the CPU at short intervals.
 //!
-//! A scheduler lets a thread that computes go on for milliseconds before whoever was woken meanwhile has its turn, whatever
-//! their priorities: one get in a thousand waited so long for a thread of the disk, or for its own.
+//! The scheduler lets a busy thread run for milliseconds before a woken thread gets the CPU, whatever their
+//! priorities. Without yielding, one get in a thousand waited that long. Encoding a very large state,
+//! finishing an SSTable and dropping a tree have no yield points.
 //!
-//! Not by other means: to keep this work to one processor gains nothing; a sleep leaves a processor idle that
-//! nobody else may want; the lowest scheduling class, or the lowest priority for sled's threads too, starves
-//! writes beside other programs; and there is no safe function that asks for longer slices. A state of
-//! megabytes, the end of a table and the dropping of a tree have no place to give way.
+//! Rejected alternatives: pinning background work to one CPU gains nothing; sleeping leaves the CPU idle; the
+//! lowest scheduling class, or the lowest priority for sled's threads too, starves writes next to other
+//! programs; and no safe API requests longer slices.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// After so long, waits for the disk included, it offers the processor.
+/// The minimum slice, including time spent waiting for the disk.
 const SLICE: Duration = Duration::from_micros(25);
 
-/// Where others compute without end, it has at least this part of the time: one in so many.
+/// Under constant contention, background work gets at least 1/`SHARE` of the time.
 const SHARE: u32 = 5;
 
-/// A thread's turn of the processor. It lasts the longer, the longer the thread waited for it.
+/// A thread's current slice. The longer the thread waited for the CPU, the longer the slice.
 #[derive(Debug)]
 pub(super) struct TimeSlice {
     since: Cell<Instant>,
@@ -25,12 +25,11 @@ pub(super) struct TimeSlice {
 }
 
 impl TimeSlice {
-    /// One that begins now.
     pub fn begin() -> TimeSlice {
         TimeSlice { since: Cell::new(Instant::now()), lasts: Cell::new(SLICE) }
     }
 
-    /// Offers the processor, if it has been long enough; whether it was.
+    /// Yields the CPU if the slice is over, and returns whether it did.
     pub fn yield_if_over(&self) -> bool {
         if self.since.get().elapsed() < self.lasts.get() {
             return false;

@@ -1,12 +1,13 @@
-//! A witness outside sled: how far the log and the manifest had come when they were last synced.
+//! The `witness` file, which detects rollbacks by recording, outside sled, the last synced positions of the
+//! log and manifest.
 //!
-//! sled opens a damaged file without a word, as it was at some earlier time, and so could take acknowledged writes back.
-//! The witness is written after each sync, so it never claims what is not there, and is not synced itself each time, so it
-//! may lag. A store that is behind its witness has lost what was acknowledged.
+//! sled silently opens a corrupt file at an earlier state, which could undo acknowledged writes. The witness
+//! is written after each sync, so it is never ahead of the store. It is not synced each time, so it may lag.
+//! A store that is behind its witness has lost acknowledged data. Single trees can roll back too, and a
+//! rolled-back slot looks intact, so the witness also counts the writes of each slot.
 //!
-//! Single trees can fall back too, and a slot that did would be whole: so it also says how often each was written.
-//!
-//! Version (1 byte), manifest's changes, segment, pieces in it, writes of each slot (8 bytes each), CRC-32C.
+//! Format: version (1 byte); manifest changes, log segment, pieces in that segment, and writes of each slot
+//! (8 bytes each); CRC-32C.
 
 use anser_machine::SlotName;
 use anser_storage::store::StoreError;
@@ -16,36 +17,36 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// Its file in the folder.
+/// The file name within the data directory.
 pub(super) const NAME: &str = "witness";
 const VERSION: u8 = 3;
-/// Slots of the node that it speaks of, and slots of copies: those of so many shards, which is all that a folder is made with.
+/// The covered slots: these node-wide ones, and `Copies` for each of the at most `SHARDS` shards.
 const NODE_SLOTS: [SlotName; 3] = [SlotName::Ring, SlotName::Incarnation, SlotName::Peers];
 const SHARDS: u32 = 16;
 pub(super) const SLOTS: usize = NODE_SLOTS.len() + SHARDS as usize;
 const WORDS: usize = 3 + SLOTS;
 const BYTES: usize = 1 + WORDS * 8 + 4;
 
-/// How far a store has come.
+/// The positions that a store has synced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reached {
-    /// Changes of the manifest.
+    /// The number of manifest changes.
     pub changes: u64,
-    /// The segment that was written last.
+    /// The log segment written last.
     pub segment: u64,
-    /// How many pieces it has.
+    /// The number of pieces in that segment.
     pub pieces: u64,
-    /// How often each slot was written.
+    /// The number of writes of each slot.
     pub saves: [u64; SLOTS],
 }
 
 impl Reached {
-    /// The slots with how often each was written.
+    /// Each slot with its write count.
     pub fn slots(&self) -> impl Iterator<Item = (Cell, u64)> {
         slots_covered().zip(self.saves)
     }
 
-    /// A slot was written.
+    /// Records a slot's new write count.
     pub fn saved(&mut self, (cell, generation): (Cell, u64)) {
         if let Some((_, saves)) = slots_covered().zip(&mut self.saves).find(|(slot, _)| *slot == cell) {
             *saves = generation;
@@ -53,13 +54,13 @@ impl Reached {
     }
 }
 
-/// The slots, in the witness's order.
+/// The covered slots, in file order.
 fn slots_covered() -> impl Iterator<Item = Cell> {
     let copies = (0..SHARDS).map(|shard| Cell::of(SlotName::Copies, shard));
     NODE_SLOTS.into_iter().map(|slot| Cell::of(slot, 0)).chain(copies)
 }
 
-/// The witness's file.
+/// The open witness file and its current content.
 #[derive(Debug)]
 pub(super) struct Witness {
     file: File,
@@ -67,11 +68,11 @@ pub(super) struct Witness {
 }
 
 fn failed(error: io::Error) -> StoreError {
-    StoreError::Failed(format!("the witness: {error}"))
+    StoreError::Failed(format!("witness file: {error}"))
 }
 
 impl Witness {
-    /// Opens a folder's witness; one that is missing or torn claims nothing, as in a folder that is being made.
+    /// Opens the witness. A missing or torn one is reset to zero positions, as in a new directory.
     pub fn open(dir: &Path, created: bool) -> Result<Witness, StoreError> {
         let options = File::options().create(true).truncate(false).read(true).write(true).clone();
         let file = options.open(dir.join(NAME)).map_err(failed)?;
@@ -82,35 +83,35 @@ impl Witness {
             Err(error) => return Err(failed(error)),
         };
         if reached.is_none() && !created {
-            tracing::warn!("the store has no witness, so a loss of its newest writes would go unnoticed");
+            tracing::warn!("the witness file is missing or corrupt, so a loss of the newest writes would go undetected");
         }
         let mut witness = Witness { file, reached: reached.unwrap_or_default() };
         if reached.is_none() {
-            // Durable once, so that a power cut leaves an old one and not an empty file: the system takes half a minute to write it.
+            // Sync once, so that a power failure leaves an old witness rather than an empty file. OS
+            // writeback takes half a minute.
             witness.note(|_| ())?;
             witness.sync()?;
         }
         Ok(witness)
     }
 
-    /// How far the store had come, at least.
+    /// A lower bound on the store's synced positions.
     pub fn reached(&self) -> Reached {
         self.reached
     }
 
-    /// Notes how far it has come, after the sync.
+    /// Updates the positions. Call it after the sync that it records.
     pub fn note(&mut self, change: impl FnOnce(&mut Reached)) -> Result<(), StoreError> {
         change(&mut self.reached);
         self.file.write_all_at(&encode(&self.reached), 0).map_err(failed)
     }
 
-    /// Makes it durable.
     pub fn sync(&self) -> Result<(), StoreError> {
         self.file.sync_all().map_err(failed)
     }
 }
 
-/// What a witness's file says; none if it is torn.
+/// Decodes the content of a witness file. Returns `None` if it is torn.
 pub(super) fn read(stored: &[u8]) -> Option<Reached> {
     decode(stored.try_into().ok()?)
 }

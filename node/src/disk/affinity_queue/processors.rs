@@ -1,21 +1,21 @@
-//! Which reader runs at which of the processors that this process may use.
+//! Assigns reader threads to the CPUs in the process's affinity mask.
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
 
-/// Readers: one may be held up.
+/// At least two, since one may be blocked.
 const READERS_MIN: usize = 2;
-/// And with more processors than so, several share one.
+/// With more CPUs than this, a reader serves several.
 const READERS_MAX: usize = 16;
 
 pub(super) struct Processors {
-    /// None if they are not known.
+    /// CPU numbers; empty if unknown.
     pub allowed: Vec<usize>,
-    /// How many readers share them.
+    /// The number of reader threads.
     pub readers: usize,
 }
 
 impl Processors {
-    /// Those that the system allows.
+    /// Reads the affinity mask of the calling thread.
     pub fn allowed() -> Processors {
         let set = sched_getaffinity(None).unwrap_or_default();
         let allowed: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|processor| set.is_set(*processor)).collect();
@@ -23,18 +23,18 @@ impl Processors {
         Processors { allowed, readers }
     }
 
-    /// Has this thread run at this reader's processor only.
+    /// Pins the calling thread to the CPUs of `reader`.
     pub fn pin(&self, reader: usize) {
         let mut own = CpuSet::new();
         self.allowed.iter().skip(reader).step_by(self.readers).for_each(|processor| own.set(*processor));
-        // A reader more than there are processors runs anywhere, and so does one that the system doesn't let choose. A thread that
-        // sled starts from here is kept to it too: it rarely starts one more.
+        // A reader stays unpinned if it has no CPU of its own or the OS refuses. Threads that sled spawns
+        // from this one inherit the mask, but sled rarely spawns more.
         if own.count() > 0 {
             let _ = sched_setaffinity(None, &own);
         }
     }
 
-    /// The reader at the processor that this thread runs at.
+    /// The reader assigned to the calling thread's current CPU.
     pub fn nearest(&self) -> usize {
         let here = sched_getcpu();
         self.allowed.iter().position(|processor| *processor == here).unwrap_or(0) % self.readers

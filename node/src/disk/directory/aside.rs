@@ -1,4 +1,4 @@
-//! Folders that can't be trusted: they are renamed, and never deleted.
+//! Quarantine of untrusted data directories, which are renamed and never deleted.
 
 use super::error::OpenError;
 use crate::disk::durable::sync_dir;
@@ -6,10 +6,10 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// Most folders that are set aside: each takes room.
+/// Maximum number of quarantined directories, since each occupies disk space.
 const ASIDE_MAX: u32 = 9;
 
-/// The names that a folder is set aside under.
+/// The possible quarantine paths of a directory.
 fn asides(real: &Path) -> impl Iterator<Item = PathBuf> {
     (1..=ASIDE_MAX).map(|number| {
         let mut name = real.to_path_buf().into_os_string();
@@ -18,13 +18,14 @@ fn asides(real: &Path) -> impl Iterator<Item = PathBuf> {
     })
 }
 
-/// The folders that were set aside from this place, at this start or an earlier one, and are there still.
+/// Lists the quarantined predecessors of `dir` that still exist, from this or an earlier start.
 pub fn set_aside_before(dir: &Path) -> Vec<PathBuf> {
     let real = dir.canonicalize().unwrap_or_else(|_| dir.to_path_buf());
     asides(&real).filter(|aside| aside.is_dir()).collect()
 }
 
-/// Renames a folder that can't be trusted to a free name beside it, for an operator to look at; nothing in it is changed.
+/// Renames `dir` to a free `.aside-N` name for an operator to inspect, and returns the new path. The contents
+/// are unchanged.
 pub fn set_aside(dir: &Path) -> Result<PathBuf, OpenError> {
     let io = |error: io::Error| OpenError::io(dir, &error);
     let real = dir.canonicalize().map_err(io)?;
@@ -33,8 +34,8 @@ pub fn set_aside(dir: &Path) -> Result<PathBuf, OpenError> {
             fs::rename(&real, &aside).map_err(|error| match error.kind() {
                 ErrorKind::ResourceBusy => OpenError::Failed {
                     dir: dir.to_path_buf(),
-                    what: "it can't be renamed, since it is a mount point; empty it, or let data_dir be a folder \
-                           inside it"
+                    what: "it is a mount point, so it cannot be quarantined; empty it, or set data_dir to a \
+                           subdirectory"
                         .to_owned(),
                 },
                 _ => io(error),
@@ -43,6 +44,6 @@ pub fn set_aside(dir: &Path) -> Result<PathBuf, OpenError> {
             return Ok(aside);
         }
     }
-    let what = format!("{ASIDE_MAX} folders were set aside beside it already; look at those first");
+    let what = format!("there are already {ASIDE_MAX} quarantined directories next to it; inspect and remove them");
     Err(OpenError::Failed { dir: dir.to_path_buf(), what })
 }

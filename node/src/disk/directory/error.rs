@@ -1,4 +1,4 @@
-//! Why a data folder is not opened.
+//! Errors from opening a data directory.
 
 use super::format::{FORMAT, FORMATS};
 use anser_model::NodeId;
@@ -6,73 +6,73 @@ use anser_storage::store::StoreError;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// Why a data folder can't be used. Nothing that is stored was changed.
+/// The reason why a data directory cannot be opened. No stored data was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process has it open.
-    #[error("data folder {} is in use by another process; stop that one, or choose another folder", dir.display())]
+    /// Another process holds the lock.
+    #[error("data directory {} is in use by another process; stop that process or choose another directory", dir.display())]
     InUse {
-        /// The folder.
+        /// The data directory.
         dir: PathBuf,
     },
-    /// It is another node's.
-    #[error("data folder {} belongs to node {owner}, this is node {own}; use that node's key, or an empty folder", dir.display())]
+    /// The directory belongs to another node.
+    #[error("data directory {} belongs to node {owner}, but this is node {own}; use that node's key or an empty directory", dir.display())]
     OtherNode {
-        /// The folder.
+        /// The data directory.
         dir: PathBuf,
-        /// Whose it is.
+        /// The node named in the identity file.
         owner: NodeId,
-        /// Who wants it.
+        /// This node.
         own: NodeId,
     },
-    /// No node made it.
-    #[error("data folder {} has a folder `store` that no node made; choose an empty folder", dir.display())]
+    /// The directory contains a `store` that Anser did not create.
+    #[error("data directory {} contains a `store` directory that Anser did not create; choose an empty directory", dir.display())]
     Strange {
-        /// The folder.
+        /// The data directory.
         dir: PathBuf,
     },
-    /// It was made by another version.
-    #[error("data folder {} has format {found}, this version reads formats {} to {FORMAT}; use a version that reads it", dir.display(), FORMATS[0].0)]
+    /// This build does not support the directory's format.
+    #[error("data directory {} has format {found}, but this version reads formats {} to {FORMAT}; use a version that supports it", dir.display(), FORMATS[0].0)]
     UnknownFormat {
-        /// The folder.
+        /// The data directory.
         dir: PathBuf,
-        /// Its format.
+        /// The format named in the identity file.
         found: String,
     },
-    /// Its permissions forbid it.
-    #[error("data folder {} can't be written ({what}); check its owner and permissions, and under systemd \
-         add its parent directory to ReadWritePaths=", dir.display())]
+    /// Permission was denied, or the file system is read-only.
+    #[error("data directory {} is not writable ({what}); check its owner and permissions, and under systemd \
+             add its parent directory to ReadWritePaths=", dir.display())]
     NotWritable {
-        /// The folder.
+        /// The data directory.
         dir: PathBuf,
-        /// What the system says.
+        /// The OS error.
         what: String,
     },
-    /// The disk refuses to read it. What is there may be whole.
+    /// A read failed with an I/O error. The data may still be intact.
     #[error(
-        "data folder {} can't be opened: {what}; start again once the disk gives it; if it is lost, move the folder away, and an \
-         empty one is refilled from other replicas", dir.display()
+        "cannot open data directory {}: {what}; restart once the disk is readable; if the data is lost, move the directory away and \
+         the node will rebuild from other replicas", dir.display()
     )]
     Unreadable {
-        /// The folder.
+        /// The data directory.
         dir: PathBuf,
-        /// What can't be read.
+        /// The read that failed.
         what: String,
     },
-    /// Its content can't be trusted.
-    #[error("data folder {} can't be trusted: {what}", dir.display())]
+    /// The contents are corrupt or incomplete.
+    #[error("data directory {} is corrupt: {what}", dir.display())]
     Damaged {
-        /// The folder.
+        /// The data directory.
         dir: PathBuf,
-        /// What is wrong.
+        /// A description of the corruption.
         what: String,
     },
-    /// The system refused something else.
-    #[error("data folder {} can't be opened: {what}; check the disk", dir.display())]
+    /// Any other OS error.
+    #[error("cannot open data directory {}: {what}; check the disk", dir.display())]
     Failed {
-        /// The folder.
+        /// The data directory.
         dir: PathBuf,
-        /// What the system says.
+        /// The OS error.
         what: String,
     },
 }

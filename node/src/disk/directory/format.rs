@@ -1,13 +1,13 @@
-//! The formats of data folders.
+//! Data directory formats, and the protocol version that each requires.
 //!
-//! A folder begins in the first format of those below, so that the build before opens it too, and is left to newer builds once the whole
-//! cluster is.
+//! A new directory starts in the oldest format, so that the previous release can still open it. The format is
+//! raised once the whole cluster has been upgraded.
 
 use anser_proto::Version;
 
-/// The newest format of all that is in a folder. 7, of no release, had the log in sled.
+/// The newest data directory format. Format 7, which was never released, kept the log in sled.
 pub const FORMAT: u32 = 9;
-/// The formats that this build opens, and which version of the protocol whoever opens one must speak: its content has that version's
-/// forms. Of one version, the last one is written.
+/// The formats that this build opens, each with the protocol version whose encodings it may contain. Of
+/// several formats with the same version, the last is written.
 pub(super) const FORMATS: [(u32, Version); 4] =
     [(6, Version::ONE), (7, Version::TWO), (8, Version::TWO), (FORMAT, Version::THREE)];

@@ -1,4 +1,5 @@
-//! Whose a folder is: a text that a person can read, with its checksum.
+//! The `identity` file: a checksummed, human-readable record of a data directory's owner, ID, format and
+//! shard count.
 
 use super::error::OpenError;
 use super::format::{FORMAT, FORMATS};
@@ -11,37 +12,37 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 pub(in crate::disk) const IDENTITY: &str = "identity";
-/// The identity of a folder whose making is not complete.
+/// The identity file of a directory whose creation is incomplete.
 pub(in crate::disk) const IDENTITY_NEW: &str = "identity.new";
-/// What is to take the identity's place. What a crash left of it means nothing.
+/// Temporary file for replacing the identity. A leftover from a crash is ignored.
 const IDENTITY_NEXT: &str = "identity.next";
-/// First line of the identity.
+/// First line of the file; part of the stored format.
 const TITLE: &str = "anser data folder";
 
-/// Whose a folder is.
+/// The contents of the identity file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::disk) struct Identity {
     pub directory: DirectoryId,
     pub node: NodeId,
     pub shards: u32,
-    /// It is left to builds that speak this version.
+    /// The protocol version that a build must support to open the directory.
     pub left_to: Version,
 }
 
 impl Identity {
-    /// The folder's format.
+    /// The format that corresponds to the required protocol version.
     pub fn format(&self) -> u32 {
         let of_version = FORMATS.iter().rfind(|(_, version)| *version == self.left_to);
         of_version.map_or(FORMAT, |(format, _)| *format)
     }
 
-    /// The same, left to builds that speak this version; none if it is so already.
+    /// Returns this identity raised to require `version`, or `None` if it already does.
     pub fn leave_to(self, version: Version) -> Option<Identity> {
         let known = FORMATS.iter().map(|(_, known)| *known).filter(|known| *known <= version).max()?;
         (known > self.left_to).then_some(Identity { left_to: known, ..self })
     }
 
-    /// Puts it, durably, in the place of the one that a folder has.
+    /// Atomically and durably replaces the identity file in `dir`.
     pub fn replace_in(&self, dir: &Path) -> io::Result<()> {
         let next = dir.join(IDENTITY_NEXT);
         let mut file = File::create(&next)?;
@@ -51,7 +52,7 @@ impl Identity {
         sync_dir(dir)
     }
 
-    /// The identity as a text that a person can read, with its checksum.
+    /// Encodes the identity, with its checksum.
     pub fn to_text(self) -> String {
         self.to_text_in(self.format())
     }
@@ -65,7 +66,7 @@ impl Identity {
         text
     }
 
-    /// Reads an identity back.
+    /// Parses and verifies the text of an identity file. `dir` is used only in errors.
     pub fn parse(dir: &Path, text: &str) -> Result<Identity, OpenError> {
         let field = |name: &str| {
             text.lines()
@@ -86,7 +87,7 @@ impl Identity {
         };
         read().ok_or_else(|| OpenError::Damaged {
             dir: dir.to_path_buf(),
-            what: "its identity is malformed".into(),
+            what: "the identity file is malformed".into(),
         })
     }
 }

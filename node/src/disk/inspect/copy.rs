@@ -1,4 +1,4 @@
-//! A copy of a store's files, gone when it is dropped.
+//! A temporary copy of a store's files, for inspection.
 
 use super::report::InspectError;
 use crate::disk::sled_trees::DATABASES;
@@ -8,24 +8,24 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Bytes that must stay free beside the copy, for what sled writes while it opens.
+/// Free space required beyond the copy, because sled writes while opening.
 const ROOM_BYTES: u64 = 32 << 20;
-/// Where sled would put large values.
+/// sled's directory for large values.
 const BLOBS: &str = "blobs";
 
-/// The files of a store.
+/// A listing of a store's files.
 #[derive(Debug)]
 pub(super) struct StoreFiles {
     dir: PathBuf,
     files: Vec<PathBuf>,
-    /// Bytes of all.
+    /// Total size.
     pub bytes: u64,
-    /// Whether some of them are large values.
+    /// Whether any `blobs` directory is non-empty.
     pub has_blobs: bool,
 }
 
 impl StoreFiles {
-    /// Lists them: those in the folders of its databases, and of the log.
+    /// Lists the files of both databases and of the log.
     pub fn list(dir: &Path) -> io::Result<StoreFiles> {
         let mut store = StoreFiles { dir: dir.to_path_buf(), files: Vec::new(), bytes: 0, has_blobs: false };
         for part in DATABASES.into_iter().chain([SEGMENTS]) {
@@ -49,14 +49,14 @@ impl StoreFiles {
     }
 }
 
-/// A folder of its own for the copy.
+/// The directory that holds the copy, removed on drop.
 #[derive(Debug)]
 pub(super) struct Scratch {
     path: PathBuf,
 }
 
 impl Scratch {
-    /// Copies a store below `parent`. Where the file system can, the copy shares its blocks.
+    /// Copies a store into a new directory in `parent`, sharing blocks if the file system supports that.
     pub async fn copy(store: &StoreFiles, parent: &Path) -> Result<Scratch, InspectError> {
         let uncopied = |error: &io::Error| InspectError::Uncopied {
             scratch: parent.to_path_buf(),
@@ -81,7 +81,6 @@ impl Scratch {
         Ok(scratch)
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -89,7 +88,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // sled may still be writing to it; what is left then has a name that tells what it is.
+        // sled may still be writing here. Any leftover is recognizable by its name.
         let _ignored = fs::remove_dir_all(&self.path);
     }
 }

@@ -1,4 +1,4 @@
-//! What lies beside the store: the lock, the identity, the witness; read, and never written.
+//! Read-only checks of a data directory's lock, identity file, witness and store files.
 
 use super::copy::StoreFiles;
 use super::report::{self, Damage, InspectError, Told, Whose};
@@ -9,26 +9,26 @@ use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// The folder that a node's own one has it in.
+/// The usual name of the data directory within a node's directory.
 const DATA_DIRECTORY: &str = "data";
 
 fn failed(path: &Path, error: &std::io::Error) -> InspectError {
     InspectError::Failed { path: path.to_path_buf(), what: error.to_string() }
 }
 
-/// Locks a folder; none if it has no lock, so that no node uses it.
+/// Locks `dir`. Returns `None` if it has no lock file, in which case no node is using it.
 pub(super) fn lock(dir: &Path) -> Result<Option<Lock>, InspectError> {
     let names = [IDENTITY, IDENTITY_NEW, STORE];
     if !names.iter().any(|name| dir.join(name).exists()) {
         let inner = dir.join(DATA_DIRECTORY);
         let hint = match inner.join(IDENTITY).exists() {
-            true => format!("; {} is one", inner.display()),
+            true => format!("; did you mean {}?", inner.display()),
             false => String::new(),
         };
         return Err(InspectError::NoDirectory { dir: dir.to_path_buf(), hint });
     }
     let path = dir.join(LOCK);
-    // For writing, where that can be: a network file system locks no other.
+    // Open for writing if possible: network file systems require that for an exclusive lock.
     let file = match File::options().write(true).open(&path).or_else(|_| File::open(&path)) {
         Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -41,7 +41,7 @@ pub(super) fn lock(dir: &Path) -> Result<Option<Lock>, InspectError> {
     }
 }
 
-/// Whose it is; none if that can't be read, which is told.
+/// Reads and reports the identity. If it is corrupt or missing, reports that and returns `None`.
 pub(super) fn whose(dir: &Path, tell: &mut dyn FnMut(Told)) -> Result<Option<Whose>, InspectError> {
     let path = dir.join(IDENTITY);
     let what = match fs::read(&path).map(String::from_utf8) {
@@ -52,36 +52,36 @@ pub(super) fn whose(dir: &Path, tell: &mut dyn FnMut(Told)) -> Result<Option<Who
                 tell(Told::Whose(whose));
                 return Ok(Some(whose));
             }
-            Err(OpenError::Damaged { .. }) => "its checksum is wrong".into(),
+            Err(OpenError::Damaged { .. }) => "checksum mismatch".into(),
             Err(error) => return Err(error.into()),
         },
-        Ok(Err(_)) => "it is no text".into(),
+        Ok(Err(_)) => "not valid UTF-8".into(),
         Err(error) if error.kind() == ErrorKind::NotFound => match dir.join(IDENTITY_NEW).exists() {
-            true => "the folder's making was cut short".into(),
-            false => "it is missing".into(),
+            true => "creation of the directory was interrupted".into(),
+            false => "the file is missing".into(),
         },
         Err(error) => return Err(failed(&path, &error)),
     };
-    let meaning = "nobody knows whose copies these are, so no node opens it";
+    let meaning = "the owner of the data is unknown, so no node will open it";
     tell(Told::Damage(Damage { place: "the identity", what, meaning }));
     Ok(None)
 }
 
-/// How far the store had come at least; nothing if the witness can't be read, which is told.
+/// Reads the witness. If it is corrupt or missing, reports that and returns zero positions.
 pub(super) fn witness(dir: &Path, tell: &mut dyn FnMut(Told)) -> Result<Reached, InspectError> {
     let path = dir.join(witness::NAME);
     let what = match fs::read(&path).map(|stored| witness::read(&stored)) {
         Ok(Some(reached)) => return Ok(reached),
-        Ok(None) => "its checksum is wrong",
-        Err(error) if error.kind() == ErrorKind::NotFound => "it is missing",
+        Ok(None) => "checksum mismatch",
+        Err(error) if error.kind() == ErrorKind::NotFound => "the file is missing",
         Err(error) => return Err(failed(&path, &error)),
     };
-    let meaning = "if the store had lost its newest writes, nothing would tell";
+    let meaning = "a loss of the newest writes would go undetected";
     tell(Told::Damage(Damage { place: "the witness", what: what.into(), meaning }));
     Ok(Reached::default())
 }
 
-/// The store's files; none if there are none, which is told.
+/// Lists the store's files. If a database is missing, reports that and returns `None`.
 pub(super) fn store(dir: &Path, tell: &mut dyn FnMut(Told)) -> Result<Option<StoreFiles>, InspectError> {
     let path = dir.join(STORE);
     let missing = DATABASES.iter().find(|database| !path.join(database).join("db").exists());
@@ -89,14 +89,14 @@ pub(super) fn store(dir: &Path, tell: &mut dyn FnMut(Told)) -> Result<Option<Sto
         let store = StoreFiles::list(&path).map_err(|error| failed(&path, &error))?;
         if store.has_blobs {
             let what = "a value is in blobs/, which is never synced".into();
-            tell(Told::Damage(Damage { place: report::STORE, what, meaning: "no node opens it" }));
+            tell(Told::Damage(Damage { place: report::STORE, what, meaning: "no node will open it" }));
         }
         return Ok(Some(store));
     };
-    let meaning = "no node opens it, and the rest is nothing without it";
+    let meaning = "no node will open it, and the remaining files are unusable";
     tell(Told::Damage(Damage {
         place: report::STORE,
-        what: format!("its part {database} is missing"),
+        what: format!("the {database} database is missing"),
         meaning,
     }));
     Ok(None)

@@ -1,8 +1,10 @@
-//! Looking at a data folder that no node uses: whose it is, and whether all that is in it is as it was stored.
+//! Offline inspection of a data directory: reports its identity and verifies all stored data.
 //!
-//! Keeps: nothing in the folder is changed. sled can be opened for writing only, and mends, cuts off and rewrites what it
-//! finds; so it is given a copy of the store, which is removed at the end. A store that does not answer, or panics, is a
-//! damage like others. Deliberately absent: repair. A damaged copy is refilled from the other replicas, not merged from.
+//! Invariant: the directory is never modified. sled can only open a database for writing, and repairs,
+//! truncates and rewrites it on open, so it is given a temporary copy of the store. A hang or panic in sled
+//! is reported as corruption.
+//!
+//! Deliberately absent: repair. A corrupt replica is rebuilt from the other replicas, never merged from.
 
 mod copy;
 mod directory;
@@ -17,23 +19,25 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Findings that wait to be told.
+/// Capacity of the channel from the reader thread.
 const AHEAD_MAX: usize = 1024;
-/// How long the store may take for one answer, at least.
+/// Minimum time allowed between two findings.
 const PATIENCE_MIN: Duration = Duration::from_secs(60);
-/// Bytes of the store for each of which it may take a second longer: opening reads much of it.
+/// The timeout grows by one second per this many bytes, since opening reads much of the store.
 const BYTES_A_SECOND_MIN: u64 = 20 << 20;
 
-/// How a folder is looked at.
+/// Options for [`inspect`].
 #[derive(Clone, Debug, Default)]
 pub struct InspectOptions {
-    /// Where the copy is made; beside the folder if none.
+    /// Parent directory for the temporary copy. Defaults to the parent of the data directory.
     pub scratch: Option<PathBuf>,
-    /// How long the store may be silent before it is given up; by its size if none.
+    /// Maximum time between two findings before the store is considered hung. By default it depends on the
+    /// store's size.
     pub patience: Option<Duration>,
 }
 
-/// Looks at all of a data folder. It holds the folder's lock meanwhile. Dropped early, it leaves nothing behind.
+/// Inspects a whole data directory while holding its lock, and passes each finding to `report`. Dropping the
+/// future removes the temporary copy.
 pub async fn inspect(
     dir: &Path,
     options: &InspectOptions,
@@ -58,7 +62,7 @@ pub async fn inspect(
             Ok(Some(told)) => tell(told),
             Ok(None) => return Ok(()),
             Err(_) => {
-                let what = format!("it has not answered for {} s", patience.as_secs());
+                let what = format!("no response for {} s", patience.as_secs());
                 tell(Told::Damage(Damage { place: STORE, what, meaning: UNREADABLE }));
                 return Ok(());
             }

@@ -1,4 +1,4 @@
-//! The thread that reads the copy of a store. Nobody waits for it to end: damage can make sled hang.
+//! The thread that verifies the copy of a store. It is never joined, because corruption can make sled hang.
 
 use super::report::{Damage, STORE, Told, UNREADABLE};
 use crate::disk::sled_trees::errors::guarded;
@@ -12,10 +12,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use tokio::sync::mpsc::Sender;
 
-/// What sled may cache; each block is read once.
+/// sled's cache can be small, since each block is read once.
 const CACHE_BYTES: u64 = 16 << 20;
 
-/// Starts to read.
+/// Spawns the thread, which sends its findings to `found`.
 pub(super) fn start(
     store: PathBuf,
     shards: u32,
@@ -23,11 +23,11 @@ pub(super) fn start(
     found: Sender<Told>,
 ) -> std::io::Result<()> {
     let body = move || {
-        // Whoever does not listen any more has left.
+        // A closed channel means that the inspection was cancelled.
         let mut tell = |told| drop(found.blocking_send(told));
         let read = catch_unwind(AssertUnwindSafe(|| read(store, shards, reached, &mut tell)));
         if read.is_err() {
-            tell(damage("reading it panicked".into()));
+            tell(damage("reading the store panicked".into()));
         }
     };
     std::thread::Builder::new().name("anser-inspect".into()).spawn(body).map(drop)
@@ -66,26 +66,26 @@ fn read(store: PathBuf, shards: u32, reached: Reached, tell: &mut dyn FnMut(Told
         tell(Told::Store(finding));
     });
     for (slot, saves) in reached.slots() {
-        // One that can't be read is told already.
+        // An unreadable slot has already been reported.
         if let Ok(found) = slot.generation(&trees)
             && found < saves
         {
-            let what = format!("slot {} was written {saves} times, and is as after {found}", slot.name);
-            let meaning = "the node would take back what it has told others";
+            let what = format!("slot {} was rolled back from write {saves} to write {found}", slot.name);
+            let meaning = "the node would revoke state that it has announced to its peers";
             tell(Told::Damage(Damage { place: STORE, what, meaning }));
         }
     }
     let Reached { changes, segment, pieces, saves: _ } = reached;
     if opened.is_some_and(|opened| !opened.has_reached(changes, segment, pieces)) {
         let what = format!(
-            "it ends before change {changes} of the manifest and piece {pieces} of segment {segment}, which were synced"
+            "synced data is missing: expected manifest change {changes}, and piece {pieces} of log segment {segment}"
         );
-        let meaning = "acknowledged writes are missing, so no node opens it";
+        let meaning = "acknowledged writes are missing, so no node will open it";
         tell(Told::Damage(Damage { place: STORE, what, meaning }));
     }
 }
 
-/// TreeStore whose panics are damages: sled answers some so.
+/// A [`TreeStore`] that turns panics into errors, since sled panics on some kinds of corruption.
 struct Guarded(StoreTrees);
 
 impl TreeStore for Guarded {

@@ -1,90 +1,90 @@
-//! What is told of a folder that is looked at.
+//! The findings and errors of an inspection.
 
 use crate::disk::directory::OpenError;
 use anser_model::{DirectoryId, NodeId};
 use anser_storage::store::check::Finding;
 use std::path::PathBuf;
 
-/// The store as a whole, as a place of damage.
+/// The [`Damage::place`] for the store as a whole.
 pub(super) const STORE: &str = "the store";
-/// What a damage there means.
-pub(super) const UNREADABLE: &str = "a node that opens it ends or hangs";
+/// The [`Damage::meaning`] for a store that cannot be read.
+pub(super) const UNREADABLE: &str = "a node that opens it will exit or hang";
 
-/// Whose a folder is.
+/// The identity of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Whose {
-    /// The folder's identity.
+    /// The directory's ID.
     pub directory: DirectoryId,
-    /// The node's.
+    /// The owner.
     pub node: NodeId,
-    /// How many shards it has.
+    /// The number of shards.
     pub shards: u32,
-    /// Its format.
+    /// The data format.
     pub format: u32,
 }
 
-/// What is told of a folder, in the order in which it is found.
+/// One result of an inspection. Results are reported in the order of discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Told {
-    /// Whose it is.
+    /// The directory's identity.
     Whose(Whose),
-    /// Bytes that its store takes on disk.
+    /// The size of the store on disk, in bytes.
     OnDisk(u64),
-    /// From within the store.
+    /// A finding within the store's trees.
     Store(Finding),
-    /// Something outside of the store's trees is not as it was left.
+    /// Corruption outside the store's trees.
     Damage(Damage),
 }
 
-/// Something that is not as it was left.
+/// A corrupt or missing part of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Where.
+    /// The affected part.
     pub place: &'static str,
-    /// What is wrong with it.
+    /// A description of the corruption.
     pub what: String,
-    /// What that means.
+    /// Its consequence for the node.
     pub meaning: &'static str,
 }
 
-/// Why a folder can't be looked at. Nothing was changed.
+/// The reason why a directory cannot be inspected. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
-    /// It is in use, or of another version.
+    /// The directory is in use, or has an unsupported format.
     #[error(transparent)]
     Unopened(#[from] OpenError),
-    /// There is no data folder.
-    #[error("{} is no data folder{hint}", dir.display())]
+    /// The path is not a data directory.
+    #[error("{} is not a data directory{hint}", dir.display())]
     NoDirectory {
-        /// Where one was looked for.
+        /// The given path.
         dir: PathBuf,
-        /// Where there might be one.
+        /// A suggestion of another path, or empty.
         hint: String,
     },
-    /// There is no room for the copy.
-    #[error("a copy of its store needs {needed} bytes, and {} has {free} free; name a folder with room by --scratch", scratch.display())]
+    /// There is not enough disk space for the temporary copy.
+    #[error("a temporary copy of the store needs {needed} bytes, but {} has only {free} free; choose another directory with --scratch", scratch.display())]
     NoRoom {
-        /// Where it should go.
+        /// The parent directory of the copy.
         scratch: PathBuf,
-        /// Its bytes.
+        /// Bytes required.
         needed: u64,
-        /// Bytes that are free.
+        /// Bytes available.
         free: u64,
     },
-    /// The copy could not be made.
-    #[error("its store can't be copied to {} ({what}); name another folder by --scratch", scratch.display())]
+    /// Copying the store failed.
+    #[error("cannot copy the store to {} ({what}); choose another directory with --scratch", scratch.display())]
     Uncopied {
-        /// Where it should go.
+        /// The parent directory of the copy.
         scratch: PathBuf,
-        /// What the system says.
+        /// The OS error.
         what: String,
     },
-    /// The system refused something else.
+    /// Any other OS error.
     #[error("{}: {what}", path.display())]
     Failed {
-        /// Of what.
+        /// The affected path.
         path: PathBuf,
-        /// What the system says.
+        /// The OS error.
         what: String,
     },
 }

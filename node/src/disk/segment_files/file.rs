@@ -1,4 +1,5 @@
-//! One segment's file. It is open while it is written to or read.
+//! The file of one commit log segment: appending, sealing and recovery. It is open only while being written
+//! or read.
 
 use super::record::{self, ALIGNED_BYTES, HEADER_BYTES, Header, LABEL_BYTES, Label};
 use crate::disk::durable::forget_unwritten;
@@ -12,41 +13,41 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The file is made longer by so many bytes at a time, which are written as zeros: then the file system has nothing of its own to
-/// write when records take their place, and a sync takes a third less time.
+/// The file grows by this many zero bytes at a time. Records then overwrite allocated blocks and need no
+/// metadata update, which makes a sync a third faster.
 const LONGER_BYTES: u64 = 256 << 10;
-/// What is looked through at a time.
+/// Buffer size for scanning past the last intact record.
 const WINDOW_BYTES: usize = 1 << 20;
 
-/// A segment of the log.
+/// One segment of the commit log.
 #[derive(Debug)]
 pub(super) struct SegmentFile {
     path: PathBuf,
     label: Label,
-    /// Held over writing and syncing.
+    /// Locked during writes and syncs.
     tail: Mutex<Tail>,
 }
 
-/// How far a segment has come.
+/// The write state of a segment.
 #[derive(Debug, Default)]
 struct Tail {
-    /// There is none once the segment has ended, or is damaged.
+    /// `None` once the segment is sealed or found corrupt.
     file: Option<File>,
     end: End,
-    /// So many records are durable.
+    /// The number of durable records.
     durable: u32,
-    /// Bytes of the file.
+    /// The file size in bytes.
     length: u64,
-    /// What is wrong with it.
+    /// The corruption found on opening.
     damage: Option<&'static str>,
 }
 
-/// A place behind some records.
+/// A position between two records.
 #[derive(Clone, Copy, Debug)]
 struct End {
-    /// How many there are: the next one's number.
+    /// The number of preceding records, which is also the next record's number.
     records: u32,
-    /// Where the next one goes.
+    /// The file offset of the next record.
     at: u64,
 }
 
@@ -63,16 +64,16 @@ impl End {
     }
 }
 
-/// Reads a file's records.
+/// Reads and verifies records.
 struct Reader<'a> {
     file: &'a File,
     label: Label,
-    /// The last one that was read.
+    /// The content of the record read last.
     content: Vec<u8>,
 }
 
 impl Reader<'_> {
-    /// The record there, if it is whole; its content is at hand then.
+    /// Reads the record at `end` into `content`. Returns `None` unless it is intact.
     fn record(&mut self, end: End) -> Result<Option<Header>, StoreError> {
         let mut head = [0; HEADER_BYTES];
         if !read(self.file, self.label.segment, end.at, &mut head)? {
@@ -87,7 +88,7 @@ impl Reader<'_> {
         Ok((has_content && header.fits(&self.content)).then_some(header))
     }
 
-    /// Whether any record behind the end that was found says that more was durable.
+    /// Whether any header after `found` claims that more records were durable than were found.
     fn was_durable(&self, found: End, length: u64) -> Result<bool, StoreError> {
         let mut window = vec![0; WINDOW_BYTES + HEADER_BYTES];
         for start in (found.at..length).step_by(WINDOW_BYTES) {
@@ -104,7 +105,7 @@ impl Reader<'_> {
     }
 }
 
-/// Whether the file is so long. It is read again for a while where the disk refuses.
+/// Fills `to` from offset `at`, retrying I/O errors. Returns `false` if the file is too short.
 fn read(file: &File, segment: u64, at: u64, to: &mut [u8]) -> Result<bool, StoreError> {
     retry_refused(|| match file.read_exact_at(to, at) {
         Ok(()) => Ok(true),
@@ -113,9 +114,9 @@ fn read(file: &File, segment: u64, at: u64, to: &mut [u8]) -> Result<bool, Store
     })
 }
 
-/// What an error of reading tells of what is stored.
+/// Classifies a read error: only `EIO` may be transient.
 fn unread(segment: u64, error: &io::Error) -> StoreError {
-    let told = format!("segment {segment} of the log can't be read: {error}");
+    let told = format!("cannot read log segment {segment}: {error}");
     match error.raw_os_error() == Some(Errno::IO.raw_os_error()) {
         true => StoreError::Unreadable(told),
         false => StoreError::Failed(told),
@@ -123,7 +124,7 @@ fn unread(segment: u64, error: &io::Error) -> StoreError {
 }
 
 impl SegmentFile {
-    /// Begins a segment, durably. The file may have the content of another one.
+    /// Durably starts a segment. The file may still hold the records of an earlier one.
     pub fn begin(segment: u64, path: PathBuf) -> io::Result<SegmentFile> {
         let file = File::options().create(true).truncate(false).read(true).write(true).open(&path)?;
         let mut label = Label { segment, random: [0; 8] };
@@ -138,11 +139,12 @@ impl SegmentFile {
         })
     }
 
-    /// Reads a segment back. Damage is told to whoever reads it then, since nobody may need it.
+    /// Recovers a segment. Corruption is recorded and reported by [`SegmentFile::walk`], since the segment
+    /// may be obsolete.
     ///
-    /// What a process that was killed had written is made durable before, and read from the disk: it is taken for durable from now on, and
-    /// a sync that failed in that process is told to nobody again. Behind the last whole record may lie what a crash has torn: it was
-    /// not durable then, or a later record would say so.
+    /// The file is first synced and dropped from the page cache: a killed process's writes count as durable
+    /// from now on, and a sync that failed in that process is not reported again. Data after the last intact
+    /// record is a torn write, unless a later header says that it was durable.
     pub fn open(segment: u64, path: PathBuf) -> Result<SegmentFile, StoreError> {
         let failed = |error: io::Error| unread(segment, &error);
         let file = File::options().read(true).write(true).open(&path).map_err(failed)?;
@@ -154,7 +156,7 @@ impl SegmentFile {
         let mut head = [0; LABEL_BYTES];
         read(&file, segment, 0, &mut head)?;
         let Some(label) = Label::decode(segment, &head) else {
-            tail.damage = Some("its label is damaged");
+            tail.damage = Some("the label is corrupt");
             let label = Label { segment, random: [0; 8] };
             return Ok(SegmentFile { path, label, tail: Mutex::new(tail) });
         };
@@ -168,7 +170,7 @@ impl SegmentFile {
         };
         tail.durable = tail.end.records;
         if !is_ended && reader.was_durable(tail.end, length)? {
-            tail.damage = Some("a record that was durable is not there");
+            tail.damage = Some("a durable record is missing");
         } else if !is_ended {
             tail.file = Some(file);
         }
@@ -179,42 +181,42 @@ impl SegmentFile {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Its number.
+    /// The segment number.
     pub fn segment(&self) -> u64 {
         self.label.segment
     }
 
-    /// Whether it has any record.
+    /// Whether the segment has any records.
     pub fn is_written(&self) -> bool {
         self.tail().end.records > 0
     }
 
-    /// Bytes that it takes.
+    /// The file size.
     pub fn bytes(&self) -> u64 {
         self.tail().length
     }
 
-    /// A later segment was written to. This one must have ended before.
+    /// Marks the segment as corrupt unless it is sealed. Call this if a later segment has records.
     pub fn check_ended(&self) {
         let mut tail = self.tail();
         if tail.file.take().is_some() {
-            tail.damage = Some("its last records are not there");
+            tail.damage = Some("the last records are missing");
         }
     }
 
-    /// Writes the next record; `key` is its number.
+    /// Appends the next record. `key` must be its number.
     pub fn append(&self, key: &[u8], content: &[u8]) -> io::Result<()> {
         let mut tail = self.tail();
         let is_next = u64::from(tail.end.records).to_be_bytes() == key;
         if !is_next || content.is_empty() || content.len() > VALUE_BYTES_MAX {
-            return Err(io::Error::other(format!("segment {} takes no such record", self.segment())));
+            return Err(io::Error::other(format!("invalid record for log segment {}", self.segment())));
         }
         self.write(&mut tail, content)
     }
 
     fn write(&self, tail: &mut Tail, content: &[u8]) -> io::Result<()> {
         let Some(file) = &tail.file else {
-            return Err(io::Error::other(format!("segment {} has ended", self.segment())));
+            return Err(io::Error::other(format!("log segment {} is sealed", self.segment())));
         };
         let record = record::encode(&self.label, tail.end.records, tail.durable, content);
         let after = tail.end.at + record.len() as u64;
@@ -228,7 +230,7 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// Makes durable what was written before.
+    /// Makes all appended records durable.
     pub fn sync(&self) -> io::Result<()> {
         let mut tail = self.tail();
         if let Some(file) = &tail.file
@@ -240,7 +242,7 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// Ends the segment, durably, and gives back the room that it has not used.
+    /// Durably seals the segment, and truncates excess preallocated space.
     pub fn end(&self) -> io::Result<()> {
         let mut tail = self.tail();
         let records = tail.end.records;
@@ -253,14 +255,14 @@ impl SegmentFile {
                 file.set_len(tail.end.at)?;
                 tail.length = tail.end.at;
             }
-            // Not before: after a failure it is to be forgotten what could not be written.
+            // Close only on success: after a failure, `give_up` needs the descriptor.
             tail.file = None;
             (tail.end.records, tail.durable) = (records, records);
         }
         Ok(())
     }
 
-    /// See [`forget_unwritten`].
+    /// Drops unwritten data from the page cache; see [`forget_unwritten`].
     pub fn give_up(&self) {
         self.tail().file.iter().for_each(forget_unwritten);
     }
@@ -284,10 +286,10 @@ impl SegmentFile {
         tail.durable == tail.end.records
     }
 
-    /// Visits the records that were written before, by their numbers. More may be written meanwhile.
+    /// Visits the records appended so far, with their numbers. Concurrent appends are allowed.
     pub fn walk(&self, visit: &mut dyn FnMut(u64, &[u8]) -> ControlFlow<()>) -> Result<(), StoreError> {
         let damaged =
-            |what: &str| StoreError::Damaged(format!("segment {} of the log: {what}", self.segment()));
+            |what: &str| StoreError::Damaged(format!("log segment {}: {what}", self.segment()));
         let (records, damage) = {
             let tail = self.tail();
             (tail.end.records, tail.damage)
@@ -299,7 +301,7 @@ impl SegmentFile {
         let mut reader = Reader { file: &file, label: self.label, content: Vec::new() };
         let mut end = End::default();
         while end.records < records {
-            let header = reader.record(end)?.ok_or_else(|| damaged("a record is damaged"))?;
+            let header = reader.record(end)?.ok_or_else(|| damaged("a record is corrupt"))?;
             if visit(u64::from(end.records), &reader.content).is_break() {
                 break;
             }

@@ -1,30 +1,30 @@
-//! How a segment's file is laid out: its label, then records, each with a header, its content, and zeros up to a multiple of 4 bytes.
+//! The binary format of a segment file: a label, then records. A record is a header and its content,
+//! zero-padded to a multiple of 4 bytes. Numbers are little-endian.
 //!
-//! Label: version (1 byte), 3 zeros, a random number (8 bytes), CRC-32C of the segment's number (8 bytes) and what stands before.
-//! Header: length of the content (3 bytes; none of it ends the segment), version (1 byte), number of the record in its segment, how many
-//! records were durable when it was written, CRC-32C of the content (4 bytes each), the label's random number, CRC-32C as the label's.
-//! All numbers are little endian.
+//! - Label: version (1 byte), 3 zero bytes, nonce (8), CRC-32C of the segment number (8) and the preceding
+//!   fields.
+//! - Header: content length (3 bytes; 0 seals the segment), version (1), record number (4), count of records
+//!   that were durable when it was written (4), CRC-32C of the content (4), the label's nonce (8), CRC-32C as
+//!   in the label.
 //!
-//! Why a random number: a file has old content behind its end, and users may store what looks like a header.
+//! The random nonce is needed because a reused file holds old data, and user values may look like headers.
 
-/// Bytes of a label: there begin the records.
+/// The size of a label, and so the offset of the first record.
 pub(super) const LABEL_BYTES: usize = 16;
-/// Bytes of a header.
 pub(super) const HEADER_BYTES: usize = 28;
-/// Records begin at multiples of this.
+/// Records start at multiples of this.
 pub(super) const ALIGNED_BYTES: usize = 4;
 const VERSION: u8 = 1;
 
-/// Whose records these are.
+/// Identifies the segment to which a file's records belong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Label {
     pub segment: u64,
-    /// Drawn when the segment was begun.
+    /// A nonce, chosen when the segment is created.
     pub random: [u8; 8],
 }
 
 impl Label {
-    /// As it is written.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION, 0, 0, 0];
         out.extend_from_slice(&self.random);
@@ -32,7 +32,7 @@ impl Label {
         out
     }
 
-    /// Reads a segment's label back; none if it has another one.
+    /// Returns `None` unless `bytes` is an intact label of `segment`.
     pub fn decode(segment: u64, bytes: &[u8; LABEL_BYTES]) -> Option<Label> {
         let [VERSION, 0, 0, 0, random @ .., _, _, _, _] = *bytes else { return None };
         let label = Label { segment, random };
@@ -53,34 +53,34 @@ impl Label {
     }
 }
 
-/// What stands before a record's content.
+/// The header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
-    /// Bytes of the content; none in the record that ends a segment.
+    /// The content length; 0 in the record that seals a segment.
     pub length: usize,
     pub number: u32,
-    /// So many records of the segment were durable by then.
+    /// The number of durable records in the segment when this one was written.
     pub durable: u32,
     checksum: u32,
 }
 
 impl Header {
-    /// Whether the record ends its segment.
+    /// Whether the record seals its segment.
     pub fn is_end(&self) -> bool {
         self.length == 0
     }
 
-    /// Whether this is the content that was written.
+    /// Whether `content` matches the checksum.
     pub fn fits(&self, content: &[u8]) -> bool {
         crc32c::crc32c(content) == self.checksum
     }
 
-    /// Bytes of the whole record.
+    /// The size of the record, with header and padding.
     pub fn record_bytes(&self) -> u64 {
         (HEADER_BYTES + self.length).next_multiple_of(ALIGNED_BYTES) as u64
     }
 
-    /// Reads one back; none if there is none of this segment.
+    /// Returns `None` unless `bytes` is an intact header that belongs to `label`.
     pub fn decode(label: &Label, bytes: &[u8; HEADER_BYTES]) -> Option<Header> {
         let (words, _) = bytes.as_chunks();
         let &[length, number, durable, checksum, .., _own] = words else { return None };
@@ -94,7 +94,7 @@ impl Header {
     }
 }
 
-/// A record as it is written; `content` has less than 16 MiB.
+/// Encodes a record. `content` must be shorter than 16 MiB.
 pub(super) fn encode(label: &Label, number: u32, durable: u32, content: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(HEADER_BYTES + content.len() + ALIGNED_BYTES);
     let [a, b, c, ..] = content.len().to_le_bytes();
@@ -115,7 +115,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_format_never_changes() {
+    fn encoding_matches_golden_bytes() {
         let label = Label { segment: 7, random: *b"a random" };
         assert_eq!(label.encode(), [1, 0, 0, 0, 97, 32, 114, 97, 110, 100, 111, 109, 167, 108, 246, 161]);
         let golden = [
@@ -127,7 +127,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_record_is_read_back_in_its_segment_only(
+        fn record_decodes_only_in_its_own_segment(
             segment: u64, random: [u8; 8], number: u32, durable: u32,
             content in prop::collection::vec(any::<u8>(), 0..200), flipped in 0..HEADER_BYTES
         ) {
@@ -150,7 +150,7 @@ mod tests {
         }
 
         #[test]
-        fn a_label_is_read_back_in_its_segment_only(segment: u64, random: [u8; 8], flipped in 0..LABEL_BYTES) {
+        fn label_decodes_only_in_its_own_segment(segment: u64, random: [u8; 8], flipped in 0..LABEL_BYTES) {
             let label = Label { segment, random };
             let mut encoded: [u8; LABEL_BYTES] = label.encode().try_into().unwrap();
             prop_assert_eq!(Label::decode(segment, &encoded), Some(label));
@@ -160,7 +160,7 @@ mod tests {
         }
 
         #[test]
-        fn whatever_is_there_can_be_read(segment: u64, random: [u8; 8], label: [u8; LABEL_BYTES], header: [u8; HEADER_BYTES]) {
+        fn decoding_arbitrary_bytes_does_not_panic(segment: u64, random: [u8; 8], label: [u8; LABEL_BYTES], header: [u8; HEADER_BYTES]) {
             let _ = (Label::decode(segment, &label), Header::decode(&Label { segment, random }, &header));
         }
     }

@@ -1,4 +1,4 @@
-//! Segments that are written, killed, cut off, damaged, and given to each other.
+//! Tests of segment files: torn writes, corruption and file reuse.
 
 use super::*;
 use std::ops::ControlFlow;
@@ -20,7 +20,7 @@ impl Directory {
         self.root.path().join("segments").join(name)
     }
 
-    /// Changes a segment's file as nobody should.
+    /// Corrupts a segment's file.
     fn damage(&self, segment: u64, damage: impl FnOnce(&mut Vec<u8>)) {
         let path = self.path(&segment.to_string());
         let mut content = fs::read(&path).unwrap();
@@ -33,7 +33,7 @@ fn append(files: &SegmentFiles, segment: u64, number: u64, content: &[u8]) {
     files.append(segment, &number.to_be_bytes(), content).unwrap();
 }
 
-/// What a segment holds, in order.
+/// The contents of a segment's records, in order.
 fn read(files: &SegmentFiles, segment: u64) -> Result<Vec<Vec<u8>>, StoreError> {
     let mut found = Vec::new();
     let visited = files.walk(segment, &mut |key, content| {
@@ -52,7 +52,7 @@ fn content(number: u64) -> Vec<u8> {
     vec![u8::try_from(number).unwrap() + 1; 700 + 100 * usize::try_from(number).unwrap()]
 }
 
-/// A segment with so many records, each synced.
+/// Creates a segment with `count` records, each synced.
 fn written(directory: &Directory, segment: u64, count: u64) -> SegmentFiles {
     let files = directory.open().unwrap();
     files.begin(segment).unwrap();
@@ -64,7 +64,7 @@ fn written(directory: &Directory, segment: u64, count: u64) -> SegmentFiles {
 }
 
 #[test]
-fn what_was_written_is_there_also_if_the_last_record_was_torn() {
+fn torn_unsynced_records_are_dropped_and_earlier_ones_kept() {
     let directory = Directory::new();
     let files = written(&directory, 3, 5);
     append(&files, 3, 5, &content(5));
@@ -83,11 +83,11 @@ fn what_was_written_is_there_also_if_the_last_record_was_torn() {
     files.end_all().unwrap();
     let files = directory.open().unwrap();
     assert_eq!(records(&files, 3), all[..5]);
-    assert!(files.append(3, &5_u64.to_be_bytes(), b"more").is_err(), "it was ended");
+    assert!(files.append(3, &5_u64.to_be_bytes(), b"more").is_err(), "the segment is sealed");
 }
 
 #[test]
-fn a_record_that_was_durable_is_missed() {
+fn corrupt_durable_record_is_detected() {
     let directory = Directory::new();
     let files = written(&directory, 3, 5);
     files.end(3).unwrap();
@@ -100,7 +100,7 @@ fn a_record_that_was_durable_is_missed() {
         match read(&directory.open().unwrap(), 3) {
             Err(StoreError::Damaged(_)) => {}
             Err(error) => panic!("{error}"),
-            // The record that ends the segment is missed once a later one is written to.
+            // A corrupt seal is detected only once a later segment has records.
             Ok(records) => {
                 assert!(records.len() == 5 && at + record::HEADER_BYTES > end, "byte {at} of {end}")
             }
@@ -110,7 +110,7 @@ fn a_record_that_was_durable_is_missed() {
 }
 
 #[test]
-fn the_last_records_of_a_segment_are_missed_too() {
+fn missing_tail_of_a_sealed_segment_is_detected() {
     let directory = Directory::new();
     let files = written(&directory, 3, 5);
     files.end(3).unwrap();
@@ -125,12 +125,12 @@ fn the_last_records_of_a_segment_are_missed_too() {
     });
     let files = directory.open().unwrap();
     let error = read(&files, 3).unwrap_err();
-    assert_eq!(error, StoreError::Damaged("segment 3 of the log: its last records are not there".into()));
-    assert_eq!(records(&files, 4), [b"later"], "the others can be read");
+    assert_eq!(error, StoreError::Damaged("log segment 3: the last records are missing".into()));
+    assert_eq!(records(&files, 4), [b"later"], "other segments stay readable");
 }
 
 #[test]
-fn a_segment_takes_the_file_of_one_that_is_gone_and_shows_nothing_of_it() {
+fn reused_file_exposes_no_old_records() {
     let directory = Directory::new();
     let files = written(&directory, 3, 5);
     files.begin(4).unwrap();
@@ -148,9 +148,9 @@ fn a_segment_takes_the_file_of_one_that_is_gone_and_shows_nothing_of_it() {
     assert_eq!(records(&directory.open().unwrap(), 5), [b"new"]);
 }
 
-/// Found by a review: users may store what a segment's file holds, and a file keeps its old content behind the end.
+/// A user value may contain a segment file, and a reused file keeps its old content after the last record.
 #[test]
-fn what_a_user_stored_is_no_record() {
+fn user_data_is_not_mistaken_for_records() {
     let directory = Directory::new();
     let files = written(&directory, 9, 5);
     files.end(9).unwrap();
@@ -160,7 +160,7 @@ fn what_a_user_stored_is_no_record() {
     fs::remove_file(directory.path("9")).unwrap();
     let files = directory.open().unwrap();
     files.begin(3).unwrap();
-    // Each of its headers is where one may be.
+    // One of the four shifts aligns the embedded headers.
     (0..4).for_each(|shift| append(&files, 3, shift, &copied[usize::try_from(shift).unwrap()..]));
     files.sync().unwrap();
     files.remove(3).unwrap();
@@ -172,7 +172,7 @@ fn what_a_user_stored_is_no_record() {
 }
 
 #[test]
-fn a_segment_that_ends_early_gives_its_room_back() {
+fn sealing_a_short_segment_truncates_its_file() {
     let directory = Directory::new();
     let files = written(&directory, 1, 2);
     append(&files, 1, 2, &[7; 60_000]);
@@ -182,7 +182,7 @@ fn a_segment_that_ends_early_gives_its_room_back() {
     files.end(1).unwrap();
     files.remove(1).unwrap();
     files.begin(2).unwrap();
-    assert!(files.bytes() > 1 << 20, "it has the file of the first");
+    assert!(files.bytes() > 1 << 20, "the first segment's file is reused");
     append(&files, 2, 0, b"small");
     files.end(2).unwrap();
     assert!(files.bytes() < 100);
@@ -190,7 +190,7 @@ fn a_segment_that_ends_early_gives_its_room_back() {
 }
 
 #[test]
-fn records_have_an_order_and_any_length_up_to_the_longest() {
+fn records_of_any_valid_length_are_read_in_order() {
     let directory = Directory::new();
     let files = directory.open().unwrap();
     files.begin(1).unwrap();
@@ -203,7 +203,7 @@ fn records_have_an_order_and_any_length_up_to_the_longest() {
 }
 
 #[test]
-fn after_a_failure_nothing_more_is_written() {
+fn writes_stop_after_a_failure() {
     let directory = Directory::new();
     let files = written(&directory, 1, 2);
     assert!(files.append(1, &7_u64.to_be_bytes(), b"not the next").is_err());

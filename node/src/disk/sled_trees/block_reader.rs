@@ -1,11 +1,13 @@
-//! Where chunks of tables lie in sled's file, so that blocks are read without sled, and at once if the system has them in memory.
+//! Direct reads of SSTable blocks from sled's file, bypassing sled. Blocks in the OS page cache can be read
+//! without blocking.
 //!
-//! sled reads a leaf of 16 KB in several calls, keeps it, and has to be made to let go of another. Here a chunk is one read. What is
-//! read is no proof of anything: sled may have moved the leaf, or the place may hold something else by now. So a chunk counts only if
-//! its checksum, which names its table and number, is right; and what can't be had here is read by sled, which also tells damage. An
-//! old place is as good as a new one as long as the chunk is there: tables don't change.
+//! sled reads a 16 KB leaf in several system calls, caches it and evicts another. Here a chunk takes one
+//! read. The recorded offsets are only hints, since sled may have moved a leaf and reused its space. A chunk
+//! is therefore accepted only if its checksum, which covers its table and number, matches. SSTables are
+//! immutable, so an intact chunk at an old offset is still valid. Any failure falls back to sled, and only
+//! that path reports corruption.
 //!
-//! Deliberately absent: what is not written through to the system yet, and all trees but those of tables.
+//! Deliberately absent: data that sled has not yet written to the file, and trees other than SSTables.
 
 mod leaves;
 mod message;
@@ -27,31 +29,31 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The page that names all trees.
+/// The page that maps tree names to root pages.
 const NAMES: u64 = 0;
-/// An index has fewer levels: each node of it has dozens below it.
+/// A bound on the depth of a tree, whose fan-out is in the dozens.
 const LEVELS_MAX: usize = 16;
-/// A piece has fewer leaves, see [`Piece`].
+/// A bound on the leaves of a [`Piece`].
 const PIECE_LEAVES_MAX: usize = 1 << 14;
-/// What is known here takes no more memory than sled's cache: so many bytes of that stand for a leaf, which takes half of them, and
-/// its pages.
+/// One leaf is tracked per this many bytes of sled's cache, so that the index is no larger than that cache.
+/// The leaf takes half of these bytes, and its pages the rest.
 const CACHE_BYTES_PER_LEAF: usize = 64;
-/// So many pages are followed for each leaf that may be known: of tables not read yet, of the index, and of what is free.
+/// Pages tracked per leaf. The extra ones cover unread SSTables, index nodes and free pages.
 const PAGES_PER_LEAF: usize = 4;
 
-/// So many chunks of a block are read at once by a thread that may not wait: a large value would hold it up by itself.
+/// Maximum number of chunks in a non-blocking read. Copying a larger value would itself stall the thread.
 const AT_ONCE_CHUNKS_MAX: u32 = 8;
 
-/// Whether a thread may wait for the disk.
+/// Whether a read may block on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::disk) enum Wait {
-    /// It may.
+    /// Blocking is allowed.
     AsLongAsItTakes,
-    /// It may not: what is in no memory is not read.
+    /// Only data in the OS page cache is read.
     Never,
 }
 
-/// See the module.
+/// An index from SSTable chunks to offsets in sled's file.
 #[derive(Debug)]
 pub(in crate::disk) struct BlockReader {
     file: File,
@@ -61,7 +63,8 @@ pub(in crate::disk) struct BlockReader {
 }
 
 impl BlockReader {
-    /// Of a database that was just opened in this folder. Without a snapshot that can be read, all is left to sled.
+    /// Creates a reader for the database that was just opened in `dir`. If its snapshot cannot be parsed, all
+    /// reads fall back to sled.
     pub fn open(dir: &Path, segment_bytes: usize, cache_bytes: u64) -> std::io::Result<BlockReader> {
         let leaves_max = usize::try_from(cache_bytes).unwrap_or(usize::MAX) / CACHE_BYTES_PER_LEAF;
         let pages_max = leaves_max.saturating_mul(PAGES_PER_LEAF);
@@ -79,13 +82,13 @@ impl BlockReader {
         })
     }
 
-    /// Follows sled's log to its end: where it has put what, and moved it.
+    /// Updates page locations from sled's log, up to its end.
     pub fn follow(&self, log: &sled::Log) {
         self.follow_if(log, 1);
     }
 
-    /// The same, once a segment was written. So whoever writes much has only what the system still has in memory to follow, and nobody
-    /// waits for it for long.
+    /// Like [`BlockReader::follow`], but only once a whole segment is pending. This keeps the backlog short
+    /// and in the page cache during heavy writes.
     pub fn keep_up(&self, log: &sled::Log) {
         self.follow_if(log, self.segment_bytes);
     }
@@ -97,7 +100,7 @@ impl BlockReader {
         }
     }
 
-    /// Blocks of a table, verified and decompressed, if all of them can be had here.
+    /// Returns verified, decompressed blocks, or `None` unless all can be read directly.
     pub fn blocks(&self, table: TableId, first: u32, count: u32, wait: Wait) -> Option<Vec<Bytes>> {
         let mut last = first;
         let mut chunk = |number: u32| {
@@ -108,14 +111,14 @@ impl BlockReader {
         };
         let read = recovery::read_blocks_by(table, first, count, &mut chunk).ok();
         if read.is_none() && wait == Wait::AsLongAsItTakes {
-            // It may be cut elsewhere than was noted.
+            // The cached chunk offsets may be stale.
             let leaves = self.leaves.get_at_once(piece_of(table, last));
             leaves.iter().filter_map(|leaves| Leaf::of(leaves, last)).for_each(|leaf| leaf.offsets.forget());
         }
         read
     }
 
-    /// What should be a chunk.
+    /// Reads the bytes at a chunk's recorded location, without verifying them.
     fn chunk(&self, table: TableId, number: u32, wait: Wait) -> Option<Bytes> {
         let piece = piece_of(table, number);
         let leaves = match wait {
@@ -137,7 +140,7 @@ impl BlockReader {
         chunk_at(&chunks, within)
     }
 
-    /// Reads which leaves a piece has.
+    /// Walks a piece's index to list its leaves.
     fn learn(&self, piece: Piece) -> Option<Arc<[Leaf]>> {
         let root = message::root(&self.page(NAMES)?, piece.to_string().as_bytes())?;
         let mut level = vec![(Vec::new(), root)];
@@ -152,22 +155,22 @@ impl BlockReader {
         level.into_iter().map(|(least, page)| Leaf::new(&least, page)).collect()
     }
 
-    /// How many leaves are known.
+    /// The number of leaves tracked.
     #[cfg(test)]
     pub fn known(&self) -> usize {
         self.leaves.count()
     }
 
-    /// A piece is no more.
+    /// Removes a dropped piece from the index.
     pub fn forget(&self, piece: Piece) {
         self.leaves.forget(piece);
     }
 
-    /// The largest message of a page.
+    /// Reads the largest message of a page.
     fn page(&self, page: u64) -> Option<Vec<u8>> {
         let place = self.pages.get(page)?;
         let header = Header::read(&self.read(place.at, HEADER_BYTES_MAX, Wait::AsLongAsItTakes)?)?;
-        // sled may have put something else there, of any length.
+        // sled may have reused the location for a message of any length.
         let is_there = header.page == page && header.length <= self.segment_bytes.try_into().ok()?;
         is_there.then(|| self.read(place.at, header.length, Wait::AsLongAsItTakes)).flatten()
     }

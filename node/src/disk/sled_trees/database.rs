@@ -1,9 +1,10 @@
-//! One of the store's databases, on sled 0.34.7: its segments, its trees, how it is written to and synced.
+//! A wrapper around one sled 0.34.7 database that makes its writes durable.
 //!
-//! Its `flush` ends in `sync_file_range`, which doesn't survive a power cut: a second descriptor on the same file is
-//! `fdatasync`ed after it. A log message over a quarter of a segment would go to `blobs/`, which is never synced: segments are
-//! large, values small, and that folder is checked to be empty.
-//! Deliberately absent: which trees there are, and what they are for.
+//! sled's `flush` ends with `sync_file_range`, which does not survive a power failure, so `fdatasync` is
+//! called on a second descriptor afterwards. A message larger than a quarter segment would go to `blobs/`,
+//! which is never synced, so segments are large, values are small, and that directory is checked to be empty.
+//!
+//! Deliberately absent: knowledge of which trees exist and what they hold.
 
 mod cleaning;
 mod io_threads;
@@ -25,47 +26,48 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-/// About what a tree takes of the page that has the names of all, which must fit into a quarter of a segment.
+/// Approximate bytes per tree in the page of tree names, which must fit into a quarter segment.
 const NAME_BYTES: usize = 24;
 
-/// So long it is waited for the lock on sled's file, and so often it is looked whether it is free.
+/// The timeout and polling interval for the lock on sled's file.
 const LOCKED_MAX: Duration = Duration::from_secs(10);
 const LOCK_LOOKS_EVERY: Duration = Duration::from_millis(1);
 
-/// A segment is synced at least so many times while it is written, see [`Database::keep_up`]. One write can take half of one: a leaf
-/// that is written anew, and one that sled moves.
+/// Minimum number of syncs per segment; see [`Database::sync_if_due`]. One write can fill half a segment,
+/// with a rewritten leaf and a relocated one.
 const SYNCS_PER_SEGMENT: i64 = 2;
-/// Some page of sled's, whose number its log notes for nothing.
+/// An arbitrary page ID, for the aborted reservation in [`Database::end`].
 const SOME_PAGE: u64 = 1;
 
-/// Most damaged leaves that a writer meets at one write and goes on.
+/// Maximum number of unreadable leaves that one write tolerates.
 const DAMAGED_LEAVES_MAX: usize = 64;
 
 /// An open sled database.
 pub(in crate::disk) struct Database {
     db: sled::Db,
-    /// A second descriptor on sled's file.
+    /// A second descriptor for sled's file.
     file: File,
     blobs: PathBuf,
     pub segment_bytes: usize,
-    /// All its trees. sled's own map is locked while it reads what it needs to drop one.
+    /// All trees. sled's own map stays locked while it reads a tree in order to drop it.
     open: RwLock<BTreeMap<Piece, sled::Tree>>,
-    /// TreeStore that were dropped since the last sync. Whoever lets go of a tree's last handle has sled write all that it holds, and
-    /// waits for it: after a sync that is nothing.
+    /// Handles of the trees dropped since the last sync. Dropping a tree's last handle blocks on a full
+    /// flush, which is free right after a sync.
     dropped: Mutex<Vec<sled::Tree>>,
-    /// Shared by those who write, and a sync's alone: see [`Database::keep_up`]. Also, the system tells a failed write to one caller of
-    /// `fdatasync` on a descriptor only: whoever else waited for it must not take its own call's success for a proof.
+    /// Shared by writers, exclusive for a sync; see [`Database::sync_if_due`]. It also serializes syncs: the
+    /// OS reports a failed write to only one `fdatasync` caller per descriptor, so a concurrent caller would
+    /// see a false success.
     writing: RwLock<()>,
-    /// Where the log of sled's database ended at the last sync.
+    /// The end of sled's log at the last sync.
     synced: AtomicI64,
-    /// Whether anything was written since.
+    /// Whether anything was written since the last sync.
     is_behind: AtomicBool,
     broken: AtomicBool,
     #[cfg(test)]
     pub watched: Mutex<Option<Watch>>,
 }
 
-/// What a test does whenever all that was written is with the system, and again when it is durable.
+/// A test hook, called with `false` after each flush and with `true` after the following `fdatasync`.
 #[cfg(test)]
 pub(in crate::disk) type Watch = Box<dyn FnMut(bool) + Send>;
 
@@ -75,31 +77,31 @@ impl std::fmt::Debug for Database {
     }
 }
 
-/// Writes, whatever is damaged elsewhere. sled cleans its file as it goes, and tells whoever writes of a damaged leaf that it
-/// would have moved. That one it lets be from then on, and the write has been done.
+/// Runs a write, tolerating corruption elsewhere in the file. sled relocates leaves during writes, and
+/// reports an unreadable one to the writer even though the write succeeded. It skips that leaf from then on.
 fn write_past_damage<T>(mut write: impl FnMut() -> sled::Result<T>) -> Result<T, StoreError> {
     let mut pauses = backoff();
     for _ in 0..DAMAGED_LEAVES_MAX {
-        match write().map_err(|error| of_reading("what lies beside it", error)) {
-            Err(StoreError::Damaged(what)) => tracing::warn!("something is written, and {what}"),
+        match write().map_err(|error| of_reading("a leaf being relocated", error)) {
+            Err(StoreError::Damaged(what)) => tracing::warn!("during a write: {what}"),
             Err(StoreError::Unreadable(what)) => {
-                tracing::warn!("something is written, and {what}");
+                tracing::warn!("during a write: {what}");
                 pauses.next().into_iter().for_each(std::thread::sleep);
             }
             done => return done,
         }
     }
-    // Not "damaged": that would be said of what is written.
-    Err(StoreError::Failed("its files are damaged in too many places to be written".into()))
+    // Not `Damaged`, which would refer to the data being written.
+    Err(StoreError::Failed("the database is too corrupt to be written".into()))
 }
 
-/// Before sled opens its file: waits until nobody has the lock on it, which sled asks for only once, and makes durable what a process
-/// that was killed had written, since sled takes all that it finds for durable.
+/// Prepares sled's file for opening. Waits for its lock, which sled tries only once, and syncs the writes of
+/// a killed process, since sled assumes that everything it finds is durable.
 ///
-/// After a database was let go of in this process, a thread of sled's may have its lock still, and so does each child process until it
-/// runs its program. Other processes that use the store are kept out by the folder's own lock; of any other, sled tells.
+/// After this process closes a database, a sled thread or a forked child may briefly still hold the lock. The
+/// directory lock excludes other Anser processes, and sled reports any other holder.
 fn settle(dir: &Path) -> std::io::Result<()> {
-    // For writing too: a network file system has no exclusive lock for a file that is open for reading only.
+    // Open for writing: network file systems require that for an exclusive lock.
     let file = match File::options().read(true).write(true).open(dir.join("db")) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         file => file?,
@@ -113,7 +115,7 @@ fn settle(dir: &Path) -> std::io::Result<()> {
         }
     }
     file.sync_all().inspect_err(|_| forget_unwritten(&file))?;
-    // Not by closing it: a child process may have it by now.
+    // Unlock explicitly, since a forked child may share the descriptor by now.
     file.unlock()
 }
 
@@ -126,15 +128,15 @@ impl Database {
             .mode(sled::Mode::HighThroughput)
             .segment_size(segment_bytes)
             .cache_capacity(cache_bytes)
-            // Not in the background: once half of its file is free, sled moves what is last in it, and what that fills up makes
-            // it move the next, for ever. It cleans as it writes.
+            // Disable the background thread. Once half the file is free, it relocates the file's tail
+            // endlessly, because each move creates a new tail. sled also cleans during writes.
             .flush_every_ms(None);
         let db = config.open().map_err(|error| {
-            // sled also writes then, and a disk that takes no writes says nothing against what is on it.
-            if try_to_write(dir).is_ok() { of_reading("its file", error) } else { of_sled(error) }
+            // sled also writes while opening, and an unwritable disk does not imply corruption.
+            if try_to_write(dir).is_ok() { of_reading("the database file", error) } else { of_sled(error) }
         })?;
         io_threads::park_needless(&db);
-        // sled writes it once, and can't be opened without it.
+        // sled writes `conf` once, and cannot open without it.
         File::open(dir.join("conf")).and_then(|conf| conf.sync_all()).map_err(failed)?;
         let file = File::options().read(true).write(true).open(dir.join("db")).map_err(failed)?;
         let pieces = db.tree_names().into_iter().filter_map(|name| Piece::parse(&name));
@@ -172,23 +174,23 @@ impl Database {
         self.file.metadata().map_or(0, |metadata| metadata.len())
     }
 
-    /// sled makes its file longer only when no segment of it is free. It does not tell how many are; but whoever reads its log
-    /// is handed the others.
+    /// Bytes in free segments, which sled fills before growing the file. sled does not report them, but its
+    /// log iterator lists the segments in use.
     pub fn vacant_bytes(&self) -> u64 {
         let used = self.log().iter_from(0).segments.len();
         let segment_bytes = u64::try_from(self.segment_bytes).unwrap_or(u64::MAX);
-        // The last one may not be written to its end.
+        // The last segment may be incomplete.
         let segments = self.bytes_on_disk().div_ceil(segment_bytes);
         segments.saturating_sub(u64::try_from(used).unwrap_or(u64::MAX)).saturating_mul(segment_bytes)
     }
 
-    /// Whether there are nearly as many trees as sled can name: with more, what it writes of them would go to `blobs/`.
+    /// Whether the number of trees is near the point at which the page of tree names would go to `blobs/`.
     pub fn is_crowded(&self) -> bool {
         let trees = self.open.read().unwrap_or_else(PoisonError::into_inner).len();
         trees.saturating_mul(NAME_BYTES) >= self.segment_bytes / 4 / 4 * 3
     }
 
-    /// A tree, made if it is not there.
+    /// Opens or creates a tree.
     pub fn tree(&self, piece: Piece) -> Result<sled::Tree, StoreError> {
         if let Some(tree) = self.existing(piece) {
             return Ok(tree);
@@ -206,28 +208,28 @@ impl Database {
         self.open.read().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
     }
 
-    /// Those of one tree, in order.
+    /// The pieces of `tree`, in order.
     pub fn pieces_of(&self, tree: TreeName) -> Vec<Piece> {
         self.pieces().into_iter().filter(|piece| piece.tree == tree).collect()
     }
 
     pub fn drop_piece(&self, piece: Piece) -> Result<(), StoreError> {
         let handle = self.open.write().unwrap_or_else(PoisonError::into_inner).remove(&piece);
-        // sled reads each leaf to let go of it. From a damaged one on they keep their place; if it is the first, the tree is
-        // there again at the next start, and dropped again; its number is never used again.
+        // sled reads every leaf to free it, and stops at a corrupt one, leaking the rest. If that is the
+        // first leaf, the tree reappears at the next start and is dropped again. Its number is never reused.
         let drop_tree = || self.db.drop_tree(piece.to_string()).map_err(|error| of_reading(piece, error));
         let dropped = self.write(|| guarded(drop_tree));
         self.dropped.lock().unwrap_or_else(PoisonError::into_inner).extend(handle);
         match dropped {
             Err(StoreError::Damaged(what) | StoreError::Unreadable(what)) => {
-                tracing::warn!("{piece} is dropped, but for a part: {what}");
+                tracing::warn!("{piece} was dropped, but some of its space was not freed: {what}");
                 Ok(())
             }
             done => done.map(drop),
         }
     }
 
-    /// The store has stopped: nothing more is written, also not at the end.
+    /// Disables all further writes, including the final sync.
     pub fn give_up(&self) {
         self.broken.store(true, Ordering::Release);
         forget_unwritten(&self.file);
@@ -235,12 +237,11 @@ impl Database {
 
     pub fn not_broken(&self) -> Result<(), StoreError> {
         if self.broken.load(Ordering::Acquire) {
-            return Err(StoreError::Failed("it has failed before".into()));
+            return Err(StoreError::Failed("an earlier write to the database failed".into()));
         }
         Ok(())
     }
 
-    /// Writes a value.
     pub fn put(&self, piece: Piece, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let tree = self.tree(piece)?;
         self.insert(&tree, key, value)
@@ -250,13 +251,12 @@ impl Database {
         self.write(|| write_past_damage(|| tree.insert(key, value)).map(drop))
     }
 
-    /// Removes a value, if it is there.
     pub fn remove(&self, piece: Piece, key: &[u8]) -> Result<(), StoreError> {
         let Some(tree) = self.existing(piece) else { return Ok(()) };
         self.write(|| write_past_damage(|| tree.remove(key)).map(drop))
     }
 
-    /// Writes, while nothing is being synced.
+    /// Runs `write` while no sync is in progress.
     fn write<T>(&self, write: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
         self.keep_up()?;
         let _shared = self.writing.read().unwrap_or_else(PoisonError::into_inner);
@@ -264,11 +264,12 @@ impl Database {
         write()
     }
 
-    /// Before a write: syncs, if much of a segment was written since that was done.
+    /// Syncs if enough of a segment was written since the last sync. Called before each write.
     ///
-    /// sled believes that what it has written is durable. It says so in the next segment, and when it opens a file whose power was
-    /// cut, it passes over what is missing before that place; and it writes to a segment again once it has moved what was in it,
-    /// two segments later. Both are right if there is a sync in each segment, and nobody writes during one.
+    /// sled assumes that written data is durable. It records that in the next segment, and after a power
+    /// failure ignores gaps before the recorded position. It also reuses a segment two segments after
+    /// relocating its contents. Both are safe only if every segment contains a sync, with no concurrent
+    /// writes.
     fn keep_up(&self) -> Result<(), StoreError> {
         self.not_broken()?;
         let segment_bytes = i64::try_from(self.segment_bytes).unwrap_or(i64::MAX);
@@ -282,23 +283,24 @@ impl Database {
         Ok(())
     }
 
-    /// What sled has written, and where.
+    /// sled's internal log.
     pub fn log(&self) -> &sled::Log {
         &self.db.context.pagecache.log
     }
 
-    /// Where sled's log ends. It tells that to whoever writes to it, be it nothing.
+    /// The end of sled's log. sled reveals it only to writers, so this makes an empty reservation and aborts
+    /// it.
     fn end(&self) -> Result<i64, StoreError> {
         let reserved = self.log().reserve(sled::LogKind::Free, SOME_PAGE, &(), &sled::pin());
         reserved.and_then(|reserved| reserved.abort()).map(|(end, _)| end).map_err(of_sled)
     }
 
-    /// The same, if anything was written since the last one.
+    /// Syncs if anything was written since the last sync.
     pub fn catch_up(&self) -> Result<(), StoreError> {
         if self.is_behind.load(Ordering::Acquire) { self.sync() } else { self.not_broken() }
     }
 
-    /// Makes durable what was written before.
+    /// Makes all earlier writes durable.
     pub fn sync(&self) -> Result<(), StoreError> {
         let _alone = self.writing.write().unwrap_or_else(PoisonError::into_inner);
         self.not_broken()?;
@@ -316,7 +318,7 @@ impl Database {
         synced
     }
 
-    /// Nothing is written or synced as long as this is held.
+    /// Blocks writes and syncs while the guard is held.
     #[cfg(test)]
     pub fn still(&self) -> impl Sized {
         self.writing.write().unwrap()
@@ -334,8 +336,8 @@ impl Database {
 }
 
 impl Drop for Database {
-    /// sled writes what it has left when its last handle goes, and panics if it can't. What has failed is not tried again: that handle
-    /// stays as long as the process does.
+    /// sled flushes when its last handle is dropped, and panics on failure. A failed write must not be
+    /// retried, so in that case a handle is leaked.
     fn drop(&mut self) {
         if self.sync().is_err() {
             std::mem::forget(self.db.clone());

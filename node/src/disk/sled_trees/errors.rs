@@ -1,4 +1,4 @@
-//! What sled's errors and panics tell of what is stored: damage, a disk that refuses, or neither.
+//! Classifies sled's errors and panics as corruption, transient I/O errors or other failures.
 
 use anser_storage::store::StoreError;
 use rustix::io::Errno;
@@ -12,9 +12,9 @@ pub(super) fn failed(error: impl std::fmt::Display) -> StoreError {
 pub(super) fn of_sled(error: sled::Error) -> StoreError {
     match error {
         sled::Error::Corruption { at: Some(place), .. } => {
-            StoreError::Damaged(format!("its file is damaged at byte {}", place.lid()))
+            StoreError::Damaged(format!("the database file is corrupt at byte {}", place.lid()))
         }
-        sled::Error::Corruption { at: None, .. } => StoreError::Damaged("its files are damaged".into()),
+        sled::Error::Corruption { at: None, .. } => StoreError::Damaged("the database files are corrupt".into()),
         sled::Error::Io(_)
         | sled::Error::CollectionNotFound(_)
         | sled::Error::Unsupported(_)
@@ -22,11 +22,11 @@ pub(super) fn of_sled(error: sled::Error) -> StoreError {
     }
 }
 
-/// What an error of reading something tells. Damage is a wrong checksum of sled's, and the end of a file that was cut off. A sector that the
-/// disk refuses may be lost, or back in a moment. Whatever else the system refuses says nothing against what was stored; nor does what
-/// sled repeats of a failed write, which has no number of the system's any more.
+/// Classifies an error from reading `what`. A checksum mismatch or truncated file is corruption. `EIO` may be
+/// a lost sector or transient. Other OS errors say nothing about the stored data, and neither does sled's
+/// repetition of a failed write, which has lost its error code.
 pub(super) fn of_reading(what: impl std::fmt::Display, error: sled::Error) -> StoreError {
-    let told = format!("{what} can't be read: {error}");
+    let told = format!("cannot read {what}: {error}");
     match &error {
         sled::Error::Corruption { .. } => StoreError::Damaged(told),
         sled::Error::Io(io) if io.kind() == ErrorKind::UnexpectedEof => StoreError::Damaged(told),
@@ -37,12 +37,13 @@ pub(super) fn of_reading(what: impl std::fmt::Display, error: sled::Error) -> St
     }
 }
 
-/// Turns a panic, with which sled answers some damage, into an error. It also panics where the disk refuses to read: its words tell.
+/// Turns a panic into an error. sled panics on some corruption and on `EIO`; the panic message distinguishes
+/// them.
 pub(in crate::disk) fn guarded<T>(open: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(open)).unwrap_or_else(|panic| {
         let words = panic.downcast_ref::<String>().map(String::as_str).unwrap_or_default();
         let refused = format!("code: {},", Errno::IO.raw_os_error());
-        let what = "its files can't be read".to_owned();
+        let what = "cannot read the database files".to_owned();
         Err(if words.contains(&refused) { StoreError::Unreadable(what) } else { StoreError::Damaged(what) })
     })
 }
@@ -54,14 +55,14 @@ mod tests {
     use anser_storage::store::TreeName;
 
     #[test]
-    fn a_file_cut_off_is_damage_and_what_the_disk_refuses_is_none() {
+    fn truncation_is_corruption_but_io_errors_are_not() {
         let io = |errno: Errno| sled::Error::Io(errno.into());
         let table = TreeName::Table(TableId(1));
         let cut_off = sled::Error::Io(ErrorKind::UnexpectedEof.into());
         assert!(matches!(of_reading(table, cut_off), StoreError::Damaged(_)));
         assert!(matches!(of_reading(table, io(Errno::IO)), StoreError::Unreadable(_)));
         assert!(matches!(of_reading(table, io(Errno::NOSPC)), StoreError::Failed(_)));
-        // As sled passes an error of an earlier write on to whoever comes later.
+        // sled clones the error of a failed write for later callers.
         assert!(matches!(of_reading(table, io(Errno::IO).clone()), StoreError::Failed(_)));
     }
 }

@@ -1,30 +1,31 @@
-//! What sled has replaced, and what it has dropped with a tree.
+//! Controls which thread frees sled's garbage: replaced pages and the leaves of dropped trees.
 //!
-//! It is taken apart once nobody can be reading it any more, by whichever thread calls sled just then: hundreds of leaves at once,
-//! and that was one slow read of three beside merges. So the thread that writes tables does it, as it goes; and those that read do
-//! it after they have answered.
+//! sled frees garbage, hundreds of leaves at a time, on whichever thread calls it next. During compaction
+//! that caused a third of the slow reads. So the SSTable thread collects continuously, and reader threads
+//! collect after replying.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// For so long all is attempted: somebody may be reading all along. Of each leaf sled makes sure, one by one, that it is not free already.
+/// The time limit of [`collect_all`], since a reader may pin the garbage throughout. Freeing is slow: sled
+/// checks each leaf for a double free.
 const WITHIN: Duration = Duration::from_secs(1);
 
-/// As long as this is held, what this thread does takes nothing apart (but once in 128 times); and of what is replaced
-/// meanwhile, nobody does.
+/// While the guard is held, this thread's sled calls free no garbage (except once in 128 times), and no
+/// thread frees garbage created meanwhile.
 pub(in crate::disk) fn put_off() -> impl Sized {
     sled::pin()
 }
 
-/// Takes apart some of it.
+/// Frees some garbage.
 pub(in crate::disk) fn collect() {
     sled::pin().flush();
 }
 
-/// Takes apart all that this thread has replaced so far, unless somebody reads for long.
+/// Frees all garbage that this thread has created so far, unless a long read pins it.
 pub(super) fn collect_all() {
-    // It goes in the order in which it came: once this is called, what came before is gone, or on its way.
+    // Garbage is freed in order, so when this marker runs, everything before it is freed or being freed.
     let gone = Arc::new(AtomicBool::new(false));
     let last = gone.clone();
     sled::pin().defer(move || last.store(true, Ordering::Release));
@@ -41,8 +42,8 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
 
     #[test]
-    fn all_that_was_let_go_of_is_taken_apart() {
-        // More than go in one step.
+    fn collect_all_frees_all_deferred_items() {
+        // More than one collection step frees.
         const ITEMS: usize = 2000;
         let gone = Arc::new(AtomicUsize::new(0));
         for _ in 0..ITEMS {
@@ -51,8 +52,8 @@ mod tests {
         }
         let since = Instant::now();
         while gone.load(Ordering::Acquire) < ITEMS {
-            // Other tests read all along.
-            assert!(since.elapsed() < Duration::from_secs(10), "only {gone:?} are gone");
+            // Other tests pin the garbage concurrently.
+            assert!(since.elapsed() < Duration::from_secs(10), "only {gone:?} were freed");
             collect_all();
         }
     }

@@ -1,29 +1,30 @@
-//! Pieces: the trees of sled that a table lies in, each of bounded size.
+//! Splits an SSTable across several sled trees of bounded size, called pieces.
 //!
-//! Why: sled reads every leaf of a tree that it drops, and lets go of them after the last one. In one tree, a table of gigabytes
-//! would take as much memory once it is merged. But no more pieces than that takes: sled writes the names of all its trees anew with
-//! each one that begins or ends.
+//! When sled drops a tree, it reads every leaf and frees them only at the end, so dropping a multi-gigabyte
+//! SSTable in one tree would take as much memory. Pieces are no smaller than necessary, because sled rewrites
+//! all tree names whenever a tree is created or dropped.
 
 use anser_storage::store::TreeName;
 use std::fmt;
 
-/// Chunks of a small piece, some 10 MB of them. Fixed for ever, as the two below: rows are found by it.
+/// Chunks in a small piece, about 10 MB. This and the next two constants locate rows on disk and must never
+/// change.
 const CHUNKS: u32 = 4096;
-/// So many pieces of a table are small.
+/// The number of small pieces at the start of an SSTable.
 const SMALL: u32 = 32;
-/// The others have so many times as many chunks.
+/// Later pieces are this many times larger.
 const TIMES: u32 = 8;
 
-/// See the module. All other trees are one piece.
+/// One sled tree. Trees other than SSTables consist of a single piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::disk) struct Piece {
-    /// Of which tree.
+    /// The logical tree to which the piece belongs.
     pub tree: TreeName,
     number: u32,
 }
 
 impl Piece {
-    /// The one that a key is in.
+    /// The piece of `tree` that holds `key`.
     pub fn of(tree: TreeName, key: &[u8]) -> Piece {
         let number = match (tree, key.first_chunk()) {
             (TreeName::Table(_), Some(chunk)) => {
@@ -35,7 +36,7 @@ impl Piece {
         Piece { tree, number }
     }
 
-    /// Reads a name back.
+    /// Parses the name of a sled tree.
     pub fn parse(name: &[u8]) -> Option<Piece> {
         let name = std::str::from_utf8(name).ok()?;
         let (tree, number) = name.split_once('.').unwrap_or((name, "0"));
@@ -58,7 +59,7 @@ mod tests {
     use anser_machine::TableId;
 
     #[test]
-    fn keys_in_order_are_in_pieces_in_order() {
+    fn key_order_matches_piece_order() {
         let table = TreeName::Table(TableId(7));
         let of = |chunk: u32| Piece::of(table, &chunk.to_be_bytes());
         let mut pieces: Vec<Piece> =
@@ -66,7 +67,7 @@ mod tests {
         assert!(pieces.is_sorted());
         pieces.dedup();
         assert_eq!(pieces.len(), 32 + 24 / 8);
-        assert_eq!(Piece::of(table, &[0, 0, 0x10, 0, 1]), of(CHUNKS), "a filler is with its row");
+        assert_eq!(Piece::of(table, &[0, 0, 0x10, 0, 1]), of(CHUNKS), "a filler stays with its row");
         assert_eq!([pieces[0].to_string(), pieces[34].to_string()], ["sst/7", "sst/7.34"]);
         for piece in pieces.into_iter().chain([of(u32::MAX), Piece::of(TreeName::Log(3), &[9; 8])]) {
             assert_eq!(Piece::parse(piece.to_string().as_bytes()), Some(piece));

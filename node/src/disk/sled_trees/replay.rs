@@ -1,10 +1,10 @@
-//! Reads what sled is about to read back of a database, before it is opened.
+//! Pre-reads the data that sled replays on opening, so that an I/O error aborts startup.
 //!
-//! Why: sled takes an error of reading for the end of its log, goes on from there, and writes over what follows. What was read here comes
-//! from the system's memory when sled reads it, unless there is more of it than memory. sled also writes
-//! zeros over each vacant segment as it opens a file, so a start that is refused must be refused before.
-//! Deliberately absent: checking what is read. sled knows what is whole, and the witness how much there must
-//! be.
+//! sled treats a read error as the end of its log, and overwrites everything after it. Data read here comes
+//! from the page cache when sled reads it, unless it exceeds memory. The check must run first, because sled
+//! also zeroes vacant segments while opening.
+//!
+//! Deliberately absent: verification. sled checks integrity, and the witness checks completeness.
 
 use super::snapshots;
 use crate::disk::retry::retry_refused;
@@ -14,15 +14,15 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// A segment begins with a checksum, and its place in the log, 4 bytes from its start.
+/// A segment starts with a checksum (4 bytes) and its log position (8 bytes).
 const HEADER_BYTES: usize = 12;
-/// What is read at a time.
+/// The read buffer size.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Reads the newest snapshot, and all segments that were written after it. Nothing is there before a database is made.
+/// Reads the newest snapshot and all segments written after it. Succeeds if the database does not exist yet.
 pub(super) fn read(dir: &Path, segment_bytes: usize) -> Result<(), StoreError> {
     let refused = |path: &Path, error: &io::Error| {
-        StoreError::Unreadable(format!("{} can't be read: {error}", path.display()))
+        StoreError::Unreadable(format!("cannot read {}: {error}", path.display()))
     };
     let path = dir.join("db");
     let file = match File::open(&path) {
@@ -43,7 +43,7 @@ pub(super) fn read(dir: &Path, segment_bytes: usize) -> Result<(), StoreError> {
         let left = usize::try_from(length.saturating_sub(at)).unwrap_or(usize::MAX);
         let to = buffer.get_mut(..bytes.min(left)).unwrap_or_default();
         let refused =
-            |error| StoreError::Unreadable(format!("{} can't be read at byte {at}: {error}", path.display()));
+            |error| StoreError::Unreadable(format!("cannot read {} at byte {at}: {error}", path.display()));
         retry_refused(|| file.read_exact_at(to, at).map_err(refused))?;
         Ok(to.first_chunk().copied())
     };
@@ -58,7 +58,7 @@ pub(super) fn read(dir: &Path, segment_bytes: usize) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Where in the log a segment begins. In one that is vacant, that is no segment's place.
+/// A segment's log position. For a vacant segment the result is not a multiple of the segment size.
 fn place_of(header: &[u8; HEADER_BYTES]) -> i64 {
     let [.., a, b, c, d, e, f, g, h] = *header;
     i64::from_le_bytes([a, b, c, d, e, f, g, h]) ^ i64::MAX
@@ -71,7 +71,7 @@ mod tests {
     const SEGMENT_BYTES: usize = 256 << 10;
 
     #[test]
-    fn what_was_written_since_the_last_opening_is_known() {
+    fn finds_segments_written_since_the_last_open() {
         let directory = tempfile::tempdir().unwrap();
         read(&directory.path().join("none"), SEGMENT_BYTES).unwrap();
         let open = || {
@@ -91,7 +91,7 @@ mod tests {
         };
         let db = open();
         write(&db, 64);
-        assert!(newer() >= 4, "all of it");
+        assert!(newer() >= 4, "all segments are new");
         drop(db);
         let db = open();
         write(&db, 1);

@@ -1,24 +1,25 @@
-//! How large the segments of a database's file are: as befits the disk when it is made, and the same from then on.
+//! Chooses sled's segment size from the disk size when a database is created. It is fixed from then on.
 
 use crate::disk::space::total_bytes;
 use std::path::Path;
 
-/// A disk has room for about so many segments, where they are not fixed. Small ones on a small disk: sled frees one only when nothing
-/// of it is in use, and clears one that is half empty. Large ones on a large disk: it writes the names of all trees into a quarter of one.
+/// The target number of segments per disk. Small disks need small segments, because sled frees a segment only
+/// when it is unused and cleans it only when half empty. Large disks need large ones, because all tree names
+/// must fit into a quarter segment.
 const SEGMENTS_OF_DISK: u64 = 1 << 15;
-/// A leaf of the manifest must fit into a quarter of one.
+/// A leaf of the manifest must fit into a quarter segment.
 const SEGMENT_BYTES_MIN: u64 = 2 << 20;
-/// sled takes no larger ones.
+/// sled's maximum.
 const SEGMENT_BYTES_MAX: u64 = 16 << 20;
-/// How sled notes it, for ever.
+/// The prefix of the line in sled's `conf` file that records the size.
 const SEGMENT_NOTED: &str = "segment_size: ";
 
-/// How large the segments of a database are: as it was made, or as befits the disk.
+/// The segment size of the database in `dir`, or a size that suits the disk if it is new.
 pub(super) fn segment_bytes(dir: &Path) -> std::io::Result<usize> {
     let noted = std::fs::read(dir.join("conf")).unwrap_or_default();
     let noted = String::from_utf8_lossy(&noted);
     let noted = noted.lines().find_map(|line| line.strip_prefix(SEGMENT_NOTED)?.parse().ok());
-    // Whether that is so, sled checks.
+    // sled verifies the file itself.
     if let Some(noted) = noted.filter(|noted: &u64| noted.is_power_of_two() && *noted <= SEGMENT_BYTES_MAX) {
         return usize::try_from(noted).map_err(std::io::Error::other);
     }
@@ -26,7 +27,7 @@ pub(super) fn segment_bytes(dir: &Path) -> std::io::Result<usize> {
     usize::try_from(segment_bytes_for(total_bytes(dir)?)).map_err(std::io::Error::other)
 }
 
-/// What befits a disk of so many bytes.
+/// The segment size for a disk of `total_bytes`.
 fn segment_bytes_for(total_bytes: u64) -> u64 {
     (total_bytes / SEGMENTS_OF_DISK).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX).next_power_of_two()
 }
@@ -36,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn segments_befit_the_disk_and_sled() {
+    fn segment_size_scales_with_the_disk_and_sled_accepts_it() {
         let sizes = [(0, 2), (1, 2), (64, 2), (65, 4), (252, 8), (500, 16), (1 << 10, 16), (100 << 10, 16)];
         for (total_gib, segment_mib) in sizes {
             let segment_bytes = segment_bytes_for(total_gib << 30);

@@ -1,15 +1,15 @@
-//! The snapshots that sled writes as it opens a database: they tell what lies where in its file.
+//! Finds and cleans up the snapshots of its page table that sled writes on opening a database.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// The name of a snapshot is this and, in hexadecimal, the place in the log up to where it tells what is where.
+/// A snapshot's name is this prefix and, in hexadecimal, the log position that it covers.
 const SNAPSHOT: &str = "snap.";
-/// How the name of a snapshot ends that sled has not finished.
+/// The extension of an incomplete snapshot.
 pub(in crate::disk) const UNFINISHED: &str = "generating";
 
-/// The newest snapshot: up to which place in the log it tells what is where, and its name.
+/// The log position and file name of the newest snapshot.
 pub(super) fn newest(dir: &Path) -> io::Result<Option<(i64, String)>> {
     let mut newest = None;
     for entry in fs::read_dir(dir)? {
@@ -21,8 +21,8 @@ pub(super) fn newest(dir: &Path) -> io::Result<Option<(i64, String)>> {
     Ok(newest)
 }
 
-/// Removes snapshots that a process was killed over. sled would take one for its newest, and its whole file for damaged. What a
-/// snapshot says is in the file too.
+/// Removes snapshots interrupted by a crash. sled would load one as its newest, and report the database as
+/// corrupt. The log holds the same information.
 pub(super) fn remove_unfinished(dir: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),

@@ -1,4 +1,4 @@
-//! Opening the store of a folder: the log is read back, and the witness tells whether all is there that was synced.
+//! Opens a store: replays the commit log, and checks against the witness that no synced data is missing.
 
 use super::Store;
 use crate::disk::config::DiskConfig;
@@ -13,18 +13,18 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
-/// While the log is read back at the start, it is said so often how far that is.
+/// The interval between progress messages during log replay.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 impl Store {
-    /// Opens the store of a folder, drops what doesn't count, and makes the segment that the log goes on in.
+    /// Opens or initializes the store, drops obsolete trees and prepares the next log segment.
     pub fn open(directory: &Directory, config: &DiskConfig, port: Arc<Port>) -> Result<Store, StoreError> {
         if !directory.created {
             let parts = DATABASES.into_iter().chain([SEGMENTS]);
             let files = parts.filter_map(|part| std::fs::read_dir(directory.store.join(part)).ok()).flatten();
             let bytes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
             tracing::info!(
-                "opening the store: {} MiB on disk, of which all is read that was written since the start before",
+                "opening the store ({} MiB on disk); reading the data written since the previous start",
                 bytes.sum::<u64>() >> 20
             );
         }
@@ -39,22 +39,22 @@ impl Store {
         let opened = recovery::open_telling(&trees, &mut |read, of| {
             if told.elapsed() >= PROGRESS_EVERY {
                 told = Instant::now();
-                tracing::info!("reading the log back: {read} of {of} segments");
+                tracing::info!("replaying the commit log: {read} of {of} segments");
             }
         })?;
         let witness = Witness::open(directory.dir(), directory.created)?;
         let reached = witness.reached();
         if !opened.has_reached(reached.changes, reached.segment, reached.pieces) {
-            return Err(StoreError::Damaged("its newest writes, which were synced, are not there".into()));
+            return Err(StoreError::Damaged("the newest synced writes are missing".into()));
         }
         for (slot, saves) in reached.slots() {
             if slot.generation(&trees)? < saves {
-                return Err(StoreError::Damaged(format!("slot {} is older than it was", slot.name)));
+                return Err(StoreError::Damaged(format!("slot {} was rolled back", slot.name)));
             }
         }
         for segment in &opened.torn {
             tracing::info!(
-                "segment {segment} of the log ended in an unfinished group; it was never acknowledged and is left out"
+                "log segment {segment} ends in an incomplete group, which was never acknowledged and is discarded"
             );
         }
         let live = opened.manifest.tables.iter().map(|entry| TableId(entry.id)).collect();

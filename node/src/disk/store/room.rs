@@ -1,4 +1,4 @@
-//! The room that the store has and takes: what merges may do with it, and what gauges and shards are told.
+//! Disk space checks for compaction and cleaning, and the store's size gauges.
 
 use super::Store;
 use crate::disk::sled_trees::database::Cleaning;
@@ -6,15 +6,15 @@ use crate::disk::space::Space;
 use anser_storage::store::{Part, StoreError};
 use std::sync::atomic::Ordering;
 
-/// Room is short with less than so many times what merges leave.
+/// Cleaning starts when free space falls below this multiple of `merge_free_bytes_min`.
 const SHORT_TIMES: u64 = 3;
-/// With room for less than so many segments of the tables' file, on the disk or in it, nothing is cleared any more.
+/// Cleaning needs free disk space for this many sled segments, or vacant space within the file.
 const CLEANING_SEGMENTS: u64 = 8;
 /// Free bytes that sealing a log segment and changing the manifest may need.
 const RECLAIM_FREE_BYTES_MIN: u64 = 2 << 20;
 
 impl Store {
-    /// Whether merges may go on: on the disk, or in what is free of the tables' file.
+    /// Whether compaction can continue, in free disk space or in vacant parts of the SSTable database.
     pub fn has_room_to_merge(&self) -> bool {
         self.has_free(self.merge_free_bytes_min) || self.trees.sled.vacant_bytes() > 0
     }
@@ -29,10 +29,10 @@ impl Store {
         Space::of(&self.dir).is_ok_and(|space| space.free_bytes >= bytes)
     }
 
-    /// Clears some of the tables' file where room is short. Whether it may go on.
+    /// Runs one cleaning step on the SSTable database if disk space is low. Returns whether to continue.
     pub fn clean(&self, cleaning: &mut Cleaning) -> Result<bool, StoreError> {
         let is_short = !self.has_free(self.merge_free_bytes_min.saturating_mul(SHORT_TIMES));
-        // That writes, too, before it gives anything back.
+        // Cleaning writes before it frees anything.
         let has_some =
             self.has_free(self.trees.sled.segments(CLEANING_SEGMENTS)) || self.trees.sled.vacant_bytes() > 0;
         if !is_short || !has_some {
@@ -43,11 +43,11 @@ impl Store {
         Ok(goes_on)
     }
 
-    /// Tells how large the store is. (How many tables there are, the shards tell.)
+    /// Publishes the store's size to the gauges and handles. The shards report the number of SSTables.
     pub fn measure(&self) {
         let [log, tables] = [Part::Log, Part::Tables].map(|part| self.trees.bytes_on_disk(part));
         metrics::gauge!("anser_disk_bytes").set(as_f64(log + tables));
-        // The log's database can't give its room to tables, and has enough for itself.
+        // Vacant space in the log database is unavailable to SSTables, so it is not counted.
         let vacant = self.trees.sled.vacant_bytes();
         metrics::gauge!("anser_disk_vacant_bytes").set(as_f64(vacant));
         self.port.vacant_bytes.store(vacant, Ordering::Relaxed);
@@ -55,7 +55,6 @@ impl Store {
     }
 }
 
-/// For gauges, which are floating.
 fn as_f64(count: u64) -> f64 {
     count as f64
 }

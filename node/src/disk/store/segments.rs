@@ -1,4 +1,5 @@
-//! The log's segments: the next one is laid out before it is needed, and one goes once tables hold all that is in it.
+//! The life cycle of commit log segments: each is prepared ahead of use, and dropped once SSTables hold all
+//! its records.
 
 use super::{Store, lock};
 use crate::disk::config::CommitLog;
@@ -8,14 +9,15 @@ use anser_storage::store::{Manifest, Part, Segments, StoreError, TreeName, TreeS
 use std::sync::MutexGuard;
 
 impl Store {
-    /// What no table holds of a shard's log. The first time it is known from the start; later, whoever asks has written since.
+    /// A shard's unflushed log records and its next LSN. The first call uses the records found at startup;
+    /// later calls read the log again.
     pub fn log_of(&self, shard: u32) -> Result<(Vec<LogRecord>, Lsn), StoreError> {
         let manifest = self.manifest().clone();
         let at_start = lock(&self.unflushed).take_once(&manifest, shard);
         at_start.map_or_else(|| recovery::log_of(&self.background(), &manifest, shard), Ok)
     }
 
-    /// More was written to the log of these shards.
+    /// Discards the startup records of `shards`, which new appends have made stale.
     pub fn logs_grew<'a>(&self, shards: impl IntoIterator<Item = &'a u32>) {
         let mut unflushed = lock(&self.unflushed);
         shards.into_iter().for_each(|shard| unflushed.forget(*shard));
@@ -25,7 +27,7 @@ impl Store {
         lock(&self.segments)
     }
 
-    /// Changes the manifest, and drops the segments that are needless then.
+    /// Changes the manifest, then drops the segments that are no longer needed.
     pub fn drop_needless(&self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
         let mut needless = Vec::new();
         self.change_manifest(|manifest| {
@@ -44,7 +46,7 @@ impl Store {
         }
     }
 
-    /// Lays out the segment that comes next, unless there is one.
+    /// Creates the next segment, unless a usable one is prepared.
     pub fn prepare_segment(&self) -> Result<(), StoreError> {
         let mut prepared = lock(&self.prepared);
         if let Some(segment) = *prepared {
@@ -54,7 +56,8 @@ impl Store {
             self.segments().entry(segment).sealed = true;
         }
         let segment = self.manifest().next_segment;
-        // It must be there once it is listed; and be listed before it holds anything, since what is not listed is void.
+        // A segment must exist before the manifest lists it, and be listed before it is written, since
+        // unlisted trees are obsolete.
         if self.logs_in_files() {
             self.trees.segments.begin(segment)?;
         } else {
@@ -75,7 +78,7 @@ impl Store {
         self.configured_log == CommitLog::Files && lock(&self.identity).left_to >= Version::TWO
     }
 
-    /// Whether a segment was begun in sled, and the log goes on in files.
+    /// Whether `segment` is in sled although new segments are now files.
     pub fn is_outdated(&self, segment: u64) -> bool {
         !self.trees.segments.has(segment) && self.logs_in_files()
     }
@@ -87,13 +90,13 @@ impl Store {
         Ok(())
     }
 
-    /// The segment that the log goes on in; `before` takes no more.
+    /// Seals the segment `before`, and returns the next one to write.
     pub fn next_segment(&self, before: Option<u64>) -> Result<u64, StoreError> {
         self.prepare_segment()?;
         let segment = lock(&self.prepared).take();
         if let Some(before) = before {
             self.seal_segment(before)?;
         }
-        segment.ok_or_else(|| StoreError::Failed("no segment of the log was prepared".into()))
+        segment.ok_or_else(|| StoreError::Failed("no log segment was prepared".into()))
     }
 }

@@ -1,4 +1,4 @@
-//! Blocks that are read without sled are those that sled reads, or are left to it.
+//! Tests that a direct block read returns the same data as sled, or falls back to it.
 
 use super::conformance::{OnDisk, open_shard};
 use super::*;
@@ -10,14 +10,14 @@ use rustix::fs::{Advice, fadvise};
 use std::os::unix::fs::FileExt as _;
 
 const LIMITS: Limits = Limits { memtable_bytes: 300_000, frozen_max: 2, cache_bytes: 0 };
-/// Several of sled's segments come of them.
+/// Enough to fill several sled segments.
 const KEYS: u32 = 3000;
 
 fn open_dir(dir: &Path) -> Shard<OnDisk> {
     open_shard(dir, &config(), LIMITS).unwrap()
 }
 
-/// Overwrites each so-manieth key. Some states take several chunks.
+/// Overwrites every `each`-th key. Some states span several chunks.
 fn fill(shard: &mut Shard<OnDisk>, round: u32, each: usize) {
     for number in (0..KEYS).step_by(each) {
         let length = if number % 100 == 7 { 12_000 } else { 1500 };
@@ -25,7 +25,7 @@ fn fill(shard: &mut Shard<OnDisk>, round: u32, each: usize) {
     }
 }
 
-/// A folder with all keys in its tables.
+/// A directory with all keys flushed to SSTables.
 fn filled() -> (tempfile::TempDir, PathBuf, Shard<OnDisk>) {
     let (guard, dir) = directory();
     let mut shard = open_dir(&dir);
@@ -38,7 +38,7 @@ fn segment_bytes(node: &Node) -> usize {
     node.trees().sled.segments(1).try_into().unwrap()
 }
 
-/// All blocks of all tables, with what sled has there.
+/// Every block of every SSTable, as read through sled.
 fn blocks(node: &Node) -> Vec<(TableId, u32, Option<Bytes>)> {
     let store = node.opened.disk.store.as_ref().unwrap();
     let manifest = store.manifest().clone();
@@ -52,11 +52,11 @@ fn blocks(node: &Node) -> Vec<(TableId, u32, Option<Bytes>)> {
     tables.into_iter().flat_map(of_table).collect()
 }
 
-/// How many of them are read without sled, and rightly.
+/// Counts the blocks that can be read directly, and checks their content.
 fn found(node: &Node, blocks: &[(TableId, u32, Option<Bytes>)], wait: Wait) -> usize {
     let block_reader = node.trees().sled.block_reader();
     let is_found = |(table, number, expected): &&(TableId, u32, Option<Bytes>)| {
-        // Its leaf, and then its chunks alone.
+        // The first read takes the whole leaf, the second only the chunks.
         let read = [(); 2].map(|()| block_reader.blocks(*table, *number, 1, wait));
         for read in read.iter().flatten() {
             assert_eq!(Some(&read[0]), expected.as_ref(), "{table:?}, block {number}");
@@ -67,13 +67,13 @@ fn found(node: &Node, blocks: &[(TableId, u32, Option<Bytes>)], wait: Wait) -> u
 }
 
 #[test]
-fn all_blocks_are_found_also_after_a_start_and_after_sled_has_moved_them() {
+fn finds_all_blocks_after_restarts_and_relocation() {
     let (_guard, dir, mut shard) = filled();
     for round in 1..6 {
         let all = blocks(&shard.disk.node);
         assert!(all.len() > 500, "{} blocks", all.len());
         assert_eq!(found(&shard.disk.node, &all, Wait::AsLongAsItTakes), all.len(), "in round {round}");
-        assert_eq!(found(&shard.disk.node, &all, Wait::Never), all.len(), "the system has them in memory");
+        assert_eq!(found(&shard.disk.node, &all, Wait::Never), all.len(), "the blocks are in the page cache");
         if round % 2 == 0 {
             shard.disk.node.close();
             shard = open_dir(&dir);
@@ -84,10 +84,10 @@ fn all_blocks_are_found_also_after_a_start_and_after_sled_has_moved_them() {
 }
 
 #[test]
-fn what_was_not_followed_is_right_or_left_to_sled() {
+fn stale_reader_returns_correct_blocks_or_falls_back() {
     let (_guard, dir, mut shard) = filled();
     let node = &shard.disk.node;
-    // As they were before a good deal was written, dropped and moved.
+    // This reader misses the writes, drops and relocations that follow.
     let before = BlockReader::open(&dir.join("store/tables"), segment_bytes(node), 1 << 20).unwrap();
     (1..6).for_each(|round| {
         fill(&mut shard, round, 2);
@@ -101,13 +101,13 @@ fn what_was_not_followed_is_right_or_left_to_sled() {
 }
 
 #[test]
-fn a_damaged_chunk_is_left_to_sled_which_tells() {
+fn corrupt_chunk_falls_back_to_sled_which_reports_it() {
     let (_guard, dir, shard) = filled();
     let all = blocks(&shard.disk.node);
     shard.disk.node.close();
     let path = dir.join("store/tables/db");
     let file = File::options().read(true).write(true).open(&path).unwrap();
-    // In each leaf's place something is wrong.
+    // Corrupt every leaf.
     let mut content = std::fs::read(&path).unwrap();
     content.iter_mut().step_by(8 << 10).for_each(|byte| *byte ^= 1);
     let node = open(&dir);
@@ -126,7 +126,7 @@ fn a_damaged_chunk_is_left_to_sled_which_tells() {
 }
 
 #[test]
-fn tables_that_are_dropped_are_forgotten_and_told_gone() {
+fn dropped_table_is_forgotten_and_reported_gone() {
     let (_guard, _, shard) = filled();
     let node = &shard.disk.node;
     let all = blocks(node);
@@ -139,7 +139,7 @@ fn tables_that_are_dropped_are_forgotten_and_told_gone() {
 }
 
 #[test]
-fn who_may_not_wait_reads_nothing_from_the_disk_itself() {
+fn non_blocking_read_skips_uncached_blocks() {
     let (_guard, dir, shard) = filled();
     let node = &shard.disk.node;
     let all = blocks(node);
@@ -149,18 +149,18 @@ fn who_may_not_wait_reads_nothing_from_the_disk_itself() {
     fadvise(&file, 0, None, Advice::DontNeed).unwrap();
     let (table, number, expected) = &all[all.len() / 2];
     if node.trees().sled.block_reader().blocks(*table, *number, 1, Wait::Never).is_some() {
-        // In a folder in memory it always has it.
+        // On tmpfs the block is always cached.
         return;
     }
-    assert_eq!(node.fetch(*table, *number), *expected, "a thread that may wait has read it");
+    assert_eq!(node.fetch(*table, *number), *expected, "a fetch thread reads the block");
 }
 
 #[test]
-fn what_is_known_of_leaves_is_bounded() {
+fn leaf_cache_is_bounded() {
     let (_guard, dir, shard) = filled();
     let node = &shard.disk.node;
     let all = blocks(node);
-    // Room for the pages of all, and one leaf in eight.
+    // Capacity for all pages, but only one leaf in eight.
     let few = BlockReader::open(&dir.join("store/tables"), segment_bytes(node), 64 * 64).unwrap();
     few.follow(node.trees().sled.databases()[1].log());
     let read = all.iter().filter_map(|(table, number, expected)| {
@@ -171,5 +171,5 @@ fn what_is_known_of_leaves_is_bounded() {
     let (read, known) = (read.count(), few.known());
     assert!(read > 0 && read < all.len(), "{read} of {}", all.len());
     assert!(few.blocks(all[0].0, all[0].1, 1, Wait::AsLongAsItTakes).is_some());
-    assert_eq!(few.known(), known, "nothing is learnt in turn");
+    assert_eq!(few.known(), known, "no piece is evicted for another");
 }

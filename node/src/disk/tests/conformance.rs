@@ -1,4 +1,4 @@
-//! The node's disk is as all disks are, and sled's trees are as all trees are.
+//! Runs the conformance suites of `anser-storage` against the real disk and sled.
 
 use super::*;
 use crate::disk::inspect::{InspectOptions, Told, inspect};
@@ -11,10 +11,10 @@ use proptest::prelude::*;
 
 const LIFE: u32 = 1;
 const CACHE_BYTES: u64 = 4 << 20;
-/// How long a store that is inspected may be silent.
+/// The timeout for an inspected store.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// An open folder.
+/// Adapts an open directory to the conformance suite.
 pub struct OnDisk {
     pub node: Node,
     pub dir: PathBuf,
@@ -29,7 +29,7 @@ impl OnDisk {
         OnDisk { node, dir, logs }
     }
 
-    /// Where it goes on after a crash.
+    /// The path of the copy that is opened after a simulated crash.
     pub fn next_dir(&self) -> PathBuf {
         let mut next = self.dir.clone().into_os_string();
         next.push("-");
@@ -59,14 +59,14 @@ impl Port for OnDisk {
     }
 }
 
-/// The engine of a folder's shard 0.
+/// Opens a storage engine on shard 0 of a directory.
 pub fn open_shard(dir: &Path, config: &DiskConfig, limits: Limits) -> Result<Shard<OnDisk>, Refused> {
     let node = open_with(dir, config).map_err(|_| Refused)?;
     Shard::over(OnDisk { node, dir: dir.to_path_buf(), logs: vec![config.commit_log] }, limits)
 }
 
 #[test]
-fn a_directory_answers_as_all_disks_do() {
+fn directory_passes_the_disk_conformance_suite() {
     let temporary = tempfile::tempdir().unwrap();
     let mut directories = 0;
     for commit_log in COMMIT_LOGS {
@@ -77,7 +77,7 @@ fn a_directory_answers_as_all_disks_do() {
     }
 }
 
-/// What an inspection says is damaged.
+/// The corruption that an inspection reports.
 pub fn told(dir: &Path) -> Vec<String> {
     use anser_storage::store::check::Finding;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
@@ -96,7 +96,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 12, max_shrink_iters: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_directory_is_a_map(
+    fn directory_behaves_like_a_map(
         steps in prop::collection::vec(any::<[u32; 3]>(), 1..120),
         logs in prop::collection::vec(prop::sample::select(&COMMIT_LOGS), 1..4),
         version in prop::sample::select(&Version::ALL),
@@ -110,7 +110,7 @@ proptest! {
     }
 }
 
-/// Each opening that does not go on with the folder before has one of its own.
+/// Uses a new directory for every opening except a clean reopen.
 struct Sled {
     root: tempfile::TempDir,
     directories: usize,
@@ -149,6 +149,6 @@ impl trees::Stand for Sled {
 }
 
 #[test]
-fn sled_is_as_all_trees_are() {
+fn sled_passes_the_tree_conformance_suite() {
     trees::check(&mut Sled { root: tempfile::tempdir().unwrap(), directories: 0 });
 }

@@ -1,9 +1,9 @@
-//! Damage in every file of a folder: either it is told, or nothing that counts was hit and every key reads as before. Never
-//! a wrong value, never a panic of ours, never a hang.
+//! Corrupts every file of a data directory. The corruption must either be reported or leave every key
+//! readable as before: no wrong value, no panic in our code and no hang.
 //!
-//! sled 0.34.7 answers damage in its files in six ways: an error when it opens, an error when the page is read, a panic at
-//! either; the whole store as of some earlier time; single pages as of some earlier time, since it leaves out the rest of
-//! the segment that was hit and goes on with the next; and nothing, where the bytes held nothing.
+//! sled 0.34.7 reacts to corruption in six ways: an error on open; an error on reading the page; a panic at
+//! either time; a rollback of the whole store; a rollback of single pages, because it skips the rest of the
+//! affected segment; or not at all, if the bytes were unused.
 
 use super::conformance::{open_shard, told};
 use super::{NODE, SlotName, TableId, WAIT, config, config_for, copy, open_with};
@@ -29,14 +29,14 @@ use std::sync::mpsc::channel;
 
 const KEYS: u32 = 900;
 const LIMITS: Limits = Limits { memtable_bytes: 600_000, frozen_max: 2, cache_bytes: 0 };
-/// Keys between two writes of a slot.
+/// Keys written between two slot writes.
 const SLOT_EVERY: u32 = 150;
-/// Damages to sled's file that are tried, the same in each run; others get a fourth of it. If the environment says how many, they
-/// are random.
+/// Deterministic cases per sled file; other files get a quarter as many. Setting the variable below changes
+/// the count and makes the cases random.
 const CASES: u32 = 12;
 const CASES_BY: &str = "ANSER_DAMAGE_CASES";
 
-/// A folder with tables, log and slots that was closed in good order.
+/// A cleanly closed directory with SSTables, log records and slots.
 struct Original {
     _guard: tempfile::TempDir,
     dir: PathBuf,
@@ -49,7 +49,7 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
     let dir = temporary.path().join("data");
     let mut states = BTreeMap::new();
     let mut slots = [Bytes::new(), Bytes::new()];
-    // Twice, so that sled has written a snapshot, and over several of its segments. Then the log has files of its own.
+    // Two rounds make sled write a snapshot and several segments. The third writes the log to files.
     for round in 0..3 {
         let mut shard = open_shard(&dir, &config_for(CommitLog::Files), LIMITS).unwrap();
         if round == 2 {
@@ -110,12 +110,12 @@ fn harm() -> impl Strategy<Value = Harm> {
     ]
 }
 
-/// The file of one of sled's databases.
+/// The file of a sled database.
 fn db(dir: &Path, database: &str) -> PathBuf {
     dir.join("store").join(database).join("db")
 }
 
-/// Every file of the folder but its lock, which holds nothing.
+/// Every file in the directory except the empty lock file.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let parts = DATABASES.into_iter().chain([SEGMENTS]).map(|part| dir.join("store").join(part));
     let directories: Vec<PathBuf> = parts.chain([dir.to_path_buf()]).collect();
@@ -129,8 +129,8 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 /// The states of all keys, in order, and the slots.
 type Contents = (Vec<Option<Bytes>>, [Option<Bytes>; 2]);
 
-/// Reads all that a node would read of a folder, on a thread of its own, which is given up when it hangs. Nothing if it
-/// was refused, or something could not be read.
+/// Reads everything that a node would read, on a separate thread to detect hangs. Returns `None` if the
+/// directory is refused or a read fails.
 fn read_all(dir: &Path) -> Option<Contents> {
     let (sender, read) = channel();
     let dir = dir.to_path_buf();
@@ -149,12 +149,12 @@ fn read_all(dir: &Path) -> Option<Contents> {
             reader.join().unwrap();
             read
         }
-        Err(error) => panic!("{error}: a damaged folder that a node opens hangs or panics"),
+        Err(error) => panic!("{error}: opening a corrupt directory hung or panicked"),
     }
 }
 
-/// Does what a node does with a folder that it opens and whose tables are damaged: gives them up, and goes on. How many tables
-/// can't be read from their beginning; nothing if the folder is refused.
+/// Wipes the SSTables and continues writing, as a node does after corruption. Returns the number of SSTables
+/// whose first block was unreadable, or `None` if the directory is refused.
 fn give_up_and_go_on(dir: &Path) -> Option<usize> {
     let node = open_with(dir, &config()).ok()?;
     let (tables, _, next) = node.recover(0);
@@ -172,11 +172,11 @@ fn give_up_and_go_on(dir: &Path) -> Option<usize> {
 }
 
 #[test]
-fn a_table_that_sled_can_not_read_is_given_up_and_the_store_goes_on() {
+fn store_continues_after_wiping_an_unreadable_sstable() {
     let scratch = tempfile::tempdir().unwrap();
     let sound = scratch.path().join("sound");
     copy(&ORIGINAL.dir, &sound);
-    // As it opens, sled reads what was written since it opened last.
+    // On opening, sled replays everything written since the previous open.
     super::open(&sound).close();
     let trees = SledTrees::open(&sound.join("store"), 4 << 20).unwrap();
     let manifest = Manifest::decode(&Manifest::CELL.read(&trees).unwrap().unwrap()).unwrap();
@@ -187,7 +187,7 @@ fn a_table_that_sled_can_not_read_is_given_up_and_the_store_goes_on() {
         let dir = tempfile::tempdir_in(&scratch).unwrap();
         copy(&sound, dir.path());
         let mut content = std::fs::read(db(dir.path(), "tables")).unwrap();
-        // Not in the value, which has a checksum of our own, but in what sled keeps beside it.
+        // Corrupt sled's framing rather than the value, which has our own checksum.
         find_all(&content, &row).into_iter().for_each(|place| content[place - 1] ^= 4);
         std::fs::write(db(dir.path(), "tables"), content).unwrap();
         give_up_and_go_on(dir.path())
@@ -196,7 +196,7 @@ fn a_table_that_sled_can_not_read_is_given_up_and_the_store_goes_on() {
     assert!(given_up.contains(&1), "{given_up:?}");
 }
 
-/// What became of a damage.
+/// The effect of a corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fate {
     Told,
@@ -211,7 +211,7 @@ fn try_out(file: &Path, at: Index, harm: Harm) -> Fate {
     let path = dir.join(file);
     let before = std::fs::read(&path).unwrap();
     let mut content = before.clone();
-    // What lies behind holds nothing: sled makes its file longer before it needs to.
+    // Skip the zeroed tail that sled preallocates.
     let used = before.iter().rposition(|byte| *byte != 0).unwrap_or_default() + 1;
     harm.apply(&mut content, at.index(used));
     if content == before {
@@ -223,7 +223,7 @@ fn try_out(file: &Path, at: Index, harm: Harm) -> Fate {
     let read = read_all(&dir);
     if let Some((states, slots)) = &read {
         let right = states.iter().map(Option::as_ref).eq(original.states.values().map(Some));
-        assert!(right, "a wrong value was read, and {damages:?} was told");
+        assert!(right, "read a wrong value; inspection reported {damages:?}");
         assert!(
             slots.iter().map(Option::as_ref).eq(original.slots.iter().map(Some)),
             "a wrong slot was read"
@@ -231,7 +231,7 @@ fn try_out(file: &Path, at: Index, harm: Harm) -> Fate {
     }
     give_up_and_go_on(&dir);
     if damages.is_empty() {
-        assert!(read.is_some(), "called sound, and can't be read");
+        assert!(read.is_some(), "the inspection passed, but the directory is unreadable");
         Fate::Harmless
     } else {
         Fate::Told
@@ -239,7 +239,7 @@ fn try_out(file: &Path, at: Index, harm: Harm) -> Fate {
 }
 
 #[test]
-fn damage_anywhere_is_told_or_does_no_harm() {
+fn corruption_anywhere_is_reported_or_harmless() {
     let (cases, rng_seed) = match std::env::var(CASES_BY) {
         Ok(cases) => (cases.parse().unwrap(), RngSeed::Random),
         Err(_) => (CASES, RngSeed::Fixed(1)),
@@ -265,11 +265,11 @@ fn damage_anywhere_is_told_or_does_no_harm() {
     let fates = fates.into_inner();
     println!("{fates:?}");
     let told = |file: &Path| fates.iter().any(|((of, fate), _)| of.ends_with(file) && *fate == Fate::Told);
-    assert!(["identity", "witness", "db"].map(Path::new).into_iter().all(told), "nothing was noticed");
+    assert!(["identity", "witness", "db"].map(Path::new).into_iter().all(told), "no corruption was detected");
 }
 
 #[test]
-fn a_store_that_does_not_answer_is_told() {
+fn unresponsive_store_is_reported() {
     use crate::disk::inspect::{InspectOptions, Told, inspect};
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let scratch = tempfile::tempdir().unwrap();
@@ -279,11 +279,11 @@ fn a_store_that_does_not_answer_is_told() {
     };
     let mut last = None;
     runtime.block_on(inspect(&ORIGINAL.dir, &at_once, |told| last = Some(told))).unwrap();
-    assert!(matches!(&last, Some(Told::Damage(damage)) if damage.what.contains("not answered")), "{last:?}");
+    assert!(matches!(&last, Some(Told::Damage(damage)) if damage.what.contains("no response")), "{last:?}");
 }
 
 #[test]
-fn a_slot_that_fell_back_alone_is_told_and_refused() {
+fn rolled_back_slot_is_reported_and_refused() {
     let (_guard, dir) = super::directory();
     let node = super::open(&dir);
     node.save(SlotName::Incarnation, Bytes::from_static(b"5"));
@@ -300,13 +300,13 @@ fn a_slot_that_fell_back_alone_is_told_and_refused() {
     node.close();
     assert_eq!(told(&dir), Vec::<String>::new());
     slot(&|trees| trees.put(TreeName::Slots, &[2], &before.borrow()).unwrap());
-    assert_eq!(told(&dir), ["the store: slot 2 was written 2 times, and is as after 1"]);
+    assert_eq!(told(&dir), ["the store: slot 2 was rolled back from write 2 to write 1"]);
     let error = super::open_with(&dir, &config()).err().unwrap();
-    assert!(error.to_string().contains("slot 2 is older"), "{error}");
+    assert!(error.to_string().contains("slot 2 was rolled back"), "{error}");
 }
 
 #[test]
-fn a_byte_changed_in_every_copy_of_what_counts_is_told() {
+fn flipped_bit_in_every_copy_of_a_live_value_is_reported() {
     let scratch = tempfile::tempdir().unwrap();
     let read = scratch.path().join("read");
     copy(&ORIGINAL.dir, &read);
@@ -349,7 +349,7 @@ fn a_byte_changed_in_every_copy_of_what_counts_is_told() {
         std::fs::remove_dir_all(&dir).unwrap();
         hit.extend((!places.is_empty()).then(|| std::mem::discriminant(&name)));
     }
-    assert!(hit.len() >= 3, "tables, segments of the log, slots");
+    assert!(hit.len() >= 3, "must hit SSTables, log segments and slots");
 }
 
 fn find_all(content: &[u8], value: &[u8]) -> Vec<usize> {

@@ -1,12 +1,12 @@
-//! A folder that is closed, killed, copied while it runs, damaged, or somebody else's.
+//! Tests of opening a data directory after a close, a kill or corruption, and with the wrong owner or format.
 
 use super::*;
 use crate::disk::sled_trees::DATABASES;
 use crate::disk::sled_trees::snapshots::UNFINISHED;
 
-/// Found by killing a process again and again while it started: sled 0.34.7 writes a snapshot as it opens.
+/// sled 0.34.7 writes a snapshot while opening, so a kill during startup can leave a partial one.
 #[test]
-fn a_process_killed_over_a_snapshot_leaves_a_sound_directory() {
+fn partial_snapshot_does_not_prevent_opening() {
     let (_guard, dir) = directory();
     let node = open(&dir);
     node.append(0, 1, noise(1, 300));
@@ -27,7 +27,7 @@ fn a_process_killed_over_a_snapshot_leaves_a_sound_directory() {
 }
 
 #[test]
-fn what_was_durable_is_there_after_a_close() {
+fn durable_data_survives_a_close() {
     let (_guard, dir) = directory();
     let node = open(&dir);
     assert!(node.opened.created);
@@ -57,7 +57,7 @@ fn what_was_durable_is_there_after_a_close() {
 }
 
 #[test]
-fn what_was_durable_is_there_after_a_kill() {
+fn durable_data_survives_a_kill() {
     let (guard, dir) = directory();
     let node = open(&dir);
     for lsn in 1..=200 {
@@ -82,14 +82,14 @@ fn what_was_durable_is_there_after_a_kill() {
     assert!(next >= Lsn(202), "{next:?}");
     let expected: Vec<LogRecord> =
         (101..next.0).map(|lsn| LogRecord { lsn: Lsn(lsn), bytes: noise(lsn, 1000) }).collect();
-    assert_eq!(records, expected, "a whole prefix, no gap");
+    assert_eq!(records, expected, "a prefix without gaps");
     let table = Table::open(listed.id, listed.meta).unwrap();
     assert!(entries.iter().all(|(key, state)| node.lookup(&table, key).as_ref() == Some(state)));
     node.close();
 }
 
 #[test]
-fn big_states_stay_out_of_the_blobs() {
+fn large_states_stay_out_of_the_blobs_directory() {
     let (_guard, dir) = directory();
     let node = open(&dir);
     let sizes = [0, 1, 3_000, 4_096, 5_000, 47_000, 65_536, 70_000, 1 << 20, 16 << 20];
@@ -121,7 +121,7 @@ fn big_states_stay_out_of_the_blobs() {
 }
 
 #[test]
-fn the_log_is_dropped_once_it_is_in_tables() {
+fn log_segments_are_dropped_after_a_flush() {
     let (_guard, dir) = directory();
     let node = open(&dir);
     let lot = noise(1, 1 << 20);
@@ -144,7 +144,7 @@ fn the_log_is_dropped_once_it_is_in_tables() {
 }
 
 #[test]
-fn a_shard_that_writes_little_does_not_keep_the_log() {
+fn idle_shard_does_not_pin_the_log() {
     let (_guard, dir) = directory();
     let node = open_with(&dir, &DiskConfig { log_bytes_max: 64 << 20, ..config() }).unwrap();
     node.append(1, 1, Bytes::from_static(b"one"));
@@ -167,7 +167,7 @@ fn a_shard_that_writes_little_does_not_keep_the_log() {
 }
 
 #[test]
-fn a_directory_is_used_by_one_process_and_one_node() {
+fn directory_is_exclusive_to_one_process_and_node() {
     let (_guard, dir) = directory();
     let node = open(&dir);
     let error = open_with(&dir, &config()).err().unwrap();
@@ -186,7 +186,7 @@ fn a_directory_is_used_by_one_process_and_one_node() {
 }
 
 #[test]
-fn a_directory_of_another_format_or_without_identity_is_refused() {
+fn unknown_format_or_bad_identity_is_refused() {
     let (_guard, dir) = directory();
     open(&dir).close();
     let identity = dir.join("identity");
@@ -210,7 +210,7 @@ fn a_directory_of_another_format_or_without_identity_is_refused() {
 }
 
 #[test]
-fn a_directory_of_somebody_else_is_left_alone() {
+fn foreign_directory_is_not_quarantined() {
     let (_guard, dir) = directory();
     std::fs::create_dir_all(dir.join("store/shelf")).unwrap();
     let error = Disk::open_or_set_aside(&dir, &config(), &(Arc::new(Answers::default()) as _)).err().unwrap();
@@ -219,7 +219,7 @@ fn a_directory_of_somebody_else_is_left_alone() {
 }
 
 #[test]
-fn a_creation_that_was_cut_short_begins_anew() {
+fn interrupted_creation_starts_again() {
     let (_guard, dir) = directory();
     open(&dir).close();
     std::fs::rename(dir.join("identity"), dir.join("identity.new")).unwrap();
@@ -229,7 +229,7 @@ fn a_creation_that_was_cut_short_begins_anew() {
 }
 
 #[test]
-fn damage_is_noticed_and_never_silent() {
+fn log_corruption_never_loses_records_silently() {
     let (guard, dir) = directory();
     let node = open(&dir);
     for lsn in 1..=2000 {
@@ -261,5 +261,5 @@ fn damage_is_noticed_and_never_silent() {
             }
         }
     }
-    println!("{noticed} of 12 were noticed, the others hit what holds nothing");
+    println!("{noticed} of 12 corruptions were detected; the others hit unused bytes");
 }

@@ -1,4 +1,4 @@
-//! Folders that are left to newer builds, once the whole cluster is.
+//! Tests of raising the data directory's format after a cluster upgrade.
 
 use super::*;
 
@@ -11,15 +11,15 @@ pub fn leave_to(node: &Node, version: Version) -> Version {
 }
 
 #[test]
-fn a_directory_that_is_left_to_newer_builds_has_their_format_and_is_the_same_otherwise() {
+fn raising_the_format_keeps_identity_and_data() {
     let (_guard, dir) = directory();
     let node = open(&dir);
     let (identity, left_to) = (node.opened.directory, node.opened.left_to);
     let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
     assert_eq!(left_to, Version::ONE);
-    assert!(text().contains("\nformat 6\n"), "the build before opens it");
+    assert!(text().contains("\nformat 6\n"), "the previous release can open it");
     assert_eq!(leave_to(&node, Version::TWO), Version::TWO);
-    assert!(text().contains("\nformat 8\n"), "no build before opens it any more");
+    assert!(text().contains("\nformat 8\n"), "older releases refuse it");
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
     node.close();
     let node = open(&dir);
@@ -29,10 +29,10 @@ fn a_directory_that_is_left_to_newer_builds_has_their_format_and_is_the_same_oth
 }
 
 #[test]
-fn a_directory_whose_identity_cannot_be_written_now_goes_on_and_is_left_later() {
+fn failed_format_upgrade_can_be_retried() {
     let (_guard, dir) = directory();
     let node = open(&dir);
-    // A folder has the name of the file that is to be written.
+    // Block the temporary file with a directory of the same name.
     std::fs::create_dir(dir.join("identity.next")).unwrap();
     assert_eq!(leave_to(&node, Version::TWO), Version::ONE);
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
@@ -42,7 +42,7 @@ fn a_directory_whose_identity_cannot_be_written_now_goes_on_and_is_left_later() 
 }
 
 #[test]
-fn a_log_goes_on_in_files_and_is_read_back_from_wherever_it_is() {
+fn log_moves_to_files_and_is_replayed_from_both_backends() {
     let (guard, dir) = directory();
     let node = open_with(&dir, &config_for(CommitLog::Files)).unwrap();
     let lot = noise(1, 1 << 20);

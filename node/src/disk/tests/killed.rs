@@ -1,8 +1,8 @@
-//! A process that appends, flushes, installs, merges and drops, and is killed at any moment, again and again: what it was
-//! told to be durable is there, whole.
+//! Repeatedly kills a process while it appends, flushes, compacts and drops, and checks that everything
+//! acknowledged as durable is intact.
 //!
-//! The process is this test's own program, told by the environment to be the one that is killed.
-//! `ANSER_KILL_ROUNDS=200 cargo test -p anser-node killed` has more rounds.
+//! The process is this test binary, selected by an environment variable. Run more rounds with
+//! `ANSER_KILL_ROUNDS=200 cargo test -p anser-node killed`.
 
 use super::*;
 use anser_machine::{Inputs, PlainKeyspaces};
@@ -18,26 +18,26 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::time::Instant;
 
-/// Rounds unless told.
+/// The default number of rounds.
 const ROUNDS: u64 = 8;
-/// Says which folder the process is to write to.
+/// Gives the child process its directory.
 const DIRECTORY: &str = "ANSER_KILLED_FOLDER";
 /// Set if the process is to write its commit log to files.
 const FILE_LOG: &str = "ANSER_KILLED_FILE_LOG";
 /// The commit log of each round, in rotation. Each log is recovered by itself and by the other one.
 const LOGS: [CommitLog; 4] = [CommitLog::Sled, CommitLog::Files, CommitLog::Files, CommitLog::Sled];
-/// Where the process says how far it was told that all is durable.
+/// The file in which the child records the last LSN acknowledged as durable.
 const TOLD: &str = "told";
 const KEYS: u64 = 3_000;
-/// With more tables than this, they are merged between two rounds.
+/// With more SSTables than this, they are compacted between rounds.
 const TABLES_MAX: usize = 60;
-/// While it writes.
+/// The compaction conditions during writes.
 const BUSY: Occasion = Occasion { idle: false, short: false, free_bytes: u64::MAX };
-/// Writes that are not durable yet, at most.
+/// Maximum number of writes that are not yet durable.
 const AHEAD: u64 = 500;
-/// With this write the folder is left to builds of today; again with its multiples, in case a kill came first.
+/// The format is raised at this LSN, and again at its multiples in case a kill intervened.
 const LEFT_AT: u64 = 2_000;
-/// More writes than the memtables hold: once they are durable, a table has been written.
+/// More writes than the memtables hold, so an SSTable exists once they are durable.
 const FLUSHED: u64 = 3_000;
 
 fn scatter(number: u64) -> u64 {
@@ -45,7 +45,7 @@ fn scatter(number: u64) -> u64 {
     mixed ^ (mixed >> 29)
 }
 
-/// The key that is written at a position of the log.
+/// The key written at an LSN.
 fn key_of(lsn: u64) -> StoreKey {
     let number = scatter(lsn) % KEYS;
     let partition = PartitionId(u16::try_from(number % 48).unwrap());
@@ -53,16 +53,16 @@ fn key_of(lsn: u64) -> StoreKey {
     StoreKey::new(partition, KeyspaceId(1), within, &Key::new(number.to_be_bytes().to_vec()).unwrap())
 }
 
-/// What is written there: the position itself, then noise; now and then a lot.
+/// The state written at an LSN: the LSN followed by noise, which is occasionally large.
 fn state_of(lsn: u64) -> Bytes {
     let length = if lsn.is_multiple_of(401) { 90_000 } else { usize::try_from(scatter(lsn) % 900).unwrap() };
     whole_state(lsn, [&lsn.to_be_bytes()[..], &noise(lsn, length)].concat().into())
 }
 
-/// The position that a state tells.
+/// The LSN stored in a state.
 fn position_of(state: &[u8]) -> u64 {
     let state = KeyState::decode(state).unwrap();
-    let Body::Value(value) = &state.live()[0].1.body else { panic!("a delete") };
+    let Body::Value(value) = &state.live()[0].1.body else { panic!("unexpected tombstone") };
     u64::from_be_bytes(*value.first_chunk().unwrap())
 }
 
@@ -71,13 +71,13 @@ struct Channel(mpsc::Sender<Feedback>);
 impl FeedbackSink for Channel {
     fn feed(&self, _: Asker, _: u32, feedback: Vec<Feedback>) {
         for one in feedback {
-            // Nobody listens any more once the folder is being closed.
+            // The receiver is gone while the directory closes.
             let _ = self.0.send(one);
         }
     }
 }
 
-/// A shard over the folder, without the machine around it.
+/// A storage engine on the directory, without the replica machine.
 struct Shard {
     opened: OpenedDirectory,
     handle: DiskHandle,
@@ -86,7 +86,7 @@ struct Shard {
     next: u64,
     durable: u64,
     merging: bool,
-    /// Where each key was written last.
+    /// The LSN of each key's last write.
     written: BTreeMap<StoreKey, u64>,
 }
 
@@ -119,12 +119,12 @@ impl Shard {
         self.handle.submit(asker, 1, vec![request]);
     }
 
-    /// Takes one answer in.
+    /// Processes one reply.
     fn hear(&mut self) -> Option<(Ticket, Option<Bytes>)> {
         match self.answers.recv_timeout(WAIT).expect("the disk answers") {
             Feedback::Durable { through } => self.durable = self.durable.max(through.0),
             Feedback::RecoveredTables { tables, damaged } => {
-                assert!(damaged.is_empty(), "a kill damages nothing");
+                assert!(damaged.is_empty(), "a kill must not corrupt anything");
                 self.engine.recovered_tables(tables).unwrap();
             }
             Feedback::RecoveredLog { records, next } => {
@@ -170,7 +170,8 @@ impl Shard {
         }
     }
 
-    /// Merges, if nothing is being merged: what is worth it, or else the oldest tables of some group, or the oldest one alone.
+    /// Starts a compaction unless one is running: the policy's choice, or else a group's oldest tables, or
+    /// only the oldest if `alone`.
     fn merge(&mut self, alone: bool) {
         if self.merging {
             return;
@@ -196,7 +197,7 @@ impl Shard {
         }
     }
 
-    /// Merges in peace what many short lives have left: their merges seldom came to an end.
+    /// Compacts the SSTables that accumulate because kills interrupt most compactions.
     fn tidy_up(&mut self) {
         while self.engine.tables().len() > TABLES_MAX {
             self.merge(false);
@@ -231,7 +232,7 @@ impl Shard {
     }
 }
 
-/// The process that is killed: writes for ever, and says how far it was told that all is durable.
+/// The child process: writes endlessly and records the last durable LSN.
 fn write_until_killed(dir: &Path) -> ! {
     let commit_log = std::env::var_os(FILE_LOG).map_or(CommitLog::Sled, |_| CommitLog::Files);
     let mut shard = Shard::open(&dir.join("data"), commit_log);
@@ -245,13 +246,13 @@ fn write_until_killed(dir: &Path) -> ! {
     }
 }
 
-/// How far the process was told that all is durable.
+/// The last LSN that the child saw acknowledged.
 fn told(dir: &Path) -> u64 {
     let told = std::fs::read(dir.join(TOLD)).unwrap();
     u64::from_be_bytes(*told.first_chunk().unwrap())
 }
 
-/// Every key has the newest state of which the process was told, or a newer one, whole.
+/// Checks that every key holds its last acknowledged state or a newer one, intact.
 fn check(shard: &mut Shard, told: u64) {
     let newest: BTreeMap<StoreKey, u64> = (1..=told).map(|lsn| (key_of(lsn), lsn)).collect();
     for (key, lsn) in newest {
@@ -263,7 +264,7 @@ fn check(shard: &mut Shard, told: u64) {
     check_leaves(shard);
 }
 
-/// The leaves that were kept are those of what is there.
+/// Checks that the persisted Merkle leaves match the data.
 fn check_leaves(shard: &mut Shard) {
     let mut trees: BTreeMap<PartitionId, Tree> = BTreeMap::new();
     for key in shard.written.clone().into_keys() {
@@ -280,7 +281,7 @@ fn check_leaves(shard: &mut Shard) {
 }
 
 #[test]
-fn a_process_killed_at_any_moment_keeps_what_it_was_told() {
+fn acknowledged_writes_survive_kills() {
     if let Some(dir) = std::env::var_os(DIRECTORY) {
         write_until_killed(Path::new(&dir));
     }
@@ -290,7 +291,7 @@ fn a_process_killed_at_any_moment_keeps_what_it_was_told() {
     let (mut longest, mut tables) = (Duration::ZERO, 0);
     let log_of = |round: u64| LOGS[usize::try_from(round).unwrap() % LOGS.len()];
     for round in 0..rounds {
-        let test = "disk::tests::killed::a_process_killed_at_any_moment_keeps_what_it_was_told";
+        let test = "disk::tests::killed::acknowledged_writes_survive_kills";
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", test, "--nocapture"])
             .env(DIRECTORY, guard.path())
@@ -298,7 +299,8 @@ fn a_process_killed_at_any_moment_keeps_what_it_was_told() {
             .stdout(std::process::Stdio::null())
             .spawn()
             .unwrap();
-        // Counted from its start; in every other round from when it has written a table, however slow the disk is.
+        // Time the kill from the child's start, or in odd rounds from its first flush, however slow the disk
+        // is.
         let (goal, began) = (told(guard.path()) + FLUSHED, Instant::now());
         while round % 2 == 1 && told(guard.path()) < goal && began.elapsed() < WAIT {
             std::thread::sleep(Duration::from_millis(10));
@@ -308,7 +310,7 @@ fn a_process_killed_at_any_moment_keeps_what_it_was_told() {
         let ended = child.wait().unwrap();
         assert!(
             std::os::unix::process::ExitStatusExt::signal(&ended).is_some(),
-            "it ended by itself: {ended}"
+            "the child exited by itself: {ended}"
         );
 
         let told = told(guard.path());
@@ -318,9 +320,9 @@ fn a_process_killed_at_any_moment_keeps_what_it_was_told() {
         check(&mut shard, told);
         tables += shard.engine.tables().len();
         shard.tidy_up();
-        println!("round {round}: {told} positions told, all there; {} tables", shard.engine.tables().len());
+        println!("round {round}: all {told} acknowledged writes found; {} tables", shard.engine.tables().len());
         shard.opened.disk.close();
     }
     assert!(tables > 0, "nothing was ever flushed");
-    println!("the longest open and read-back took {longest:?}");
+    println!("the longest open and recovery took {longest:?}");
 }

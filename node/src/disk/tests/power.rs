@@ -1,4 +1,4 @@
-//! Power cuts: of what was written since the last `fdatasync`, the disk has any pages, and not the others.
+//! Simulated power failures: each page written since the last `fdatasync` is randomly kept or lost.
 
 mod recorder;
 
@@ -19,26 +19,27 @@ use std::sync::{Arc, Mutex};
 
 const SEGMENT_BYTES: usize = 256 << 10;
 const CACHE_BYTES: u64 = 1 << 20;
-/// What a disk writes at one go.
+/// The unit that a disk writes atomically.
 const PAGE_BYTES: usize = 4 << 10;
 const VALUE_BYTES: usize = 4 << 10;
-/// Values of a table: some two segments.
+/// Values per table; about two segments.
 const VALUES: u32 = 128;
-/// Of each writer.
+/// Tables per writer.
 const TABLES: u64 = 6;
-/// sled writes down what is where whenever it opens a file, and goes by that at the next opening.
+/// sled writes a snapshot on each open and uses it on the next.
 const OPENINGS: u64 = 2;
 const WRITERS: u64 = 2;
-/// One cut at about so many syncs.
+/// The average number of syncs between power failures.
 const CUT_EVERY: u32 = 6;
-/// Of a whole folder's story.
+/// Steps in a whole-directory scenario.
 const STEPS: u32 = 300;
 const CUT_EVERY_STEPS: u32 = 15;
 
-/// By table and key, the tag that each value is filled with.
+/// The fill byte of each value, by table and key.
 type Held = BTreeMap<(u64, u32), u8>;
 
-/// A file after a power cut now: each page that changed since its last sync is there or not. Neighbouring pages mostly share that.
+/// A file's content after a power failure. Each page changed since the last sync is kept or lost, usually
+/// together with its neighbours.
 fn after_a_cut(path: &Path, random: &mut fastrand::Rng) -> Vec<u8> {
     let mut file = recorder::synced_content(path);
     let now = std::fs::read(path).unwrap();
@@ -54,11 +55,11 @@ fn after_a_cut(path: &Path, random: &mut fastrand::Rng) -> Vec<u8> {
     file
 }
 
-/// What is written to a database, and what of it the database claims to be durable.
+/// A model of the values written to a database, and of those that it claims are durable.
 struct Disk {
     dir: PathBuf,
     random: fastrand::Rng,
-    /// What was written before the last complete sync began, and not dropped since.
+    /// Values written before the last completed sync began, and not dropped since.
     kept: Held,
     written: Held,
     cuts: u32,
@@ -71,13 +72,13 @@ impl Disk {
         Disk { dir: dir.to_path_buf(), random, kept, written, cuts: 0 }
     }
 
-    /// Nobody needs this table any more.
+    /// Removes a dropped table from the model.
     fn forget(&mut self, table: u64) {
         self.kept.retain(|(of, _), _| *of != table);
         self.written.retain(|(of, _), _| *of != table);
     }
 
-    /// Opens what a cut leaves: all that was durable is there.
+    /// Simulates a power failure, and checks that all durable values survive.
     fn cut(&mut self) {
         self.cuts += 1;
         let directory = tempfile::tempdir().unwrap();
@@ -110,8 +111,8 @@ fn piece(table: u64, key: u32) -> Piece {
     Piece::of(TreeName::Table(TableId(table)), &key.to_be_bytes())
 }
 
-/// Writes pairs of tables, two values in turn, and drops one of each pair at once: sled moves what is left of such segments, and
-/// writes to them again.
+/// Writes pairs of tables with interleaved values, and drops one of each pair. This makes sled relocate the
+/// rest and reuse the segments.
 fn write_tables(database: &Database, disk: &Mutex<Disk>, tables: Range<u64>) {
     for table in tables.step_by(2) {
         let each = || (0..VALUES).flat_map(|key| [table, table + 1].map(|table| (table, key)));
@@ -127,7 +128,7 @@ fn write_tables(database: &Database, disk: &Mutex<Disk>, tables: Range<u64>) {
     }
 }
 
-/// How often the power was cut.
+/// Returns the number of power failures simulated.
 fn run(seed: u64) -> u32 {
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(Mutex::new(Disk::new(directory.path(), seed)));
@@ -152,14 +153,14 @@ fn run(seed: u64) -> u32 {
 }
 
 #[test]
-fn what_was_durable_is_there_after_a_power_cut() {
+fn durable_values_survive_power_cuts() {
     recorder::for_each_seed(0..3, |seed| {
         let cuts = run(seed);
         assert!(cuts > 4, "{cuts}");
     });
 }
 
-/// A folder whose power is cut where others are killed.
+/// Replaces the conformance suite's kills with power failures.
 struct Powered {
     disk: OnDisk,
     random: fastrand::Rng,

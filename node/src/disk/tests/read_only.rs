@@ -1,9 +1,9 @@
-//! A store whose disk takes no writes any more.
+//! Tests of a store whose disk has become unwritable.
 
 use super::*;
 
 #[test]
-fn what_is_on_a_disk_that_takes_no_writes_is_still_read() {
+fn unwritable_disk_still_serves_reads() {
     let (_guard, dir) = directory();
     let node = open(&dir);
     node.append(0, 1, Bytes::from_static(b"one"));
@@ -11,11 +11,11 @@ fn what_is_on_a_disk_that_takes_no_writes_is_still_read() {
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
     let listed = node.flush(0, &[("k".to_owned(), Bytes::from_static(b"v"))], 1);
 
-    node.opened.disk.port.end_writes(&"a test says so");
+    node.opened.disk.port.end_writes(&"injected error");
     let wait = |asker, news: fn(&Feedback) -> bool| {
         node.answers.wait(asker, |feedback| news(feedback).then_some(()));
     };
-    // Each is told once at the end, and again with whatever it wants to have written.
+    // Each actor is notified when writes stop, and again for each write that it submits.
     for lsn in [2, 3] {
         wait(Asker::Shard(0), |feedback| matches!(feedback, Feedback::ReadOnly));
         wait(Asker::Control, |feedback| matches!(feedback, Feedback::DiskFailed));
@@ -30,7 +30,7 @@ fn what_is_on_a_disk_that_takes_no_writes_is_still_read() {
     node.handle.end_reads();
     wait(Asker::Shard(0), |feedback| matches!(feedback, Feedback::DiskFailed));
     node.close();
-    // What sled could not write keeps its file open until the process ends.
+    // After a failed write, sled keeps its file open until the process exits.
     let (_guard, again) = directory();
     copy(&dir, &again);
     let node = open(&again);

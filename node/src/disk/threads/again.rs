@@ -1,4 +1,4 @@
-//! The thread that reads blocks again which the disk refused, while those that read first go on with others.
+//! The `anser-again` thread: retries block reads after I/O errors, so that the fetch threads are not blocked.
 
 use super::fetch::{Read, read};
 use crate::disk::jobs::FetchJob;
@@ -8,19 +8,19 @@ use anser_machine::Feedback;
 use anser_storage::store::StoreError;
 use std::time::{Duration, Instant};
 
-/// Most requests that are taken in at once.
+/// Maximum number of jobs dequeued at a time.
 const TAKEN_MAX: usize = 64;
 
-/// For how many times as long as the pauses it is tried: each attempt may take long itself.
+/// Retries end after this multiple of the total backoff, since each attempt may itself be slow.
 const PATIENCE: u32 = 2;
 
-/// A request that was refused.
+/// A failed read awaiting its next attempt.
 struct Refused {
     job: FetchJob,
-    /// When it is tried again, and what it waits after that.
+    /// The time of the next attempt.
     due: Instant,
     pauses: Box<dyn Iterator<Item = Duration>>,
-    /// From then on it is not tried any more.
+    /// The deadline for all attempts.
     ends: Instant,
 }
 
@@ -32,7 +32,7 @@ impl Refused {
         Refused { job, due, pauses: rests, ends }
     }
 
-    /// Reads again. What is to be tried once more.
+    /// Makes one attempt, and returns the read if it needs another.
     fn try_again(mut self, store: &Store) -> Result<Option<Refused>, StoreError> {
         if Instant::now() < self.ends {
             match read(store, &self.job)? {
@@ -46,7 +46,7 @@ impl Refused {
                 return Ok(Some(Refused { due: Instant::now() + pause, ..self }));
             }
         }
-        tracing::error!("a block of table {} still can't be read", self.job.table.0);
+        tracing::error!("a block of SSTable {} is still unreadable after retries", self.job.table.0);
         self.give_up(store);
         Ok(None)
     }
@@ -57,7 +57,7 @@ impl Refused {
     }
 }
 
-/// Reads until the queue is closed and empty.
+/// Runs until the queue is closed and empty.
 pub(super) fn run(store: &Store) {
     let mut waiting: Vec<Refused> = Vec::new();
     loop {

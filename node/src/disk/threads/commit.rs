@@ -1,4 +1,5 @@
-//! The commit thread: one group, one sync, one answer to each asker. What arrives meanwhile is the next group.
+//! The `anser-commit` thread: group commit. It writes the queued jobs as one group, syncs once and sends one
+//! reply per actor. Jobs that arrive meanwhile form the next group.
 
 mod pacing;
 
@@ -11,12 +12,12 @@ use pacing::{GROUP_BYTES, GROWN_JOBS, Load, backlog_pause};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Most jobs of one group.
+/// Maximum number of jobs in a group.
 const GROUP_JOBS_MAX: usize = 16_384;
 /// A smaller segment is not worth sealing early to reclaim its space.
 const RECLAIMED_SEGMENT_BYTES_MIN: u64 = 1 << 20;
 
-/// Where a slot of an asker is stored.
+/// The cell that stores an actor's slot.
 fn cell_of(asker: Asker, slot: SlotName) -> Cell {
     match asker {
         Asker::Shard(shard) => Cell::of(slot, shard),
@@ -24,14 +25,14 @@ fn cell_of(asker: Asker, slot: SlotName) -> Cell {
     }
 }
 
-/// The open segment of the log.
+/// The log segment being written.
 struct OpenSegment {
     tail: log::Tail,
-    /// Whether the one after it was asked for.
+    /// Whether preparation of the next segment was requested.
     asked: bool,
 }
 
-/// What is to become durable together.
+/// The writes that one sync makes durable, and their replies.
 #[derive(Default)]
 struct Group {
     content: Vec<u8>,
@@ -42,12 +43,12 @@ struct Group {
     saves: bool,
     reclaims: bool,
     stale: Vec<Stale>,
-    /// What the thread of the tables goes on with, in this order.
+    /// Jobs for the SSTable thread, queued in this order after the sync.
     for_tables: Vec<TableJob>,
     carried: Vec<u64>,
 }
 
-/// Commits until the queue is closed and empty, or the store stops.
+/// Runs until the queue is closed and empty, or writes stop.
 pub(super) fn run(store: &Store) {
     let mut open = None;
     let (mut pause, mut enough) = (Duration::ZERO, GROWN_JOBS);
@@ -79,7 +80,7 @@ pub(super) fn run(store: &Store) {
     }
 }
 
-/// Commits a group of the first jobs, and tells of how many bytes it was.
+/// Commits one group from the front of `jobs`, and returns its size in bytes.
 fn commit(
     store: &Store,
     open: &mut Option<OpenSegment>,
@@ -137,7 +138,7 @@ impl Group {
         match request {
             DiskRequest::Append(record) => {
                 let Asker::Shard(shard) = origin.0 else {
-                    return Err(StoreError::Failed("only shards have a log".into()));
+                    return Err(StoreError::Failed("only shards have a commit log".into()));
                 };
                 self.put(shard, record.lsn, &record.bytes);
                 self.records += 1;
@@ -158,7 +159,8 @@ impl Group {
             }
             DiskRequest::Recover => self.for_tables.push(TableJob::Recover { origin }),
             DiskRequest::DropTrees { trees, through, is_log_done } => {
-                // Positions that a crash took back would be written again, and be void: so that part of the log is synced before.
+                // Sync the log first. Otherwise LSNs lost in a crash would be reused, and the drop marker
+                // would cover the new records.
                 let trees = DroppedTrees { trees, through, is_log_done };
                 self.for_tables.push(TableJob::DropTrees { origin, trees });
             }
@@ -177,7 +179,7 @@ impl Group {
         *last = lsn.max(*last);
     }
 
-    /// After the sync: tells everybody.
+    /// Sends the replies and follow-up jobs. Call it after the sync.
     fn answer(mut self, store: &Store) -> Result<(), StoreError> {
         for (origin, through) in self.durable {
             self.answers.entry(origin).or_default().push(Feedback::Durable { through });
@@ -199,7 +201,8 @@ fn seal_early(store: &Store, open: &mut Option<OpenSegment>) -> Result<(), Store
     sealed.map_or(Ok(()), |sealed| store.seal_segment(sealed.tail.segment()))
 }
 
-/// Writes a group to the open segment, or to the next one if that is full; tells which, and how many pieces it has.
+/// Appends a group to the open segment, or to the next if that is full. Returns the segment and its piece
+/// count.
 fn write(store: &Store, open: &mut Option<OpenSegment>, group: &Group) -> Result<(u64, u64), StoreError> {
     let before = open.take_if(|open| open.tail.is_full() || store.is_outdated(open.tail.segment()));
     let OpenSegment { tail, asked } = match open {

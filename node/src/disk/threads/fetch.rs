@@ -1,4 +1,4 @@
-//! The threads that read blocks.
+//! The `anser-fetch-N` threads, which read SSTable blocks from the disk.
 
 use crate::disk::jobs::{FetchJob, Origin};
 use crate::disk::sled_trees::errors::guarded;
@@ -9,16 +9,16 @@ use anser_storage::store::StoreError;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Most requests that one thread takes at once, and answers together.
+/// Maximum number of jobs that a thread takes and answers together.
 const BATCH_MAX: usize = 16;
-/// After so long it hands over what it has: a slow disk must not hold up what is read by what is not.
+/// Completed reads are delivered after this long, so that slow reads in the same batch do not delay them.
 const ANSWERS_WITHIN: Duration = Duration::from_millis(1);
-/// After so many blocks at the latest a thread takes apart what sled has let go of for them.
+/// A thread collects sled's garbage once per this many blocks.
 const COLLECTS_AFTER: usize = 16;
 
 type Answers = BTreeMap<Origin, Vec<Feedback>>;
 
-/// Reads until the queue is closed and empty.
+/// Runs until the queue is closed and empty.
 pub(super) fn run(store: &Store, reader: usize) {
     store.port.fetch.pin_to_processor(reader);
     let mut read_since = 0;
@@ -28,7 +28,7 @@ pub(super) fn run(store: &Store, reader: usize) {
             let answer = match read(store, &job) {
                 Ok(Read::Done(answer)) => answer,
                 Ok(Read::Refused(what)) => {
-                    tracing::warn!("{what}: it is read again for a while");
+                    tracing::warn!("{what}; retrying");
                     store.port.again.push([job]);
                     continue;
                 }
@@ -55,16 +55,16 @@ fn hand_over(store: &Store, answers: &mut Answers) {
     }
 }
 
-/// What came of reading blocks.
+/// The outcome of a block read.
 pub(super) enum Read {
-    /// An answer.
+    /// The reply for the shard.
     Done(Feedback),
-    /// The disk refuses, for this reason. That may pass.
+    /// An I/O error that may be transient.
     Refused(String),
 }
 
-/// Reads blocks. Where that fails for another reason but damage and refusal, the store stops, or this look-up is refused if the disk takes
-/// no writes; what the store holds stays.
+/// Reads the blocks of `job`. An error other than corruption or `EIO` stops the store, or fails only this
+/// read if the disk is unwritable. No stored data is discarded.
 pub(super) fn read(store: &Store, job: &FetchJob) -> Result<Read, StoreError> {
     let ticket = job.ticket;
     let blocks = |trees: &SledTrees| {
@@ -80,14 +80,15 @@ pub(super) fn read(store: &Store, job: &FetchJob) -> Result<Read, StoreError> {
             Ok(Read::Done(Feedback::FetchFailed { ticket }))
         }
         Some(Err(error @ StoreError::Failed(_))) => {
-            // sled repeats a failed write's error for what it has moved since the last sync, and whoever wrote may not have told yet.
+            // sled repeats a failed write's error for blocks relocated since the last sync, and the writer
+            // may not have reported it yet.
             if store.port.takes_writes() {
                 store.write_failed(&error);
             }
             if store.port.has_failed() {
                 return Err(error);
             }
-            // First it must hear that nothing can be refilled: else it would give up the group for this.
+            // The shard must first learn that it cannot rebuild. Otherwise it would wipe the partition group.
             store.port.refuse(job.origin);
             Ok(Read::Done(Feedback::FetchFailed { ticket }))
         }

@@ -1,38 +1,37 @@
-//! Memtables that are in tables now.
+//! Frees flushed memtables on the SSTable thread instead of the shard's.
 //!
-//! Their shards let go of them when they hear of it. Whoever is the last to let go takes tens of thousands of entries apart, for
-//! milliseconds, and every read of the shard would wait for that: so the thread that wrote the tables holds them a little longer.
+//! Dropping tens of thousands of entries takes milliseconds, during which the shard could serve no reads. So
+//! the SSTable thread keeps a reference until the shard has released its own.
 
 use crate::disk::time_slice::TimeSlice;
 use anser_machine::Frozen;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How often it looks whether a shard has let go.
+/// The interval for checking whether a shard has released its reference.
 const LOOKS_EVERY: Duration = Duration::from_millis(10);
-/// For so long it waits for that: a shard that has stopped never does.
+/// The maximum time to hold a memtable, since a stopped shard never releases it.
 const HELD_MAX: Duration = Duration::from_secs(1);
-/// For so long another memtable waits for that, so that there is not one more of them in memory.
+/// The next flush waits this long for the release, to avoid an extra memtable in memory.
 const WAITS_MAX: Duration = Duration::from_millis(20);
-/// How often it looks meanwhile.
+/// The polling interval during that wait.
 const WAITS_EVERY: Duration = Duration::from_micros(500);
 
-/// See the module.
+/// Flushed memtables, each with the time of its flush.
 #[derive(Default)]
 pub(super) struct FlushedMemtables(Vec<(Instant, Arc<Frozen>)>);
 
 impl FlushedMemtables {
-    /// Takes one that is in tables.
     pub fn hold(&mut self, frozen: Arc<Frozen>) {
         self.0.push((Instant::now(), frozen));
     }
 
-    /// When to let go next, if there is anything to let go of.
+    /// The time until the next check, if any memtable is held.
     pub fn looks_within(&self) -> Option<Duration> {
         (!self.0.is_empty()).then_some(LOOKS_EVERY)
     }
 
-    /// Gives the shards a moment to let go, and takes apart what they let go of.
+    /// Waits briefly for the shards to release their references, and frees the released memtables.
     pub fn wait(&mut self) {
         let begun = Instant::now();
         self.let_go();
@@ -42,7 +41,7 @@ impl FlushedMemtables {
         }
     }
 
-    /// Takes apart what nobody else holds, and lets go of what has been held for long.
+    /// Frees the memtables that have no other reference, and releases those held for too long.
     pub fn let_go(&mut self) {
         let due = |(since, frozen): &mut (Instant, Arc<Frozen>)| {
             Arc::strong_count(frozen) == 1 || since.elapsed() >= HELD_MAX
@@ -63,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_hold_is_held_and_not_for_ever() {
+    fn memtable_is_held_until_released_or_timed_out() {
         let mut flushed = FlushedMemtables::default();
         assert_eq!(flushed.looks_within(), None);
         let frozen = Arc::new(Frozen::default());
@@ -73,7 +72,7 @@ mod tests {
         assert_eq!(
             (others.strong_count(), flushed.looks_within()),
             (2, Some(LOOKS_EVERY)),
-            "a shard reads it"
+            "a shard still holds it"
         );
         drop(frozen);
         flushed.let_go();
@@ -84,7 +83,7 @@ mod tests {
         assert_eq!(
             (Arc::strong_count(&kept), flushed.looks_within()),
             (1, None),
-            "whoever still holds it keeps it"
+            "the remaining owner keeps it"
         );
     }
 }

@@ -1,5 +1,4 @@
-//! A merge of tables under way: small parts of it, with rests between them as long as the compactor wants the disk to have
-//! for other things.
+//! Runs a compaction in small steps, with pauses that keep it to the duty cycle chosen by the compactor.
 
 use crate::disk::jobs::Origin;
 use crate::disk::store::{Store, listed};
@@ -8,14 +7,14 @@ use anser_storage::compaction::Merge;
 use anser_storage::store::{Part, StoreError, TableEntry, TreeName, TreeStore as _};
 use std::time::{Duration, Instant};
 
-/// Bytes of entries that are merged in one part.
+/// Bytes of entries compacted per step.
 const PART_BYTES: usize = 256 << 10;
-/// Bytes that are written between two looks at whether there is room for more.
+/// Bytes compacted between two checks of free disk space.
 const LOOK_BYTES: usize = 4 << 20;
-/// The longest rest.
+/// The longest pause between steps.
 const REST_MAX: Duration = Duration::from_millis(200);
 
-/// Tells a shard what a merge could not read of a group's tables. Any other error is the caller's.
+/// Reports corruption or an I/O error in a compaction's input to the shard. Returns any other error.
 fn tell_of(error: StoreError, store: &Store, shard: u32, group: Option<Group>) -> Result<(), StoreError> {
     let (what, news): (_, fn(Group) -> Feedback) = match error {
         StoreError::Damaged(what) => (what, |group| Feedback::GroupDamaged { group }),
@@ -27,20 +26,20 @@ fn tell_of(error: StoreError, store: &Store, shard: u32, group: Option<Group>) -
     Ok(())
 }
 
-/// See the module.
+/// A compaction in progress.
 pub(super) struct Merging {
     origin: Origin,
     shard: u32,
     merge: Merge,
     duty: u8,
-    /// Bytes since the last look at how much room there is.
+    /// Bytes compacted since the last check of free space.
     unlooked: usize,
-    /// When the next part is due.
+    /// The time of the next step.
     due: Instant,
 }
 
 impl Merging {
-    /// Begins a merge, if none is under way and its tables are there.
+    /// Starts a compaction, unless one is running or its inputs are gone.
     pub fn begin(
         under_way: &mut Option<Merging>,
         store: &Store,
@@ -74,18 +73,18 @@ impl Merging {
         Ok(())
     }
 
-    /// For how long it rests.
+    /// The time until the next step.
     pub fn rests_for(&self) -> Duration {
         self.due.saturating_duration_since(Instant::now())
     }
 
-    /// The next part, if it is time for it.
+    /// Runs the next step if it is due.
     pub fn go_on_if_due(under_way: &mut Option<Merging>, store: &Store) -> Result<(), StoreError> {
         let rests = under_way.as_ref().is_some_and(|merging| !merging.rests_for().is_zero());
         if rests { Ok(()) } else { Merging::go_on(under_way, store) }
     }
 
-    /// The next part of the merge under way; with the last one, its tables count.
+    /// Runs one step. The last step installs the output.
     pub fn go_on(under_way: &mut Option<Merging>, store: &Store) -> Result<(), StoreError> {
         let Some(mut merging) = under_way.take() else { return Ok(()) };
         let began = Instant::now();
@@ -101,7 +100,7 @@ impl Merging {
         if merging.unlooked >= LOOK_BYTES {
             merging.unlooked = 0;
             if !store.has_room_to_merge() {
-                tracing::warn!("a merge of tables is given up, since the disk is nearly full");
+                tracing::warn!("compaction aborted: the disk is nearly full");
                 return merging.give_up(store);
             }
         }
@@ -112,8 +111,8 @@ impl Merging {
         Ok(())
     }
 
-    /// The merge's share of the time beside a job that took so long: with job after job it would never come to an end, and
-    /// there would be more and more tables.
+    /// Gives the compaction its share of time after another job that took `took`. Otherwise a stream of jobs
+    /// would starve it, and SSTables would pile up.
     pub fn take_share(
         under_way: &mut Option<Merging>,
         store: &Store,
@@ -128,12 +127,12 @@ impl Merging {
         Ok(())
     }
 
-    /// Whether it merges tables of this group.
+    /// Whether it compacts this partition group.
     pub fn is_of(&self, shard: u32, group: Group) -> bool {
         self.merge.is_of(shard, group)
     }
 
-    /// Ends without having changed anything.
+    /// Aborts the compaction and drops its output.
     pub fn give_up(self, store: &Store) -> Result<(), StoreError> {
         for table in self.merge.written() {
             store.trees.drop_tree(TreeName::Table(table))?;
@@ -151,7 +150,7 @@ impl Merging {
         store.change_manifest(|manifest| manifest.replace(&removed, entries, clear_through))?;
         store.manifest().tell_dropped(&mut added);
         store.tables_added(&added);
-        // The shard hears of it before the tables go, so that it knows what to do when it finds one gone.
+        // Notify the shard before dropping the inputs, so that it can retry a read that finds one gone.
         store.port.tell_shard(self.shard, Feedback::TablesReplaced { removed: removed.clone(), added });
         store.drop_tables(&removed)?;
         store.measure();

@@ -16,7 +16,7 @@ const FRUITLESS_PASSES_MAX: u32 = 3;
 /// Segments that a database needs for cleaning, which writes before it releases anything. Smaller files are left alone.
 const WORKING_SEGMENTS: u64 = 4;
 
-/// See the module.
+/// The state of reclaiming across both databases.
 #[derive(Default)]
 pub(super) struct Reclaim {
     /// The databases still to be shrunk, the last one first.
@@ -64,7 +64,7 @@ impl Reclaim {
         !self.pending.is_empty()
     }
 
-    /// Works for a moment.
+    /// Performs a short step of the work.
     pub fn step(&mut self, store: &Store) -> Result<(), StoreError> {
         let Some(mut shrinking) = self.pending.pop() else { return Ok(()) };
         let database = store.trees.sled.database(shrinking.part);

@@ -1,5 +1,5 @@
-//! The thread that writes and merges tables, reads shards back, and looks after the log's segments. A merge is worked on
-//! in small parts, whenever nothing else is to be done.
+//! The `anser-tables` thread: flushes memtables, recovers shards and manages log segments. Between jobs it
+//! runs compaction and cleaning in small steps.
 
 use super::flushed_memtables::FlushedMemtables;
 use super::merging::Merging;
@@ -12,13 +12,13 @@ use anser_storage::store::{Part, StoreError, TreeStore as _, install, recovery};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Bytes of log records from which they are handed over while a shard is read back.
+/// Recovered log records are delivered in batches of about this size.
 const RECOVER_BYTES: usize = 1 << 20;
 /// Cleaning waits for this long after other work, which is more than the compactor pauses between two compactions. Cleaning in those pauses
 /// would delay each compaction, only to move data that the next ones drop.
 const CLEANING_DELAY: Duration = Duration::from_millis(250);
 
-/// Works until the queue is closed and empty, or the store stops.
+/// Runs until the queue is closed and empty, or writes stop.
 pub(super) fn run(store: &Store) {
     let mut under_way = UnderWay::default();
     while let Some(jobs) = next(store, &under_way) {
@@ -49,13 +49,13 @@ pub(super) fn run(store: &Store) {
     }
 }
 
-/// What takes longer than one job.
+/// Work that spans several jobs.
 #[derive(Default)]
 struct UnderWay {
-    /// The segment whose rest is being written again at the log's end.
+    /// The segment whose live records are being appended again.
     carrying: Option<u64>,
     merging: Option<Merging>,
-    /// Begins with each job: something may have been dropped.
+    /// Restarted by every job, since it may have dropped data.
     cleaning: Option<Cleaning>,
     reclaim: Reclaim,
     /// When the last job or compaction step ended.
@@ -70,7 +70,7 @@ impl UnderWay {
     }
 }
 
-/// The next job; none of them if it is time to go on with something else.
+/// Waits for the next job. Returns an empty batch when background work is due.
 fn next(store: &Store, under_way: &UnderWay) -> Option<Vec<TableJob>> {
     let cleans =
         (under_way.cleaning.is_some() || under_way.reclaim.is_active()).then(|| under_way.cleans_in());
@@ -81,7 +81,7 @@ fn next(store: &Store, under_way: &UnderWay) -> Option<Vec<TableJob>> {
     }
 }
 
-/// Clears some of the tables' file, if that is begun and of use.
+/// Runs one cleaning step on the SSTable database, if a pass is active and useful.
 fn clean(store: &Store, cleaning: &mut Option<Cleaning>) -> Result<(), StoreError> {
     if let Some(mut begun) = cleaning.take()
         && store.clean(&mut begun)?
@@ -121,7 +121,7 @@ fn carry_out(store: &Store, job: TableJob, under_way: &mut UnderWay) -> Result<(
     Ok(())
 }
 
-/// Writes a frozen memtable as a table, installs it, and drops the segments of the log that it makes needless.
+/// Writes a frozen memtable as SSTables, installs them, and drops the log segments that are no longer needed.
 fn flush(store: &Store, origin: Origin, frozen: &Arc<Frozen>, through: Lsn) -> Result<(), StoreError> {
     let Asker::Shard(shard) = origin.0 else {
         return Err(StoreError::Failed("only shards have tables".into()));
@@ -135,7 +135,7 @@ fn flush(store: &Store, origin: Origin, frozen: &Arc<Frozen>, through: Lsn) -> R
     Ok(())
 }
 
-/// Drops all tables of a group, and a merge of them.
+/// Drops all SSTables of a partition group, and aborts their compaction.
 fn wipe(
     store: &Store,
     origin: Origin,
@@ -155,7 +155,8 @@ fn wipe(
     Ok(())
 }
 
-/// Marks trees as dropped. A merge of their tables goes on: what it brings of them is void too.
+/// Writes a drop marker for Merkle trees. A running compaction continues, since the marker also covers its
+/// output.
 fn drop_trees(store: &Store, origin: Origin, dropped: DroppedTrees) -> Result<(), StoreError> {
     let Asker::Shard(shard) = origin.0 else {
         return Err(StoreError::Failed("only shards have hash trees".into()));
@@ -167,7 +168,8 @@ fn drop_trees(store: &Store, origin: Origin, dropped: DroppedTrees) -> Result<()
     Ok(())
 }
 
-/// Reads a shard back. All that it asked for before is synced, and its flushes are done.
+/// Sends a shard its SSTables and unflushed log records. Its earlier appends are synced and its flushes are
+/// complete.
 fn recover(store: &Store, origin: Origin) -> Result<(), StoreError> {
     let Asker::Shard(shard) = origin.0 else {
         return Err(StoreError::Failed("only shards are read back".into()));
@@ -192,7 +194,7 @@ fn recover(store: &Store, origin: Origin) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// If the log is too large: sends what its oldest segment still holds to the log's end.
+/// If the log is too large, has the live records of its oldest segment appended again.
 fn carry_oldest(store: &Store) -> Result<Option<u64>, StoreError> {
     let Some(segment) = store.segments().overdue(store.log_bytes_max) else { return Ok(None) };
     let manifest = store.manifest().clone();

@@ -1,7 +1,8 @@
-//! Which leaves the pieces of tables have, as far as they were read from. A piece's leaves don't change once it can be read.
+//! A cache of the leaves of each SSTable piece, filled on first read. A piece's leaves never change once it
+//! is readable.
 //!
-//! Bounded: from some number of leaves on no other piece is learnt until one is dropped, and what is in the others is left to sled.
-//! Letting go of one for the other would have a large store learn all the time.
+//! When the cache is full, no piece is added until one is dropped, and reads of the others go through sled.
+//! Eviction would make a large store thrash.
 
 use super::pages::Place;
 use crate::disk::sled_trees::pieces::Piece;
@@ -11,43 +12,43 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard, TryLockError};
 
-/// A leaf of a piece. In a table's trees it has one row.
+/// A sled leaf. In an SSTable's trees each holds one row.
 #[derive(Debug)]
 pub(super) struct Leaf {
-    /// The least row that it may have.
+    /// The lowest row number that the leaf can hold.
     least: u32,
     pub page: u32,
     pub offsets: ChunkOffsets,
 }
 
 impl Leaf {
-    /// One that has no key before this one.
+    /// `least` is the lower bound of the leaf's keys.
     pub fn new(least: &[u8], page: u64) -> Option<Leaf> {
         let mut number = [0; 4];
         number.iter_mut().zip(least).for_each(|(to, from)| *to = *from);
-        // A row's fillers have a byte more, and come after it.
+        // A row's filler keys are one byte longer, and sort after it.
         let least = u32::from_be_bytes(number).saturating_add(u32::from(least.len() > number.len()));
         Some(Leaf { least, page: u32::try_from(page).ok()?, offsets: ChunkOffsets::default() })
     }
 
-    /// The one of them that has a row, if any has.
+    /// Finds the leaf whose range includes `row`.
     pub fn of(leaves: &[Leaf], row: u32) -> Option<&Leaf> {
         leaves.get(leaves.partition_point(|leaf| leaf.least <= row).checked_sub(1)?)
     }
 }
 
-/// Where the chunks of a leaf's row begin, as it was read last. While that changes, parts of it may be of another place: whoever reads
-/// by them finds no chunk that is right.
+/// The offsets of the chunks in a leaf's row, as last read. A reader that races with an update may see mixed
+/// offsets, and then fails the chunk's checksum.
 #[derive(Debug, Default)]
 pub(super) struct ChunkOffsets {
-    /// The place that it is of; 0 if it is of none.
+    /// The file offset of the message to which the offsets apply; 0 if they are unset.
     of: AtomicU64,
-    /// From there; 0 where there is none.
+    /// Relative to the message; 0 for an absent chunk.
     begins: [AtomicU16; ROW_CHUNKS as usize],
 }
 
 impl ChunkOffsets {
-    /// A row lies so in the message at this place.
+    /// Records the offsets of `row`, which occupies `range` within the message at `place`.
     pub fn note(&self, place: Place, row: &[u8], lies: &Range<usize>) {
         self.forget();
         let mut found = begins(row).map(|begin| u16::try_from(lies.start + begin).unwrap_or_default());
@@ -55,12 +56,12 @@ impl ChunkOffsets {
         self.of.store(place.at, Relaxed);
     }
 
-    /// The row is to be read anew.
+    /// Invalidates the offsets.
     pub fn forget(&self) {
         self.of.store(0, Relaxed);
     }
 
-    /// Where in the file a chunk lies, with its length before it, and maybe something behind it.
+    /// The file range of a chunk, including its length prefix and possibly trailing bytes.
     pub fn find(&self, place: Place, within: usize) -> Option<Range<u64>> {
         let begin = |within: usize| {
             let begin = self.begins.get(within).map_or(0, |begin| begin.load(Relaxed));
@@ -73,27 +74,27 @@ impl ChunkOffsets {
 
 type Pieces = BTreeMap<Piece, Arc<[Leaf]>>;
 
-/// See the module.
+/// The leaves of the pieces read so far.
 #[derive(Debug)]
 pub(super) struct Leaves {
-    /// Those of each piece, in order; none if they could not be learnt.
+    /// Each piece's leaves in key order; empty if loading them failed.
     pieces: RwLock<Pieces>,
     count: AtomicUsize,
     max: usize,
 }
 
 impl Leaves {
-    /// With room for so many, and what the last piece has more.
+    /// The last piece added may exceed `max` leaves.
     pub fn new(max: usize) -> Leaves {
         Leaves { pieces: RwLock::default(), count: AtomicUsize::new(0), max }
     }
 
-    /// How many are known.
+    /// The number of cached leaves.
     pub fn count(&self) -> usize {
         self.count.load(Relaxed)
     }
 
-    /// Those of a piece; `learn` has them if they are not known and there is room.
+    /// Returns a piece's leaves. On a miss, calls `learn` unless the cache is full.
     pub fn get_or(&self, piece: Piece, learn: impl FnOnce() -> Option<Arc<[Leaf]>>) -> Option<Arc<[Leaf]>> {
         let known = self.pieces.read().unwrap_or_else(PoisonError::into_inner).get(&piece).cloned();
         if known.is_some() || self.count() >= self.max {
@@ -104,7 +105,7 @@ impl Leaves {
         Some(learnt)
     }
 
-    /// Those of a piece, if they are known, and without waiting for a lock.
+    /// Returns a piece's cached leaves, without waiting for the lock.
     pub fn get_at_once(&self, piece: Piece) -> Option<Arc<[Leaf]>> {
         match self.pieces.try_read() {
             Ok(pieces) => pieces.get(&piece).cloned(),
@@ -113,12 +114,12 @@ impl Leaves {
         }
     }
 
-    /// A piece is no more.
+    /// Removes a dropped piece.
     pub fn forget(&self, piece: Piece) {
         self.change(|pieces| drop(pieces.remove(&piece)));
     }
 
-    /// What could not be learnt may be tried again: not at each read, which would be slower for it.
+    /// Allows failed loads to be retried. Retrying on every read would slow reads down.
     pub fn try_again(&self) {
         let is_missing = |pieces: &Pieces| pieces.values().any(|leaves| leaves.is_empty());
         if is_missing(&self.pieces.read().unwrap_or_else(PoisonError::into_inner)) {
@@ -141,7 +142,7 @@ mod tests {
     use anser_storage::store::TreeName;
 
     #[test]
-    fn what_cant_be_learnt_is_not_tried_at_each_read() {
+    fn failed_load_is_not_retried_on_every_read() {
         let leaves = Leaves::new(2);
         let piece = |table| Piece::of(TreeName::Table(TableId(table)), &[0; 4]);
         let mut tried = 0;
@@ -155,7 +156,7 @@ mod tests {
         assert_eq!([get(1, None), get(1, Some(1))], [(Some(0), 1), (Some(0), 1)]);
         leaves.try_again();
         assert_eq!([get(1, Some(1)), get(2, Some(3))], [(Some(1), 2), (Some(3), 3)]);
-        assert_eq!(get(3, Some(1)), (None, 3), "there is no room");
+        assert_eq!(get(3, Some(1)), (None, 3), "the cache is full");
         leaves.forget(piece(2));
         assert_eq!(get(3, Some(1)), (Some(1), 4));
     }

@@ -1,42 +1,43 @@
-//! What sled 0.34.7 writes into its file, as far as it takes to find a page there. Total: bytes that are something else give nothing.
+//! A parser for the parts of sled 0.34.7's file format that are needed to locate a page. Invalid input yields
+//! `None`.
 //!
-//! A message: CRC-32 (4 bytes), kind (1 byte), length of its content, number of its segment, page (sled's own varints each), content.
-//! The content of a page is a node (a leaf or a part of an index), or one key and value that were put into a leaf after it.
+//! A message consists of a CRC-32 (4 bytes), a kind (1 byte), three sled varints (content length, segment
+//! number, page ID) and the content. The content is a leaf, an index node, or a single key and value inserted
+//! into a leaf.
 
 use std::ops::Range;
 
-/// Most bytes of what comes before a message's content.
 pub(super) const HEADER_BYTES_MAX: usize = 32;
 
-/// What a message does.
+/// The effect of a message on its page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// It has all of a page.
+    /// Replaces the page.
     Whole,
-    /// It changes a page.
+    /// Applies a delta to the page.
     Change,
-    /// A page is no more, or lies elsewhere.
+    /// Frees the page, or moves it to a blob.
     Gone,
-    /// It says nothing of pages.
+    /// Affects no page.
     Other,
-    /// Nothing follows in its segment.
+    /// Ends the segment.
     Last,
 }
 
-/// What comes before a message's content.
+/// The header of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub kind: Kind,
-    /// Which segment of the log it is in.
+    /// The log segment that contains the message.
     pub segment: u64,
     pub page: u64,
-    /// Bytes before its content.
+    /// The size of the header.
     pub before: usize,
-    /// Bytes of all of it.
+    /// The size of the header and content.
     pub length: usize,
 }
 
-/// Reads on from where it stands.
+/// Reads sled's encodings from a byte slice.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor<'a>(pub &'a [u8]);
 
@@ -53,7 +54,8 @@ impl<'a> Cursor<'a> {
         Some(*byte)
     }
 
-    /// sled's own: one byte up to 240, two up to 2,287, three up to 67,823, else so many as the first one tells.
+    /// Reads a sled varint: one byte up to 240, two up to 2,287, three up to 67,823; otherwise the first byte
+    /// gives the length.
     pub fn varint(&mut self) -> Option<u64> {
         let first = self.byte()?;
         Some(match first {
@@ -71,7 +73,7 @@ impl<'a> Cursor<'a> {
         usize::try_from(self.varint()?).ok()
     }
 
-    /// Bytes with their count before them.
+    /// Reads a length-prefixed byte string.
     pub fn counted(&mut self) -> Option<&'a [u8]> {
         let length = self.length()?;
         self.take(length)
@@ -79,12 +81,12 @@ impl<'a> Cursor<'a> {
 }
 
 impl Header {
-    /// Reads the beginning of a message.
+    /// Parses the header at the start of `message`.
     pub fn read(message: &[u8]) -> Option<Header> {
         let mut cursor = Cursor(message);
         cursor.take(4)?;
         let kind = match cursor.byte()? {
-            // Whole: what names the trees, and a node. A value in a file of its own is not looked for.
+            // 6 is the page of tree names, and 8 a node. Values stored in blobs are not tracked.
             6 | 8 => Kind::Whole,
             10 => Kind::Change,
             4 | 7 | 9 | 11 => Kind::Gone,
@@ -98,13 +100,13 @@ impl Header {
     }
 }
 
-/// The content of a message that is all of a page or changes it.
+/// The kind and content of a message.
 fn content(message: &[u8]) -> Option<(Kind, Cursor<'_>)> {
     let header = Header::read(message)?;
     Some((header.kind, Cursor(message.get(header.before..header.length)?)))
 }
 
-/// The page at which a tree begins, by the message that names all trees.
+/// Finds a tree's root page in the message that lists all trees.
 pub(super) fn root(message: &[u8], tree: &[u8]) -> Option<u64> {
     let (_, mut trees) = content(message)?;
     loop {
@@ -115,9 +117,9 @@ pub(super) fn root(message: &[u8], tree: &[u8]) -> Option<u64> {
     }
 }
 
-/// A node's keys, and what follows them.
+/// The keys of a B-tree node, and the unparsed values after them.
 struct Node<'a> {
-    /// What its keys leave out, since all begin with it.
+    /// The common prefix, which is omitted from the keys.
     prefix: &'a [u8],
     is_leaf: bool,
     keys: Vec<&'a [u8]>,
@@ -125,14 +127,14 @@ struct Node<'a> {
 }
 
 fn node(mut cursor: Cursor<'_>) -> Option<Node<'_>> {
-    // The next node, and one that is being merged.
+    // Skip the next node and the child being merged.
     cursor.varint()?;
     cursor.varint()?;
     cursor.byte()?;
     let prefix = usize::from(cursor.byte()?);
     let (least, _) = (cursor.counted()?, cursor.counted()?);
     let (kind, count) = (cursor.byte()?, cursor.length()?);
-    // Each key takes a byte at least.
+    // Each key takes at least one byte.
     let mut keys = Vec::with_capacity(count.min(cursor.0.len()));
     for _ in 0..count {
         keys.push(cursor.counted()?);
@@ -140,19 +142,19 @@ fn node(mut cursor: Cursor<'_>) -> Option<Node<'_>> {
     Some(Node { prefix: least.get(..prefix)?, is_leaf: kind == 0, keys, rest: cursor })
 }
 
-/// The pages below a part of an index, each with the least key that it may have. None if it is a leaf.
+/// The children of an index node, each with its lowest key. Returns `None` for a leaf.
 pub(super) fn below(message: &[u8]) -> Option<Vec<(Vec<u8>, u64)>> {
     let (Kind::Whole, cursor) = content(message)? else { return None };
     let Node { prefix, is_leaf: false, keys, mut rest } = node(cursor)? else { return None };
     keys.into_iter().map(|key| Some(([prefix, key].concat(), rest.varint()?))).collect()
 }
 
-/// Where in a message of a leaf the value of a key lies.
+/// The byte range of `key`'s value within a leaf's message.
 pub(super) fn value(message: &[u8], key: &[u8]) -> Option<Range<usize>> {
     let (kind, mut cursor) = content(message)?;
     let end = Header::read(message)?.length;
     if kind == Kind::Change {
-        // A put. Its key lacks what all keys of the leaf begin with.
+        // An insert, whose key omits the leaf's common prefix.
         let is_of_key = cursor.byte()? == 0 && key.ends_with(cursor.counted()?);
         is_of_key.then_some(())?;
     } else {
@@ -174,23 +176,23 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// A message of page 5 in segment 3.
+    /// Builds a message for page 5 in segment 3.
     fn message(kind: u8, content: &[u8]) -> Vec<u8> {
         let length = u8::try_from(content.len()).unwrap();
         [&[1, 2, 3, 4, kind, length, 3, 5], content].concat()
     }
 
     #[test]
-    fn messages_are_read_as_sled_writes_them() {
+    fn parses_sleds_message_format() {
         let leaf = message(8, b"\0\0\0\x02\x04abcd\0\0\x02\x02cd\x02ce\x03one\x04more, and what is behind");
         let header = Header { kind: Kind::Whole, segment: 3, page: 5, before: 8, length: leaf.len() };
         assert_eq!(Header::read(&leaf), Some(header));
         assert_eq!(value(&leaf, b"abce").map(|lies| &leaf[lies]), Some(&b"more"[..]));
         assert_eq!(value(&leaf, b"abcf"), None);
-        assert_eq!(below(&leaf), None, "there is nothing below a leaf");
+        assert_eq!(below(&leaf), None, "a leaf has no children");
         let put = message(10, b"\0\x02ce\x04more");
         assert_eq!(value(&put, b"abce").map(|lies| &put[lies]), Some(&b"more"[..]));
-        assert_eq!(value(&put, b"abcd"), None, "another key was put");
+        assert_eq!(value(&put, b"abcd"), None, "another key was inserted");
         let index = message(8, b"\0\0\0\x01\x01a\0\x01\x02\0\x01b\x07\xf1\x02");
         assert_eq!(below(&index), Some(vec![(b"a".to_vec(), 7), (b"ab".to_vec(), 242)]));
         let names = message(6, b"\x05sst/6\x07\x05sst/7\xf9\x01\x02");
@@ -199,7 +201,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_give_something_or_nothing(
+        fn parsing_arbitrary_bytes_does_not_panic(
             kind in 0..13_u8,
             content in prop::collection::vec(prop_oneof![4 => 0..6_u8, 1 => any::<u8>()], 0..200),
             cut in 0..200_usize,

@@ -1,4 +1,5 @@
-//! Where each page of a sled database lies in its file: as its snapshot tells, and then the log, which is followed.
+//! The file offset of each page of a sled database, loaded from sled's snapshot and updated by following its
+//! log.
 
 use super::message::{Cursor, HEADER_BYTES_MAX, Header, Kind};
 use std::collections::BTreeMap;
@@ -7,20 +8,20 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError, RwLock, TryLockError};
 
-/// A segment begins with so many bytes that are no message.
+/// The size of the header that precedes a segment's messages.
 const SEGMENT_HEADER_BYTES: u64 = 20;
-/// What is read of the log at a time. What is long is passed over.
+/// Buffer size for scanning the log. The content of longer messages is skipped.
 const READ_BYTES: usize = 4 << 10;
-/// sled numbers pages without gaps. A number so far beyond all others is none.
+/// sled numbers pages without gaps, so an ID this far beyond all others is invalid.
 const AHEAD_MAX: usize = 1 << 16;
-/// How a place is packed: the length in the lowest bits, all of them if it is longer.
+/// A packed location stores the length in this many low bits, saturating.
 const LENGTH_BITS: u32 = 16;
 
-/// Where the largest message of a page lies.
+/// The location of a page's largest message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub at: u64,
-    /// Its bytes; none if they are too many to be noted.
+    /// The message size, or `None` if it is too large to record.
     pub length: Option<usize>,
 }
 
@@ -38,47 +39,47 @@ impl Place {
     }
 }
 
-/// See the module.
+/// A table from page ID to file location.
 #[derive(Debug)]
 pub(super) struct Pages {
-    /// By number, packed; 0 where there is none.
+    /// Packed locations by page ID; 0 if unknown.
     places: RwLock<Vec<AtomicU64>>,
-    /// Pages with greater numbers are not noted.
+    /// Pages from this ID on are not tracked.
     max: usize,
-    /// The place in the log up to which it is followed.
+    /// The log position up to which the table is current.
     followed: Mutex<u64>,
 }
 
 impl Pages {
-    /// None yet, of a database that has written nothing.
+    /// An empty table, for a database that has written nothing.
     pub fn new(max: usize) -> Pages {
         Pages { places: RwLock::default(), max, followed: Mutex::new(0) }
     }
 
-    /// Those of a snapshot. Without one that can be read, none are known, ever.
+    /// Loads the table from a snapshot. If that cannot be parsed, the table stays empty for good.
     pub fn of_snapshot(snapshot: &[u8], max: usize) -> Pages {
         let none = || Pages { followed: Mutex::new(u64::MAX), ..Pages::new(max) };
         Pages::read(snapshot, max).unwrap_or_else(none)
     }
 
     fn read(snapshot: &[u8], max: usize) -> Option<Pages> {
-        // Its length and checksum come last.
+        // The snapshot ends with its length and checksum.
         let mut cursor = Cursor(snapshot.get(..snapshot.len().checked_sub(12)?)?);
         let followed = u64::from_le_bytes(*cursor.take(8)?.first_chunk()?).saturating_sub(1);
-        // The segment that it ends in.
+        // Skip the active segment.
         cursor.varint()?;
         let mut places = Vec::new();
         while !cursor.0.is_empty() && places.len() < max {
             let (parts, mut largest) = (cursor.byte()?, None);
             for _ in 0..parts.max(1) {
-                // Its place in the log, that in the file, and whether it is in a file of its own.
+                // Log position, blob flag and file offset.
                 cursor.take(8)?;
                 let is_apart = cursor.byte()? != 0;
                 let at = cursor.varint()?;
                 if is_apart {
                     cursor.take(8)?;
                 }
-                // None are told of a free page.
+                // A free page has no length.
                 if parts > 0 {
                     let length = cursor.length()?;
                     largest = largest.max((!is_apart).then_some((length, at)));
@@ -89,7 +90,7 @@ impl Pages {
         Some(Pages { places: RwLock::new(places), max, followed: Mutex::new(followed) })
     }
 
-    /// Where a page lies, unless that is being changed.
+    /// Returns a page's location, or `None` if it is unknown or the table is being resized.
     pub fn get(&self, page: u64) -> Option<Place> {
         let places = match self.places.try_read() {
             Ok(places) => places,
@@ -99,8 +100,9 @@ impl Pages {
         Place::unpack(places.get(usize::try_from(page).ok()?)?.load(Relaxed))
     }
 
-    /// Follows the log on, through what is `stable`, if that is so many bytes more. `segments` has where in the file each segment lies
-    /// that is in use, by its place in the log, from where it is followed. Whether there was something to follow.
+    /// Applies the log up to position `stable`, if that is at least `more` bytes ahead, and returns whether
+    /// it did. `segments` maps the log position of each segment in use, from the given position on, to its
+    /// file offset.
     pub fn follow(
         &self,
         file: &File,
@@ -116,7 +118,7 @@ impl Pages {
         for (begins, lies) in segments(from) {
             let Ok(begins) = u64::try_from(begins) else { continue };
             if begins > stable {
-                // The one before it isn't written through yet.
+                // The preceding segment is not completely written yet.
                 break;
             }
             let from = followed.saturating_sub(begins).max(SEGMENT_HEADER_BYTES);
@@ -127,7 +129,7 @@ impl Pages {
         true
     }
 
-    /// The same within a segment; to where.
+    /// Applies the messages in one segment, and returns the offset reached.
     fn follow_segment(&self, file: &File, lies: u64, within: std::ops::Range<u64>, number: u64) -> u64 {
         let mut buffer = [0; READ_BYTES];
         let mut at = within.start;
@@ -166,7 +168,7 @@ impl Pages {
             drop(places);
             let mut places = self.places.write().unwrap_or_else(PoisonError::into_inner);
             if page >= places.capacity() {
-                // Not twice as many.
+                // Avoid doubling the capacity.
                 let more = page + AHEAD_MAX - places.len();
                 places.reserve_exact(more);
             }

@@ -1,45 +1,46 @@
-//! Clearing half-empty segments where room is short: sled does that only as it writes, so something is written for it.
+//! Makes sled reclaim half-empty segments when disk space is low. sled cleans only during writes, so this
+//! writes filler data.
 
 use super::{Database, write_past_damage};
 use anser_storage::store::StoreError;
 use std::time::{Duration, Instant};
 
-/// The tree that is written to only to have sled clear segments. No name of the store's, so that it is nobody's.
+/// The tree that receives the filler writes. Its name is not a valid `TreeName`, so the store ignores it.
 const CLEANING_TREE: &str = "tidy";
-/// With so many small writes to it, sled moves one leaf out of a segment that is half empty.
+/// Small writes needed for sled to relocate one leaf from a half-empty segment.
 const LEAF_WRITES: usize = 11;
-/// Leaves that are moved between two looks at how much that was.
+/// Leaves relocated between two progress checks.
 const CLEANING_LEAVES: usize = 64;
-/// The small writes come to less themselves.
+/// A batch that writes less than this has relocated nothing; its small writes account for the bytes.
 const CLEANING_BYTES: u64 = 128 << 10;
-/// Bytes of a large one.
+/// The size of a large filler value.
 const FILLER_BYTES: usize = 16 << 10;
 /// A thorough pass is this many times as long.
 const THOROUGH_TIMES: usize = 8;
-/// For so long at a time.
+/// The time limit of one [`Database::clean`] call.
 const CLEANING_WITHIN: Duration = Duration::from_millis(200);
 
-/// How far the clearing of half-empty segments is.
+/// The progress of cleaning a database.
 #[derive(Debug)]
 pub(in crate::disk) struct Cleaning {
-    /// Bytes that it may still write: a file that is well filled can be moved about for ever.
+    /// The remaining write budget. A well-filled file could otherwise be rearranged endlessly.
     left_bytes: u64,
-    /// How often in a row there was nothing to move.
+    /// Consecutive batches that relocated nothing.
     quiet: usize,
     /// The count of `quiet` that ends a pass.
     quiet_max: usize,
-    /// Writes that were made for it.
+    /// The number of filler writes so far.
     writes: u64,
 }
 
 impl Database {
-    /// Has sled clear segments that are half empty, for a moment. It does so only as it writes, and gives free what is cleared or
-    /// dropped once the segment that it writes to is full. Whether there may be more to clear; if not, a further call
-    /// starts another pass within the same budget.
+    /// Has sled clean half-empty segments for a short time. A pass ends by filling the current segment,
+    /// because sled frees emptied segments only then. Returns whether the pass continues; if not, a further
+    /// call starts another pass within the same budget.
     pub fn clean(&self, cleaning: &mut Cleaning) -> Result<bool, StoreError> {
         let tree = self.write(|| write_past_damage(|| self.db.open_tree(CLEANING_TREE)))?;
         let mut writes = cleaning.writes;
-        // Another value each time: sled does nothing for one that is there.
+        // Vary the value, since sled skips a write that changes nothing.
         let mut put = |bytes: usize| {
             writes += 1;
             let value: Vec<u8> = writes.to_le_bytes().into_iter().cycle().take(bytes).collect();
@@ -66,14 +67,15 @@ impl Database {
         Ok(true)
     }
 
-    /// The clearing of what was dropped lately.
+    /// Starts a cleaning pass, to reclaim recently dropped data.
     pub fn cleaning(&self) -> Cleaning {
-        // Of a table that is being taken apart, leaves may be listed that are gone: so many in a row.
+        // A dropped SSTable can leave this many consecutive batches of leaves that no longer exist.
         let quiet_max = (self.segment_bytes / FILLER_BYTES / CLEANING_LEAVES).max(2);
         Cleaning { left_bytes: self.bytes_on_disk(), quiet: 0, quiet_max, writes: 0 }
     }
 
-    /// The same with longer passes, so that the end of the file is emptied too and the file can shrink.
+    /// Like [`Database::cleaning`] with longer passes, so that the end of the file is emptied too and the
+    /// file can shrink.
     pub fn thorough_cleaning(&self) -> Cleaning {
         let cleaning = self.cleaning();
         Cleaning { quiet_max: cleaning.quiet_max * THOROUGH_TIMES, ..cleaning }
@@ -88,8 +90,8 @@ mod tests {
     use anser_storage::store::TreeName;
 
     #[test]
-    fn half_empty_segments_are_cleared_without_any_other_write() {
-        /// Values of 4 KiB, of which every fourth stays.
+    fn half_empty_segments_are_cleaned_without_other_writes() {
+        /// Values of 4 KiB, of which every fourth is kept.
         const VALUES: u32 = 1024;
         let directory = tempfile::tempdir().unwrap();
         let database = Database::open(directory.path(), 256 << 10, 1 << 20).unwrap();

@@ -1,18 +1,18 @@
-//! The threads that sled writes with. It has seven, and each write wakes all of them, though one does it: a tenth of what a put
-//! costs. So most of them are kept from its queue for as long as the process lives.
+//! Parks surplus sled I/O threads for the life of the process. sled has seven, and every write wakes all of
+//! them although only one does the work, which costs a tenth of a put's CPU time.
 //!
-//! sled tells on such a thread that a task is done. Whoever is told there and never returns has the thread for good.
+//! sled calls a task's waker on the I/O thread, so a waker that never returns captures that thread.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Once};
 use std::task::{Context, Wake, Waker};
 
-/// How many are kept. That leaves two for the tables, one for the log, and one to shorten their files.
+/// Threads to park. That leaves two for SSTables, one for the log and one for truncating files.
 const KEPT: usize = 3;
-/// A task may be done before anybody can ask to be told of it.
+/// A task may complete before its waker is registered.
 const TRIES_MAX: usize = 100;
-/// How the names of sled's threads begin.
+/// The name prefix of sled's I/O threads.
 const NAMED: &str = "sled-io";
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
@@ -31,7 +31,7 @@ impl Wake for Keeper {
     }
 }
 
-/// Sees to it, once a process. This database was just opened, so that a flush has nothing to do.
+/// Parks the surplus threads, once per process. `db` must be freshly opened, so that a flush is a no-op.
 pub(super) fn park_needless(db: &sled::Db) {
     static DONE: Once = Once::new();
     DONE.call_once(|| {
@@ -48,7 +48,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     #[test]
-    fn some_of_sleds_threads_are_kept_and_the_others_write() {
+    fn writes_continue_with_surplus_threads_parked() {
         let dir = tempfile::tempdir().unwrap();
         let db = sled::open(dir.path()).unwrap();
         (0..3).for_each(|_| park_needless(&db));

@@ -1,45 +1,47 @@
-//! When the next group is committed.
+//! Decides how long the commit thread waits to batch more appends.
 //!
-//! A sync costs the same processor time however much it makes durable, here and in all who are woken by it. So under load,
-//! and only then, a group is let grow until it is large, or everybody who writes waits for it, or for about as long as some syncs take.
-//! It pays also for latency: many small syncs hold each other up, and then the slowest puts take three times as long.
+//! A sync costs the same CPU time, here and in the threads it wakes, for any group size. So under load, and
+//! only then, the thread waits until the group is large, all writers have joined it, or the time of several
+//! syncs has passed. This also helps latency: many small syncs delay each other, which triples the slowest
+//! puts.
 
 use std::time::Duration;
 
-/// Bytes of records from which a group is closed.
+/// A group is closed once its records reach this size.
 pub(super) const GROUP_BYTES: usize = 4 << 20;
-/// A group of fewer jobs is no load: who asked waits for the answer. (How many submits it came by tells less: a shard hands over
-/// in one what dozens of clients asked for.)
+/// Fewer jobs than this indicate a single writer waiting for its reply. Counting submits would not work,
+/// since a shard batches the requests of dozens of clients into one.
 const LOAD_JOBS_MIN: usize = 2;
-/// A group of so many jobs is large enough to be written at once.
+/// A group of this many jobs is committed without further waiting.
 pub(super) const GROWN_JOBS: usize = 64;
-/// Where nearly as many are expected, it is worth to wait for them.
+/// If at least this many jobs are expected, it pays to wait for a full batch.
 const NEARLY_GROWN_JOBS: usize = GROWN_JOBS / 4 * 3;
-/// The same where more than twice as many are expected: with 1,024 at once a put costs a fifth less.
+/// The target if more than two batches are expected. With 1,024 concurrent puts it saves a fifth of the CPU
+/// time.
 const GROWN_JOBS_MAX: usize = 192;
-/// After a group of so many bytes the next one needs no growth to be large.
+/// After a group of this size, the next is large enough without waiting.
 const GROWN_BYTES: usize = GROUP_BYTES / 4;
-/// For how many times as long as the last one took a group is let grow. With four of them 64 who write wait for a group of 35, and a
-/// fifth fewer puts are done.
+/// The wait limit, as a multiple of the last commit's duration. With 4, 64 writers form groups of only 35 and
+/// throughput falls by a fifth.
 const GROWTH_SYNCS: u32 = 10;
-/// The same after a group of fewer than [`MANY_JOBS`]: those may not write again at once, and the next one waits in vain then.
+/// The multiple after a group of fewer than [`MANY_JOBS`], whose writers may not write again soon.
 const GROWTH_SYNCS_OF_FEW: u32 = 5;
 const MANY_JOBS: usize = 8;
-/// Longest that a group is let grow.
+/// The absolute wait limit.
 const GROWTH_MAX: Duration = Duration::from_millis(4);
 
-/// For how long a commit rests for each job that waits to become a table, and at most.
+/// The backpressure pause per job queued for the SSTable thread, and its maximum.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(5);
 const BACKLOG_PAUSE_MAX: Duration = Duration::from_millis(20);
 
-/// What was committed last.
+/// The size of the previous commit.
 pub(super) struct Load {
     pub jobs: usize,
     pub bytes: usize,
 }
 
 impl Load {
-    /// How long the next group is let grow, after this one took so long.
+    /// The wait limit for the next group, given that this one took `took`.
     pub fn growth(&self, took: Duration) -> Duration {
         let syncs = match self.jobs {
             jobs if jobs < LOAD_JOBS_MIN || self.bytes >= GROWN_BYTES => 0,
@@ -49,9 +51,9 @@ impl Load {
         took.saturating_mul(syncs).min(GROWTH_MAX)
     }
 
-    /// From how many jobs on the next group is closed, where so many have come since this one was. Whoever waited for this one mostly
-    /// writes again at once, and more than these and the new ones are not to be expected. But a node that is behind the others expects
-    /// some twice: they have written again already.
+    /// The number of jobs that ends the wait, given that `since` jobs arrived during this commit. Most
+    /// writers write again immediately, so their number plus the new arrivals is the most to expect. A node
+    /// that lags behind its peers counts some writers twice, since they have already written again.
     pub fn grown(&self, since: usize) -> usize {
         match self.jobs.saturating_add(since) {
             expected @ ..NEARLY_GROWN_JOBS => expected,
@@ -61,8 +63,8 @@ impl Load {
     }
 }
 
-/// For how long commits rest while so many jobs wait for the thread that writes tables. Writers are slowed so before their
-/// memtables are full and they are refused.
+/// The pause before a commit while `jobs` jobs await the SSTable thread. It slows writers down before their
+/// memtables fill up and writes are refused.
 pub(super) fn backlog_pause(jobs: usize) -> Duration {
     BACKLOG_PAUSE.saturating_mul(u32::try_from(jobs).unwrap_or(u32::MAX)).min(BACKLOG_PAUSE_MAX)
 }
@@ -72,14 +74,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backlog_of_tables_slows_commits_down_but_never_stops_them() {
+    fn flush_backlog_slows_commits_but_never_stops_them() {
         assert_eq!(backlog_pause(0), Duration::ZERO);
         assert!(backlog_pause(1) < backlog_pause(2));
         assert_eq!(backlog_pause(usize::MAX), BACKLOG_PAUSE_MAX);
     }
 
     #[test]
-    fn a_group_is_closed_once_all_who_write_wait_for_it() {
+    fn wait_ends_once_all_expected_writers_have_joined() {
         let grown = |jobs, since| Load { jobs, bytes: 0 }.grown(since);
         assert_eq!([grown(2, 0), grown(16, 4), grown(40, 7)], [2, 20, 47]);
         assert_eq!([grown(40, 8), grown(64, 0), grown(64, 64)], [GROWN_JOBS; 3]);
@@ -90,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_grow_under_load_only_and_not_for_long() {
+    fn commits_wait_only_under_load_and_briefly() {
         let us = Duration::from_micros;
         let table = [
             ((1, 100), us(200), us(0)),
@@ -99,7 +101,7 @@ mod tests {
             ((8, 100), us(200), us(2_000)),
             ((500, 100), us(200), us(2_000)),
             ((9, 100), us(90_000), GROWTH_MAX),
-            // Few, and large.
+            // Few jobs, but large ones.
             ((9, GROWN_BYTES), us(200), us(0)),
         ];
         for ((jobs, bytes), took, expected) in table {
