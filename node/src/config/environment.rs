@@ -1,34 +1,31 @@
-//! Variables of the environment: settings, mistakes for settings, and what other tools set.
+//! Classifies environment variables as settings, likely typos of settings, or unrelated.
 //!
-//! Kubernetes and Docker set variables for each service, and those of services called `anser` or `anser-node` begin as the settings do.
+//! Kubernetes and Docker set variables for every service. Those of a service named `anser` or `anser-node`
+//! have the same prefix as settings.
 
 use super::raw::SETTINGS;
 
-/// How the names of all settings begin.
 const PREFIX: &str = "ANSER_";
-/// The client's own.
+/// Variables with the prefix that only clients read.
 const OF_CLIENTS: [&str; 1] = ["ANSER_PROFILE"];
-/// Protocols of services, as their variables have them.
+/// The protocol names that appear in service variables.
 const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
 
-/// What a variable is to a node.
+/// The meaning of an environment variable to a node.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Variable {
-    /// Nothing.
+    /// Unrelated to the node.
     Foreign,
-    /// A setting, if there is such a key.
+    /// A setting of a known section. The key is validated later.
     Setting {
-        /// Its section.
         section: String,
-        /// Its key.
         key: String,
     },
-    /// It begins as settings do, and no section is called so; this is to be said.
+    /// Has the prefix but no known section. Holds the warning to log.
     Stray(String),
 }
 
 impl Variable {
-    /// Tells what a variable is.
     pub(super) fn of(name: &str, value: &str) -> Variable {
         let Some(rest) = name.strip_prefix(PREFIX) else { return Variable::Foreign };
         if OF_CLIENTS.contains(&name) || is_of_service(rest, value) {
@@ -44,16 +41,16 @@ impl Variable {
     }
 }
 
-/// What is said of a variable that is no setting, with the one that may be meant: one of the same key.
+/// The warning for an unknown variable. It suggests a setting with the same key, if there is one.
 fn stray(name: &str, rest: &str) -> String {
     let is_meant =
         |key: &&str| rest.strip_suffix(*key).is_some_and(|before| before.is_empty() || before.ends_with('_'));
     let meant =
         SETTINGS.iter().find_map(|(section, keys)| Some((section, keys.iter().find(|key| is_meant(key))?)));
     let meant = meant.map_or_else(String::new, |(section, key)| {
-        format!("; {PREFIX}{}_{} is one", section.to_ascii_uppercase(), key.to_ascii_uppercase())
+        format!("; did you mean {PREFIX}{}_{}?", section.to_ascii_uppercase(), key.to_ascii_uppercase())
     });
-    format!("the variable {name} is no setting, and is ignored{meant}")
+    format!("environment variable {name} is not a setting and is ignored{meant}")
 }
 
 /// Whether Kubernetes or Docker sets such a variable for a service or a linked container.
@@ -82,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_set_for_services_is_no_setting() {
+    fn service_variables_are_not_settings() {
         for service in ["ANSER", "ANSER_NODE", "ANSER_LISTEN_QUIC", "ANSER_0"] {
             for (name, value) in [
                 ("SERVICE_HOST", "10.0.0.1"),
@@ -108,19 +105,19 @@ mod tests {
     }
 
     #[test]
-    fn settings_and_mistakes_for_settings_are_taken_for_what_they_are() {
+    fn settings_and_typos_are_recognized() {
         let setting =
             |section: &str, key: &str| Variable::Setting { section: section.to_owned(), key: key.to_owned() };
         assert_eq!(Variable::of("ANSER_NODE_NAME", "n1"), setting("node", "name"));
         assert_eq!(
             Variable::of("ANSER_LISTEN_PORT", "7400"),
             setting("listen", "port"),
-            "a mistake to be told"
+            "an unknown key is reported later"
         );
         for (name, meant) in [
-            ("ANSER_LIMIT_MEMORY", "ANSER_LIMITS_MEMORY is one"),
-            ("ANSER_DATA_DIR", "ANSER_NODE_DATA_DIR is one"),
-            ("ANSER_MEMORY", "ANSER_LIMITS_MEMORY is one"),
+            ("ANSER_LIMIT_MEMORY", "did you mean ANSER_LIMITS_MEMORY?"),
+            ("ANSER_DATA_DIR", "did you mean ANSER_NODE_DATA_DIR?"),
+            ("ANSER_MEMORY", "did you mean ANSER_LIMITS_MEMORY?"),
             ("ANSER_VERSION", "is ignored"),
         ] {
             let Variable::Stray(said) = Variable::of(name, "1") else { panic!("{name}") };

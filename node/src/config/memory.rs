@@ -1,15 +1,16 @@
-//! How much memory this process may use: the lowest limit of its control groups, or what the machine has.
+//! Finds the memory available to this process: the lowest cgroup limit, or the machine's total.
 //!
-//! Keeps: a limit holds for all groups below it, so each level up to the root is looked at, in both versions of control groups.
+//! A cgroup's limit also applies to its descendants, so every level up to the root is checked, for cgroup v1
+//! and v2.
 
 use std::fs::read_to_string;
 use std::iter::successors;
 use std::path::{Component, Path, PathBuf};
 
-/// Taken where the system tells nothing.
+/// Assumed if the OS reports nothing.
 const UNKNOWN_BYTES: u64 = 4 << 30;
 
-/// Bytes that this process may use, on a system whose files are below `root`.
+/// The available memory. `root` is the file system root, which tests replace.
 pub(super) fn available_bytes(root: &Path) -> u64 {
     let meminfo = read_to_string(root.join("proc/meminfo")).unwrap_or_default();
     limits(root).into_iter().chain(machine_bytes(&meminfo)).min().unwrap_or(UNKNOWN_BYTES)
@@ -20,13 +21,13 @@ fn machine_bytes(meminfo: &str) -> Option<u64> {
     line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok().map(|kib| kib << 10)
 }
 
-/// The limits of all groups that this process is in. One without a limit says `max`, or a number beyond any machine.
+/// The limits of all cgroups of this process. An unlimited one reports `max` or a huge number.
 fn limits(root: &Path) -> Vec<u64> {
     let mounted = root.join("sys/fs/cgroup");
     let groups = read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let mut limits = Vec::new();
     for line in groups.lines() {
-        // Its number, its controllers, its path: version 2 names no controllers.
+        // The format is `ID:CONTROLLERS:PATH`; cgroup v2 lists no controllers.
         let mut parts = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
         let (hierarchy, files): (PathBuf, &[&str]) = match controllers {
@@ -44,7 +45,8 @@ fn limits(root: &Path) -> Vec<u64> {
     limits
 }
 
-/// A group and all above it, relative to the root. In a container the path may be one of the machine's, which is not there.
+/// A cgroup and its ancestors, relative to the root. In a container the path may be the host's, and not
+/// exist.
 fn levels(path: &str) -> Vec<PathBuf> {
     let normal = |part: &Component<'_>| matches!(part, Component::Normal(_));
     let group: PathBuf = Path::new(path).components().filter(normal).collect();
@@ -58,7 +60,7 @@ mod tests {
 
     const MACHINE: u64 = 64 << 30;
 
-    /// What a process may use whose system has these files.
+    /// The available memory on a system with these files.
     fn available(files: &[(&str, &str)]) -> u64 {
         let root = tempfile::tempdir().unwrap();
         for (path, text) in [("proc/meminfo", "MemFree: 1 kB\nMemTotal:   67108864 kB\n")].iter().chain(files)
@@ -71,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_of_all_levels_counts() {
+    fn lowest_limit_of_all_levels_applies() {
         let service = ("proc/self/cgroup", "0::/system.slice/anser.service\n");
         let slice = "sys/fs/cgroup/system.slice/memory.max";
         let own = "sys/fs/cgroup/system.slice/anser.service/memory.max";
@@ -84,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_containers_limit_is_at_the_root_that_it_sees() {
+    fn container_limit_is_read_from_its_cgroup_root() {
         let limit = ("sys/fs/cgroup/memory.max", "2147483648\n");
         for path in ["0::/\n", "0::/docker/0123\n", "0::/../../elsewhere\n", "0::/inside\n"] {
             assert_eq!(available(&[("proc/self/cgroup", path), limit]), 2 << 30, "{path}");
@@ -92,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn version_1_has_a_hierarchy_for_memory() {
+    fn cgroup_v1_uses_the_memory_hierarchy() {
         let groups = ("proc/self/cgroup", "5:cpu,cpuacct:/a\n4:memory:/a/b\n0::/a\n");
         let unlimited = ("sys/fs/cgroup/memory/a/b/memory.limit_in_bytes", "9223372036854771712\n");
         assert_eq!(available(&[groups, unlimited]), MACHINE);

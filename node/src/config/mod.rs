@@ -1,6 +1,7 @@
-//! The node's settings: `node.toml`, overridden by `ANSER_<SECTION>_<KEY>` in the environment.
+//! The node's configuration: `node.toml`, overridden by `ANSER_<SECTION>_<KEY>` environment variables.
 //!
-//! Keeps: an unknown key, a bad value or an unreadable file stops the start with one line that names file, line and key.
+//! Invariant: an unknown key, invalid value or unreadable file aborts startup with one line that names the
+//! file, line and key.
 
 mod environment;
 mod memory;
@@ -23,92 +24,93 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The least memory target that makes sense, in bytes.
+/// The minimum of `[limits] memory`.
 pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
-/// Most seeds.
 const SEEDS_MAX: usize = 64;
-/// Client requests that a node works on at once, unless configured.
+/// The default of `[limits] max_inflight`.
 const INFLIGHT_DEFAULT: usize = 8192;
-/// How long a member is dead before others take its copies, unless configured.
+/// The default of `[cluster] replace_after`.
 const REPLACE_AFTER_DEFAULT: Duration = Duration::from_secs(3600);
-/// In how long all tables are written anew, unless configured.
+/// The default of `[limits] scrub`.
 const SCRUB_WITHIN_DEFAULT: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Everything a node is told.
+/// A node's validated settings, with defaults applied.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Who it is.
+    /// The node's name, which must match its certificate.
     pub name: NodeName,
-    /// Its data centre.
+    /// The data centre.
     pub dc: DcName,
-    /// Its zone.
+    /// The failure domain within the data centre.
     pub zone: ZoneName,
-    /// Its strength.
+    /// The node's relative share of the data.
     pub weight: Weight,
-    /// Its data folder.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// UDP address of QUIC.
+    /// The UDP listen address for QUIC.
     pub quic: SocketAddr,
-    /// UDP address of bulk QUIC.
+    /// The UDP listen address for large messages.
     pub bulk: SocketAddr,
-    /// TCP address of the operator's HTTP.
+    /// The TCP listen address for metrics and health checks.
     pub http: SocketAddr,
-    /// Where it tells others to reach it.
+    /// The address at which peers and clients reach this node.
     pub advertise: HostPort,
-    /// Whom to ask first.
+    /// The nodes to contact first.
     pub seeds: Vec<HostPort>,
-    /// How long a member is dead before others take its copies, until it is back; none if they never do.
+    /// How long a member is dead before its data is re-replicated to other nodes until it returns. `None`
+    /// disables this.
     pub replace_after: Option<Duration>,
-    /// The authority's certificate.
+    /// The CA certificate file.
     pub ca: PathBuf,
-    /// Its own certificate.
+    /// The node's certificate file.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The node's private key file.
     pub key: PathBuf,
-    /// Target for the whole process, in bytes.
+    /// The memory target for the whole process.
     pub memory_bytes: u64,
-    /// Largest value, in bytes.
+    /// The maximum size of a value.
     pub max_value_bytes: usize,
-    /// Client requests worked on at once.
+    /// The maximum number of concurrent client requests.
     pub max_inflight: usize,
-    /// Free space that is kept at least: with less, writes are refused; in bytes.
+    /// Writes are refused when less disk space than this is free.
     pub disk_reserve_bytes: u64,
-    /// In how long all tables are read and written anew; none if they never are.
+    /// The period within which every SSTable is verified and rewritten. `None` disables scrubbing.
     pub scrub_within: Option<Duration>,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
-    /// What to log: a level, or a filter such as `info,anser_quic=debug`.
+    /// A log level, or a filter such as `info,anser_quic=debug`.
     pub log_level: String,
-    /// How to log.
+    /// The format of log lines.
     pub log_format: LogFormat,
-    /// What is to be logged of variables that look like settings and are none.
+    /// Warnings about environment variables that look like settings but are not.
     pub strays: Vec<String>,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Why there is no configuration. One line.
+/// A one-line description of an invalid configuration.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(String);
 
 impl Config {
-    /// Reads a file, and the environment over it.
+    /// Loads a configuration file and applies the environment's overrides.
     pub fn load(path: &Path) -> Result<Config, ConfigError> {
         let text = std::fs::read_to_string(path)
-            .map_err(|error| ConfigError(format!("{}: cannot read it: {error}", path.display())))?;
+            .map_err(|error| ConfigError(format!("cannot read {}: {error}", path.display())))?;
         Config::parse(&text, path, std::env::vars_os())
     }
 
-    /// Reads a text that stands in `path`, and settings over it.
+    /// Parses `text` and applies the overrides in `environment`. Relative paths are resolved against the
+    /// directory of `path`.
     pub fn parse(
         text: &str,
         path: &Path,
@@ -124,10 +126,10 @@ impl Config {
                 Variable::Setting { section, key } => {
                     let overridden = match value.to_str() {
                         Some(value) => raw.override_with(&section, &key, value),
-                        None => Err("it is not UTF-8".to_owned()),
+                        None => Err("not valid UTF-8".to_owned()),
                     };
                     overridden
-                        .map_err(|error| ConfigError(format!("the variable {name}={text}: {error}")))?;
+                        .map_err(|error| ConfigError(format!("environment variable {name}={text}: {error}")))?;
                 }
             }
         }
@@ -146,7 +148,7 @@ impl Config {
         let next_port = quic
             .port()
             .checked_add(1)
-            .ok_or("[listen] quic: port 65535 leaves none for bulk; set [listen] bulk and http".to_owned());
+            .ok_or("[listen] quic: port 65535 has no next port for the defaults; set [listen] bulk and http".to_owned());
         let bulk = match raw.listen.bulk {
             Some(bulk) => bulk,
             None => SocketAddr::new(quic.ip(), next_port.clone()?),
@@ -158,18 +160,18 @@ impl Config {
         let advertise = raw.listen.advertise.unwrap_or(quic.into());
         if advertise.address().is_some_and(|address| address.ip().is_unspecified()) {
             return Err(format!(
-                "[listen] advertise: {advertise} is no address others can reach; set it to this machine's own"
+                "[listen] advertise: other nodes cannot connect to {advertise}; set it to this machine's address"
             ));
         }
         let seeds = raw.cluster.seeds.unwrap_or_default();
         if seeds.len() > SEEDS_MAX {
-            return Err(format!("[cluster] seeds: {} of them; at most {SEEDS_MAX}", seeds.len()));
+            return Err(format!("[cluster] seeds: {} seeds are listed; the maximum is {SEEDS_MAX}", seeds.len()));
         }
         let data_dir = located("[node] data_dir", raw.node.data_dir)?;
         let memory_bytes = raw.limits.memory.map_or_else(|| default_memory_bytes(&data_dir), |size| size.0);
         if memory_bytes < MEMORY_BYTES_MIN {
             return Err(format!(
-                "[limits] memory: {} is too little; the least is 128MiB",
+                "[limits] memory: {} is too small; the minimum is 128MiB",
                 ByteSize(memory_bytes)
             ));
         }
@@ -177,7 +179,7 @@ impl Config {
         let max_value_bytes = usize::try_from(max_value_bytes)
             .ok()
             .filter(|bytes| (1..=VALUE_BYTES_MAX).contains(bytes))
-            .ok_or("[limits] max_value: from 1 to 16MiB".to_owned())?;
+            .ok_or("[limits] max_value: must be between 1 byte and 16MiB".to_owned())?;
         Ok(Config {
             name: raw.node.name.ok_or_else(|| need("[node] name"))?,
             dc: raw.node.dc.ok_or_else(|| need("[node] dc"))?,
@@ -206,8 +208,8 @@ impl Config {
     }
 }
 
-/// A quarter of what this process may use: of the lowest limit of its control groups, of the machine's memory, or of the disk. What
-/// memory holds must find room there when writes end, and more than the disk can have is of no use.
+/// A quarter of the available memory or of the disk space, whichever is less. The memtables must fit on the
+/// disk when writes stop, and memory beyond the disk's capacity is useless.
 fn default_memory_bytes(data_dir: &Path) -> u64 {
     let all = memory::available_bytes(Path::new("/"));
     (all.min(room::bytes(data_dir)) / 4).max(MEMORY_BYTES_MIN)

@@ -1,23 +1,25 @@
-//! Paths as people write them where no shell reads them: in files, and behind an `=` on the command line.
+//! Expands the home directory in paths that no shell has processed: in files, and after `=` on the command
+//! line.
 //!
-//! Keeps: no folder is made that is called `~` or `$HOME`. Deliberately absent: other variables; in a file they are refused.
+//! Invariant: no directory named `~` or `$HOME` is created. Deliberately absent: other variables, which are
+//! rejected in files.
 
 use std::path::{Component, Path, PathBuf};
 
-/// How a path may begin that means one in the home folder.
+/// The first components that stand for the home directory.
 const HOME: [&str; 3] = ["~", "$HOME", "${HOME}"];
 
-/// Where a path leads that stands in a file of `folder`.
+/// Resolves a path from a file in `directory`. Fails if it is empty, or needs an unsupported expansion.
 pub fn locate(directory: &Path, path: &Path) -> Result<PathBuf, String> {
     let rest = within_home(path).unwrap_or(path).to_string_lossy().into_owned();
     if !directory.join(path).exists() && (rest.starts_with('~') || has_variable(&rest)) {
         let path = path.display();
-        return Err(format!("{path}: only ~ and $HOME at its beginning are replaced; write the path out"));
+        return Err(format!("{path}: only a leading ~ or $HOME is expanded; write the full path"));
     }
     lead(directory, path, std::env::home_dir())
 }
 
-/// Where a path leads that was typed: a shell has replaced all else.
+/// Resolves a command-line path, in which the shell has already expanded all other variables.
 pub fn locate_typed(path: PathBuf) -> Result<PathBuf, String> {
     lead(Path::new(""), &path, std::env::home_dir())
 }
@@ -28,18 +30,18 @@ fn lead(directory: &Path, path: &Path, home: Option<PathBuf>) -> Result<PathBuf,
     }
     let literal = directory.join(path);
     match within_home(path) {
-        // What is there under that very name is meant: a node's data may lie in it.
+        // An existing literal path takes precedence, since it may hold a node's data.
         Some(rest) if !literal.exists() => {
             let home = home.filter(|home| !home.as_os_str().is_empty());
             let home =
-                home.ok_or_else(|| format!("{}: HOME is not set; write the path out", path.display()))?;
+                home.ok_or_else(|| format!("{}: HOME is not set; write the full path", path.display()))?;
             Ok(home.join(rest))
         }
         Some(_) | None => Ok(literal),
     }
 }
 
-/// What follows the home folder, if a path begins with that.
+/// The rest of a path that starts with the home directory.
 fn within_home(path: &Path) -> Option<&Path> {
     let mut parts = path.components();
     match parts.next() {
@@ -48,7 +50,7 @@ fn within_home(path: &Path) -> Option<&Path> {
     }
 }
 
-/// Whether a shell would put something else in.
+/// Whether `text` contains a shell variable.
 fn has_variable(text: &str) -> bool {
     let mut after = text.split('$').skip(1);
     after.any(|rest| rest.starts_with(|first: char| first.is_ascii_alphabetic() || "_{".contains(first)))
@@ -59,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_home_directory_is_meant() {
+    fn home_directory_is_expanded() {
         let lead =
             |path: &str| lead(Path::new("/etc/anser"), Path::new(path), Some(PathBuf::from("/home/ada")));
         for (path, expected) in [
@@ -78,18 +80,18 @@ mod tests {
     }
 
     #[test]
-    fn nothing_else_is_guessed() {
+    fn other_expansions_are_rejected() {
         let directory = Path::new("/nowhere");
         for path in ["~bob/anser", "$DATA/anser", "/data/${POD}", "~/$POD", "n-$HOSTNAME", "$HOMES/x"] {
             let error = locate(directory, Path::new(path)).unwrap_err();
-            assert!(error.contains(path) && error.contains("write the path out"), "{error}");
+            assert!(error.contains(path) && error.contains("write the full path"), "{error}");
         }
         assert_eq!(locate(directory, Path::new("a~b/c$/5$")), Ok(directory.join("a~b/c$/5$")));
-        assert_eq!(locate_typed("a$b".into()), Ok("a$b".into()), "a shell has seen it");
+        assert_eq!(locate_typed("a$b".into()), Ok("a$b".into()), "the shell has already expanded it");
     }
 
     #[test]
-    fn a_directory_that_has_such_a_name_stays_in_use() {
+    fn existing_literal_path_takes_precedence() {
         let directory = tempfile::tempdir().unwrap();
         for name in ["~", "$DATA"] {
             let there = directory.path().join(name).join("n1");

@@ -1,4 +1,4 @@
-//! The file's own shape, before anything is made of it: every key optional, unknown ones refused.
+//! The unvalidated structure of `node.toml`. Every key is optional, and unknown keys are rejected.
 
 use super::{ByteSize, LogFormat};
 use crate::disk::CommitLog;
@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
-/// Declares a section whose keys are all optional, what they are called, and how a later setting goes over an earlier one.
+/// Declares a section with optional keys, the list of their names, and `overlay` to apply overrides.
 macro_rules! section {
     ($name:ident { $($key:ident: $type:ty),* $(,)? }) => {
         #[derive(Debug, Default, Deserialize)]
@@ -43,7 +43,7 @@ section!(Limits {
 section!(Storage { commit_log: CommitLog });
 section!(Log { level: String, format: LogFormat });
 
-/// The names of the sections and of their keys, as files and the environment have them.
+/// The names of all sections and their keys.
 pub(super) const SETTINGS: [(&str, &[&str]); 7] = [
     ("node", Node::KEYS),
     ("listen", Listen::KEYS),
@@ -54,7 +54,7 @@ pub(super) const SETTINGS: [(&str, &[&str]); 7] = [
     ("log", Log::KEYS),
 ];
 
-/// The whole file.
+/// All sections of the file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Raw {
@@ -79,9 +79,9 @@ impl Raw {
         })
     }
 
-    /// Takes one setting of the environment in.
+    /// Applies one override from the environment.
     pub(super) fn override_with(&mut self, section: &str, key: &str, value: &str) -> Result<(), String> {
-        // A list is written with commas; anything else as text first, and as a bare number if the key wants one.
+        // Lists are comma-separated. Other values are tried as a string first, then as a bare number.
         let list: Vec<&str> = value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
         let over = if key == "seeds" {
             one_setting(section, key, &format!("{list:?}"))
@@ -100,7 +100,7 @@ impl Raw {
     }
 }
 
-/// A file of one setting.
+/// Parses a TOML document with a single setting.
 fn one_setting(section: &str, key: &str, value: &str) -> Result<Raw, String> {
     toml::from_str(&format!("[{section}]\n{key} = {value}\n")).map_err(|error| one_line(error.message()))
 }

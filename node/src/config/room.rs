@@ -1,14 +1,14 @@
-//! The room that a data folder has on its disk.
+//! Estimates the disk capacity available to a data directory, for the default memory target.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// Folders within a data folder that are looked into for its files.
+/// Maximum depth of subdirectories to scan.
 const DEPTH_MAX: u32 = 4;
-/// How `stat` counts what a file takes.
+/// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
-/// What a data folder, which may not be there yet, has and can still get of its disk.
+/// Free space plus the space that `data_dir` already uses. The directory need not exist.
 pub(super) fn bytes(data_dir: &Path) -> u64 {
     let from_here = Path::new(".").join(data_dir);
     let free = from_here.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok());
@@ -17,7 +17,7 @@ pub(super) fn bytes(data_dir: &Path) -> u64 {
     })
 }
 
-/// What the files of a folder take.
+/// The disk space used by the files in `dir`.
 fn held(dir: &Path, depth: u32) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let taken = entries.map(|entry| match entry.metadata() {
@@ -33,10 +33,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_directory_holds_counts_as_room() {
+    fn used_space_counts_as_capacity() {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path().join("data");
-        assert!(bytes(&data) > 0, "it is not there yet");
+        assert!(bytes(&data) > 0, "the directory does not exist yet");
         std::fs::create_dir_all(data.join("store/tables")).unwrap();
         std::fs::write(data.join("store/tables/db"), vec![7; 1 << 20]).unwrap();
         std::fs::File::open(data.join("store/tables/db")).unwrap().sync_all().unwrap();

@@ -1,4 +1,4 @@
-//! Sizes as people write them: `128MiB`, `16 KiB`, `4096`.
+//! Parses and formats byte sizes such as `128MiB`, `16 KiB` and `4096`.
 
 use serde::{Deserialize, Deserializer};
 use std::fmt;
@@ -7,7 +7,7 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ByteSize(pub u64);
 
-/// Units, the longest names first, and how many bytes each is.
+/// Unit suffixes and their sizes, largest first.
 const UNITS: [(&str, u64); 5] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
@@ -16,7 +16,7 @@ impl std::str::FromStr for ByteSize {
 
     fn from_str(text: &str) -> Result<ByteSize, String> {
         let bad =
-            || format!("{text:?} is no size; write a number of bytes, or one with KiB, MiB, GiB or TiB");
+            || format!("{text:?} is not a size; use a number of bytes, optionally followed by KiB, MiB, GiB or TiB");
         let text_trimmed = text.trim();
         let (number, unit) = UNITS
             .iter()

@@ -1,4 +1,4 @@
-//! What the settings accept, and what they say when they don't.
+//! Tests of configuration parsing, defaults and error messages.
 
 use super::{CommitLog, Config, LogFormat};
 use std::path::Path;
@@ -37,7 +37,7 @@ fn defaults_follow_from_the_quic_address() {
 }
 
 #[test]
-fn the_environment_goes_over_the_file() {
+fn environment_overrides_the_file() {
     let environment = [
         ("ANSER_NODE_WEIGHT", "200"),
         ("ANSER_LIMITS_MEMORY", "256MiB"),
@@ -71,7 +71,7 @@ fn commit_log_is_sled_unless_configured() {
 }
 
 #[test]
-fn every_mistake_is_one_line_that_names_it() {
+fn every_error_is_one_line_that_names_the_setting() {
     type Case = (&'static str, &'static [(&'static str, &'static str)], &'static [&'static str]);
     let cases: [Case; 13] = [
         ("[node]\nnmae = \"n1\"\n", &[], &["/etc/anser/node.toml:2", "nmae", "unknown field"]),
@@ -80,7 +80,7 @@ fn every_mistake_is_one_line_that_names_it() {
         ("[listen]\n\nquic = \"here\"\n", &[], &["node.toml:3", "quic"]),
         ("[listen]\nadvertise = \"10.0.0.256:7400\"\n", &[], &["node.toml:2", "advertise", "no address"]),
         ("[cluster]\nseeds = [\"n2.shop.test\"]\n", &[], &["node.toml:2", "seeds", "port is missing"]),
-        ("[limits]\nmemory = \"lots\"\n", &[], &["node.toml:2", "memory", "no size"]),
+        ("[limits]\nmemory = \"lots\"\n", &[], &["node.toml:2", "not a size", "no size"]),
         ("[limits]\nscrub = \"never\"\n", &[], &["node.toml:2", "scrub", "30d", "off"]),
         ("[node]\nname = \"n1\"\n", &[], &["[listen] quic is missing"]),
         ("[storage]\ncommit_log = \"file\"\n", &[], &["node.toml:2", "commit_log", "`sled` or `files`"]),

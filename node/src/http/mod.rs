@@ -1,6 +1,7 @@
-//! The operator's HTTP: metrics, liveness, readiness, and what the node knows.
+//! The HTTP endpoints for operators: metrics, liveness, readiness, and cluster and actor status.
 //!
-//! It listens on 127.0.0.1 unless configured otherwise. Deliberately absent: anything that changes the node.
+//! They listen on 127.0.0.1 by default. Deliberately absent: requests that change the node, except with the
+//! `faults` feature.
 
 mod connections;
 mod probe;
@@ -16,27 +17,27 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
-/// What the pages show.
+/// The node state behind the endpoints. A failed check returns its reason.
 pub trait View: Send + Sync + 'static {
-    /// Whether the process can make progress; else why not.
+    /// Checks that the process can make progress.
     fn live(&self) -> Result<(), String>;
-    /// Whether the node answers requests; else why not.
+    /// Checks that the node answers requests.
     fn serves(&self) -> Result<(), String>;
-    /// Whether it does, and all that it holds does too, so that another node may be stopped; else why not.
+    /// Checks that the node and all its replicas serve, so that another node may be stopped.
     fn ready(&self) -> Result<(), String>;
-    /// What else there is to know of a node that serves or does not: copies that are refilled, a folder set aside.
+    /// Details for `/ready`, such as rebuild progress and quarantined directories.
     fn notes(&self) -> serde_json::Value;
-    /// Members, states, ring step, partitions.
+    /// The members and their states, the ring version and the partition count.
     fn cluster(&self) -> serde_json::Value;
-    /// Every actor.
+    /// The status of every actor.
     fn actors(&self) -> serde_json::Value;
-    /// Makes an actor panic at its next step. Whether there is such an actor.
+    /// Makes an actor panic at its next step. Returns whether the actor exists.
     #[cfg(feature = "faults")]
     fn inject_panic(&self, actor: &str, slot: u32) -> bool;
-    /// Makes each read, write and sync of the disk take so much longer.
+    /// Adds `delay_ms` to every disk read, write and sync.
     #[cfg(feature = "faults")]
     fn slow_disk(&self, delay_ms: u64);
-    /// Brings gauges that are read from elsewhere up to date.
+    /// Updates the gauges that are computed at scrape time.
     fn refresh_metrics(&self);
     /// Records the series that are labelled with a member, data centre or keyspace; see [`crate::metrics::snapshot`].
     fn record_ring_metrics(&self);
@@ -48,7 +49,7 @@ struct Pages {
     metrics: PrometheusHandle,
 }
 
-/// Serves the pages until its task is ended.
+/// Serves the endpoints until the task is aborted.
 pub async fn serve(listener: TcpListener, view: Arc<dyn View>, metrics: PrometheusHandle) {
     let router = Router::new()
         .route("/metrics", on_get(metrics_page))
@@ -85,7 +86,7 @@ async fn panic_page(
     if pages.view.inject_panic(&actor, slot) { StatusCode::NO_CONTENT } else { StatusCode::NOT_FOUND }
 }
 
-/// Makes the disk slow, or with 0 as it was.
+/// Sets the injected disk delay; 0 removes it.
 #[cfg(feature = "faults")]
 async fn slow_disk_page(
     State(pages): State<Pages>,

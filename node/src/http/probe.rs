@@ -1,4 +1,4 @@
-//! The smallest HTTP client that can ask a node of one's own how it is.
+//! A minimal HTTP client for querying the endpoints of a local node.
 
 use std::io::{Error, ErrorKind, Result};
 use std::net::SocketAddr;
@@ -6,17 +6,17 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// How long an answer may take.
+/// The timeout for a whole request.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// Longest answer that is read, in bytes.
+/// Longer responses are truncated.
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
-/// The status code of a page.
+/// Requests `path` and returns the status code.
 pub async fn status_of(address: SocketAddr, path: &str) -> Result<u16> {
     get(address, path).await.map(|(status, _)| status)
 }
 
-/// A page's status code and text.
+/// Requests `path` and returns the status code and body.
 pub async fn get(address: SocketAddr, path: &str) -> Result<(u16, String)> {
     tokio::time::timeout(ANSWER_WITHIN, ask(address, path))
         .await

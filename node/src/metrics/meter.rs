@@ -1,4 +1,5 @@
-//! From what machines count to the metrics page. Handles are looked up once, not per request.
+//! Turns the machines' counts and facts into Prometheus series. Metric handles are looked up once, not per
+//! request.
 
 use super::replication_lag::ReplicationLag;
 use anser_machine::{Count, Fact, Op, OutcomeKind, Peers};
@@ -15,7 +16,7 @@ use std::time::Instant;
 /// Counters of one keyspace's requests, by operation and outcome.
 type Requests = [[AtomicU64; 4]; 3];
 
-/// Keeps this node's metrics.
+/// The metrics that a node's machines report.
 pub struct Meter {
     requests: RwLock<BTreeMap<Option<KeyspaceId>, Requests>>,
     request_seconds: [Histogram; 3],
@@ -37,7 +38,7 @@ pub struct Meter {
     me: NodeId,
 }
 
-/// Gauges that each shard has its own of.
+/// Gauges with one series per shard.
 struct Shards {
     memtable_bytes: Vec<Gauge>,
     tree_bytes: Vec<Gauge>,
@@ -46,19 +47,19 @@ struct Shards {
     tables: Vec<Gauge>,
 }
 
-/// The newest facts that member counts are made of.
+/// The latest cluster state, from which the per-member series are computed.
 #[derive(Clone, Default)]
 struct Seen {
     lags: BTreeMap<NodeId, ReplicationLag>,
     hints_pending: BTreeMap<NodeId, u64>,
     record: Option<Arc<Record>>,
     peers: Arc<Peers>,
-    /// When the copies in common with each of them were compared last; at first, when it was met.
+    /// The time of the last anti-entropy comparison with each peer; initially, the time it was first seen.
     compared: BTreeMap<NodeId, Instant>,
 }
 
 impl Meter {
-    /// The metrics of a node.
+    /// Registers the metrics of node `me`.
     pub fn new(me: NodeId) -> Meter {
         let by_op = |name: &'static str| Op::ALL.map(|op| counter!(name, "op" => op.name()));
         let meter = Meter {
@@ -92,7 +93,7 @@ impl Meter {
         meter
     }
 
-    /// The node has so many shards.
+    /// Registers the per-shard gauges.
     pub fn set_shards(&self, shards: u32) {
         let each = |name: &'static str| {
             (0..shards).map(|shard| gauge!(name, "shard" => shard.to_string())).collect()
@@ -131,7 +132,7 @@ impl Meter {
         }
     }
 
-    /// Counts what a machine counted.
+    /// Records a count from a machine.
     pub fn count(&self, count: Count) {
         match count {
             Count::Request { op, keyspace, outcome, us } => self.request(op, keyspace, outcome, us),
@@ -208,7 +209,7 @@ impl Meter {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Brings up to date what grows by itself.
+    /// Updates the gauges that grow with time.
     pub fn refresh(&self) {
         let seen = self.seen();
         let current = seen.compared.iter().filter(|(node, _)| seen.peers.contains_key(node));
@@ -216,7 +217,7 @@ impl Meter {
         gauge!("anser_sync_oldest_seconds").set(oldest.as_secs_f64());
     }
 
-    /// Follows the facts that gauges show.
+    /// Updates the ring and peer metrics from a fact.
     pub fn note(&self, fact: &Fact) {
         let mut seen = self.seen();
         match fact {
@@ -255,7 +256,8 @@ impl Meter {
         }
     }
 
-    /// Counts the copies that have come to this node with a record, or were given up; and those that left it while nobody came.
+    /// Counts this node's replica moves that were completed or aborted between two ring records: incoming
+    /// ones, and outgoing ones without a successor.
     fn count_moves(&self, before: &Record, record: &Record) {
         let is_own = |one: &&Move| one.joins.or(one.leaves).is_some_and(|member| member.node == self.me);
         for one in before.moves.iter().filter(is_own) {

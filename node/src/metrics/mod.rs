@@ -1,6 +1,6 @@
-//! The metrics of a node: the recorder, and what each name means.
+//! The node's Prometheus recorder, histogram buckets and help texts.
 //!
-//! Keeps: every closed label set exists from the start, at 0; every histogram has buckets.
+//! Invariant: every closed label set exists from the start at 0, and every histogram has buckets.
 
 mod meter;
 mod names;
@@ -14,23 +14,24 @@ use anyhow::{Context, Result};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use std::time::Duration;
 
-/// Seconds of anything that a request waits for: 50 microseconds to 10 seconds.
+/// Buckets for request and commit latency: 50 µs to 10 s.
 const SECONDS: [f64; 17] = [
     0.000_05, 0.000_1, 0.000_2, 0.000_5, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0,
     10.0,
 ];
-/// Seconds of one machine step: 0.5 microseconds to 0.1 seconds.
+/// Buckets for one machine step: 0.5 µs to 0.1 s.
 const STEP_SECONDS: [f64; 9] =
     [0.000_000_5, 0.000_001, 0.000_002, 0.000_005, 0.000_02, 0.000_1, 0.001, 0.01, 0.1];
-/// Seconds for which an actor holds its thread: 20 microseconds to 0.5 seconds.
+/// Buckets for the time that an actor holds its thread: 20 µs to 0.5 s.
 const HELD_SECONDS: [f64; 7] = [0.000_02, 0.000_1, 0.001, 0.01, 0.05, 0.1, 0.5];
-/// Counts of things that come together.
+/// Buckets for batch sizes and sibling counts.
 const COUNTS: [f64; 9] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 256.0, 1024.0];
 
-/// How often samples are summed up into their buckets. A busy node takes some 100,000 a second, of 8 bytes each.
+/// How often histogram samples are drained into their buckets. A busy node records about 100,000 samples of 8
+/// bytes per second.
 pub const SUM_UP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Installs the process's recorder; its handle renders the metrics page.
+/// Installs the global recorder, and returns the handle that renders `/metrics`. Fails if called twice.
 pub fn install() -> Result<PrometheusHandle> {
     let full = |name: &str| Matcher::Full(name.to_owned());
     let recorder = PrometheusBuilder::new()
@@ -42,9 +43,9 @@ pub fn install() -> Result<PrometheusHandle> {
         .set_buckets_for_metric(full("anser_siblings"), &COUNTS)?
         .build_recorder();
     let handle = recorder.handle();
-    metrics::set_global_recorder(recorder).context("metrics are installed once a process")?;
+    metrics::set_global_recorder(recorder).context("a metrics recorder is already installed")?;
     names::describe();
-    // Publishes what was described.
+    // Publishes the descriptions.
     handle.run_upkeep();
     Ok(handle)
 }
@@ -64,8 +65,8 @@ pub fn snapshot(record: impl FnOnce()) -> String {
     page.render()
 }
 
-/// Sums samples up at each interval, until its task is ended: till then the recorder keeps every one, whether or not somebody
-/// reads the page.
+/// Drains histogram samples at each `interval` until the task is aborted. Without this, the recorder keeps
+/// every sample until the next scrape.
 pub async fn sum_up(page: PrometheusHandle, interval: Duration) {
     let mut interval = tokio::time::interval(interval);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

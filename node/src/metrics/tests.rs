@@ -1,4 +1,4 @@
-//! That samples are summed up though nobody asks for them.
+//! Tests that histogram samples are drained without scrapes.
 
 use super::sum_up;
 use metrics::{Recorder, histogram, with_local_recorder};
@@ -14,14 +14,13 @@ fn resident_bytes() -> u64 {
     pages.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * 4096
 }
 
-/// Nobody reads the page, and memory does not grow with the samples.
 #[tokio::test]
-async fn samples_that_nobody_reads_are_not_kept() {
+async fn memory_does_not_grow_without_scrapes() {
     let recorder = PrometheusBuilder::new().set_buckets(&[1.0, 2.0]).unwrap().build_recorder();
     let page = recorder.handle();
     let summing = tokio::spawn(sum_up(page.clone(), Duration::from_millis(1)));
     let samples = with_local_recorder(&recorder as &dyn Recorder, || histogram!("samples"));
-    // Other tests take memory of the same process now and then; samples that are kept take it each time.
+    // Concurrent tests sometimes grow the process, but leaked samples would grow it on every try.
     let mut grown = Vec::new();
     for times in 1..=TRIES {
         let before = resident_bytes();

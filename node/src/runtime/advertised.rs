@@ -1,6 +1,7 @@
-//! Where this node tells others to reach it. If that is a name, it is looked up every minute, since it may move.
+//! The address that this node advertises to its peers. A host name is resolved again every minute, since it
+//! may change.
 //!
-//! Keeps: gossip carries addresses, so that nobody depends on a name server to talk to those that he knows.
+//! Invariant: gossip carries IP addresses, so known peers stay reachable without DNS.
 
 use super::saying::Saying;
 use super::switchboard::Switchboard;
@@ -13,24 +14,25 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How often the name is looked up.
+/// The interval between DNS lookups.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// And how often while it has no address.
+/// The interval while the name does not resolve.
 const TRY_EVERY: Duration = Duration::from_secs(1);
-/// How long a look-up may take: at the start, which waits for it, and later.
+/// Lookup timeouts: during startup, which waits for the result, and afterwards.
 const FOUND_AT_START: Duration = Duration::from_secs(2);
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
 
-/// The name or address that is advertised, and the address that it has now.
+/// The `[listen] advertise` setting and its current IP address.
 pub(super) struct Advertised {
     place: HostPort,
-    /// Where this node listens: known without a look-up, unless it is everywhere.
+    /// The listen address, used until a lookup succeeds.
     quic: SocketAddr,
     now: Mutex<SocketAddr>,
 }
 
 impl Advertised {
-    /// As it is at the start. A name without an address is a warning: members of old know the node by its last one.
+    /// Resolves the address at startup. A failure is only a warning, since existing members know the node's
+    /// last address.
     pub(super) async fn find(config: &Config) -> Advertised {
         let (place, quic) = (config.advertise.clone(), config.quic);
         let advertised = Advertised { place, quic, now: Mutex::new(quic) };
@@ -41,7 +43,7 @@ impl Advertised {
         advertised
     }
 
-    /// Its address now; an unspecified one while none is known.
+    /// The current address; unspecified if none is known yet.
     pub(super) fn now(&self) -> SocketAddr {
         *self.now.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -52,7 +54,7 @@ impl Advertised {
 
     fn warn(&self, why: &str) {
         tracing::warn!(
-            "[listen] advertise: {why}; it is looked up again, and till then this node says that it is at {}",
+            "[listen] advertise: {why}; retrying, and advertising {} meanwhile",
             self.now()
         );
     }
@@ -60,11 +62,11 @@ impl Advertised {
     async fn look_up(&self, within: Duration) -> Result<SocketAddr, String> {
         let found = self.place.resolve(within).await.map_err(|error| error.to_string())?;
         choose(&found, self.quic, self.now()).ok_or_else(|| {
-            format!("{} is {found:?} here, where nobody reaches what listens on {}", self.place, self.quic)
+            format!("{} resolves to {found:?}, none of which reaches the listen address {}", self.place, self.quic)
         })
     }
 
-    /// Follows the name until its task is ended.
+    /// Tracks the host name's address and announces changes, until the task is aborted.
     pub(super) async fn follow(self: Arc<Advertised>, me: NodeId, switchboard: Arc<Switchboard>) {
         if self.place.address().is_some() {
             return;
@@ -77,7 +79,7 @@ impl Advertised {
                 Ok(address) => {
                     missing_since = None;
                     if address != self.now() {
-                        tracing::info!("{} is {address} now: the other nodes are told", self.place);
+                        tracing::info!("{} now resolves to {address}; announcing it to the other nodes", self.place);
                         self.set(address);
                         switchboard.publish(Fact::PeerSeen { node: me, address });
                     }
@@ -92,8 +94,8 @@ impl Advertised {
     }
 }
 
-/// The address to tell others, of those that this node's name has: the present one if it may stay, for a name may have several.
-/// Many systems give a machine's own name a loopback address, which is no other machine's way to it.
+/// Chooses which of the resolved addresses to advertise, preferring the current one. Loopback addresses come
+/// last: many systems resolve their own name to one, which other machines cannot reach.
 fn choose(found: &[SocketAddr], quic: SocketAddr, now: SocketAddr) -> Option<SocketAddr> {
     let local = quic.ip().is_loopback() || quic.ip().is_unspecified();
     let usable = |address: &&SocketAddr| {
@@ -109,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_are_told_an_address_that_leads_here() {
+    fn chooses_an_address_that_peers_can_reach() {
         let all = |text: &str| -> Vec<SocketAddr> {
             text.split_whitespace().map(|one| one.parse().unwrap()).collect()
         };

@@ -12,7 +12,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 const DENIED: &str = "anser_access_denied_total";
 
-/// See the module.
+/// Checks senders against the latest ring record.
 pub(super) struct Authorizer {
     record: RwLock<Option<Arc<Record>>>,
 }
@@ -26,7 +26,7 @@ impl Authorizer {
         Authorizer { record: RwLock::new(None) }
     }
 
-    /// Follows the ring record.
+    /// Adopts a new ring record.
     pub(super) fn note(&self, fact: &Fact) {
         let Fact::RingAdopted(record) = fact else { return };
         let previous =

@@ -1,7 +1,7 @@
-//! Copies that wait in vain to be refilled: how many, for whom, since when, and what an operator can do about it.
+//! Reports stalled rebuilds: how many partitions are waiting, for which members and for how long.
 //!
-//! Keeps: as long as they wait, the log says so, ever more seldom. Deliberately absent: any way out. What was lost with
-//! all who held it is gone, and only a person can say that this is so.
+//! Invariant: the warning repeats at growing intervals while the stall lasts. Deliberately absent: automatic
+//! resolution. Only an operator can accept that data is lost on all its replicas.
 
 use super::known::Known;
 use super::saying::Saying;
@@ -13,20 +13,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How often it is looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Whom copies of this node wait for.
+/// A rebuild that is waiting for source replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Awaited {
-    /// How many partitions wait.
+    /// The number of waiting partitions.
     partitions: usize,
-    /// Since when.
+    /// The start of the stall.
     since: Instant,
     members: Vec<AwaitedMember>,
 }
 
-/// A member that has not given its copies for long.
+/// A member that has not supplied its data for a long time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct AwaitedMember {
     name: String,
@@ -35,7 +34,7 @@ struct AwaitedMember {
 }
 
 impl Awaited {
-    /// What is known of it; none if no copy waits.
+    /// Returns `None` if no rebuild is stalled.
     pub(super) fn of(known: &Known) -> Option<Awaited> {
         let since = known.waiting_since?;
         let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
@@ -53,27 +52,27 @@ impl Awaited {
         Some(Awaited { partitions, since, members })
     }
 
-    /// How many partitions wait, and for whom, in words.
+    /// Describes the stall for the log and `/ready`.
     pub(super) fn words(&self) -> String {
         let member = |member: &AwaitedMember| match member.state {
             PeerState::Alive => {
                 format!(
-                    "{} (it is up and does not give its copies: it lost them too, or its store stopped)",
+                    "{} (up but not sending data: it lost the data too, or its store has stopped)",
                     member.name
                 )
             }
-            PeerState::Suspect | PeerState::Dead => format!("{} (it seems down)", member.name),
+            PeerState::Suspect | PeerState::Dead => format!("{} (appears to be down)", member.name),
         };
         let members: Vec<String> = self.members.iter().map(member).collect();
         let seconds = self.since.elapsed().as_secs();
         format!(
-            "{} partitions have waited for {seconds} s or more for {}",
+            "{} partitions have been waiting at least {seconds} s for {}",
             self.partitions,
             members.join(" and ")
         )
     }
 
-    /// The same as a document.
+    /// Describes the stall as JSON.
     pub(super) fn document(&self) -> Value {
         let member = |member: &AwaitedMember| {
             let state = member.state.name();
@@ -84,7 +83,7 @@ impl Awaited {
     }
 }
 
-/// Watches for it until its task is ended.
+/// Logs stalls until the task is aborted.
 pub(super) async fn watch(switchboard: Arc<Switchboard>) {
     let mut saying = Saying::default();
     let mut every = tokio::time::interval(LOOK_EVERY);
@@ -93,8 +92,8 @@ pub(super) async fn watch(switchboard: Arc<Switchboard>) {
         let Some(awaited) = Awaited::of(&switchboard.peers().known()) else { continue };
         if saying.is_due(awaited.since, Instant::now()) {
             tracing::warn!(
-                "copies can't be refilled, and answer nothing: {}. Start what is down. Members that lost the same \
-                 partitions wait for each other: `anser cluster accept-loss` shows what is left",
+                "rebuild is stalled, and the affected replicas serve no requests: {}. Start the nodes that are down. Members that \
+                 lost the same partitions wait for each other; `anser cluster accept-loss` shows what remains",
                 awaited.words()
             );
         }
@@ -109,7 +108,7 @@ mod tests {
     const NODE: NodeId = NodeId([7; 16]);
 
     #[test]
-    fn who_is_waited_for_is_named_with_how_it_seems() {
+    fn report_names_the_awaited_members_and_their_states() {
         let mut known = Known::default();
         assert_eq!(Awaited::of(&known), None);
         known.waiting_since = Some(Instant::now());
@@ -120,7 +119,7 @@ mod tests {
                 .insert(shard, CopiesSummary { waiting: 5, awaited, ..CopiesSummary::default() }.into());
         }
         let awaited = Awaited::of(&known).unwrap();
-        assert_eq!(awaited.words(), "10 partitions have waited for 0 s or more for 07070707 (it seems down)");
+        assert_eq!(awaited.words(), "10 partitions have been waiting at least 0 s for 07070707 (appears to be down)");
         let expected = json!({
             "partitions": 10, "seconds": 0, "for": { "07070707": { "partitions": 8, "state": "dead" } },
         });
@@ -128,6 +127,6 @@ mod tests {
         let address = "127.0.0.1:1".parse().unwrap();
         let alive = PeerView { address, state: PeerState::Alive, incarnation: 1 };
         known.peers = Arc::new(BTreeMap::from([(NODE, alive)]));
-        assert!(Awaited::of(&known).unwrap().words().ends_with("it lost them too, or its store stopped)"));
+        assert!(Awaited::of(&known).unwrap().words().ends_with("it lost the data too, or its store has stopped)"));
     }
 }

@@ -1,50 +1,50 @@
-//! How the memory target is shared out.
+//! Divides the memory target among memtables, caches and request queues.
 //!
-//! Resident memory also holds what no part counts (code, stacks, allocator slack, QUIC's buffers, 20 MB of
-//! histograms that sled makes and we never fill): about a quarter is left for that. The log's live bytes
-//! count, too: as long as it is in sled, that keeps most of what was written lately.
+//! About a quarter is left for untracked memory: code, stacks, allocator slack, QUIC buffers and 20 MB of
+//! unused histograms in sled. The live commit log also counts, because sled keeps most recent writes in
+//! memory.
 
 use anser_storage::LOG_PER_MEMTABLE;
 
-/// A shard's memtables: the active one, and two that wait to be written.
+/// Memtables per shard: the active one, and two awaiting a flush.
 const MEMTABLES: u64 = 3;
-/// The commit log is not kept shorter than this, in bytes.
+/// The minimum of the commit log's size limit.
 const LOG_BYTES_MIN: u64 = 512 << 20;
 
-/// The largest value, and something beside it.
+/// Enough for the largest value and some smaller requests.
 const REQUESTS_BYTES_MIN: u64 = 20 << 20;
 
-/// Less is not enough for a shard.
+/// The minimum memory per shard.
 const SHARD_BYTES_MIN: u64 = 128 << 20;
 
-/// More would only keep the log in memory, which nobody reads: hot blocks have a cache of their own.
+/// A larger sled cache would only hold the log, which is never read. Hot blocks have their own cache.
 const SLED_BYTES_MAX: u64 = 64 << 20;
 
-/// What each part of a node may hold, in bytes.
+/// The limit of each component, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Budget {
-    /// A shard's active memtable; two more may be waiting to be written.
+    /// A shard's active memtable; two more may await a flush.
     pub(super) memtable: usize,
     /// A shard's block cache.
     pub(super) cache: usize,
-    /// What requests hold in an actor's mailbox.
+    /// The requests in an actor's mailbox.
     pub(super) requests: usize,
-    /// The same for a shard, and as much again in its machine.
+    /// The requests in a shard's mailbox, and as much again in its machine.
     pub(super) shard_requests: usize,
     /// sled's cache.
     pub(super) sled: u64,
-    /// The commit log, on disk: twice what the memtables of all shards keep of it, so that only what a shard that
-    /// writes little left in it is ever written anew.
+    /// The commit log on disk: twice what all memtables can pin, so that only the records of mostly idle
+    /// shards are ever appended again.
     pub(super) log: u64,
 }
 
-/// So many shards do with so much memory.
+/// The most shards that `memory` bytes can support.
 pub(super) fn shards_max(memory: u64) -> u32 {
     u32::try_from(memory / SHARD_BYTES_MIN).unwrap_or(u32::MAX)
 }
 
 impl Budget {
-    /// Shares `memory` bytes out among so many shards.
+    /// Divides `memory` bytes for a node with `shards` shards.
     pub(super) fn of(memory: u64, shards: u32) -> Budget {
         let shards = u64::from(shards.max(1));
         let part = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -62,7 +62,8 @@ impl Budget {
 }
 
 impl Budget {
-    /// What memtables, full as they may be, come to on disk: once as tables, and as much again while they are written.
+    /// The disk space needed to flush all memtables when full: their size as SSTables, and as much again
+    /// while writing.
     pub(super) fn owed(&self, shards: u32) -> u64 {
         self.memtable as u64 * MEMTABLES * u64::from(shards) * 2
     }
@@ -73,11 +74,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_leave_room_for_what_no_part_counts() {
+    fn budget_leaves_a_quarter_for_untracked_memory() {
         for memory in [256 << 20, 512 << 20, 4 << 30, 64_u64 << 30] {
             for shards in [1, 2, 8, 16].into_iter().filter(|shards| *shards <= shards_max(memory)) {
                 let budget = Budget::of(memory, shards);
-                // Writers that are not faster than the disk leave one memtable waiting, for a moment.
+                // While the disk keeps up with writers, at most one memtable briefly awaits a flush.
                 let kept = (2 + LOG_PER_MEMTABLE as u64) * budget.memtable as u64;
                 let shard = kept + budget.cache as u64 + 2 * budget.shard_requests as u64;
                 let all = shard * u64::from(shards) + budget.requests as u64 + budget.sled;

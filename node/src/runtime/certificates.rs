@@ -1,6 +1,7 @@
-//! Takes up new certificates, and another authority, when their files have changed.
+//! Reloads the node's certificate and the CA when their files change, and checks for expiry.
 //!
-//! Keeps: the key stays, since it is the node. What can't be used is said once, and the node goes on with what it had.
+//! Invariant: the key never changes, since it is the node's identity. Unusable files are reported once, and
+//! the previous certificates stay in use.
 
 use super::node::check_name;
 use crate::config::Config;
@@ -9,7 +10,6 @@ use anyhow::Result;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often it looks.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 fn take_up(config: &Config, network: &NetworkHandle, credentials: Credentials) -> Result<()> {
@@ -17,7 +17,7 @@ fn take_up(config: &Config, network: &NetworkHandle, credentials: Credentials) -
     Ok(network.renew(credentials)?)
 }
 
-/// Watches until it is aborted.
+/// Polls the files until the task is aborted.
 pub(super) async fn watch(config: Arc<Config>, mut files: CredentialFiles, network: NetworkHandle) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -31,10 +31,10 @@ pub(super) async fn watch(config: Arc<Config>, mut files: CredentialFiles, netwo
         match found.map_err(Into::into).and_then(|found| take_up(&config, &network, found)) {
             Ok(()) => {
                 let days = days_left(network.certificate_expires_at_s());
-                tracing::info!(days, "takes up its new certificates; connections follow within minutes");
+                tracing::info!(days, "loaded new certificates; connections switch to them within minutes");
             }
             Err(error) => {
-                tracing::warn!("its certificates have changed, but it goes on with those before: {error:#}");
+                tracing::warn!("cannot use the changed certificate files, keeping the previous certificates: {error:#}");
             }
         }
     }

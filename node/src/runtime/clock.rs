@@ -1,4 +1,4 @@
-//! The node's clocks: the one place where machines' time comes from.
+//! The node's clocks, the only source of time for its machines.
 
 use anser_machine::Now;
 use anser_proto::Tick;
@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// Monotonic ticks since its making, and the wall clock, corrected by what the members' clocks show. Its clones are one.
+/// A monotonic clock, and the wall clock corrected for skew against the other members. Clones share the
+/// correction.
 #[derive(Clone, Debug)]
 pub(super) struct Clock {
     start: Instant,
@@ -14,12 +15,12 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// A clock that starts now, at tick 1: tick 0 is "before everything".
+    /// Starts at tick 1, since tick 0 means "before everything".
     pub(super) fn new() -> Clock {
         Clock { start: Instant::now(), correction_ms: Arc::default() }
     }
 
-    /// From now on the wall clock is off by so much.
+    /// Sets the offset that is added to the wall clock.
     pub(super) fn correct(&self, correction_ms: i64) {
         self.correction_ms.store(correction_ms, Ordering::Relaxed);
     }
@@ -29,7 +30,7 @@ impl Clock {
         Tick(u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX).saturating_add(1))
     }
 
-    /// Both clocks.
+    /// Reads both clocks.
     pub(super) fn now(&self) -> Now {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let own_ms = u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX);
@@ -43,12 +44,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn machines_are_told_the_corrected_time_by_every_clone() {
+    fn correction_applies_to_the_wall_clock_of_every_clone() {
         let clock = Clock::new();
         let (before, clone) = (clock.now(), clock.clone());
         clock.correct(-3_600_000);
         let after = clone.now();
-        assert!(after.tick >= before.tick, "deadlines go on");
+        assert!(after.tick >= before.tick, "the monotonic clock is unaffected");
         let back_ms = before.wall_ms - after.wall_ms;
         assert!((3_500_000..=3_600_000).contains(&back_ms), "{back_ms}");
     }

@@ -1,4 +1,4 @@
-//! The node's share of the disk: how its data folder is opened, and what is kept free beside it.
+//! Opens the data directory with settings derived from the configuration, and computes the disk reserve.
 
 use super::budget::{self, Budget};
 use super::room;
@@ -10,12 +10,13 @@ use anyhow::{Context, Result, bail};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-/// A start writes a little: with less than this free, it is not tried.
+/// Startup writes some data, and is refused with less free space than this.
 const START_BYTES_MIN: u64 = 16 << 20;
-/// Most shards of a new data folder.
+/// Maximum number of shards in a new data directory.
 const SHARDS_MAX: u32 = 16;
 
-/// Opens the data folder; a new one gets a shard for each processor that the network's thread leaves free, if memory allows it.
+/// Opens the data directory. A new one gets a shard for each CPU except the network thread's, as far as
+/// memory allows.
 pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>) -> Result<OpenedDirectory> {
     let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let shards =
@@ -30,11 +31,11 @@ pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>
         ..DiskConfig::new(node, shards)
     };
     std::fs::create_dir_all(&config.data_dir)
-        .with_context(|| format!("can't make the data folder {}", config.data_dir.display()))?;
-    let space = Space::of(&config.data_dir).context("asking for free space")?;
+        .with_context(|| format!("cannot create data directory {}", config.data_dir.display()))?;
+    let space = Space::of(&config.data_dir).context("cannot determine the free disk space")?;
     if space.free_bytes < START_BYTES_MIN {
         bail!(
-            "{}: only {} are free there, and a start needs {}; make room",
+            "{}: only {} free, but startup needs {}; free some disk space",
             config.data_dir.display(),
             ByteSize(space.free_bytes),
             ByteSize(START_BYTES_MIN)
@@ -44,8 +45,8 @@ pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>
     Ok(Disk::open_or_set_aside(&config.data_dir, &wanted, &sink)?)
 }
 
-/// What is kept free: as configured, and at least what memory still owes the disk when writes are no longer taken, and what
-/// merges take to make room.
+/// The disk reserve: as configured, but at least enough to flush all memtables and run a compaction after
+/// writes stop.
 pub(super) fn reserve(config: &Config, shards: u32) -> u64 {
     let budget = Budget::of(config.memory_bytes, shards);
     config.disk_reserve_bytes.max(budget.owed(shards) + room::MERGE_BYTES)

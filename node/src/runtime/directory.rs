@@ -1,10 +1,10 @@
-//! Which actor of this node has a role and slot.
+//! Maps a role and slot to one of this node's actors.
 
 use anser_host::Handle;
 use anser_model::PartitionId;
 use anser_proto::Role;
 
-/// The ways to this node's actors.
+/// Handles to all actors of this node.
 pub(super) struct Directory {
     pub(super) membership: Handle,
     pub(super) coordinator: Handle,
@@ -15,26 +15,25 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// Every actor.
     pub(super) fn all(&self) -> impl Iterator<Item = &Handle> {
         let alone = [&self.membership, &self.coordinator, &self.compactor, &self.syncer, &self.hints];
         alone.into_iter().chain(&self.replicas)
     }
 
-    /// The actor that has a role and slot; for replicas the slot is a partition.
+    /// The actor that receives messages for `role` and `slot`. For replicas, the slot is a partition.
     pub(super) fn find(&self, role: Role, slot: u32) -> Option<&Handle> {
         match role {
             Role::Membership => Some(&self.membership),
             Role::Coordinator => Some(&self.coordinator),
             Role::Replica => {
                 let shards = u32::try_from(self.replicas.len()).ok()?;
-                // A slot that is no partition is nobody's.
+                // A slot outside the partition range has no actor.
                 let partition = PartitionId(u16::try_from(slot).ok()?);
                 self.replicas.get(usize::try_from(u32::from(partition.0).checked_rem(shards)?).ok()?)
             }
             Role::Syncer => Some(&self.syncer),
             Role::Hints => Some(&self.hints),
-            // Nobody has anything to say to the compactor.
+            // The compactor receives no messages, and sessions belong to the network.
             Role::Compactor | Role::Session => None,
         }
     }

@@ -1,4 +1,4 @@
-//! The gauges of peers, clocks and partitions, which are brought up to date when somebody reads them.
+//! The network, clock and partition gauges, which are computed at scrape time.
 
 use super::known::Known;
 use super::peers::PeerBook;
@@ -8,7 +8,7 @@ use anser_model::{NodeId, PartitionId};
 use anser_quic::{Direction, NetworkHandle, Traffic};
 use std::collections::BTreeSet;
 
-/// Brings them up to date.
+/// Updates the gauges that have fixed labels.
 pub(super) fn refresh(me: NodeId, peers: &PeerBook) {
     let known = peers.known();
     metrics::gauge!("anser_clock_ahead_seconds").set(clock_ahead_ms(&known.clocks, me) as f64 / 1e3);
@@ -58,7 +58,7 @@ fn refresh_partitions(me: NodeId, record: &Record, known: &Known) {
     metrics::gauge!("anser_partitions", "state" => "starting").set(starting as f64);
 }
 
-/// How far this node's clock is ahead: of most members', or without a majority of the one that is furthest from it.
+/// The offset of this node's clock from the majority's or, without a majority, from the most distant clock.
 fn clock_ahead_ms(clocks: &Clocks, me: NodeId) -> i64 {
     let furthest = || clocks.ahead_ms.values().copied().max_by_key(|ahead_ms| ahead_ms.unsigned_abs());
     match clocks.agreed {

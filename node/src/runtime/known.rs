@@ -1,4 +1,4 @@
-//! The newest facts of the ring and of the peers, as people are told them.
+//! A snapshot of the node's latest facts, for logs, metrics and the HTTP endpoints.
 
 use anser_machine::{Clocks, CopiesSummary, DirectoryTrust, Peers};
 use anser_model::ring::Record;
@@ -8,38 +8,37 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The newest facts.
+/// The state of the ring, the peers and the local shards.
 #[derive(Clone, Default)]
 pub(super) struct Known {
-    /// The ring record, once there is one.
+    /// `None` until the node has joined a cluster.
     pub(super) record: Option<Arc<Record>>,
-    /// The peers.
     pub(super) peers: Arc<Peers>,
-    /// Which shards serve.
+    /// Whether each shard is serving.
     pub(super) serving: BTreeMap<u32, bool>,
-    /// How the shards' copies are.
+    /// The state of each shard's replicas.
     pub(super) copies: BTreeMap<u32, Arc<CopiesSummary>>,
-    /// Since when copies wait for others that don't give theirs.
+    /// When the current rebuild stalled, if it has.
     pub(super) waiting_since: Option<Instant>,
-    /// What its data folder is worth, once others said so.
+    /// Whether the data directory is current, once the other members have confirmed or denied that.
     pub(super) directory: Option<DirectoryTrust>,
-    /// Whether its disk has too little room for writes, and so for what others hold for it.
+    /// Whether disk space is too low for writes, and therefore for rebuilds.
     pub(super) lacks_room: bool,
-    /// How the members' clocks stand to each other.
+    /// The clock skew among the members.
     pub(super) clocks: Arc<Clocks>,
-    /// Members without whose word deletes are not forgotten.
+    /// The members for which tombstone GC is waiting.
     pub(super) forgetting_waits: Arc<BTreeSet<NodeId>>,
-    /// What all members speak, and what each peer does.
+    /// The cluster protocol version, and the version of each peer.
     pub(super) cluster_speaks: Option<Version>,
     pub(super) peers_speak: BTreeMap<NodeId, Version>,
-    /// Names of nodes that were met, for those that the ring record doesn't name.
+    /// Certificate names of the nodes that have connected, for those missing from the ring record.
     pub(super) strangers: BTreeMap<NodeId, String>,
-    /// One that is in a cluster, while this node knows of none.
+    /// A peer that belongs to a cluster, seen while this node has no ring record.
     pub(super) founded: Option<String>,
 }
 
 impl Known {
-    /// The copies of all shards together: how many serve, how many are refilled, how many of those can't be.
+    /// Replica counts over all shards: serving, being rebuilt, and being rebuilt without any source.
     pub(super) fn copies(&self) -> (usize, usize, usize) {
         self.copies.values().fold((0, 0, 0), |(serving, joining, alone), copies| {
             let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
@@ -47,7 +46,7 @@ impl Known {
         })
     }
 
-    /// How many partitions, and of how many keyspaces, are lost that no other node had.
+    /// The numbers of partitions and keyspaces whose only replica was lost.
     pub(super) fn gone(&self) -> (usize, usize) {
         let trees = || self.copies.values().flat_map(|copies| &copies.gone);
         let partitions: BTreeSet<PartitionId> = trees().map(|tree| tree.partition).collect();
@@ -55,7 +54,7 @@ impl Known {
         (partitions.len(), keyspaces.len())
     }
 
-    /// A peer's name, for people; its id where the ring does not name it.
+    /// A peer's name for display, or its short ID if the name is unknown.
     pub(super) fn name_of(&self, node: &NodeId) -> String {
         let entry = self.record.as_ref().and_then(|record| record.entry(node));
         let stranger = || self.strangers.get(node).cloned().unwrap_or_else(|| node.short());

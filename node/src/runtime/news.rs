@@ -1,22 +1,23 @@
-//! What the log says of members, copies, clocks and the data folder when it changes.
+//! Log messages for changes in peer liveness, rebuild progress, clock skew and the data directory's status.
 //!
-//! Keeps: each is said when it comes and when it goes, not again and again. Deliberately absent: any judgement, which is the actors'.
+//! Invariant: a condition is logged when it starts and ends, not repeatedly. Deliberately absent: decisions,
+//! which the actors make.
 
 use super::known::Known;
 use anser_machine::{Clocks, CopiesSummary, DirectoryTrust, Peers};
 use anser_model::NodeId;
 use anser_proto::gossip::PeerState;
 
-/// A line of progress comes with so many partitions refilled.
+/// Rebuild progress is logged once per this many partitions.
 const PROGRESS_PARTITIONS: usize = 16;
 
-/// Says which members went, and which are back.
+/// Logs the members that died or recovered.
 pub(super) fn tell_states(known: &Known, now: &Peers) {
     for (node, peer) in now {
         let before = known.peers.get(node).map(|before| before.state);
         match (before, peer.state) {
             (Some(PeerState::Alive | PeerState::Suspect), PeerState::Dead) => {
-                tracing::warn!("{} does not answer: it counts as dead until it does", known.name_of(node));
+                tracing::warn!("{} is not responding and counts as dead until it does", known.name_of(node));
             }
             (Some(PeerState::Dead), PeerState::Alive) => tracing::info!("{} is back", known.name_of(node)),
             (None | Some(_), PeerState::Alive | PeerState::Suspect | PeerState::Dead) => {}
@@ -24,7 +25,7 @@ pub(super) fn tell_states(known: &Known, now: &Peers) {
     }
 }
 
-/// Says how far the copies of a shard are refilled, at the beginning, at the end, and now and then between.
+/// Logs the start, progress and end of a shard's rebuild, and any data that cannot be rebuilt.
 pub(super) fn tell_progress(shard: u32, before: Option<&CopiesSummary>, now: &CopiesSummary) {
     let joining = |copies: &CopiesSummary| copies.joining.len();
     let was = before.map_or(0, joining);
@@ -34,54 +35,54 @@ pub(super) fn tell_progress(shard: u32, before: Option<&CopiesSummary>, now: &Co
         tracing::warn!(
             shard,
             partitions = left,
-            "copies lost what they held, and are refilled from other replicas"
+            "replicas lost their data; rebuilding them from other replicas"
         );
     } else if left == 0 && was > 0 {
-        tracing::info!(shard, "all copies are refilled");
+        tracing::info!(shard, "rebuild complete");
     } else if left < was && (left / PROGRESS_PARTITIONS) < (was / PROGRESS_PARTITIONS) {
-        tracing::info!(shard, left, "copies are being refilled");
+        tracing::info!(shard, left, "rebuild in progress");
     }
     if now.alone > 0 && before.is_none_or(|before| before.alone != now.alone) {
         tracing::error!(
             shard,
             partitions = now.alone,
-            "partitions have no other replica to be refilled from; put back the data folder that held them"
+            "partitions have no other replica to rebuild from; restore the data directory that held them"
         );
     }
     if !now.gone.is_empty() && before.is_none_or(|before| before.gone != now.gone) {
         tracing::error!(
             shard,
             copies = now.gone.len(),
-            "copies of keyspaces with one replica were lost, and answer nothing; `anser cluster accept-loss` goes on without them"
+            "partitions of keyspaces with a single replica were lost and are unavailable; run `anser cluster accept-loss` to continue without them"
         );
     }
 }
 
-/// Of a node that was removed.
-pub const REMOVED: &str = "this node was removed from its cluster for good, and serves nothing any more; to join again, it needs a new \
-                                  key (`anser certs node`) and an empty data folder";
+/// The explanation for a node that was removed from its cluster.
+pub const REMOVED: &str = "this node was permanently removed from its cluster and serves no requests; to join again, it needs a new \
+                           key (`anser certs node`) and an empty data directory";
 
-/// Says what the data folder is worth, if it is not sound.
+/// Logs why the data directory cannot be used, if that is so.
 pub(super) fn tell_directory(trust: DirectoryTrust) {
     match trust {
         DirectoryTrust::Sound => {}
         DirectoryTrust::Old { replaceable: true } => {
             tracing::error!(
-                "the data folder is an older copy of itself, or another one took its place: other members remember \
-                 more than it holds. It is set aside now"
+                "the data directory is stale (restored from an older copy, or replaced): other members know of a newer \
+                 state. Quarantining it"
             );
         }
         DirectoryTrust::Removed => tracing::error!("{REMOVED}"),
         DirectoryTrust::Old { replaceable: false } => tracing::error!(
-            "the data folder is an older copy of itself, or another one took its place: other members remember more \
-             than it holds. Nothing of it is served. It is set aside and refilled once every other member is up and \
-             whole. If several folders were put back, put back those of one moment; if another process runs with \
-             this node's key, end that one and start this one anew"
+            "the data directory is stale (restored from an older copy, or replaced): other members know of a newer \
+             state. It serves no requests, and will be quarantined and rebuilt once all other members are up and \
+             intact. If several directories were restored, restore them from the same point in time. If another \
+             process uses this node's key, stop it and restart this node"
         ),
     }
 }
 
-/// Says whose clock is off, if that is news; `known` has what was told last.
+/// Logs newly detected clock skew, and its end. `known` holds the previous state.
 pub(super) fn tell_clocks(known: &Known, clocks: &Clocks) {
     let before = &known.clocks;
     let is_news = |node: &NodeId| before.agreed != clocks.agreed || !before.ahead_ms.contains_key(node);
@@ -94,18 +95,18 @@ pub(super) fn tell_clocks(known: &Known, clocks: &Clocks) {
     }
 }
 
-/// Whose clocks another one is compared with, where a majority agrees.
-pub const MOST: &str = "most members'";
+/// The reference in [`clock_words`] if a majority of clocks agree.
+pub const MOST: &str = "the majority's";
 
-/// One clock that is off, against [`MOST`] or somebody's.
+/// Describes a skewed clock. `whose` names the reference clock: [`MOST`], or a node in the possessive.
 pub fn clock_words(name: &str, ahead_ms: i64, whose: &str) -> String {
     let seconds = ahead_ms.unsigned_abs().saturating_add(500) / 1000;
     let way = if ahead_ms < 0 { "behind" } else { "ahead of" };
     let follows = match whose {
-        MOST => "the node goes by theirs until it is set right",
-        _ => "no majority tells which is right, so each node goes by its own",
+        MOST => "the node uses the majority's time until its clock is corrected",
+        _ => "no majority agrees on the time, so each node uses its own clock",
     };
-    format!("the clock of {name} is {seconds} s {way} {whose}; {follows}. Does NTP run there?")
+    format!("the clock of {name} is {seconds} s {way} {whose}; {follows}. Check that NTP is running")
 }
 
 #[cfg(test)]
@@ -113,15 +114,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_is_off_is_named_with_what_follows_and_what_to_do() {
+    fn skew_message_gives_the_offset_consequence_and_remedy() {
         assert_eq!(
             clock_words("n3", 3_600_040, MOST),
-            "the clock of n3 is 3600 s ahead of most members'; the node goes by theirs until it is set right. Does NTP run there?"
+            "the clock of n3 is 3600 s ahead of the majority's; the node uses the majority's time until its clock is corrected. \
+             Check that NTP is running"
         );
         assert_eq!(
             clock_words("n2", -2_500, "this node's"),
-            "the clock of n2 is 3 s behind this node's; no majority tells which is right, so each node goes by its own. Does NTP run \
-             there?"
+            "the clock of n2 is 3 s behind this node's; no majority agrees on the time, so each node uses its own clock. \
+             Check that NTP is running"
         );
     }
 }

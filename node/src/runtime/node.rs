@@ -1,7 +1,7 @@
-//! The way up, and the way down.
+//! The startup and shutdown sequences of a node.
 //!
-//! Keeps: nothing is served before what it needs is there; a signal ends the process within ten seconds, in order: no more
-//! requests, answers out, disk synced.
+//! Invariants: no component serves before its dependencies have started. Shutdown takes at most ten seconds:
+//! it refuses new requests, answers those in flight, then syncs the disk.
 
 use super::advertised::Advertised;
 use super::clock::Clock;
@@ -25,12 +25,12 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// How long requests that are under way get at the end.
+/// The time for in-flight requests to finish at shutdown.
 const DRAIN_WITHIN: Duration = Duration::from_millis(2500);
-/// How long everything else gets at the end.
+/// The time for the rest of the shutdown.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 
-/// A running node: all that must be ended in order.
+/// The components of a running node, which must be stopped in order.
 pub(super) struct Node {
     pub(super) switchboard: Arc<Switchboard>,
     view: Arc<NodeView>,
@@ -38,14 +38,14 @@ pub(super) struct Node {
     arbiters: Arbiters,
     pub(super) network: Arc<NodeNetwork>,
     watchdog: Watchdog,
-    /// What looks after the disk's room, the peers and their names; ended with the node.
+    /// The background tasks that monitor disk space, peers, DNS and certificates.
     watches: JoinSet<()>,
     samples: JoinHandle<()>,
     pages: JoinHandle<()>,
 }
 
 impl Node {
-    /// Everything that can be refused is tried before anything is served.
+    /// Starts a node. Every step that can fail runs before any request is served.
     pub(super) async fn start(config: Config) -> Result<Node> {
         let certificates = CredentialFiles::new(config.ca.clone(), config.cert.clone(), config.key.clone());
         let credentials = Credentials::load(&config.ca, &config.cert, &config.key)?;
@@ -53,7 +53,7 @@ impl Node {
         check_name(&config, &identity)?;
         let listener = TcpListener::bind(config.http)
             .await
-            .with_context(|| format!("can't listen on {}/tcp (HTTP); is the port in use?", config.http))?;
+            .with_context(|| format!("cannot listen on {}/tcp (HTTP); is the port in use?", config.http))?;
         let own = Arc::new(Advertised::find(&config).await);
         let page = metrics::install()?;
         let clock = Clock::new();
@@ -62,7 +62,7 @@ impl Node {
         let (disk, member) = (opened.disk, Member { node: identity.node, directory: opened.directory });
         switchboard.set_shards(opened.shards);
         switchboard.set_disk(disk.handle());
-        silence::watch(disk.handle()).context("no thread to watch the disk")?;
+        silence::watch(disk.handle()).context("cannot start the disk watchdog thread")?;
         let arbiters = Arbiters::start(opened.shards);
         let network = start_network(&config, &credentials, member, clock, &switchboard, &arbiters).await?;
         switchboard.peers().set_network(network.handle());
@@ -88,7 +88,7 @@ impl Node {
         let pages = tokio::spawn(http::serve(listener, view.clone(), page));
         tracing::info!(
             node = identity.name, id = %identity.node, directory = %member.directory, quic = %config.quic,
-            http = %config.http, "the node runs"
+            http = %config.http, "node started"
         );
         udp_buffers::warn_if_capped();
         let reserve = data_directory::reserve(&config, opened.shards);
@@ -106,7 +106,8 @@ impl Node {
         Ok(Node { switchboard, view, disk, arbiters, network, watchdog, watches, samples, pages })
     }
 
-    /// No more requests, answers out, disk synced; the pages last, so that they tell of it.
+    /// Drains requests, stops the actors and syncs the disk. HTTP stops last, so that it can report the
+    /// shutdown.
     pub(super) async fn stop(mut self) -> Result<()> {
         self.view.draining.store(true, Ordering::Relaxed);
         self.watches.abort_all();
@@ -125,19 +126,19 @@ impl Node {
         let closed = tokio::time::timeout(STOP_WITHIN, closing).await;
         self.arbiters.stop();
         let late = || {
-            anyhow!("it did not stop within {} s; what was acknowledged is on disk", STOP_WITHIN.as_secs())
+            anyhow!("shutdown did not finish within {} s; all acknowledged writes are on disk", STOP_WITHIN.as_secs())
         };
         closed.unwrap_or_else(|_| Err(late()))
     }
 }
 
-/// The certificate says who a node is; the configuration must agree.
+/// Checks that the certificate belongs to the configured node.
 pub(super) fn check_name(config: &Config, identity: &Identity) -> Result<()> {
     if identity.kind == Kind::Node && identity.name == config.name.as_str() {
         return Ok(());
     }
     bail!(
-        "{}: it is the certificate of {} {}, and this is node {}; make one with `anser certs node {}`",
+        "{} is the certificate of {} {}, but this is node {}; create one with `anser certs node {}`",
         config.cert.display(),
         identity.kind,
         identity.name,
@@ -146,7 +147,7 @@ pub(super) fn check_name(config: &Config, identity: &Identity) -> Result<()> {
     )
 }
 
-/// The network's tasks live on its arbiter.
+/// Starts QUIC on the network thread, where its tasks must run.
 async fn start_network(
     config: &Config,
     credentials: &Credentials,
@@ -170,7 +171,7 @@ async fn start_network(
     Ok(Arc::new(started?))
 }
 
-/// Refuses what comes from now on, and waits until what is under way is answered.
+/// Refuses new requests, and waits for those in flight to be answered.
 async fn drain(switchboard: &Switchboard) {
     let Some(directory) = switchboard.directory() else { return };
     directory.coordinator.refuse_requests();
@@ -182,7 +183,7 @@ async fn drain(switchboard: &Switchboard) {
     if tokio::time::timeout(DRAIN_WITHIN, answered).await.is_err() {
         tracing::warn!(
             requests = directory.coordinator.requests(),
-            "some requests were not answered in time"
+            "shutting down with unanswered requests"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The book of peers: takes in what is new of them, tells the network and the log, and has it ready for the pages.
+//! Tracks the latest facts about the cluster, passes peer addresses to the network, and logs changes.
 
 use super::known::Known;
 use super::news;
@@ -13,45 +13,44 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 use tokio::sync::Notify;
 
-/// Names remembered of nodes that the ring does not name.
+/// Maximum number of names remembered from certificates.
 const STRANGERS_MAX: usize = 256;
 
-/// The newest facts, and the network that follows them.
+/// The latest facts, and the network handle that they configure.
 #[derive(Default)]
 pub(super) struct PeerBook {
     network: OnceLock<NetworkHandle>,
     cluster: Arc<ClusterCell>,
     known: Mutex<Known>,
-    /// The folder is an old copy, and may be set aside.
+    /// Notified when the data directory is stale and may be quarantined.
     replaceable: Notify,
-    /// Since when nodes come with a member's name and another key.
+    /// Limits the warnings about nodes that have a member's name but another key.
     namesakes: Mutex<BTreeMap<NodeId, (Instant, Saying)>>,
 }
 
 impl PeerBook {
-    /// The cluster's id, shared with the network.
+    /// The cluster ID and protocol version, shared with the network.
     pub(super) fn cluster(&self) -> Arc<ClusterCell> {
         self.cluster.clone()
     }
 
-    /// Puts the network in place.
     pub(super) fn set_network(&self, network: NetworkHandle) {
         self.network.get_or_init(|| network);
     }
 
-    /// The network, once it is in place.
+    /// `None` until the network has started.
     pub(super) fn network(&self) -> Option<&NetworkHandle> {
         self.network.get()
     }
 
-    /// Sends messages to other nodes and to sessions.
+    /// Sends messages to other nodes and client sessions.
     pub(super) fn send(&self, batch: Vec<Envelope>) {
         if let Some(network) = self.network.get() {
             network.send(batch);
         }
     }
 
-    /// Follows a fact.
+    /// Applies a fact.
     pub(super) fn note(&self, fact: &Fact) {
         let mut known = self.lock();
         match fact {
@@ -98,7 +97,7 @@ impl PeerBook {
             Fact::ClusterSpeaks(version) => {
                 self.cluster.set_speaks(*version);
                 known.cluster_speaks = Some(*version);
-                tracing::info!(%version, "every member speaks this version of the protocol: no older build can open the data folder");
+                tracing::info!(%version, "all members support this protocol version; older releases can no longer open the data directory");
             }
             Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
@@ -109,7 +108,8 @@ impl PeerBook {
         }
     }
 
-    /// A node showed its certificate. One that has a member's name and another key is another node, whatever its operator thinks.
+    /// Records a node that presented its certificate, and warns if it has a member's name but another key.
+    /// The key is the identity, so that is a different node.
     pub(super) fn meet(&self, identity: &Identity, address: SocketAddr, is_founded: bool) {
         let mut known = self.lock();
         if known.strangers.len() < STRANGERS_MAX {
@@ -123,8 +123,8 @@ impl PeerBook {
             && record.roster.iter().any(|entry| entry.name.as_str() == identity.name);
         if is_namesake && self.is_news(identity.node) {
             tracing::warn!(
-                "a node at {address} has the name {0} and another key than the member {0}: it is not taken for it. A node is its \
-                 key: start it with the {0}.key that it had",
+                "the node at {address} is named {0} but has a different key than member {0}, so it is not treated as that member. \
+                 Nodes are identified by key: start it with the original {0}.key",
                 identity.name
             );
         }
@@ -141,12 +141,12 @@ impl PeerBook {
         saying.is_due(*since, now)
     }
 
-    /// Ends when the data folder turns out to be an old copy that may be set aside.
+    /// Completes when the data directory is found stale and may be quarantined.
     pub(super) async fn directory_is_replaceable(&self) {
         self.replaceable.notified().await;
     }
 
-    /// The newest facts.
+    /// A snapshot of the latest facts.
     pub(super) fn known(&self) -> Known {
         self.lock().clone()
     }
@@ -155,7 +155,7 @@ impl PeerBook {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the node hears nothing any more, and can't mend that.
+    /// Whether the network has irrecoverably stopped receiving.
     pub(super) fn is_deaf(&self) -> bool {
         self.network.get().is_some_and(NetworkHandle::is_deaf)
     }

@@ -1,65 +1,66 @@
-//! Why a node is not ready, in words that say what to do.
+//! The reasons that `/ready` gives for incomplete replicas and a missing cluster, each with a remedy.
 
 use super::awaited::Awaited;
 use super::known::Known;
 use std::path::PathBuf;
 
-/// Whether every copy answers for its partition. While one does not, another node that stops may take the last that do.
+/// Checks that every local replica serves. Until then, stopping another node could remove a partition's last
+/// serving replica.
 pub(super) fn copies_are_whole(known: &Known, set_aside: &[PathBuf]) -> Result<(), String> {
     let (serving, joining, alone) = known.copies();
     let all = serving + joining;
     if joining > alone {
         let progress =
-            format!("{} of its {all} copies are being refilled from other replicas", joining - alone);
+            format!("rebuilding {} of {all} replicas from other nodes", joining - alone);
         return Err(match Awaited::of(known) {
             _ if known.lacks_room => progress + &no_room(set_aside),
-            Some(awaited) => format!("{progress}, and some can't be: {}", awaited.words()),
+            Some(awaited) => format!("{progress}, and some are stalled: {}", awaited.words()),
             None => progress,
         });
     }
     if alone > 0 {
         return Err(format!(
-            "{alone} partitions have no other replica to be refilled from; put back the data folder that held them"
+            "{alone} partitions have no other replica to rebuild from; restore the data directory that held them"
         ));
     }
     let (partitions, keyspaces) = known.gone();
     if partitions > 0 {
         return Err(format!(
-            "it lost {partitions} partitions of {keyspaces} keyspaces with one replica, which nobody else has; `anser cluster accept-loss` \
-             goes on without them"
+            "this node lost the only replica of {partitions} partitions in {keyspaces} keyspaces; run `anser cluster accept-loss` \
+             to continue without them"
         ));
     }
     Ok(())
 }
 
-/// Why copies are not refilled though others have theirs.
+/// The explanation for a rebuild that is blocked by low disk space.
 fn no_room(set_aside: &[PathBuf]) -> String {
     let directories: Vec<String> = set_aside.iter().map(|aside| aside.display().to_string()).collect();
     let delete = if directories.is_empty() {
         String::new()
     } else {
-        format!("; delete what was set aside, unless you need it: {}", directories.join(", "))
+        format!("; delete the quarantined directories unless you need them: {}", directories.join(", "))
     };
-    format!("; its disk has no room for them{delete}")
+    format!("; there is not enough disk space for them{delete}")
 }
 
-/// Why a node whose data folder knows of no cluster does not serve.
+/// The reason why a node without a ring record does not serve. `founded` names a peer that is in a cluster.
 pub(super) fn unknown_cluster(set_aside: &[PathBuf], founded: Option<&str>) -> String {
-    let waits = "it waits to hear of its cluster from its seeds ([cluster] seeds)";
+    let waits = "it is waiting to learn its cluster from the seeds ([cluster] seeds)";
     let directories: Vec<String> = set_aside.iter().map(|aside| aside.display().to_string()).collect();
     if let Some(peer) = founded {
-        // Members hear of their cluster at once.
+        // A member would have received the ring record immediately.
         format!(
-            "it is no member of the cluster that {peer} is in: members are known by their keys; if it was one, start it with \
-             the key that it had"
+            "this node is not a member of the cluster of {peer}; members are identified by key, so if it was a member, start it \
+             with its original key"
         )
     } else if directories.is_empty() {
         format!(
-            "it is in no cluster yet: found one by `anser init`, or bring this node into one by `anser join`; if it was in one, its data folder is empty, and {waits}"
+            "this node has not joined a cluster; create one with `anser init` or join one with `anser join`; if it was a member, its data directory is empty and {waits}"
         )
     } else {
         format!(
-            "its data folder is a new one, since what was there could not be trusted and is {} now; {waits}",
+            "this node has a new data directory, because the previous one was quarantined as {}; {waits}",
             directories.join(", ")
         )
     }
@@ -74,19 +75,19 @@ mod tests {
     use std::time::Instant;
 
     #[test]
-    fn a_node_with_a_directory_set_aside_is_not_told_to_be_founded() {
+    fn node_with_a_quarantined_directory_is_not_told_to_run_init() {
         assert!(
             unknown_cluster(&[], None)
-                .starts_with("it is in no cluster yet: found one by `anser init`, or bring this node")
+                .starts_with("this node has not joined a cluster; create one with `anser init` or join one")
         );
         let reason = unknown_cluster(&["/d/data.aside-1".into(), "/d/data.aside-2".into()], None);
-        assert!(reason.contains("is /d/data.aside-1, /d/data.aside-2 now"), "{reason}");
+        assert!(reason.contains("as /d/data.aside-1, /d/data.aside-2;"), "{reason}");
         assert!(!reason.contains("init"), "{reason}");
-        assert!(unknown_cluster(&[], Some("n2")).contains("the cluster that n2 is in"));
+        assert!(unknown_cluster(&[], Some("n2")).contains("the cluster of n2"));
     }
 
     #[test]
-    fn a_node_is_ready_once_every_copy_answers() {
+    fn node_is_ready_once_every_replica_serves() {
         let ready = |known: &Known| copies_are_whole(known, &[]);
         let of = |joining: &[u16], alone, waiting| {
             let joining = joining.iter().map(|partition| PartitionId(*partition)).collect();
@@ -97,27 +98,27 @@ mod tests {
             Known { copies: [(0, copies.into())].into(), waiting_since, ..Known::default() }
         };
         assert_eq!(ready(&of(&[], 0, 0)), Ok(()));
-        let rebuilt = "1 of its 10 copies are being refilled from other replicas";
+        let rebuilt = "rebuilding 1 of 10 replicas from other nodes";
         assert_eq!(ready(&of(&[3], 0, 0)), Err(rebuilt.to_owned()));
         let waits = ready(&of(&[3], 0, 1)).unwrap_err();
-        assert!(waits.contains("can't be") && waits.contains("07070707 (it seems down)"), "{waits}");
+        assert!(waits.contains("stalled") && waits.contains("07070707 (appears to be down)"), "{waits}");
         assert!(
-            ready(&Known { lacks_room: true, ..of(&[3], 0, 1) }).unwrap_err().ends_with("no room for them")
+            ready(&Known { lacks_room: true, ..of(&[3], 0, 1) }).unwrap_err().ends_with("disk space for them")
         );
-        assert!(ready(&of(&[3], 1, 0)).unwrap_err().contains("put back the data folder"));
+        assert!(ready(&of(&[3], 1, 0)).unwrap_err().contains("restore the data directory"));
         let tree = |partition| TreeId { partition: PartitionId(partition), keyspace: KeyspaceId(2) };
         let copies =
             CopiesSummary { serving: 9, gone: [tree(3), tree(4)].into(), ..CopiesSummary::default() };
         let lost = ready(&Known { copies: [(0, copies.into())].into(), ..Known::default() }).unwrap_err();
         assert!(
-            lost.starts_with("it lost 2 partitions of 1 keyspaces") && lost.contains("accept-loss"),
+            lost.starts_with("this node lost the only replica of 2 partitions in 1 keyspaces") && lost.contains("accept-loss"),
             "{lost}"
         );
     }
 
     #[test]
-    fn a_disk_that_is_full_of_what_was_set_aside_is_told_so() {
-        assert_eq!(no_room(&[]), "; its disk has no room for them");
-        assert!(no_room(&["/d/data.aside-1".into()]).ends_with("unless you need it: /d/data.aside-1"));
+    fn low_space_reason_lists_quarantined_directories() {
+        assert_eq!(no_room(&[]), "; there is not enough disk space for them");
+        assert!(no_room(&["/d/data.aside-1".into()]).ends_with("unless you need them: /d/data.aside-1"));
     }
 }

@@ -1,10 +1,10 @@
-//! The same program started anew in the same process: its id, its arguments and its standard streams stay.
+//! Restarts the program with `exec`, which keeps its process ID, arguments and standard streams.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// Starts anew. Returns only if that can't be done.
+/// Returns only on failure.
 pub(super) fn in_place() -> io::Error {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();

@@ -1,7 +1,7 @@
-//! Watches the room on the data folder's disk, so that writes are refused while there is still some: a store whose disk is
-//! really full only reads, until there is room and it is opened anew.
+//! Monitors free disk space, so that writes are refused before the disk is full. A store that does fill its
+//! disk is read-only until it is reopened.
 //!
-//! Deliberately absent: what is refused; that is the replicas' business.
+//! Deliberately absent: refusing requests, which the replicas do.
 
 use super::switchboard::Switchboard;
 use crate::config::ByteSize;
@@ -12,26 +12,26 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How often it looks.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// While writes are refused, the store releases unused space at this interval. By the first time, the memtables have been flushed.
 const RECLAIM_EVERY: Duration = Duration::from_secs(10);
-/// Writes are taken only if so many sixteenths of the reserve are free on the disk: the log has no use for what is vacant in the
-/// tables' file.
+/// Writes need this many sixteenths of the reserve free in the file system, since the log cannot use vacant
+/// space in the SSTable database.
 const WRITES_LEAVE: u64 = 4;
-/// Merges leave more, since the file that they make longer seldom becomes shorter again; and one under way is given up a little later
-/// than none is begun any more.
+/// Sixteenths below which no compaction starts, and below which a running one is aborted. They are higher
+/// than for writes, because the file that compaction grows rarely shrinks.
 const MERGES_LEAVE: u64 = 6;
 const MERGES_END: u64 = 5;
-/// With less than this, deletes are refused too: it is kept for what is under way.
+/// Sixteenths below which deletes are refused too. The rest is kept for work in flight.
 const DELETES_LEAVE: u64 = 1;
-/// Bytes of the reserve for merges: the largest table, twice, and what is left.
+/// The part of the reserve for compaction: twice the largest SSTable, plus the space that compaction must
+/// leave free.
 pub(super) const MERGE_BYTES: u64 = 160 << 20;
-/// Room counts as regained once it is so much more than was missing: one part in this many of the reserve, and never more
-/// than a few memtables: of a large reserve, a sixteenth is more than an operator may ever have to spare.
+/// Hysteresis: a level is regained only with an extra 1/16 of the reserve. The cap is a few memtables, since
+/// an operator may be unable to free a sixteenth of a large reserve.
 const REGAINED_SHARE: u64 = 16;
 const REGAINED_BYTES_MAX: u64 = 256 << 20;
-/// A change of the free bytes by less than one part in this many is not told.
+/// Changes in free space below this fraction (1/16) are not published.
 const TOLD_SHARE: u64 = 16;
 /// Logged when writes are refused for lack of space.
 const CONSEQUENCE: &str = "rebalancing, rebuilds and repair cannot transfer data to this node meanwhile. Free disk space, drop a keyspace, \
@@ -41,12 +41,12 @@ fn sixteenths(count: u64, reserve: u64) -> u64 {
     reserve / 16 * count
 }
 
-/// Below this many free bytes a merge is given up.
+/// The free space below which a running compaction is aborted.
 pub(super) fn merge_free_bytes_min(reserve: u64) -> u64 {
     sixteenths(MERGES_END, reserve)
 }
 
-/// What a disk allows that has so much room, and so many vacant bytes in the store's own files, after it allowed `before`.
+/// Computes the disk space level and compaction's allowance. `before` is the previous level, for hysteresis.
 fn judge(space: Space, vacant_bytes: u64, reserve: u64, before: RoomLevel) -> Room {
     let to_spare = (reserve / REGAINED_SHARE).min(REGAINED_BYTES_MAX);
     let regained = |level: RoomLevel| if before < level { to_spare } else { 0 };
@@ -60,7 +60,7 @@ fn judge(space: Space, vacant_bytes: u64, reserve: u64, before: RoomLevel) -> Ro
     } else {
         RoomLevel::Low
     };
-    // While writes are taken merges leave them the reserve; when they are refused, merges are what may make room.
+    // Compaction may use the reserve only while writes are refused, when it is the way to free space.
     let free_bytes = match level {
         RoomLevel::Enough => usable.saturating_sub(reserve),
         RoomLevel::Low => vacant_bytes.saturating_add(free.saturating_sub(sixteenths(MERGES_LEAVE, reserve))),
@@ -69,7 +69,7 @@ fn judge(space: Space, vacant_bytes: u64, reserve: u64, before: RoomLevel) -> Ro
     Room { level, free_bytes }
 }
 
-/// Watches until it is aborted. It keeps `reserve` bytes.
+/// Publishes changes in disk space until the task is aborted. `reserve` is in bytes.
 pub(super) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchboard: Arc<Switchboard>) {
     let mut told = Room::default();
     let mut every = tokio::time::interval(LOOK_EVERY);
@@ -85,8 +85,8 @@ pub(super) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchbo
             room.level = RoomLevel::Low;
             if told.level == RoomLevel::Enough {
                 tracing::error!(
-                    "{}: the store can list no more tables: only reads and deletes until merges or deletes have \
-                     made them fewer; give this node less to hold",
+                    "{}: the store has reached its SSTable limit; serving only reads and deletes until compaction or deletes \
+                     reduce the count; reduce this node's share of the data",
                     dir.display()
                 );
             }
@@ -112,7 +112,7 @@ pub(super) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchbo
     }
 }
 
-/// Whether a disk that took nothing takes something again.
+/// Probes whether the disk accepts writes again.
 async fn can_be_written(dir: &Path) -> bool {
     let dir = dir.to_path_buf();
     tokio::task::spawn_blocking(move || try_to_write(&dir)).await.is_ok_and(|written| written.is_ok())
@@ -121,18 +121,18 @@ async fn can_be_written(dir: &Path) -> bool {
 fn say(dir: &Path, space: Space, reserve: u64, level: RoomLevel) {
     let (dir, free, reserve) = (dir.display(), ByteSize(space.free_bytes), ByteSize(reserve));
     match level {
-        RoomLevel::Enough => tracing::info!("{dir}: there is room again ({free} free): writes are taken"),
+        RoomLevel::Enough => tracing::info!("{dir}: disk space has recovered ({free} free); accepting writes"),
         RoomLevel::Low => {
             tracing::warn!(
-                "{dir}: {free} free of a reserve of {reserve} (as [limits] disk_reserve and memory ask): only reads and deletes \
-                 until there is room; {CONSEQUENCE}"
+                "{dir}: low disk space: {free} free, reserve {reserve} (from [limits] disk_reserve and memory); serving only reads \
+                 and deletes; {CONSEQUENCE}"
             );
         }
         RoomLevel::Full if space.read_only => {
-            tracing::error!("{dir} takes no writes: only reads until it does");
+            tracing::error!("{dir} is not writable; serving only reads until it is");
         }
         RoomLevel::Full => {
-            tracing::error!("{dir}: {free} free of a reserve of {reserve}: only reads; {CONSEQUENCE}")
+            tracing::error!("{dir}: disk full: {free} free, reserve {reserve}; serving only reads; {CONSEQUENCE}")
         }
     }
 }
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_is_lost_by_steps_and_regained_with_some_to_spare() {
+    fn levels_follow_free_space_with_hysteresis() {
         use RoomLevel::{Enough, Full, Low};
         let reserve = 1600;
         let table = [
@@ -165,7 +165,7 @@ mod tests {
                 Low => 600,
                 Full => u64::MAX,
             };
-            assert_eq!(room.free_bytes, u64::saturating_sub(free_bytes, left), "for merges");
+            assert_eq!(room.free_bytes, u64::saturating_sub(free_bytes, left), "compaction's allowance");
         }
         let (large, spare) = (100 << 30, REGAINED_BYTES_MAX);
         for (free_bytes, expected) in [(large + spare - 1, Low), (large + spare, Enough)] {
@@ -176,14 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_vacant_in_the_stores_own_files_is_room_but_not_the_last_of_it() {
+    fn vacant_space_counts_but_some_must_be_free_on_disk() {
         let room = |free_bytes, vacant| {
             judge(Space { free_bytes, read_only: false }, vacant, 1600, RoomLevel::Enough)
         };
         assert_eq!(room(600, 999), Room { level: RoomLevel::Low, free_bytes: 999 });
         assert_eq!(room(600, 1010), Room { level: RoomLevel::Enough, free_bytes: 10 });
         assert_eq!(room(400, 5000).level, RoomLevel::Enough);
-        assert_eq!(room(399, 5000), Room { level: RoomLevel::Low, free_bytes: 5000 }, "the log needs some");
+        assert_eq!(room(399, 5000), Room { level: RoomLevel::Low, free_bytes: 5000 }, "the log needs free space");
         assert_eq!(room(99, 5000), Room { level: RoomLevel::Full, free_bytes: 0 });
     }
 }

@@ -1,4 +1,4 @@
-//! The node's actors: which machine each hosts, on which thread, within which bounds.
+//! Spawns the node's actors, choosing the machine, thread and mailbox limits of each.
 
 use super::advertised::Advertised;
 use super::budget::Budget;
@@ -17,13 +17,13 @@ use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
 use anser_syncer::{Forgetting, Syncer, SyncerConfig};
 use std::sync::Arc;
 
-/// Nobody asks the compactor for anything.
+/// The compactor receives no requests.
 const COMPACTOR_REQUESTS_MAX: usize = 16;
 
-/// Each other member asks one thing at a time, and is answered at once.
+/// Each peer has one request in flight, which is answered immediately.
 const SYNCER_REQUESTS_MAX: usize = 1024;
 
-/// Nobody asks the hint store for anything.
+/// The hint store receives no requests.
 const HINTS_REQUESTS_MAX: usize = 16;
 
 /// Starts every actor.
@@ -83,7 +83,7 @@ pub(super) fn start(
         .shards()
         .zip(0..)
         .map(|(arbiter, shard)| {
-            // Every operation of a coordinator may wait here, of this node's own and of others'.
+            // Every operation of the local and remote coordinators may queue here.
             let requests_max = config.max_inflight.saturating_mul(4);
             spawn(
                 &arbiter.handle(),
@@ -144,17 +144,17 @@ fn replica(member: Member, shard: u32, shards: u32, budget: Budget) -> Factory {
     };
     let limits = Limits { pending_bytes_max: budget.shard_requests, engine, ..Limits::default() };
     Arc::new(move |generation| {
-        // A new Life at every start and every rebuild: no dot is ever minted twice.
+        // A new instance ID for every start and restart ensures that no dot is minted twice.
         let instance_id = InstanceId(random_u64());
         Box::new(Replica::new(ReplicaConfig { member, shard, shards, generation, instance_id, limits }))
     })
 }
 
-/// A random number from the system: lives must not repeat, not even between two starts at one instant.
+/// A random number from the OS. Instance IDs must not repeat, even for two starts at the same instant.
 pub(super) fn random_u64() -> u64 {
-    getrandom::u64().unwrap_or_else(|error| panic!("the system gives no randomness: {error}"))
+    getrandom::u64().unwrap_or_else(|error| panic!("cannot get random bytes from the OS: {error}"))
 }
 
 fn random_u32() -> u32 {
-    getrandom::u32().unwrap_or_else(|error| panic!("the system gives no randomness: {error}"))
+    getrandom::u32().unwrap_or_else(|error| panic!("cannot get random bytes from the OS: {error}"))
 }

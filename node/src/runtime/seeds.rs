@@ -1,6 +1,6 @@
-//! Dialling the seeds, wherever their names lead to just then.
+//! Dials the seed nodes periodically, resolving their names each time.
 //!
-//! Keeps: a name without an address holds up no other seed, and is a warning.
+//! Invariant: a name that does not resolve is only a warning, and delays no other seed.
 
 use super::advertised::Advertised;
 use super::saying::Saying;
@@ -10,21 +10,22 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// How often seeds are dialled while nobody else is known.
+/// The dial interval while no peer is known.
 const DIAL_EVERY: Duration = Duration::from_secs(1);
-/// And how often else, in those rounds: a seed may be another cluster half's only link.
+/// With peers, seeds are dialled once in this many intervals. A seed may be the only link to the other half
+/// of a split cluster.
 const SELDOM: u64 = 30;
-/// How long a look-up may take.
+/// The DNS lookup timeout.
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
 
-/// Dials them until its task is ended.
+/// Dials until the task is aborted.
 pub(super) async fn dial(
     seeds: Vec<HostPort>,
     own: Arc<Advertised>,
     switchboard: Arc<Switchboard>,
     network: NetworkHandle,
 ) {
-    // Ended with this task.
+    // Dropping the set aborts its tasks.
     let mut dials = JoinSet::new();
     for seed in seeds {
         dials.spawn_local(dial_one(seed, own.clone(), switchboard.clone(), network.clone()));
@@ -58,7 +59,7 @@ async fn dial_one(
             Err(error) => {
                 if saying.is_due(*missing_since.get_or_insert_with(Instant::now), Instant::now()) {
                     tracing::warn!(
-                        "[cluster] seeds: {error}; the others are asked, and this one is tried again"
+                        "[cluster] seeds: {error}; using the other seeds and retrying this one"
                     );
                 }
             }

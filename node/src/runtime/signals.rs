@@ -1,13 +1,13 @@
-//! Which signals end a node, and which it outlasts.
+//! Signal handling: SIGTERM and SIGINT stop the node, and SIGHUP, SIGUSR1 and SIGUSR2 are ignored.
 
 use anyhow::Result;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-/// Ends at SIGTERM or SIGINT, or (supervised) when standard input does.
+/// Returns a future that completes on SIGTERM or SIGINT or, if `supervised`, at the end of standard input.
 pub(super) fn stop(supervised: bool) -> Result<impl Future<Output = ()>> {
-    // Whoever listens for it is told of a file that may not grow by an error of the write, and not ended.
+    // With a SIGXFSZ handler, exceeding the file size limit fails the write instead of killing the process.
     let _heard = signal(SignalKind::from_raw(Signal::XFSZ.as_raw()))?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -17,7 +17,7 @@ pub(super) fn stop(supervised: bool) -> Result<impl Future<Output = ()>> {
         std::thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
             let mut ignored = [0; 64];
             while std::io::Read::read(&mut std::io::stdin(), &mut ignored).is_ok_and(|read| read > 0) {}
-            // Without a receiver the node is stopping already.
+            // Without a receiver, the node is already stopping.
             let _ = ended.send(());
         })?;
     }
@@ -30,8 +30,8 @@ pub(super) fn stop(supervised: bool) -> Result<impl Future<Output = ()>> {
     })
 }
 
-/// Says of a signal with which others are told to read their settings or open their log anew that the node goes on; it never
-/// ends.
+/// Returns an endless future that logs and ignores the signals with which other daemons reload their settings
+/// or reopen their logs.
 pub(super) fn outlast() -> Result<impl Future<Output = ()>> {
     let mut hangup = signal(SignalKind::hangup())?;
     let mut user_1 = signal(SignalKind::user_defined1())?;
@@ -44,7 +44,7 @@ pub(super) fn outlast() -> Result<impl Future<Output = ()>> {
                 Some(()) = user_2.recv() => "SIGUSR2",
                 else => std::future::pending().await,
             };
-            tracing::info!("{name}: the node goes on; it reads settings and certificates when it starts");
+            tracing::info!("ignoring {name}: settings are read at startup, and certificates are reloaded automatically");
         }
     })
 }

@@ -1,5 +1,6 @@
-//! A disk that hangs answers neither with data nor with an error: the node says so after a minute, and ends soon after. The system may keep
-//! a process whose call to a disk has not come back; then its silence tells the same.
+//! The watchdog for a hung disk, which returns neither data nor errors. The node fails `/live` after a
+//! minute, and exits soon after. If the kernel cannot end the blocked process, its peers still see it as
+//! down.
 
 use crate::disk::DiskHandle;
 use std::io;
@@ -7,27 +8,28 @@ use std::sync::mpsc;
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-/// No disk that works takes so long for a single answer.
+/// No working disk takes this long for one call.
 const SILENT_MAX: Duration = Duration::from_secs(60);
-/// For so long it is said before the process ends.
+/// How long `/live` reports the hang before the process exits.
 const SAID_FOR: Duration = Duration::from_secs(10);
 const LOOKS_EVERY: Duration = Duration::from_secs(1);
-/// The log may lie on the disk that hangs.
+/// The timeout for logging, since the log may be on the hung disk.
 const TOLD_WITHIN: Duration = Duration::from_secs(1);
 
-/// Whether a disk works that has owed an answer for so long; else what is wrong.
+/// Fails with a reason if a disk call has been pending for too long.
 pub(super) fn judge(lasts: Duration) -> Result<(), String> {
     if lasts < SILENT_MAX {
         return Ok(());
     }
-    Err(format!("the disk has not answered for {} s", lasts.as_secs()))
+    Err(format!("the disk has not responded for {} s", lasts.as_secs()))
 }
 
-/// Watches for as long as the process lasts, and ends it.
+/// Spawns the watchdog thread, which runs for the life of the process.
 pub(super) fn watch(disk: DiskHandle) -> io::Result<JoinHandle<()>> {
     Builder::new().name("silence".to_owned()).spawn(move || {
         let mut said = Duration::ZERO;
-        // Counted by looks: a process that stood still itself has only just begun to wait.
+        // Count polls rather than elapsed time, so that a process that was suspended gets the full grace
+        // period.
         while said < SAID_FOR {
             std::thread::sleep(LOOKS_EVERY);
             said = if judge(disk.silent_for()).is_err() { said + LOOKS_EVERY } else { Duration::ZERO };
@@ -37,15 +39,15 @@ pub(super) fn watch(disk: DiskHandle) -> io::Result<JoinHandle<()>> {
     })
 }
 
-/// Tells why the process ends, but waits for that no longer than it must.
+/// Logs the reason for exiting, without blocking on a hung log.
 fn tell(lasts: Duration) {
     let (told, is_told) = mpsc::channel();
     let tell = move || {
         tracing::error!(
-            "the disk has not answered for {} s: the process ends; look at the disk",
+            "the disk has not responded for {} s; exiting; check the disk",
             lasts.as_secs()
         );
-        // Nobody listens any more if that took long.
+        // The receiver is gone after the timeout.
         let _ = told.send(());
     };
     if Builder::new().spawn(tell).is_ok() {
@@ -58,8 +60,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_minute_is_too_long() {
+    fn disk_is_hung_after_a_minute() {
         assert_eq!(judge(Duration::from_millis(59_999)), Ok(()));
-        assert_eq!(judge(SILENT_MAX), Err("the disk has not answered for 60 s".to_owned()));
+        assert_eq!(judge(SILENT_MAX), Err("the disk has not responded for 60 s".to_owned()));
     }
 }

@@ -1,14 +1,14 @@
-//! Actors that are stuck: one that stays so ends the process, since nothing else frees its thread.
+//! Aborts the process if an actor stays stuck, since nothing else can free its thread.
 
 use super::switchboard::Switchboard;
 use anser_host::{Handle, Watchdog};
 use anyhow::{Context, Result};
 use std::time::Duration;
 
-/// How long an actor may be stuck before the process gives up: its supervisor starts it anew.
+/// How long an actor may be stuck before the process aborts, to be restarted by its supervisor.
 const STUCK_ABORT_AFTER: Duration = Duration::from_secs(30);
 
-/// Watches every actor until what it gives is dropped.
+/// Watches all actors until the returned watchdog is dropped.
 pub(super) fn watch(switchboard: &Switchboard) -> Result<Watchdog> {
     let handles: Vec<_> =
         switchboard.directory().iter().flat_map(|directory| directory.all().cloned()).collect();
@@ -20,13 +20,13 @@ pub(super) fn watch(switchboard: &Switchboard) -> Result<Watchdog> {
         let watch = move || {
             std::thread::sleep(STUCK_ABORT_AFTER);
             if handle.status().stuck {
-                tracing::error!(actor = handle.name(), slot = handle.slot(), "still stuck: aborting");
+                tracing::error!(actor = handle.name(), slot = handle.slot(), "actor is still stuck; aborting");
                 std::process::abort();
             }
         };
         if let Err(error) = std::thread::Builder::new().name("stuck".to_owned()).spawn(watch) {
-            tracing::error!(%error, "no thread to watch the stuck actor");
+            tracing::error!(%error, "cannot start a thread to watch the stuck actor");
         }
     };
-    Watchdog::start(handles, stuck).context("the watchdog can't be started")
+    Watchdog::start(handles, stuck).context("cannot start the actor watchdog")
 }

@@ -1,12 +1,13 @@
-//! The switchboard: takes every message to its actor, here or elsewhere, and every disk request and answer on its way.
+//! The switchboard, which routes messages and disk requests among the actors, the disk and the network.
 //!
-//! | who calls it | by its trait | with | whom it calls then |
+//! | caller | trait | input | destination |
 //! |---|---|---|---|
-//! | actors | [`EffectSink`] | what their machines want done | actors, the disk, the network |
-//! | the disk | [`FeedbackSink`] | its answers | the actor that asked |
-//! | the network | [`InboundSink`] | messages, and who comes and goes | actors |
+//! | actors | [`EffectSink`] | their machines' effects | actors, disk, network |
+//! | disk | [`FeedbackSink`] | replies | the requesting actor |
+//! | network | [`InboundSink`] | messages and connection events | actors |
 //!
-//! Keeps: nobody is waited for. Deliberately absent: any decision about what a message says.
+//! Invariant: after startup, no call blocks. Deliberately absent: protocol decisions based on a message's
+//! content.
 
 use super::authorizer::{self, Authorizer};
 use super::clock::Clock;
@@ -27,7 +28,7 @@ use std::ptr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// See the module.
+/// The router shared by all threads of a node.
 pub(super) struct Switchboard {
     me: NodeId,
     clock: Clock,
@@ -39,7 +40,8 @@ pub(super) struct Switchboard {
 }
 
 impl Switchboard {
-    /// One that knows nobody yet. Whoever sends before the actors are in place waits for that: it happens at the start only.
+    /// Creates an unconnected switchboard. Calls that need the disk or the actors block until those are set
+    /// during startup.
     pub(super) fn new(me: NodeId, clock: Clock) -> Switchboard {
         Switchboard {
             me,
@@ -52,48 +54,42 @@ impl Switchboard {
         }
     }
 
-    /// The data folder has so many shards.
     pub(super) fn set_shards(&self, shards: u32) {
         self.meter.set_shards(shards);
     }
 
-    /// The node's metrics.
     pub(super) fn meter(&self) -> &Meter {
         &self.meter
     }
 
-    /// For how long the disk owes somebody an answer.
+    /// The age of the oldest disk call that has not returned.
     pub(super) fn disk_is_silent_for(&self) -> Duration {
         self.disk.get().map_or(Duration::ZERO, DiskHandle::silent_for)
     }
 
-    /// Puts the disk in place.
     pub(super) fn set_disk(&self, disk: DiskHandle) {
         self.disk.get_or_init(|| disk);
     }
 
-    /// Makes it slow.
+    /// Adds `delay_ms` to every disk operation.
     #[cfg(feature = "faults")]
     pub(super) fn slow_disk(&self, delay_ms: u64) {
         self.disk.wait().slow_down(delay_ms);
     }
 
-    /// Puts the actors in place.
     pub(super) fn set_directory(&self, directory: Directory) {
         self.directory.get_or_init(|| directory);
     }
 
-    /// This node's actors, once they are there.
+    /// `None` until the actors have started.
     pub(super) fn directory(&self) -> Option<&Directory> {
         self.directory.get()
     }
 
-    /// This node.
     pub(super) fn me(&self) -> NodeId {
         self.me
     }
 
-    /// The peers, and the network to them.
     pub(super) fn peers(&self) -> &PeerBook {
         &self.peers
     }
@@ -103,14 +99,15 @@ impl Switchboard {
         self.peers.network()?.fenced()
     }
 
-    /// Delivers messages for this node: one call for each actor that gets any. What is for nobody here is refused.
+    /// Delivers local messages, in one batch per actor, and refuses those without a recipient.
     ///
-    /// Where `others_leave` for other nodes or clients at the same time, a replica lets these go first: then all work at once.
+    /// If `others_leave`, remote messages are being sent too. A replica then defers its batch until they have
+    /// left, so that all nodes work in parallel.
     fn deliver_here(&self, mut batch: Vec<Envelope>, others_leave: bool) {
         let directory = self.directory.wait();
         let way = |envelope: &Envelope| directory.find(envelope.to.role, envelope.to.slot);
         while let Some(first) = batch.first() {
-            // Nearly always all of them are for one actor, and are handed on as they came.
+            // Usually the whole batch is for one actor, and is passed on without copying.
             let handle = way(first);
             let is_other =
                 |envelope: &mut Envelope| way(envelope).map(ptr::from_ref) != handle.map(ptr::from_ref);
@@ -137,7 +134,7 @@ impl Switchboard {
 impl EffectSink for Switchboard {
     fn send(&self, mut batch: Vec<Envelope>) {
         let goes_out = |envelope: &Envelope| envelope.to.node != self.me || envelope.to.role == Role::Session;
-        // Envelopes are large: mostly all go one way, and stay where they lie then.
+        // Envelopes are large, so avoid moving them in the common case that all go the same way.
         let elsewhere = match batch.iter().filter(|envelope| goes_out(envelope)).count() {
             0 => Vec::new(),
             all if all == batch.len() => std::mem::take(&mut batch),
@@ -166,7 +163,7 @@ impl EffectSink for Switchboard {
 
     fn publish(&self, fact: Fact) {
         if let Fact::ClocksCompared(clocks) = &fact {
-            // In force before anybody hears of it: who compares clocks counts on that.
+            // Apply the correction before any actor sees the fact; clock comparison relies on that.
             self.clock.correct(clocks.correction_ms);
         }
         self.authorizer.note(&fact);
@@ -227,7 +224,7 @@ impl InboundSink for Switchboard {
             };
             self.refuse(batch.extract_if(.., is_refused).collect());
         }
-        // Refusals of the network's own are for actors here, but may also be for a session's request that came in.
+        // Use `send`, because the network's own refusals may be addressed to a client session.
         self.send(batch);
     }
 
@@ -253,11 +250,11 @@ impl InboundSink for Switchboard {
     }
 
     fn session_opened(&self, session: u32, identity: &Identity) {
-        tracing::debug!(session, kind = identity.kind.name(), name = identity.name, "a session opened");
+        tracing::debug!(session, kind = identity.kind.name(), name = identity.name, "session opened");
     }
 
     fn session_closed(&self, session: u32) {
-        tracing::debug!(session, "a session closed");
+        tracing::debug!(session, "session closed");
     }
 
     fn rejected(&self, why: &'static str) {

@@ -1,5 +1,5 @@
-//! The threads that actors run on: each an arbiter with a current-thread runtime of its own. tokio's
-//! multi-thread runtime takes two to five times the CPU for QUIC.
+//! The actor threads. Each is an arbiter with its own current-thread runtime, because tokio's multi-thread
+//! runtime takes two to five times the CPU for QUIC.
 
 use anser_host::runtime::Arbiter;
 use anyhow::{Result, anyhow};
@@ -9,17 +9,20 @@ use tokio::sync::oneshot;
 
 /// The node's arbiters.
 pub(super) struct Arbiters {
-    /// Membership's: nothing slow beside its timers.
+    /// Runs membership and the background actors. Nothing slow may run here, since it would delay failure
+    /// detection.
     pub(super) control: Arbiter,
-    /// That of QUIC, sessions and the coordinator, which talk once a request; and of a lone shard's replica.
+    /// Runs QUIC, client sessions and the coordinator, which interact on every request; sometimes also the
+    /// only shard.
     pub(super) network: Arbiter,
-    /// One for each shard's replica, unless that is on the network's.
+    /// One per shard; empty if the only shard runs on the network thread.
     several: Vec<Arbiter>,
 }
 
 impl Arbiters {
-    /// Starts them. With two processors or fewer a lone shard gets no thread of its own: each change of threads costs a put more
-    /// than the replica's step. With more the network's thread is the busiest, and replicas would slow it down.
+    /// Starts the threads. With at most two CPUs a single shard shares the network thread, because a thread
+    /// switch costs a put more than the replica's step. With more CPUs the network thread is the bottleneck,
+    /// so shards get their own.
     pub(super) fn start(shards: u32) -> Arbiters {
         let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let several = if shards > 1 || processors > 2 { shards } else { 0 };
@@ -30,26 +33,25 @@ impl Arbiters {
         }
     }
 
-    /// That of each shard's replica.
+    /// The arbiter of each shard, in order.
     pub(super) fn shards(&self) -> impl Iterator<Item = &Arbiter> {
         let lone = self.several.is_empty().then_some(&self.network);
         self.several.iter().chain(lone)
     }
 
-    /// Runs something on the network's thread, and waits for what it gives.
+    /// Runs a future on the network thread and returns its output.
     pub(super) async fn on_network<R: Send + 'static>(
         &self,
         work: impl Future<Output = R> + Send + 'static,
     ) -> Result<R> {
         let (done, result) = oneshot::channel();
         self.network.spawn(async move {
-            // Without a receiver nobody wants the result any more.
+            // Without a receiver, the caller was cancelled.
             let _ = done.send(work.await);
         });
-        result.await.map_err(|_| anyhow!("the network's thread ended"))
+        result.await.map_err(|_| anyhow!("the network thread has exited"))
     }
 
-    /// Ends them.
     pub(super) fn stop(self) {
         for arbiter in [self.control, self.network].into_iter().chain(self.several) {
             arbiter.stop();

@@ -1,4 +1,4 @@
-//! Members whose builds keep the cluster at an older version of the protocol.
+//! Warns about members whose older release keeps the cluster at an older protocol version.
 
 use super::known::Known;
 use super::switchboard::Switchboard;
@@ -7,17 +7,17 @@ use anser_proto::Version;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a cluster may take to find out that all members speak the newest version, before it is said who doesn't.
+/// The time allowed for learning the members' versions before warning.
 const UPGRADE_WITHIN: Duration = Duration::from_secs(30);
 
-/// The members that are not known to speak the newest version.
+/// The members that are not known to support the newest protocol version.
 fn old_members(known: &Known, me: NodeId) -> Vec<String> {
     let speaks = |node: &NodeId| *node == me || known.peers_speak.get(node) == Some(&Version::NEWEST);
     let roster = known.record.iter().flat_map(|record| &record.roster).map(|entry| entry.member.node);
     roster.filter(|node| !speaks(node)).map(|node| known.name_of(&node)).collect()
 }
 
-/// Says once which members keep the cluster at an older version, if it does not learn soon that none does.
+/// Logs the old members once, unless the cluster reaches the newest version first.
 pub(super) async fn watch(switchboard: Arc<Switchboard>) {
     loop {
         tokio::time::sleep(UPGRADE_WITHIN).await;
@@ -28,8 +28,8 @@ pub(super) async fn watch(switchboard: Arc<Switchboard>) {
         let old = old_members(&known, switchboard.me());
         if !old.is_empty() {
             tracing::warn!(
-                "not heard to speak version {} of the protocol yet: {}. Until every member runs a build that does, the cluster goes on \
-                 as the build before",
+                "members not yet known to support protocol version {}: {}. The cluster keeps using its current protocol version \
+                 until all members are upgraded",
                 Version::NEWEST,
                 old.join(", ")
             );

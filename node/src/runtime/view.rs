@@ -1,4 +1,4 @@
-//! What the operator's pages show of this node.
+//! The health checks and status documents behind the HTTP endpoints.
 
 use super::advertised::Advertised;
 use super::awaited::Awaited;
@@ -13,25 +13,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The pages' view of a node.
+/// Implements [`View`] for a running node.
 pub(super) struct NodeView {
     pub(super) me: NodeId,
     pub(super) name: String,
-    /// Where it tells others to reach it.
     pub(super) address: Arc<Advertised>,
     pub(super) switchboard: Arc<Switchboard>,
-    /// Whether it was told to stop.
+    /// Whether shutdown has begun.
     pub(super) draining: AtomicBool,
-    /// Where data folders are that were set aside, at this start or an earlier one, since they could not be trusted.
+    /// The data directories quarantined at this or an earlier start.
     pub(super) set_aside: Vec<PathBuf>,
 }
 
 impl View for NodeView {
     fn live(&self) -> Result<(), String> {
         silence::judge(self.switchboard.disk_is_silent_for())?;
-        let directory = self.switchboard.directory().ok_or("it is starting")?;
+        let directory = self.switchboard.directory().ok_or("this node is starting")?;
         if self.switchboard.peers().is_deaf() {
-            return Err("its network is stuck or has ended: it hears nobody; it ends if that lasts, to be started anew".to_owned());
+            return Err("the network task is stuck or has exited, so this node receives nothing; if that persists, it exits to be restarted".to_owned());
         }
         match directory.all().find(|handle| handle.status().stuck) {
             Some(handle) => Err(format!("actor {} {} is stuck", handle.name(), handle.slot())),
@@ -42,17 +41,17 @@ impl View for NodeView {
     fn serves(&self) -> Result<(), String> {
         self.live()?;
         if self.draining.load(Ordering::Relaxed) {
-            return Err("it is stopping".to_owned());
+            return Err("this node is stopping".to_owned());
         }
         if let Some(reason) = self.switchboard.fenced() {
             return Err(reason);
         }
-        let directory = self.switchboard.directory().ok_or("it is starting")?;
+        let directory = self.switchboard.directory().ok_or("this node is starting")?;
         if let Some(handle) = directory.all().find(|handle| !handle.status().up) {
             return Err(format!("actor {} {} is down", handle.name(), handle.slot()));
         }
         if self.address.now().ip().is_unspecified() {
-            return Err("it does not know its own address yet, to tell others: [listen] advertise is a name without one".to_owned());
+            return Err("this node has no address to advertise: the name in [listen] advertise does not resolve".to_owned());
         }
         let known = self.switchboard.peers().known();
         if known.record.is_none() {
@@ -61,18 +60,18 @@ impl View for NodeView {
         match known.directory {
             Some(DirectoryTrust::Sound) => {}
             Some(DirectoryTrust::Old { .. }) => {
-                return Err("its data folder is an older copy of itself, as other members remember; it is set aside and \
-                            refilled once every other member is up and whole"
+                return Err("the data directory is stale: other members know of a newer state; it will be quarantined and \
+                            rebuilt once all other members are up and intact"
                     .to_owned());
             }
             Some(DirectoryTrust::Removed) => return Err(news::REMOVED.to_owned()),
-            None => return Err("it asks the other members how far its data folder was".to_owned()),
+            None => return Err("this node is checking with the other members that its data directory is current".to_owned()),
         }
         let shards = directory.replicas.len();
         let serving = known.serving.values().filter(|serving| **serving).count();
         if serving < shards {
             return Err(format!(
-                "{serving} of {shards} shards serve; the others read their logs back, or failed"
+                "{serving} of {shards} shards are serving; the others are replaying the commit log or have failed"
             ));
         }
         Ok(())
