@@ -10,7 +10,7 @@ scrape_configs:
     static_configs:
       - targets: ["n1:7401", "n2:7401", "n3:7401", "n4:7401", "n5:7401", "n6:7401"]
     relabel_configs:
-      # Alerts and dashboards name a node as the cluster does.
+      # Drop the port, so that alerts and dashboards show the node's name.
       - source_labels: [__address__]
         regex: "(.+):[0-9]+"
         target_label: instance

@@ -1,10 +1,10 @@
-# Six nodes in two data centres, with certificates, the founding, and Prometheus with the alerts. In the project's folder:
+# Six nodes in two data centres, with certificates, cluster initialization, and Prometheus alerts. From the repository root:
 #
 #   docker-compose -f deploy/compose/two_datacenters.yml up
 #   docker-compose -f deploy/compose/two_datacenters.yml exec n1 anser put greeting hello
 #
-# With `--profile grafana` before `up`, the dashboards are at http://127.0.0.1:3000. All is on one machine: for trying out,
-# for tests, and to copy from.
+# With `--profile grafana` before `up`, the dashboards are at http://127.0.0.1:3000. Everything runs on one machine,
+# so use this for evaluation, for tests, or as a template.
 
 x-node: &node
   # Built by the `founding` service alone: concurrent builds of one tag conflict.
@@ -16,9 +16,9 @@ x-node: &node
     founding:
       condition: service_started
   restart: unless-stopped
-  # A node ends within 10 s: it answers what it has begun, and syncs its log.
+  # A node answers in-flight requests and syncs its commit log within 10 s.
   stop_grace_period: 20s
-  # The node's own target is a quarter of this.
+  # The node's memory target defaults to a quarter of this limit.
   mem_limit: 512m
   healthcheck:
     test: ["CMD", "anser", "cluster", "status"]
@@ -35,7 +35,7 @@ x-environment: &environment
   ANSER_CLUSTER_SEEDS: n1:7400,n2:7400,n3:7400,n4:7400,n5:7400,n6:7400
 
 services:
-  # Runs once before the nodes start, and again at each `up`: then it renews.
+  # Creates the certificates before the nodes start, and renews them at each later `up`.
   certificates:
     image: ${ANSER_TOOLS_IMAGE:-anser-tools}
     build:
@@ -43,7 +43,7 @@ services:
       dockerfile: deploy/image/Dockerfile
       target: tools
     command: [/certificates.sh, two-datacenters, n1, n2, n3, n4, n5, n6]
-    # The image's data folder is of no use here, and would be a volume that each `down` leaves behind.
+    # Masks the image's data volume, which is unused here and would be left behind by each `down`.
     tmpfs: [/var/lib/anser]
     volumes:
       - ./certificates.sh:/certificates.sh:ro
@@ -56,7 +56,7 @@ services:
       - n5:/nodes/n5
       - n6:/nodes/n6
 
-  # Founds the cluster as soon as every node answers. Of a cluster that is founded it changes nothing.
+  # Initializes the cluster once every node responds. An existing cluster is left unchanged.
   founding:
     image: *image
     build:
@@ -113,7 +113,7 @@ services:
       test: ["CMD", "promtool", "query", "instant", "http://127.0.0.1:9090", "1"]
       interval: 30s
       timeout: 5s
-    # Without a password: for this machine alone.
+    # Prometheus has no authentication, so publish it on loopback only.
     ports: ["127.0.0.1:9090:9090"]
     volumes:
       - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
@@ -126,7 +126,7 @@ services:
     restart: unless-stopped
     mem_limit: 512m
     environment:
-      # Everybody may look, and there is no password to guess.
+      # Anonymous read-only access, and no admin account with a default password.
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_SECURITY_DISABLE_INITIAL_ADMIN_CREATION: "true"
     ports: ["127.0.0.1:3000:3000"]

@@ -1,8 +1,8 @@
-# Two images: `anser`, for nodes and commands, has no shell; `tools` is the same with one. In the project's folder:
+# Builds two images: `anser` runs nodes and commands and has no shell; `tools` adds one. From the repository root:
 #
 #   docker build -f deploy/image/Dockerfile --target anser -t anser .
 #
-# build.sh makes both of a binary that is there, and needs no other image.
+# build.sh builds both from an existing binary, without any base image.
 
 FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends busybox-static && rm -rf /var/lib/apt/lists/*
@@ -16,7 +16,7 @@ RUN deploy/image/files.sh target/shipped/anser /anser \
     && install -D -m 0644 deploy/image/node.toml /anser/etc/anser/node.toml \
     && mkdir /data
 
-# What follows is build.sh's, too.
+# What follows is build.sh's, too: that script finds this line and reuses the stages below it.
 FROM scratch AS anser
 COPY --from=build /anser/ /
 COPY --from=build --chown=7400:7400 /data/ /var/lib/anser/

@@ -1,10 +1,10 @@
-# Do the alerts fire, and only then? `promtool test rules anser-alerts-test.yml`
+# Checks that each alert fires exactly when it should. Run with `promtool test rules anser-alerts-test.yml`
 
 rule_files: [anser-alerts.yml]
 evaluation_interval: 1m
 
 tests:
-  - name: a healthy node is quiet
+  - name: a healthy node raises no alert
     interval: 1m
     input_series:
       - {series: 'up{job="anser", instance="n1"}', values: '1x60'}
@@ -20,7 +20,7 @@ tests:
       - {eval_time: 1h, alertname: AnserRequestsFail}
       - {eval_time: 1h, alertname: AnserActorDown}
 
-  - name: a dead member is told of
+  - name: a dead member alerts
     interval: 1m
     input_series:
       - {series: 'anser_members{job="anser", instance="n1", dc="dc1", state="dead"}', values: '0x5 1x10'}
@@ -32,10 +32,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, dc: dc1, state: dead}
             exp_annotations:
-              summary: "1 members in dc1 are dead to some node"
-              what_to_do: "`anser cluster status` names them. If they run, look at the network between the nodes (two UDP ports each)."
+              summary: "1 members in dc1 are reported dead by at least one node"
+              what_to_do: "Run `anser cluster status` to find them. If they are running, check the network between the nodes (two UDP ports each)."
 
-  - name: an actor that panics is told of
+  - name: an actor panic alerts
     interval: 1m
     input_series:
       - {series: 'anser_actor_restarts_total{job="anser", instance="n1", actor="replica", cause="panic"}', values: '0x5 1x10'}
@@ -45,10 +45,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1, actor: replica}
             exp_annotations:
-              summary: "actor replica of n1 was rebuilt after a panic"
-              what_to_do: "It is a bug. GET /api/v1/actors has its last words; keep the log and report it."
+              summary: "actor replica on n1 restarted after a panic"
+              what_to_do: "This is a bug. GET /api/v1/actors shows the panic message; save the log and report it."
 
-  - name: an actor that is down is told of for as long as it is
+  - name: an actor that is down alerts until it recovers
     interval: 1m
     input_series:
       - {series: 'anser_actors{job="anser", instance="n1", actor="replica"}', values: '3x4400'}
@@ -60,11 +60,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: n1, job: anser, actor: replica}
             exp_annotations:
-              summary: "actor replica of n1 is down or stuck"
-              what_to_do: "GET /ready and /api/v1/actors say which and why. Restart the node if it does not come back."
+              summary: "actor replica on n1 is down or stuck"
+              what_to_do: "GET /ready and /api/v1/actors show the actor and the reason. Restart the node if it does not recover."
       - {eval_time: 72h, alertname: AnserActorDown}
 
-  - name: copies that are being refilled are told of only when they don't become fewer
+  - name: a rebuild alerts only if it stalls
     interval: 1m
     input_series:
       - {series: 'anser_partitions{job="anser", instance="n1", state="joining"}', values: '0x15 256-4x40 92x60'}
@@ -78,10 +78,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: n1, job: anser, state: joining}
             exp_annotations:
-              summary: "92 partitions of n1 lost what they held and are not being refilled"
-              what_to_do: "GET /api/v1/cluster has this_node.waiting: whom they wait for. Start what is down. Members that lost the same partitions wait for each other: see deploy/docs/recovery.md."
+              summary: "the rebuild of 92 partitions on n1 is stalled"
+              what_to_do: "this_node.waiting in GET /api/v1/cluster lists the members that it waits for. Start the nodes that are down. Members that lost the same partitions wait for each other; see deploy/docs/recovery.md."
 
-  - name: a disk is told of before writes are refused, also one that others fill
+  - name: low disk space alerts before writes are refused, even if other programs fill the disk
     interval: 1m
     input_series:
       - {series: 'anser_disk_reserve_bytes{job="anser", instance="n1"}', values: '1073741824x60'}
@@ -94,10 +94,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: n1, job: anser}
             exp_annotations:
-              summary: "n1 has 256MiB free"
-              what_to_do: "Below anser_disk_reserve_bytes it takes reads and deletes only. Make room; it goes on by itself. At 0 the disk may be read-only: look at the kernel's log."
+              summary: "n1 has only 256MiB of disk space free"
+              what_to_do: "Below anser_disk_reserve_bytes, the node serves only reads and deletes. Free some space; writes resume automatically. At 0 the disk may be read-only; check the kernel log."
 
-  - name: keys that take the memory of hot data are told of
+  - name: index memory that crowds out the block cache alerts
     interval: 1m
     input_series:
       - {series: 'anser_memory_target_bytes{job="anser", instance="n1"}', values: '1000x180'}
@@ -111,10 +111,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1}
             exp_annotations:
-              summary: "what n1 must remember of its keys takes 220B"
-              what_to_do: "It grows with the number of keys, and hot data has less memory. Raise [limits] memory, or give the node less to hold."
+              summary: "indexes, Bloom filters and Merkle trees on n1 use 220B"
+              what_to_do: "They grow with the number of keys and shrink the block cache. Raise [limits] memory, or reduce the node's share of the data."
 
-  - name: what is held for a member that does not come back is told of
+  - name: hints for a member that stays down alert
     interval: 1m
     input_series:
       - {series: 'anser_hints_pending{job="anser", instance="n1", target="n4"}', values: '0x10 7x120'}
@@ -126,10 +126,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1, target: n4}
             exp_annotations:
-              summary: "n1 holds 7 copies for n4, which has not read them"
-              what_to_do: "Start n4, or make room on its disk. Until then keep the disk of n1: it may have the only copy of some writes."
+              summary: "n1 has 7 undelivered hints for n4"
+              what_to_do: "Start n4, or free disk space on it. Until the hints are delivered, keep the disk of n1: it may hold the only copy of some writes."
 
-  - name: a clock that is off for a while is told of, whichever way
+  - name: lasting clock skew alerts in either direction
     interval: 1m
     input_series:
       - {series: 'anser_clock_ahead_seconds{job="anser", instance="n1"}', values: '0x10 -3600x10'}
@@ -141,10 +141,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1, job: anser}
             exp_annotations:
-              summary: "the clock of n1 is 1h 0m 0s off"
-              what_to_do: "Set it right: is NTP running there? Until then the node goes by most members' clocks; of two members, each goes by its own, and values with a time to live may be gone early or late."
+              summary: "the clock of n1 is off by 1h 0m 0s"
+              what_to_do: "Check that NTP is running. Meanwhile the node uses the majority's time. With only two members, each uses its own clock, and values with a TTL may expire early or late."
 
-  - name: a certificate that expires is told of
+  - name: an expiring certificate alerts
     interval: 1h
     input_series:
       - {series: 'anser_certificate_expiry_seconds{job="anser", instance="n1"}', values: '864000x10'}
@@ -157,7 +157,7 @@ tests:
               summary: "the certificate of n1 expires in 10d 0h 0m 0s"
               what_to_do: "See deploy/docs/security.md, \"Renewal and expiry\"."
 
-  - name: copies that are to move and don't are told of, those that do are not
+  - name: rebalancing alerts only if it stalls
     interval: 1m
     input_series:
       - {series: 'anser_ring_moves{job="anser", instance="n1"}', values: '0x10 300-10x30 0x20 40x40'}
@@ -168,8 +168,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: anser}
             exp_annotations:
-              summary: "40 copies of partitions are to move, and don't"
-              what_to_do: "`anser cluster status`: start what is down, or take it out by `anser cluster remove NODE --dead`. Without a majority of the members with a vote nothing moves."
+              summary: "rebalancing is stalled with 40 replica moves remaining"
+              what_to_do: "Check `anser cluster status`. Start the nodes that are down, or remove them with `anser cluster remove NODE --dead`. Rebalancing needs a majority of the voters."
 
   - name: lasting replication lag alerts until it ends, and a short peak does not
     interval: 1m

@@ -17,10 +17,7 @@ pub(super) enum Variable {
     /// Unrelated to the node.
     Foreign,
     /// A setting of a known section. The key is validated later.
-    Setting {
-        section: String,
-        key: String,
-    },
+    Setting { section: String, key: String },
     /// Has the prefix but no known section. Holds the warning to log.
     Stray(String),
 }

@@ -128,8 +128,9 @@ impl Config {
                         Some(value) => raw.override_with(&section, &key, value),
                         None => Err("not valid UTF-8".to_owned()),
                     };
-                    overridden
-                        .map_err(|error| ConfigError(format!("environment variable {name}={text}: {error}")))?;
+                    overridden.map_err(|error| {
+                        ConfigError(format!("environment variable {name}={text}: {error}"))
+                    })?;
                 }
             }
         }
@@ -145,10 +146,10 @@ impl Config {
             locate(directory, &path.ok_or_else(|| need(key))?).map_err(|error| format!("{key}: {error}"))
         };
         let quic = raw.listen.quic.ok_or_else(|| need("[listen] quic"))?;
-        let next_port = quic
-            .port()
-            .checked_add(1)
-            .ok_or("[listen] quic: port 65535 has no next port for the defaults; set [listen] bulk and http".to_owned());
+        let next_port = quic.port().checked_add(1).ok_or(
+            "[listen] quic: port 65535 has no next port for the defaults; set [listen] bulk and http"
+                .to_owned(),
+        );
         let bulk = match raw.listen.bulk {
             Some(bulk) => bulk,
             None => SocketAddr::new(quic.ip(), next_port.clone()?),
@@ -165,7 +166,10 @@ impl Config {
         }
         let seeds = raw.cluster.seeds.unwrap_or_default();
         if seeds.len() > SEEDS_MAX {
-            return Err(format!("[cluster] seeds: {} seeds are listed; the maximum is {SEEDS_MAX}", seeds.len()));
+            return Err(format!(
+                "[cluster] seeds: {} seeds are listed; the maximum is {SEEDS_MAX}",
+                seeds.len()
+            ));
         }
         let data_dir = located("[node] data_dir", raw.node.data_dir)?;
         let memory_bytes = raw.limits.memory.map_or_else(|| default_memory_bytes(&data_dir), |size| size.0);

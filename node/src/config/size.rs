@@ -15,8 +15,11 @@ impl std::str::FromStr for ByteSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<ByteSize, String> {
-        let bad =
-            || format!("{text:?} is not a size; use a number of bytes, optionally followed by KiB, MiB, GiB or TiB");
+        let bad = || {
+            format!(
+                "{text:?} is not a size; use a number of bytes, optionally followed by KiB, MiB, GiB or TiB"
+            )
+        };
         let text_trimmed = text.trim();
         let (number, unit) = UNITS
             .iter()

@@ -128,7 +128,10 @@ impl Disk {
         match Disk::open(dir, config, sink.clone()) {
             Err(error @ OpenError::Damaged { .. }) => {
                 let aside = directory::set_aside(dir)?;
-                tracing::error!("{error}; quarantined it as {} and starting with an empty directory", aside.display());
+                tracing::error!(
+                    "{error}; quarantined it as {} and starting with an empty directory",
+                    aside.display()
+                );
                 Disk::open(dir, config, sink.clone())
             }
             opened => opened,

@@ -133,8 +133,9 @@ impl SegmentFiles {
 
     /// Appends a record to a segment. `key` is the record's number, in big-endian order.
     pub fn append(&self, segment: u64, key: &[u8], content: &[u8]) -> Result<(), StoreError> {
-        let file =
-            self.file(segment).ok_or_else(|| StoreError::Failed(format!("log segment {segment} does not exist")))?;
+        let file = self
+            .file(segment)
+            .ok_or_else(|| StoreError::Failed(format!("log segment {segment} does not exist")))?;
         let mut written = lock(&self.written);
         self.guard(|| {
             if let Some(before) = written.as_ref().filter(|before| before.segment() != segment) {

@@ -194,7 +194,10 @@ impl TreeStore for SledTrees {
         let _call = self.pending_calls.begin();
         self.injected_delay.wait();
         if value.len() > VALUE_BYTES_MAX {
-            return Err(StoreError::Failed(format!("a value of {} bytes is too large for {name}", value.len())));
+            return Err(StoreError::Failed(format!(
+                "a value of {} bytes is too large for {name}",
+                value.len()
+            )));
         }
         self.of(name).put(Piece::of(name, key), key, value)?;
         if let TreeName::Table(_) = name {

@@ -83,7 +83,9 @@ impl Witness {
             Err(error) => return Err(failed(error)),
         };
         if reached.is_none() && !created {
-            tracing::warn!("the witness file is missing or corrupt, so a loss of the newest writes would go undetected");
+            tracing::warn!(
+                "the witness file is missing or corrupt, so a loss of the newest writes would go undetected"
+            );
         }
         let mut witness = Witness { file, reached: reached.unwrap_or_default() };
         if reached.is_none() {

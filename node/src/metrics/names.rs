@@ -18,17 +18,17 @@ const COUNTERS: [(&str, &str); 19] = [
     ("anser_cache_total", "Block cache lookups, by result"),
     ("anser_compaction_bytes_total", "Bytes written by compaction"),
     ("anser_sync_rounds_total", "Completed anti-entropy comparisons of all replicas shared with a peer"),
-    (
-        "anser_sync_keys_repaired_total",
-        "Missing or stale keys that anti-entropy fetched from other replicas",
-    ),
+    ("anser_sync_keys_repaired_total", "Missing or stale keys that anti-entropy fetched from other replicas"),
     ("anser_sync_bytes_total", "Bytes of keys and key states fetched by anti-entropy"),
     ("anser_hints_delivered_total", "Keys delivered to other nodes by hinted handoff"),
     (
         "anser_ring_moves_total",
         "Replicas moved to this node, or dropped from it without a successor, by outcome",
     ),
-    ("anser_wire_bytes_total", "Bytes exchanged with other nodes and clients, by direction and traffic class"),
+    (
+        "anser_wire_bytes_total",
+        "Bytes exchanged with other nodes and clients, by direction and traffic class",
+    ),
     ("anser_access_denied_total", "Messages and connections that access control denied, by reason"),
     ("anser_wire_rejected_total", "Rejected connections, by reason"),
 ];
@@ -57,14 +57,8 @@ const GAUGES: [(&str, &str); 23] = [
         "anser_replication_lag_seconds",
         "Age of the oldest unfinished anti-entropy comparison with the peer, or repair from it",
     ),
-    (
-        "anser_sync_oldest_seconds",
-        "Seconds since the last anti-entropy comparison, maximum over all peers",
-    ),
-    (
-        "anser_clock_ahead_seconds",
-        "Offset of this node's clock from the majority's; 0 if within a second",
-    ),
+    ("anser_sync_oldest_seconds", "Seconds since the last anti-entropy comparison, maximum over all peers"),
+    ("anser_clock_ahead_seconds", "Offset of this node's clock from the majority's; 0 if within a second"),
     ("anser_certificate_expiry_seconds", "Expiry of this node's certificate, as a Unix timestamp"),
 ];
 

@@ -53,16 +53,16 @@ impl Advertised {
     }
 
     fn warn(&self, why: &str) {
-        tracing::warn!(
-            "[listen] advertise: {why}; retrying, and advertising {} meanwhile",
-            self.now()
-        );
+        tracing::warn!("[listen] advertise: {why}; retrying, and advertising {} meanwhile", self.now());
     }
 
     async fn look_up(&self, within: Duration) -> Result<SocketAddr, String> {
         let found = self.place.resolve(within).await.map_err(|error| error.to_string())?;
         choose(&found, self.quic, self.now()).ok_or_else(|| {
-            format!("{} resolves to {found:?}, none of which reaches the listen address {}", self.place, self.quic)
+            format!(
+                "{} resolves to {found:?}, none of which reaches the listen address {}",
+                self.place, self.quic
+            )
         })
     }
 
@@ -79,7 +79,10 @@ impl Advertised {
                 Ok(address) => {
                     missing_since = None;
                     if address != self.now() {
-                        tracing::info!("{} now resolves to {address}; announcing it to the other nodes", self.place);
+                        tracing::info!(
+                            "{} now resolves to {address}; announcing it to the other nodes",
+                            self.place
+                        );
                         self.set(address);
                         switchboard.publish(Fact::PeerSeen { node: me, address });
                     }

@@ -119,7 +119,10 @@ mod tests {
                 .insert(shard, CopiesSummary { waiting: 5, awaited, ..CopiesSummary::default() }.into());
         }
         let awaited = Awaited::of(&known).unwrap();
-        assert_eq!(awaited.words(), "10 partitions have been waiting at least 0 s for 07070707 (appears to be down)");
+        assert_eq!(
+            awaited.words(),
+            "10 partitions have been waiting at least 0 s for 07070707 (appears to be down)"
+        );
         let expected = json!({
             "partitions": 10, "seconds": 0, "for": { "07070707": { "partitions": 8, "state": "dead" } },
         });
@@ -127,6 +130,8 @@ mod tests {
         let address = "127.0.0.1:1".parse().unwrap();
         let alive = PeerView { address, state: PeerState::Alive, incarnation: 1 };
         known.peers = Arc::new(BTreeMap::from([(NODE, alive)]));
-        assert!(Awaited::of(&known).unwrap().words().ends_with("it lost the data too, or its store has stopped)"));
+        assert!(
+            Awaited::of(&known).unwrap().words().ends_with("it lost the data too, or its store has stopped)")
+        );
     }
 }

@@ -34,7 +34,9 @@ pub(super) async fn watch(config: Arc<Config>, mut files: CredentialFiles, netwo
                 tracing::info!(days, "loaded new certificates; connections switch to them within minutes");
             }
             Err(error) => {
-                tracing::warn!("cannot use the changed certificate files, keeping the previous certificates: {error:#}");
+                tracing::warn!(
+                    "cannot use the changed certificate files, keeping the previous certificates: {error:#}"
+                );
             }
         }
     }

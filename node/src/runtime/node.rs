@@ -126,7 +126,10 @@ impl Node {
         let closed = tokio::time::timeout(STOP_WITHIN, closing).await;
         self.arbiters.stop();
         let late = || {
-            anyhow!("shutdown did not finish within {} s; all acknowledged writes are on disk", STOP_WITHIN.as_secs())
+            anyhow!(
+                "shutdown did not finish within {} s; all acknowledged writes are on disk",
+                STOP_WITHIN.as_secs()
+            )
         };
         closed.unwrap_or_else(|_| Err(late()))
     }
@@ -181,9 +184,6 @@ async fn drain(switchboard: &Switchboard) {
         }
     };
     if tokio::time::timeout(DRAIN_WITHIN, answered).await.is_err() {
-        tracing::warn!(
-            requests = directory.coordinator.requests(),
-            "shutting down with unanswered requests"
-        );
+        tracing::warn!(requests = directory.coordinator.requests(), "shutting down with unanswered requests");
     }
 }

@@ -10,8 +10,7 @@ pub(super) fn copies_are_whole(known: &Known, set_aside: &[PathBuf]) -> Result<(
     let (serving, joining, alone) = known.copies();
     let all = serving + joining;
     if joining > alone {
-        let progress =
-            format!("rebuilding {} of {all} replicas from other nodes", joining - alone);
+        let progress = format!("rebuilding {} of {all} replicas from other nodes", joining - alone);
         return Err(match Awaited::of(known) {
             _ if known.lacks_room => progress + &no_room(set_aside),
             Some(awaited) => format!("{progress}, and some are stalled: {}", awaited.words()),
@@ -103,7 +102,9 @@ mod tests {
         let waits = ready(&of(&[3], 0, 1)).unwrap_err();
         assert!(waits.contains("stalled") && waits.contains("07070707 (appears to be down)"), "{waits}");
         assert!(
-            ready(&Known { lacks_room: true, ..of(&[3], 0, 1) }).unwrap_err().ends_with("disk space for them")
+            ready(&Known { lacks_room: true, ..of(&[3], 0, 1) })
+                .unwrap_err()
+                .ends_with("disk space for them")
         );
         assert!(ready(&of(&[3], 1, 0)).unwrap_err().contains("restore the data directory"));
         let tree = |partition| TreeId { partition: PartitionId(partition), keyspace: KeyspaceId(2) };
@@ -111,7 +112,8 @@ mod tests {
             CopiesSummary { serving: 9, gone: [tree(3), tree(4)].into(), ..CopiesSummary::default() };
         let lost = ready(&Known { copies: [(0, copies.into())].into(), ..Known::default() }).unwrap_err();
         assert!(
-            lost.starts_with("this node lost the only replica of 2 partitions in 1 keyspaces") && lost.contains("accept-loss"),
+            lost.starts_with("this node lost the only replica of 2 partitions in 1 keyspaces")
+                && lost.contains("accept-loss"),
             "{lost}"
         );
     }

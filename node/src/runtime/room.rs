@@ -121,7 +121,9 @@ async fn can_be_written(dir: &Path) -> bool {
 fn say(dir: &Path, space: Space, reserve: u64, level: RoomLevel) {
     let (dir, free, reserve) = (dir.display(), ByteSize(space.free_bytes), ByteSize(reserve));
     match level {
-        RoomLevel::Enough => tracing::info!("{dir}: disk space has recovered ({free} free); accepting writes"),
+        RoomLevel::Enough => {
+            tracing::info!("{dir}: disk space has recovered ({free} free); accepting writes")
+        }
         RoomLevel::Low => {
             tracing::warn!(
                 "{dir}: low disk space: {free} free, reserve {reserve} (from [limits] disk_reserve and memory); serving only reads \
@@ -132,7 +134,9 @@ fn say(dir: &Path, space: Space, reserve: u64, level: RoomLevel) {
             tracing::error!("{dir} is not writable; serving only reads until it is");
         }
         RoomLevel::Full => {
-            tracing::error!("{dir}: disk full: {free} free, reserve {reserve}; serving only reads; {CONSEQUENCE}")
+            tracing::error!(
+                "{dir}: disk full: {free} free, reserve {reserve}; serving only reads; {CONSEQUENCE}"
+            )
         }
     }
 }
@@ -183,7 +187,11 @@ mod tests {
         assert_eq!(room(600, 999), Room { level: RoomLevel::Low, free_bytes: 999 });
         assert_eq!(room(600, 1010), Room { level: RoomLevel::Enough, free_bytes: 10 });
         assert_eq!(room(400, 5000).level, RoomLevel::Enough);
-        assert_eq!(room(399, 5000), Room { level: RoomLevel::Low, free_bytes: 5000 }, "the log needs free space");
+        assert_eq!(
+            room(399, 5000),
+            Room { level: RoomLevel::Low, free_bytes: 5000 },
+            "the log needs free space"
+        );
         assert_eq!(room(99, 5000), Room { level: RoomLevel::Full, free_bytes: 0 });
     }
 }

@@ -58,9 +58,7 @@ async fn dial_one(
             }
             Err(error) => {
                 if saying.is_due(*missing_since.get_or_insert_with(Instant::now), Instant::now()) {
-                    tracing::warn!(
-                        "[cluster] seeds: {error}; using the other seeds and retrying this one"
-                    );
+                    tracing::warn!("[cluster] seeds: {error}; using the other seeds and retrying this one");
                 }
             }
         }

@@ -44,7 +44,9 @@ pub(super) fn outlast() -> Result<impl Future<Output = ()>> {
                 Some(()) = user_2.recv() => "SIGUSR2",
                 else => std::future::pending().await,
             };
-            tracing::info!("ignoring {name}: settings are read at startup, and certificates are reloaded automatically");
+            tracing::info!(
+                "ignoring {name}: settings are read at startup, and certificates are reloaded automatically"
+            );
         }
     })
 }

@@ -43,10 +43,7 @@ pub(super) fn watch(disk: DiskHandle) -> io::Result<JoinHandle<()>> {
 fn tell(lasts: Duration) {
     let (told, is_told) = mpsc::channel();
     let tell = move || {
-        tracing::error!(
-            "the disk has not responded for {} s; exiting; check the disk",
-            lasts.as_secs()
-        );
+        tracing::error!("the disk has not responded for {} s; exiting; check the disk", lasts.as_secs());
         // The receiver is gone after the timeout.
         let _ = told.send(());
     };

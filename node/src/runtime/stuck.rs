@@ -20,7 +20,11 @@ pub(super) fn watch(switchboard: &Switchboard) -> Result<Watchdog> {
         let watch = move || {
             std::thread::sleep(STUCK_ABORT_AFTER);
             if handle.status().stuck {
-                tracing::error!(actor = handle.name(), slot = handle.slot(), "actor is still stuck; aborting");
+                tracing::error!(
+                    actor = handle.name(),
+                    slot = handle.slot(),
+                    "actor is still stuck; aborting"
+                );
                 std::process::abort();
             }
         };

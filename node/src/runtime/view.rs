@@ -51,7 +51,10 @@ impl View for NodeView {
             return Err(format!("actor {} {} is down", handle.name(), handle.slot()));
         }
         if self.address.now().ip().is_unspecified() {
-            return Err("this node has no address to advertise: the name in [listen] advertise does not resolve".to_owned());
+            return Err(
+                "this node has no address to advertise: the name in [listen] advertise does not resolve"
+                    .to_owned(),
+            );
         }
         let known = self.switchboard.peers().known();
         if known.record.is_none() {
@@ -65,7 +68,10 @@ impl View for NodeView {
                     .to_owned());
             }
             Some(DirectoryTrust::Removed) => return Err(news::REMOVED.to_owned()),
-            None => return Err("this node is checking with the other members that its data directory is current".to_owned()),
+            None => {
+                return Err("this node is checking with the other members that its data directory is current"
+                    .to_owned());
+            }
         }
         let shards = directory.replicas.len();
         let serving = known.serving.values().filter(|serving| **serving).count();

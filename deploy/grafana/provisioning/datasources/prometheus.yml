@@ -5,5 +5,5 @@ datasources:
     url: http://prometheus:9090
     isDefault: true
     jsonData:
-      # Prometheus' scrape_interval: rates are taken over four of them.
+      # Must match Prometheus's scrape_interval. Rates are computed over four intervals.
       timeInterval: 15s

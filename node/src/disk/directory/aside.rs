@@ -44,6 +44,7 @@ pub fn set_aside(dir: &Path) -> Result<PathBuf, OpenError> {
             return Ok(aside);
         }
     }
-    let what = format!("there are already {ASIDE_MAX} quarantined directories next to it; inspect and remove them");
+    let what =
+        format!("there are already {ASIDE_MAX} quarantined directories next to it; inspect and remove them");
     Err(OpenError::Failed { dir: dir.to_path_buf(), what })
 }

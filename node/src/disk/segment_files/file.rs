@@ -288,8 +288,7 @@ impl SegmentFile {
 
     /// Visits the records appended so far, with their numbers. Concurrent appends are allowed.
     pub fn walk(&self, visit: &mut dyn FnMut(u64, &[u8]) -> ControlFlow<()>) -> Result<(), StoreError> {
-        let damaged =
-            |what: &str| StoreError::Damaged(format!("log segment {}: {what}", self.segment()));
+        let damaged = |what: &str| StoreError::Damaged(format!("log segment {}: {what}", self.segment()));
         let (records, damage) = {
             let tail = self.tail();
             (tail.end.records, tail.damage)

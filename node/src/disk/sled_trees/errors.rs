@@ -14,7 +14,9 @@ pub(super) fn of_sled(error: sled::Error) -> StoreError {
         sled::Error::Corruption { at: Some(place), .. } => {
             StoreError::Damaged(format!("the database file is corrupt at byte {}", place.lid()))
         }
-        sled::Error::Corruption { at: None, .. } => StoreError::Damaged("the database files are corrupt".into()),
+        sled::Error::Corruption { at: None, .. } => {
+            StoreError::Damaged("the database files are corrupt".into())
+        }
         sled::Error::Io(_)
         | sled::Error::CollectionNotFound(_)
         | sled::Error::Unsupported(_)

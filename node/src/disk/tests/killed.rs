@@ -320,7 +320,10 @@ fn acknowledged_writes_survive_kills() {
         check(&mut shard, told);
         tables += shard.engine.tables().len();
         shard.tidy_up();
-        println!("round {round}: all {told} acknowledged writes found; {} tables", shard.engine.tables().len());
+        println!(
+            "round {round}: all {told} acknowledged writes found; {} tables",
+            shard.engine.tables().len()
+        );
         shard.opened.disk.close();
     }
     assert!(tables > 0, "nothing was ever flushed");
