@@ -3,11 +3,11 @@
 //! Invariant: an unknown key, invalid value or unreadable file aborts startup with one line that names the
 //! file, line and key.
 
+mod disk_capacity;
 mod environment;
 mod memory;
 mod paths;
 mod raw;
-mod room;
 mod size;
 
 pub use paths::{locate, locate_typed};
@@ -216,7 +216,7 @@ impl Config {
 /// disk when writes stop, and memory beyond the disk's capacity is useless.
 fn default_memory_bytes(data_dir: &Path) -> u64 {
     let all = memory::available_bytes(Path::new("/"));
-    (all.min(room::bytes(data_dir)) / 4).max(MEMORY_BYTES_MIN)
+    (all.min(disk_capacity::bytes(data_dir)) / 4).max(MEMORY_BYTES_MIN)
 }
 
 #[cfg(test)]

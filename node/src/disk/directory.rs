@@ -5,15 +5,15 @@
 //! - `store/` holds the sled databases and log files.
 //! - `witness` records the last synced positions.
 
-mod aside;
 mod error;
 mod format;
 mod identity;
+mod quarantine;
 
-pub use aside::{set_aside, set_aside_before};
 pub use error::OpenError;
 pub use format::FORMAT;
 pub(super) use identity::{IDENTITY, IDENTITY_NEW, Identity};
+pub use quarantine::{set_aside, set_aside_before};
 
 use super::config::DiskConfig;
 use super::durable::sync_dir;

@@ -1,8 +1,8 @@
 //! The state shared by the disk threads: the trees, the manifest and the bookkeeping of log segments.
 
 mod opening;
-mod room;
 mod segments;
+mod space;
 mod tables;
 
 pub(super) use tables::listed;

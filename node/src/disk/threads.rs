@@ -1,10 +1,10 @@
 //! Starts and stops the disk threads. They share the [`Store`], and each kind has its own job queue.
 
-mod again;
 mod commit;
+mod compaction;
 mod fetch;
 mod flushed_memtables;
-mod merging;
+mod read_retry;
 mod reclaim;
 mod tables;
 
@@ -28,7 +28,7 @@ impl Threads {
     pub fn start(&mut self, store: &Arc<Store>) -> std::io::Result<()> {
         self.commit = Some(spawn("anser-commit", store, commit::run)?);
         self.tables = Some(spawn("anser-tables", store, tables::run)?);
-        self.again = Some(spawn("anser-again", store, again::run)?);
+        self.again = Some(spawn("anser-again", store, read_retry::run)?);
         for reader in 0..store.port.fetch.readers() {
             let body = move |store: &Store| fetch::run(store, reader);
             self.fetch.push(spawn(&format!("anser-fetch-{reader}"), store, body)?);

@@ -1,38 +1,16 @@
-//! One node, running: its actors on their threads, the switchboard between them, and the way up and down.
+//! A running node: its actors and threads, the switchboard that connects them, and startup and shutdown.
 //!
-//! Threads: `control` (membership: nothing slow may run beside its timers), `network` (QUIC, client sessions, the
-//! coordinator: they talk once a request), one `shard` thread for each replica, the disk's own, and the main thread for
+//! Start with `lifecycle/node.rs`, which assembles the parts, and `switchboard.rs`, which routes messages.
+//! `actors/threads.rs` describes the actor threads. The disk has its own threads, and the main thread serves
 //! HTTP and signals.
 
-mod advertised;
-mod authorizer;
-mod awaited;
-mod boot;
-mod budget;
-mod certificates;
-mod clock;
-mod config_drift;
-mod data_directory;
-mod directory;
-mod gauges;
-mod known;
-mod news;
-mod node;
-mod peers;
-mod readiness;
-mod restart;
-mod room;
-mod roster;
+mod actors;
+mod lifecycle;
+mod monitors;
+mod network;
 mod saying;
-mod seeds;
-mod signals;
-mod silence;
-mod stuck;
+mod status;
 mod switchboard;
-mod threads;
-mod udp_buffers;
-mod upgrade;
-mod view;
 
-pub use boot::run;
-pub use news::{MOST, REMOVED, clock_words};
+pub use lifecycle::boot::run;
+pub use status::messages::{MOST, REMOVED, clock_words};

@@ -9,10 +9,10 @@
 //! Invariant: after startup, no call blocks. Deliberately absent: protocol decisions based on a message's
 //! content.
 
-use super::authorizer::{self, Authorizer};
-use super::clock::Clock;
-use super::directory::Directory;
-use super::peers::PeerBook;
+use super::actors::clock::Clock;
+use super::actors::registry::Directory;
+use super::network::authorizer::{self, Authorizer};
+use super::network::peers::PeerBook;
 use crate::disk::{DiskHandle, FeedbackSink};
 use crate::metrics::Meter;
 use anser_host::EffectSink;
@@ -29,7 +29,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 /// The router shared by all threads of a node.
-pub(super) struct Switchboard {
+pub(crate) struct Switchboard {
     me: NodeId,
     clock: Clock,
     disk: OnceLock<DiskHandle>,
@@ -42,7 +42,7 @@ pub(super) struct Switchboard {
 impl Switchboard {
     /// Creates an unconnected switchboard. Calls that need the disk or the actors block until those are set
     /// during startup.
-    pub(super) fn new(me: NodeId, clock: Clock) -> Switchboard {
+    pub(crate) fn new(me: NodeId, clock: Clock) -> Switchboard {
         Switchboard {
             me,
             clock,
@@ -54,48 +54,48 @@ impl Switchboard {
         }
     }
 
-    pub(super) fn set_shards(&self, shards: u32) {
+    pub(crate) fn set_shards(&self, shards: u32) {
         self.meter.set_shards(shards);
     }
 
-    pub(super) fn meter(&self) -> &Meter {
+    pub(crate) fn meter(&self) -> &Meter {
         &self.meter
     }
 
     /// The age of the oldest disk call that has not returned.
-    pub(super) fn disk_is_silent_for(&self) -> Duration {
+    pub(crate) fn disk_is_silent_for(&self) -> Duration {
         self.disk.get().map_or(Duration::ZERO, DiskHandle::silent_for)
     }
 
-    pub(super) fn set_disk(&self, disk: DiskHandle) {
+    pub(crate) fn set_disk(&self, disk: DiskHandle) {
         self.disk.get_or_init(|| disk);
     }
 
     /// Adds `delay_ms` to every disk operation.
     #[cfg(feature = "faults")]
-    pub(super) fn slow_disk(&self, delay_ms: u64) {
+    pub(crate) fn slow_disk(&self, delay_ms: u64) {
         self.disk.wait().slow_down(delay_ms);
     }
 
-    pub(super) fn set_directory(&self, directory: Directory) {
+    pub(crate) fn set_directory(&self, directory: Directory) {
         self.directory.get_or_init(|| directory);
     }
 
     /// `None` until the actors have started.
-    pub(super) fn directory(&self) -> Option<&Directory> {
+    pub(crate) fn directory(&self) -> Option<&Directory> {
         self.directory.get()
     }
 
-    pub(super) fn me(&self) -> NodeId {
+    pub(crate) fn me(&self) -> NodeId {
         self.me
     }
 
-    pub(super) fn peers(&self) -> &PeerBook {
+    pub(crate) fn peers(&self) -> &PeerBook {
         &self.peers
     }
 
     /// Why this process serves nothing, if it is a duplicate of a running node.
-    pub(super) fn fenced(&self) -> Option<String> {
+    pub(crate) fn fenced(&self) -> Option<String> {
         self.peers.network()?.fenced()
     }
 

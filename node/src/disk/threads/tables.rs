@@ -1,8 +1,8 @@
 //! The `anser-tables` thread: flushes memtables, recovers shards and manages log segments. Between jobs it
 //! runs compaction and cleaning in small steps.
 
+use super::compaction::Merging;
 use super::flushed_memtables::FlushedMemtables;
-use super::merging::Merging;
 use super::reclaim::Reclaim;
 use crate::disk::jobs::{CommitJob, DroppedTrees, Origin, TableJob};
 use crate::disk::sled_trees::database::Cleaning;

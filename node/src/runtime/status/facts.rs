@@ -10,36 +10,36 @@ use std::time::Instant;
 
 /// The state of the ring, the peers and the local shards.
 #[derive(Clone, Default)]
-pub(super) struct Known {
+pub(crate) struct Known {
     /// `None` until the node has joined a cluster.
-    pub(super) record: Option<Arc<Record>>,
-    pub(super) peers: Arc<Peers>,
+    pub(crate) record: Option<Arc<Record>>,
+    pub(crate) peers: Arc<Peers>,
     /// Whether each shard is serving.
-    pub(super) serving: BTreeMap<u32, bool>,
+    pub(crate) serving: BTreeMap<u32, bool>,
     /// The state of each shard's replicas.
-    pub(super) copies: BTreeMap<u32, Arc<CopiesSummary>>,
+    pub(crate) copies: BTreeMap<u32, Arc<CopiesSummary>>,
     /// When the current rebuild stalled, if it has.
-    pub(super) waiting_since: Option<Instant>,
+    pub(crate) waiting_since: Option<Instant>,
     /// Whether the data directory is current, once the other members have confirmed or denied that.
-    pub(super) directory: Option<DirectoryTrust>,
+    pub(crate) directory: Option<DirectoryTrust>,
     /// Whether disk space is too low for writes, and therefore for rebuilds.
-    pub(super) lacks_room: bool,
+    pub(crate) lacks_room: bool,
     /// The clock skew among the members.
-    pub(super) clocks: Arc<Clocks>,
+    pub(crate) clocks: Arc<Clocks>,
     /// The members for which tombstone GC is waiting.
-    pub(super) forgetting_waits: Arc<BTreeSet<NodeId>>,
+    pub(crate) forgetting_waits: Arc<BTreeSet<NodeId>>,
     /// The cluster protocol version, and the version of each peer.
-    pub(super) cluster_speaks: Option<Version>,
-    pub(super) peers_speak: BTreeMap<NodeId, Version>,
+    pub(crate) cluster_speaks: Option<Version>,
+    pub(crate) peers_speak: BTreeMap<NodeId, Version>,
     /// Certificate names of the nodes that have connected, for those missing from the ring record.
-    pub(super) strangers: BTreeMap<NodeId, String>,
+    pub(crate) strangers: BTreeMap<NodeId, String>,
     /// A peer that belongs to a cluster, seen while this node has no ring record.
-    pub(super) founded: Option<String>,
+    pub(crate) founded: Option<String>,
 }
 
 impl Known {
     /// Replica counts over all shards: serving, being rebuilt, and being rebuilt without any source.
-    pub(super) fn copies(&self) -> (usize, usize, usize) {
+    pub(crate) fn copies(&self) -> (usize, usize, usize) {
         self.copies.values().fold((0, 0, 0), |(serving, joining, alone), copies| {
             let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
             (serving + count(copies.serving), joining + copies.joining.len(), alone + count(copies.alone))
@@ -47,7 +47,7 @@ impl Known {
     }
 
     /// The numbers of partitions and keyspaces whose only replica was lost.
-    pub(super) fn gone(&self) -> (usize, usize) {
+    pub(crate) fn gone(&self) -> (usize, usize) {
         let trees = || self.copies.values().flat_map(|copies| &copies.gone);
         let partitions: BTreeSet<PartitionId> = trees().map(|tree| tree.partition).collect();
         let keyspaces: BTreeSet<KeyspaceId> = trees().map(|tree| tree.keyspace).collect();
@@ -55,7 +55,7 @@ impl Known {
     }
 
     /// A peer's name for display, or its short ID if the name is unknown.
-    pub(super) fn name_of(&self, node: &NodeId) -> String {
+    pub(crate) fn name_of(&self, node: &NodeId) -> String {
         let entry = self.record.as_ref().and_then(|record| record.entry(node));
         let stranger = || self.strangers.get(node).cloned().unwrap_or_else(|| node.short());
         entry.map_or_else(stranger, |entry| entry.name.as_str().to_owned())

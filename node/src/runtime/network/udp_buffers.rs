@@ -6,7 +6,7 @@ use socket2::{Domain, Socket, Type};
 use std::io;
 
 /// Logs one warning with the settings to raise, if there are any.
-pub(super) fn warn_if_capped() {
+pub(crate) fn warn_if_capped() {
     if let Some(warning) = granted_bytes().ok().and_then(warning) {
         tracing::warn!("{warning}");
     }

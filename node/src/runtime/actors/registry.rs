@@ -5,23 +5,23 @@ use anser_model::PartitionId;
 use anser_proto::Role;
 
 /// Handles to all actors of this node.
-pub(super) struct Directory {
-    pub(super) membership: Handle,
-    pub(super) coordinator: Handle,
-    pub(super) compactor: Handle,
-    pub(super) syncer: Handle,
-    pub(super) hints: Handle,
-    pub(super) replicas: Vec<Handle>,
+pub(crate) struct Directory {
+    pub(crate) membership: Handle,
+    pub(crate) coordinator: Handle,
+    pub(crate) compactor: Handle,
+    pub(crate) syncer: Handle,
+    pub(crate) hints: Handle,
+    pub(crate) replicas: Vec<Handle>,
 }
 
 impl Directory {
-    pub(super) fn all(&self) -> impl Iterator<Item = &Handle> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Handle> {
         let alone = [&self.membership, &self.coordinator, &self.compactor, &self.syncer, &self.hints];
         alone.into_iter().chain(&self.replicas)
     }
 
     /// The actor that receives messages for `role` and `slot`. For replicas, the slot is a partition.
-    pub(super) fn find(&self, role: Role, slot: u32) -> Option<&Handle> {
+    pub(crate) fn find(&self, role: Role, slot: u32) -> Option<&Handle> {
         match role {
             Role::Membership => Some(&self.membership),
             Role::Coordinator => Some(&self.coordinator),

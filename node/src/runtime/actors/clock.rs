@@ -9,29 +9,29 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 /// A monotonic clock, and the wall clock corrected for skew against the other members. Clones share the
 /// correction.
 #[derive(Clone, Debug)]
-pub(super) struct Clock {
+pub(crate) struct Clock {
     start: Instant,
     correction_ms: Arc<AtomicI64>,
 }
 
 impl Clock {
     /// Starts at tick 1, since tick 0 means "before everything".
-    pub(super) fn new() -> Clock {
+    pub(crate) fn new() -> Clock {
         Clock { start: Instant::now(), correction_ms: Arc::default() }
     }
 
     /// Sets the offset that is added to the wall clock.
-    pub(super) fn correct(&self, correction_ms: i64) {
+    pub(crate) fn correct(&self, correction_ms: i64) {
         self.correction_ms.store(correction_ms, Ordering::Relaxed);
     }
 
     /// Monotonic microseconds.
-    pub(super) fn tick(&self) -> Tick {
+    pub(crate) fn tick(&self) -> Tick {
         Tick(u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX).saturating_add(1))
     }
 
     /// Reads both clocks.
-    pub(super) fn now(&self) -> Now {
+    pub(crate) fn now(&self) -> Now {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let own_ms = u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX);
         let wall_ms = own_ms.saturating_add_signed(self.correction_ms.load(Ordering::Relaxed));

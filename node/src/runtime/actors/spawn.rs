@@ -1,11 +1,11 @@
 //! Spawns the node's actors, choosing the machine, thread and mailbox limits of each.
 
-use super::advertised::Advertised;
 use super::budget::Budget;
-use super::directory::Directory;
-use super::switchboard::Switchboard;
+use super::registry::Directory;
 use super::threads::Arbiters;
 use crate::config::Config;
+use crate::runtime::network::advertised::Advertised;
+use crate::runtime::switchboard::Switchboard;
 use anser_compactor::Compactor;
 use anser_coordinator::Coordinator;
 use anser_hints::HintStore;
@@ -27,7 +27,7 @@ const SYNCER_REQUESTS_MAX: usize = 1024;
 const HINTS_REQUESTS_MAX: usize = 16;
 
 /// Starts every actor.
-pub(super) fn start(
+pub(crate) fn start(
     config: &Config,
     cluster_name: &str,
     member: Member,
@@ -151,7 +151,7 @@ fn replica(member: Member, shard: u32, shards: u32, budget: Budget) -> Factory {
 }
 
 /// A random number from the OS. Instance IDs must not repeat, even for two starts at the same instant.
-pub(super) fn random_u64() -> u64 {
+pub(crate) fn random_u64() -> u64 {
     getrandom::u64().unwrap_or_else(|error| panic!("cannot get random bytes from the OS: {error}"))
 }
 

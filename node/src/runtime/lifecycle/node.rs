@@ -3,17 +3,17 @@
 //! Invariants: no component serves before its dependencies have started. Shutdown takes at most ten seconds:
 //! it refuses new requests, answers those in flight, then syncs the disk.
 
-use super::advertised::Advertised;
-use super::clock::Clock;
-use super::switchboard::Switchboard;
-use super::threads::Arbiters;
-use super::view::NodeView;
-use super::{
-    awaited, certificates, config_drift, data_directory, room, roster, seeds, silence, stuck, udp_buffers,
-    upgrade,
-};
+use super::data_directory;
 use crate::config::Config;
 use crate::disk::{self, Disk};
+use crate::runtime::actors::clock::Clock;
+use crate::runtime::actors::spawn;
+use crate::runtime::actors::threads::Arbiters;
+use crate::runtime::monitors::{config_drift, disk_hang, disk_space, stalled_rebuild, stuck_actors, upgrade};
+use crate::runtime::network::advertised::Advertised;
+use crate::runtime::network::{certificates, seeds, udp_buffers};
+use crate::runtime::status::view::NodeView;
+use crate::runtime::switchboard::Switchboard;
 use crate::{http, metrics};
 use anser_host::Watchdog;
 use anser_model::Member;
@@ -31,12 +31,12 @@ const DRAIN_WITHIN: Duration = Duration::from_millis(2500);
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 
 /// The components of a running node, which must be stopped in order.
-pub(super) struct Node {
-    pub(super) switchboard: Arc<Switchboard>,
+pub(crate) struct Node {
+    pub(crate) switchboard: Arc<Switchboard>,
     view: Arc<NodeView>,
-    pub(super) disk: Disk,
+    pub(crate) disk: Disk,
     arbiters: Arbiters,
-    pub(super) network: Arc<NodeNetwork>,
+    pub(crate) network: Arc<NodeNetwork>,
     watchdog: Watchdog,
     /// The background tasks that monitor disk space, peers, DNS and certificates.
     watches: JoinSet<()>,
@@ -46,7 +46,7 @@ pub(super) struct Node {
 
 impl Node {
     /// Starts a node. Every step that can fail runs before any request is served.
-    pub(super) async fn start(config: Config) -> Result<Node> {
+    pub(crate) async fn start(config: Config) -> Result<Node> {
         let certificates = CredentialFiles::new(config.ca.clone(), config.cert.clone(), config.key.clone());
         let credentials = Credentials::load(&config.ca, &config.cert, &config.key)?;
         let identity = credentials.identity().clone();
@@ -62,11 +62,11 @@ impl Node {
         let (disk, member) = (opened.disk, Member { node: identity.node, directory: opened.directory });
         switchboard.set_shards(opened.shards);
         switchboard.set_disk(disk.handle());
-        silence::watch(disk.handle()).context("cannot start the disk watchdog thread")?;
+        disk_hang::watch(disk.handle()).context("cannot start the disk watchdog thread")?;
         let arbiters = Arbiters::start(opened.shards);
         let network = start_network(&config, &credentials, member, clock, &switchboard, &arbiters).await?;
         switchboard.peers().set_network(network.handle());
-        switchboard.set_directory(roster::start(
+        switchboard.set_directory(spawn::start(
             &config,
             &identity.cluster,
             member,
@@ -75,7 +75,7 @@ impl Node {
             &arbiters,
             &switchboard,
         ));
-        let watchdog = stuck::watch(&switchboard)?;
+        let watchdog = stuck_actors::watch(&switchboard)?;
         let view = Arc::new(NodeView {
             me: identity.node,
             name: identity.name.clone(),
@@ -95,9 +95,9 @@ impl Node {
         ::metrics::gauge!("anser_disk_reserve_bytes").set(reserve as f64);
         ::metrics::gauge!("anser_memory_target_bytes").set(config.memory_bytes as f64);
         let mut watches = JoinSet::new();
-        let room = room::watch(config.data_dir.clone(), reserve, disk.handle(), switchboard.clone());
+        let room = disk_space::watch(config.data_dir.clone(), reserve, disk.handle(), switchboard.clone());
         watches.spawn_local(room);
-        watches.spawn_local(awaited::watch(switchboard.clone()));
+        watches.spawn_local(stalled_rebuild::watch(switchboard.clone()));
         watches.spawn_local(config_drift::watch(config.clone(), switchboard.clone()));
         watches.spawn_local(upgrade::watch(switchboard.clone()));
         watches.spawn_local(own.clone().follow(identity.node, switchboard.clone()));
@@ -108,7 +108,7 @@ impl Node {
 
     /// Drains requests, stops the actors and syncs the disk. HTTP stops last, so that it can report the
     /// shutdown.
-    pub(super) async fn stop(mut self) -> Result<()> {
+    pub(crate) async fn stop(mut self) -> Result<()> {
         self.view.draining.store(true, Ordering::Relaxed);
         self.watches.abort_all();
         drain(&self.switchboard).await;
@@ -136,7 +136,7 @@ impl Node {
 }
 
 /// Checks that the certificate belongs to the configured node.
-pub(super) fn check_name(config: &Config, identity: &Identity) -> Result<()> {
+pub(crate) fn check_name(config: &Config, identity: &Identity) -> Result<()> {
     if identity.kind == Kind::Node && identity.name == config.name.as_str() {
         return Ok(());
     }
@@ -165,7 +165,7 @@ async fn start_network(
         bulk: config.bulk,
         member,
         cluster: switchboard.peers().cluster(),
-        boot: roster::random_u64(),
+        boot: spawn::random_u64(),
         clock: Arc::new(move || clock.tick()),
         limits: Limits { session_requests_max: config.max_inflight, ..Limits::default() },
     };

@@ -1,8 +1,8 @@
 //! Tracks the latest facts about the cluster, passes peer addresses to the network, and logs changes.
 
-use super::known::Known;
-use super::news;
-use super::saying::Saying;
+use crate::runtime::saying::Saying;
+use crate::runtime::status::facts::Known;
+use crate::runtime::status::messages;
 use anser_machine::{DirectoryTrust, Fact, RoomLevel};
 use anser_model::NodeId;
 use anser_proto::Envelope;
@@ -18,7 +18,7 @@ const STRANGERS_MAX: usize = 256;
 
 /// The latest facts, and the network handle that they configure.
 #[derive(Default)]
-pub(super) struct PeerBook {
+pub(crate) struct PeerBook {
     network: OnceLock<NetworkHandle>,
     cluster: Arc<ClusterCell>,
     known: Mutex<Known>,
@@ -30,28 +30,28 @@ pub(super) struct PeerBook {
 
 impl PeerBook {
     /// The cluster ID and protocol version, shared with the network.
-    pub(super) fn cluster(&self) -> Arc<ClusterCell> {
+    pub(crate) fn cluster(&self) -> Arc<ClusterCell> {
         self.cluster.clone()
     }
 
-    pub(super) fn set_network(&self, network: NetworkHandle) {
+    pub(crate) fn set_network(&self, network: NetworkHandle) {
         self.network.get_or_init(|| network);
     }
 
     /// `None` until the network has started.
-    pub(super) fn network(&self) -> Option<&NetworkHandle> {
+    pub(crate) fn network(&self) -> Option<&NetworkHandle> {
         self.network.get()
     }
 
     /// Sends messages to other nodes and client sessions.
-    pub(super) fn send(&self, batch: Vec<Envelope>) {
+    pub(crate) fn send(&self, batch: Vec<Envelope>) {
         if let Some(network) = self.network.get() {
             network.send(batch);
         }
     }
 
     /// Applies a fact.
-    pub(super) fn note(&self, fact: &Fact) {
+    pub(crate) fn note(&self, fact: &Fact) {
         let mut known = self.lock();
         match fact {
             Fact::RingAdopted(record) => {
@@ -66,28 +66,28 @@ impl PeerBook {
                         }
                     }
                 }
-                news::tell_states(&known, peers);
+                messages::tell_states(&known, peers);
                 known.peers = peers.clone();
             }
             Fact::ShardChanged { shard, serving } => {
                 known.serving.insert(*shard, *serving);
             }
             Fact::CopiesChanged { shard, copies } => {
-                news::tell_progress(*shard, known.copies.get(shard).map(AsRef::as_ref), copies);
+                messages::tell_progress(*shard, known.copies.get(shard).map(AsRef::as_ref), copies);
                 known.copies.insert(*shard, copies.clone());
                 let waits = known.copies.values().any(|copies| copies.waiting > 0);
                 known.waiting_since = known.waiting_since.or_else(|| Some(Instant::now())).filter(|_| waits);
             }
             Fact::DirectoryJudged(trust) => {
                 known.directory = Some(*trust);
-                news::tell_directory(*trust);
+                messages::tell_directory(*trust);
                 if *trust == (DirectoryTrust::Old { replaceable: true }) {
                     self.replaceable.notify_one();
                 }
             }
             Fact::RoomChanged(room) => known.lacks_room = room.level != RoomLevel::Enough,
             Fact::ClocksCompared(clocks) => {
-                news::tell_clocks(&known, clocks);
+                messages::tell_clocks(&known, clocks);
                 known.clocks = clocks.clone();
             }
             Fact::ForgettingWaits(nodes) => known.forgetting_waits = nodes.clone(),
@@ -110,7 +110,7 @@ impl PeerBook {
 
     /// Records a node that presented its certificate, and warns if it has a member's name but another key.
     /// The key is the identity, so that is a different node.
-    pub(super) fn meet(&self, identity: &Identity, address: SocketAddr, is_founded: bool) {
+    pub(crate) fn meet(&self, identity: &Identity, address: SocketAddr, is_founded: bool) {
         let mut known = self.lock();
         if known.strangers.len() < STRANGERS_MAX {
             known.strangers.insert(identity.node, identity.name.clone());
@@ -142,12 +142,12 @@ impl PeerBook {
     }
 
     /// Completes when the data directory is found stale and may be quarantined.
-    pub(super) async fn directory_is_replaceable(&self) {
+    pub(crate) async fn directory_is_replaceable(&self) {
         self.replaceable.notified().await;
     }
 
     /// A snapshot of the latest facts.
-    pub(super) fn known(&self) -> Known {
+    pub(crate) fn known(&self) -> Known {
         self.lock().clone()
     }
 
@@ -156,7 +156,7 @@ impl PeerBook {
     }
 
     /// Whether the network has irrecoverably stopped receiving.
-    pub(super) fn is_deaf(&self) -> bool {
+    pub(crate) fn is_deaf(&self) -> bool {
         self.network.get().is_some_and(NetworkHandle::is_deaf)
     }
 }

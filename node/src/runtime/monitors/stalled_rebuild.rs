@@ -3,9 +3,9 @@
 //! Invariant: the warning repeats at growing intervals while the stall lasts. Deliberately absent: automatic
 //! resolution. Only an operator can accept that data is lost on all its replicas.
 
-use super::known::Known;
-use super::saying::Saying;
-use super::switchboard::Switchboard;
+use crate::runtime::saying::Saying;
+use crate::runtime::status::facts::Known;
+use crate::runtime::switchboard::Switchboard;
 use anser_model::NodeId;
 use anser_proto::gossip::PeerState;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A rebuild that is waiting for source replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Awaited {
+pub(crate) struct Awaited {
     /// The number of waiting partitions.
     partitions: usize,
     /// The start of the stall.
@@ -35,7 +35,7 @@ struct AwaitedMember {
 
 impl Awaited {
     /// Returns `None` if no rebuild is stalled.
-    pub(super) fn of(known: &Known) -> Option<Awaited> {
+    pub(crate) fn of(known: &Known) -> Option<Awaited> {
         let since = known.waiting_since?;
         let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
         let mut by_node: BTreeMap<NodeId, usize> = BTreeMap::new();
@@ -53,7 +53,7 @@ impl Awaited {
     }
 
     /// Describes the stall for the log and `/ready`.
-    pub(super) fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         let member = |member: &AwaitedMember| match member.state {
             PeerState::Alive => {
                 format!(
@@ -73,7 +73,7 @@ impl Awaited {
     }
 
     /// Describes the stall as JSON.
-    pub(super) fn document(&self) -> Value {
+    pub(crate) fn document(&self) -> Value {
         let member = |member: &AwaitedMember| {
             let state = member.state.name();
             (member.name.clone(), json!({ "partitions": member.partitions, "state": state }))
@@ -84,7 +84,7 @@ impl Awaited {
 }
 
 /// Logs stalls until the task is aborted.
-pub(super) async fn watch(switchboard: Arc<Switchboard>) {
+pub(crate) async fn watch(switchboard: Arc<Switchboard>) {
     let mut saying = Saying::default();
     let mut every = tokio::time::interval(LOOK_EVERY);
     loop {

@@ -2,8 +2,8 @@
 //!
 //! These settings are read when a node joins. From then on the ring is authoritative, since all nodes must agree on placement.
 
-use super::switchboard::Switchboard;
 use crate::config::Config;
+use crate::runtime::switchboard::Switchboard;
 use anser_model::ring::RosterEntry;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Logs the differences once, as soon as this node is a member.
-pub(super) async fn watch(config: Config, switchboard: Arc<Switchboard>) {
+pub(crate) async fn watch(config: Config, switchboard: Arc<Switchboard>) {
     loop {
         let record = switchboard.peers().known().record;
         if let Some(entry) = record.as_ref().and_then(|record| record.entry(&switchboard.me())) {

@@ -1,7 +1,7 @@
 //! Warns about members whose older release keeps the cluster at an older protocol version.
 
-use super::known::Known;
-use super::switchboard::Switchboard;
+use crate::runtime::status::facts::Known;
+use crate::runtime::switchboard::Switchboard;
 use anser_model::NodeId;
 use anser_proto::Version;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ fn old_members(known: &Known, me: NodeId) -> Vec<String> {
 }
 
 /// Logs the old members once, unless the cluster reaches the newest version first.
-pub(super) async fn watch(switchboard: Arc<Switchboard>) {
+pub(crate) async fn watch(switchboard: Arc<Switchboard>) {
     loop {
         tokio::time::sleep(UPGRADE_WITHIN).await;
         let known = switchboard.peers().known();

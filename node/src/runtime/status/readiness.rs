@@ -1,7 +1,7 @@
 //! The reasons that `/ready` gives for incomplete replicas and a missing cluster, each with a remedy.
 
-use super::awaited::Awaited;
-use super::known::Known;
+use super::facts::Known;
+use crate::runtime::monitors::stalled_rebuild::Awaited;
 use std::path::PathBuf;
 
 /// Checks that every local replica serves. Until then, stopping another node could remove a partition's last

@@ -3,8 +3,8 @@
 //! Invariant: a name that does not resolve is only a warning, and delays no other seed.
 
 use super::advertised::Advertised;
-use super::saying::Saying;
-use super::switchboard::Switchboard;
+use crate::runtime::saying::Saying;
+use crate::runtime::switchboard::Switchboard;
 use anser_quic::{HostPort, NetworkHandle};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ const SELDOM: u64 = 30;
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
 
 /// Dials until the task is aborted.
-pub(super) async fn dial(
+pub(crate) async fn dial(
     seeds: Vec<HostPort>,
     own: Arc<Advertised>,
     switchboard: Arc<Switchboard>,

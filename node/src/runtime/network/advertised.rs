@@ -3,9 +3,9 @@
 //!
 //! Invariant: gossip carries IP addresses, so known peers stay reachable without DNS.
 
-use super::saying::Saying;
-use super::switchboard::Switchboard;
 use crate::config::Config;
+use crate::runtime::saying::Saying;
+use crate::runtime::switchboard::Switchboard;
 use anser_host::EffectSink as _;
 use anser_machine::Fact;
 use anser_model::NodeId;
@@ -23,7 +23,7 @@ const FOUND_AT_START: Duration = Duration::from_secs(2);
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
 
 /// The `[listen] advertise` setting and its current IP address.
-pub(super) struct Advertised {
+pub(crate) struct Advertised {
     place: HostPort,
     /// The listen address, used until a lookup succeeds.
     quic: SocketAddr,
@@ -33,7 +33,7 @@ pub(super) struct Advertised {
 impl Advertised {
     /// Resolves the address at startup. A failure is only a warning, since existing members know the node's
     /// last address.
-    pub(super) async fn find(config: &Config) -> Advertised {
+    pub(crate) async fn find(config: &Config) -> Advertised {
         let (place, quic) = (config.advertise.clone(), config.quic);
         let advertised = Advertised { place, quic, now: Mutex::new(quic) };
         match advertised.look_up(FOUND_AT_START).await {
@@ -44,7 +44,7 @@ impl Advertised {
     }
 
     /// The current address; unspecified if none is known yet.
-    pub(super) fn now(&self) -> SocketAddr {
+    pub(crate) fn now(&self) -> SocketAddr {
         *self.now.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -67,7 +67,7 @@ impl Advertised {
     }
 
     /// Tracks the host name's address and announces changes, until the task is aborted.
-    pub(super) async fn follow(self: Arc<Advertised>, me: NodeId, switchboard: Arc<Switchboard>) {
+    pub(crate) async fn follow(self: Arc<Advertised>, me: NodeId, switchboard: Arc<Switchboard>) {
         if self.place.address().is_some() {
             return;
         }

@@ -1,7 +1,7 @@
 //! The network, clock and partition gauges, which are computed at scrape time.
 
-use super::known::Known;
-use super::peers::PeerBook;
+use super::facts::Known;
+use crate::runtime::network::peers::PeerBook;
 use anser_machine::Clocks;
 use anser_model::ring::{Record, Replicas};
 use anser_model::{NodeId, PartitionId};

@@ -3,7 +3,7 @@
 //! Invariant: a condition is logged when it starts and ends, not repeatedly. Deliberately absent: decisions,
 //! which the actors make.
 
-use super::known::Known;
+use super::facts::Known;
 use anser_machine::{Clocks, CopiesSummary, DirectoryTrust, Peers};
 use anser_model::NodeId;
 use anser_proto::gossip::PeerState;
@@ -12,7 +12,7 @@ use anser_proto::gossip::PeerState;
 const PROGRESS_PARTITIONS: usize = 16;
 
 /// Logs the members that died or recovered.
-pub(super) fn tell_states(known: &Known, now: &Peers) {
+pub(crate) fn tell_states(known: &Known, now: &Peers) {
     for (node, peer) in now {
         let before = known.peers.get(node).map(|before| before.state);
         match (before, peer.state) {
@@ -26,7 +26,7 @@ pub(super) fn tell_states(known: &Known, now: &Peers) {
 }
 
 /// Logs the start, progress and end of a shard's rebuild, and any data that cannot be rebuilt.
-pub(super) fn tell_progress(shard: u32, before: Option<&CopiesSummary>, now: &CopiesSummary) {
+pub(crate) fn tell_progress(shard: u32, before: Option<&CopiesSummary>, now: &CopiesSummary) {
     let joining = |copies: &CopiesSummary| copies.joining.len();
     let was = before.map_or(0, joining);
     let left = joining(now);
@@ -63,7 +63,7 @@ pub const REMOVED: &str = "this node was permanently removed from its cluster an
                            key (`anser certs node`) and an empty data directory";
 
 /// Logs why the data directory cannot be used, if that is so.
-pub(super) fn tell_directory(trust: DirectoryTrust) {
+pub(crate) fn tell_directory(trust: DirectoryTrust) {
     match trust {
         DirectoryTrust::Sound => {}
         DirectoryTrust::Old { replaceable: true } => {
@@ -83,7 +83,7 @@ pub(super) fn tell_directory(trust: DirectoryTrust) {
 }
 
 /// Logs newly detected clock skew, and its end. `known` holds the previous state.
-pub(super) fn tell_clocks(known: &Known, clocks: &Clocks) {
+pub(crate) fn tell_clocks(known: &Known, clocks: &Clocks) {
     let before = &known.clocks;
     let is_news = |node: &NodeId| before.agreed != clocks.agreed || !before.ahead_ms.contains_key(node);
     for (node, ahead_ms) in clocks.ahead_ms.iter().filter(|(node, _)| is_news(node)) {

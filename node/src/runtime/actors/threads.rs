@@ -8,13 +8,13 @@ use std::num::NonZeroUsize;
 use tokio::sync::oneshot;
 
 /// The node's arbiters.
-pub(super) struct Arbiters {
+pub(crate) struct Arbiters {
     /// Runs membership and the background actors. Nothing slow may run here, since it would delay failure
     /// detection.
-    pub(super) control: Arbiter,
+    pub(crate) control: Arbiter,
     /// Runs QUIC, client sessions and the coordinator, which interact on every request; sometimes also the
     /// only shard.
-    pub(super) network: Arbiter,
+    pub(crate) network: Arbiter,
     /// One per shard; empty if the only shard runs on the network thread.
     several: Vec<Arbiter>,
 }
@@ -23,7 +23,7 @@ impl Arbiters {
     /// Starts the threads. With at most two CPUs a single shard shares the network thread, because a thread
     /// switch costs a put more than the replica's step. With more CPUs the network thread is the bottleneck,
     /// so shards get their own.
-    pub(super) fn start(shards: u32) -> Arbiters {
+    pub(crate) fn start(shards: u32) -> Arbiters {
         let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let several = if shards > 1 || processors > 2 { shards } else { 0 };
         Arbiters {
@@ -34,13 +34,13 @@ impl Arbiters {
     }
 
     /// The arbiter of each shard, in order.
-    pub(super) fn shards(&self) -> impl Iterator<Item = &Arbiter> {
+    pub(crate) fn shards(&self) -> impl Iterator<Item = &Arbiter> {
         let lone = self.several.is_empty().then_some(&self.network);
         self.several.iter().chain(lone)
     }
 
     /// Runs a future on the network thread and returns its output.
-    pub(super) async fn on_network<R: Send + 'static>(
+    pub(crate) async fn on_network<R: Send + 'static>(
         &self,
         work: impl Future<Output = R> + Send + 'static,
     ) -> Result<R> {
@@ -52,7 +52,7 @@ impl Arbiters {
         result.await.map_err(|_| anyhow!("the network thread has exited"))
     }
 
-    pub(super) fn stop(self) {
+    pub(crate) fn stop(self) {
         for arbiter in [self.control, self.network].into_iter().chain(self.several) {
             arbiter.stop();
         }

@@ -1,11 +1,13 @@
 //! The health checks and status documents behind the HTTP endpoints.
 
-use super::advertised::Advertised;
-use super::awaited::Awaited;
 use super::readiness::{copies_are_whole, unknown_cluster};
-use super::switchboard::Switchboard;
-use super::{certificates, gauges, news, silence};
+use super::{gauges, messages};
 use crate::http::View;
+use crate::runtime::monitors::disk_hang;
+use crate::runtime::monitors::stalled_rebuild::Awaited;
+use crate::runtime::network::advertised::Advertised;
+use crate::runtime::network::certificates;
+use crate::runtime::switchboard::Switchboard;
 use anser_machine::DirectoryTrust;
 use anser_model::NodeId;
 use serde_json::{Value, json};
@@ -14,20 +16,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Implements [`View`] for a running node.
-pub(super) struct NodeView {
-    pub(super) me: NodeId,
-    pub(super) name: String,
-    pub(super) address: Arc<Advertised>,
-    pub(super) switchboard: Arc<Switchboard>,
+pub(crate) struct NodeView {
+    pub(crate) me: NodeId,
+    pub(crate) name: String,
+    pub(crate) address: Arc<Advertised>,
+    pub(crate) switchboard: Arc<Switchboard>,
     /// Whether shutdown has begun.
-    pub(super) draining: AtomicBool,
+    pub(crate) draining: AtomicBool,
     /// The data directories quarantined at this or an earlier start.
-    pub(super) set_aside: Vec<PathBuf>,
+    pub(crate) set_aside: Vec<PathBuf>,
 }
 
 impl View for NodeView {
     fn live(&self) -> Result<(), String> {
-        silence::judge(self.switchboard.disk_is_silent_for())?;
+        disk_hang::judge(self.switchboard.disk_is_silent_for())?;
         let directory = self.switchboard.directory().ok_or("this node is starting")?;
         if self.switchboard.peers().is_deaf() {
             return Err("the network task is stuck or has exited, so this node receives nothing; if that persists, it exits to be restarted".to_owned());
@@ -67,10 +69,12 @@ impl View for NodeView {
                             rebuilt once all other members are up and intact"
                     .to_owned());
             }
-            Some(DirectoryTrust::Removed) => return Err(news::REMOVED.to_owned()),
+            Some(DirectoryTrust::Removed) => return Err(messages::REMOVED.to_owned()),
             None => {
-                return Err("this node is checking with the other members that its data directory is current"
-                    .to_owned());
+                return Err(
+                    "this node is checking with the other members that its data directory is current"
+                        .to_owned(),
+                );
             }
         }
         let shards = directory.replicas.len();

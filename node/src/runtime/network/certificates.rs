@@ -3,8 +3,8 @@
 //! Invariant: the key never changes, since it is the node's identity. Unusable files are reported once, and
 //! the previous certificates stay in use.
 
-use super::node::check_name;
 use crate::config::Config;
+use crate::runtime::lifecycle::node::check_name;
 use anser_quic::{CredentialFiles, Credentials, NetworkHandle};
 use anyhow::Result;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ fn take_up(config: &Config, network: &NetworkHandle, credentials: Credentials) -
 }
 
 /// Polls the files until the task is aborted.
-pub(super) async fn watch(config: Arc<Config>, mut files: CredentialFiles, network: NetworkHandle) {
+pub(crate) async fn watch(config: Arc<Config>, mut files: CredentialFiles, network: NetworkHandle) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let look = tokio::task::spawn_blocking(move || {
@@ -43,7 +43,7 @@ pub(super) async fn watch(config: Arc<Config>, mut files: CredentialFiles, netwo
 }
 
 /// Fails with the reason for `/ready` if the node's certificate has expired.
-pub(super) fn check_expiry(network: Option<&NetworkHandle>, name: &str) -> Result<(), String> {
+pub(crate) fn check_expiry(network: Option<&NetworkHandle>, name: &str) -> Result<(), String> {
     if network.is_some_and(NetworkHandle::is_certificate_expired) {
         return Err(format!(
             "this node's certificate has expired, so every new connection fails; renew it with `anser certs renew {name}` and \

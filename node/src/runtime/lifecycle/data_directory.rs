@@ -1,10 +1,10 @@
 //! Opens the data directory with settings derived from the configuration, and computes the disk reserve.
 
-use super::budget::{self, Budget};
-use super::room;
-use super::switchboard::Switchboard;
 use crate::config::{ByteSize, Config};
 use crate::disk::{Disk, DiskConfig, FeedbackSink, OpenedDirectory, Space};
+use crate::runtime::actors::budget::{self, Budget};
+use crate::runtime::monitors::disk_space;
+use crate::runtime::switchboard::Switchboard;
 use anser_model::NodeId;
 use anyhow::{Context, Result, bail};
 use std::num::NonZeroUsize;
@@ -27,7 +27,7 @@ pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>
         cache_bytes: budget.sled,
         commit_log: config.commit_log,
         log_bytes_max: budget.log,
-        merge_free_bytes_min: room::merge_free_bytes_min(reserve(config, shards)),
+        merge_free_bytes_min: disk_space::merge_free_bytes_min(reserve(config, shards)),
         ..DiskConfig::new(node, shards)
     };
     std::fs::create_dir_all(&config.data_dir)
@@ -49,5 +49,5 @@ pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>
 /// writes stop.
 pub(super) fn reserve(config: &Config, shards: u32) -> u64 {
     let budget = Budget::of(config.memory_bytes, shards);
-    config.disk_reserve_bytes.max(budget.owed(shards) + room::MERGE_BYTES)
+    config.disk_reserve_bytes.max(budget.owed(shards) + disk_space::MERGE_BYTES)
 }

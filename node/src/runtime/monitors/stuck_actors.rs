@@ -1,6 +1,6 @@
 //! Aborts the process if an actor stays stuck, since nothing else can free its thread.
 
-use super::switchboard::Switchboard;
+use crate::runtime::switchboard::Switchboard;
 use anser_host::{Handle, Watchdog};
 use anyhow::{Context, Result};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 const STUCK_ABORT_AFTER: Duration = Duration::from_secs(30);
 
 /// Watches all actors until the returned watchdog is dropped.
-pub(super) fn watch(switchboard: &Switchboard) -> Result<Watchdog> {
+pub(crate) fn watch(switchboard: &Switchboard) -> Result<Watchdog> {
     let handles: Vec<_> =
         switchboard.directory().iter().flat_map(|directory| directory.all().cloned()).collect();
     for handle in &handles {

@@ -3,9 +3,9 @@
 //!
 //! Deliberately absent: refusing requests, which the replicas do.
 
-use super::switchboard::Switchboard;
 use crate::config::ByteSize;
 use crate::disk::{DiskHandle, Space, try_to_write};
+use crate::runtime::switchboard::Switchboard;
 use anser_host::EffectSink as _;
 use anser_machine::{Fact, Room, RoomLevel};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ const MERGES_END: u64 = 5;
 const DELETES_LEAVE: u64 = 1;
 /// The part of the reserve for compaction: twice the largest SSTable, plus the space that compaction must
 /// leave free.
-pub(super) const MERGE_BYTES: u64 = 160 << 20;
+pub(crate) const MERGE_BYTES: u64 = 160 << 20;
 /// Hysteresis: a level is regained only with an extra 1/16 of the reserve. The cap is a few memtables, since
 /// an operator may be unable to free a sixteenth of a large reserve.
 const REGAINED_SHARE: u64 = 16;
@@ -42,7 +42,7 @@ fn sixteenths(count: u64, reserve: u64) -> u64 {
 }
 
 /// The free space below which a running compaction is aborted.
-pub(super) fn merge_free_bytes_min(reserve: u64) -> u64 {
+pub(crate) fn merge_free_bytes_min(reserve: u64) -> u64 {
     sixteenths(MERGES_END, reserve)
 }
 
@@ -70,7 +70,7 @@ fn judge(space: Space, vacant_bytes: u64, reserve: u64, before: RoomLevel) -> Ro
 }
 
 /// Publishes changes in disk space until the task is aborted. `reserve` is in bytes.
-pub(super) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchboard: Arc<Switchboard>) {
+pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchboard: Arc<Switchboard>) {
     let mut told = Room::default();
     let mut every = tokio::time::interval(LOOK_EVERY);
     let mut reclaims_at = Instant::now() + RECLAIM_EVERY;

@@ -13,13 +13,13 @@ use std::sync::{Arc, PoisonError, RwLock};
 const DENIED: &str = "anser_access_denied_total";
 
 /// Checks senders against the latest ring record.
-pub(super) struct Authorizer {
+pub(crate) struct Authorizer {
     record: RwLock<Option<Arc<Record>>>,
 }
 
 impl Authorizer {
     /// An authorizer without a ring record. Registers the denial counters.
-    pub(super) fn new() -> Authorizer {
+    pub(crate) fn new() -> Authorizer {
         for reason in Denial::PERMANENT.into_iter().filter_map(Denial::reason) {
             metrics::counter!(DENIED, "reason" => reason).increment(0);
         }
@@ -27,7 +27,7 @@ impl Authorizer {
     }
 
     /// Adopts a new ring record.
-    pub(super) fn note(&self, fact: &Fact) {
+    pub(crate) fn note(&self, fact: &Fact) {
         let Fact::RingAdopted(record) = fact else { return };
         let previous =
             self.record.write().unwrap_or_else(PoisonError::into_inner).replace(Arc::clone(record));
@@ -40,25 +40,25 @@ impl Authorizer {
     }
 
     /// Decides whether a message may be delivered.
-    pub(super) fn authorize(&self, sender: &Identity, envelope: &Envelope) -> Result<(), Denial> {
+    pub(crate) fn authorize(&self, sender: &Identity, envelope: &Envelope) -> Result<(), Denial> {
         let record = self.record.read().unwrap_or_else(PoisonError::into_inner);
         access::authorize(sender.sender(), envelope, record.as_deref())
     }
 
     /// Whether the newest record lists a node.
-    pub(super) fn is_member(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_member(&self, node: &NodeId) -> bool {
         let record = self.record.read().unwrap_or_else(PoisonError::into_inner);
         record.as_deref().is_some_and(|record| record.entry(node).is_some())
     }
 
     /// Whether an identity's connections are refused.
-    pub(super) fn is_revoked(&self, identity: &Identity) -> bool {
+    pub(crate) fn is_revoked(&self, identity: &Identity) -> bool {
         let record = self.record.read().unwrap_or_else(PoisonError::into_inner);
         record.as_deref().is_some_and(|record| access::is_revoked(identity.sender(), record))
     }
 }
 
 /// Counts a denied message or connection.
-pub(super) fn count_denial(reason: &'static str) {
+pub(crate) fn count_denial(reason: &'static str) {
     metrics::counter!(DENIED, "reason" => reason).increment(1);
 }

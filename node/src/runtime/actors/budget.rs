@@ -22,30 +22,30 @@ const SLED_BYTES_MAX: u64 = 64 << 20;
 
 /// The limit of each component, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Budget {
+pub(crate) struct Budget {
     /// A shard's active memtable; two more may await a flush.
-    pub(super) memtable: usize,
+    pub(crate) memtable: usize,
     /// A shard's block cache.
-    pub(super) cache: usize,
+    pub(crate) cache: usize,
     /// The requests in an actor's mailbox.
-    pub(super) requests: usize,
+    pub(crate) requests: usize,
     /// The requests in a shard's mailbox, and as much again in its machine.
-    pub(super) shard_requests: usize,
+    pub(crate) shard_requests: usize,
     /// sled's cache.
-    pub(super) sled: u64,
+    pub(crate) sled: u64,
     /// The commit log on disk: twice what all memtables can pin, so that only the records of mostly idle
     /// shards are ever appended again.
-    pub(super) log: u64,
+    pub(crate) log: u64,
 }
 
 /// The most shards that `memory` bytes can support.
-pub(super) fn shards_max(memory: u64) -> u32 {
+pub(crate) fn shards_max(memory: u64) -> u32 {
     u32::try_from(memory / SHARD_BYTES_MIN).unwrap_or(u32::MAX)
 }
 
 impl Budget {
     /// Divides `memory` bytes for a node with `shards` shards.
-    pub(super) fn of(memory: u64, shards: u32) -> Budget {
+    pub(crate) fn of(memory: u64, shards: u32) -> Budget {
         let shards = u64::from(shards.max(1));
         let part = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let memtable = (memory / 20 / shards).clamp(4 << 20, 256 << 20);
@@ -64,7 +64,7 @@ impl Budget {
 impl Budget {
     /// The disk space needed to flush all memtables when full: their size as SSTables, and as much again
     /// while writing.
-    pub(super) fn owed(&self, shards: u32) -> u64 {
+    pub(crate) fn owed(&self, shards: u32) -> u64 {
         self.memtable as u64 * MEMTABLES * u64::from(shards) * 2
     }
 }

@@ -17,7 +17,7 @@ const LOOKS_EVERY: Duration = Duration::from_secs(1);
 const TOLD_WITHIN: Duration = Duration::from_secs(1);
 
 /// Fails with a reason if a disk call has been pending for too long.
-pub(super) fn judge(lasts: Duration) -> Result<(), String> {
+pub(crate) fn judge(lasts: Duration) -> Result<(), String> {
     if lasts < SILENT_MAX {
         return Ok(());
     }
@@ -25,7 +25,7 @@ pub(super) fn judge(lasts: Duration) -> Result<(), String> {
 }
 
 /// Spawns the watchdog thread, which runs for the life of the process.
-pub(super) fn watch(disk: DiskHandle) -> io::Result<JoinHandle<()>> {
+pub(crate) fn watch(disk: DiskHandle) -> io::Result<JoinHandle<()>> {
     Builder::new().name("silence".to_owned()).spawn(move || {
         let mut said = Duration::ZERO;
         // Count polls rather than elapsed time, so that a process that was suspended gets the full grace

@@ -1,0 +1,7 @@
+//! Starting and stopping a node: configuration, signals, the data directory and the order of startup.
+
+pub(super) mod boot;
+mod data_directory;
+pub(super) mod node;
+mod restart;
+mod signals;

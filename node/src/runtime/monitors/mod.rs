@@ -1,0 +1,8 @@
+//! Background tasks and threads that watch for trouble, and log it, publish it or end the process.
+
+pub(super) mod config_drift;
+pub(super) mod disk_hang;
+pub(super) mod disk_space;
+pub(super) mod stalled_rebuild;
+pub(super) mod stuck_actors;
+pub(super) mod upgrade;
