@@ -1,4 +1,5 @@
-//! `anser node`, from its configuration to the reason why it ends.
+//! The entry point of `anser node`: loads the configuration, sets up logging, runs the node and reports why
+//! it stopped.
 
 use super::node::Node;
 use super::restart;
@@ -22,38 +23,39 @@ pub fn run(config_path: &Path, supervised: bool) -> Result<()> {
         Ended::DirectoryIsOld => {
             let aside = disk::set_aside(&data_dir)?;
             tracing::error!(
-                "the data folder was an older copy of itself, as other members remember; it is {} now, and an empty one takes \
-                 its place and is refilled",
+                "the data directory was stale: other members know of a newer state; quarantined it as {} and \
+                 rebuilding in an empty directory",
                 aside.display()
             );
-            Err(restart::in_place()).context("starting anew with an empty data folder")
+            Err(restart::in_place()).context("cannot restart with an empty data directory")
         }
         Ended::DiskFailed => bail!(
-            "the store of {} has stopped (the log has the reason), and opens only at a new start; look at the disk if that fails",
+            "the store in {} has stopped (see the log for the reason); restart the node, and check the disk if that fails",
             data_dir.display()
         ),
         Ended::Deaf => bail!(
-            "the network's task has ended or was stuck, and this node heard nobody any more (the log has the reason, if the system \
-             gave one); it opens its ports anew at the next start"
+            "the network task exited or got stuck, so this node received nothing (see the log for any OS error); \
+             restart the node to reopen its ports"
         ),
     }
 }
 
-/// Why a node stopped.
+/// The reason why a node stopped.
 enum Ended {
-    /// Somebody said so.
+    /// A stop signal, or the end of standard input under a supervisor.
     Told,
-    /// Its data folder is an old copy.
+    /// The data directory is stale and must be quarantined.
     DirectoryIsOld,
-    /// It hears nobody any more: the system refuses to read from a socket. Whoever supervises the node starts it.
+    /// The network can no longer receive. The supervisor should restart the node.
     Deaf,
-    /// Its disk refused something. What is on it is known only once it is read anew: whoever supervises the node starts it.
+    /// A disk error stopped the store, whose state is unknown until it is reopened. The supervisor should
+    /// restart the node.
     DiskFailed,
 }
 
 fn start_log(config: &Config) -> Result<()> {
     let filter: Targets = config.log_level.parse().with_context(|| {
-        format!("[log] level: {:?} is no level, nor a list such as info,anser_quic=debug", config.log_level)
+        format!("[log] level: {:?} is not a level or a filter such as info,anser_quic=debug", config.log_level)
     })?;
     let to_stderr = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false);
     let started = match config.log_format {
@@ -62,11 +64,11 @@ fn start_log(config: &Config) -> Result<()> {
             tracing_subscriber::registry().with(to_stderr.json().with_filter(filter)).try_init()
         }
     };
-    started.map_err(|error| anyhow!("the log can't be started: {error}"))
+    started.map_err(|error| anyhow!("cannot initialize logging: {error}"))
 }
 
 async fn serve(config: Config, supervised: bool) -> Result<Ended> {
-    // Listening for signals comes first: one that arrives during the start ends it in order.
+    // Install the handlers first, so that a signal during startup causes an orderly shutdown.
     let told_to_stop = signals::stop(supervised)?;
     tokio::task::spawn_local(signals::outlast()?);
     let node = Node::start(config).await?;
