@@ -8,7 +8,7 @@ mod actors;
 mod lifecycle;
 mod monitors;
 mod network;
-mod saying;
+
 mod status;
 mod switchboard;
 

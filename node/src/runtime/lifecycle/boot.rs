@@ -55,7 +55,10 @@ enum Ended {
 
 fn start_log(config: &Config) -> Result<()> {
     let filter: Targets = config.log_level.parse().with_context(|| {
-        format!("[log] level: {:?} is not a level or a filter such as info,anser_quic=debug", config.log_level)
+        format!(
+            "[log] level: {:?} is not a level or a filter such as info,anser_quic=debug",
+            config.log_level
+        )
     })?;
     let to_stderr = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false);
     let started = match config.log_format {

@@ -3,11 +3,11 @@
 //! Invariant: the warning repeats at growing intervals while the stall lasts. Deliberately absent: automatic
 //! resolution. Only an operator can accept that data is lost on all its replicas.
 
-use crate::runtime::saying::Saying;
 use crate::runtime::status::facts::Known;
 use crate::runtime::switchboard::Switchboard;
 use anser_model::NodeId;
 use anser_proto::gossip::PeerState;
+use anser_quic::LogLimiter;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,12 +85,12 @@ impl Awaited {
 
 /// Logs stalls until the task is aborted.
 pub(crate) async fn watch(switchboard: Arc<Switchboard>) {
-    let mut saying = Saying::default();
+    let warnings = LogLimiter::default();
     let mut every = tokio::time::interval(LOOK_EVERY);
     loop {
         every.tick().await;
         let Some(awaited) = Awaited::of(&switchboard.peers().known()) else { continue };
-        if saying.is_due(awaited.since, Instant::now()) {
+        if warnings.admit(awaited.since).is_some() {
             tracing::warn!(
                 "rebuild is stalled, and the affected replicas serve no requests: {}. Start the nodes that are down. Members that \
                  lost the same partitions wait for each other; `anser cluster accept-loss` shows what remains",

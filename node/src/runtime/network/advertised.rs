@@ -4,15 +4,14 @@
 //! Invariant: gossip carries IP addresses, so known peers stay reachable without DNS.
 
 use crate::config::Config;
-use crate::runtime::saying::Saying;
 use crate::runtime::switchboard::Switchboard;
 use anser_host::EffectSink as _;
 use anser_machine::Fact;
 use anser_model::NodeId;
-use anser_quic::HostPort;
+use anser_quic::{HostPort, LogLimiter};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The interval between DNS lookups.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
@@ -71,13 +70,15 @@ impl Advertised {
         if self.place.address().is_some() {
             return;
         }
-        let (mut saying, mut missing_since) = (Saying::default(), None);
+        let (warnings, mut failed) = (LogLimiter::default(), false);
         loop {
-            let missing = missing_since.is_some() || self.now().ip().is_unspecified();
+            let missing = failed || self.now().ip().is_unspecified();
             tokio::time::sleep(if missing { TRY_EVERY } else { LOOK_EVERY }).await;
-            match self.look_up(FOUND_WITHIN).await {
+            let found = self.look_up(FOUND_WITHIN).await;
+            failed = found.is_err();
+            match found {
                 Ok(address) => {
-                    missing_since = None;
+                    warnings.reset();
                     if address != self.now() {
                         tracing::info!(
                             "{} now resolves to {address}; announcing it to the other nodes",
@@ -87,11 +88,8 @@ impl Advertised {
                         switchboard.publish(Fact::PeerSeen { node: me, address });
                     }
                 }
-                Err(why) => {
-                    if saying.is_due(*missing_since.get_or_insert_with(Instant::now), Instant::now()) {
-                        self.warn(&why);
-                    }
-                }
+                Err(why) if warnings.admit(()).is_some() => self.warn(&why),
+                Err(_) => {}
             }
         }
     }

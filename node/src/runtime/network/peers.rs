@@ -1,13 +1,11 @@
 //! Tracks the latest facts about the cluster, passes peer addresses to the network, and logs changes.
 
-use crate::runtime::saying::Saying;
 use crate::runtime::status::facts::Known;
 use crate::runtime::status::messages;
 use anser_machine::{DirectoryTrust, Fact, RoomLevel};
 use anser_model::NodeId;
 use anser_proto::Envelope;
-use anser_quic::{ClusterCell, Identity, NetworkHandle};
-use std::collections::BTreeMap;
+use anser_quic::{ClusterCell, Identity, LogLimiter, NetworkHandle};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
@@ -25,7 +23,7 @@ pub(crate) struct PeerBook {
     /// Notified when the data directory is stale and may be quarantined.
     replaceable: Notify,
     /// Limits the warnings about nodes that have a member's name but another key.
-    namesakes: Mutex<BTreeMap<NodeId, (Instant, Saying)>>,
+    namesakes: LogLimiter<NodeId>,
 }
 
 impl PeerBook {
@@ -121,24 +119,13 @@ impl PeerBook {
         };
         let is_namesake = record.entry(&identity.node).is_none()
             && record.roster.iter().any(|entry| entry.name.as_str() == identity.name);
-        if is_namesake && self.is_news(identity.node) {
+        if is_namesake && self.namesakes.admit(identity.node).is_some() {
             tracing::warn!(
                 "the node at {address} is named {0} but has a different key than member {0}, so it is not treated as that member. \
                  Nodes are identified by key: start it with the original {0}.key",
                 identity.name
             );
         }
-    }
-
-    /// Whether it is to be said now that such a node came.
-    fn is_news(&self, namesake: NodeId) -> bool {
-        let mut namesakes = self.namesakes.lock().unwrap_or_else(PoisonError::into_inner);
-        if namesakes.len() >= STRANGERS_MAX && !namesakes.contains_key(&namesake) {
-            namesakes.clear();
-        }
-        let now = Instant::now();
-        let (since, saying) = namesakes.entry(namesake).or_insert_with(|| (now, Saying::default()));
-        saying.is_due(*since, now)
     }
 
     /// Completes when the data directory is found stale and may be quarantined.

@@ -3,11 +3,10 @@
 //! Invariant: a name that does not resolve is only a warning, and delays no other seed.
 
 use super::advertised::Advertised;
-use crate::runtime::saying::Saying;
 use crate::runtime::switchboard::Switchboard;
-use anser_quic::{HostPort, NetworkHandle};
+use anser_quic::{HostPort, LogLimiter, NetworkHandle};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// The dial interval while no peer is known.
@@ -41,7 +40,7 @@ async fn dial_one(
 ) {
     let mut every = tokio::time::interval(DIAL_EVERY);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut saying, mut missing_since) = (Saying::default(), None);
+    let warnings = LogLimiter::default();
     for round in 0_u64.. {
         every.tick().await;
         let alone = switchboard.peers().known().peers.is_empty();
@@ -50,17 +49,16 @@ async fn dial_one(
         }
         match seed.resolve(FOUND_WITHIN).await {
             Ok(addresses) => {
-                missing_since = None;
+                warnings.reset();
                 addresses
                     .into_iter()
                     .filter(|address| *address != own.now())
                     .for_each(|address| network.dial_seed(address));
             }
-            Err(error) => {
-                if saying.is_due(*missing_since.get_or_insert_with(Instant::now), Instant::now()) {
-                    tracing::warn!("[cluster] seeds: {error}; using the other seeds and retrying this one");
-                }
+            Err(error) if warnings.admit(()).is_some() => {
+                tracing::warn!("[cluster] seeds: {error}; using the other seeds and retrying this one");
             }
+            Err(_) => {}
         }
     }
 }
