@@ -7,13 +7,13 @@ use anser_storage::store::StoreError;
 use std::time::Duration;
 
 /// The first delay of the exponential backoff.
-const PAUSE: Duration = Duration::from_millis(50);
+const FIRST_DELAY_MS: u64 = 50;
 /// The delays add up to about 3 s.
 const PAUSES: u32 = 6;
 
 /// The delays between attempts.
 pub(super) fn backoff() -> impl Iterator<Item = Duration> {
-    (0..PAUSES).map(|pause| PAUSE * 2_u32.pow(pause))
+    (0..PAUSES).map(|pause| Duration::from_millis(anser_model::backoff(FIRST_DELAY_MS, u64::MAX, pause)))
 }
 
 /// Calls `read`, and retries with backoff while it returns `Unreadable`. Blocks the calling thread.

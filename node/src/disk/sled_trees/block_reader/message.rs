@@ -5,6 +5,7 @@
 //! number, page ID) and the content. The content is a leaf, an index node, or a single key and value inserted
 //! into a leaf.
 
+use anser_model::ByteReader;
 use std::ops::Range;
 
 pub(super) const HEADER_BYTES_MAX: usize = 32;
@@ -37,55 +38,37 @@ pub(super) struct Header {
     pub length: usize,
 }
 
-/// Reads sled's encodings from a byte slice.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Cursor<'a>(pub &'a [u8]);
+/// Reads a sled varint, which is not LEB128: one byte up to 240, two up to 2,287, three up to 67,823;
+/// otherwise the first byte gives the length.
+pub(super) fn varint(reader: &mut ByteReader<'_>) -> Option<u64> {
+    let first = reader.byte()?;
+    Some(match first {
+        0..=240 => first.into(),
+        241..=248 => 240 + 256 * (u64::from(first) - 241) + u64::from(reader.byte()?),
+        249 => 2288 + 256 * u64::from(reader.byte()?) + u64::from(reader.byte()?),
+        250.. => {
+            let bytes = reader.take(usize::from(first) - 247)?;
+            bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte))
+        }
+    })
+}
 
-impl<'a> Cursor<'a> {
-    pub fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(count)?;
-        self.0 = rest;
-        Some(taken)
-    }
+pub(super) fn length(reader: &mut ByteReader<'_>) -> Option<usize> {
+    usize::try_from(varint(reader)?).ok()
+}
 
-    pub fn byte(&mut self) -> Option<u8> {
-        let (byte, rest) = self.0.split_first()?;
-        self.0 = rest;
-        Some(*byte)
-    }
-
-    /// Reads a sled varint: one byte up to 240, two up to 2,287, three up to 67,823; otherwise the first byte
-    /// gives the length.
-    pub fn varint(&mut self) -> Option<u64> {
-        let first = self.byte()?;
-        Some(match first {
-            0..=240 => first.into(),
-            241..=248 => 240 + 256 * (u64::from(first) - 241) + u64::from(self.byte()?),
-            249 => 2288 + 256 * u64::from(self.byte()?) + u64::from(self.byte()?),
-            250.. => {
-                let bytes = self.take(usize::from(first) - 247)?;
-                bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte))
-            }
-        })
-    }
-
-    pub fn length(&mut self) -> Option<usize> {
-        usize::try_from(self.varint()?).ok()
-    }
-
-    /// Reads a length-prefixed byte string.
-    pub fn counted(&mut self) -> Option<&'a [u8]> {
-        let length = self.length()?;
-        self.take(length)
-    }
+/// Reads a byte string that is prefixed with its length as a sled varint.
+fn string<'a>(reader: &mut ByteReader<'a>) -> Option<&'a [u8]> {
+    let length = length(reader)?;
+    reader.take(length)
 }
 
 impl Header {
     /// Parses the header at the start of `message`.
     pub fn read(message: &[u8]) -> Option<Header> {
-        let mut cursor = Cursor(message);
-        cursor.take(4)?;
-        let kind = match cursor.byte()? {
+        let mut reader = ByteReader::new(message);
+        reader.take(4)?;
+        let kind = match reader.byte()? {
             // 6 is the page of tree names, and 8 a node. Values stored in blobs are not tracked.
             6 | 8 => Kind::Whole,
             10 => Kind::Change,
@@ -94,23 +77,23 @@ impl Header {
             2 => Kind::Last,
             _ => return None,
         };
-        let (content, segment, page) = (cursor.length()?, cursor.varint()?, cursor.varint()?);
-        let before = message.len().checked_sub(cursor.0.len())?;
+        let (content, segment, page) = (length(&mut reader)?, varint(&mut reader)?, varint(&mut reader)?);
+        let before = message.len().checked_sub(reader.rest().len())?;
         Some(Header { kind, segment, page, before, length: before.checked_add(content)? })
     }
 }
 
 /// The kind and content of a message.
-fn content(message: &[u8]) -> Option<(Kind, Cursor<'_>)> {
+fn content(message: &[u8]) -> Option<(Kind, ByteReader<'_>)> {
     let header = Header::read(message)?;
-    Some((header.kind, Cursor(message.get(header.before..header.length)?)))
+    Some((header.kind, ByteReader::new(message.get(header.before..header.length)?)))
 }
 
 /// Finds a tree's root page in the message that lists all trees.
 pub(super) fn root(message: &[u8], tree: &[u8]) -> Option<u64> {
     let (_, mut trees) = content(message)?;
     loop {
-        let (name, page) = (trees.counted()?, trees.varint()?);
+        let (name, page) = (string(&mut trees)?, varint(&mut trees)?);
         if name == tree {
             return Some(page);
         }
@@ -123,50 +106,50 @@ struct Node<'a> {
     prefix: &'a [u8],
     is_leaf: bool,
     keys: Vec<&'a [u8]>,
-    rest: Cursor<'a>,
+    rest: ByteReader<'a>,
 }
 
-fn node(mut cursor: Cursor<'_>) -> Option<Node<'_>> {
+fn node(mut reader: ByteReader<'_>) -> Option<Node<'_>> {
     // Skip the next node and the child being merged.
-    cursor.varint()?;
-    cursor.varint()?;
-    cursor.byte()?;
-    let prefix = usize::from(cursor.byte()?);
-    let (least, _) = (cursor.counted()?, cursor.counted()?);
-    let (kind, count) = (cursor.byte()?, cursor.length()?);
+    varint(&mut reader)?;
+    varint(&mut reader)?;
+    reader.byte()?;
+    let prefix = usize::from(reader.byte()?);
+    let (least, _) = (string(&mut reader)?, string(&mut reader)?);
+    let (kind, count) = (reader.byte()?, length(&mut reader)?);
     // Each key takes at least one byte.
-    let mut keys = Vec::with_capacity(count.min(cursor.0.len()));
+    let mut keys = Vec::with_capacity(count.min(reader.rest().len()));
     for _ in 0..count {
-        keys.push(cursor.counted()?);
+        keys.push(string(&mut reader)?);
     }
-    Some(Node { prefix: least.get(..prefix)?, is_leaf: kind == 0, keys, rest: cursor })
+    Some(Node { prefix: least.get(..prefix)?, is_leaf: kind == 0, keys, rest: reader })
 }
 
 /// The children of an index node, each with its lowest key. Returns `None` for a leaf.
 pub(super) fn below(message: &[u8]) -> Option<Vec<(Vec<u8>, u64)>> {
-    let (Kind::Whole, cursor) = content(message)? else { return None };
-    let Node { prefix, is_leaf: false, keys, mut rest } = node(cursor)? else { return None };
-    keys.into_iter().map(|key| Some(([prefix, key].concat(), rest.varint()?))).collect()
+    let (Kind::Whole, reader) = content(message)? else { return None };
+    let Node { prefix, is_leaf: false, keys, mut rest } = node(reader)? else { return None };
+    keys.into_iter().map(|key| Some(([prefix, key].concat(), varint(&mut rest)?))).collect()
 }
 
 /// The byte range of `key`'s value within a leaf's message.
 pub(super) fn value(message: &[u8], key: &[u8]) -> Option<Range<usize>> {
-    let (kind, mut cursor) = content(message)?;
+    let (kind, mut reader) = content(message)?;
     let end = Header::read(message)?.length;
     if kind == Kind::Change {
         // An insert, whose key omits the leaf's common prefix.
-        let is_of_key = cursor.byte()? == 0 && key.ends_with(cursor.counted()?);
+        let is_of_key = reader.byte()? == 0 && key.ends_with(string(&mut reader)?);
         is_of_key.then_some(())?;
     } else {
-        let Node { prefix, is_leaf: true, keys, rest } = node(cursor)? else { return None };
+        let Node { prefix, is_leaf: true, keys, rest } = node(reader)? else { return None };
         let within = key.strip_prefix(prefix)?;
-        cursor = rest;
+        reader = rest;
         for _ in keys.iter().take_while(|key| **key != within) {
-            cursor.counted()?;
+            string(&mut reader)?;
         }
     }
-    let length = cursor.counted()?.len();
-    let end = end.checked_sub(cursor.0.len())?;
+    let length = string(&mut reader)?.len();
+    let end = end.checked_sub(reader.rest().len())?;
     Some(end.checked_sub(length)?..end)
 }
 

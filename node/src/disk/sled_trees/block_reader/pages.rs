@@ -1,7 +1,8 @@
 //! The file offset of each page of a sled database, loaded from sled's snapshot and updated by following its
 //! log.
 
-use super::message::{Cursor, HEADER_BYTES_MAX, Header, Kind};
+use super::message::{HEADER_BYTES_MAX, Header, Kind, length, varint};
+use anser_model::ByteReader;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -64,24 +65,24 @@ impl Pages {
 
     fn read(snapshot: &[u8], max: usize) -> Option<Pages> {
         // The snapshot ends with its length and checksum.
-        let mut cursor = Cursor(snapshot.get(..snapshot.len().checked_sub(12)?)?);
-        let followed = u64::from_le_bytes(*cursor.take(8)?.first_chunk()?).saturating_sub(1);
+        let mut reader = ByteReader::new(snapshot.get(..snapshot.len().checked_sub(12)?)?);
+        let followed = reader.u64()?.saturating_sub(1);
         // Skip the active segment.
-        cursor.varint()?;
+        varint(&mut reader)?;
         let mut places = Vec::new();
-        while !cursor.0.is_empty() && places.len() < max {
-            let (parts, mut largest) = (cursor.byte()?, None);
+        while !reader.rest().is_empty() && places.len() < max {
+            let (parts, mut largest) = (reader.byte()?, None);
             for _ in 0..parts.max(1) {
                 // Log position, blob flag and file offset.
-                cursor.take(8)?;
-                let is_apart = cursor.byte()? != 0;
-                let at = cursor.varint()?;
+                reader.take(8)?;
+                let is_apart = reader.byte()? != 0;
+                let at = varint(&mut reader)?;
                 if is_apart {
-                    cursor.take(8)?;
+                    reader.take(8)?;
                 }
                 // A free page has no length.
                 if parts > 0 {
-                    let length = cursor.length()?;
+                    let length = length(&mut reader)?;
                     largest = largest.max((!is_apart).then_some((length, at)));
                 }
             }
