@@ -15,7 +15,7 @@ mod processors;
 
 use processors::Processors;
 use std::collections::VecDeque;
-use std::fmt;
+
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 /// A multi-producer queue with a fixed set of readers.
@@ -125,12 +125,6 @@ impl<T> AffinityQueue<T> {
     pub fn close(&self) {
         self.lock().closed = true;
         self.wakers.iter().for_each(Condvar::notify_all);
-    }
-}
-
-impl<T> fmt::Debug for AffinityQueue<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("AffinityQueue")
     }
 }
 

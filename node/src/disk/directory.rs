@@ -23,7 +23,7 @@ use anser_model::DirectoryId;
 use anser_proto::Version;
 use anser_storage::store::StoreError;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 pub(super) const LOCK: &str = "LOCK";
@@ -52,7 +52,7 @@ impl Drop for Lock {
 /// A locked data directory that belongs to this node.
 #[derive(Debug)]
 pub(super) struct Directory {
-    dir: PathBuf,
+    pub dir: PathBuf,
     pub lock: Lock,
     pub identity: Identity,
     pub store: PathBuf,
@@ -127,18 +127,12 @@ fn begin_creation(dir: &Path, config: &DiskConfig) -> io::Result<Identity> {
     getrandom::fill(&mut directory.0).map_err(io::Error::other)?;
     let identity =
         Identity { directory, node: config.node, shards: config.shards.max(1), left_to: Version::ONE };
-    let mut file = File::create(dir.join(IDENTITY_NEW))?;
-    file.write_all(identity.to_text().as_bytes())?;
-    file.sync_all()?;
+    identity.write_to(&dir.join(IDENTITY_NEW))?;
     sync_dir(dir)?;
     Ok(identity)
 }
 
 impl Directory {
-    pub fn dir(&self) -> &Path {
-        &self.dir
-    }
-
     /// Commits the creation by renaming the identity file. The store must be complete and synced.
     pub fn finish_creation(&self) -> Result<(), StoreError> {
         let finish = || {

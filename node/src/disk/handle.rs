@@ -14,23 +14,19 @@ const AT_ONCE_MAX: usize = 16;
 /// A thread-safe handle to an open data directory.
 #[derive(Clone, Debug)]
 pub struct DiskHandle {
-    port: Arc<Port>,
+    pub(super) port: Arc<Port>,
 }
 
 impl DiskHandle {
-    pub(super) fn new(port: Arc<Port>) -> DiskHandle {
-        DiskHandle { port }
-    }
-
     /// Adds `delay_ms` to every subsequent read, write and sync.
     #[cfg(feature = "faults")]
     pub fn slow_down(&self, delay_ms: u64) {
-        self.port.injected_delay.set(delay_ms);
+        self.port.probes.set_delay(delay_ms);
     }
 
     /// The age of the oldest disk call that has not returned.
     pub fn silent_for(&self) -> Duration {
-        self.port.pending_calls.longest()
+        self.port.probes.longest()
     }
 
     /// Whether writes have stopped. They resume only after the directory is reopened.

@@ -2,12 +2,21 @@
 
 use anser_machine::{Asker, DiskRequest, Frozen, Group, Inputs, Lsn, PlainKeyspaces, TableId, Ticket};
 use anser_model::merkle::TreeId;
+use anser_storage::store::StoreError;
 use anser_storage::store::log::Entry;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The actor that made a request, and its generation.
 pub(super) type Origin = (Asker, u32);
+
+/// The shard that made a request. Fails for other actors, which have no log or SSTables.
+pub(super) fn shard_of((asker, _): Origin) -> Result<u32, StoreError> {
+    let Asker::Shard(shard) = asker else {
+        return Err(StoreError::Failed("only shards have a commit log and SSTables".into()));
+    };
+    Ok(shard)
+}
 
 /// A job for the commit thread.
 #[derive(Debug)]

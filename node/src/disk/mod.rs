@@ -34,11 +34,10 @@ mod config;
 mod directory;
 mod durable;
 mod handle;
-mod injected_delay;
 pub mod inspect;
 mod jobs;
-mod pending_calls;
 mod port;
+mod probes;
 mod queue;
 mod retry;
 mod segment_files;
@@ -140,7 +139,7 @@ impl Disk {
 
     /// Returns a handle for submitting requests.
     pub fn handle(&self) -> DiskHandle {
-        DiskHandle::new(self.port.clone())
+        DiskHandle { port: self.port.clone() }
     }
 
     /// Completes the submitted requests, syncs, stops the threads and unlocks the directory. Later requests

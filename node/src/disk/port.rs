@@ -2,9 +2,8 @@
 //! not own the store, so a leftover handle does not keep the directory open.
 
 use super::affinity_queue::AffinityQueue;
-use super::injected_delay::InjectedDelay;
 use super::jobs::{CommitJob, FetchJob, Origin, TableJob};
-use super::pending_calls::PendingCalls;
+use super::probes::Probes;
 use super::queue::Queue;
 use super::sled_trees::block_reader::{BlockReader, Wait};
 use anser_machine::{Asker, Feedback};
@@ -28,8 +27,7 @@ pub(super) struct Port {
     pub fetch: AffinityQueue<FetchJob>,
     /// Reads to retry after an I/O error.
     pub again: Queue<FetchJob>,
-    pub injected_delay: InjectedDelay,
-    pub pending_calls: PendingCalls,
+    pub probes: Probes,
     /// Reusable bytes within the SSTable database file.
     pub vacant_bytes: AtomicU64,
     /// Whether the number of SSTables is near the store's limit.
@@ -53,8 +51,7 @@ impl Port {
             tables: Queue::new(),
             fetch: AffinityQueue::new(),
             again: Queue::new(),
-            injected_delay: InjectedDelay::default(),
-            pending_calls: PendingCalls::default(),
+            probes: Probes::default(),
             vacant_bytes: AtomicU64::new(0),
             is_crowded: AtomicBool::new(false),
             block_reader: RwLock::new(None),
@@ -81,7 +78,7 @@ impl Port {
 
     /// Serves a fetch on the calling thread, if it is for a single block that is in the OS page cache.
     pub fn fetch_at_once(&self, job: &FetchJob) -> Option<Feedback> {
-        if job.count != 1 || self.injected_delay.is_set() || self.has_failed() {
+        if job.count != 1 || self.probes.is_delayed() || self.has_failed() {
             return None;
         }
         let block_reader = self.block_reader.try_read().ok()?;

@@ -1,7 +1,7 @@
 //! An unbounded multi-producer, single-consumer queue whose consumer takes items in batches.
 
 use std::collections::VecDeque;
-use std::fmt;
+
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -111,12 +111,6 @@ impl<T> Queue<T> {
     pub fn close(&self) {
         self.lock().closed = true;
         self.filled.notify_all();
-    }
-}
-
-impl<T> fmt::Debug for Queue<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Queue")
     }
 }
 

@@ -13,8 +13,7 @@ mod replay;
 mod segment_size;
 pub(super) mod snapshots;
 
-use super::injected_delay::InjectedDelay;
-use super::pending_calls::PendingCalls;
+use super::probes::Probes;
 use super::retry::retry_refused;
 use anser_machine::TableId;
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit, recovery};
@@ -48,8 +47,7 @@ pub struct SledTrees {
     log: Database,
     tables: Database,
     block_reader: Arc<BlockReader>,
-    injected_delay: InjectedDelay,
-    pending_calls: PendingCalls,
+    pub(super) probes: Probes,
 }
 
 /// The subdirectories of the databases within the store.
@@ -67,22 +65,7 @@ impl SledTrees {
         let tables = Database::open(&tables, segment_bytes, cache_bytes)?;
         let block_reader =
             BlockReader::open(&dir.join(DATABASES[1]), segment_bytes, cache_bytes).map_err(failed)?;
-        Ok(SledTrees {
-            log,
-            tables,
-            block_reader: Arc::new(block_reader),
-            injected_delay: InjectedDelay::default(),
-            pending_calls: PendingCalls::default(),
-        })
-    }
-
-    /// Attaches the injected delay and the hang detector.
-    pub(super) fn with_probes(
-        self,
-        injected_delay: &InjectedDelay,
-        pending_calls: &PendingCalls,
-    ) -> SledTrees {
-        SledTrees { injected_delay: injected_delay.clone(), pending_calls: pending_calls.clone(), ..self }
+        Ok(SledTrees { log, tables, block_reader: Arc::new(block_reader), probes: Probes::default() })
     }
 
     pub(super) fn block_reader(&self) -> &Arc<BlockReader> {
@@ -92,27 +75,16 @@ impl SledTrees {
     /// Reads SSTable blocks directly from the file if possible, and otherwise through sled.
     pub fn blocks(&self, table: TableId, first: u32, count: u32) -> Result<Vec<Bytes>, StoreError> {
         let found = {
-            let _call = self.pending_calls.begin();
-            self.injected_delay.wait();
+            let _call = self.probes.begin_delayed();
             self.block_reader.blocks(table, first, count, Wait::AsLongAsItTakes)
         };
         found.map_or_else(|| recovery::read_blocks(self, table, first, count), Ok)
-    }
-
-    /// Syncs `part` if it was written since its last sync.
-    pub fn catch_up(&self, part: Part) -> Result<(), StoreError> {
-        self.database(part).catch_up()
     }
 
     /// Fails if any value was stored in `blobs/`.
     pub fn check_blobs(&self) -> Result<(), StoreError> {
         self.log.check_blobs()?;
         self.tables.check_blobs()
-    }
-
-    /// The size of a part's database file.
-    pub fn bytes_on_disk(&self, part: Part) -> u64 {
-        self.database(part).bytes_on_disk()
     }
 
     /// Bytes that can be written to the SSTable database before its file grows, less a safety margin.
@@ -126,20 +98,10 @@ impl SledTrees {
         u64::try_from(self.tables.segment_bytes).unwrap_or(u64::MAX).saturating_mul(count)
     }
 
-    /// Whether the number of SSTables is near sled's limit on tree names.
-    pub fn is_crowded(&self) -> bool {
-        self.tables.is_crowded()
-    }
-
     /// Runs [`Database::clean`] on the SSTable database.
     pub fn clean(&self, cleaning: &mut Cleaning) -> Result<bool, StoreError> {
-        self.injected_delay.wait();
+        self.probes.delay();
         self.tables.clean(cleaning)
-    }
-
-    /// Starts a cleaning pass over the SSTable database.
-    pub fn cleaning(&self) -> Cleaning {
-        self.tables.cleaning()
     }
 
     /// Disables all further writes to both databases.
@@ -164,8 +126,7 @@ impl SledTrees {
 
     /// Reads a value without retrying I/O errors.
     fn get_once(&self, name: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let _call = self.pending_calls.begin();
-        self.injected_delay.wait();
+        let _call = self.probes.begin_delayed();
         let Some(tree) = self.of(name).existing(Piece::of(name, key)) else { return Ok(None) };
         let of_reading = |error| of_reading(name, error);
         let value = tree.get(key).map_err(of_reading)?;
@@ -191,8 +152,7 @@ impl TreeStore for SledTrees {
     }
 
     fn put(&self, name: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        let _call = self.pending_calls.begin();
-        self.injected_delay.wait();
+        let _call = self.probes.begin_delayed();
         if value.len() > VALUE_BYTES_MAX {
             return Err(StoreError::Failed(format!(
                 "a value of {} bytes is too large for {name}",
@@ -207,13 +167,12 @@ impl TreeStore for SledTrees {
     }
 
     fn remove(&self, name: TreeName, key: &[u8]) -> Result<(), StoreError> {
-        let _call = self.pending_calls.begin();
-        self.injected_delay.wait();
+        let _call = self.probes.begin_delayed();
         self.of(name).remove(Piece::of(name, key), key)
     }
 
     fn walk(&self, name: TreeName, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.injected_delay.wait();
+        self.probes.delay();
         for piece in self.of(name).pieces_of(name) {
             let Some(tree) = self.of(name).existing(piece) else { continue };
             let mut last = None;
@@ -238,7 +197,7 @@ impl TreeStore for SledTrees {
     }
 
     fn names(&self) -> Result<Vec<TreeName>, StoreError> {
-        let pieces = [&self.log, &self.tables].into_iter().flat_map(Database::pieces);
+        let pieces = self.databases().into_iter().flat_map(Database::pieces);
         let mut names: Vec<TreeName> = pieces.map(|piece| piece.tree).collect();
         // The pieces of an SSTable are adjacent.
         names.dedup();
@@ -246,7 +205,7 @@ impl TreeStore for SledTrees {
     }
 
     fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError> {
-        self.injected_delay.wait();
+        self.probes.delay();
         self.of(tree).not_broken()?;
         self.of(tree).pieces_of(tree).into_iter().try_for_each(|piece| {
             self.block_reader.forget(piece);
@@ -258,8 +217,7 @@ impl TreeStore for SledTrees {
     }
 
     fn sync_part(&self, part: Part) -> Result<(), StoreError> {
-        let _call = self.pending_calls.begin();
-        self.injected_delay.wait();
+        let _call = self.probes.begin_delayed();
         let synced = self.database(part).sync();
         if part == Part::Tables {
             self.block_reader.follow(self.tables.log());
@@ -348,7 +306,7 @@ mod tests {
         fill(2);
         trees.drop_tree(TreeName::Table(TableId(2))).unwrap();
         trees.sync_part(Part::Tables).unwrap();
-        let (vacant, file) = (trees.tables.vacant_bytes(), trees.bytes_on_disk(Part::Tables));
+        let (vacant, file) = (trees.tables.vacant_bytes(), trees.tables.bytes_on_disk());
         assert!(vacant >= 2 * segment, "{vacant} of {file}");
         drop(trees);
         let trees = SledTrees::open(directory.path(), 1 << 20).unwrap();
@@ -356,7 +314,7 @@ mod tests {
         for id in 3.. {
             let before = trees.tables.vacant_bytes();
             trees.put(TreeName::Table(TableId(id)), b"key", &[7; 60 << 10]).unwrap();
-            if trees.bytes_on_disk(Part::Tables) > file.next_multiple_of(segment) {
+            if trees.tables.bytes_on_disk() > file.next_multiple_of(segment) {
                 assert!(before < segment, "the file grew with {before} vacant");
                 break;
             }

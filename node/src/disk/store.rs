@@ -8,7 +8,7 @@ mod tables;
 pub(super) use tables::listed;
 
 use super::background::BackgroundTrees;
-use super::config::CommitLog;
+use super::config::DiskConfig;
 use super::directory::Identity;
 use super::port::Port;
 use super::space::try_to_write;
@@ -29,10 +29,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 pub(super) struct Store {
     pub port: Arc<Port>,
     pub trees: StoreTrees,
-    pub log_bytes_max: u64,
-    configured_log: CommitLog,
+    pub config: DiskConfig,
     dir: PathBuf,
-    merge_free_bytes_min: u64,
+
     /// The log records found at startup, kept until each shard has recovered.
     unflushed: Mutex<Unflushed>,
     /// The next log segment, already created and listed in the manifest.
@@ -95,7 +94,7 @@ impl Store {
     /// Updates the witness. Call it after the sync that it records.
     pub fn note(&self, change: impl FnOnce(&mut Reached)) -> Result<(), StoreError> {
         let mut witness = lock(&self.witness);
-        self.port.injected_delay.wait();
+        self.port.probes.delay();
         witness.note(change)
     }
 

@@ -6,8 +6,6 @@
 //!
 //! Invariant: a crash preserves a prefix of the writes to each part, across both backends.
 
-use super::injected_delay::InjectedDelay;
-use super::pending_calls::PendingCalls;
 use super::segment_files::SegmentFiles;
 use super::sled_trees::SledTrees;
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
@@ -23,30 +21,13 @@ pub(super) const SEGMENTS: &str = "segments";
 pub(super) struct StoreTrees {
     pub sled: SledTrees,
     pub segments: SegmentFiles,
-    injected_delay: InjectedDelay,
-    pending_calls: PendingCalls,
 }
 
 impl StoreTrees {
     /// Opens or creates the trees. Nothing is written until all required reads have succeeded.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<StoreTrees, StoreError> {
-        Ok(StoreTrees {
-            segments: SegmentFiles::open(dir.join(SEGMENTS))?,
-            sled: SledTrees::open(dir, cache_bytes)?,
-            injected_delay: InjectedDelay::default(),
-            pending_calls: PendingCalls::default(),
-        })
-    }
-
-    /// Attaches the injected delay and the hang detector.
-    pub fn with_probes(self, injected_delay: &InjectedDelay, pending_calls: &PendingCalls) -> StoreTrees {
-        let sled = self.sled.with_probes(injected_delay, pending_calls);
-        StoreTrees {
-            sled,
-            injected_delay: injected_delay.clone(),
-            pending_calls: pending_calls.clone(),
-            ..self
-        }
+        let segments = SegmentFiles::open(dir.join(SEGMENTS))?;
+        Ok(StoreTrees { sled: SledTrees::open(dir, cache_bytes)?, segments })
     }
 
     /// The size of a part's files.
@@ -55,7 +36,7 @@ impl StoreTrees {
             Part::Log => self.segments.bytes(),
             Part::Tables => 0,
         };
-        self.sled.bytes_on_disk(part) + in_files
+        self.sled.database(part).bytes_on_disk() + in_files
     }
 
     /// Disables all further writes.
@@ -107,9 +88,8 @@ impl TreeStore for StoreTrees {
         if value.is_empty() {
             return Ok(());
         }
-        let _call = self.pending_calls.begin();
-        self.injected_delay.wait();
-        self.sled.catch_up(Part::Log)?;
+        let _call = self.sled.probes.begin_delayed();
+        self.sled.database(Part::Log).catch_up()?;
         self.segments.append(segment, key, value)
     }
 
@@ -146,9 +126,8 @@ impl TreeStore for StoreTrees {
         if part == Part::Tables {
             return self.sled.sync_part(part);
         }
-        let _call = self.pending_calls.begin();
-        self.injected_delay.wait();
-        self.sled.catch_up(part)?;
+        let _call = self.sled.probes.begin_delayed();
+        self.sled.database(part).catch_up()?;
         self.segments.sync()
     }
 }

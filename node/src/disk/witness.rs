@@ -113,11 +113,6 @@ impl Witness {
     }
 }
 
-/// Decodes the content of a witness file. Returns `None` if it is torn.
-pub(super) fn read(stored: &[u8]) -> Option<Reached> {
-    decode(stored.try_into().ok()?)
-}
-
 fn encode(reached: &Reached) -> [u8; BYTES] {
     let Reached { changes, segment, pieces, saves } = reached;
     let mut out = [VERSION; BYTES];
@@ -131,8 +126,9 @@ fn encode(reached: &Reached) -> [u8; BYTES] {
     out
 }
 
-fn decode(stored: &[u8; BYTES]) -> Option<Reached> {
-    let (version, rest) = stored.split_first()?;
+/// Decodes the content of a witness file. Returns `None` if it is torn or has the wrong size.
+pub(super) fn decode(stored: &[u8]) -> Option<Reached> {
+    let (version, rest) = <&[u8; BYTES]>::try_from(stored).ok()?.split_first()?;
     let (words, checksum) = rest.split_last_chunk()?;
     if *version != VERSION || crc32c::crc32c(words) != u32::from_le_bytes(*checksum) {
         return None;

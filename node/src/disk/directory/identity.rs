@@ -42,12 +42,17 @@ impl Identity {
         (known > self.left_to).then_some(Identity { left_to: known, ..self })
     }
 
+    /// Writes and syncs the identity file at `path`.
+    pub fn write_to(&self, path: &Path) -> io::Result<()> {
+        let mut file = File::create(path)?;
+        file.write_all(self.to_text().as_bytes())?;
+        file.sync_all()
+    }
+
     /// Atomically and durably replaces the identity file in `dir`.
     pub fn replace_in(&self, dir: &Path) -> io::Result<()> {
         let next = dir.join(IDENTITY_NEXT);
-        let mut file = File::create(&next)?;
-        file.write_all(self.to_text().as_bytes())?;
-        file.sync_all()?;
+        self.write_to(&next)?;
         fs::rename(next, dir.join(IDENTITY))?;
         sync_dir(dir)
     }
@@ -68,12 +73,8 @@ impl Identity {
 
     /// Parses and verifies the text of an identity file. `dir` is used only in errors.
     pub fn parse(dir: &Path, text: &str) -> Result<Identity, OpenError> {
-        let field = |name: &str| {
-            text.lines()
-                .find_map(|line| line.strip_prefix(name))
-                .map(|value| value.trim())
-                .unwrap_or_default()
-        };
+        let field =
+            |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
         let known = field("format ");
         let format = FORMATS.iter().find(|(format, _)| known == format.to_string());
         if text.starts_with(TITLE) && !known.is_empty() && format.is_none() {

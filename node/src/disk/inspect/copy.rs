@@ -52,7 +52,7 @@ impl StoreFiles {
 /// The directory that holds the copy, removed on drop.
 #[derive(Debug)]
 pub(super) struct Scratch {
-    path: PathBuf,
+    pub path: PathBuf,
 }
 
 impl Scratch {
@@ -79,10 +79,6 @@ impl Scratch {
             copied.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(|error| uncopied(&error))?;
         }
         Ok(scratch)
-    }
-
-    pub fn path(&self) -> &Path {
-        &self.path
     }
 }
 

@@ -70,7 +70,7 @@ pub(super) fn whose(dir: &Path, tell: &mut dyn FnMut(Told)) -> Result<Option<Who
 /// Reads the witness. If it is corrupt or missing, reports that and returns zero positions.
 pub(super) fn witness(dir: &Path, tell: &mut dyn FnMut(Told)) -> Result<Reached, InspectError> {
     let path = dir.join(witness::NAME);
-    let what = match fs::read(&path).map(|stored| witness::read(&stored)) {
+    let what = match fs::read(&path).map(|stored| witness::decode(&stored)) {
         Ok(Some(reached)) => return Ok(reached),
         Ok(None) => "checksum mismatch",
         Err(error) if error.kind() == ErrorKind::NotFound => "the file is missing",

@@ -55,7 +55,7 @@ pub async fn inspect(
         options.patience.unwrap_or(PATIENCE_MIN + Duration::from_secs(store.bytes / BYTES_A_SECOND_MIN));
     let (sender, mut found) = mpsc::channel(AHEAD_MAX);
     let shards = whose.map_or(u32::MAX, |whose| whose.shards);
-    verify::start(copied.path().to_path_buf(), shards, reached, sender)
+    verify::start(copied.path.clone(), shards, reached, sender)
         .map_err(|error| InspectError::Failed { path: dir.to_path_buf(), what: error.to_string() })?;
     loop {
         match tokio::time::timeout(patience, found.recv()).await {

@@ -46,22 +46,10 @@ fn read(store: PathBuf, shards: u32, reached: Reached, tell: &mut dyn FnMut(Told
     };
     let mut opened = None;
     check(&trees, shards, &mut |finding| {
-        match (&finding, &mut opened) {
-            (Finding::Manifest(manifest, _), _) => {
-                opened = Some(Opened { manifest: manifest.clone(), ..Opened::default() });
-            }
-            (Finding::Segment(seen), Some(opened)) => {
-                opened.pieces.insert(seen.segment, seen.pieces);
-            }
-            (
-                Finding::Segment(_)
-                | Finding::Void(_)
-                | Finding::Slot { .. }
-                | Finding::Block { .. }
-                | Finding::Table(_)
-                | Finding::Damage { .. },
-                _,
-            ) => {}
+        if let Finding::Manifest(manifest, _) = &finding {
+            opened = Some(Opened { manifest: manifest.clone(), ..Opened::default() });
+        } else if let (Finding::Segment(seen), Some(opened)) = (&finding, &mut opened) {
+            opened.pieces.insert(seen.segment, seen.pieces);
         }
         tell(Told::Store(finding));
     });

@@ -28,8 +28,8 @@ impl Store {
                 bytes.sum::<u64>() >> 20
             );
         }
-        let trees = StoreTrees::open(&directory.store, config.cache_bytes)?
-            .with_probes(&port.injected_delay, &port.pending_calls);
+        let mut trees = StoreTrees::open(&directory.store, config.cache_bytes)?;
+        trees.sled.probes = port.probes.clone();
         if directory.created {
             recovery::create(&trees)?;
             trees.sync()?;
@@ -42,7 +42,7 @@ impl Store {
                 tracing::info!("replaying the commit log: {read} of {of} segments");
             }
         })?;
-        let witness = Witness::open(directory.dir(), directory.created)?;
+        let witness = Witness::open(&directory.dir, directory.created)?;
         let reached = witness.reached();
         if !opened.has_reached(reached.changes, reached.segment, reached.pieces) {
             return Err(StoreError::Damaged("the newest synced writes are missing".into()));
@@ -63,10 +63,9 @@ impl Store {
             live: RwLock::new(live),
             next_table: AtomicU64::new(opened.manifest.next_table),
             trees,
-            log_bytes_max: config.log_bytes_max,
-            configured_log: config.commit_log,
-            dir: directory.dir().to_path_buf(),
-            merge_free_bytes_min: config.merge_free_bytes_min,
+            config: config.clone(),
+            dir: directory.dir.clone(),
+
             unflushed: Mutex::new(opened.unflushed),
             prepared: Mutex::new(None),
             manifest: Mutex::new(opened.manifest),

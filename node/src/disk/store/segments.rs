@@ -39,7 +39,7 @@ impl Store {
             self.trees.drop_tree(TreeName::Log(segment))?;
             self.segments().remove(segment);
         }
-        match self.configured_log {
+        match self.config.commit_log {
             // After a switch from files, no segment would reuse the spare file.
             CommitLog::Sled => self.trees.segments.trim(),
             CommitLog::Files => Ok(()),
@@ -75,7 +75,7 @@ impl Store {
 
     /// Whether new segments are files. Not while 0.1.0 may still open the directory: it reads the log from sled only.
     fn logs_in_files(&self) -> bool {
-        self.configured_log == CommitLog::Files && lock(&self.identity).left_to >= Version::TWO
+        self.config.commit_log == CommitLog::Files && lock(&self.identity).left_to >= Version::TWO
     }
 
     /// Whether `segment` is in sled although new segments are now files.

@@ -16,7 +16,7 @@ const RECLAIM_FREE_BYTES_MIN: u64 = 2 << 20;
 impl Store {
     /// Whether compaction can continue, in free disk space or in vacant parts of the SSTable database.
     pub fn has_room_to_merge(&self) -> bool {
-        self.has_free(self.merge_free_bytes_min) || self.trees.sled.vacant_bytes() > 0
+        self.has_free(self.config.merge_free_bytes_min) || self.trees.sled.vacant_bytes() > 0
     }
 
     /// Whether log segments can be sealed and dropped without running out of disk space.
@@ -31,7 +31,7 @@ impl Store {
 
     /// Runs one cleaning step on the SSTable database if disk space is low. Returns whether to continue.
     pub fn clean(&self, cleaning: &mut Cleaning) -> Result<bool, StoreError> {
-        let is_short = !self.has_free(self.merge_free_bytes_min.saturating_mul(SHORT_TIMES));
+        let is_short = !self.has_free(self.config.merge_free_bytes_min.saturating_mul(SHORT_TIMES));
         // Cleaning writes before it frees anything.
         let has_some =
             self.has_free(self.trees.sled.segments(CLEANING_SEGMENTS)) || self.trees.sled.vacant_bytes() > 0;
@@ -46,15 +46,11 @@ impl Store {
     /// Publishes the store's size to the gauges and handles. The shards report the number of SSTables.
     pub fn measure(&self) {
         let [log, tables] = [Part::Log, Part::Tables].map(|part| self.trees.bytes_on_disk(part));
-        metrics::gauge!("anser_disk_bytes").set(as_f64(log + tables));
+        metrics::gauge!("anser_disk_bytes").set((log + tables) as f64);
         // Vacant space in the log database is unavailable to SSTables, so it is not counted.
         let vacant = self.trees.sled.vacant_bytes();
-        metrics::gauge!("anser_disk_vacant_bytes").set(as_f64(vacant));
+        metrics::gauge!("anser_disk_vacant_bytes").set(vacant as f64);
         self.port.vacant_bytes.store(vacant, Ordering::Relaxed);
-        self.port.is_crowded.store(self.trees.sled.is_crowded(), Ordering::Relaxed);
+        self.port.is_crowded.store(self.trees.sled.database(Part::Tables).is_crowded(), Ordering::Relaxed);
     }
-}
-
-fn as_f64(count: u64) -> f64 {
-    count as f64
 }

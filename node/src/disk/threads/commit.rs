@@ -3,7 +3,7 @@
 
 mod pacing;
 
-use crate::disk::jobs::{CommitJob, DroppedTrees, Origin, TableJob};
+use crate::disk::jobs::{CommitJob, DroppedTrees, Origin, TableJob, shard_of};
 use crate::disk::store::Store;
 use anser_machine::{Asker, DiskRequest, Feedback, Lsn, SlotName};
 use anser_storage::store::cell::{Cell, Stale};
@@ -86,7 +86,7 @@ fn commit(
     open: &mut Option<OpenSegment>,
     jobs: &mut std::vec::IntoIter<CommitJob>,
 ) -> Result<usize, StoreError> {
-    let _call = store.port.pending_calls.begin();
+    let _call = store.port.probes.begin();
     let began = Instant::now();
     let mut group = Group::default();
     while group.content.len() < GROUP_BYTES
@@ -137,10 +137,7 @@ impl Group {
     fn add_request(&mut self, store: &Store, origin: Origin, request: DiskRequest) -> Result<(), StoreError> {
         match request {
             DiskRequest::Append(record) => {
-                let Asker::Shard(shard) = origin.0 else {
-                    return Err(StoreError::Failed("only shards have a commit log".into()));
-                };
-                self.put(shard, record.lsn, &record.bytes);
+                self.put(shard_of(origin)?, record.lsn, &record.bytes);
                 self.records += 1;
                 self.durable.insert(origin, record.lsn);
             }

@@ -35,12 +35,9 @@ impl Refused {
     /// Makes one attempt, and returns the read if it needs another.
     fn try_again(mut self, store: &Store) -> Result<Option<Refused>, StoreError> {
         if Instant::now() < self.ends {
-            match read(store, &self.job)? {
-                Read::Done(answer) => {
-                    store.port.feed(self.job.origin, vec![answer]);
-                    return Ok(None);
-                }
-                Read::Refused(_) => {}
+            if let Read::Done(answer) = read(store, &self.job)? {
+                store.port.feed(self.job.origin, vec![answer]);
+                return Ok(None);
             }
             if let Some(pause) = self.pauses.next() {
                 return Ok(Some(Refused { due: Instant::now() + pause, ..self }));

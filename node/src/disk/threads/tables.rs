@@ -4,10 +4,10 @@
 use super::compaction::Merging;
 use super::flushed_memtables::FlushedMemtables;
 use super::reclaim::Reclaim;
-use crate::disk::jobs::{CommitJob, DroppedTrees, Origin, TableJob};
+use crate::disk::jobs::{CommitJob, DroppedTrees, Origin, TableJob, shard_of};
 use crate::disk::sled_trees::database::Cleaning;
 use crate::disk::store::{Store, listed};
-use anser_machine::{Asker, Feedback, Frozen, Group, LogRecord, Lsn};
+use anser_machine::{Feedback, Frozen, Group, LogRecord, Lsn};
 use anser_storage::store::{Part, StoreError, TreeStore as _, install, recovery};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ pub(super) fn run(store: &Store) {
         }
         under_way.flushed.let_go();
         if jobs.iter().any(|job| !matches!(job, TableJob::Reclaim)) {
-            under_way.cleaning = Some(store.trees.sled.cleaning());
+            under_way.cleaning = Some(store.trees.sled.database(Part::Tables).cleaning());
         }
         let began = Instant::now();
         let is_busy = !jobs.is_empty() || under_way.merging.is_some();
@@ -123,9 +123,7 @@ fn carry_out(store: &Store, job: TableJob, under_way: &mut UnderWay) -> Result<(
 
 /// Writes a frozen memtable as SSTables, installs them, and drops the log segments that are no longer needed.
 fn flush(store: &Store, origin: Origin, frozen: &Arc<Frozen>, through: Lsn) -> Result<(), StoreError> {
-    let Asker::Shard(shard) = origin.0 else {
-        return Err(StoreError::Failed("only shards have tables".into()));
-    };
+    let shard = shard_of(origin)?;
     let written = install::write_frozen(&store.background(), &mut || store.next_table(), shard, frozen)?;
     store.trees.sync_part(Part::Tables)?;
     let (entries, tables) = listed(written);
@@ -142,9 +140,7 @@ fn wipe(
     group: Group,
     merging: &mut Option<Merging>,
 ) -> Result<(), StoreError> {
-    let Asker::Shard(shard) = origin.0 else {
-        return Err(StoreError::Failed("only shards have tables".into()));
-    };
+    let shard = shard_of(origin)?;
     if let Some(merging) = merging.take_if(|merging| merging.is_of(shard, group)) {
         merging.give_up(store)?;
     }
@@ -158,9 +154,7 @@ fn wipe(
 /// Writes a drop marker for Merkle trees. A running compaction continues, since the marker also covers its
 /// output.
 fn drop_trees(store: &Store, origin: Origin, dropped: DroppedTrees) -> Result<(), StoreError> {
-    let Asker::Shard(shard) = origin.0 else {
-        return Err(StoreError::Failed("only shards have hash trees".into()));
-    };
+    let shard = shard_of(origin)?;
     let DroppedTrees { trees, through, is_log_done } = dropped;
     let number = store.next_table();
     store.drop_needless(|manifest| manifest.drop_trees(shard, number, &trees, through, is_log_done))?;
@@ -171,9 +165,7 @@ fn drop_trees(store: &Store, origin: Origin, dropped: DroppedTrees) -> Result<()
 /// Sends a shard its SSTables and unflushed log records. Its earlier appends are synced and its flushes are
 /// complete.
 fn recover(store: &Store, origin: Origin) -> Result<(), StoreError> {
-    let Asker::Shard(shard) = origin.0 else {
-        return Err(StoreError::Failed("only shards are read back".into()));
-    };
+    let shard = shard_of(origin)?;
     let manifest = store.manifest().clone();
     let recovery::ShardTables { tables, damaged } =
         recovery::tables_of(&store.background(), &manifest, shard)?;
@@ -196,7 +188,7 @@ fn recover(store: &Store, origin: Origin) -> Result<(), StoreError> {
 
 /// If the log is too large, has the live records of its oldest segment appended again.
 fn carry_oldest(store: &Store) -> Result<Option<u64>, StoreError> {
-    let Some(segment) = store.segments().overdue(store.log_bytes_max) else { return Ok(None) };
+    let Some(segment) = store.segments().overdue(store.config.log_bytes_max) else { return Ok(None) };
     let manifest = store.manifest().clone();
     let rest = recovery::rest_of(&store.background(), &manifest, segment)?;
     store.port.commit.push([CommitJob::Carry { segment, rest }]);

@@ -10,7 +10,7 @@ use anser_storage::store::row::{ROW_CHUNKS, begins};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard, TryLockError};
+use std::sync::{Arc, PoisonError, RwLock, TryLockError};
 
 /// A sled leaf. In an SSTable's trees each holds one row.
 #[derive(Debug)]
@@ -128,8 +128,7 @@ impl Leaves {
     }
 
     fn change(&self, change: impl FnOnce(&mut Pieces)) {
-        let mut pieces: RwLockWriteGuard<'_, Pieces> =
-            self.pieces.write().unwrap_or_else(PoisonError::into_inner);
+        let mut pieces = self.pieces.write().unwrap_or_else(PoisonError::into_inner);
         change(&mut pieces);
         self.count.store(pieces.values().map(|leaves| leaves.len()).sum(), Relaxed);
     }

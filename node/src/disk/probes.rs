@@ -1,5 +1,10 @@
-//! Detects a hung disk. A system call to such a disk never returns and cannot be cancelled, so each thread
-//! records when its call began, and an observer checks from outside.
+//! Instrumentation of disk calls: detects a hung disk, and injects latency for fault tests.
+//!
+//! A system call to a hung disk never returns and cannot be cancelled, so each thread records when its call
+//! began, and an observer checks from outside.
+//!
+//! The injected delay exists only with the `faults` feature. It applies at the trees and the witness, below
+//! the disk threads, so that it would also stall an actor thread that accessed the disk directly.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -14,24 +19,26 @@ thread_local! {
     static SLOT: usize = SLOTS_GIVEN.fetch_add(1, Relaxed) % SLOTS;
 }
 
-/// The start times of the disk calls in flight, shared by all clones.
+/// The start times of the disk calls in flight, and the injected delay. Clones share both.
 #[derive(Clone, Debug)]
-pub(super) struct PendingCalls {
+pub(super) struct Probes {
     began: Instant,
     /// Per thread: milliseconds from `began` to the start of its call, or 0 if it has none.
     since_ms: Arc<[AtomicU64; SLOTS]>,
+    /// Added to every read, write and sync.
+    delay_ms: Arc<AtomicU64>,
 }
 
 /// Marks a disk call as in flight until dropped.
 pub(super) struct PendingCall<'a>(Option<&'a AtomicU64>);
 
-impl Default for PendingCalls {
-    fn default() -> PendingCalls {
-        PendingCalls { began: Instant::now(), since_ms: Arc::new([const { AtomicU64::new(0) }; SLOTS]) }
+impl Default for Probes {
+    fn default() -> Probes {
+        Probes { began: Instant::now(), since_ms: Arc::default(), delay_ms: Arc::default() }
     }
 }
 
-impl PendingCalls {
+impl Probes {
     fn now_ms(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX).saturating_add(1)
     }
@@ -42,6 +49,29 @@ impl PendingCalls {
         let slot = slot.filter(|since| since.load(Relaxed) == 0);
         slot.inspect(|since| since.store(self.now_ms(), Relaxed));
         PendingCall(slot)
+    }
+
+    /// Like [`Probes::begin`], and then sleeps for the injected delay.
+    pub fn begin_delayed(&self) -> PendingCall<'_> {
+        let call = self.begin();
+        self.delay();
+        call
+    }
+
+    #[cfg(feature = "faults")]
+    pub fn set_delay(&self, delay_ms: u64) {
+        self.delay_ms.store(delay_ms, Relaxed);
+    }
+
+    pub fn is_delayed(&self) -> bool {
+        cfg!(feature = "faults") && self.delay_ms.load(Relaxed) > 0
+    }
+
+    /// Sleeps for the injected delay.
+    pub fn delay(&self) {
+        if self.is_delayed() {
+            std::thread::sleep(Duration::from_millis(self.delay_ms.load(Relaxed)));
+        }
     }
 
     /// The age of the oldest call in flight.
@@ -63,16 +93,16 @@ mod tests {
 
     #[test]
     fn oldest_call_is_reported_until_it_returns() {
-        let pending_calls = PendingCalls::default();
-        assert_eq!(pending_calls.longest(), Duration::ZERO);
-        let call = pending_calls.begin();
+        let probes = Probes::default();
+        assert_eq!(probes.longest(), Duration::ZERO);
+        let call = probes.begin();
         let begun = Instant::now();
-        while pending_calls.longest() < Duration::from_millis(20) {
+        while probes.longest() < Duration::from_millis(20) {
             // A nested call neither ends nor restarts the outer one.
-            drop(pending_calls.begin());
+            drop(probes.begin());
             assert!(begun.elapsed() < Duration::from_secs(10));
         }
         drop(call);
-        assert_eq!(pending_calls.longest(), Duration::ZERO);
+        assert_eq!(probes.longest(), Duration::ZERO);
     }
 }
