@@ -1,5 +1,6 @@
 //! Estimates the disk capacity available to a data directory, for the default memory target.
 
+use crate::disk::Space;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
@@ -11,10 +12,8 @@ const BLOCK_BYTES: u64 = 512;
 /// Free space plus the space that `data_dir` already uses. The directory need not exist.
 pub(super) fn bytes(data_dir: &Path) -> u64 {
     let from_here = Path::new(".").join(data_dir);
-    let free = from_here.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok());
-    free.map_or(u64::MAX, |space| {
-        space.f_bavail.saturating_mul(space.f_frsize).saturating_add(held(data_dir, DEPTH_MAX))
-    })
+    let space = from_here.ancestors().find_map(|dir| Space::of(dir).ok());
+    space.map_or(u64::MAX, |space| space.free_bytes.saturating_add(held(data_dir, DEPTH_MAX)))
 }
 
 /// The disk space used by the files in `dir`.

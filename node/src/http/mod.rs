@@ -14,6 +14,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get as on_get;
 use axum::{Json, Router};
 use metrics_exporter_prometheus::PrometheusHandle;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
@@ -26,11 +27,11 @@ pub trait View: Send + Sync + 'static {
     /// Checks that the node and all its replicas serve, so that another node may be stopped.
     fn ready(&self) -> Result<(), String>;
     /// Details for `/ready`, such as rebuild progress and quarantined directories.
-    fn notes(&self) -> serde_json::Value;
+    fn notes(&self) -> Value;
     /// The members and their states, the ring version and the partition count.
-    fn cluster(&self) -> serde_json::Value;
+    fn cluster(&self) -> Value;
     /// The status of every actor.
-    fn actors(&self) -> serde_json::Value;
+    fn actors(&self) -> Value;
     /// Makes an actor panic at its next step. Returns whether the actor exists.
     #[cfg(feature = "faults")]
     fn inject_panic(&self, actor: &str, slot: u32) -> bool;
@@ -53,16 +54,10 @@ struct Pages {
 pub async fn serve(listener: TcpListener, view: Arc<dyn View>, metrics: PrometheusHandle) {
     let router = Router::new()
         .route("/metrics", on_get(metrics_page))
-        .route("/live", on_get(|State(pages): State<Pages>| async move { health(pages.view.live()) }))
-        .route("/ready", on_get(|State(pages): State<Pages>| async move { ready_page(&pages) }))
-        .route(
-            "/api/v1/cluster",
-            on_get(|State(pages): State<Pages>| async move { Json(pages.view.cluster()) }),
-        )
-        .route(
-            "/api/v1/actors",
-            on_get(|State(pages): State<Pages>| async move { Json(pages.view.actors()) }),
-        );
+        .route("/live", on_get(live_page))
+        .route("/ready", on_get(ready_page))
+        .route("/api/v1/cluster", on_get(async |pages: State<Pages>| Json(pages.view.cluster())))
+        .route("/api/v1/actors", on_get(async |pages: State<Pages>| Json(pages.view.actors())));
     #[cfg(feature = "faults")]
     let router = router
         .route("/faults/panic/{actor}/{slot}", axum::routing::post(panic_page))
@@ -96,24 +91,24 @@ async fn slow_disk_page(
     StatusCode::NO_CONTENT
 }
 
-fn ready_page(pages: &Pages) -> Response {
+async fn ready_page(State(pages): State<Pages>) -> Response {
     let notes = pages.view.notes();
     match pages.view.ready() {
-        Ok(()) => Json(serde_json::json!({ "ok": true, "serves": true, "notes": notes })).into_response(),
+        Ok(()) => Json(json!({ "ok": true, "serves": true, "notes": notes })).into_response(),
         Err(reason) => {
             let serves = pages.view.serves().is_ok();
-            let body = serde_json::json!({ "ok": false, "serves": serves, "reason": reason, "notes": notes });
-            (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
+            unavailable(json!({ "ok": false, "serves": serves, "reason": reason, "notes": notes }))
         }
     }
 }
 
-fn health(state: Result<(), String>) -> Response {
-    match state {
-        Ok(()) => Json(serde_json::json!({ "ok": true })).into_response(),
-        Err(reason) => {
-            (StatusCode::SERVICE_UNAVAILABLE, Json(serde_json::json!({ "ok": false, "reason": reason })))
-                .into_response()
-        }
+async fn live_page(State(pages): State<Pages>) -> Response {
+    match pages.view.live() {
+        Ok(()) => Json(json!({ "ok": true })).into_response(),
+        Err(reason) => unavailable(json!({ "ok": false, "reason": reason })),
     }
+}
+
+fn unavailable(body: Value) -> Response {
+    (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
 }

@@ -137,7 +137,7 @@ impl Meter {
         match count {
             Count::Request { op, keyspace, outcome, us } => self.request(op, keyspace, outcome, us),
             Count::QuorumShortfall(op) => {
-                self.shortfalls.iter().skip(op as usize).take(1).for_each(|c| c.increment(1))
+                self.shortfalls.get(op as usize).into_iter().for_each(|counter| counter.increment(1))
             }
             Count::Siblings(versions) => self.siblings.record(f64::from(versions)),
             Count::ExtraRequest { hedge } => pick(&self.extra_requests, hedge).increment(1),

@@ -54,10 +54,6 @@ impl Switchboard {
         }
     }
 
-    pub(crate) fn set_shards(&self, shards: u32) {
-        self.meter.set_shards(shards);
-    }
-
     pub(crate) fn meter(&self) -> &Meter {
         &self.meter
     }

@@ -59,9 +59,7 @@ impl Budget {
             log: kept.saturating_mul(2).max(LOG_BYTES_MIN),
         }
     }
-}
 
-impl Budget {
     /// The disk space needed to flush all memtables when full: their size as SSTables, and as much again
     /// while writing.
     pub(crate) fn owed(&self, shards: u32) -> u64 {

@@ -9,6 +9,7 @@ use crate::runtime::switchboard::Switchboard;
 use anser_compactor::Compactor;
 use anser_coordinator::Coordinator;
 use anser_hints::HintStore;
+use anser_host::runtime::Arbiter;
 use anser_host::{EffectSink, Factory, HostConfig, spawn};
 use anser_membership::{Membership, Probing};
 use anser_model::{InstanceId, Member};
@@ -16,6 +17,7 @@ use anser_proto::{Role, Version};
 use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
 use anser_syncer::{Forgetting, Syncer, SyncerConfig};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The compactor receives no requests.
 const COMPACTOR_REQUESTS_MAX: usize = 16;
@@ -39,61 +41,34 @@ pub(crate) fn start(
     let shards = u32::try_from(arbiters.shards().count()).unwrap_or(u32::MAX);
     let budget = Budget::of(config.memory_bytes, shards);
     let sink: Arc<dyn EffectSink> = switchboard.clone();
-    let host = |role, slot, requests_max| {
+    let host = |arbiter: &Arbiter, role, slot, requests_max, factory: Factory| {
         let usual = HostConfig::new(role, slot);
         let request_bytes_max = if role == Role::Replica { budget.shard_requests } else { budget.requests };
-        HostConfig { life_first: random_u32(), requests_max, request_bytes_max, ..usual }
+        let config = HostConfig { life_first: random_u64() as u32, requests_max, request_bytes_max, ..usual };
+        spawn(&arbiter.handle(), config, factory, sink.clone())
     };
-    let membership = spawn(
-        &arbiters.control.handle(),
-        host(Role::Membership, 0, 1024),
-        membership(config, cluster_name, member, own, shards, cluster_speaks),
-        sink.clone(),
-    );
-    let coordinator = spawn(
-        &arbiters.network.handle(),
-        host(Role::Coordinator, 0, config.max_inflight),
-        coordinator(config, member),
-        sink.clone(),
-    );
-    let scrub_within_ms =
-        config.scrub_within.map(|within| u64::try_from(within.as_millis()).unwrap_or(u64::MAX));
-    let compactor = spawn(
-        &arbiters.control.handle(),
-        host(Role::Compactor, 0, COMPACTOR_REQUESTS_MAX),
-        Arc::new(move |_| Box::new(Compactor::new(scrub_within_ms))),
-        sink.clone(),
-    );
-    let syncer = spawn(
-        &arbiters.control.handle(),
-        host(Role::Syncer, 0, SYNCER_REQUESTS_MAX),
-        Arc::new(move |generation| {
-            let forgetting = Some(Forgetting::default());
-            Box::new(Syncer::new(SyncerConfig { me: member.node, shards, forgetting }, generation))
-        }),
-        sink.clone(),
-    );
-    let hints = spawn(
-        &arbiters.control.handle(),
-        host(Role::Hints, 0, HINTS_REQUESTS_MAX),
-        Arc::new(move |generation| Box::new(HintStore::new(member.node, generation))),
-        sink.clone(),
-    );
-    let replicas = arbiters
-        .shards()
-        .zip(0..)
-        .map(|(arbiter, shard)| {
-            // Every operation of the local and remote coordinators may queue here.
-            let requests_max = config.max_inflight.saturating_mul(4);
-            spawn(
-                &arbiter.handle(),
-                host(Role::Replica, shard, requests_max),
-                replica(member, shard, shards, budget),
-                sink.clone(),
-            )
-        })
-        .collect();
-    Directory { membership, coordinator, compactor, syncer, hints, replicas }
+    let Arbiters { control, network, .. } = arbiters;
+    let membership = membership(config, cluster_name, member, own, shards, cluster_speaks);
+    let scrub_within_ms = config.scrub_within.map(millis);
+    let compactor: Factory = Arc::new(move |_| Box::new(Compactor::new(scrub_within_ms)));
+    let syncer: Factory = Arc::new(move |generation| {
+        let forgetting = Some(Forgetting::default());
+        Box::new(Syncer::new(SyncerConfig { me: member.node, shards, forgetting }, generation))
+    });
+    let hints: Factory = Arc::new(move |generation| Box::new(HintStore::new(member.node, generation)));
+    // Every operation of the local and remote coordinators may queue at a replica.
+    let replica_requests_max = config.max_inflight.saturating_mul(4);
+    let replicas = arbiters.shards().zip(0..).map(|(arbiter, shard)| {
+        host(arbiter, Role::Replica, shard, replica_requests_max, replica(member, shard, shards, budget))
+    });
+    Directory {
+        membership: host(control, Role::Membership, 0, 1024, membership),
+        coordinator: host(network, Role::Coordinator, 0, config.max_inflight, coordinator(config, member)),
+        compactor: host(control, Role::Compactor, 0, COMPACTOR_REQUESTS_MAX, compactor),
+        syncer: host(control, Role::Syncer, 0, SYNCER_REQUESTS_MAX, syncer),
+        hints: host(control, Role::Hints, 0, HINTS_REQUESTS_MAX, hints),
+        replicas: replicas.collect(),
+    }
 }
 
 fn membership(
@@ -116,9 +91,7 @@ fn membership(
             address: own.now(),
             cluster_name: cluster_name.clone(),
             probing: Probing::default(),
-            replace_after_ms: config
-                .replace_after
-                .map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX)),
+            replace_after_ms: config.replace_after.map(millis),
             generation,
             random_seed: random_u64(),
             speaks: Version::NEWEST,
@@ -155,6 +128,6 @@ pub(crate) fn random_u64() -> u64 {
     getrandom::u64().unwrap_or_else(|error| panic!("cannot get random bytes from the OS: {error}"))
 }
 
-fn random_u32() -> u32 {
-    getrandom::u32().unwrap_or_else(|error| panic!("cannot get random bytes from the OS: {error}"))
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

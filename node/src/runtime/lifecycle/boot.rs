@@ -61,12 +61,11 @@ fn start_log(config: &Config) -> Result<()> {
         )
     })?;
     let to_stderr = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false);
-    let started = match config.log_format {
-        LogFormat::Text => tracing_subscriber::registry().with(to_stderr.with_filter(filter)).try_init(),
-        LogFormat::Json => {
-            tracing_subscriber::registry().with(to_stderr.json().with_filter(filter)).try_init()
-        }
+    let layer = match config.log_format {
+        LogFormat::Text => to_stderr.boxed(),
+        LogFormat::Json => to_stderr.json().boxed(),
     };
+    let started = tracing_subscriber::registry().with(layer.with_filter(filter)).try_init();
     started.map_err(|error| anyhow!("cannot initialize logging: {error}"))
 }
 

@@ -60,7 +60,7 @@ impl Node {
         let switchboard = Arc::new(Switchboard::new(identity.node, clock.clone()));
         let opened = data_directory::open(&config, identity.node, &switchboard)?;
         let (disk, member) = (opened.disk, Member { node: identity.node, directory: opened.directory });
-        switchboard.set_shards(opened.shards);
+        switchboard.meter().set_shards(opened.shards);
         switchboard.set_disk(disk.handle());
         disk_hang::watch(disk.handle()).context("cannot start the disk watchdog thread")?;
         let arbiters = Arbiters::start(opened.shards);

@@ -12,8 +12,7 @@ pub(super) fn stop(supervised: bool) -> Result<impl Future<Output = ()>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let (ended, input_ended) = oneshot::channel::<()>();
-    let ended = Some(ended).filter(|_| supervised);
-    if let Some(ended) = ended {
+    if supervised {
         std::thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
             let mut ignored = [0; 64];
             while std::io::Read::read(&mut std::io::stdin(), &mut ignored).is_ok_and(|read| read > 0) {}

@@ -34,33 +34,35 @@ pub(super) fn copies_are_whole(known: &Known, set_aside: &[PathBuf]) -> Result<(
 
 /// The explanation for a rebuild that is blocked by low disk space.
 fn no_room(set_aside: &[PathBuf]) -> String {
-    let directories: Vec<String> = set_aside.iter().map(|aside| aside.display().to_string()).collect();
-    let delete = if directories.is_empty() {
-        String::new()
-    } else {
-        format!("; delete the quarantined directories unless you need them: {}", directories.join(", "))
-    };
-    format!("; there is not enough disk space for them{delete}")
+    let reason = "; there is not enough disk space for them";
+    if set_aside.is_empty() {
+        return reason.to_owned();
+    }
+    format!("{reason}; delete the quarantined directories unless you need them: {}", list(set_aside))
+}
+
+fn list(paths: &[PathBuf]) -> String {
+    paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
 }
 
 /// The reason why a node without a ring record does not serve. `founded` names a peer that is in a cluster.
 pub(super) fn unknown_cluster(set_aside: &[PathBuf], founded: Option<&str>) -> String {
     let waits = "it is waiting to learn its cluster from the seeds ([cluster] seeds)";
-    let directories: Vec<String> = set_aside.iter().map(|aside| aside.display().to_string()).collect();
+
     if let Some(peer) = founded {
         // A member would have received the ring record immediately.
         format!(
             "this node is not a member of the cluster of {peer}; members are identified by key, so if it was a member, start it \
              with its original key"
         )
-    } else if directories.is_empty() {
+    } else if set_aside.is_empty() {
         format!(
             "this node has not joined a cluster; create one with `anser init` or join one with `anser join`; if it was a member, its data directory is empty and {waits}"
         )
     } else {
         format!(
             "this node has a new data directory, because the previous one was quarantined as {}; {waits}",
-            directories.join(", ")
+            list(set_aside)
         )
     }
 }
