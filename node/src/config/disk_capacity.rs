@@ -13,14 +13,14 @@ const BLOCK_BYTES: u64 = 512;
 pub(super) fn bytes(data_dir: &Path) -> u64 {
     let from_here = Path::new(".").join(data_dir);
     let space = from_here.ancestors().find_map(|dir| Space::of(dir).ok());
-    space.map_or(u64::MAX, |space| space.free_bytes.saturating_add(held(data_dir, DEPTH_MAX)))
+    space.map_or(u64::MAX, |space| space.free_bytes.saturating_add(used_bytes(data_dir, DEPTH_MAX)))
 }
 
 /// The disk space used by the files in `dir`.
-fn held(dir: &Path, depth: u32) -> u64 {
+fn used_bytes(dir: &Path, depth: u32) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let taken = entries.map(|entry| match entry.metadata() {
-        Ok(of) if of.is_dir() && depth > 0 => held(&entry.path(), depth - 1),
+        Ok(of) if of.is_dir() && depth > 0 => used_bytes(&entry.path(), depth - 1),
         Ok(of) if of.is_file() => of.blocks().saturating_mul(BLOCK_BYTES),
         Ok(_) | Err(_) => 0,
     });
@@ -39,6 +39,6 @@ mod tests {
         std::fs::create_dir_all(data.join("store/tables")).unwrap();
         std::fs::write(data.join("store/tables/db"), vec![7; 1 << 20]).unwrap();
         std::fs::File::open(data.join("store/tables/db")).unwrap().sync_all().unwrap();
-        assert!(held(&data, DEPTH_MAX) >= 1 << 20);
+        assert!(used_bytes(&data, DEPTH_MAX) >= 1 << 20);
     }
 }

@@ -7,7 +7,7 @@ use super::raw::SETTINGS;
 
 const PREFIX: &str = "ANSER_";
 /// Variables with the prefix that only clients read.
-const OF_CLIENTS: [&str; 1] = ["ANSER_PROFILE"];
+const CLIENT_VARIABLES: [&str; 1] = ["ANSER_PROFILE"];
 /// The protocol names that appear in service variables.
 const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
 
@@ -19,13 +19,13 @@ pub(super) enum Variable {
     /// A setting of a known section. The key is validated later.
     Setting { section: String, key: String },
     /// Has the prefix but no known section. Holds the warning to log.
-    Stray(String),
+    Unknown(String),
 }
 
 impl Variable {
     pub(super) fn of(name: &str, value: &str) -> Variable {
         let Some(rest) = name.strip_prefix(PREFIX) else { return Variable::Foreign };
-        if OF_CLIENTS.contains(&name) || is_of_service(rest, value) {
+        if CLIENT_VARIABLES.contains(&name) || is_service_variable(rest, value) {
             return Variable::Foreign;
         }
         let rest = rest.to_ascii_lowercase();
@@ -33,13 +33,13 @@ impl Variable {
             Some((section, key)) if SETTINGS.iter().any(|(known, _)| *known == section) => {
                 Variable::Setting { section: section.to_owned(), key: key.to_owned() }
             }
-            Some(_) | None => Variable::Stray(stray(name, &rest)),
+            Some(_) | None => Variable::Unknown(warning(name, &rest)),
         }
     }
 }
 
 /// The warning for an unknown variable. It suggests a setting with the same key, if there is one.
-fn stray(name: &str, rest: &str) -> String {
+fn warning(name: &str, rest: &str) -> String {
     let is_meant =
         |key: &&str| rest.strip_suffix(*key).is_some_and(|before| before.is_empty() || before.ends_with('_'));
     let meant =
@@ -51,7 +51,7 @@ fn stray(name: &str, rest: &str) -> String {
 }
 
 /// Whether Kubernetes or Docker sets such a variable for a service or a linked container.
-fn is_of_service(name: &str, value: &str) -> bool {
+fn is_service_variable(name: &str, value: &str) -> bool {
     let name = format!("_{name}");
     let is_url = PROTOCOLS.iter().any(|protocol| value.starts_with(&format!("{protocol}://")));
     let is_port = |after: &str| {
@@ -117,8 +117,8 @@ mod tests {
             ("ANSER_MEMORY", "did you mean ANSER_LIMITS_MEMORY?"),
             ("ANSER_VERSION", "is ignored"),
         ] {
-            let Variable::Stray(said) = Variable::of(name, "1") else { panic!("{name}") };
-            assert!(said.contains(name) && said.ends_with(meant), "{said}");
+            let Variable::Unknown(text) = Variable::of(name, "1") else { panic!("{name}") };
+            assert!(text.contains(name) && text.ends_with(meant), "{text}");
         }
     }
 }

@@ -83,7 +83,7 @@ pub struct Config {
     /// The format of log lines.
     pub log_format: LogFormat,
     /// Warnings about environment variables that look like settings but are not.
-    pub strays: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The format of log lines.
@@ -117,12 +117,12 @@ impl Config {
         environment: impl Iterator<Item = (OsString, OsString)>,
     ) -> Result<Config, ConfigError> {
         let mut raw = Raw::from_text(text, path).map_err(ConfigError)?;
-        let mut strays = Vec::new();
+        let mut warnings = Vec::new();
         for (name, value) in environment {
             let (name, text) = (name.to_string_lossy(), value.to_string_lossy());
             match Variable::of(&name, &text) {
                 Variable::Foreign => {}
-                Variable::Stray(said) => strays.push(said),
+                Variable::Unknown(warning) => warnings.push(warning),
                 Variable::Setting { section, key } => {
                     let overridden = match value.to_str() {
                         Some(value) => raw.override_with(&section, &key, value),
@@ -137,7 +137,7 @@ impl Config {
         let directory = path.parent().unwrap_or(Path::new("."));
         let config = Config::from_raw(raw, directory);
         let config = config.map_err(|error| ConfigError(format!("{}: {error}", path.display())))?;
-        Ok(Config { strays, ..config })
+        Ok(Config { warnings, ..config })
     }
 
     fn from_raw(raw: Raw, directory: &Path) -> Result<Config, String> {
@@ -207,7 +207,7 @@ impl Config {
             commit_log: raw.storage.commit_log.unwrap_or_default(),
             log_level: raw.log.level.unwrap_or_else(|| "info".to_owned()),
             log_format: raw.log.format.unwrap_or(LogFormat::Text),
-            strays: Vec::new(),
+            warnings: Vec::new(),
         })
     }
 }

@@ -16,15 +16,15 @@ pub fn locate(directory: &Path, path: &Path) -> Result<PathBuf, String> {
         let path = path.display();
         return Err(format!("{path}: only a leading ~ or $HOME is expanded; write the full path"));
     }
-    lead(directory, path, std::env::home_dir())
+    resolve(directory, path, std::env::home_dir())
 }
 
 /// Resolves a command-line path, in which the shell has already expanded all other variables.
 pub fn locate_typed(path: PathBuf) -> Result<PathBuf, String> {
-    lead(Path::new(""), &path, std::env::home_dir())
+    resolve(Path::new(""), &path, std::env::home_dir())
 }
 
-fn lead(directory: &Path, path: &Path, home: Option<PathBuf>) -> Result<PathBuf, String> {
+fn resolve(directory: &Path, path: &Path, home: Option<PathBuf>) -> Result<PathBuf, String> {
     if path.as_os_str().is_empty() {
         return Err("the path is empty".to_owned());
     }
@@ -62,8 +62,8 @@ mod tests {
 
     #[test]
     fn home_directory_is_expanded() {
-        let lead =
-            |path: &str| lead(Path::new("/etc/anser"), Path::new(path), Some(PathBuf::from("/home/ada")));
+        let resolve =
+            |path: &str| resolve(Path::new("/etc/anser"), Path::new(path), Some(PathBuf::from("/home/ada")));
         for (path, expected) in [
             ("data", "/etc/anser/data"),
             ("/var/lib/anser", "/var/lib/anser"),
@@ -73,10 +73,12 @@ mod tests {
             ("${HOME}/anser", "/home/ada/anser"),
             ("./~", "/etc/anser/~"),
         ] {
-            assert_eq!(lead(path), Ok(PathBuf::from(expected)), "{path}");
+            assert_eq!(resolve(path), Ok(PathBuf::from(expected)), "{path}");
         }
-        assert!(lead("").is_err());
-        assert!(super::lead(Path::new(""), Path::new("~/x"), None).unwrap_err().contains("HOME is not set"));
+        assert!(resolve("").is_err());
+        assert!(
+            super::resolve(Path::new(""), Path::new("~/x"), None).unwrap_err().contains("HOME is not set")
+        );
     }
 
     #[test]

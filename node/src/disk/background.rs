@@ -1,6 +1,6 @@
 //! Store access for background work (flushes and compaction), which yields the CPU at regular intervals.
 
-use super::retry::retry_refused;
+use super::retry::retry_transient;
 use super::sled_trees::garbage;
 use super::store_trees::StoreTrees;
 use super::time_slice::TimeSlice;
@@ -30,7 +30,7 @@ impl BackgroundTrees<'_> {
 impl TreeStore for BackgroundTrees<'_> {
     fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.yield_if_over();
-        retry_refused(|| self.trees.get(tree, key))
+        retry_transient(|| self.trees.get(tree, key))
     }
 
     fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {

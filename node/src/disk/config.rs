@@ -28,7 +28,7 @@ pub struct DiskConfig {
     /// dropped.
     pub log_bytes_max: u64,
     /// With less free disk space than this, a running compaction is aborted and its output dropped.
-    pub merge_free_bytes_min: u64,
+    pub compaction_free_bytes_min: u64,
 }
 
 impl DiskConfig {
@@ -40,7 +40,7 @@ impl DiskConfig {
             cache_bytes: 16 << 20,
             commit_log: CommitLog::default(),
             log_bytes_max: 512 << 20,
-            merge_free_bytes_min: 64 << 20,
+            compaction_free_bytes_min: 64 << 20,
         }
     }
 }

@@ -13,7 +13,7 @@ mod quarantine;
 pub use error::OpenError;
 pub use format::FORMAT;
 pub(super) use identity::{IDENTITY, IDENTITY_NEW, Identity};
-pub use quarantine::{set_aside, set_aside_before};
+pub use quarantine::{quarantine, quarantined_directories};
 
 use super::config::DiskConfig;
 use super::durable::sync_dir;
@@ -70,7 +70,7 @@ pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Directory, OpenErr
         TryLockError::Error(error) => io(error),
     })?;
     let store = dir.join(STORE);
-    let damaged = |what: &str| OpenError::Damaged { dir: dir.to_path_buf(), what: what.into() };
+    let damaged = |reason: &str| OpenError::Damaged { dir: dir.to_path_buf(), reason: reason.into() };
     let (identity, created) = match fs::read_to_string(dir.join(IDENTITY)) {
         Ok(text) => {
             let identity = Identity::parse(dir, &text)?;
@@ -92,8 +92,8 @@ pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Directory, OpenErr
             if store.try_exists().map_err(io)? && !dir.join(IDENTITY_NEW).try_exists().map_err(io)? {
                 // Quarantine only directories that Anser created.
                 let is_own = has_store(&store).map_err(io)?;
-                let strange = OpenError::Strange { dir: dir.to_path_buf() };
-                return Err(if is_own { damaged("the identity file is missing") } else { strange });
+                let foreign = OpenError::ForeignStore { dir: dir.to_path_buf() };
+                return Err(if is_own { damaged("the identity file is missing") } else { foreign });
             }
             (begin_creation(dir, config).map_err(io)?, true)
         }
@@ -125,8 +125,12 @@ fn begin_creation(dir: &Path, config: &DiskConfig) -> io::Result<Identity> {
     }
     let mut directory = DirectoryId::default();
     getrandom::fill(&mut directory.0).map_err(io::Error::other)?;
-    let identity =
-        Identity { directory, node: config.node, shards: config.shards.max(1), left_to: Version::ONE };
+    let identity = Identity {
+        directory,
+        node: config.node,
+        shards: config.shards.max(1),
+        required_version: Version::ONE,
+    };
     identity.write_to(&dir.join(IDENTITY_NEW))?;
     sync_dir(dir)?;
     Ok(identity)

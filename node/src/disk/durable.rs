@@ -12,7 +12,7 @@ pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
 
 /// Drops a file's pages from the OS page cache, so that later reads reach the disk. After a failed write the
 /// cache would otherwise keep serving the unwritten data, even to the next process.
-pub(super) fn forget_unwritten(file: &File) {
+pub(super) fn drop_page_cache(file: &File) {
     if let Err(error) = fadvise(file, 0, None, Advice::DontNeed) {
         tracing::warn!("cannot drop unwritten data from the page cache: {error}");
     }

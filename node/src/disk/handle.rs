@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 /// Maximum number of blocks read on the calling thread per submit. Each takes a few microseconds.
-const AT_ONCE_MAX: usize = 16;
+const INLINE_FETCHES_MAX: usize = 16;
 
 /// A thread-safe handle to an open data directory.
 #[derive(Clone, Debug)]
@@ -25,8 +25,8 @@ impl DiskHandle {
     }
 
     /// The age of the oldest disk call that has not returned.
-    pub fn silent_for(&self) -> Duration {
-        self.port.probes.longest()
+    pub fn oldest_call_age(&self) -> Duration {
+        self.port.probes.oldest_call_age()
     }
 
     /// Whether writes have stopped. They resume only after the directory is reopened.
@@ -35,7 +35,7 @@ impl DiskHandle {
     }
 
     /// Stops a read-only store, so that it can be reopened for writing.
-    pub fn end_reads(&self) {
+    pub fn stop_for_reopen(&self) {
         self.port.fail(&"the disk is writable again");
     }
 
@@ -49,21 +49,22 @@ impl DiskHandle {
         self.port.vacant_bytes.load(Ordering::Relaxed)
     }
 
-    /// Starts to release disk space that holds no live data. Only for a node that refuses writes: otherwise that space is reused anyway.
+    /// Starts to release disk space that holds no live data. Only for a node that refuses writes: otherwise
+    /// that space is reused anyway.
     pub fn reclaim_space(&self) {
         self.port.commit.push([CommitJob::Reclaim]);
     }
 
     /// Whether the number of SSTables is near the store's limit.
-    pub fn is_crowded(&self) -> bool {
-        self.port.is_crowded.load(Ordering::Relaxed)
+    pub fn is_near_table_limit(&self) -> bool {
+        self.port.is_near_table_limit.load(Ordering::Relaxed)
     }
 
     /// Submits requests without blocking. An actor's appends and saves are executed in order, and a recovery
     /// runs after them.
     pub fn submit(&self, asker: Asker, generation: u32, requests: Vec<DiskRequest>) {
         let origin = (asker, generation);
-        self.port.lives.lock().unwrap_or_else(PoisonError::into_inner).insert(asker, generation);
+        self.port.generations.lock().unwrap_or_else(PoisonError::into_inner).insert(asker, generation);
         let appends = requests.iter().filter(|request| matches!(request, DiskRequest::Append(_))).count();
         let (mut commits, mut flushes, mut fetches) = (Vec::with_capacity(appends), Vec::new(), Vec::new());
         let mut fetched = Vec::new();
@@ -84,8 +85,8 @@ impl DiskHandle {
                 }
                 DiskRequest::Fetch { ticket, table, block, count } => {
                     let job = FetchJob { origin, ticket, table, block, count };
-                    let at_once = fetched.len() < AT_ONCE_MAX;
-                    match at_once.then(|| self.port.fetch_at_once(&job)).flatten() {
+                    let inline = fetched.len() < INLINE_FETCHES_MAX;
+                    match inline.then(|| self.port.fetch_inline(&job)).flatten() {
                         Some(answer) => fetched.push(answer),
                         None => fetches.push(job),
                     }

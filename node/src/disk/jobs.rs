@@ -24,8 +24,9 @@ pub(super) enum CommitJob {
     /// A request for the log or the slots.
     Request(Origin, DiskRequest),
     /// The live records of a segment, to be appended again so that the segment can be dropped.
-    Carry { segment: u64, rest: Vec<Entry> },
-    /// Writes are refused for lack of disk space: seal the open segment, then continue with [`TableJob::Reclaim`].
+    Relocate { segment: u64, rest: Vec<Entry> },
+    /// Writes are refused for lack of disk space: seal the open segment, then continue with
+    /// [`TableJob::Reclaim`].
     Reclaim,
 }
 
@@ -61,7 +62,7 @@ pub(super) enum TableJob {
     /// Release disk space that holds no live data.
     Reclaim,
     /// The live records of a segment were appended again and synced.
-    Carried {
+    Relocated {
         segment: u64,
     },
 }

@@ -53,7 +53,7 @@ mod witness;
 mod tests;
 
 pub use config::{CommitLog, DiskConfig};
-pub use directory::{FORMAT, OpenError, set_aside, set_aside_before};
+pub use directory::{FORMAT, OpenError, quarantine, quarantined_directories};
 pub use handle::DiskHandle;
 pub use port::FeedbackSink;
 pub use space::{Space, try_to_write};
@@ -79,7 +79,7 @@ pub struct OpenedDirectory {
     /// Whether this call created the directory.
     pub created: bool,
     /// The protocol version that a build must support to open the directory.
-    pub left_to: Version,
+    pub required_version: Version,
 }
 
 /// Owns the store, threads and lock of an open data directory.
@@ -107,29 +107,29 @@ impl Disk {
         let mut disk = Disk { port, store: None, threads: Threads::default(), _lock: directory.lock };
         disk.threads
             .start(&store)
-            .map_err(|error| OpenError::Failed { dir: dir.to_path_buf(), what: error.to_string() })?;
+            .map_err(|error| OpenError::Failed { dir: dir.to_path_buf(), reason: error.to_string() })?;
         disk.store = Some(store);
         Ok(OpenedDirectory {
             disk,
             directory: directory.identity.directory,
             shards: directory.identity.shards,
             created: directory.created,
-            left_to: directory.identity.left_to,
+            required_version: directory.identity.required_version,
         })
     }
 
     /// Like [`Disk::open`], but quarantines a corrupt directory and creates an empty one in its place.
-    pub fn open_or_set_aside(
+    pub fn open_or_quarantine(
         dir: &Path,
         config: &DiskConfig,
         sink: &Arc<dyn FeedbackSink>,
     ) -> Result<OpenedDirectory, OpenError> {
         match Disk::open(dir, config, sink.clone()) {
             Err(error @ OpenError::Damaged { .. }) => {
-                let aside = directory::set_aside(dir)?;
+                let quarantined = directory::quarantine(dir)?;
                 tracing::error!(
                     "{error}; quarantined it as {} and starting with an empty directory",
-                    aside.display()
+                    quarantined.display()
                 );
                 Disk::open(dir, config, sink.clone())
             }

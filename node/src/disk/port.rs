@@ -26,12 +26,12 @@ pub(super) struct Port {
     pub tables: Queue<TableJob>,
     pub fetch: AffinityQueue<FetchJob>,
     /// Reads to retry after an I/O error.
-    pub again: Queue<FetchJob>,
+    pub retry: Queue<FetchJob>,
     pub probes: Probes,
     /// Reusable bytes within the SSTable database file.
     pub vacant_bytes: AtomicU64,
     /// Whether the number of SSTables is near the store's limit.
-    pub is_crowded: AtomicBool,
+    pub is_near_table_limit: AtomicBool,
     /// Reads blocks on the calling thread. `None` once the directory is closed.
     block_reader: RwLock<Option<Arc<BlockReader>>>,
     sink: Arc<dyn FeedbackSink>,
@@ -41,7 +41,7 @@ pub(super) struct Port {
     /// Notified when the store fails.
     pub failure: Notify,
     /// The latest generation of each actor.
-    pub lives: Mutex<BTreeMap<Asker, u32>>,
+    pub generations: Mutex<BTreeMap<Asker, u32>>,
 }
 
 impl Port {
@@ -50,23 +50,23 @@ impl Port {
             commit: Queue::new(),
             tables: Queue::new(),
             fetch: AffinityQueue::new(),
-            again: Queue::new(),
+            retry: Queue::new(),
             probes: Probes::default(),
             vacant_bytes: AtomicU64::new(0),
-            is_crowded: AtomicBool::new(false),
+            is_near_table_limit: AtomicBool::new(false),
             block_reader: RwLock::new(None),
             sink,
             read_only: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             failure: Notify::new(),
-            lives: Mutex::new(BTreeMap::new()),
+            generations: Mutex::new(BTreeMap::new()),
         }
     }
 
     /// Sends unsolicited feedback to a shard, unless it has not submitted anything yet.
-    pub fn tell_shard(&self, shard: u32, feedback: Feedback) {
+    pub fn notify_shard(&self, shard: u32, feedback: Feedback) {
         let asker = Asker::Shard(shard);
-        let generation = self.lives.lock().unwrap_or_else(PoisonError::into_inner).get(&asker).copied();
+        let generation = self.generations.lock().unwrap_or_else(PoisonError::into_inner).get(&asker).copied();
         if let Some(generation) = generation {
             self.feed((asker, generation), vec![feedback]);
         }
@@ -77,7 +77,7 @@ impl Port {
     }
 
     /// Serves a fetch on the calling thread, if it is for a single block that is in the OS page cache.
-    pub fn fetch_at_once(&self, job: &FetchJob) -> Option<Feedback> {
+    pub fn fetch_inline(&self, job: &FetchJob) -> Option<Feedback> {
         if job.count != 1 || self.probes.is_delayed() || self.has_failed() {
             return None;
         }
@@ -98,7 +98,7 @@ impl Port {
         self.read_only.load(Ordering::Acquire)
     }
 
-    pub fn takes_writes(&self) -> bool {
+    pub fn accepts_writes(&self) -> bool {
         !self.is_read_only() && !self.has_failed()
     }
 
@@ -106,32 +106,32 @@ impl Port {
     pub fn fail(&self, error: &dyn fmt::Display) {
         if !self.failed.swap(true, Ordering::AcqRel) {
             tracing::error!("the store has stopped and must be reopened: {error}");
-            self.tell_all();
+            self.notify_all_actors();
             self.failure.notify_one();
         }
     }
 
     /// Stops writes permanently, and notifies every actor once. Shards continue to serve reads.
-    pub fn end_writes(&self, error: &dyn fmt::Display) {
+    pub fn stop_writes(&self, error: &dyn fmt::Display) {
         if !self.read_only.swap(true, Ordering::AcqRel) {
             tracing::error!("the disk is not writable ({error}); serving only reads until it is");
             self.commit.close();
             self.tables.close();
             // Notify last: this covers actors whose jobs are already queued, and later ones see their push
             // fail.
-            self.tell_all();
+            self.notify_all_actors();
         }
     }
 
-    fn tell_all(&self) {
-        let lives = self.lives.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        lives.into_iter().for_each(|origin| self.refuse(origin));
+    fn notify_all_actors(&self) {
+        let generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        generations.into_iter().for_each(|origin| self.refuse(origin));
     }
 
     /// Tells an actor that its writes will not be executed, and whether it can still read.
     pub fn refuse(&self, origin: Origin) {
-        let can_go_on = matches!(origin.0, Asker::Shard(_)) && self.is_read_only() && !self.has_failed();
-        self.feed(origin, vec![if can_go_on { Feedback::ReadOnly } else { Feedback::DiskFailed }]);
+        let can_read = matches!(origin.0, Asker::Shard(_)) && self.is_read_only() && !self.has_failed();
+        self.feed(origin, vec![if can_read { Feedback::ReadOnly } else { Feedback::DiskFailed }]);
     }
 }
 

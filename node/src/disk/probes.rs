@@ -75,7 +75,7 @@ impl Probes {
     }
 
     /// The age of the oldest call in flight.
-    pub fn longest(&self) -> Duration {
+    pub fn oldest_call_age(&self) -> Duration {
         let since = self.since_ms.iter().map(|since| since.load(Relaxed)).filter(|since| *since > 0).min();
         Duration::from_millis(since.map_or(0, |since| self.now_ms().saturating_sub(since)))
     }
@@ -94,15 +94,15 @@ mod tests {
     #[test]
     fn oldest_call_is_reported_until_it_returns() {
         let probes = Probes::default();
-        assert_eq!(probes.longest(), Duration::ZERO);
+        assert_eq!(probes.oldest_call_age(), Duration::ZERO);
         let call = probes.begin();
         let begun = Instant::now();
-        while probes.longest() < Duration::from_millis(20) {
+        while probes.oldest_call_age() < Duration::from_millis(20) {
             // A nested call neither ends nor restarts the outer one.
             drop(probes.begin());
             assert!(begun.elapsed() < Duration::from_secs(10));
         }
         drop(call);
-        assert_eq!(probes.longest(), Duration::ZERO);
+        assert_eq!(probes.oldest_call_age(), Duration::ZERO);
     }
 }

@@ -17,13 +17,13 @@ struct State<T> {
     /// Whether the reader is asleep and not yet notified. Saves the system call of a needless notification.
     waits: bool,
     /// The number of items at which the reader is woken.
-    wakes_at: usize,
+    wake_threshold: usize,
 }
 
 impl<T> State<T> {
     /// Returns whether to wake the reader, and if so marks it as notified.
     fn wakes(&mut self) -> bool {
-        let wakes = self.waits && self.items.len() >= self.wakes_at;
+        let wakes = self.waits && self.items.len() >= self.wake_threshold;
         self.waits &= !wakes;
         wakes
     }
@@ -31,7 +31,7 @@ impl<T> State<T> {
 
 impl<T> Queue<T> {
     pub fn new() -> Queue<T> {
-        let state = State { items: VecDeque::new(), closed: false, waits: false, wakes_at: 1 };
+        let state = State { items: VecDeque::new(), closed: false, waits: false, wake_threshold: 1 };
         Queue { state: Mutex::new(state), filled: Condvar::new() }
     }
 
@@ -78,7 +78,7 @@ impl<T> Queue<T> {
 
     /// Waits for items and takes up to `count`. Returns `None` once the queue is closed and empty.
     pub fn take(&self, count: usize) -> Option<Vec<T>> {
-        self.take_grown(count, 1, Duration::ZERO)
+        self.take_batch(count, 1, Duration::ZERO)
     }
 
     /// Like [`Queue::take`], but returns an empty batch after `within`.
@@ -90,12 +90,12 @@ impl<T> Queue<T> {
     }
 
     /// Like [`Queue::take`], but first waits up to `within` for `enough` items to accumulate.
-    pub fn take_grown(&self, count: usize, enough: usize, within: Duration) -> Option<Vec<T>> {
+    pub fn take_batch(&self, count: usize, enough: usize, within: Duration) -> Option<Vec<T>> {
         let mut state = self.lock();
         if !within.is_zero() {
-            state.wakes_at = enough.max(1);
+            state.wake_threshold = enough.max(1);
             state = self.wait_for(state, enough, Some(Instant::now() + within));
-            state.wakes_at = 1;
+            state.wake_threshold = 1;
         }
         let mut state = self.wait_for(state, 1, None);
         let count = count.min(state.items.len());
@@ -133,7 +133,7 @@ mod tests {
         let queue = Queue::new();
         let begun = Instant::now();
         std::thread::scope(|scope| {
-            let grown = scope.spawn(|| queue.take_grown(16, large, long));
+            let grown = scope.spawn(|| queue.take_batch(16, large, long));
             until(&queue, |state| state.waits);
             (1..large).for_each(|item| assert!(queue.push([item])));
             assert!(!grown.is_finished() && queue.lock().waits, "too few items must not wake the reader");
@@ -141,11 +141,11 @@ mod tests {
             assert_eq!(grown.join().unwrap().map(|items| items.len()), Some(large));
         });
         assert!(queue.push(0..large));
-        assert_eq!(queue.take_grown(16, large, long), Some((0..large).collect()), "enough are queued");
+        assert_eq!(queue.take_batch(16, large, long), Some((0..large).collect()), "enough are queued");
         assert!(queue.push([7]));
-        assert_eq!(queue.take_grown(16, large, Duration::from_millis(1)), Some(vec![7]));
+        assert_eq!(queue.take_batch(16, large, Duration::from_millis(1)), Some(vec![7]));
         queue.close();
-        assert_eq!(queue.take_grown(16, large, long), None);
+        assert_eq!(queue.take_batch(16, large, long), None);
         assert!(begun.elapsed() < long / 2, "waited although items were queued");
     }
 
@@ -153,8 +153,8 @@ mod tests {
     fn one_item_wakes_the_reader_after_the_batch_wait_times_out() {
         let queue = Queue::new();
         std::thread::scope(|scope| {
-            let reader = scope.spawn(|| queue.take_grown(16, 64, Duration::from_millis(1)));
-            until(&queue, |state| state.waits && state.wakes_at == 1);
+            let reader = scope.spawn(|| queue.take_batch(16, 64, Duration::from_millis(1)));
+            until(&queue, |state| state.waits && state.wake_threshold == 1);
             assert!(queue.push([7]));
             assert_eq!(reader.join().unwrap(), Some(vec![7]));
         });

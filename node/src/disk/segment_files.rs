@@ -66,7 +66,7 @@ impl SegmentFiles {
             }
         }
         let last = files.iter().rev().find(|(_, file)| file.is_written()).map(|(segment, _)| *segment);
-        files.range(..last.unwrap_or_default()).for_each(|(_, file)| file.check_ended());
+        files.range(..last.unwrap_or_default()).for_each(|(_, file)| file.require_sealed());
         Ok(SegmentFiles {
             dir,
             files: RwLock::new(files),
@@ -82,7 +82,7 @@ impl SegmentFiles {
             return Err(StoreError::Failed("an earlier commit log write failed".into()));
         }
         change().map_err(|error| {
-            self.give_up();
+            self.disable_writes();
             failed(error)
         })
     }
@@ -154,14 +154,14 @@ impl SegmentFiles {
     }
 
     /// Durably seals a segment.
-    pub fn end(&self, segment: u64) -> Result<(), StoreError> {
+    pub fn seal(&self, segment: u64) -> Result<(), StoreError> {
         let _alone = lock(&self.written);
-        self.file(segment).map_or(Ok(()), |file| self.guard(|| file.end()))
+        self.file(segment).map_or(Ok(()), |file| self.guard(|| file.seal()))
     }
 
     /// Durably seals all segments.
-    pub fn end_all(&self) -> Result<(), StoreError> {
-        self.segments().into_iter().try_for_each(|segment| self.end(segment))
+    pub fn seal_all(&self) -> Result<(), StoreError> {
+        self.segments().into_iter().try_for_each(|segment| self.seal(segment))
     }
 
     /// Visits a segment's records.
@@ -186,7 +186,8 @@ impl SegmentFiles {
         Ok(())
     }
 
-    /// Returns preallocated space to the file system: the spare file, and the unwritten end of each open segment.
+    /// Returns preallocated space to the file system: the spare file, and the unwritten end of each open
+    /// segment.
     pub fn trim(&self) -> Result<(), StoreError> {
         self.guard(|| {
             let mut has_spare = lock(&self.has_spare);
@@ -199,7 +200,7 @@ impl SegmentFiles {
 
     /// No file is written, synced, created or removed while this is held.
     #[cfg(test)]
-    pub fn still(&self) -> impl Sized {
+    pub fn freeze(&self) -> impl Sized {
         (lock(&self.written), lock(&self.has_spare))
     }
 
@@ -210,8 +211,8 @@ impl SegmentFiles {
     }
 
     /// Disables all further writes, and drops unwritten data from the page cache.
-    pub fn give_up(&self) {
+    pub fn disable_writes(&self) {
         self.is_broken.store(true, Ordering::Release);
-        self.all().iter().for_each(|(_, file)| file.give_up());
+        self.all().iter().for_each(|(_, file)| file.disable_writes());
     }
 }

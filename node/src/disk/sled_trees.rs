@@ -14,13 +14,13 @@ mod segment_size;
 pub(super) mod snapshots;
 
 use super::probes::Probes;
-use super::retry::retry_refused;
+use super::retry::retry_transient;
 use anser_machine::TableId;
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit, recovery};
 use block_reader::{BlockReader, Wait};
 use bytes::Bytes;
 use database::{Cleaning, Database};
-use errors::{failed, of_reading};
+use errors::{failed, read_error};
 use pieces::Piece;
 use segment_size::segment_bytes;
 use std::ops::{Bound, ControlFlow};
@@ -34,12 +34,12 @@ const LOG_CACHE_BYTES: u64 = 1 << 20;
 
 /// Extra accesses to a leaf after reading it. Each of sled's 256 cache shards evicts only after 64 accesses,
 /// so leaves that are read once would pile up to ten times the cache size.
-const LOOKS: usize = 7;
+const EXTRA_ACCESSES: usize = 7;
 /// Leaves with smaller values are too small to need the extra accesses.
-const LOOKS_VALUE_BYTES_MIN: usize = 4 << 10;
+const EXTRA_ACCESS_BYTES_MIN: usize = 4 << 10;
 
 /// Subtracted in [`SledTrees::vacant_bytes`] for data that is written in one burst.
-const FEW_BYTES: u64 = 8 << 20;
+const VACANT_MARGIN_BYTES: u64 = 8 << 20;
 
 /// The log database and the SSTable database.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl SledTrees {
     pub fn blocks(&self, table: TableId, first: u32, count: u32) -> Result<Vec<Bytes>, StoreError> {
         let found = {
             let _call = self.probes.begin_delayed();
-            self.block_reader.blocks(table, first, count, Wait::AsLongAsItTakes)
+            self.block_reader.blocks(table, first, count, Wait::Allowed)
         };
         found.map_or_else(|| recovery::read_blocks(self, table, first, count), Ok)
     }
@@ -89,8 +89,8 @@ impl SledTrees {
 
     /// Bytes that can be written to the SSTable database before its file grows, less a safety margin.
     pub fn vacant_bytes(&self) -> u64 {
-        let few = self.segments(2).saturating_add(FEW_BYTES);
-        self.tables.vacant_bytes().saturating_sub(few)
+        let margin = self.segments(2).saturating_add(VACANT_MARGIN_BYTES);
+        self.tables.vacant_bytes().saturating_sub(margin)
     }
 
     /// The size of `count` sled segments of the SSTable database.
@@ -105,8 +105,8 @@ impl SledTrees {
     }
 
     /// Disables all further writes to both databases.
-    pub fn give_up(&self) {
-        self.databases().into_iter().for_each(Database::give_up);
+    pub fn disable_writes(&self) {
+        self.databases().into_iter().for_each(Database::disable_writes);
     }
 
     pub(super) fn databases(&self) -> [&Database; 2] {
@@ -128,11 +128,11 @@ impl SledTrees {
     fn get_once(&self, name: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let _call = self.probes.begin_delayed();
         let Some(tree) = self.of(name).existing(Piece::of(name, key)) else { return Ok(None) };
-        let of_reading = |error| of_reading(name, error);
-        let value = tree.get(key).map_err(of_reading)?;
-        if value.as_ref().is_some_and(|value| value.len() >= LOOKS_VALUE_BYTES_MIN) {
-            for _ in 0..LOOKS {
-                tree.contains_key(key).map_err(of_reading)?;
+        let read_error = |error| read_error(name, error);
+        let value = tree.get(key).map_err(read_error)?;
+        if value.as_ref().is_some_and(|value| value.len() >= EXTRA_ACCESS_BYTES_MIN) {
+            for _ in 0..EXTRA_ACCESSES {
+                tree.contains_key(key).map_err(read_error)?;
             }
         }
         // Shares sled's buffer instead of copying it.
@@ -146,7 +146,7 @@ impl TreeStore for SledTrees {
             // The caller decides whether an SSTable read may block for retries.
             TreeName::Table(_) => self.get_once(name, key),
             TreeName::Manifest | TreeName::Slots | TreeName::Log(_) => {
-                retry_refused(|| self.get_once(name, key))
+                retry_transient(|| self.get_once(name, key))
             }
         }
     }
@@ -161,7 +161,7 @@ impl TreeStore for SledTrees {
         }
         self.of(name).put(Piece::of(name, key), key, value)?;
         if let TreeName::Table(_) = name {
-            self.block_reader.keep_up(self.tables.log());
+            self.block_reader.follow_if_behind(self.tables.log());
         }
         Ok(())
     }
@@ -176,11 +176,11 @@ impl TreeStore for SledTrees {
         for piece in self.of(name).pieces_of(name) {
             let Some(tree) = self.of(name).existing(piece) else { continue };
             let mut last = None;
-            let flow = retry_refused(|| {
+            let flow = retry_transient(|| {
                 let after = last.clone().map_or(Bound::Unbounded, Bound::Excluded);
                 // Stop at the first error: sled's iterators can yield errors endlessly.
                 for entry in tree.range::<sled::IVec, _>((after, Bound::Unbounded)) {
-                    let (key, value) = entry.map_err(|error| of_reading(name, error))?;
+                    let (key, value) = entry.map_err(|error| read_error(name, error))?;
                     let flow = visit(&key, &value);
                     last = Some(key);
                     if flow.is_break() {
@@ -206,9 +206,9 @@ impl TreeStore for SledTrees {
 
     fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError> {
         self.probes.delay();
-        self.of(tree).not_broken()?;
+        self.of(tree).check_writable()?;
         self.of(tree).pieces_of(tree).into_iter().try_for_each(|piece| {
-            self.block_reader.forget(piece);
+            self.block_reader.invalidate(piece);
             self.of(tree).drop_piece(piece)?;
             // The piece's leaves stay in memory until they are collected.
             garbage::collect_all();

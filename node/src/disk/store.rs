@@ -13,7 +13,7 @@ use super::directory::Identity;
 use super::port::Port;
 use super::space::try_to_write;
 use super::store_trees::StoreTrees;
-use super::witness::{Reached, Witness};
+use super::witness::{SyncedPositions, Witness};
 use anser_machine::TableId;
 use anser_proto::Version;
 use anser_storage::store::recovery::Unflushed;
@@ -70,16 +70,16 @@ impl Store {
         changed.changes += 1;
         let stale = Manifest::CELL.write(&self.trees, &changed.encode())?;
         self.trees.sync_part(Part::Tables)?;
-        self.note(|reached| reached.changes = changed.changes)?;
+        self.update_witness(|positions| positions.changes = changed.changes)?;
         *manifest = changed;
         stale.sweep(&self.trees)
     }
 
     /// Durably raises the directory's format to that of `version`, and returns the version now required. If
     /// the write fails, the store continues in its old format.
-    pub fn leave_to(&self, version: Version) -> Version {
+    pub fn raise_format(&self, version: Version) -> Version {
         let mut identity = lock(&self.identity);
-        if let Some(next) = identity.leave_to(version) {
+        if let Some(next) = identity.raised_to(version) {
             match next.replace_in(&self.dir) {
                 Ok(()) => *identity = next,
                 Err(error) => tracing::warn!(
@@ -88,14 +88,14 @@ impl Store {
                 ),
             }
         }
-        identity.left_to
+        identity.required_version
     }
 
     /// Updates the witness. Call it after the sync that it records.
-    pub fn note(&self, change: impl FnOnce(&mut Reached)) -> Result<(), StoreError> {
+    pub fn update_witness(&self, change: impl FnOnce(&mut SyncedPositions)) -> Result<(), StoreError> {
         let mut witness = lock(&self.witness);
         self.port.probes.delay();
-        witness.note(change)
+        witness.record(change)
     }
 
     /// Handles a failed write. If the disk is read-only or full, durable data is intact and reads continue.
@@ -107,7 +107,7 @@ impl Store {
     pub fn write_failed(&self, error: &StoreError) {
         use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
         match try_to_write(&self.dir).map_err(|error| error.kind()) {
-            Err(ReadOnlyFilesystem | StorageFull | QuotaExceeded) => self.port.end_writes(error),
+            Err(ReadOnlyFilesystem | StorageFull | QuotaExceeded) => self.port.stop_writes(error),
             Ok(()) | Err(_) => self.port.fail(error),
         }
     }
@@ -119,13 +119,13 @@ impl Store {
             lock(&self.witness).sync()?;
             self.trees.sled.check_blobs()
         };
-        if self.port.takes_writes()
+        if self.port.accepts_writes()
             && let Err(error) = sync()
         {
             self.port.fail(&error);
         }
-        if !self.port.takes_writes() {
-            self.trees.give_up();
+        if !self.port.accepts_writes() {
+            self.trees.disable_writes();
         }
     }
 }

@@ -40,9 +40,9 @@ impl StoreTrees {
     }
 
     /// Disables all further writes.
-    pub fn give_up(&self) {
-        self.sled.give_up();
-        self.segments.give_up();
+    pub fn disable_writes(&self) {
+        self.sled.disable_writes();
+        self.segments.disable_writes();
     }
 
     /// The segment number, if `tree` is a log segment stored in a file.
@@ -89,7 +89,7 @@ impl TreeStore for StoreTrees {
             return Ok(());
         }
         let _call = self.sled.probes.begin_delayed();
-        self.sled.database(Part::Log).catch_up()?;
+        self.sled.database(Part::Log).sync_if_dirty()?;
         self.segments.append(segment, key, value)
     }
 
@@ -127,7 +127,7 @@ impl TreeStore for StoreTrees {
             return self.sled.sync_part(part);
         }
         let _call = self.sled.probes.begin_delayed();
-        self.sled.database(part).catch_up()?;
+        self.sled.database(part).sync_if_dirty()?;
         self.segments.sync()
     }
 }
@@ -149,7 +149,7 @@ mod tests {
         let count = move |is_durable| {
             counted.fetch_add(u32::from(is_durable), Ordering::Relaxed);
         };
-        *trees.sled.databases()[0].watched.lock().unwrap() = Some(Box::new(count));
+        *trees.sled.databases()[0].sync_hook.lock().unwrap() = Some(Box::new(count));
         let in_log = |number: u64| trees.put(TreeName::Log(1), &number.to_be_bytes(), b"record").unwrap();
         let synced = || (syncs.load(Ordering::Relaxed), trees.segments.is_synced());
 

@@ -34,12 +34,12 @@ const WAIT: Duration = Duration::from_secs(120);
 
 /// Collects all replies, so that a test can wait for a specific one.
 #[derive(Default)]
-struct Answers {
+struct Replies {
     all: Mutex<Vec<(Asker, u32, Feedback)>>,
     more: Condvar,
 }
 
-impl FeedbackSink for Answers {
+impl FeedbackSink for Replies {
     fn feed(&self, asker: Asker, generation: u32, feedback: Vec<Feedback>) {
         let mut all = self.all.lock().unwrap();
         all.extend(feedback.into_iter().map(|feedback| (asker, generation, feedback)));
@@ -47,7 +47,7 @@ impl FeedbackSink for Answers {
     }
 }
 
-impl Answers {
+impl Replies {
     /// Removes and maps the first reply to `asker` that `pick` accepts.
     fn wait<T>(&self, asker: Asker, mut pick: impl FnMut(&Feedback) -> Option<T>) -> T {
         let mut picked = None;
@@ -80,7 +80,7 @@ impl Answers {
 struct Node {
     opened: OpenedDirectory,
     handle: DiskHandle,
-    answers: Arc<Answers>,
+    answers: Arc<Replies>,
 }
 
 fn config() -> DiskConfig {
@@ -92,7 +92,7 @@ fn config_for(commit_log: CommitLog) -> DiskConfig {
 }
 
 fn open_with(dir: &Path, config: &DiskConfig) -> Result<Node, OpenError> {
-    let answers = Arc::new(Answers::default());
+    let answers = Arc::new(Replies::default());
     let opened = Disk::open(dir, config, answers.clone())?;
     let handle = opened.disk.handle();
     Ok(Node { opened, handle, answers })
@@ -206,7 +206,7 @@ impl Node {
     fn copy(&self, from: &Path, to: &Path) {
         let _unchanged = self.opened.disk.store.as_ref().unwrap().manifest();
         copy_witness(from, to);
-        let _still = self.trees().segments.still();
+        let _frozen = self.trees().segments.freeze();
         copy(from, to);
     }
 

@@ -20,7 +20,7 @@ pub(super) struct Threads {
     commit: Option<JoinHandle<()>>,
     tables: Option<JoinHandle<()>>,
     fetch: Vec<JoinHandle<()>>,
-    again: Option<JoinHandle<()>>,
+    retry: Option<JoinHandle<()>>,
 }
 
 impl Threads {
@@ -28,7 +28,7 @@ impl Threads {
     pub fn start(&mut self, store: &Arc<Store>) -> std::io::Result<()> {
         self.commit = Some(spawn("anser-commit", store, commit::run)?);
         self.tables = Some(spawn("anser-tables", store, tables::run)?);
-        self.again = Some(spawn("anser-again", store, read_retry::run)?);
+        self.retry = Some(spawn("anser-again", store, read_retry::run)?);
         for reader in 0..store.port.fetch.readers() {
             let body = move |store: &Store| fetch::run(store, reader);
             self.fetch.push(spawn(&format!("anser-fetch-{reader}"), store, body)?);
@@ -45,8 +45,8 @@ impl Threads {
         join(self.tables.take());
         port.fetch.close();
         self.fetch.drain(..).for_each(|thread| join(Some(thread)));
-        port.again.close();
-        join(self.again.take());
+        port.retry.close();
+        join(self.retry.take());
     }
 }
 

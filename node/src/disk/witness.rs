@@ -29,7 +29,7 @@ const BYTES: usize = 1 + WORDS * 8 + 4;
 
 /// The positions that a store has synced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Reached {
+pub(super) struct SyncedPositions {
     /// The number of manifest changes.
     pub changes: u64,
     /// The log segment written last.
@@ -40,7 +40,7 @@ pub(super) struct Reached {
     pub saves: [u64; SLOTS],
 }
 
-impl Reached {
+impl SyncedPositions {
     /// Each slot with its write count.
     pub fn slots(&self) -> impl Iterator<Item = (Cell, u64)> {
         slots_covered().zip(self.saves)
@@ -64,7 +64,7 @@ fn slots_covered() -> impl Iterator<Item = Cell> {
 #[derive(Debug)]
 pub(super) struct Witness {
     file: File,
-    reached: Reached,
+    positions: SyncedPositions,
 }
 
 fn failed(error: io::Error) -> StoreError {
@@ -77,35 +77,35 @@ impl Witness {
         let options = File::options().create(true).truncate(false).read(true).write(true).clone();
         let file = options.open(dir.join(NAME)).map_err(failed)?;
         let mut stored = [0; BYTES];
-        let reached = match file.read_exact_at(&mut stored, 0) {
+        let positions = match file.read_exact_at(&mut stored, 0) {
             Ok(()) => decode(&stored),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => None,
             Err(error) => return Err(failed(error)),
         };
-        if reached.is_none() && !created {
+        if positions.is_none() && !created {
             tracing::warn!(
                 "the witness file is missing or corrupt, so a loss of the newest writes would go undetected"
             );
         }
-        let mut witness = Witness { file, reached: reached.unwrap_or_default() };
-        if reached.is_none() {
+        let mut witness = Witness { file, positions: positions.unwrap_or_default() };
+        if positions.is_none() {
             // Sync once, so that a power failure leaves an old witness rather than an empty file. OS
             // writeback takes half a minute.
-            witness.note(|_| ())?;
+            witness.record(|_| ())?;
             witness.sync()?;
         }
         Ok(witness)
     }
 
     /// A lower bound on the store's synced positions.
-    pub fn reached(&self) -> Reached {
-        self.reached
+    pub fn positions(&self) -> SyncedPositions {
+        self.positions
     }
 
     /// Updates the positions. Call it after the sync that it records.
-    pub fn note(&mut self, change: impl FnOnce(&mut Reached)) -> Result<(), StoreError> {
-        change(&mut self.reached);
-        self.file.write_all_at(&encode(&self.reached), 0).map_err(failed)
+    pub fn record(&mut self, change: impl FnOnce(&mut SyncedPositions)) -> Result<(), StoreError> {
+        change(&mut self.positions);
+        self.file.write_all_at(&encode(&self.positions), 0).map_err(failed)
     }
 
     pub fn sync(&self) -> Result<(), StoreError> {
@@ -113,8 +113,8 @@ impl Witness {
     }
 }
 
-fn encode(reached: &Reached) -> [u8; BYTES] {
-    let Reached { changes, segment, pieces, saves } = reached;
+fn encode(positions: &SyncedPositions) -> [u8; BYTES] {
+    let SyncedPositions { changes, segment, pieces, saves } = positions;
     let mut out = [VERSION; BYTES];
     let (_, rest) = out.split_at_mut(1);
     let (words, checksum) = rest.split_at_mut(WORDS * 8);
@@ -127,7 +127,7 @@ fn encode(reached: &Reached) -> [u8; BYTES] {
 }
 
 /// Decodes the content of a witness file. Returns `None` if it is torn or has the wrong size.
-pub(super) fn decode(stored: &[u8]) -> Option<Reached> {
+pub(super) fn decode(stored: &[u8]) -> Option<SyncedPositions> {
     let (version, rest) = <&[u8; BYTES]>::try_from(stored).ok()?.split_first()?;
     let (words, checksum) = rest.split_last_chunk()?;
     if *version != VERSION || crc32c::crc32c(words) != u32::from_le_bytes(*checksum) {
@@ -137,5 +137,5 @@ pub(super) fn decode(stored: &[u8]) -> Option<Reached> {
     let [changes, segment, pieces, saves @ ..] = words else { return None };
     let [changes, segment, pieces] = [changes, segment, pieces].map(|word| u64::from_le_bytes(*word));
     let saves: &[[u8; 8]; SLOTS] = saves.try_into().ok()?;
-    Some(Reached { changes, segment, pieces, saves: saves.map(u64::from_le_bytes) })
+    Some(SyncedPositions { changes, segment, pieces, saves: saves.map(u64::from_le_bytes) })
 }

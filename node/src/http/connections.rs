@@ -1,7 +1,8 @@
 //! Accepts HTTP connections within fixed bounds.
 //!
-//! Invariant: HTTP holds a bounded number of file descriptors, so it cannot starve the store. At the cap the oldest connection
-//! is closed instead of refusing the newest, so that idle connections cannot lock out health probes.
+//! Invariant: HTTP holds a bounded number of file descriptors, so it cannot starve the store. At the cap the
+//! oldest connection is closed instead of refusing the newest, so that idle connections cannot lock out
+//! health probes.
 
 use axum::Router;
 use axum::serve::Listener;

@@ -40,7 +40,8 @@ pub trait View: Send + Sync + 'static {
     fn slow_disk(&self, delay_ms: u64);
     /// Updates the gauges that are computed at scrape time.
     fn refresh_metrics(&self);
-    /// Records the series that are labelled with a member, data centre or keyspace; see [`crate::metrics::snapshot`].
+    /// Records the series that are labelled with a member, data centre or keyspace; see
+    /// [`crate::metrics::snapshot`].
     fn record_ring_metrics(&self);
 }
 

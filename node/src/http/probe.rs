@@ -7,9 +7,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The timeout for a whole request.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer responses are truncated.
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
+const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 
 /// Requests `path` and returns the status code.
 pub async fn status_of(address: SocketAddr, path: &str) -> Result<u16> {
@@ -18,18 +18,18 @@ pub async fn status_of(address: SocketAddr, path: &str) -> Result<u16> {
 
 /// Requests `path` and returns the status code and body.
 pub async fn get(address: SocketAddr, path: &str) -> Result<(u16, String)> {
-    tokio::time::timeout(ANSWER_WITHIN, ask(address, path))
+    tokio::time::timeout(REQUEST_TIMEOUT, request(address, path))
         .await
         .map_err(|_| Error::from(ErrorKind::TimedOut))?
 }
 
-async fn ask(address: SocketAddr, path: &str) -> Result<(u16, String)> {
+async fn request(address: SocketAddr, path: &str) -> Result<(u16, String)> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
-    let answer = String::from_utf8_lossy(&answer);
-    let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
-    let body = answer.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
+    let mut response = Vec::new();
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
+    let response = String::from_utf8_lossy(&response);
+    let status = response.split(' ').nth(1).and_then(|status| status.parse().ok());
+    let body = response.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
     status.zip(body).ok_or_else(|| Error::from(ErrorKind::InvalidData))
 }

@@ -34,7 +34,7 @@ pub struct Meter {
     sync_bytes: Counter,
     hints_delivered: Counter,
     shards: OnceLock<Shards>,
-    seen: Mutex<Seen>,
+    cluster: Mutex<ClusterState>,
     me: NodeId,
 }
 
@@ -49,7 +49,7 @@ struct Shards {
 
 /// The latest cluster state, from which the per-member series are computed.
 #[derive(Clone, Default)]
-struct Seen {
+struct ClusterState {
     lags: BTreeMap<NodeId, ReplicationLag>,
     hints_pending: BTreeMap<NodeId, u64>,
     record: Option<Arc<Record>>,
@@ -80,7 +80,7 @@ impl Meter {
             sync_bytes: counter!("anser_sync_bytes_total"),
             hints_delivered: counter!("anser_hints_delivered_total"),
             shards: OnceLock::new(),
-            seen: Mutex::default(),
+            cluster: Mutex::default(),
             me,
         };
         gauge!("anser_ring_step").set(0.0);
@@ -107,7 +107,7 @@ impl Meter {
         });
     }
 
-    fn of_shard(&self, shard: u32, gauges: impl Fn(&Shards) -> &Vec<Gauge>, value: u64) {
+    fn set_shard_gauge(&self, shard: u32, gauges: impl Fn(&Shards) -> &Vec<Gauge>, value: u64) {
         let gauge = self.shards.get().and_then(|shards| gauges(shards).get(usize::try_from(shard).ok()?));
         if let Some(gauge) = gauge {
             gauge.set(value as f64);
@@ -147,31 +147,37 @@ impl Meter {
             Count::Bloom { ruled_out } => pick(&self.bloom, ruled_out).increment(1),
             Count::Cache { hit } => pick(&self.cache, hit).increment(1),
             Count::MemtableBytes { shard, bytes } => {
-                self.of_shard(shard, |shards| &shards.memtable_bytes, bytes);
+                self.set_shard_gauge(shard, |shards| &shards.memtable_bytes, bytes);
             }
-            Count::TreeBytes { shard, bytes } => self.of_shard(shard, |shards| &shards.tree_bytes, bytes),
-            Count::Tombstones { shard, keys } => self.of_shard(shard, |shards| &shards.tombstones, keys),
-            Count::IndexBytes { shard, bytes } => self.of_shard(shard, |shards| &shards.index_bytes, bytes),
+            Count::TreeBytes { shard, bytes } => {
+                self.set_shard_gauge(shard, |shards| &shards.tree_bytes, bytes)
+            }
+            Count::Tombstones { shard, keys } => {
+                self.set_shard_gauge(shard, |shards| &shards.tombstones, keys)
+            }
+            Count::IndexBytes { shard, bytes } => {
+                self.set_shard_gauge(shard, |shards| &shards.index_bytes, bytes)
+            }
             Count::CopiesCompared { with } => {
                 self.sync_rounds.increment(1);
-                self.seen().compared.insert(with, Instant::now());
+                self.cluster().compared.insert(with, Instant::now());
             }
             Count::CopyCaughtUp { keys, bytes } => {
                 self.sync_keys.increment(keys);
                 self.sync_bytes.increment(bytes);
             }
             Count::HintsPending { target, copies } => {
-                self.seen().hints_pending.insert(target, copies);
+                self.cluster().hints_pending.insert(target, copies);
             }
             Count::ReplicationLag { peer, ms } => self.report_lag(peer, ms),
             Count::HintsDelivered { keys } => self.hints_delivered.increment(keys),
             Count::Compacted { bytes } => self.compaction_bytes.increment(bytes),
-            Count::Tables { shard, tables } => self.of_shard(shard, |shards| &shards.tables, tables),
+            Count::Tables { shard, tables } => self.set_shard_gauge(shard, |shards| &shards.tables, tables),
         }
     }
 
     fn report_lag(&self, peer: NodeId, ms: u64) {
-        let Seen { record, lags, .. } = &mut *self.seen();
+        let ClusterState { record, lags, .. } = &mut *self.cluster();
         if let Some(entry) = record.as_ref().and_then(|record| record.entry(&peer)) {
             lags.entry(peer).or_default().report(entry.name.as_str(), ms);
         }
@@ -180,19 +186,19 @@ impl Meter {
     /// Records the series labelled with a keyspace, member or data centre, inside a [`super::snapshot`].
     pub fn record_ring_series(&self) {
         // A copy, so that actors do not wait for the scrape.
-        let seen = self.seen().clone();
+        let cluster = self.cluster().clone();
         self.record_requests(None, "unknown");
-        let Some(record) = &seen.record else { return };
+        let Some(record) = &cluster.record else { return };
         for keyspace in &record.keyspaces {
             self.record_requests(Some(keyspace.id), keyspace.name.as_str());
         }
         for entry in record.roster.iter().filter(|entry| entry.member.node != self.me) {
-            let pending = seen.hints_pending.get(&entry.member.node).copied().unwrap_or(0);
+            let pending = cluster.hints_pending.get(&entry.member.node).copied().unwrap_or(0);
             gauge!("anser_hints_pending", "target" => entry.name.to_string()).set(pending as f64);
-            let lag = seen.lags.get(&entry.member.node).map_or(0.0, ReplicationLag::seconds);
+            let lag = cluster.lags.get(&entry.member.node).map_or(0.0, ReplicationLag::seconds);
             gauge!("anser_replication_lag_seconds", "peer" => entry.name.to_string()).set(lag);
         }
-        self.show_members(record, &seen.peers);
+        self.record_members(record, &cluster.peers);
     }
 
     fn record_requests(&self, keyspace: Option<KeyspaceId>, name: &str) {
@@ -205,38 +211,38 @@ impl Meter {
         }
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cluster(&self) -> MutexGuard<'_, ClusterState> {
+        self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Updates the gauges that grow with time.
     pub fn refresh(&self) {
-        let seen = self.seen();
-        let current = seen.compared.iter().filter(|(node, _)| seen.peers.contains_key(node));
+        let cluster = self.cluster();
+        let current = cluster.compared.iter().filter(|(node, _)| cluster.peers.contains_key(node));
         let oldest = current.map(|(_, at)| at.elapsed()).max().unwrap_or_default();
         gauge!("anser_sync_oldest_seconds").set(oldest.as_secs_f64());
     }
 
     /// Updates the ring and peer metrics from a fact.
-    pub fn note(&self, fact: &Fact) {
-        let mut seen = self.seen();
+    pub fn on_fact(&self, fact: &Fact) {
+        let mut cluster = self.cluster();
         match fact {
             Fact::RingAdopted(record) => {
                 gauge!("anser_ring_step").set(record.step.0 as f64);
                 gauge!("anser_ring_moves").set(record.moves_left() as f64);
-                if let Some(before) = &seen.record {
+                if let Some(before) = &cluster.record {
                     self.count_moves(before, record);
                 }
                 self.track_keyspaces(record);
-                seen.lags.retain(|node, _| record.entry(node).is_some());
-                seen.hints_pending.retain(|node, _| record.entry(node).is_some());
-                seen.record = Some(record.clone());
+                cluster.lags.retain(|node, _| record.entry(node).is_some());
+                cluster.hints_pending.retain(|node, _| record.entry(node).is_some());
+                cluster.record = Some(record.clone());
             }
             Fact::PeersChanged(peers) => {
-                seen.peers = peers.clone();
-                seen.compared.retain(|node, _| peers.contains_key(node));
+                cluster.peers = peers.clone();
+                cluster.compared.retain(|node, _| peers.contains_key(node));
                 for node in peers.keys() {
-                    seen.compared.entry(*node).or_insert_with(Instant::now);
+                    cluster.compared.entry(*node).or_insert_with(Instant::now);
                 }
             }
             Fact::ShardChanged { .. }
@@ -271,7 +277,7 @@ impl Meter {
         }
     }
 
-    fn show_members(&self, record: &Record, peers: &Peers) {
+    fn record_members(&self, record: &Record, peers: &Peers) {
         let mut counts: BTreeMap<(&str, PeerState), u64> = BTreeMap::new();
         for entry in &record.roster {
             for state in [PeerState::Alive, PeerState::Suspect, PeerState::Dead] {

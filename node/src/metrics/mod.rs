@@ -29,7 +29,7 @@ const COUNTS: [f64; 9] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 256.0, 1024.0];
 
 /// How often histogram samples are drained into their buckets. A busy node records about 100,000 samples of 8
 /// bytes per second.
-pub const SUM_UP_INTERVAL: Duration = Duration::from_secs(1);
+pub const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Installs the global recorder, and returns the handle that renders `/metrics`. Fails if called twice.
 pub fn install() -> Result<PrometheusHandle> {
@@ -52,8 +52,9 @@ pub fn install() -> Result<PrometheusHandle> {
 
 /// Renders the series that `record` sets, and forgets them.
 ///
-/// The global recorder keeps a series forever, so the last value of a removed member, data centre or keyspace would keep its alert
-/// firing. Metrics with such labels are recorded only here, from the current ring at each scrape.
+/// The global recorder keeps a series forever, so the last value of a removed member, data centre or keyspace
+/// would keep its alert firing. Metrics with such labels are recorded only here, from the current ring at
+/// each scrape.
 pub fn snapshot(record: impl FnOnce()) -> String {
     let recorder = PrometheusBuilder::new().build_recorder();
     metrics::with_local_recorder(&recorder, || {
@@ -67,7 +68,7 @@ pub fn snapshot(record: impl FnOnce()) -> String {
 
 /// Drains histogram samples at each `interval` until the task is aborted. Without this, the recorder keeps
 /// every sample until the next scrape.
-pub async fn sum_up(page: PrometheusHandle, interval: Duration) {
+pub async fn run_upkeep(page: PrometheusHandle, interval: Duration) {
     let mut interval = tokio::time::interval(interval);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {

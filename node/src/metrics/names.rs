@@ -76,13 +76,13 @@ const HISTOGRAMS: [(&str, &str); 6] = [
 
 /// Registers the help texts with the current recorder.
 pub(super) fn describe() {
-    for (name, meaning) in COUNTERS {
-        describe_counter!(name, meaning);
+    for (name, help) in COUNTERS {
+        describe_counter!(name, help);
     }
-    for (name, meaning) in GAUGES {
-        describe_gauge!(name, meaning);
+    for (name, help) in GAUGES {
+        describe_gauge!(name, help);
     }
-    for (name, meaning) in HISTOGRAMS {
-        describe_histogram!(name, meaning);
+    for (name, help) in HISTOGRAMS {
+        describe_histogram!(name, help);
     }
 }

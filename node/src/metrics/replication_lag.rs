@@ -1,4 +1,5 @@
-//! The replication lag behind one peer, and its log lines: a warning after a minute, repeated at growing intervals, and the recovery.
+//! The replication lag behind one peer, and its log lines: a warning after a minute, repeated at growing
+//! intervals, and the recovery.
 
 /// The lag of the first warning. Each later one comes at twice the lag, and at least hourly.
 const WARN_MS: u64 = 60_000;

@@ -1,6 +1,6 @@
 //! Tests that histogram samples are drained without scrapes.
 
-use super::sum_up;
+use super::run_upkeep;
 use metrics::{Recorder, histogram, with_local_recorder};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn resident_bytes() -> u64 {
 async fn memory_does_not_grow_without_scrapes() {
     let recorder = PrometheusBuilder::new().set_buckets(&[1.0, 2.0]).unwrap().build_recorder();
     let page = recorder.handle();
-    let summing = tokio::spawn(sum_up(page.clone(), Duration::from_millis(1)));
+    let upkeep = tokio::spawn(run_upkeep(page.clone(), Duration::from_millis(1)));
     let samples = with_local_recorder(&recorder as &dyn Recorder, || histogram!("samples"));
     // Concurrent tests sometimes grow the process, but leaked samples would grow it on every try.
     let mut grown = Vec::new();
@@ -32,7 +32,7 @@ async fn memory_does_not_grow_without_scrapes() {
         }
         grown.push(resident_bytes().saturating_sub(before));
         if grown.last().is_some_and(|grown| *grown < SAMPLES * SAMPLE_BYTES / 4) {
-            summing.abort();
+            upkeep.abort();
             assert!(
                 page.render().contains(&format!("samples_count {}", times * SAMPLES)),
                 "{}",

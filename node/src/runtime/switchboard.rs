@@ -10,9 +10,9 @@
 //! content.
 
 use super::actors::clock::Clock;
-use super::actors::registry::Directory;
+use super::actors::registry::ActorRegistry;
 use super::network::authorizer::{self, Authorizer};
-use super::network::peers::PeerBook;
+use super::network::peers::PeerTracker;
 use crate::disk::{DiskHandle, FeedbackSink};
 use crate::metrics::Meter;
 use anser_host::EffectSink;
@@ -33,8 +33,8 @@ pub(crate) struct Switchboard {
     me: NodeId,
     clock: Clock,
     disk: OnceLock<DiskHandle>,
-    directory: OnceLock<Directory>,
-    peers: PeerBook,
+    actors: OnceLock<ActorRegistry>,
+    peers: PeerTracker,
     authorizer: Authorizer,
     meter: Meter,
 }
@@ -47,8 +47,8 @@ impl Switchboard {
             me,
             clock,
             disk: OnceLock::new(),
-            directory: OnceLock::new(),
-            peers: PeerBook::default(),
+            actors: OnceLock::new(),
+            peers: PeerTracker::default(),
             authorizer: Authorizer::new(),
             meter: Meter::new(me),
         }
@@ -59,8 +59,8 @@ impl Switchboard {
     }
 
     /// The age of the oldest disk call that has not returned.
-    pub(crate) fn disk_is_silent_for(&self) -> Duration {
-        self.disk.get().map_or(Duration::ZERO, DiskHandle::silent_for)
+    pub(crate) fn oldest_disk_call_age(&self) -> Duration {
+        self.disk.get().map_or(Duration::ZERO, DiskHandle::oldest_call_age)
     }
 
     pub(crate) fn set_disk(&self, disk: DiskHandle) {
@@ -73,20 +73,20 @@ impl Switchboard {
         self.disk.wait().slow_down(delay_ms);
     }
 
-    pub(crate) fn set_directory(&self, directory: Directory) {
-        self.directory.get_or_init(|| directory);
+    pub(crate) fn set_actors(&self, actors: ActorRegistry) {
+        self.actors.get_or_init(|| actors);
     }
 
     /// `None` until the actors have started.
-    pub(crate) fn directory(&self) -> Option<&Directory> {
-        self.directory.get()
+    pub(crate) fn actors(&self) -> Option<&ActorRegistry> {
+        self.actors.get()
     }
 
     pub(crate) fn me(&self) -> NodeId {
         self.me
     }
 
-    pub(crate) fn peers(&self) -> &PeerBook {
+    pub(crate) fn peers(&self) -> &PeerTracker {
         &self.peers
     }
 
@@ -97,11 +97,11 @@ impl Switchboard {
 
     /// Delivers local messages, in one batch per actor, and refuses those without a recipient.
     ///
-    /// If `others_leave`, remote messages are being sent too. A replica then defers its batch until they have
+    /// If `has_remote`, remote messages are being sent too. A replica then defers its batch until they have
     /// left, so that all nodes work in parallel.
-    fn deliver_here(&self, mut batch: Vec<Envelope>, others_leave: bool) {
-        let directory = self.directory.wait();
-        let way = |envelope: &Envelope| directory.find(envelope.to.role, envelope.to.slot);
+    fn deliver_here(&self, mut batch: Vec<Envelope>, has_remote: bool) {
+        let actors = self.actors.wait();
+        let way = |envelope: &Envelope| actors.find(envelope.to.role, envelope.to.slot);
         while let Some(first) = batch.first() {
             // Usually the whole batch is for one actor, and is passed on without copying.
             let handle = way(first);
@@ -109,7 +109,7 @@ impl Switchboard {
                 |envelope: &mut Envelope| way(envelope).map(ptr::from_ref) != handle.map(ptr::from_ref);
             let others = batch.extract_if(.., is_other).collect();
             match handle {
-                Some(handle) if others_leave && handle.role() == Role::Replica => handle.deliver_later(batch),
+                Some(handle) if has_remote && handle.role() == Role::Replica => handle.deliver_later(batch),
                 Some(handle) => handle.deliver(batch),
                 None => self.refuse(batch),
             }
@@ -162,10 +162,10 @@ impl EffectSink for Switchboard {
             // Apply the correction before any actor sees the fact; clock comparison relies on that.
             self.clock.correct(clocks.correction_ms);
         }
-        self.authorizer.note(&fact);
-        self.meter.note(&fact);
-        self.peers.note(&fact);
-        for handle in self.directory.wait().all() {
+        self.authorizer.on_fact(&fact);
+        self.meter.on_fact(&fact);
+        self.peers.on_fact(&fact);
+        for handle in self.actors.wait().all() {
             handle.tell(fact.clone());
         }
     }
@@ -181,13 +181,11 @@ impl EffectSink for Switchboard {
 
 impl FeedbackSink for Switchboard {
     fn feed(&self, asker: Asker, generation: u32, batch: Vec<Feedback>) {
-        let directory = self.directory.wait();
+        let actors = self.actors.wait();
         let handle = match asker {
-            Asker::Shard(shard) => {
-                usize::try_from(shard).ok().and_then(|shard| directory.replicas.get(shard))
-            }
-            Asker::Control => Some(&directory.membership),
-            Asker::Compactor => Some(&directory.compactor),
+            Asker::Shard(shard) => usize::try_from(shard).ok().and_then(|shard| actors.replicas.get(shard)),
+            Asker::Control => Some(&actors.membership),
+            Asker::Compactor => Some(&actors.compactor),
         };
         if let Some(handle) = handle {
             handle.feed(generation, batch);
@@ -214,7 +212,8 @@ impl InboundSink for Switchboard {
 
     fn deliver(&self, _from: Source, mut batch: Vec<Envelope>) {
         if self.fenced().is_some() {
-            // A duplicate may hold a stale copy of the original's data. It only identifies itself, so that `join` can name it.
+            // A duplicate may hold a stale copy of the original's data. It only identifies itself, so that
+            // `join` can name it.
             let is_refused = |envelope: &mut Envelope| {
                 envelope.body.is_request() && envelope.body != Body::Admin(AdminRequest::DescribeNode)
             };
@@ -226,14 +225,14 @@ impl InboundSink for Switchboard {
 
     fn peer_up(&self, node: NodeId, rtt: Duration) {
         tracing::info!(
-            peer = self.peers.known().name_of(&node),
+            peer = self.peers.facts().name_of(&node),
             rtt_ms = rtt.as_secs_f64() * 1e3,
             "connected to a peer"
         );
     }
 
     fn peer_down(&self, node: NodeId) {
-        tracing::info!(peer = self.peers.known().name_of(&node), "lost the connection to a peer");
+        tracing::info!(peer = self.peers.facts().name_of(&node), "lost the connection to a peer");
     }
 
     fn met(&self, identity: &Identity, address: SocketAddr, hello: &Hello) {
@@ -253,7 +252,7 @@ impl InboundSink for Switchboard {
         tracing::debug!(session, "session closed");
     }
 
-    fn rejected(&self, why: &'static str) {
-        metrics::counter!("anser_wire_rejected_total", "reason" => why).increment(1);
+    fn rejected(&self, reason: &'static str) {
+        metrics::counter!("anser_wire_rejected_total", "reason" => reason).increment(1);
     }
 }

@@ -27,7 +27,7 @@ pub enum OpenError {
     },
     /// The directory contains a `store` that Anser did not create.
     #[error("data directory {} contains a `store` directory that Anser did not create; choose an empty directory", dir.display())]
-    Strange {
+    ForeignStore {
         /// The data directory.
         dir: PathBuf,
     },
@@ -40,40 +40,40 @@ pub enum OpenError {
         found: String,
     },
     /// Permission was denied, or the file system is read-only.
-    #[error("data directory {} is not writable ({what}); check its owner and permissions, and under systemd \
+    #[error("data directory {} is not writable ({reason}); check its owner and permissions, and under systemd \
              add its parent directory to ReadWritePaths=", dir.display())]
     NotWritable {
         /// The data directory.
         dir: PathBuf,
         /// The OS error.
-        what: String,
+        reason: String,
     },
     /// A read failed with an I/O error. The data may still be intact.
     #[error(
-        "cannot open data directory {}: {what}; restart once the disk is readable; if the data is lost, move the directory away and \
+        "cannot open data directory {}: {reason}; restart once the disk is readable; if the data is lost, move the directory away and \
          the node will rebuild from other replicas", dir.display()
     )]
     Unreadable {
         /// The data directory.
         dir: PathBuf,
         /// The read that failed.
-        what: String,
+        reason: String,
     },
     /// The contents are corrupt or incomplete.
-    #[error("data directory {} is corrupt: {what}", dir.display())]
+    #[error("data directory {} is corrupt: {reason}", dir.display())]
     Damaged {
         /// The data directory.
         dir: PathBuf,
         /// A description of the corruption.
-        what: String,
+        reason: String,
     },
     /// Any other OS error.
-    #[error("cannot open data directory {}: {what}; check the disk", dir.display())]
+    #[error("cannot open data directory {}: {reason}; check the disk", dir.display())]
     Failed {
         /// The data directory.
         dir: PathBuf,
         /// The OS error.
-        what: String,
+        reason: String,
     },
 }
 
@@ -81,19 +81,19 @@ impl OpenError {
     pub(in crate::disk) fn of(dir: &Path, error: &StoreError) -> OpenError {
         let dir = dir.to_path_buf();
         match error {
-            StoreError::Failed(what) => OpenError::Failed { dir, what: what.clone() },
-            StoreError::Unreadable(what) => OpenError::Unreadable { dir, what: what.clone() },
-            StoreError::Damaged(what) => OpenError::Damaged { dir, what: what.clone() },
+            StoreError::Failed(reason) => OpenError::Failed { dir, reason: reason.clone() },
+            StoreError::Unreadable(reason) => OpenError::Unreadable { dir, reason: reason.clone() },
+            StoreError::Damaged(reason) => OpenError::Damaged { dir, reason: reason.clone() },
         }
     }
 
     pub(super) fn io(dir: &Path, error: &io::Error) -> OpenError {
-        let (dir, what) = (dir.to_path_buf(), error.to_string());
+        let (dir, reason) = (dir.to_path_buf(), error.to_string());
         match error.kind() {
             ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
-                OpenError::NotWritable { dir, what }
+                OpenError::NotWritable { dir, reason }
             }
-            _ => OpenError::Failed { dir, what },
+            _ => OpenError::Failed { dir, reason },
         }
     }
 }

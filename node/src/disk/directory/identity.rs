@@ -26,20 +26,20 @@ pub(in crate::disk) struct Identity {
     pub node: NodeId,
     pub shards: u32,
     /// The protocol version that a build must support to open the directory.
-    pub left_to: Version,
+    pub required_version: Version,
 }
 
 impl Identity {
     /// The format that corresponds to the required protocol version.
     pub fn format(&self) -> u32 {
-        let of_version = FORMATS.iter().rfind(|(_, version)| *version == self.left_to);
+        let of_version = FORMATS.iter().rfind(|(_, version)| *version == self.required_version);
         of_version.map_or(FORMAT, |(format, _)| *format)
     }
 
     /// Returns this identity raised to require `version`, or `None` if it already does.
-    pub fn leave_to(self, version: Version) -> Option<Identity> {
+    pub fn raised_to(self, version: Version) -> Option<Identity> {
         let known = FORMATS.iter().map(|(_, known)| *known).filter(|known| *known <= version).max()?;
-        (known > self.left_to).then_some(Identity { left_to: known, ..self })
+        (known > self.required_version).then_some(Identity { required_version: known, ..self })
     }
 
     /// Writes and syncs the identity file at `path`.
@@ -82,13 +82,14 @@ impl Identity {
         }
         let read = || {
             let (directory, node) = (field("folder ").parse().ok()?, field("node ").parse().ok()?);
-            let (format, left_to) = *format?;
-            let identity = Identity { directory, node, shards: field("shards ").parse().ok()?, left_to };
+            let (format, required_version) = *format?;
+            let identity =
+                Identity { directory, node, shards: field("shards ").parse().ok()?, required_version };
             (identity.to_text_in(format) == text && identity.shards > 0).then_some(identity)
         };
         read().ok_or_else(|| OpenError::Damaged {
             dir: dir.to_path_buf(),
-            what: "the identity file is malformed".into(),
+            reason: "the identity file is malformed".into(),
         })
     }
 }

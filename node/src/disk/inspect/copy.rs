@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Free space required beyond the copy, because sled writes while opening.
-const ROOM_BYTES: u64 = 32 << 20;
+const SPARE_BYTES: u64 = 32 << 20;
 /// sled's directory for large values.
 const BLOBS: &str = "blobs";
 
@@ -58,25 +58,27 @@ pub(super) struct Scratch {
 impl Scratch {
     /// Copies a store into a new directory in `parent`, sharing blocks if the file system supports that.
     pub async fn copy(store: &StoreFiles, parent: &Path) -> Result<Scratch, InspectError> {
-        let uncopied = |error: &io::Error| InspectError::Uncopied {
+        let copy_failed = |error: &io::Error| InspectError::CopyFailed {
             scratch: parent.to_path_buf(),
             what: error.to_string(),
         };
-        let space = Space::of(parent).map_err(|error| uncopied(&error))?;
-        let (needed, free) = (store.bytes + ROOM_BYTES, space.free_bytes);
+        let space = Space::of(parent).map_err(|error| copy_failed(&error))?;
+        let (needed, free) = (store.bytes + SPARE_BYTES, space.free_bytes);
         if needed > free {
-            return Err(InspectError::NoRoom { scratch: parent.to_path_buf(), needed, free });
+            return Err(InspectError::NoSpace { scratch: parent.to_path_buf(), needed, free });
         }
         let name = format!(".anser-check-{}-{:x}", std::process::id(), fastrand::u64(..));
         let scratch = Scratch { path: parent.join(name) };
         let directories = DATABASES.into_iter().chain([SEGMENTS]);
         let directories = directories.map(|part| fs::create_dir_all(scratch.path.join(part)));
-        directories.collect::<io::Result<()>>().map_err(|error| uncopied(&error))?;
+        directories.collect::<io::Result<()>>().map_err(|error| copy_failed(&error))?;
         for file in &store.files {
             let target = scratch.path.join(file.strip_prefix(&store.dir).unwrap_or(file));
             let file = file.clone();
             let copied = tokio::task::spawn_blocking(move || fs::copy(file, target)).await;
-            copied.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(|error| uncopied(&error))?;
+            copied
+                .unwrap_or_else(|error| Err(io::Error::other(error)))
+                .map_err(|error| copy_failed(&error))?;
         }
         Ok(scratch)
     }

@@ -4,7 +4,7 @@ use super::copy::StoreFiles;
 use super::report::{self, Damage, InspectError, Told, Whose};
 use crate::disk::directory::{IDENTITY, IDENTITY_NEW, Identity, LOCK, Lock, OpenError, STORE};
 use crate::disk::sled_trees::DATABASES;
-use crate::disk::witness::{self, Reached};
+use crate::disk::witness::{self, SyncedPositions};
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::path::Path;
@@ -42,15 +42,15 @@ pub(super) fn lock(dir: &Path) -> Result<Option<Lock>, InspectError> {
 }
 
 /// Reads and reports the identity. If it is corrupt or missing, reports that and returns `None`.
-pub(super) fn whose(dir: &Path, tell: &mut dyn FnMut(Told)) -> Result<Option<Whose>, InspectError> {
+pub(super) fn identity_info(dir: &Path, report: &mut dyn FnMut(Told)) -> Result<Option<Whose>, InspectError> {
     let path = dir.join(IDENTITY);
     let what = match fs::read(&path).map(String::from_utf8) {
         Ok(Ok(text)) => match Identity::parse(dir, &text) {
             Ok(identity) => {
                 let Identity { directory, node, shards, .. } = identity;
-                let whose = Whose { directory, node, shards, format: identity.format() };
-                tell(Told::Whose(whose));
-                return Ok(Some(whose));
+                let identity_info = Whose { directory, node, shards, format: identity.format() };
+                report(Told::Whose(identity_info));
+                return Ok(Some(identity_info));
             }
             Err(OpenError::Damaged { .. }) => "checksum mismatch".into(),
             Err(error) => return Err(error.into()),
@@ -63,38 +63,38 @@ pub(super) fn whose(dir: &Path, tell: &mut dyn FnMut(Told)) -> Result<Option<Who
         Err(error) => return Err(failed(&path, &error)),
     };
     let meaning = "the owner of the data is unknown, so no node will open it";
-    tell(Told::Damage(Damage { place: "the identity", what, meaning }));
+    report(Told::Damage(Damage { place: "the identity", what, meaning }));
     Ok(None)
 }
 
 /// Reads the witness. If it is corrupt or missing, reports that and returns zero positions.
-pub(super) fn witness(dir: &Path, tell: &mut dyn FnMut(Told)) -> Result<Reached, InspectError> {
+pub(super) fn witness(dir: &Path, report: &mut dyn FnMut(Told)) -> Result<SyncedPositions, InspectError> {
     let path = dir.join(witness::NAME);
     let what = match fs::read(&path).map(|stored| witness::decode(&stored)) {
-        Ok(Some(reached)) => return Ok(reached),
+        Ok(Some(positions)) => return Ok(positions),
         Ok(None) => "checksum mismatch",
         Err(error) if error.kind() == ErrorKind::NotFound => "the file is missing",
         Err(error) => return Err(failed(&path, &error)),
     };
     let meaning = "a loss of the newest writes would go undetected";
-    tell(Told::Damage(Damage { place: "the witness", what: what.into(), meaning }));
-    Ok(Reached::default())
+    report(Told::Damage(Damage { place: "the witness", what: what.into(), meaning }));
+    Ok(SyncedPositions::default())
 }
 
 /// Lists the store's files. If a database is missing, reports that and returns `None`.
-pub(super) fn store(dir: &Path, tell: &mut dyn FnMut(Told)) -> Result<Option<StoreFiles>, InspectError> {
+pub(super) fn store(dir: &Path, report: &mut dyn FnMut(Told)) -> Result<Option<StoreFiles>, InspectError> {
     let path = dir.join(STORE);
     let missing = DATABASES.iter().find(|database| !path.join(database).join("db").exists());
     let Some(database) = missing else {
         let store = StoreFiles::list(&path).map_err(|error| failed(&path, &error))?;
         if store.has_blobs {
             let what = "a value is in blobs/, which is never synced".into();
-            tell(Told::Damage(Damage { place: report::STORE, what, meaning: "no node will open it" }));
+            report(Told::Damage(Damage { place: report::STORE, what, meaning: "no node will open it" }));
         }
         return Ok(Some(store));
     };
     let meaning = "no node will open it, and the remaining files are unusable";
-    tell(Told::Damage(Damage {
+    report(Told::Damage(Damage {
         place: report::STORE,
         what: format!("the {database} database is missing"),
         meaning,

@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 /// Capacity of the channel from the reader thread.
 const AHEAD_MAX: usize = 1024;
 /// Minimum time allowed between two findings.
-const PATIENCE_MIN: Duration = Duration::from_secs(60);
+const TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// The timeout grows by one second per this many bytes, since opening reads much of the store.
 const BYTES_A_SECOND_MIN: u64 = 20 << 20;
 
@@ -41,29 +41,29 @@ pub struct InspectOptions {
 pub async fn inspect(
     dir: &Path,
     options: &InspectOptions,
-    mut tell: impl FnMut(Told),
+    mut report: impl FnMut(Told),
 ) -> Result<(), InspectError> {
     let _lock = directory::lock(dir)?;
-    let whose = directory::whose(dir, &mut tell)?;
-    let reached = directory::witness(dir, &mut tell)?;
-    let Some(store) = directory::store(dir, &mut tell)? else { return Ok(()) };
-    tell(Told::OnDisk(store.bytes));
+    let identity_info = directory::identity_info(dir, &mut report)?;
+    let positions = directory::witness(dir, &mut report)?;
+    let Some(store) = directory::store(dir, &mut report)? else { return Ok(()) };
+    report(Told::OnDisk(store.bytes));
     let beside = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let scratch = options.scratch.as_deref().unwrap_or(beside);
     let copied = Scratch::copy(&store, scratch).await?;
     let patience =
-        options.patience.unwrap_or(PATIENCE_MIN + Duration::from_secs(store.bytes / BYTES_A_SECOND_MIN));
+        options.patience.unwrap_or(TIMEOUT_MIN + Duration::from_secs(store.bytes / BYTES_A_SECOND_MIN));
     let (sender, mut found) = mpsc::channel(AHEAD_MAX);
-    let shards = whose.map_or(u32::MAX, |whose| whose.shards);
-    verify::start(copied.path.clone(), shards, reached, sender)
+    let shards = identity_info.map_or(u32::MAX, |identity_info| identity_info.shards);
+    verify::start(copied.path.clone(), shards, positions, sender)
         .map_err(|error| InspectError::Failed { path: dir.to_path_buf(), what: error.to_string() })?;
     loop {
         match tokio::time::timeout(patience, found.recv()).await {
-            Ok(Some(told)) => tell(told),
+            Ok(Some(event)) => report(event),
             Ok(None) => return Ok(()),
             Err(_) => {
                 let what = format!("no response for {} s", patience.as_secs());
-                tell(Told::Damage(Damage { place: STORE, what, meaning: UNREADABLE }));
+                report(Told::Damage(Damage { place: STORE, what, meaning: UNREADABLE }));
                 return Ok(());
             }
         }

@@ -52,7 +52,7 @@ pub struct Damage {
 pub enum InspectError {
     /// The directory is in use, or has an unsupported format.
     #[error(transparent)]
-    Unopened(#[from] OpenError),
+    Open(#[from] OpenError),
     /// The path is not a data directory.
     #[error("{} is not a data directory{hint}", dir.display())]
     NoDirectory {
@@ -63,7 +63,7 @@ pub enum InspectError {
     },
     /// There is not enough disk space for the temporary copy.
     #[error("a temporary copy of the store needs {needed} bytes, but {} has only {free} free; choose another directory with --scratch", scratch.display())]
-    NoRoom {
+    NoSpace {
         /// The parent directory of the copy.
         scratch: PathBuf,
         /// Bytes required.
@@ -73,7 +73,7 @@ pub enum InspectError {
     },
     /// Copying the store failed.
     #[error("cannot copy the store to {} ({what}); choose another directory with --scratch", scratch.display())]
-    Uncopied {
+    CopyFailed {
         /// The parent directory of the copy.
         scratch: PathBuf,
         /// The OS error.

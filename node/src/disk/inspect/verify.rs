@@ -3,7 +3,7 @@
 use super::report::{Damage, STORE, Told, UNREADABLE};
 use crate::disk::sled_trees::errors::guarded;
 use crate::disk::store_trees::StoreTrees;
-use crate::disk::witness::Reached;
+use crate::disk::witness::SyncedPositions;
 use anser_storage::store::check::{Finding, check};
 use anser_storage::store::recovery::Opened;
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
@@ -19,15 +19,15 @@ const CACHE_BYTES: u64 = 16 << 20;
 pub(super) fn start(
     store: PathBuf,
     shards: u32,
-    reached: Reached,
+    positions: SyncedPositions,
     found: Sender<Told>,
 ) -> std::io::Result<()> {
     let body = move || {
         // A closed channel means that the inspection was cancelled.
-        let mut tell = |told| drop(found.blocking_send(told));
-        let read = catch_unwind(AssertUnwindSafe(|| read(store, shards, reached, &mut tell)));
+        let mut report = |event| drop(found.blocking_send(event));
+        let read = catch_unwind(AssertUnwindSafe(|| read(store, shards, positions, &mut report)));
         if read.is_err() {
-            tell(damage("reading the store panicked".into()));
+            report(damage("reading the store panicked".into()));
         }
     };
     std::thread::Builder::new().name("anser-inspect".into()).spawn(body).map(drop)
@@ -37,11 +37,11 @@ fn damage(what: String) -> Told {
     Told::Damage(Damage { place: STORE, what, meaning: UNREADABLE })
 }
 
-fn read(store: PathBuf, shards: u32, reached: Reached, tell: &mut dyn FnMut(Told)) {
+fn read(store: PathBuf, shards: u32, positions: SyncedPositions, report: &mut dyn FnMut(Told)) {
     let trees = match guarded(|| StoreTrees::open(&store, CACHE_BYTES)) {
         Ok(trees) => Guarded(trees),
         Err(StoreError::Failed(what) | StoreError::Unreadable(what) | StoreError::Damaged(what)) => {
-            return tell(damage(what));
+            return report(damage(what));
         }
     };
     let mut opened = None;
@@ -51,25 +51,25 @@ fn read(store: PathBuf, shards: u32, reached: Reached, tell: &mut dyn FnMut(Told
         } else if let (Finding::Segment(seen), Some(opened)) = (&finding, &mut opened) {
             opened.pieces.insert(seen.segment, seen.pieces);
         }
-        tell(Told::Store(finding));
+        report(Told::Store(finding));
     });
-    for (slot, saves) in reached.slots() {
+    for (slot, saves) in positions.slots() {
         // An unreadable slot has already been reported.
         if let Ok(found) = slot.generation(&trees)
             && found < saves
         {
             let what = format!("slot {} was rolled back from write {saves} to write {found}", slot.name);
             let meaning = "the node would revoke state that it has announced to its peers";
-            tell(Told::Damage(Damage { place: STORE, what, meaning }));
+            report(Told::Damage(Damage { place: STORE, what, meaning }));
         }
     }
-    let Reached { changes, segment, pieces, saves: _ } = reached;
+    let SyncedPositions { changes, segment, pieces, saves: _ } = positions;
     if opened.is_some_and(|opened| !opened.has_reached(changes, segment, pieces)) {
         let what = format!(
             "synced data is missing: expected manifest change {changes}, and piece {pieces} of log segment {segment}"
         );
         let meaning = "acknowledged writes are missing, so no node will open it";
-        tell(Told::Damage(Damage { place: STORE, what, meaning }));
+        report(Told::Damage(Damage { place: STORE, what, meaning }));
     }
 }
 

@@ -2,8 +2,8 @@
 //! or read.
 
 use super::record::{self, ALIGNED_BYTES, HEADER_BYTES, Header, LABEL_BYTES, Label};
-use crate::disk::durable::forget_unwritten;
-use crate::disk::retry::retry_refused;
+use crate::disk::durable::drop_page_cache;
+use crate::disk::retry::retry_transient;
 use anser_storage::store::{StoreError, VALUE_BYTES_MAX};
 use rustix::io::Errno;
 use std::fs::File;
@@ -15,7 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The file grows by this many zero bytes at a time. Records then overwrite allocated blocks and need no
 /// metadata update, which makes a sync a third faster.
-const LONGER_BYTES: u64 = 256 << 10;
+const GROWTH_BYTES: u64 = 256 << 10;
 /// Buffer size for scanning past the last intact record.
 const WINDOW_BYTES: usize = 1 << 20;
 
@@ -33,7 +33,7 @@ pub(super) struct SegmentFile {
 struct Tail {
     /// `None` once the segment is sealed or found corrupt.
     file: Option<File>,
-    end: End,
+    end: Position,
     /// The number of durable records.
     durable: u32,
     /// The file size in bytes.
@@ -44,20 +44,20 @@ struct Tail {
 
 /// A position between two records.
 #[derive(Clone, Copy, Debug)]
-struct End {
+struct Position {
     /// The number of preceding records, which is also the next record's number.
     records: u32,
     /// The file offset of the next record.
     at: u64,
 }
 
-impl Default for End {
-    fn default() -> End {
-        End { records: 0, at: LABEL_BYTES as u64 }
+impl Default for Position {
+    fn default() -> Position {
+        Position { records: 0, at: LABEL_BYTES as u64 }
     }
 }
 
-impl End {
+impl Position {
     fn pass(&mut self, header: &Header) {
         self.records += 1;
         self.at += header.record_bytes();
@@ -74,7 +74,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// Reads the record at `end` into `content`. Returns `None` unless it is intact.
-    fn record(&mut self, end: End) -> Result<Option<Header>, StoreError> {
+    fn record(&mut self, end: Position) -> Result<Option<Header>, StoreError> {
         let mut head = [0; HEADER_BYTES];
         if !read(self.file, self.label.segment, end.at, &mut head)? {
             return Ok(None);
@@ -85,11 +85,11 @@ impl Reader<'_> {
         self.content.resize(header.length, 0);
         let has_content =
             read(self.file, self.label.segment, end.at + HEADER_BYTES as u64, &mut self.content)?;
-        Ok((has_content && header.fits(&self.content)).then_some(header))
+        Ok((has_content && header.matches_checksum(&self.content)).then_some(header))
     }
 
     /// Whether any header after `found` claims that more records were durable than were found.
-    fn was_durable(&self, found: End, length: u64) -> Result<bool, StoreError> {
+    fn was_durable(&self, found: Position, length: u64) -> Result<bool, StoreError> {
         let mut window = vec![0; WINDOW_BYTES + HEADER_BYTES];
         for start in (found.at..length).step_by(WINDOW_BYTES) {
             let left = usize::try_from(length - start).unwrap_or(usize::MAX);
@@ -107,19 +107,19 @@ impl Reader<'_> {
 
 /// Fills `to` from offset `at`, retrying I/O errors. Returns `false` if the file is too short.
 fn read(file: &File, segment: u64, at: u64, to: &mut [u8]) -> Result<bool, StoreError> {
-    retry_refused(|| match file.read_exact_at(to, at) {
+    retry_transient(|| match file.read_exact_at(to, at) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
-        Err(error) => Err(unread(segment, &error)),
+        Err(error) => Err(read_error(segment, &error)),
     })
 }
 
 /// Classifies a read error: only `EIO` may be transient.
-fn unread(segment: u64, error: &io::Error) -> StoreError {
-    let told = format!("cannot read log segment {segment}: {error}");
+fn read_error(segment: u64, error: &io::Error) -> StoreError {
+    let message = format!("cannot read log segment {segment}: {error}");
     match error.raw_os_error() == Some(Errno::IO.raw_os_error()) {
-        true => StoreError::Unreadable(told),
-        false => StoreError::Failed(told),
+        true => StoreError::Unreadable(message),
+        false => StoreError::Failed(message),
     }
 }
 
@@ -146,10 +146,10 @@ impl SegmentFile {
     /// from now on, and a sync that failed in that process is not reported again. Data after the last intact
     /// record is a torn write, unless a later header says that it was durable.
     pub fn open(segment: u64, path: PathBuf) -> Result<SegmentFile, StoreError> {
-        let failed = |error: io::Error| unread(segment, &error);
+        let failed = |error: io::Error| read_error(segment, &error);
         let file = File::options().read(true).write(true).open(&path).map_err(failed)?;
         let synced = file.sync_all();
-        forget_unwritten(&file);
+        drop_page_cache(&file);
         synced.map_err(failed)?;
         let length = file.metadata().map_err(failed)?.len();
         let mut tail = Tail { length, ..Tail::default() };
@@ -161,7 +161,7 @@ impl SegmentFile {
             return Ok(SegmentFile { path, label, tail: Mutex::new(tail) });
         };
         let mut reader = Reader { file: &file, label, content: Vec::new() };
-        let is_ended = loop {
+        let is_sealed = loop {
             match reader.record(tail.end)? {
                 Some(header) if header.is_end() => break true,
                 Some(header) => tail.end.pass(&header),
@@ -169,9 +169,9 @@ impl SegmentFile {
             }
         };
         tail.durable = tail.end.records;
-        if !is_ended && reader.was_durable(tail.end, length)? {
+        if !is_sealed && reader.was_durable(tail.end, length)? {
             tail.damage = Some("a durable record is missing");
-        } else if !is_ended {
+        } else if !is_sealed {
             tail.file = Some(file);
         }
         Ok(SegmentFile { path, label, tail: Mutex::new(tail) })
@@ -197,7 +197,7 @@ impl SegmentFile {
     }
 
     /// Marks the segment as corrupt unless it is sealed. Call this if a later segment has records.
-    pub fn check_ended(&self) {
+    pub fn require_sealed(&self) {
         let mut tail = self.tail();
         if tail.file.take().is_some() {
             tail.damage = Some("the last records are missing");
@@ -221,12 +221,12 @@ impl SegmentFile {
         let record = record::encode(&self.label, tail.end.records, tail.durable, content);
         let after = tail.end.at + record.len() as u64;
         if after > tail.length {
-            let longer = vec![0; usize::try_from(after - tail.length + LONGER_BYTES).unwrap_or_default()];
+            let longer = vec![0; usize::try_from(after - tail.length + GROWTH_BYTES).unwrap_or_default()];
             file.write_all_at(&longer, tail.length)?;
             tail.length += longer.len() as u64;
         }
         file.write_all_at(&record, tail.end.at)?;
-        tail.end = End { records: tail.end.records + 1, at: after };
+        tail.end = Position { records: tail.end.records + 1, at: after };
         Ok(())
     }
 
@@ -243,7 +243,7 @@ impl SegmentFile {
     }
 
     /// Durably seals the segment, and truncates excess preallocated space.
-    pub fn end(&self) -> io::Result<()> {
+    pub fn seal(&self) -> io::Result<()> {
         let mut tail = self.tail();
         let records = tail.end.records;
         if tail.file.is_some() {
@@ -251,20 +251,20 @@ impl SegmentFile {
         }
         if let Some(file) = &tail.file {
             file.sync_data()?;
-            if tail.end.at + LONGER_BYTES < tail.length {
+            if tail.end.at + GROWTH_BYTES < tail.length {
                 file.set_len(tail.end.at)?;
                 tail.length = tail.end.at;
             }
-            // Close only on success: after a failure, `give_up` needs the descriptor.
+            // Close only on success: after a failure, `disable_writes` needs the descriptor.
             tail.file = None;
             (tail.end.records, tail.durable) = (records, records);
         }
         Ok(())
     }
 
-    /// Drops unwritten data from the page cache; see [`forget_unwritten`].
-    pub fn give_up(&self) {
-        self.tail().file.iter().for_each(forget_unwritten);
+    /// Drops unwritten data from the page cache; see [`drop_page_cache`].
+    pub fn disable_writes(&self) {
+        self.tail().file.iter().for_each(drop_page_cache);
     }
 
     /// Truncates an open segment's file after its last record.
@@ -288,17 +288,17 @@ impl SegmentFile {
 
     /// Visits the records appended so far, with their numbers. Concurrent appends are allowed.
     pub fn walk(&self, visit: &mut dyn FnMut(u64, &[u8]) -> ControlFlow<()>) -> Result<(), StoreError> {
-        let damaged = |what: &str| StoreError::Damaged(format!("log segment {}: {what}", self.segment()));
+        let damaged = |reason: &str| StoreError::Damaged(format!("log segment {}: {reason}", self.segment()));
         let (records, damage) = {
             let tail = self.tail();
             (tail.end.records, tail.damage)
         };
-        if let Some(what) = damage {
-            return Err(damaged(what));
+        if let Some(reason) = damage {
+            return Err(damaged(reason));
         }
-        let file = File::open(&self.path).map_err(|error| unread(self.segment(), &error))?;
+        let file = File::open(&self.path).map_err(|error| read_error(self.segment(), &error))?;
         let mut reader = Reader { file: &file, label: self.label, content: Vec::new() };
-        let mut end = End::default();
+        let mut end = Position::default();
         while end.records < records {
             let header = reader.record(end)?.ok_or_else(|| damaged("a record is corrupt"))?;
             if visit(u64::from(end.records), &reader.content).is_break() {

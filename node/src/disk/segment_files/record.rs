@@ -71,7 +71,7 @@ impl Header {
     }
 
     /// Whether `content` matches the checksum.
-    pub fn fits(&self, content: &[u8]) -> bool {
+    pub fn matches_checksum(&self, content: &[u8]) -> bool {
         crc32c::crc32c(content) == self.checksum
     }
 
@@ -137,7 +137,7 @@ mod tests {
             let header = Header::decode(&label, &head(&record)).unwrap();
             prop_assert_eq!((header.number, header.durable, header.is_end()), (number, durable, content.is_empty()));
             prop_assert_eq!(header.record_bytes(), record.len() as u64);
-            prop_assert!(header.fits(&record[HEADER_BYTES..][..header.length]));
+            prop_assert!(header.matches_checksum(&record[HEADER_BYTES..][..header.length]));
             let others = [
                 Label { segment: segment.wrapping_add(1), random },
                 Label { segment, random: random.map(|byte| !byte) },

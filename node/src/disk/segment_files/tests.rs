@@ -80,7 +80,7 @@ fn torn_unsynced_records_are_dropped_and_earlier_ones_kept() {
     });
     let files = directory.open().unwrap();
     assert_eq!(records(&files, 3), all[..5]);
-    files.end_all().unwrap();
+    files.seal_all().unwrap();
     let files = directory.open().unwrap();
     assert_eq!(records(&files, 3), all[..5]);
     assert!(files.append(3, &5_u64.to_be_bytes(), b"more").is_err(), "the segment is sealed");
@@ -90,7 +90,7 @@ fn torn_unsynced_records_are_dropped_and_earlier_ones_kept() {
 fn corrupt_durable_record_is_detected() {
     let directory = Directory::new();
     let files = written(&directory, 3, 5);
-    files.end(3).unwrap();
+    files.seal(3).unwrap();
     drop(files);
     let path = directory.path("3");
     let sound = fs::read(&path).unwrap();
@@ -113,7 +113,7 @@ fn corrupt_durable_record_is_detected() {
 fn missing_tail_of_a_sealed_segment_is_detected() {
     let directory = Directory::new();
     let files = written(&directory, 3, 5);
-    files.end(3).unwrap();
+    files.seal(3).unwrap();
     files.begin(4).unwrap();
     append(&files, 4, 0, b"later");
     files.sync().unwrap();
@@ -153,7 +153,7 @@ fn reused_file_exposes_no_old_records() {
 fn user_data_is_not_mistaken_for_records() {
     let directory = Directory::new();
     let files = written(&directory, 9, 5);
-    files.end(9).unwrap();
+    files.seal(9).unwrap();
     let mut copied = fs::read(directory.path("9")).unwrap();
     copied.truncate(copied.iter().rposition(|byte| *byte != 0).unwrap());
     drop(files);
@@ -179,12 +179,12 @@ fn sealing_a_short_segment_truncates_its_file() {
     for number in 3..20 {
         append(&files, 1, number, &[7; 60_000]);
     }
-    files.end(1).unwrap();
+    files.seal(1).unwrap();
     files.remove(1).unwrap();
     files.begin(2).unwrap();
     assert!(files.bytes() > 1 << 20, "the first segment's file is reused");
     append(&files, 2, 0, b"small");
-    files.end(2).unwrap();
+    files.seal(2).unwrap();
     assert!(files.bytes() < 100);
     assert_eq!(records(&directory.open().unwrap(), 2), [b"small"]);
 }

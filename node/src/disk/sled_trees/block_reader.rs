@@ -42,13 +42,13 @@ const CACHE_BYTES_PER_LEAF: usize = 64;
 const PAGES_PER_LEAF: usize = 4;
 
 /// Maximum number of chunks in a non-blocking read. Copying a larger value would itself stall the thread.
-const AT_ONCE_CHUNKS_MAX: u32 = 8;
+const INLINE_CHUNKS_MAX: u32 = 8;
 
 /// Whether a read may block on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::disk) enum Wait {
     /// Blocking is allowed.
-    AsLongAsItTakes,
+    Allowed,
     /// Only data in the OS page cache is read.
     Never,
 }
@@ -89,14 +89,14 @@ impl BlockReader {
 
     /// Like [`BlockReader::follow`], but only once a whole segment is pending. This keeps the backlog short
     /// and in the page cache during heavy writes.
-    pub fn keep_up(&self, log: &sled::Log) {
+    pub fn follow_if_behind(&self, log: &sled::Log) {
         self.follow_if(log, self.segment_bytes);
     }
 
     fn follow_if(&self, log: &sled::Log, more: u64) {
         let segments = |from| log.iter_from(from).segments;
         if self.pages.follow(&self.file, self.segment_bytes, (log.stable_offset(), more), segments) {
-            self.leaves.try_again();
+            self.leaves.retry_failed();
         }
     }
 
@@ -105,15 +105,18 @@ impl BlockReader {
         let mut last = first;
         let mut chunk = |number: u32| {
             last = number;
-            let is_long = wait == Wait::Never && number.saturating_sub(first) >= AT_ONCE_CHUNKS_MAX;
+            let is_long = wait == Wait::Never && number.saturating_sub(first) >= INLINE_CHUNKS_MAX;
             let chunk = if is_long { None } else { self.chunk(table, number, wait) };
             chunk.map(Some).ok_or_else(|| StoreError::Unreadable(String::new()))
         };
         let read = recovery::read_blocks_by(table, first, count, &mut chunk).ok();
-        if read.is_none() && wait == Wait::AsLongAsItTakes {
+        if read.is_none() && wait == Wait::Allowed {
             // The cached chunk offsets may be stale.
-            let leaves = self.leaves.get_at_once(piece_of(table, last));
-            leaves.iter().filter_map(|leaves| Leaf::of(leaves, last)).for_each(|leaf| leaf.offsets.forget());
+            let leaves = self.leaves.try_get(piece_of(table, last));
+            leaves
+                .iter()
+                .filter_map(|leaves| Leaf::of(leaves, last))
+                .for_each(|leaf| leaf.offsets.invalidate());
         }
         read
     }
@@ -122,35 +125,35 @@ impl BlockReader {
     fn chunk(&self, table: TableId, number: u32, wait: Wait) -> Option<Bytes> {
         let piece = piece_of(table, number);
         let leaves = match wait {
-            Wait::AsLongAsItTakes => self.leaves.get_or(piece, || self.learn(piece))?,
-            Wait::Never => self.leaves.get_at_once(piece)?,
+            Wait::Allowed => self.leaves.get_or(piece, || self.load_leaves(piece))?,
+            Wait::Never => self.leaves.try_get(piece)?,
         };
         let within = number % ROW_CHUNKS;
         let row = number - within;
         let leaf = Leaf::of(&leaves, row)?;
-        let place = self.pages.get(leaf.page.into())?;
-        if let Some(lies) = leaf.offsets.find(place, usize::try_from(within).ok()?) {
-            let length = usize::try_from(lies.end.saturating_sub(lies.start)).ok()?;
-            return chunk_at(&self.read(lies.start, length, wait)?.into(), 0);
+        let location = self.pages.get(leaf.page.into())?;
+        if let Some(range) = leaf.offsets.find(location, usize::try_from(within).ok()?) {
+            let length = usize::try_from(range.end.saturating_sub(range.start)).ok()?;
+            return chunk_at(&self.read(range.start, length, wait)?.into(), 0);
         }
-        let message = Bytes::from(self.read(place.at, place.length?, wait)?);
-        let lies = message::value(&message, &row.to_be_bytes())?;
-        let chunks = message.slice(lies.clone());
-        leaf.offsets.note(place, &chunks, &lies);
+        let message = Bytes::from(self.read(location.at, location.length?, wait)?);
+        let range = message::value(&message, &row.to_be_bytes())?;
+        let chunks = message.slice(range.clone());
+        leaf.offsets.record(location, &chunks, &range);
         chunk_at(&chunks, within)
     }
 
     /// Walks a piece's index to list its leaves.
-    fn learn(&self, piece: Piece) -> Option<Arc<[Leaf]>> {
+    fn load_leaves(&self, piece: Piece) -> Option<Arc<[Leaf]>> {
         let root = message::root(&self.page(NAMES)?, piece.to_string().as_bytes())?;
         let mut level = vec![(Vec::new(), root)];
         for _ in 0..LEVELS_MAX {
-            let Some(mut below) = message::below(&self.page(level.first()?.1)?) else { break };
+            let Some(mut children) = message::children(&self.page(level.first()?.1)?) else { break };
             for (_, page) in level.iter().skip(1) {
-                below.extend(message::below(&self.page(*page)?)?);
-                (below.len() <= PIECE_LEAVES_MAX).then_some(())?;
+                children.extend(message::children(&self.page(*page)?)?);
+                (children.len() <= PIECE_LEAVES_MAX).then_some(())?;
             }
-            level = below;
+            level = children;
         }
         level.into_iter().map(|(least, page)| Leaf::new(&least, page)).collect()
     }
@@ -162,23 +165,23 @@ impl BlockReader {
     }
 
     /// Removes a dropped piece from the index.
-    pub fn forget(&self, piece: Piece) {
-        self.leaves.forget(piece);
+    pub fn invalidate(&self, piece: Piece) {
+        self.leaves.invalidate(piece);
     }
 
     /// Reads the largest message of a page.
     fn page(&self, page: u64) -> Option<Vec<u8>> {
-        let place = self.pages.get(page)?;
-        let header = Header::read(&self.read(place.at, HEADER_BYTES_MAX, Wait::AsLongAsItTakes)?)?;
+        let location = self.pages.get(page)?;
+        let header = Header::read(&self.read(location.at, HEADER_BYTES_MAX, Wait::Allowed)?)?;
         // sled may have reused the location for a message of any length.
         let is_there = header.page == page && header.length <= self.segment_bytes.try_into().ok()?;
-        is_there.then(|| self.read(place.at, header.length, Wait::AsLongAsItTakes)).flatten()
+        is_there.then(|| self.read(location.at, header.length, Wait::Allowed)).flatten()
     }
 
     fn read(&self, at: u64, length: usize, wait: Wait) -> Option<Vec<u8>> {
         let mut bytes = vec![0; length];
         match wait {
-            Wait::AsLongAsItTakes => self.file.read_exact_at(&mut bytes, at).ok()?,
+            Wait::Allowed => self.file.read_exact_at(&mut bytes, at).ok()?,
             Wait::Never => {
                 let mut to = [IoSliceMut::new(&mut bytes)];
                 let read = preadv2(&self.file, &mut to, at, ReadWriteFlags::NOWAIT).ok()?;

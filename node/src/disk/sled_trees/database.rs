@@ -11,10 +11,10 @@ mod io_threads;
 
 pub(in crate::disk) use cleaning::Cleaning;
 
-use super::errors::{failed, guarded, of_reading, of_sled};
+use super::errors::{failed, guarded, read_error, sled_error};
 use super::pieces::Piece;
 use super::snapshots;
-use crate::disk::durable::forget_unwritten;
+use crate::disk::durable::drop_page_cache;
 use crate::disk::retry::backoff;
 use crate::disk::space::try_to_write;
 use anser_storage::store::{StoreError, TreeName};
@@ -30,8 +30,8 @@ use std::time::{Duration, Instant};
 const NAME_BYTES: usize = 24;
 
 /// The timeout and polling interval for the lock on sled's file.
-const LOCKED_MAX: Duration = Duration::from_secs(10);
-const LOCK_LOOKS_EVERY: Duration = Duration::from_millis(1);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Minimum number of syncs per segment; see [`Database::sync_if_due`]. One write can fill half a segment,
 /// with a rewritten leaf and a relocated one.
@@ -61,15 +61,15 @@ pub(in crate::disk) struct Database {
     /// The end of sled's log at the last sync.
     synced: AtomicI64,
     /// Whether anything was written since the last sync.
-    is_behind: AtomicBool,
+    is_dirty: AtomicBool,
     broken: AtomicBool,
     #[cfg(test)]
-    pub watched: Mutex<Option<Watch>>,
+    pub sync_hook: Mutex<Option<SyncHook>>,
 }
 
 /// A test hook, called with `false` after each flush and with `true` after the following `fdatasync`.
 #[cfg(test)]
-pub(in crate::disk) type Watch = Box<dyn FnMut(bool) + Send>;
+pub(in crate::disk) type SyncHook = Box<dyn FnMut(bool) + Send>;
 
 impl std::fmt::Debug for Database {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -79,13 +79,13 @@ impl std::fmt::Debug for Database {
 
 /// Runs a write, tolerating corruption elsewhere in the file. sled relocates leaves during writes, and
 /// reports an unreadable one to the writer even though the write succeeded. It skips that leaf from then on.
-fn write_past_damage<T>(mut write: impl FnMut() -> sled::Result<T>) -> Result<T, StoreError> {
+fn write_despite_corruption<T>(mut write: impl FnMut() -> sled::Result<T>) -> Result<T, StoreError> {
     let mut pauses = backoff();
     for _ in 0..DAMAGED_LEAVES_MAX {
-        match write().map_err(|error| of_reading("a leaf being relocated", error)) {
-            Err(StoreError::Damaged(what)) => tracing::warn!("during a write: {what}"),
-            Err(StoreError::Unreadable(what)) => {
-                tracing::warn!("during a write: {what}");
+        match write().map_err(|error| read_error("a leaf being relocated", error)) {
+            Err(StoreError::Damaged(reason)) => tracing::warn!("during a write: {reason}"),
+            Err(StoreError::Unreadable(reason)) => {
+                tracing::warn!("during a write: {reason}");
                 pauses.next().into_iter().for_each(std::thread::sleep);
             }
             done => return done,
@@ -100,7 +100,7 @@ fn write_past_damage<T>(mut write: impl FnMut() -> sled::Result<T>) -> Result<T,
 ///
 /// After this process closes a database, a sled thread or a forked child may briefly still hold the lock. The
 /// directory lock excludes other Anser processes, and sled reports any other holder.
-fn settle(dir: &Path) -> std::io::Result<()> {
+fn prepare_file(dir: &Path) -> std::io::Result<()> {
     // Open for writing: network file systems require that for an exclusive lock.
     let file = match File::options().read(true).write(true).open(dir.join("db")) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -110,11 +110,11 @@ fn settle(dir: &Path) -> std::io::Result<()> {
     while let Err(error) = file.try_lock() {
         match error {
             TryLockError::Error(error) => return Err(error),
-            TryLockError::WouldBlock if begun.elapsed() >= LOCKED_MAX => return Ok(()),
-            TryLockError::WouldBlock => std::thread::park_timeout(LOCK_LOOKS_EVERY),
+            TryLockError::WouldBlock if begun.elapsed() >= LOCK_TIMEOUT => return Ok(()),
+            TryLockError::WouldBlock => std::thread::park_timeout(LOCK_POLL_INTERVAL),
         }
     }
-    file.sync_all().inspect_err(|_| forget_unwritten(&file))?;
+    file.sync_all().inspect_err(|_| drop_page_cache(&file))?;
     // Unlock explicitly, since a forked child may share the descriptor by now.
     file.unlock()
 }
@@ -122,7 +122,7 @@ fn settle(dir: &Path) -> std::io::Result<()> {
 impl Database {
     pub fn open(dir: &Path, segment_bytes: usize, cache_bytes: u64) -> Result<Database, StoreError> {
         snapshots::remove_unfinished(dir).map_err(failed)?;
-        settle(dir).map_err(failed)?;
+        prepare_file(dir).map_err(failed)?;
         let config = sled::Config::new()
             .path(dir)
             .mode(sled::Mode::HighThroughput)
@@ -133,15 +133,15 @@ impl Database {
             .flush_every_ms(None);
         let db = config.open().map_err(|error| {
             // sled also writes while opening, and an unwritable disk does not imply corruption.
-            if try_to_write(dir).is_ok() { of_reading("the database file", error) } else { of_sled(error) }
+            if try_to_write(dir).is_ok() { read_error("the database file", error) } else { sled_error(error) }
         })?;
-        io_threads::park_needless(&db);
+        io_threads::park_surplus(&db);
         // sled writes `conf` once, and cannot open without it.
         File::open(dir.join("conf")).and_then(|conf| conf.sync_all()).map_err(failed)?;
         let file = File::options().read(true).write(true).open(dir.join("db")).map_err(failed)?;
         let pieces = db.tree_names().into_iter().filter_map(|name| Piece::parse(&name));
         let open: Result<_, StoreError> =
-            pieces.map(|piece| Ok((piece, db.open_tree(piece.to_string()).map_err(of_sled)?))).collect();
+            pieces.map(|piece| Ok((piece, db.open_tree(piece.to_string()).map_err(sled_error)?))).collect();
         let open = RwLock::new(open?);
         let database = Database {
             db,
@@ -152,10 +152,10 @@ impl Database {
             dropped: Mutex::default(),
             writing: RwLock::new(()),
             synced: AtomicI64::new(0),
-            is_behind: AtomicBool::new(true),
+            is_dirty: AtomicBool::new(true),
             broken: AtomicBool::new(false),
             #[cfg(test)]
-            watched: Mutex::default(),
+            sync_hook: Mutex::default(),
         };
         database.check_blobs()?;
         Ok(database)
@@ -185,7 +185,7 @@ impl Database {
     }
 
     /// Whether the number of trees is near the point at which the page of tree names would go to `blobs/`.
-    pub fn is_crowded(&self) -> bool {
+    pub fn is_near_table_limit(&self) -> bool {
         let trees = self.open.read().unwrap_or_else(PoisonError::into_inner).len();
         trees.saturating_mul(NAME_BYTES) >= self.segment_bytes / 4 / 4 * 3
     }
@@ -195,7 +195,7 @@ impl Database {
         if let Some(tree) = self.existing(piece) {
             return Ok(tree);
         }
-        let tree = self.write(|| write_past_damage(|| self.db.open_tree(piece.to_string())))?;
+        let tree = self.write(|| write_despite_corruption(|| self.db.open_tree(piece.to_string())))?;
         self.open.write().unwrap_or_else(PoisonError::into_inner).insert(piece, tree.clone());
         Ok(tree)
     }
@@ -217,12 +217,12 @@ impl Database {
         let handle = self.open.write().unwrap_or_else(PoisonError::into_inner).remove(&piece);
         // sled reads every leaf to free it, and stops at a corrupt one, leaking the rest. If that is the
         // first leaf, the tree reappears at the next start and is dropped again. Its number is never reused.
-        let drop_tree = || self.db.drop_tree(piece.to_string()).map_err(|error| of_reading(piece, error));
+        let drop_tree = || self.db.drop_tree(piece.to_string()).map_err(|error| read_error(piece, error));
         let dropped = self.write(|| guarded(drop_tree));
         self.dropped.lock().unwrap_or_else(PoisonError::into_inner).extend(handle);
         match dropped {
-            Err(StoreError::Damaged(what) | StoreError::Unreadable(what)) => {
-                tracing::warn!("{piece} was dropped, but some of its space was not freed: {what}");
+            Err(StoreError::Damaged(reason) | StoreError::Unreadable(reason)) => {
+                tracing::warn!("{piece} was dropped, but some of its space was not freed: {reason}");
                 Ok(())
             }
             done => done.map(drop),
@@ -230,12 +230,12 @@ impl Database {
     }
 
     /// Disables all further writes, including the final sync.
-    pub fn give_up(&self) {
+    pub fn disable_writes(&self) {
         self.broken.store(true, Ordering::Release);
-        forget_unwritten(&self.file);
+        drop_page_cache(&self.file);
     }
 
-    pub fn not_broken(&self) -> Result<(), StoreError> {
+    pub fn check_writable(&self) -> Result<(), StoreError> {
         if self.broken.load(Ordering::Acquire) {
             return Err(StoreError::Failed("an earlier write to the database failed".into()));
         }
@@ -248,19 +248,19 @@ impl Database {
     }
 
     fn insert(&self, tree: &sled::Tree, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        self.write(|| write_past_damage(|| tree.insert(key, value)).map(drop))
+        self.write(|| write_despite_corruption(|| tree.insert(key, value)).map(drop))
     }
 
     pub fn remove(&self, piece: Piece, key: &[u8]) -> Result<(), StoreError> {
         let Some(tree) = self.existing(piece) else { return Ok(()) };
-        self.write(|| write_past_damage(|| tree.remove(key)).map(drop))
+        self.write(|| write_despite_corruption(|| tree.remove(key)).map(drop))
     }
 
     /// Runs `write` while no sync is in progress.
     fn write<T>(&self, write: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
-        self.keep_up()?;
+        self.sync_if_due()?;
         let _shared = self.writing.read().unwrap_or_else(PoisonError::into_inner);
-        self.is_behind.store(true, Ordering::Release);
+        self.is_dirty.store(true, Ordering::Release);
         write()
     }
 
@@ -270,8 +270,8 @@ impl Database {
     /// failure ignores gaps before the recorded position. It also reuses a segment two segments after
     /// relocating its contents. Both are safe only if every segment contains a sync, with no concurrent
     /// writes.
-    fn keep_up(&self) -> Result<(), StoreError> {
-        self.not_broken()?;
+    fn sync_if_due(&self) -> Result<(), StoreError> {
+        self.check_writable()?;
         let segment_bytes = i64::try_from(self.segment_bytes).unwrap_or(i64::MAX);
         let end = {
             let _shared = self.writing.read().unwrap_or_else(PoisonError::into_inner);
@@ -292,27 +292,27 @@ impl Database {
     /// it.
     fn end(&self) -> Result<i64, StoreError> {
         let reserved = self.log().reserve(sled::LogKind::Free, SOME_PAGE, &(), &sled::pin());
-        reserved.and_then(|reserved| reserved.abort()).map(|(end, _)| end).map_err(of_sled)
+        reserved.and_then(|reserved| reserved.abort()).map(|(end, _)| end).map_err(sled_error)
     }
 
     /// Syncs if anything was written since the last sync.
-    pub fn catch_up(&self) -> Result<(), StoreError> {
-        if self.is_behind.load(Ordering::Acquire) { self.sync() } else { self.not_broken() }
+    pub fn sync_if_dirty(&self) -> Result<(), StoreError> {
+        if self.is_dirty.load(Ordering::Acquire) { self.sync() } else { self.check_writable() }
     }
 
     /// Makes all earlier writes durable.
     pub fn sync(&self) -> Result<(), StoreError> {
         let _alone = self.writing.write().unwrap_or_else(PoisonError::into_inner);
-        self.not_broken()?;
-        let flushed = self.db.flush().map_err(of_sled);
-        self.tell_watcher(false);
+        self.check_writable()?;
+        let flushed = self.db.flush().map_err(sled_error);
+        self.call_hook(false);
         let synced = flushed.and_then(|_| self.file.sync_data().map_err(failed));
         if synced.is_err() {
-            self.give_up();
+            self.disable_writes();
         }
         self.synced.store(self.log().stable_offset(), Ordering::Release);
-        self.is_behind.store(false, Ordering::Release);
-        self.tell_watcher(true);
+        self.is_dirty.store(false, Ordering::Release);
+        self.call_hook(true);
         let dropped = std::mem::take(&mut *self.dropped.lock().unwrap_or_else(PoisonError::into_inner));
         drop(dropped);
         synced
@@ -320,16 +320,16 @@ impl Database {
 
     /// Blocks writes and syncs while the guard is held.
     #[cfg(test)]
-    pub fn still(&self) -> impl Sized {
+    pub fn freeze(&self) -> impl Sized {
         self.writing.write().unwrap()
     }
 
     #[cfg(not(test))]
-    fn tell_watcher(&self, _is_durable: bool) {}
+    fn call_hook(&self, _is_durable: bool) {}
 
     #[cfg(test)]
-    fn tell_watcher(&self, is_durable: bool) {
-        if let Some(watch) = &mut *self.watched.lock().unwrap() {
+    fn call_hook(&self, is_durable: bool) {
+        if let Some(watch) = &mut *self.sync_hook.lock().unwrap() {
             watch(is_durable);
         }
     }

@@ -9,7 +9,7 @@ pub(super) fn failed(error: impl std::fmt::Display) -> StoreError {
     StoreError::Failed(error.to_string())
 }
 
-pub(super) fn of_sled(error: sled::Error) -> StoreError {
+pub(super) fn sled_error(error: sled::Error) -> StoreError {
     match error {
         sled::Error::Corruption { at: Some(place), .. } => {
             StoreError::Damaged(format!("the database file is corrupt at byte {}", place.lid()))
@@ -24,18 +24,18 @@ pub(super) fn of_sled(error: sled::Error) -> StoreError {
     }
 }
 
-/// Classifies an error from reading `what`. A checksum mismatch or truncated file is corruption. `EIO` may be
-/// a lost sector or transient. Other OS errors say nothing about the stored data, and neither does sled's
+/// Classifies an error from reading `subject`. A checksum mismatch or truncated file is corruption. `EIO` may
+/// be a lost sector or transient. Other OS errors say nothing about the stored data, and neither does sled's
 /// repetition of a failed write, which has lost its error code.
-pub(super) fn of_reading(what: impl std::fmt::Display, error: sled::Error) -> StoreError {
-    let told = format!("cannot read {what}: {error}");
+pub(super) fn read_error(subject: impl std::fmt::Display, error: sled::Error) -> StoreError {
+    let message = format!("cannot read {subject}: {error}");
     match &error {
-        sled::Error::Corruption { .. } => StoreError::Damaged(told),
-        sled::Error::Io(io) if io.kind() == ErrorKind::UnexpectedEof => StoreError::Damaged(told),
+        sled::Error::Corruption { .. } => StoreError::Damaged(message),
+        sled::Error::Io(io) if io.kind() == ErrorKind::UnexpectedEof => StoreError::Damaged(message),
         sled::Error::Io(io) if io.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
-            StoreError::Unreadable(told)
+            StoreError::Unreadable(message)
         }
-        _ => of_sled(error),
+        _ => sled_error(error),
     }
 }
 
@@ -43,10 +43,14 @@ pub(super) fn of_reading(what: impl std::fmt::Display, error: sled::Error) -> St
 /// them.
 pub(in crate::disk) fn guarded<T>(open: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(open)).unwrap_or_else(|panic| {
-        let words = panic.downcast_ref::<String>().map(String::as_str).unwrap_or_default();
+        let text = panic.downcast_ref::<String>().map(String::as_str).unwrap_or_default();
         let refused = format!("code: {},", Errno::IO.raw_os_error());
-        let what = "cannot read the database files".to_owned();
-        Err(if words.contains(&refused) { StoreError::Unreadable(what) } else { StoreError::Damaged(what) })
+        let subject = "cannot read the database files".to_owned();
+        Err(if text.contains(&refused) {
+            StoreError::Unreadable(subject)
+        } else {
+            StoreError::Damaged(subject)
+        })
     })
 }
 
@@ -61,10 +65,10 @@ mod tests {
         let io = |errno: Errno| sled::Error::Io(errno.into());
         let table = TreeName::Table(TableId(1));
         let cut_off = sled::Error::Io(ErrorKind::UnexpectedEof.into());
-        assert!(matches!(of_reading(table, cut_off), StoreError::Damaged(_)));
-        assert!(matches!(of_reading(table, io(Errno::IO)), StoreError::Unreadable(_)));
-        assert!(matches!(of_reading(table, io(Errno::NOSPC)), StoreError::Failed(_)));
+        assert!(matches!(read_error(table, cut_off), StoreError::Damaged(_)));
+        assert!(matches!(read_error(table, io(Errno::IO)), StoreError::Unreadable(_)));
+        assert!(matches!(read_error(table, io(Errno::NOSPC)), StoreError::Failed(_)));
         // sled clones the error of a failed write for later callers.
-        assert!(matches!(of_reading(table, io(Errno::IO).clone()), StoreError::Failed(_)));
+        assert!(matches!(read_error(table, io(Errno::IO).clone()), StoreError::Failed(_)));
     }
 }

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 /// The time limit of [`collect_all`], since a reader may pin the garbage throughout. Freeing is slow: sled
 /// checks each leaf for a double free.
-const WITHIN: Duration = Duration::from_secs(1);
+const COLLECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// While the guard is held, this thread's sled calls free no garbage (except once in 128 times), and no
 /// thread frees garbage created meanwhile.
-pub(in crate::disk) fn put_off() -> impl Sized {
+pub(in crate::disk) fn postpone() -> impl Sized {
     sled::pin()
 }
 
@@ -30,7 +30,7 @@ pub(super) fn collect_all() {
     let last = gone.clone();
     sled::pin().defer(move || last.store(true, Ordering::Release));
     let begun = Instant::now();
-    while !gone.load(Ordering::Acquire) && begun.elapsed() < WITHIN {
+    while !gone.load(Ordering::Acquire) && begun.elapsed() < COLLECT_TIMEOUT {
         collect();
         std::thread::yield_now();
     }

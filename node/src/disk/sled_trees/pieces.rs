@@ -11,9 +11,9 @@ use std::fmt;
 /// change.
 const CHUNKS: u32 = 4096;
 /// The number of small pieces at the start of an SSTable.
-const SMALL: u32 = 32;
+const SMALL_PIECES: u32 = 32;
 /// Later pieces are this many times larger.
-const TIMES: u32 = 8;
+const LARGE_FACTOR: u32 = 8;
 
 /// One sled tree. Trees other than SSTables consist of a single piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -29,7 +29,11 @@ impl Piece {
         let number = match (tree, key.first_chunk()) {
             (TreeName::Table(_), Some(chunk)) => {
                 let place = u32::from_be_bytes(*chunk) / CHUNKS;
-                if place < SMALL { place } else { SMALL + (place - SMALL) / TIMES }
+                if place < SMALL_PIECES {
+                    place
+                } else {
+                    SMALL_PIECES + (place - SMALL_PIECES) / LARGE_FACTOR
+                }
             }
             _ => 0,
         };

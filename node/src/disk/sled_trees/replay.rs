@@ -7,7 +7,7 @@
 //! Deliberately absent: verification. sled checks integrity, and the witness checks completeness.
 
 use super::snapshots;
-use crate::disk::retry::retry_refused;
+use crate::disk::retry::retry_transient;
 use anser_storage::store::StoreError;
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -32,7 +32,7 @@ pub(super) fn read(dir: &Path, segment_bytes: usize) -> Result<(), StoreError> {
     let since = snapshots::newest(dir).map_err(|error| refused(dir, &error))?;
     if let Some((_, name)) = &since {
         let snapshot = dir.join(name);
-        retry_refused(|| std::fs::read(&snapshot).map_err(|error| refused(&snapshot, &error)))?;
+        retry_transient(|| std::fs::read(&snapshot).map_err(|error| refused(&snapshot, &error)))?;
     }
     let segment = i64::try_from(segment_bytes).unwrap_or(i64::MAX);
     let since = since.map_or(0, |(place, _)| place / segment * segment);
@@ -44,12 +44,13 @@ pub(super) fn read(dir: &Path, segment_bytes: usize) -> Result<(), StoreError> {
         let to = buffer.get_mut(..bytes.min(left)).unwrap_or_default();
         let refused =
             |error| StoreError::Unreadable(format!("cannot read {} at byte {at}: {error}", path.display()));
-        retry_refused(|| file.read_exact_at(to, at).map_err(refused))?;
+        retry_transient(|| file.read_exact_at(to, at).map_err(refused))?;
         Ok(to.first_chunk().copied())
     };
     for start in (0..length).step_by(segment_bytes) {
-        let is_newer =
-            |header: [u8; HEADER_BYTES]| place_of(&header) >= since && place_of(&header) % segment == 0;
+        let is_newer = |header: [u8; HEADER_BYTES]| {
+            log_position(&header) >= since && log_position(&header) % segment == 0
+        };
         if read_at(start, HEADER_BYTES)?.is_some_and(is_newer) {
             let chunks = (start..length).step_by(chunk_bytes).take(segment_bytes / chunk_bytes);
             chunks.into_iter().try_for_each(|at| read_at(at, chunk_bytes).map(drop))?;
@@ -59,7 +60,7 @@ pub(super) fn read(dir: &Path, segment_bytes: usize) -> Result<(), StoreError> {
 }
 
 /// A segment's log position. For a vacant segment the result is not a multiple of the segment size.
-fn place_of(header: &[u8; HEADER_BYTES]) -> i64 {
+fn log_position(header: &[u8; HEADER_BYTES]) -> i64 {
     let [.., a, b, c, d, e, f, g, h] = *header;
     i64::from_le_bytes([a, b, c, d, e, f, g, h]) ^ i64::MAX
 }
@@ -82,7 +83,8 @@ mod tests {
             let since = snapshots::newest(directory.path()).unwrap().map_or(0, |(place, _)| place);
             let since = since / SEGMENT_BYTES as i64 * SEGMENT_BYTES as i64;
             let file = std::fs::read(directory.path().join("db")).unwrap();
-            let places = file.chunks(SEGMENT_BYTES).map(|segment| place_of(segment.first_chunk().unwrap()));
+            let places =
+                file.chunks(SEGMENT_BYTES).map(|segment| log_position(segment.first_chunk().unwrap()));
             places.filter(|place| *place >= since && place % SEGMENT_BYTES as i64 == 0).count()
         };
         let write = |db: &sled::Db, values: u32| {

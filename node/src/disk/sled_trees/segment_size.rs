@@ -6,22 +6,24 @@ use std::path::Path;
 /// The target number of segments per disk. Small disks need small segments, because sled frees a segment only
 /// when it is unused and cleans it only when half empty. Large disks need large ones, because all tree names
 /// must fit into a quarter segment.
-const SEGMENTS_OF_DISK: u64 = 1 << 15;
+const SEGMENTS_PER_DISK: u64 = 1 << 15;
 /// A leaf of the manifest must fit into a quarter segment.
 const SEGMENT_BYTES_MIN: u64 = 2 << 20;
 /// sled's maximum.
 const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 /// The prefix of the line in sled's `conf` file that records the size.
-const SEGMENT_NOTED: &str = "segment_size: ";
+const CONF_PREFIX: &str = "segment_size: ";
 
 /// The segment size of the database in `dir`, or a size that suits the disk if it is new.
 pub(super) fn segment_bytes(dir: &Path) -> std::io::Result<usize> {
-    let noted = std::fs::read(dir.join("conf")).unwrap_or_default();
-    let noted = String::from_utf8_lossy(&noted);
-    let noted = noted.lines().find_map(|line| line.strip_prefix(SEGMENT_NOTED)?.parse().ok());
+    let recorded = std::fs::read(dir.join("conf")).unwrap_or_default();
+    let recorded = String::from_utf8_lossy(&recorded);
+    let recorded = recorded.lines().find_map(|line| line.strip_prefix(CONF_PREFIX)?.parse().ok());
     // sled verifies the file itself.
-    if let Some(noted) = noted.filter(|noted: &u64| noted.is_power_of_two() && *noted <= SEGMENT_BYTES_MAX) {
-        return usize::try_from(noted).map_err(std::io::Error::other);
+    if let Some(recorded) =
+        recorded.filter(|recorded: &u64| recorded.is_power_of_two() && *recorded <= SEGMENT_BYTES_MAX)
+    {
+        return usize::try_from(recorded).map_err(std::io::Error::other);
     }
     std::fs::create_dir_all(dir)?;
     usize::try_from(segment_bytes_for(total_bytes(dir)?)).map_err(std::io::Error::other)
@@ -29,7 +31,7 @@ pub(super) fn segment_bytes(dir: &Path) -> std::io::Result<usize> {
 
 /// The segment size for a disk of `total_bytes`.
 fn segment_bytes_for(total_bytes: u64) -> u64 {
-    (total_bytes / SEGMENTS_OF_DISK).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX).next_power_of_two()
+    (total_bytes / SEGMENTS_PER_DISK).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX).next_power_of_two()
 }
 
 #[cfg(test)]

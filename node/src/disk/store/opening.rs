@@ -35,19 +35,19 @@ impl Store {
             trees.sync()?;
             directory.finish_creation()?;
         }
-        let mut told = Instant::now();
+        let mut last_logged = Instant::now();
         let opened = recovery::open_telling(&trees, &mut |read, of| {
-            if told.elapsed() >= PROGRESS_EVERY {
-                told = Instant::now();
+            if last_logged.elapsed() >= PROGRESS_EVERY {
+                last_logged = Instant::now();
                 tracing::info!("replaying the commit log: {read} of {of} segments");
             }
         })?;
         let witness = Witness::open(&directory.dir, directory.created)?;
-        let reached = witness.reached();
-        if !opened.has_reached(reached.changes, reached.segment, reached.pieces) {
+        let positions = witness.positions();
+        if !opened.has_reached(positions.changes, positions.segment, positions.pieces) {
             return Err(StoreError::Damaged("the newest synced writes are missing".into()));
         }
-        for (slot, saves) in reached.slots() {
+        for (slot, saves) in positions.slots() {
             if slot.generation(&trees)? < saves {
                 return Err(StoreError::Damaged(format!("slot {} was rolled back", slot.name)));
             }
@@ -74,11 +74,11 @@ impl Store {
             identity: Mutex::new(directory.identity),
         };
         store.port.set_block_reader(Some(store.trees.sled.block_reader().clone()));
-        store.trees.segments.end_all()?;
+        store.trees.segments.seal_all()?;
         store.prepare_segment()?;
-        store.drop_needless(|_| ())?;
+        store.update_and_drop_segments(|_| ())?;
         store.trees.sled.check_blobs()?;
-        store.measure();
+        store.publish_size();
         Ok(store)
     }
 }

@@ -28,7 +28,7 @@ impl Store {
     }
 
     /// Changes the manifest, then drops the segments that are no longer needed.
-    pub fn drop_needless(&self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
+    pub fn update_and_drop_segments(&self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
         let mut needless = Vec::new();
         self.change_manifest(|manifest| {
             change(manifest);
@@ -73,9 +73,10 @@ impl Store {
         Ok(())
     }
 
-    /// Whether new segments are files. Not while 0.1.0 may still open the directory: it reads the log from sled only.
+    /// Whether new segments are files. Not while 0.1.0 may still open the directory: it reads the log from
+    /// sled only.
     fn logs_in_files(&self) -> bool {
-        self.config.commit_log == CommitLog::Files && lock(&self.identity).left_to >= Version::TWO
+        self.config.commit_log == CommitLog::Files && lock(&self.identity).required_version >= Version::TWO
     }
 
     /// Whether `segment` is in sled although new segments are now files.
@@ -85,7 +86,7 @@ impl Store {
 
     /// Closes a segment for writes. It is dropped once SSTables hold all its records.
     pub fn seal_segment(&self, segment: u64) -> Result<(), StoreError> {
-        self.trees.segments.end(segment)?;
+        self.trees.segments.seal(segment)?;
         self.segments().entry(segment).sealed = true;
         Ok(())
     }

@@ -6,8 +6,8 @@ use crate::disk::space::Space;
 use anser_storage::store::{Part, StoreError};
 use std::sync::atomic::Ordering;
 
-/// Cleaning starts when free space falls below this multiple of `merge_free_bytes_min`.
-const SHORT_TIMES: u64 = 3;
+/// Cleaning starts when free space falls below this multiple of `compaction_free_bytes_min`.
+const LOW_SPACE_FACTOR: u64 = 3;
 /// Cleaning needs free disk space for this many sled segments, or vacant space within the file.
 const CLEANING_SEGMENTS: u64 = 8;
 /// Free bytes that sealing a log segment and changing the manifest may need.
@@ -15,12 +15,12 @@ const RECLAIM_FREE_BYTES_MIN: u64 = 2 << 20;
 
 impl Store {
     /// Whether compaction can continue, in free disk space or in vacant parts of the SSTable database.
-    pub fn has_room_to_merge(&self) -> bool {
-        self.has_free(self.config.merge_free_bytes_min) || self.trees.sled.vacant_bytes() > 0
+    pub fn has_space_to_compact(&self) -> bool {
+        self.has_free(self.config.compaction_free_bytes_min) || self.trees.sled.vacant_bytes() > 0
     }
 
     /// Whether log segments can be sealed and dropped without running out of disk space.
-    pub fn has_room_to_reclaim(&self) -> bool {
+    pub fn has_space_to_reclaim(&self) -> bool {
         self.has_free(RECLAIM_FREE_BYTES_MIN)
     }
 
@@ -31,26 +31,28 @@ impl Store {
 
     /// Runs one cleaning step on the SSTable database if disk space is low. Returns whether to continue.
     pub fn clean(&self, cleaning: &mut Cleaning) -> Result<bool, StoreError> {
-        let is_short = !self.has_free(self.config.merge_free_bytes_min.saturating_mul(SHORT_TIMES));
+        let is_short = !self.has_free(self.config.compaction_free_bytes_min.saturating_mul(LOW_SPACE_FACTOR));
         // Cleaning writes before it frees anything.
         let has_some =
             self.has_free(self.trees.sled.segments(CLEANING_SEGMENTS)) || self.trees.sled.vacant_bytes() > 0;
         if !is_short || !has_some {
             return Ok(false);
         }
-        let goes_on = self.trees.sled.clean(cleaning)?;
-        self.measure();
-        Ok(goes_on)
+        let continues = self.trees.sled.clean(cleaning)?;
+        self.publish_size();
+        Ok(continues)
     }
 
     /// Publishes the store's size to the gauges and handles. The shards report the number of SSTables.
-    pub fn measure(&self) {
+    pub fn publish_size(&self) {
         let [log, tables] = [Part::Log, Part::Tables].map(|part| self.trees.bytes_on_disk(part));
         metrics::gauge!("anser_disk_bytes").set((log + tables) as f64);
         // Vacant space in the log database is unavailable to SSTables, so it is not counted.
         let vacant = self.trees.sled.vacant_bytes();
         metrics::gauge!("anser_disk_vacant_bytes").set(vacant as f64);
         self.port.vacant_bytes.store(vacant, Ordering::Relaxed);
-        self.port.is_crowded.store(self.trees.sled.database(Part::Tables).is_crowded(), Ordering::Relaxed);
+        self.port
+            .is_near_table_limit
+            .store(self.trees.sled.database(Part::Tables).is_near_table_limit(), Ordering::Relaxed);
     }
 }

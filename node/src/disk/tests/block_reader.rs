@@ -72,7 +72,7 @@ fn finds_all_blocks_after_restarts_and_relocation() {
     for round in 1..6 {
         let all = blocks(&shard.disk.node);
         assert!(all.len() > 500, "{} blocks", all.len());
-        assert_eq!(found(&shard.disk.node, &all, Wait::AsLongAsItTakes), all.len(), "in round {round}");
+        assert_eq!(found(&shard.disk.node, &all, Wait::Allowed), all.len(), "in round {round}");
         assert_eq!(found(&shard.disk.node, &all, Wait::Never), all.len(), "the blocks are in the page cache");
         if round % 2 == 0 {
             shard.disk.node.close();
@@ -94,7 +94,7 @@ fn stale_reader_returns_correct_blocks_or_falls_back() {
         shard.settle();
     });
     for (table, number, expected) in blocks(&shard.disk.node) {
-        if let Some(read) = before.blocks(table, number, 1, Wait::AsLongAsItTakes) {
+        if let Some(read) = before.blocks(table, number, 1, Wait::Allowed) {
             assert_eq!(read.first(), expected.as_ref(), "{table:?}, block {number}");
         }
     }
@@ -116,7 +116,7 @@ fn corrupt_chunk_falls_back_to_sled_which_reports_it() {
     let block_reader = node.trees().sled.block_reader();
     let mut lost = 0;
     for (table, number, expected) in &all {
-        let read = block_reader.blocks(*table, *number, 1, Wait::AsLongAsItTakes);
+        let read = block_reader.blocks(*table, *number, 1, Wait::Allowed);
         assert!(read.is_none() || read.as_ref().map(|read| &read[0]) == expected.as_ref());
         lost += usize::from(read.is_none());
         assert!(read.is_some() || node.fetch(*table, *number).is_none());
@@ -130,7 +130,7 @@ fn dropped_table_is_forgotten_and_reported_gone() {
     let (_guard, _, shard) = filled();
     let node = &shard.disk.node;
     let all = blocks(node);
-    assert_eq!(found(node, &all, Wait::AsLongAsItTakes), all.len());
+    assert_eq!(found(node, &all, Wait::Allowed), all.len());
     let (table, number, _) = all[0].clone();
     assert!(node.fetch(table, number).is_some());
     node.opened.disk.store.as_ref().unwrap().drop_tables(&[table]).unwrap();
@@ -143,7 +143,7 @@ fn non_blocking_read_skips_uncached_blocks() {
     let (_guard, dir, shard) = filled();
     let node = &shard.disk.node;
     let all = blocks(node);
-    assert_eq!(found(node, &all, Wait::AsLongAsItTakes), all.len());
+    assert_eq!(found(node, &all, Wait::Allowed), all.len());
     let file = File::open(dir.join("store/tables/db")).unwrap();
     file.sync_all().unwrap();
     fadvise(&file, 0, None, Advice::DontNeed).unwrap();
@@ -164,12 +164,12 @@ fn leaf_cache_is_bounded() {
     let few = BlockReader::open(&dir.join("store/tables"), segment_bytes(node), 64 * 64).unwrap();
     few.follow(node.trees().sled.databases()[1].log());
     let read = all.iter().filter_map(|(table, number, expected)| {
-        let read = few.blocks(*table, *number, 1, Wait::AsLongAsItTakes)?;
+        let read = few.blocks(*table, *number, 1, Wait::Allowed)?;
         assert_eq!(read.first(), expected.as_ref());
         Some(())
     });
     let (read, known) = (read.count(), few.known());
     assert!(read > 0 && read < all.len(), "{read} of {}", all.len());
-    assert!(few.blocks(all[0].0, all[0].1, 1, Wait::AsLongAsItTakes).is_some());
+    assert!(few.blocks(all[0].0, all[0].1, 1, Wait::Allowed).is_some());
     assert_eq!(few.known(), known, "no piece is evicted for another");
 }

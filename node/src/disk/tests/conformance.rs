@@ -9,10 +9,10 @@ use anser_storage::conformance::shard::{Refused, Shard};
 use anser_storage::conformance::{disk, model, trees};
 use proptest::prelude::*;
 
-const LIFE: u32 = 1;
+const GENERATION: u32 = 1;
 const CACHE_BYTES: u64 = 4 << 20;
 /// The timeout for an inspected store.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Adapts an open directory to the conformance suite.
 pub struct OnDisk {
@@ -39,7 +39,7 @@ impl OnDisk {
 
 impl Port for OnDisk {
     fn ask(&mut self, asker: Asker, request: DiskRequest) {
-        self.node.handle.submit(asker, LIFE, vec![request]);
+        self.node.handle.submit(asker, GENERATION, vec![request]);
     }
 
     fn answer(&mut self, asker: Asker) -> Feedback {
@@ -78,12 +78,12 @@ fn directory_passes_the_disk_conformance_suite() {
 }
 
 /// The corruption that an inspection reports.
-pub fn told(dir: &Path) -> Vec<String> {
+pub fn reported_damage(dir: &Path) -> Vec<String> {
     use anser_storage::store::check::Finding;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let mut damages = Vec::new();
-    let options = InspectOptions { scratch: None, patience: Some(PATIENCE) };
-    let inspected = runtime.block_on(inspect(dir, &options, |told| match told {
+    let options = InspectOptions { scratch: None, patience: Some(TIMEOUT) };
+    let inspected = runtime.block_on(inspect(dir, &options, |event| match event {
         Told::Damage(damage) => damages.push(format!("{}: {}", damage.place, damage.what)),
         Told::Store(Finding::Damage { place, what }) => damages.push(format!("{place}: {what}")),
         Told::Store(_) | Told::Whose(_) | Told::OnDisk(_) => {}
@@ -106,7 +106,7 @@ proptest! {
         disk::leave_to(&mut opened, version);
         let OnDisk { node, dir, .. } = model::check(opened, steps);
         node.close();
-        prop_assert_eq!(told(&dir), Vec::<String>::new());
+        prop_assert_eq!(reported_damage(&dir), Vec::<String>::new());
     }
 }
 

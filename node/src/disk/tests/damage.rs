@@ -5,7 +5,7 @@
 //! either time; a rollback of the whole store; a rollback of single pages, because it skips the rest of the
 //! affected segment; or not at all, if the bytes were unused.
 
-use super::conformance::{open_shard, told};
+use super::conformance::{open_shard, reported_damage};
 use super::{NODE, SlotName, TableId, WAIT, config, config_for, copy, open_with};
 use crate::disk::sled_trees::{DATABASES, SledTrees};
 use crate::disk::store_trees::{SEGMENTS, StoreTrees};
@@ -77,36 +77,38 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
         let bytes = std::fs::metadata(db(&dir, database)).unwrap().len();
         assert!(bytes > 8 << 20, "sled has one segment only, of {bytes} bytes, in {database}");
     }
-    assert_eq!(told(&dir), Vec::<String>::new());
+    assert_eq!(reported_damage(&dir), Vec::<String>::new());
     Original { _guard: temporary, dir, states, slots }
 });
 
 #[derive(Clone, Copy, Debug)]
-enum Harm {
+enum Corruption {
     Flip { bit: u8 },
     Zero { length: usize },
     Scramble { length: usize },
     Truncate,
 }
 
-impl Harm {
+impl Corruption {
     fn apply(self, content: &mut Vec<u8>, at: usize) {
         match self {
-            Harm::Flip { bit } => content[at] ^= 1 << bit,
-            Harm::Zero { length } => content[at..].iter_mut().take(length).for_each(|byte| *byte = 0),
-            Harm::Scramble { length } => content[at..].iter_mut().take(length).for_each(|byte| *byte ^= 0x5a),
-            Harm::Truncate => content.truncate(at),
+            Corruption::Flip { bit } => content[at] ^= 1 << bit,
+            Corruption::Zero { length } => content[at..].iter_mut().take(length).for_each(|byte| *byte = 0),
+            Corruption::Scramble { length } => {
+                content[at..].iter_mut().take(length).for_each(|byte| *byte ^= 0x5a)
+            }
+            Corruption::Truncate => content.truncate(at),
         }
     }
 }
 
-fn harm() -> impl Strategy<Value = Harm> {
+fn corruption() -> impl Strategy<Value = Corruption> {
     let length = || prop_oneof![1..64_usize, 4096..4097_usize, 100_000..200_000_usize];
     prop_oneof![
-        4 => (0..8_u8).prop_map(|bit| Harm::Flip { bit }),
-        2 => length().prop_map(|length| Harm::Zero { length }),
-        2 => length().prop_map(|length| Harm::Scramble { length }),
-        1 => Just(Harm::Truncate),
+        4 => (0..8_u8).prop_map(|bit| Corruption::Flip { bit }),
+        2 => length().prop_map(|length| Corruption::Zero { length }),
+        2 => length().prop_map(|length| Corruption::Scramble { length }),
+        1 => Just(Corruption::Truncate),
     ]
 }
 
@@ -155,7 +157,7 @@ fn read_all(dir: &Path) -> Option<Contents> {
 
 /// Wipes the SSTables and continues writing, as a node does after corruption. Returns the number of SSTables
 /// whose first block was unreadable, or `None` if the directory is refused.
-fn give_up_and_go_on(dir: &Path) -> Option<usize> {
+fn wipe_and_continue(dir: &Path) -> Option<usize> {
     let node = open_with(dir, &config()).ok()?;
     let (tables, _, next) = node.recover(0);
     let unreadable = tables.iter().filter(|table| node.fetch(table.id, 0).is_none()).count();
@@ -183,27 +185,27 @@ fn store_continues_after_wiping_an_unreadable_sstable() {
     let row = |entry: &TableEntry| trees.get(TreeName::Table(TableId(entry.id)), &0_u32.to_be_bytes());
     let rows: Vec<Bytes> = manifest.tables_of(0).map(|entry| row(entry).unwrap().unwrap()).collect();
     drop(trees);
-    let give_up = |row: Bytes| {
+    let corrupt_and_wipe = |row: Bytes| {
         let dir = tempfile::tempdir_in(&scratch).unwrap();
         copy(&sound, dir.path());
         let mut content = std::fs::read(db(dir.path(), "tables")).unwrap();
         // Corrupt sled's framing rather than the value, which has our own checksum.
         find_all(&content, &row).into_iter().for_each(|place| content[place - 1] ^= 4);
         std::fs::write(db(dir.path(), "tables"), content).unwrap();
-        give_up_and_go_on(dir.path())
+        wipe_and_continue(dir.path())
     };
-    let given_up: Vec<usize> = rows.into_iter().take(3).filter_map(give_up).collect();
-    assert!(given_up.contains(&1), "{given_up:?}");
+    let unreadable: Vec<usize> = rows.into_iter().take(3).filter_map(corrupt_and_wipe).collect();
+    assert!(unreadable.contains(&1), "{unreadable:?}");
 }
 
 /// The effect of a corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fate {
-    Told,
+enum Outcome {
+    Reported,
     Harmless,
 }
 
-fn try_out(file: &Path, at: Index, harm: Harm) -> Fate {
+fn try_corruption(file: &Path, at: Index, corruption: Corruption) -> Outcome {
     let original = &*ORIGINAL;
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path().join("data");
@@ -213,12 +215,12 @@ fn try_out(file: &Path, at: Index, harm: Harm) -> Fate {
     let mut content = before.clone();
     // Skip the zeroed tail that sled preallocates.
     let used = before.iter().rposition(|byte| *byte != 0).unwrap_or_default() + 1;
-    harm.apply(&mut content, at.index(used));
+    corruption.apply(&mut content, at.index(used));
     if content == before {
-        return Fate::Harmless;
+        return Outcome::Harmless;
     }
     std::fs::write(&path, &content).unwrap();
-    let damages = told(&dir);
+    let damages = reported_damage(&dir);
     assert!(std::fs::read(&path).unwrap() == content, "an inspection changed {}", file.display());
     let read = read_all(&dir);
     if let Some((states, slots)) = &read {
@@ -229,12 +231,12 @@ fn try_out(file: &Path, at: Index, harm: Harm) -> Fate {
             "a wrong slot was read"
         );
     }
-    give_up_and_go_on(&dir);
+    wipe_and_continue(&dir);
     if damages.is_empty() {
         assert!(read.is_some(), "the inspection passed, but the directory is unreadable");
-        Fate::Harmless
+        Outcome::Harmless
     } else {
-        Fate::Told
+        Outcome::Reported
     }
 }
 
@@ -244,7 +246,7 @@ fn corruption_anywhere_is_reported_or_harmless() {
         Ok(cases) => (cases.parse().unwrap(), RngSeed::Random),
         Err(_) => (CASES, RngSeed::Fixed(1)),
     };
-    let fates: RefCell<BTreeMap<(PathBuf, Fate), u32>> = RefCell::default();
+    let outcomes: RefCell<BTreeMap<(PathBuf, Outcome), u32>> = RefCell::default();
     for path in files(&ORIGINAL.dir) {
         let file = path.strip_prefix(&ORIGINAL.dir).unwrap();
         let share = if file.ends_with("db") { cases } else { cases.div_ceil(4) };
@@ -255,17 +257,22 @@ fn corruption_anywhere_is_reported_or_harmless() {
             rng_seed,
             ..ProptestConfig::default()
         };
-        let tried = TestRunner::new(config).run(&(any::<Index>(), harm()), |(at, harm)| {
-            let fate = try_out(file, at, harm);
-            *fates.borrow_mut().entry((file.to_path_buf(), fate)).or_default() += 1;
+        let tried = TestRunner::new(config).run(&(any::<Index>(), corruption()), |(at, corruption)| {
+            let outcome = try_corruption(file, at, corruption);
+            *outcomes.borrow_mut().entry((file.to_path_buf(), outcome)).or_default() += 1;
             Ok(())
         });
         tried.unwrap();
     }
-    let fates = fates.into_inner();
-    println!("{fates:?}");
-    let told = |file: &Path| fates.iter().any(|((of, fate), _)| of.ends_with(file) && *fate == Fate::Told);
-    assert!(["identity", "witness", "db"].map(Path::new).into_iter().all(told), "no corruption was detected");
+    let outcomes = outcomes.into_inner();
+    println!("{outcomes:?}");
+    let reported_damage = |file: &Path| {
+        outcomes.iter().any(|((of, outcome), _)| of.ends_with(file) && *outcome == Outcome::Reported)
+    };
+    assert!(
+        ["identity", "witness", "db"].map(Path::new).into_iter().all(reported_damage),
+        "no corruption was detected"
+    );
 }
 
 #[test]
@@ -273,12 +280,12 @@ fn unresponsive_store_is_reported() {
     use crate::disk::inspect::{InspectOptions, Told, inspect};
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let scratch = tempfile::tempdir().unwrap();
-    let at_once = InspectOptions {
+    let no_timeout = InspectOptions {
         scratch: Some(scratch.path().to_path_buf()),
         patience: Some(std::time::Duration::ZERO),
     };
     let mut last = None;
-    runtime.block_on(inspect(&ORIGINAL.dir, &at_once, |told| last = Some(told))).unwrap();
+    runtime.block_on(inspect(&ORIGINAL.dir, &no_timeout, |event| last = Some(event))).unwrap();
     assert!(matches!(&last, Some(Told::Damage(damage)) if damage.what.contains("no response")), "{last:?}");
 }
 
@@ -298,9 +305,9 @@ fn rolled_back_slot_is_reported_and_refused() {
     let node = super::open(&dir);
     node.save(SlotName::Incarnation, Bytes::from_static(b"6"));
     node.close();
-    assert_eq!(told(&dir), Vec::<String>::new());
+    assert_eq!(reported_damage(&dir), Vec::<String>::new());
     slot(&|trees| trees.put(TreeName::Slots, &[2], &before.borrow()).unwrap());
-    assert_eq!(told(&dir), ["the store: slot 2 was rolled back from write 2 to write 1"]);
+    assert_eq!(reported_damage(&dir), ["the store: slot 2 was rolled back from write 2 to write 1"]);
     let error = super::open_with(&dir, &config()).err().unwrap();
     assert!(error.to_string().contains("slot 2 was rolled back"), "{error}");
 }
@@ -344,7 +351,7 @@ fn flipped_bit_in_every_copy_of_a_live_value_is_reported() {
         let dir = scratch.path().join("damaged");
         copy(&ORIGINAL.dir, &dir);
         std::fs::write(path_of(&dir, name), content).unwrap();
-        let damages = told(&dir);
+        let damages = reported_damage(&dir);
         assert!(places.is_empty() || !damages.is_empty(), "{} copies of a value of {name}", places.len());
         std::fs::remove_dir_all(&dir).unwrap();
         hit.extend((!places.is_empty()).then(|| std::mem::discriminant(&name)));

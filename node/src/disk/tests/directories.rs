@@ -213,8 +213,9 @@ fn unknown_format_or_bad_identity_is_refused() {
 fn foreign_directory_is_not_quarantined() {
     let (_guard, dir) = directory();
     std::fs::create_dir_all(dir.join("store/shelf")).unwrap();
-    let error = Disk::open_or_set_aside(&dir, &config(), &(Arc::new(Answers::default()) as _)).err().unwrap();
-    assert!(matches!(error, OpenError::Strange { .. }), "{error}");
+    let error =
+        Disk::open_or_quarantine(&dir, &config(), &(Arc::new(Replies::default()) as _)).err().unwrap();
+    assert!(matches!(error, OpenError::ForeignStore { .. }), "{error}");
     assert!(dir.join("store/shelf").is_dir());
 }
 

@@ -14,16 +14,16 @@ pub fn leave_to(node: &Node, version: Version) -> Version {
 fn raising_the_format_keeps_identity_and_data() {
     let (_guard, dir) = directory();
     let node = open(&dir);
-    let (identity, left_to) = (node.opened.directory, node.opened.left_to);
+    let (identity, required_version) = (node.opened.directory, node.opened.required_version);
     let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
-    assert_eq!(left_to, Version::ONE);
+    assert_eq!(required_version, Version::ONE);
     assert!(text().contains("\nformat 6\n"), "the previous release can open it");
     assert_eq!(leave_to(&node, Version::TWO), Version::TWO);
     assert!(text().contains("\nformat 8\n"), "older releases refuse it");
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
     node.close();
     let node = open(&dir);
-    assert_eq!((node.opened.directory, node.opened.left_to), (identity, Version::TWO));
+    assert_eq!((node.opened.directory, node.opened.required_version), (identity, Version::TWO));
     assert_eq!(node.load(SlotName::Peers).as_deref(), Some(&b"peers"[..]));
     node.close();
 }

@@ -27,7 +27,7 @@ const FILE_LOG: &str = "ANSER_KILLED_FILE_LOG";
 /// The commit log of each round, in rotation. Each log is recovered by itself and by the other one.
 const LOGS: [CommitLog; 4] = [CommitLog::Sled, CommitLog::Files, CommitLog::Files, CommitLog::Sled];
 /// The file in which the child records the last LSN acknowledged as durable.
-const TOLD: &str = "told";
+const ACKED: &str = "acked";
 const KEYS: u64 = 3_000;
 /// With more SSTables than this, they are compacted between rounds.
 const TABLES_MAX: usize = 60;
@@ -109,7 +109,7 @@ impl Shard {
         };
         shard.ask(Asker::Shard(0), DiskRequest::Recover);
         while shard.next == 0 {
-            shard.hear();
+            shard.process_reply();
         }
         shard.written = (1..shard.next).map(|lsn| (key_of(lsn), lsn)).collect();
         shard
@@ -120,7 +120,7 @@ impl Shard {
     }
 
     /// Processes one reply.
-    fn hear(&mut self) -> Option<(Ticket, Option<Bytes>)> {
+    fn process_reply(&mut self) -> Option<(Ticket, Option<Bytes>)> {
         match self.answers.recv_timeout(WAIT).expect("the disk answers") {
             Feedback::Durable { through } => self.durable = self.durable.max(through.0),
             Feedback::RecoveredTables { tables, damaged } => {
@@ -157,7 +157,7 @@ impl Shard {
         self.engine.insert(&key, encoded.state, counts(self.next), lsn, replaces);
         self.next += 1;
         while self.engine.is_full() {
-            self.hear();
+            self.process_reply();
             self.flush();
         }
         self.flush();
@@ -198,11 +198,11 @@ impl Shard {
     }
 
     /// Compacts the SSTables that accumulate because kills interrupt most compactions.
-    fn tidy_up(&mut self) {
+    fn compact_backlog(&mut self) {
         while self.engine.tables().len() > TABLES_MAX {
             self.merge(false);
             while self.merging {
-                self.hear();
+                self.process_reply();
             }
         }
     }
@@ -220,7 +220,7 @@ impl Shard {
             let ticket = Ticket(1);
             self.ask(Asker::Shard(0), search.request(ticket));
             let fetched = loop {
-                if let Some((_, fetched)) = self.hear() {
+                if let Some((_, fetched)) = self.process_reply() {
                     break fetched;
                 }
             };
@@ -236,25 +236,25 @@ impl Shard {
 fn write_until_killed(dir: &Path) -> ! {
     let commit_log = std::env::var_os(FILE_LOG).map_or(CommitLog::Sled, |_| CommitLog::Files);
     let mut shard = Shard::open(&dir.join("data"), commit_log);
-    let told = File::options().write(true).open(dir.join(TOLD)).unwrap();
+    let acked = File::options().write(true).open(dir.join(ACKED)).unwrap();
     loop {
         shard.write();
         while shard.next - shard.durable > AHEAD {
-            shard.hear();
-            told.write_all_at(&shard.durable.to_be_bytes(), 0).unwrap();
+            shard.process_reply();
+            acked.write_all_at(&shard.durable.to_be_bytes(), 0).unwrap();
         }
     }
 }
 
 /// The last LSN that the child saw acknowledged.
-fn told(dir: &Path) -> u64 {
-    let told = std::fs::read(dir.join(TOLD)).unwrap();
-    u64::from_be_bytes(*told.first_chunk().unwrap())
+fn acked(dir: &Path) -> u64 {
+    let acked = std::fs::read(dir.join(ACKED)).unwrap();
+    u64::from_be_bytes(*acked.first_chunk().unwrap())
 }
 
 /// Checks that every key holds its last acknowledged state or a newer one, intact.
-fn check(shard: &mut Shard, told: u64) {
-    let newest: BTreeMap<StoreKey, u64> = (1..=told).map(|lsn| (key_of(lsn), lsn)).collect();
+fn check(shard: &mut Shard, acked: u64) {
+    let newest: BTreeMap<StoreKey, u64> = (1..=acked).map(|lsn| (key_of(lsn), lsn)).collect();
     for (key, lsn) in newest {
         let state = shard.get(&key).unwrap_or_else(|| panic!("{key:?} of position {lsn} is lost"));
         let found = position_of(&state);
@@ -287,7 +287,7 @@ fn acknowledged_writes_survive_kills() {
     }
     let rounds = std::env::var("ANSER_KILL_ROUNDS").map_or(ROUNDS, |text| text.parse().expect("a number"));
     let guard = tempfile::TempDir::new().unwrap();
-    std::fs::write(guard.path().join(TOLD), 0_u64.to_be_bytes()).unwrap();
+    std::fs::write(guard.path().join(ACKED), 0_u64.to_be_bytes()).unwrap();
     let (mut longest, mut tables) = (Duration::ZERO, 0);
     let log_of = |round: u64| LOGS[usize::try_from(round).unwrap() % LOGS.len()];
     for round in 0..rounds {
@@ -301,8 +301,8 @@ fn acknowledged_writes_survive_kills() {
             .unwrap();
         // Time the kill from the child's start, or in odd rounds from its first flush, however slow the disk
         // is.
-        let (goal, began) = (told(guard.path()) + FLUSHED, Instant::now());
-        while round % 2 == 1 && told(guard.path()) < goal && began.elapsed() < WAIT {
+        let (goal, began) = (acked(guard.path()) + FLUSHED, Instant::now());
+        while round % 2 == 1 && acked(guard.path()) < goal && began.elapsed() < WAIT {
             std::thread::sleep(Duration::from_millis(10));
         }
         std::thread::sleep(Duration::from_millis(150 + scatter(round) % 700));
@@ -313,15 +313,15 @@ fn acknowledged_writes_survive_kills() {
             "the child exited by itself: {ended}"
         );
 
-        let told = told(guard.path());
+        let acked = acked(guard.path());
         let began = Instant::now();
         let mut shard = Shard::open(&guard.path().join("data"), log_of(round + 1));
         longest = longest.max(began.elapsed());
-        check(&mut shard, told);
+        check(&mut shard, acked);
         tables += shard.engine.tables().len();
-        shard.tidy_up();
+        shard.compact_backlog();
         println!(
-            "round {round}: all {told} acknowledged writes found; {} tables",
+            "round {round}: all {acked} acknowledged writes found; {} tables",
             shard.engine.tables().len()
         );
         shard.opened.disk.close();

@@ -36,7 +36,7 @@ const STEPS: u32 = 300;
 const CUT_EVERY_STEPS: u32 = 15;
 
 /// The fill byte of each value, by table and key.
-type Held = BTreeMap<(u64, u32), u8>;
+type Values = BTreeMap<(u64, u32), u8>;
 
 /// A file's content after a power failure. Each page changed since the last sync is kept or lost, usually
 /// together with its neighbours.
@@ -60,8 +60,8 @@ struct Disk {
     dir: PathBuf,
     random: fastrand::Rng,
     /// Values written before the last completed sync began, and not dropped since.
-    kept: Held,
-    written: Held,
+    kept: Values,
+    written: Values,
     cuts: u32,
 }
 
@@ -137,7 +137,7 @@ fn run(seed: u64) -> u32 {
         database.sync().unwrap();
         disk.lock().unwrap().synced(true);
         let watching = disk.clone();
-        *database.watched.lock().unwrap() =
+        *database.sync_hook.lock().unwrap() =
             Some(Box::new(move |durable| watching.lock().unwrap().synced(durable)));
         std::thread::scope(|scope| {
             let (database, disk) = (&database, &disk);
@@ -161,12 +161,12 @@ fn durable_values_survive_power_cuts() {
 }
 
 /// Replaces the conformance suite's kills with power failures.
-struct Powered {
+struct PowerCutDisk {
     disk: OnDisk,
     random: fastrand::Rng,
 }
 
-impl Port for Powered {
+impl Port for PowerCutDisk {
     fn ask(&mut self, asker: Asker, request: DiskRequest) {
         self.disk.ask(asker, request);
     }
@@ -175,15 +175,15 @@ impl Port for Powered {
         self.disk.answer(asker)
     }
 
-    fn reopened(self) -> Powered {
-        Powered { disk: self.disk.reopened(), ..self }
+    fn reopened(self) -> PowerCutDisk {
+        PowerCutDisk { disk: self.disk.reopened(), ..self }
     }
 
-    fn killed(mut self) -> Powered {
+    fn killed(mut self) -> PowerCutDisk {
         let left = self.disk.next_dir();
         copy_witness(&self.disk.dir, &left);
         let trees = self.disk.node.trees();
-        let still = (trees.sled.databases().map(Database::still), trees.segments.still());
+        let freeze = (trees.sled.databases().map(Database::freeze), trees.segments.freeze());
         copy(&self.disk.dir, &left);
         let store = self.disk.dir.join("store");
         let segments = std::fs::read_dir(store.join(SEGMENTS)).into_iter().flatten();
@@ -192,9 +192,9 @@ impl Port for Powered {
             let copied = left.join(file.strip_prefix(&self.disk.dir).unwrap());
             std::fs::write(copied, after_a_cut(&file, &mut self.random)).unwrap();
         }
-        drop(still);
+        drop(freeze);
         self.disk.node.close();
-        Powered { disk: OnDisk::open(left, self.disk.logs), random: self.random }
+        PowerCutDisk { disk: OnDisk::open(left, self.disk.logs), random: self.random }
     }
 }
 
@@ -210,7 +210,7 @@ fn survives_power_cuts(logs: &[CommitLog], seeds: Range<u64>) {
         let steps: Vec<[u32; 3]> = steps.collect();
         let mut disk = OnDisk::open(temporary.path().join("data"), logs.to_vec());
         leave_to(&mut disk, Version::NEWEST);
-        let OnDisk { node, dir, .. } = model::check(Powered { disk, random }, steps).disk;
+        let OnDisk { node, dir, .. } = model::check(PowerCutDisk { disk, random }, steps).disk;
         node.close();
         assert_eq!(dir.join("store").join(SEGMENTS).exists(), logs.contains(&CommitLog::Files));
     });

@@ -11,9 +11,9 @@ fn unwritable_disk_still_serves_reads() {
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
     let listed = node.flush(0, &[("k".to_owned(), Bytes::from_static(b"v"))], 1);
 
-    node.opened.disk.port.end_writes(&"injected error");
-    let wait = |asker, news: fn(&Feedback) -> bool| {
-        node.answers.wait(asker, |feedback| news(feedback).then_some(()));
+    node.opened.disk.port.stop_writes(&"injected error");
+    let wait = |asker, is_expected: fn(&Feedback) -> bool| {
+        node.answers.wait(asker, |feedback| is_expected(feedback).then_some(()));
     };
     // Each actor is notified when writes stop, and again for each write that it submits.
     for lsn in [2, 3] {
@@ -27,7 +27,7 @@ fn unwritable_disk_still_serves_reads() {
     assert_eq!(node.lookup(&table, "k").as_deref(), Some(&b"v"[..]));
     assert!(node.handle.is_read_only());
 
-    node.handle.end_reads();
+    node.handle.stop_for_reopen();
     wait(Asker::Shard(0), |feedback| matches!(feedback, Feedback::DiskFailed));
     node.close();
     // After a failed write, sled keeps its file open until the process exits.

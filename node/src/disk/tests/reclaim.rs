@@ -27,7 +27,8 @@ fn write_records(node: &Node, count: u64, bytes_each: u64) {
 
 #[test]
 fn flushed_log_releases_its_space_and_accepts_writes_afterwards() {
-    // Many small commits leave many pages in sled, which makes its file harder to shrink. It keeps up to five segments of 8 MiB.
+    // Many small commits leave many pages in sled, which makes its file harder to shrink. It keeps up to five
+    // segments of 8 MiB.
     for (commit_log, records, bytes_max) in
         [(CommitLog::Sled, 5000, 40 << 20), (CommitLog::Files, 90, 8 << 20)]
     {

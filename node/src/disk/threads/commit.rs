@@ -8,7 +8,7 @@ use crate::disk::store::Store;
 use anser_machine::{Asker, DiskRequest, Feedback, Lsn, SlotName};
 use anser_storage::store::cell::{Cell, Stale};
 use anser_storage::store::{Part, StoreError, TreeStore as _, log};
-use pacing::{GROUP_BYTES, GROWN_JOBS, Load, backlog_pause};
+use pacing::{BATCH_JOBS, GROUP_BYTES, LastCommit, backlog_pause};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,7 @@ fn cell_of(asker: Asker, slot: SlotName) -> Cell {
 struct OpenSegment {
     tail: log::Tail,
     /// Whether preparation of the next segment was requested.
-    asked: bool,
+    next_requested: bool,
 }
 
 /// The writes that one sync makes durable, and their replies.
@@ -45,26 +45,26 @@ struct Group {
     stale: Vec<Stale>,
     /// Jobs for the SSTable thread, queued in this order after the sync.
     for_tables: Vec<TableJob>,
-    carried: Vec<u64>,
+    relocated: Vec<u64>,
 }
 
 /// Runs until the queue is closed and empty, or writes stop.
 pub(super) fn run(store: &Store) {
     let mut open = None;
-    let (mut pause, mut enough) = (Duration::ZERO, GROWN_JOBS);
+    let (mut pause, mut enough) = (Duration::ZERO, BATCH_JOBS);
     loop {
         let backlog = backlog_pause(store.port.tables.len());
         if !backlog.is_zero() {
             std::thread::sleep(pause.max(backlog));
             pause = Duration::ZERO;
         }
-        let taken = store.port.commit.take_grown(GROUP_JOBS_MAX, enough, pause);
+        let taken = store.port.commit.take_batch(GROUP_JOBS_MAX, enough, pause);
         let Some(jobs) = taken else { return };
         let began = Instant::now();
-        let mut load = Load { jobs: jobs.len(), bytes: 0 };
+        let mut load = LastCommit { jobs: jobs.len(), bytes: 0 };
         let mut jobs = jobs.into_iter();
         while jobs.len() > 0 {
-            if !store.port.takes_writes() {
+            if !store.port.accepts_writes() {
                 return;
             }
             match commit(store, &mut open, &mut jobs) {
@@ -75,8 +75,8 @@ pub(super) fn run(store: &Store) {
                 }
             }
         }
-        pause = load.growth(began.elapsed());
-        enough = load.grown(store.port.commit.len());
+        pause = load.wait_limit(began.elapsed());
+        enough = load.target_jobs(store.port.commit.len());
     }
 }
 
@@ -100,9 +100,9 @@ fn commit(
     if !group.content.is_empty() {
         let written = write(store, open, &group)?;
         store.trees.sync_part(Part::Log)?;
-        store.note(|reached| {
-            (reached.segment, reached.pieces) = written;
-            group.stale.iter().for_each(|stale| reached.saved(stale.replaced_in()));
+        store.update_witness(|positions| {
+            (positions.segment, positions.pieces) = written;
+            group.stale.iter().for_each(|stale| positions.saved(stale.replaced_in()));
         })?;
         metrics::histogram!("anser_commit_seconds").record(began.elapsed().as_secs_f64());
         metrics::histogram!("anser_commit_batch").record(f64::from(group.records));
@@ -119,11 +119,11 @@ impl Group {
     fn add(&mut self, store: &Store, job: CommitJob) -> Result<(), StoreError> {
         match job {
             CommitJob::Request(origin, request) => self.add_request(store, origin, request),
-            CommitJob::Carry { segment, rest } => {
+            CommitJob::Relocate { segment, rest } => {
                 for entry in rest {
                     self.put(entry.shard, entry.lsn, &entry.bytes);
                 }
-                self.carried.push(segment);
+                self.relocated.push(segment);
                 Ok(())
             }
             CommitJob::Reclaim => {
@@ -151,8 +151,8 @@ impl Group {
                 self.answers.entry(origin).or_default().push(Feedback::Loaded { slot, bytes });
             }
             DiskRequest::LeaveTo(version) => {
-                let left_to = store.leave_to(version);
-                self.answers.entry(origin).or_default().push(Feedback::LeftTo(left_to));
+                let required_version = store.raise_format(version);
+                self.answers.entry(origin).or_default().push(Feedback::LeftTo(required_version));
             }
             DiskRequest::Recover => self.for_tables.push(TableJob::Recover { origin }),
             DiskRequest::DropTrees { trees, through, is_log_done } => {
@@ -184,8 +184,8 @@ impl Group {
         for (origin, feedback) in self.answers {
             store.port.feed(origin, feedback);
         }
-        let carried = self.carried.into_iter().map(|segment| TableJob::Carried { segment });
-        store.port.tables.push(self.for_tables.into_iter().chain(carried));
+        let relocated = self.relocated.into_iter().map(|segment| TableJob::Relocated { segment });
+        store.port.tables.push(self.for_tables.into_iter().chain(relocated));
         self.stale.into_iter().try_for_each(|stale| stale.sweep(&store.trees))
     }
 }
@@ -194,7 +194,7 @@ impl Group {
 fn seal_early(store: &Store, open: &mut Option<OpenSegment>) -> Result<(), StoreError> {
     let bytes = |open: &OpenSegment| store.segments().entry(open.tail.segment()).bytes;
     let sealed =
-        open.take_if(|open| bytes(open) >= RECLAIMED_SEGMENT_BYTES_MIN && store.has_room_to_reclaim());
+        open.take_if(|open| bytes(open) >= RECLAIMED_SEGMENT_BYTES_MIN && store.has_space_to_reclaim());
     sealed.map_or(Ok(()), |sealed| store.seal_segment(sealed.tail.segment()))
 }
 
@@ -202,11 +202,11 @@ fn seal_early(store: &Store, open: &mut Option<OpenSegment>) -> Result<(), Store
 /// count.
 fn write(store: &Store, open: &mut Option<OpenSegment>, group: &Group) -> Result<(u64, u64), StoreError> {
     let before = open.take_if(|open| open.tail.is_full() || store.is_outdated(open.tail.segment()));
-    let OpenSegment { tail, asked } = match open {
+    let OpenSegment { tail, next_requested } = match open {
         Some(open) => open,
         None => {
             let segment = store.next_segment(before.map(|full| full.tail.segment()))?;
-            open.insert(OpenSegment { tail: log::Tail::new(segment), asked: false })
+            open.insert(OpenSegment { tail: log::Tail::new(segment), next_requested: false })
         }
     };
     store.logs_grew(group.last.keys());
@@ -219,8 +219,8 @@ fn write(store: &Store, open: &mut Option<OpenSegment>, group: &Group) -> Result
         *last = (*last).max(*lsn);
     }
     drop(segments);
-    if !*asked && tail.is_half_full() {
-        *asked = store.port.tables.push([TableJob::Prepare]);
+    if !*next_requested && tail.is_half_full() {
+        *next_requested = store.port.tables.push([TableJob::Prepare]);
     }
     Ok((tail.segment(), tail.pieces()))
 }

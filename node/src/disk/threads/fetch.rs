@@ -12,24 +12,24 @@ use std::time::{Duration, Instant};
 /// Maximum number of jobs that a thread takes and answers together.
 const BATCH_MAX: usize = 16;
 /// Completed reads are delivered after this long, so that slow reads in the same batch do not delay them.
-const ANSWERS_WITHIN: Duration = Duration::from_millis(1);
+const REPLY_DELAY_MAX: Duration = Duration::from_millis(1);
 /// A thread collects sled's garbage once per this many blocks.
-const COLLECTS_AFTER: usize = 16;
+const COLLECT_EVERY_BLOCKS: usize = 16;
 
-type Answers = BTreeMap<Origin, Vec<Feedback>>;
+type Replies = BTreeMap<Origin, Vec<Feedback>>;
 
 /// Runs until the queue is closed and empty.
 pub(super) fn run(store: &Store, reader: usize) {
     store.port.fetch.pin_to_processor(reader);
     let mut read_since = 0;
     while let Some(jobs) = store.port.fetch.take(reader, BATCH_MAX) {
-        let (mut answers, mut since) = (Answers::new(), Instant::now());
+        let (mut answers, mut since) = (Replies::new(), Instant::now());
         for job in jobs {
             let answer = match read(store, &job) {
-                Ok(Read::Done(answer)) => answer,
-                Ok(Read::Refused(what)) => {
-                    tracing::warn!("{what}; retrying");
-                    store.port.again.push([job]);
+                Ok(ReadOutcome::Done(answer)) => answer,
+                Ok(ReadOutcome::Transient(reason)) => {
+                    tracing::warn!("{reason}; retrying");
+                    store.port.retry.push([job]);
                     continue;
                 }
                 Err(error) => return store.port.fail(&error),
@@ -38,51 +38,51 @@ pub(super) fn run(store: &Store, reader: usize) {
                 read_since += blocks.len();
             }
             answers.entry(job.origin).or_default().push(answer);
-            if since.elapsed() >= ANSWERS_WITHIN {
+            if since.elapsed() >= REPLY_DELAY_MAX {
                 since = Instant::now();
-                hand_over(store, &mut answers);
+                send_replies(store, &mut answers);
             }
         }
-        hand_over(store, &mut answers);
-        (0..read_since / COLLECTS_AFTER).for_each(|_| garbage::collect());
-        read_since %= COLLECTS_AFTER;
+        send_replies(store, &mut answers);
+        (0..read_since / COLLECT_EVERY_BLOCKS).for_each(|_| garbage::collect());
+        read_since %= COLLECT_EVERY_BLOCKS;
     }
 }
 
-fn hand_over(store: &Store, answers: &mut Answers) {
+fn send_replies(store: &Store, answers: &mut Replies) {
     while let Some((origin, feedback)) = answers.pop_first() {
         store.port.feed(origin, feedback);
     }
 }
 
 /// The outcome of a block read.
-pub(super) enum Read {
+pub(super) enum ReadOutcome {
     /// The reply for the shard.
     Done(Feedback),
     /// An I/O error that may be transient.
-    Refused(String),
+    Transient(String),
 }
 
 /// Reads the blocks of `job`. An error other than corruption or `EIO` stops the store, or fails only this
 /// read if the disk is unwritable. No stored data is discarded.
-pub(super) fn read(store: &Store, job: &FetchJob) -> Result<Read, StoreError> {
+pub(super) fn read(store: &Store, job: &FetchJob) -> Result<ReadOutcome, StoreError> {
     let ticket = job.ticket;
     let blocks = |trees: &SledTrees| {
-        let _later = garbage::put_off();
+        let _later = garbage::postpone();
         guarded(|| trees.blocks(job.table, job.block, job.count))
     };
     match store.with_table(job.table, blocks) {
-        None => Ok(Read::Done(Feedback::TableGone { ticket })),
-        Some(Ok(blocks)) => Ok(Read::Done(Feedback::Fetched { ticket, blocks })),
-        Some(Err(StoreError::Unreadable(what))) => Ok(Read::Refused(what)),
+        None => Ok(ReadOutcome::Done(Feedback::TableGone { ticket })),
+        Some(Ok(blocks)) => Ok(ReadOutcome::Done(Feedback::Fetched { ticket, blocks })),
+        Some(Err(StoreError::Unreadable(reason))) => Ok(ReadOutcome::Transient(reason)),
         Some(Err(error @ StoreError::Damaged(_))) => {
             tracing::error!("{error}");
-            Ok(Read::Done(Feedback::FetchFailed { ticket }))
+            Ok(ReadOutcome::Done(Feedback::FetchFailed { ticket }))
         }
         Some(Err(error @ StoreError::Failed(_))) => {
             // sled repeats a failed write's error for blocks relocated since the last sync, and the writer
             // may not have reported it yet.
-            if store.port.takes_writes() {
+            if store.port.accepts_writes() {
                 store.write_failed(&error);
             }
             if store.port.has_failed() {
@@ -90,7 +90,7 @@ pub(super) fn read(store: &Store, job: &FetchJob) -> Result<Read, StoreError> {
             }
             // The shard must first learn that it cannot rebuild. Otherwise it would wipe the partition group.
             store.port.refuse(job.origin);
-            Ok(Read::Done(Feedback::FetchFailed { ticket }))
+            Ok(ReadOutcome::Done(Feedback::FetchFailed { ticket }))
         }
     }
 }

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The interval for checking whether a shard has released its reference.
-const LOOKS_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The maximum time to hold a memtable, since a stopped shard never releases it.
-const HELD_MAX: Duration = Duration::from_secs(1);
+const HOLD_TIMEOUT: Duration = Duration::from_secs(1);
 /// The next flush waits this long for the release, to avoid an extra memtable in memory.
-const WAITS_MAX: Duration = Duration::from_millis(20);
+const FLUSH_WAIT_MAX: Duration = Duration::from_millis(20);
 /// The polling interval during that wait.
-const WAITS_EVERY: Duration = Duration::from_micros(500);
+const FLUSH_WAIT_POLL: Duration = Duration::from_micros(500);
 
 /// Flushed memtables, each with the time of its flush.
 #[derive(Default)]
@@ -27,24 +27,24 @@ impl FlushedMemtables {
     }
 
     /// The time until the next check, if any memtable is held.
-    pub fn looks_within(&self) -> Option<Duration> {
-        (!self.0.is_empty()).then_some(LOOKS_EVERY)
+    pub fn next_poll(&self) -> Option<Duration> {
+        (!self.0.is_empty()).then_some(POLL_INTERVAL)
     }
 
     /// Waits briefly for the shards to release their references, and frees the released memtables.
     pub fn wait(&mut self) {
         let begun = Instant::now();
-        self.let_go();
-        while !self.0.is_empty() && begun.elapsed() < WAITS_MAX {
-            std::thread::park_timeout(WAITS_EVERY);
-            self.let_go();
+        self.release();
+        while !self.0.is_empty() && begun.elapsed() < FLUSH_WAIT_MAX {
+            std::thread::park_timeout(FLUSH_WAIT_POLL);
+            self.release();
         }
     }
 
     /// Frees the memtables that have no other reference, and releases those held for too long.
-    pub fn let_go(&mut self) {
+    pub fn release(&mut self) {
         let due = |(since, frozen): &mut (Instant, Arc<Frozen>)| {
-            Arc::strong_count(frozen) == 1 || since.elapsed() >= HELD_MAX
+            Arc::strong_count(frozen) == 1 || since.elapsed() >= HOLD_TIMEOUT
         };
         for (_, frozen) in self.0.extract_if(.., due) {
             let Some(Frozen { entries, .. }) = Arc::into_inner(frozen) else { continue };
@@ -64,24 +64,24 @@ mod tests {
     #[test]
     fn memtable_is_held_until_released_or_timed_out() {
         let mut flushed = FlushedMemtables::default();
-        assert_eq!(flushed.looks_within(), None);
+        assert_eq!(flushed.next_poll(), None);
         let frozen = Arc::new(Frozen::default());
         let others = Arc::downgrade(&frozen);
         flushed.hold(frozen.clone());
-        flushed.let_go();
+        flushed.release();
         assert_eq!(
-            (others.strong_count(), flushed.looks_within()),
-            (2, Some(LOOKS_EVERY)),
+            (others.strong_count(), flushed.next_poll()),
+            (2, Some(POLL_INTERVAL)),
             "a shard still holds it"
         );
         drop(frozen);
-        flushed.let_go();
-        assert_eq!((others.strong_count(), flushed.looks_within()), (0, None));
+        flushed.release();
+        assert_eq!((others.strong_count(), flushed.next_poll()), (0, None));
         let kept = Arc::new(Frozen::default());
-        flushed.0.push((Instant::now().checked_sub(HELD_MAX).unwrap(), kept.clone()));
-        flushed.let_go();
+        flushed.0.push((Instant::now().checked_sub(HOLD_TIMEOUT).unwrap(), kept.clone()));
+        flushed.release();
         assert_eq!(
-            (Arc::strong_count(&kept), flushed.looks_within()),
+            (Arc::strong_count(&kept), flushed.next_poll()),
             (1, None),
             "the remaining owner keeps it"
         );

@@ -1,19 +1,21 @@
 //! Releases disk space that holds no live data, while the node refuses writes for lack of it.
 //!
-//! The commit log and sled recycle such space as a side effect of new writes. Without this, a node whose data was dropped or deleted would
-//! wait for space in order to accept writes, and for writes in order to release space.
+//! The commit log and sled recycle such space as a side effect of new writes. Without this, a node whose data
+//! was dropped or deleted would wait for space in order to accept writes, and for writes in order to release
+//! space.
 //!
-//! Invariant: a full node whose manifest does not change writes nothing here. Deliberately absent: obsolete data within SSTables, which
-//! compaction removes.
+//! Invariant: a full node whose manifest does not change writes nothing here. Deliberately absent: obsolete
+//! data within SSTables, which compaction removes.
 
 use crate::disk::sled_trees::database::{Cleaning, Database};
 use crate::disk::store::Store;
 use anser_storage::store::{Part, StoreError};
 
-/// Cleaning ends after this many consecutive passes that released nothing. A pass fills one of sled's segments, and sled frees a segment
-/// up to two segments after it was emptied.
+/// Cleaning ends after this many consecutive passes that released nothing. A pass fills one of sled's
+/// segments, and sled frees a segment up to two segments after it was emptied.
 const FRUITLESS_PASSES_MAX: u32 = 3;
-/// Segments that a database needs for cleaning, which writes before it releases anything. Smaller files are left alone.
+/// Segments that a database needs for cleaning, which writes before it releases anything. Smaller files are
+/// left alone.
 const WORKING_SEGMENTS: u64 = 4;
 
 /// The state of reclaiming across both databases.
@@ -35,16 +37,17 @@ struct Shrinking {
 }
 
 impl Reclaim {
-    /// Drops flushed log segments, and schedules each database from which data may have been dropped since the last time.
+    /// Drops flushed log segments, and schedules each database from which data may have been dropped since
+    /// the last time.
     pub fn begin(&mut self, store: &Store) -> Result<(), StoreError> {
         store.trees.segments.trim()?;
-        if self.is_active() || !store.has_room_to_reclaim() {
+        if self.is_active() || !store.has_space_to_reclaim() {
             return Ok(());
         }
         store.prepare_segment()?;
         let manifest = store.manifest().clone();
         if !store.segments().needless(&manifest).is_empty() {
-            store.drop_needless(|_| ())?;
+            store.update_and_drop_segments(|_| ())?;
             store.trees.segments.trim()?;
         }
         let manifest = store.manifest().clone();
@@ -83,7 +86,7 @@ impl Reclaim {
         if shrinking.step(database)? {
             self.pending.push(shrinking);
         }
-        store.measure();
+        store.publish_size();
         Ok(())
     }
 }
@@ -112,7 +115,8 @@ impl Shrinking {
     }
 }
 
-/// Segments of the file plus segments in use: falls both when the file is truncated and when a segment within it is freed.
+/// Segments of the file plus segments in use: falls both when the file is truncated and when a segment within
+/// it is freed.
 fn footprint(database: &Database) -> u64 {
     let [all, vacant] = [database.bytes_on_disk(), database.vacant_bytes()]
         .map(|bytes| bytes.div_ceil(database.segment_bytes as u64));

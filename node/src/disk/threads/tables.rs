@@ -1,7 +1,7 @@
 //! The `anser-tables` thread: flushes memtables, recovers shards and manages log segments. Between jobs it
 //! runs compaction and cleaning in small steps.
 
-use super::compaction::Merging;
+use super::compaction::Compaction;
 use super::flushed_memtables::FlushedMemtables;
 use super::reclaim::Reclaim;
 use crate::disk::jobs::{CommitJob, DroppedTrees, Origin, TableJob, shard_of};
@@ -14,47 +14,50 @@ use std::time::{Duration, Instant};
 
 /// Recovered log records are delivered in batches of about this size.
 const RECOVER_BYTES: usize = 1 << 20;
-/// Cleaning waits for this long after other work, which is more than the compactor pauses between two compactions. Cleaning in those pauses
-/// would delay each compaction, only to move data that the next ones drop.
+/// Cleaning waits for this long after other work, which is more than the compactor pauses between two
+/// compactions. Cleaning in those pauses would delay each compaction, only to move data that the next ones
+/// drop.
 const CLEANING_DELAY: Duration = Duration::from_millis(250);
 
 /// Runs until the queue is closed and empty, or writes stop.
 pub(super) fn run(store: &Store) {
-    let mut under_way = UnderWay::default();
-    while let Some(jobs) = next(store, &under_way) {
-        if !store.port.takes_writes() {
+    let mut background = BackgroundWork::default();
+    while let Some(jobs) = next(store, &background) {
+        if !store.port.accepts_writes() {
             return;
         }
-        under_way.flushed.let_go();
+        background.flushed.release();
         if jobs.iter().any(|job| !matches!(job, TableJob::Reclaim)) {
-            under_way.cleaning = Some(store.trees.sled.database(Part::Tables).cleaning());
+            background.cleaning = Some(store.trees.sled.database(Part::Tables).cleaning());
         }
         let began = Instant::now();
-        let is_busy = !jobs.is_empty() || under_way.merging.is_some();
+        let is_busy = !jobs.is_empty() || background.compaction.is_some();
         let done = match jobs.into_iter().next() {
-            Some(job) => carry_out(store, job, &mut under_way)
-                .and_then(|()| Merging::take_share(&mut under_way.merging, store, began.elapsed())),
-            None if under_way.merging.is_some() => Merging::go_on_if_due(&mut under_way.merging, store),
-            None if !under_way.cleans_in().is_zero() => Ok(()),
-            None if under_way.reclaim.is_active() => under_way.reclaim.step(store),
-            None => clean(store, &mut under_way.cleaning),
+            Some(job) => execute(store, job, &mut background)
+                .and_then(|()| Compaction::take_share(&mut background.compaction, store, began.elapsed())),
+            None if background.compaction.is_some() => {
+                Compaction::step_if_due(&mut background.compaction, store)
+            }
+            None if !background.cleans_in().is_zero() => Ok(()),
+            None if background.reclaim.is_active() => background.reclaim.step(store),
+            None => clean(store, &mut background.cleaning),
         };
         if let Err(error) = done {
             store.write_failed(&error);
             return;
         }
         if is_busy {
-            under_way.idle_since = Some(Instant::now());
+            background.idle_since = Some(Instant::now());
         }
     }
 }
 
 /// Work that spans several jobs.
 #[derive(Default)]
-struct UnderWay {
+struct BackgroundWork {
     /// The segment whose live records are being appended again.
-    carrying: Option<u64>,
-    merging: Option<Merging>,
+    relocating: Option<u64>,
+    compaction: Option<Compaction>,
     /// Restarted by every job, since it may have dropped data.
     cleaning: Option<Cleaning>,
     reclaim: Reclaim,
@@ -63,7 +66,7 @@ struct UnderWay {
     flushed: FlushedMemtables,
 }
 
-impl UnderWay {
+impl BackgroundWork {
     /// Time until cleaning and reclaiming may continue.
     fn cleans_in(&self) -> Duration {
         self.idle_since.map_or(Duration::ZERO, |since| CLEANING_DELAY.saturating_sub(since.elapsed()))
@@ -71,11 +74,11 @@ impl UnderWay {
 }
 
 /// Waits for the next job. Returns an empty batch when background work is due.
-fn next(store: &Store, under_way: &UnderWay) -> Option<Vec<TableJob>> {
+fn next(store: &Store, background: &BackgroundWork) -> Option<Vec<TableJob>> {
     let cleans =
-        (under_way.cleaning.is_some() || under_way.reclaim.is_active()).then(|| under_way.cleans_in());
-    let rests = under_way.merging.as_ref().map(Merging::rests_for).or(cleans);
-    match rests.into_iter().chain(under_way.flushed.looks_within()).min() {
+        (background.cleaning.is_some() || background.reclaim.is_active()).then(|| background.cleans_in());
+    let pause = background.compaction.as_ref().map(Compaction::pause_left).or(cleans);
+    match pause.into_iter().chain(background.flushed.next_poll()).min() {
         Some(within) => store.port.tables.take_within(1, within),
         None => store.port.tables.take(1),
     }
@@ -91,32 +94,40 @@ fn clean(store: &Store, cleaning: &mut Option<Cleaning>) -> Result<(), StoreErro
     Ok(())
 }
 
-fn carry_out(store: &Store, job: TableJob, under_way: &mut UnderWay) -> Result<(), StoreError> {
-    let carrying = &mut under_way.carrying;
+fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Result<(), StoreError> {
+    let relocating = &mut background.relocating;
     match job {
         TableJob::Merge { origin, shard, inputs, plain, duty } => {
-            return Merging::begin(&mut under_way.merging, store, origin, shard, &inputs, &plain, duty);
+            return Compaction::begin(
+                &mut background.compaction,
+                store,
+                origin,
+                shard,
+                &inputs,
+                &plain,
+                duty,
+            );
         }
         TableJob::Flush { origin, frozen, through } => {
-            under_way.flushed.wait();
+            background.flushed.wait();
             flush(store, origin, &frozen, through)?;
-            under_way.flushed.hold(frozen);
+            background.flushed.hold(frozen);
         }
         TableJob::Recover { origin } => return recover(store, origin),
-        TableJob::Wipe { origin, group } => wipe(store, origin, group, &mut under_way.merging)?,
+        TableJob::Wipe { origin, group } => wipe(store, origin, group, &mut background.compaction)?,
         TableJob::DropTrees { origin, trees } => drop_trees(store, origin, trees)?,
         TableJob::Prepare => store.prepare_segment()?,
-        TableJob::Reclaim => under_way.reclaim.begin(store)?,
-        TableJob::Carried { segment } => {
+        TableJob::Reclaim => background.reclaim.begin(store)?,
+        TableJob::Relocated { segment } => {
             store.segments().carried(segment);
-            store.drop_needless(|_| ())?;
-            *carrying = None;
+            store.update_and_drop_segments(|_| ())?;
+            *relocating = None;
         }
     }
     store.trees.sled.check_blobs()?;
-    store.measure();
-    if carrying.is_none() {
-        *carrying = carry_oldest(store)?;
+    store.publish_size();
+    if relocating.is_none() {
+        *relocating = relocate_oldest(store)?;
     }
     Ok(())
 }
@@ -127,7 +138,7 @@ fn flush(store: &Store, origin: Origin, frozen: &Arc<Frozen>, through: Lsn) -> R
     let written = install::write_frozen(&store.background(), &mut || store.next_table(), shard, frozen)?;
     store.trees.sync_part(Part::Tables)?;
     let (entries, tables) = listed(written);
-    store.drop_needless(|manifest| manifest.install(shard, entries, through))?;
+    store.update_and_drop_segments(|manifest| manifest.install(shard, entries, through))?;
     store.tables_added(&tables);
     store.port.feed(origin, vec![Feedback::Flushed { tables, through }]);
     Ok(())
@@ -138,11 +149,11 @@ fn wipe(
     store: &Store,
     origin: Origin,
     group: Group,
-    merging: &mut Option<Merging>,
+    compaction: &mut Option<Compaction>,
 ) -> Result<(), StoreError> {
     let shard = shard_of(origin)?;
-    if let Some(merging) = merging.take_if(|merging| merging.is_of(shard, group)) {
-        merging.give_up(store)?;
+    if let Some(compaction) = compaction.take_if(|compaction| compaction.is_of(shard, group)) {
+        compaction.abort(store)?;
     }
     let mut wiped = Vec::new();
     store.change_manifest(|manifest| wiped = manifest.wipe(shard, group))?;
@@ -157,7 +168,9 @@ fn drop_trees(store: &Store, origin: Origin, dropped: DroppedTrees) -> Result<()
     let shard = shard_of(origin)?;
     let DroppedTrees { trees, through, is_log_done } = dropped;
     let number = store.next_table();
-    store.drop_needless(|manifest| manifest.drop_trees(shard, number, &trees, through, is_log_done))?;
+    store.update_and_drop_segments(|manifest| {
+        manifest.drop_trees(shard, number, &trees, through, is_log_done)
+    })?;
     store.port.feed(origin, vec![Feedback::TreesDropped { trees }]);
     Ok(())
 }
@@ -187,10 +200,10 @@ fn recover(store: &Store, origin: Origin) -> Result<(), StoreError> {
 }
 
 /// If the log is too large, has the live records of its oldest segment appended again.
-fn carry_oldest(store: &Store) -> Result<Option<u64>, StoreError> {
+fn relocate_oldest(store: &Store) -> Result<Option<u64>, StoreError> {
     let Some(segment) = store.segments().overdue(store.config.log_bytes_max) else { return Ok(None) };
     let manifest = store.manifest().clone();
     let rest = recovery::rest_of(&store.background(), &manifest, segment)?;
-    store.port.commit.push([CommitJob::Carry { segment, rest }]);
+    store.port.commit.push([CommitJob::Relocate { segment, rest }]);
     Ok(Some(segment))
 }

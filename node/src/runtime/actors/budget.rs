@@ -62,7 +62,7 @@ impl Budget {
 
     /// The disk space needed to flush all memtables when full: their size as SSTables, and as much again
     /// while writing.
-    pub(crate) fn owed(&self, shards: u32) -> u64 {
+    pub(crate) fn flush_bytes(&self, shards: u32) -> u64 {
         self.memtable as u64 * MEMTABLES * u64::from(shards) * 2
     }
 }

@@ -5,7 +5,7 @@ use anser_model::PartitionId;
 use anser_proto::Role;
 
 /// Handles to all actors of this node.
-pub(crate) struct Directory {
+pub(crate) struct ActorRegistry {
     pub(crate) membership: Handle,
     pub(crate) coordinator: Handle,
     pub(crate) compactor: Handle,
@@ -14,7 +14,7 @@ pub(crate) struct Directory {
     pub(crate) replicas: Vec<Handle>,
 }
 
-impl Directory {
+impl ActorRegistry {
     pub(crate) fn all(&self) -> impl Iterator<Item = &Handle> {
         let alone = [&self.membership, &self.coordinator, &self.compactor, &self.syncer, &self.hints];
         alone.into_iter().chain(&self.replicas)

@@ -1,7 +1,7 @@
 //! Spawns the node's actors, choosing the machine, thread and mailbox limits of each.
 
 use super::budget::Budget;
-use super::registry::Directory;
+use super::registry::ActorRegistry;
 use super::threads::Arbiters;
 use crate::config::Config;
 use crate::runtime::network::advertised::Advertised;
@@ -37,7 +37,7 @@ pub(crate) fn start(
     own: &Arc<Advertised>,
     arbiters: &Arbiters,
     switchboard: &Arc<Switchboard>,
-) -> Directory {
+) -> ActorRegistry {
     let shards = u32::try_from(arbiters.shards().count()).unwrap_or(u32::MAX);
     let budget = Budget::of(config.memory_bytes, shards);
     let sink: Arc<dyn EffectSink> = switchboard.clone();
@@ -61,7 +61,7 @@ pub(crate) fn start(
     let replicas = arbiters.shards().zip(0..).map(|(arbiter, shard)| {
         host(arbiter, Role::Replica, shard, replica_requests_max, replica(member, shard, shards, budget))
     });
-    Directory {
+    ActorRegistry {
         membership: host(control, Role::Membership, 0, 1024, membership),
         coordinator: host(network, Role::Coordinator, 0, config.max_inflight, coordinator(config, member)),
         compactor: host(control, Role::Compactor, 0, COMPACTOR_REQUESTS_MAX, compactor),

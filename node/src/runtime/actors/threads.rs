@@ -16,7 +16,7 @@ pub(crate) struct Arbiters {
     /// only shard.
     pub(crate) network: Arbiter,
     /// One per shard; empty if the only shard runs on the network thread.
-    several: Vec<Arbiter>,
+    shard_threads: Vec<Arbiter>,
 }
 
 impl Arbiters {
@@ -25,18 +25,18 @@ impl Arbiters {
     /// so shards get their own.
     pub(crate) fn start(shards: u32) -> Arbiters {
         let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        let several = if shards > 1 || processors > 2 { shards } else { 0 };
+        let shard_threads = if shards > 1 || processors > 2 { shards } else { 0 };
         Arbiters {
             control: Arbiter::new(),
             network: Arbiter::new(),
-            several: (0..several).map(|_| Arbiter::new()).collect(),
+            shard_threads: (0..shard_threads).map(|_| Arbiter::new()).collect(),
         }
     }
 
     /// The arbiter of each shard, in order.
     pub(crate) fn shards(&self) -> impl Iterator<Item = &Arbiter> {
-        let lone = self.several.is_empty().then_some(&self.network);
-        self.several.iter().chain(lone)
+        let lone = self.shard_threads.is_empty().then_some(&self.network);
+        self.shard_threads.iter().chain(lone)
     }
 
     /// Runs a future on the network thread and returns its output.
@@ -53,7 +53,7 @@ impl Arbiters {
     }
 
     pub(crate) fn stop(self) {
-        for arbiter in [self.control, self.network].into_iter().chain(self.several) {
+        for arbiter in [self.control, self.network].into_iter().chain(self.shard_threads) {
             arbiter.stop();
         }
     }

@@ -16,24 +16,24 @@ use tracing_subscriber::prelude::*;
 pub fn run(config_path: &Path, supervised: bool) -> Result<()> {
     let config = Config::load(config_path)?;
     start_log(&config)?;
-    config.strays.iter().for_each(|stray| tracing::warn!("{stray}"));
+    config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let data_dir = config.data_dir.clone();
     match System::new().block_on(serve(config, supervised))? {
-        Ended::Told => Ok(()),
-        Ended::DirectoryIsOld => {
-            let aside = disk::set_aside(&data_dir)?;
+        StopReason::Requested => Ok(()),
+        StopReason::StaleDirectory => {
+            let quarantined = disk::quarantine(&data_dir)?;
             tracing::error!(
                 "the data directory was stale: other members know of a newer state; quarantined it as {} and \
                  rebuilding in an empty directory",
-                aside.display()
+                quarantined.display()
             );
             Err(restart::in_place()).context("cannot restart with an empty data directory")
         }
-        Ended::DiskFailed => bail!(
+        StopReason::DiskFailed => bail!(
             "the store in {} has stopped (see the log for the reason); restart the node, and check the disk if that fails",
             data_dir.display()
         ),
-        Ended::Deaf => bail!(
+        StopReason::NetworkFailed => bail!(
             "the network task exited or got stuck, so this node received nothing (see the log for any OS error); \
              restart the node to reopen its ports"
         ),
@@ -41,13 +41,13 @@ pub fn run(config_path: &Path, supervised: bool) -> Result<()> {
 }
 
 /// The reason why a node stopped.
-enum Ended {
+enum StopReason {
     /// A stop signal, or the end of standard input under a supervisor.
-    Told,
+    Requested,
     /// The data directory is stale and must be quarantined.
-    DirectoryIsOld,
+    StaleDirectory,
     /// The network can no longer receive. The supervisor should restart the node.
-    Deaf,
+    NetworkFailed,
     /// A disk error stopped the store, whose state is unknown until it is reopened. The supervisor should
     /// restart the node.
     DiskFailed,
@@ -69,17 +69,17 @@ fn start_log(config: &Config) -> Result<()> {
     started.map_err(|error| anyhow!("cannot initialize logging: {error}"))
 }
 
-async fn serve(config: Config, supervised: bool) -> Result<Ended> {
+async fn serve(config: Config, supervised: bool) -> Result<StopReason> {
     // Install the handlers first, so that a signal during startup causes an orderly shutdown.
-    let told_to_stop = signals::stop(supervised)?;
-    tokio::task::spawn_local(signals::outlast()?);
+    let stop_requested = signals::stop(supervised)?;
+    tokio::task::spawn_local(signals::ignore_reload_signals()?);
     let node = Node::start(config).await?;
     let (disk, network) = (node.disk.handle(), node.network.handle());
     let ended = tokio::select! {
-        () = told_to_stop => Ended::Told,
-        () = disk.failed() => Ended::DiskFailed,
-        () = network.deaf() => Ended::Deaf,
-        () = node.switchboard.peers().directory_is_replaceable() => Ended::DirectoryIsOld,
+        () = stop_requested => StopReason::Requested,
+        () = disk.failed() => StopReason::DiskFailed,
+        () = network.deaf() => StopReason::NetworkFailed,
+        () = node.switchboard.peers().directory_is_replaceable() => StopReason::StaleDirectory,
     };
     tracing::info!("stopping");
     node.stop().await?;

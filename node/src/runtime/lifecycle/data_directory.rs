@@ -27,7 +27,7 @@ pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>
         cache_bytes: budget.sled,
         commit_log: config.commit_log,
         log_bytes_max: budget.log,
-        merge_free_bytes_min: disk_space::merge_free_bytes_min(reserve(config, shards)),
+        compaction_free_bytes_min: disk_space::compaction_free_bytes_min(reserve(config, shards)),
         ..DiskConfig::new(node, shards)
     };
     std::fs::create_dir_all(&config.data_dir)
@@ -42,12 +42,12 @@ pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>
         );
     }
     let sink: Arc<dyn FeedbackSink> = switchboard.clone();
-    Ok(Disk::open_or_set_aside(&config.data_dir, &wanted, &sink)?)
+    Ok(Disk::open_or_quarantine(&config.data_dir, &wanted, &sink)?)
 }
 
 /// The disk reserve: as configured, but at least enough to flush all memtables and run a compaction after
 /// writes stop.
 pub(super) fn reserve(config: &Config, shards: u32) -> u64 {
     let budget = Budget::of(config.memory_bytes, shards);
-    config.disk_reserve_bytes.max(budget.owed(shards) + disk_space::MERGE_BYTES)
+    config.disk_reserve_bytes.max(budget.flush_bytes(shards) + disk_space::COMPACTION_BYTES)
 }

@@ -26,9 +26,9 @@ use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, JoinSet};
 
 /// The time for in-flight requests to finish at shutdown.
-const DRAIN_WITHIN: Duration = Duration::from_millis(2500);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
 /// The time for the rest of the shutdown.
-const STOP_WITHIN: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The components of a running node, which must be stopped in order.
 pub(crate) struct Node {
@@ -39,7 +39,7 @@ pub(crate) struct Node {
     pub(crate) network: Arc<NodeNetwork>,
     watchdog: Watchdog,
     /// The background tasks that monitor disk space, peers, DNS and certificates.
-    watches: JoinSet<()>,
+    monitors: JoinSet<()>,
     samples: JoinHandle<()>,
     pages: JoinHandle<()>,
 }
@@ -66,11 +66,11 @@ impl Node {
         let arbiters = Arbiters::start(opened.shards);
         let network = start_network(&config, &credentials, member, clock, &switchboard, &arbiters).await?;
         switchboard.peers().set_network(network.handle());
-        switchboard.set_directory(spawn::start(
+        switchboard.set_actors(spawn::start(
             &config,
             &identity.cluster,
             member,
-            opened.left_to,
+            opened.required_version,
             &own,
             &arbiters,
             &switchboard,
@@ -82,9 +82,9 @@ impl Node {
             address: own.clone(),
             switchboard: switchboard.clone(),
             draining: AtomicBool::new(false),
-            set_aside: disk::set_aside_before(&config.data_dir),
+            quarantined: disk::quarantined_directories(&config.data_dir),
         });
-        let samples = tokio::spawn(metrics::sum_up(page.clone(), metrics::SUM_UP_INTERVAL));
+        let samples = tokio::spawn(metrics::run_upkeep(page.clone(), metrics::UPKEEP_INTERVAL));
         let pages = tokio::spawn(http::serve(listener, view.clone(), page));
         tracing::info!(
             node = identity.name, id = %identity.node, directory = %member.directory, quic = %config.quic,
@@ -94,28 +94,29 @@ impl Node {
         let reserve = data_directory::reserve(&config, opened.shards);
         ::metrics::gauge!("anser_disk_reserve_bytes").set(reserve as f64);
         ::metrics::gauge!("anser_memory_target_bytes").set(config.memory_bytes as f64);
-        let mut watches = JoinSet::new();
-        let room = disk_space::watch(config.data_dir.clone(), reserve, disk.handle(), switchboard.clone());
-        watches.spawn_local(room);
-        watches.spawn_local(stalled_rebuild::watch(switchboard.clone()));
-        watches.spawn_local(config_drift::watch(config.clone(), switchboard.clone()));
-        watches.spawn_local(upgrade::watch(switchboard.clone()));
-        watches.spawn_local(own.clone().follow(identity.node, switchboard.clone()));
-        watches.spawn_local(seeds::dial(config.seeds.clone(), own, switchboard.clone(), network.handle()));
-        watches.spawn_local(certificates::watch(Arc::new(config), certificates, network.handle()));
-        Ok(Node { switchboard, view, disk, arbiters, network, watchdog, watches, samples, pages })
+        let mut monitors = JoinSet::new();
+        let disk_monitor =
+            disk_space::watch(config.data_dir.clone(), reserve, disk.handle(), switchboard.clone());
+        monitors.spawn_local(disk_monitor);
+        monitors.spawn_local(stalled_rebuild::watch(switchboard.clone()));
+        monitors.spawn_local(config_drift::watch(config.clone(), switchboard.clone()));
+        monitors.spawn_local(upgrade::watch(switchboard.clone()));
+        monitors.spawn_local(own.clone().follow(identity.node, switchboard.clone()));
+        monitors.spawn_local(seeds::dial(config.seeds.clone(), own, switchboard.clone(), network.handle()));
+        monitors.spawn_local(certificates::watch(Arc::new(config), certificates, network.handle()));
+        Ok(Node { switchboard, view, disk, arbiters, network, watchdog, monitors, samples, pages })
     }
 
     /// Drains requests, stops the actors and syncs the disk. HTTP stops last, so that it can report the
     /// shutdown.
     pub(crate) async fn stop(mut self) -> Result<()> {
         self.view.draining.store(true, Ordering::Relaxed);
-        self.watches.abort_all();
+        self.monitors.abort_all();
         drain(&self.switchboard).await;
         let closing = async {
             self.network.close().await;
             drop(self.watchdog);
-            for handle in self.switchboard.directory().iter().flat_map(|directory| directory.all()) {
+            for handle in self.switchboard.actors().iter().flat_map(|actors| actors.all()) {
                 handle.stop();
             }
             let closed = tokio::task::spawn_blocking(move || self.disk.close()).await;
@@ -123,12 +124,12 @@ impl Node {
             self.pages.abort();
             closed.context("closing the disk")
         };
-        let closed = tokio::time::timeout(STOP_WITHIN, closing).await;
+        let closed = tokio::time::timeout(STOP_TIMEOUT, closing).await;
         self.arbiters.stop();
         let late = || {
             anyhow!(
                 "shutdown did not finish within {} s; all acknowledged writes are on disk",
-                STOP_WITHIN.as_secs()
+                STOP_TIMEOUT.as_secs()
             )
         };
         closed.unwrap_or_else(|_| Err(late()))
@@ -176,14 +177,14 @@ async fn start_network(
 
 /// Refuses new requests, and waits for those in flight to be answered.
 async fn drain(switchboard: &Switchboard) {
-    let Some(directory) = switchboard.directory() else { return };
-    directory.coordinator.refuse_requests();
+    let Some(actors) = switchboard.actors() else { return };
+    actors.coordinator.refuse_requests();
     let answered = async {
-        while directory.coordinator.requests() > 0 {
+        while actors.coordinator.requests() > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    if tokio::time::timeout(DRAIN_WITHIN, answered).await.is_err() {
-        tracing::warn!(requests = directory.coordinator.requests(), "shutting down with unanswered requests");
+    if tokio::time::timeout(DRAIN_TIMEOUT, answered).await.is_err() {
+        tracing::warn!(requests = actors.coordinator.requests(), "shutting down with unanswered requests");
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn stop(supervised: bool) -> Result<impl Future<Output = ()>> {
 
 /// Returns an endless future that logs and ignores the signals with which other daemons reload their settings
 /// or reopen their logs.
-pub(super) fn outlast() -> Result<impl Future<Output = ()>> {
+pub(super) fn ignore_reload_signals() -> Result<impl Future<Output = ()>> {
     let mut hangup = signal(SignalKind::hangup())?;
     let mut user_1 = signal(SignalKind::user_defined1())?;
     let mut user_2 = signal(SignalKind::user_defined2())?;

@@ -1,6 +1,7 @@
 //! Reports a data centre, zone or weight in `node.toml` that differs from the ring record.
 //!
-//! These settings are read when a node joins. From then on the ring is authoritative, since all nodes must agree on placement.
+//! These settings are read when a node joins. From then on the ring is authoritative, since all nodes must
+//! agree on placement.
 
 use crate::config::Config;
 use crate::runtime::switchboard::Switchboard;
@@ -14,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Logs the differences once, as soon as this node is a member.
 pub(crate) async fn watch(config: Config, switchboard: Arc<Switchboard>) {
     loop {
-        let record = switchboard.peers().known().record;
+        let record = switchboard.peers().facts().record;
         if let Some(entry) = record.as_ref().and_then(|record| record.entry(&switchboard.me())) {
             return report(&config, entry);
         }

@@ -9,46 +9,53 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 /// No working disk takes this long for one call.
-const SILENT_MAX: Duration = Duration::from_secs(60);
+const HUNG_AFTER: Duration = Duration::from_secs(60);
 /// How long `/live` reports the hang before the process exits.
-const SAID_FOR: Duration = Duration::from_secs(10);
-const LOOKS_EVERY: Duration = Duration::from_secs(1);
+const EXIT_AFTER: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for logging, since the log may be on the hung disk.
-const TOLD_WITHIN: Duration = Duration::from_secs(1);
+const LOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Fails with a reason if a disk call has been pending for too long.
-pub(crate) fn judge(lasts: Duration) -> Result<(), String> {
-    if lasts < SILENT_MAX {
+pub(crate) fn check(pending_for: Duration) -> Result<(), String> {
+    if pending_for < HUNG_AFTER {
         return Ok(());
     }
-    Err(format!("the disk has not responded for {} s", lasts.as_secs()))
+    Err(format!("the disk has not responded for {} s", pending_for.as_secs()))
 }
 
 /// Spawns the watchdog thread, which runs for the life of the process.
 pub(crate) fn watch(disk: DiskHandle) -> io::Result<JoinHandle<()>> {
     Builder::new().name("silence".to_owned()).spawn(move || {
-        let mut said = Duration::ZERO;
+        let mut hung_for = Duration::ZERO;
         // Count polls rather than elapsed time, so that a process that was suspended gets the full grace
         // period.
-        while said < SAID_FOR {
-            std::thread::sleep(LOOKS_EVERY);
-            said = if judge(disk.silent_for()).is_err() { said + LOOKS_EVERY } else { Duration::ZERO };
+        while hung_for < EXIT_AFTER {
+            std::thread::sleep(POLL_INTERVAL);
+            hung_for = if check(disk.oldest_call_age()).is_err() {
+                hung_for + POLL_INTERVAL
+            } else {
+                Duration::ZERO
+            };
         }
-        tell(disk.silent_for());
+        log_exit(disk.oldest_call_age());
         std::process::exit(1);
     })
 }
 
 /// Logs the reason for exiting, without blocking on a hung log.
-fn tell(lasts: Duration) {
-    let (told, is_told) = mpsc::channel();
-    let tell = move || {
-        tracing::error!("the disk has not responded for {} s; exiting; check the disk", lasts.as_secs());
+fn log_exit(pending_for: Duration) {
+    let (done, is_done) = mpsc::channel();
+    let log_exit = move || {
+        tracing::error!(
+            "the disk has not responded for {} s; exiting; check the disk",
+            pending_for.as_secs()
+        );
         // The receiver is gone after the timeout.
-        let _ = told.send(());
+        let _ = done.send(());
     };
-    if Builder::new().spawn(tell).is_ok() {
-        let _ = is_told.recv_timeout(TOLD_WITHIN);
+    if Builder::new().spawn(log_exit).is_ok() {
+        let _ = is_done.recv_timeout(LOG_TIMEOUT);
     }
 }
 
@@ -58,7 +65,7 @@ mod tests {
 
     #[test]
     fn disk_is_hung_after_a_minute() {
-        assert_eq!(judge(Duration::from_millis(59_999)), Ok(()));
-        assert_eq!(judge(SILENT_MAX), Err("the disk has not responded for 60 s".to_owned()));
+        assert_eq!(check(Duration::from_millis(59_999)), Ok(()));
+        assert_eq!(check(HUNG_AFTER), Err("the disk has not responded for 60 s".to_owned()));
     }
 }

@@ -12,27 +12,28 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// While writes are refused, the store releases unused space at this interval. By the first time, the memtables have been flushed.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// While writes are refused, the store releases unused space at this interval. By the first time, the
+/// memtables have been flushed.
 const RECLAIM_EVERY: Duration = Duration::from_secs(10);
 /// Writes need this many sixteenths of the reserve free in the file system, since the log cannot use vacant
 /// space in the SSTable database.
-const WRITES_LEAVE: u64 = 4;
+const WRITES_SIXTEENTHS: u64 = 4;
 /// Sixteenths below which no compaction starts, and below which a running one is aborted. They are higher
 /// than for writes, because the file that compaction grows rarely shrinks.
-const MERGES_LEAVE: u64 = 6;
-const MERGES_END: u64 = 5;
+const COMPACTION_START_SIXTEENTHS: u64 = 6;
+const COMPACTION_ABORT_SIXTEENTHS: u64 = 5;
 /// Sixteenths below which deletes are refused too. The rest is kept for work in flight.
-const DELETES_LEAVE: u64 = 1;
+const DELETES_SIXTEENTHS: u64 = 1;
 /// The part of the reserve for compaction: twice the largest SSTable, plus the space that compaction must
 /// leave free.
-pub(crate) const MERGE_BYTES: u64 = 160 << 20;
+pub(crate) const COMPACTION_BYTES: u64 = 160 << 20;
 /// Hysteresis: a level is regained only with an extra 1/16 of the reserve. The cap is a few memtables, since
 /// an operator may be unable to free a sixteenth of a large reserve.
-const REGAINED_SHARE: u64 = 16;
-const REGAINED_BYTES_MAX: u64 = 256 << 20;
+const HYSTERESIS_DIVISOR: u64 = 16;
+const HYSTERESIS_BYTES_MAX: u64 = 256 << 20;
 /// Changes in free space below this fraction (1/16) are not published.
-const TOLD_SHARE: u64 = 16;
+const PUBLISH_DIVISOR: u64 = 16;
 /// Logged when writes are refused for lack of space.
 const CONSEQUENCE: &str = "rebalancing, rebuilds and repair cannot transfer data to this node meanwhile. Free disk space, drop a keyspace, \
                            or lower the node's share with `anser cluster weight`";
@@ -42,20 +43,21 @@ fn sixteenths(count: u64, reserve: u64) -> u64 {
 }
 
 /// The free space below which a running compaction is aborted.
-pub(crate) fn merge_free_bytes_min(reserve: u64) -> u64 {
-    sixteenths(MERGES_END, reserve)
+pub(crate) fn compaction_free_bytes_min(reserve: u64) -> u64 {
+    sixteenths(COMPACTION_ABORT_SIXTEENTHS, reserve)
 }
 
 /// Computes the disk space level and compaction's allowance. `before` is the previous level, for hysteresis.
-fn judge(space: Space, vacant_bytes: u64, reserve: u64, before: RoomLevel) -> Room {
-    let to_spare = (reserve / REGAINED_SHARE).min(REGAINED_BYTES_MAX);
+fn assess(space: Space, vacant_bytes: u64, reserve: u64, before: RoomLevel) -> Room {
+    let to_spare = (reserve / HYSTERESIS_DIVISOR).min(HYSTERESIS_BYTES_MAX);
     let regained = |level: RoomLevel| if before < level { to_spare } else { 0 };
     let reaches = |level: RoomLevel, free: u64, bytes: u64| free >= bytes.saturating_add(regained(level));
     let free = space.free_bytes;
     let usable = free.saturating_add(vacant_bytes);
-    let level = if space.read_only || !reaches(RoomLevel::Low, free, sixteenths(DELETES_LEAVE, reserve)) {
+    let level = if space.read_only || !reaches(RoomLevel::Low, free, sixteenths(DELETES_SIXTEENTHS, reserve))
+    {
         RoomLevel::Full
-    } else if reaches(RoomLevel::Enough, usable, reserve) && free >= sixteenths(WRITES_LEAVE, reserve) {
+    } else if reaches(RoomLevel::Enough, usable, reserve) && free >= sixteenths(WRITES_SIXTEENTHS, reserve) {
         RoomLevel::Enough
     } else {
         RoomLevel::Low
@@ -63,7 +65,9 @@ fn judge(space: Space, vacant_bytes: u64, reserve: u64, before: RoomLevel) -> Ro
     // Compaction may use the reserve only while writes are refused, when it is the way to free space.
     let free_bytes = match level {
         RoomLevel::Enough => usable.saturating_sub(reserve),
-        RoomLevel::Low => vacant_bytes.saturating_add(free.saturating_sub(sixteenths(MERGES_LEAVE, reserve))),
+        RoomLevel::Low => {
+            vacant_bytes.saturating_add(free.saturating_sub(sixteenths(COMPACTION_START_SIXTEENTHS, reserve)))
+        }
         RoomLevel::Full => 0,
     };
     Room { level, free_bytes }
@@ -71,8 +75,8 @@ fn judge(space: Space, vacant_bytes: u64, reserve: u64, before: RoomLevel) -> Ro
 
 /// Publishes changes in disk space until the task is aborted. `reserve` is in bytes.
 pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchboard: Arc<Switchboard>) {
-    let mut told = Room::default();
-    let mut every = tokio::time::interval(LOOK_EVERY);
+    let mut published = Room::default();
+    let mut every = tokio::time::interval(POLL_INTERVAL);
     let mut reclaims_at = Instant::now() + RECLAIM_EVERY;
     loop {
         every.tick().await;
@@ -80,22 +84,22 @@ pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchbo
         let space = Space { read_only: there.read_only || disk.is_read_only(), ..there };
         let writable_bytes = if space.read_only { 0 } else { space.free_bytes };
         metrics::gauge!("anser_disk_free_bytes").set(writable_bytes as f64);
-        let mut room = judge(space, disk.vacant_bytes(), reserve, told.level);
-        if disk.is_crowded() && room.level == RoomLevel::Enough {
+        let mut room = assess(space, disk.vacant_bytes(), reserve, published.level);
+        if disk.is_near_table_limit() && room.level == RoomLevel::Enough {
             room.level = RoomLevel::Low;
-            if told.level == RoomLevel::Enough {
+            if published.level == RoomLevel::Enough {
                 tracing::error!(
                     "{}: the store has reached its SSTable limit; serving only reads and deletes until compaction or deletes \
                      reduce the count; reduce this node's share of the data",
                     dir.display()
                 );
             }
-        } else if room.level != told.level {
-            say(&dir, space, reserve, room.level);
+        } else if room.level != published.level {
+            log_level_change(&dir, space, reserve, room.level);
         }
-        let changed = room.free_bytes.abs_diff(told.free_bytes) > told.free_bytes / TOLD_SHARE;
-        if room.level != told.level || changed {
-            told = room;
+        let changed = room.free_bytes.abs_diff(published.free_bytes) > published.free_bytes / PUBLISH_DIVISOR;
+        if room.level != published.level || changed {
+            published = room;
             switchboard.publish(Fact::RoomChanged(room));
         }
         let now = Instant::now();
@@ -105,9 +109,9 @@ pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchbo
             reclaims_at = now + RECLAIM_EVERY;
             disk.reclaim_space();
         }
-        let may_be_written = || judge(there, 0, reserve, RoomLevel::Full).level != RoomLevel::Full;
+        let may_be_written = || assess(there, 0, reserve, RoomLevel::Full).level != RoomLevel::Full;
         if disk.is_read_only() && may_be_written() && can_be_written(&dir).await {
-            disk.end_reads();
+            disk.stop_for_reopen();
         }
     }
 }
@@ -118,7 +122,7 @@ async fn can_be_written(dir: &Path) -> bool {
     tokio::task::spawn_blocking(move || try_to_write(&dir)).await.is_ok_and(|written| written.is_ok())
 }
 
-fn say(dir: &Path, space: Space, reserve: u64, level: RoomLevel) {
+fn log_level_change(dir: &Path, space: Space, reserve: u64, level: RoomLevel) {
     let (dir, free, reserve) = (dir.display(), ByteSize(space.free_bytes), ByteSize(reserve));
     match level {
         RoomLevel::Enough => {
@@ -162,7 +166,7 @@ mod tests {
         ];
         let of = |free_bytes| Space { free_bytes, read_only: false };
         for (free_bytes, before, expected) in table {
-            let room = judge(of(free_bytes), 0, reserve, before);
+            let room = assess(of(free_bytes), 0, reserve, before);
             assert_eq!(room.level, expected, "{free_bytes} after {before:?}");
             let left = match expected {
                 Enough => reserve,
@@ -171,18 +175,18 @@ mod tests {
             };
             assert_eq!(room.free_bytes, u64::saturating_sub(free_bytes, left), "compaction's allowance");
         }
-        let (large, spare) = (100 << 30, REGAINED_BYTES_MAX);
+        let (large, spare) = (100 << 30, HYSTERESIS_BYTES_MAX);
         for (free_bytes, expected) in [(large + spare - 1, Low), (large + spare, Enough)] {
-            assert_eq!(judge(of(free_bytes), 0, large, Low).level, expected);
+            assert_eq!(assess(of(free_bytes), 0, large, Low).level, expected);
         }
-        let room = judge(Space { free_bytes: 5000, read_only: true }, 5000, reserve, Enough);
+        let room = assess(Space { free_bytes: 5000, read_only: true }, 5000, reserve, Enough);
         assert_eq!(room, Room { level: Full, free_bytes: 0 });
     }
 
     #[test]
     fn vacant_space_counts_but_some_must_be_free_on_disk() {
         let room = |free_bytes, vacant| {
-            judge(Space { free_bytes, read_only: false }, vacant, 1600, RoomLevel::Enough)
+            assess(Space { free_bytes, read_only: false }, vacant, 1600, RoomLevel::Enough)
         };
         assert_eq!(room(600, 999), Room { level: RoomLevel::Low, free_bytes: 999 });
         assert_eq!(room(600, 1010), Room { level: RoomLevel::Enough, free_bytes: 10 });

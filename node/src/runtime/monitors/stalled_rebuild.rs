@@ -3,7 +3,7 @@
 //! Invariant: the warning repeats at growing intervals while the stall lasts. Deliberately absent: automatic
 //! resolution. Only an operator can accept that data is lost on all its replicas.
 
-use crate::runtime::status::facts::Known;
+use crate::runtime::status::facts::Facts;
 use crate::runtime::switchboard::Switchboard;
 use anser_model::NodeId;
 use anser_proto::gossip::PeerState;
@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A rebuild that is waiting for source replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Awaited {
+pub(crate) struct StalledRebuild {
     /// The number of waiting partitions.
     partitions: usize,
     /// The start of the stall.
@@ -33,27 +33,27 @@ struct AwaitedMember {
     state: PeerState,
 }
 
-impl Awaited {
+impl StalledRebuild {
     /// Returns `None` if no rebuild is stalled.
-    pub(crate) fn of(known: &Known) -> Option<Awaited> {
-        let since = known.waiting_since?;
+    pub(crate) fn of(facts: &Facts) -> Option<StalledRebuild> {
+        let since = facts.waiting_since?;
         let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
         let mut by_node: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for (node, partitions) in known.copies.values().flat_map(|copies| &copies.awaited) {
+        for (node, partitions) in facts.copies.values().flat_map(|copies| &copies.awaited) {
             *by_node.entry(*node).or_default() += count(*partitions);
         }
         let member = |(node, partitions)| AwaitedMember {
-            name: known.name_of(&node),
+            name: facts.name_of(&node),
             partitions,
-            state: known.peers.get(&node).map_or(PeerState::Dead, |peer| peer.state),
+            state: facts.peers.get(&node).map_or(PeerState::Dead, |peer| peer.state),
         };
         let members = by_node.into_iter().map(member).collect();
-        let partitions = known.copies.values().map(|copies| count(copies.waiting)).sum();
-        Some(Awaited { partitions, since, members })
+        let partitions = facts.copies.values().map(|copies| count(copies.waiting)).sum();
+        Some(StalledRebuild { partitions, since, members })
     }
 
     /// Describes the stall for the log and `/ready`.
-    pub(crate) fn words(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let member = |member: &AwaitedMember| match member.state {
             PeerState::Alive => {
                 format!(
@@ -73,7 +73,7 @@ impl Awaited {
     }
 
     /// Describes the stall as JSON.
-    pub(crate) fn document(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let member = |member: &AwaitedMember| {
             let state = member.state.name();
             (member.name.clone(), json!({ "partitions": member.partitions, "state": state }))
@@ -86,15 +86,15 @@ impl Awaited {
 /// Logs stalls until the task is aborted.
 pub(crate) async fn watch(switchboard: Arc<Switchboard>) {
     let warnings = LogLimiter::default();
-    let mut every = tokio::time::interval(LOOK_EVERY);
+    let mut every = tokio::time::interval(POLL_INTERVAL);
     loop {
         every.tick().await;
-        let Some(awaited) = Awaited::of(&switchboard.peers().known()) else { continue };
+        let Some(awaited) = StalledRebuild::of(&switchboard.peers().facts()) else { continue };
         if warnings.admit(awaited.since).is_some() {
             tracing::warn!(
                 "rebuild is stalled, and the affected replicas serve no requests: {}. Start the nodes that are down. Members that \
                  lost the same partitions wait for each other; `anser cluster accept-loss` shows what remains",
-                awaited.words()
+                awaited.describe()
             );
         }
     }
@@ -109,29 +109,32 @@ mod tests {
 
     #[test]
     fn report_names_the_awaited_members_and_their_states() {
-        let mut known = Known::default();
-        assert_eq!(Awaited::of(&known), None);
-        known.waiting_since = Some(Instant::now());
+        let mut facts = Facts::default();
+        assert_eq!(StalledRebuild::of(&facts), None);
+        facts.waiting_since = Some(Instant::now());
         for shard in 0..2 {
             let awaited = BTreeMap::from([(NODE, 4)]);
-            known
+            facts
                 .copies
                 .insert(shard, CopiesSummary { waiting: 5, awaited, ..CopiesSummary::default() }.into());
         }
-        let awaited = Awaited::of(&known).unwrap();
+        let awaited = StalledRebuild::of(&facts).unwrap();
         assert_eq!(
-            awaited.words(),
+            awaited.describe(),
             "10 partitions have been waiting at least 0 s for 07070707 (appears to be down)"
         );
         let expected = json!({
             "partitions": 10, "seconds": 0, "for": { "07070707": { "partitions": 8, "state": "dead" } },
         });
-        assert_eq!(awaited.document(), expected);
+        assert_eq!(awaited.to_json(), expected);
         let address = "127.0.0.1:1".parse().unwrap();
         let alive = PeerView { address, state: PeerState::Alive, incarnation: 1 };
-        known.peers = Arc::new(BTreeMap::from([(NODE, alive)]));
+        facts.peers = Arc::new(BTreeMap::from([(NODE, alive)]));
         assert!(
-            Awaited::of(&known).unwrap().words().ends_with("it lost the data too, or its store has stopped)")
+            StalledRebuild::of(&facts)
+                .unwrap()
+                .describe()
+                .ends_with("it lost the data too, or its store has stopped)")
         );
     }
 }

@@ -10,8 +10,7 @@ const STUCK_ABORT_AFTER: Duration = Duration::from_secs(30);
 
 /// Watches all actors until the returned watchdog is dropped.
 pub(crate) fn watch(switchboard: &Switchboard) -> Result<Watchdog> {
-    let handles: Vec<_> =
-        switchboard.directory().iter().flat_map(|directory| directory.all().cloned()).collect();
+    let handles: Vec<_> = switchboard.actors().iter().flat_map(|actors| actors.all().cloned()).collect();
     for handle in &handles {
         metrics::gauge!("anser_actors", "actor" => handle.name().to_owned()).increment(1.0);
     }

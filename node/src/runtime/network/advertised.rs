@@ -14,12 +14,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The interval between DNS lookups.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval while the name does not resolve.
-const TRY_EVERY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Lookup timeouts: during startup, which waits for the result, and afterwards.
-const FOUND_AT_START: Duration = Duration::from_secs(2);
-const FOUND_WITHIN: Duration = Duration::from_secs(10);
+const STARTUP_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The `[listen] advertise` setting and its current IP address.
 pub(crate) struct Advertised {
@@ -35,9 +35,9 @@ impl Advertised {
     pub(crate) async fn find(config: &Config) -> Advertised {
         let (place, quic) = (config.advertise.clone(), config.quic);
         let advertised = Advertised { place, quic, now: Mutex::new(quic) };
-        match advertised.look_up(FOUND_AT_START).await {
+        match advertised.look_up(STARTUP_LOOKUP_TIMEOUT).await {
             Ok(address) => advertised.set(address),
-            Err(why) => advertised.warn(&why),
+            Err(reason) => advertised.warn(&reason),
         }
         advertised
     }
@@ -51,8 +51,8 @@ impl Advertised {
         *self.now.lock().unwrap_or_else(PoisonError::into_inner) = address;
     }
 
-    fn warn(&self, why: &str) {
-        tracing::warn!("[listen] advertise: {why}; retrying, and advertising {} meanwhile", self.now());
+    fn warn(&self, reason: &str) {
+        tracing::warn!("[listen] advertise: {reason}; retrying, and advertising {} meanwhile", self.now());
     }
 
     async fn look_up(&self, within: Duration) -> Result<SocketAddr, String> {
@@ -73,8 +73,8 @@ impl Advertised {
         let (warnings, mut failed) = (LogLimiter::default(), false);
         loop {
             let missing = failed || self.now().ip().is_unspecified();
-            tokio::time::sleep(if missing { TRY_EVERY } else { LOOK_EVERY }).await;
-            let found = self.look_up(FOUND_WITHIN).await;
+            tokio::time::sleep(if missing { RETRY_INTERVAL } else { POLL_INTERVAL }).await;
+            let found = self.look_up(LOOKUP_TIMEOUT).await;
             failed = found.is_err();
             match found {
                 Ok(address) => {
@@ -88,7 +88,7 @@ impl Advertised {
                         switchboard.publish(Fact::PeerSeen { node: me, address });
                     }
                 }
-                Err(why) if warnings.admit(()).is_some() => self.warn(&why),
+                Err(reason) if warnings.admit(()).is_some() => self.warn(&reason),
                 Err(_) => {}
             }
         }

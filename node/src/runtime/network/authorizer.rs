@@ -27,7 +27,7 @@ impl Authorizer {
     }
 
     /// Adopts a new ring record.
-    pub(crate) fn note(&self, fact: &Fact) {
+    pub(crate) fn on_fact(&self, fact: &Fact) {
         let Fact::RingAdopted(record) = fact else { return };
         let previous =
             self.record.write().unwrap_or_else(PoisonError::into_inner).replace(Arc::clone(record));

@@ -10,9 +10,9 @@ use anyhow::Result;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-fn take_up(config: &Config, network: &NetworkHandle, credentials: Credentials) -> Result<()> {
+fn reload(config: &Config, network: &NetworkHandle, credentials: Credentials) -> Result<()> {
     check_name(config, credentials.identity())?;
     Ok(network.renew(credentials)?)
 }
@@ -20,7 +20,7 @@ fn take_up(config: &Config, network: &NetworkHandle, credentials: Credentials) -
 /// Polls the files until the task is aborted.
 pub(crate) async fn watch(config: Arc<Config>, mut files: CredentialFiles, network: NetworkHandle) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let look = tokio::task::spawn_blocking(move || {
             let found = files.look();
             (files, found)
@@ -28,7 +28,7 @@ pub(crate) async fn watch(config: Arc<Config>, mut files: CredentialFiles, netwo
         let Ok((looked, found)) = look.await else { return };
         files = looked;
         let Some(found) = found else { continue };
-        match found.map_err(Into::into).and_then(|found| take_up(&config, &network, found)) {
+        match found.map_err(Into::into).and_then(|found| reload(&config, &network, found)) {
             Ok(()) => {
                 let days = days_left(network.certificate_expires_at_s());
                 tracing::info!(days, "loaded new certificates; connections switch to them within minutes");

@@ -1,6 +1,6 @@
 //! Tracks the latest facts about the cluster, passes peer addresses to the network, and logs changes.
 
-use crate::runtime::status::facts::Known;
+use crate::runtime::status::facts::Facts;
 use crate::runtime::status::messages;
 use anser_machine::{DirectoryTrust, Fact, RoomLevel};
 use anser_model::NodeId;
@@ -12,21 +12,21 @@ use std::time::Instant;
 use tokio::sync::Notify;
 
 /// Maximum number of names remembered from certificates.
-const STRANGERS_MAX: usize = 256;
+const NAMES_MAX: usize = 256;
 
 /// The latest facts, and the network handle that they configure.
 #[derive(Default)]
-pub(crate) struct PeerBook {
+pub(crate) struct PeerTracker {
     network: OnceLock<NetworkHandle>,
     cluster: Arc<ClusterCell>,
-    known: Mutex<Known>,
+    facts: Mutex<Facts>,
     /// Notified when the data directory is stale and may be quarantined.
     replaceable: Notify,
     /// Limits the warnings about nodes that have a member's name but another key.
     namesakes: LogLimiter<NodeId>,
 }
 
-impl PeerBook {
+impl PeerTracker {
     /// The cluster ID and protocol version, shared with the network.
     pub(crate) fn cluster(&self) -> Arc<ClusterCell> {
         self.cluster.clone()
@@ -49,52 +49,52 @@ impl PeerBook {
     }
 
     /// Applies a fact.
-    pub(crate) fn note(&self, fact: &Fact) {
-        let mut known = self.lock();
+    pub(crate) fn on_fact(&self, fact: &Fact) {
+        let mut facts = self.lock();
         match fact {
             Fact::RingAdopted(record) => {
                 self.cluster.set(record.cluster);
-                known.record = Some(record.clone());
+                facts.record = Some(record.clone());
             }
             Fact::PeersChanged(peers) => {
                 if let Some(network) = self.network.get() {
                     for (node, peer) in peers.iter() {
-                        if known.peers.get(node).is_none_or(|before| before.address != peer.address) {
+                        if facts.peers.get(node).is_none_or(|before| before.address != peer.address) {
                             network.set_address(*node, peer.address);
                         }
                     }
                 }
-                messages::tell_states(&known, peers);
-                known.peers = peers.clone();
+                messages::log_liveness(&facts, peers);
+                facts.peers = peers.clone();
             }
             Fact::ShardChanged { shard, serving } => {
-                known.serving.insert(*shard, *serving);
+                facts.serving.insert(*shard, *serving);
             }
             Fact::CopiesChanged { shard, copies } => {
-                messages::tell_progress(*shard, known.copies.get(shard).map(AsRef::as_ref), copies);
-                known.copies.insert(*shard, copies.clone());
-                let waits = known.copies.values().any(|copies| copies.waiting > 0);
-                known.waiting_since = known.waiting_since.or_else(|| Some(Instant::now())).filter(|_| waits);
+                messages::log_rebuild(*shard, facts.copies.get(shard).map(AsRef::as_ref), copies);
+                facts.copies.insert(*shard, copies.clone());
+                let waits = facts.copies.values().any(|copies| copies.waiting > 0);
+                facts.waiting_since = facts.waiting_since.or_else(|| Some(Instant::now())).filter(|_| waits);
             }
             Fact::DirectoryJudged(trust) => {
-                known.directory = Some(*trust);
-                messages::tell_directory(*trust);
+                facts.directory = Some(*trust);
+                messages::log_directory_status(*trust);
                 if *trust == (DirectoryTrust::Old { replaceable: true }) {
                     self.replaceable.notify_one();
                 }
             }
-            Fact::RoomChanged(room) => known.lacks_room = room.level != RoomLevel::Enough,
+            Fact::RoomChanged(room) => facts.is_low_on_space = room.level != RoomLevel::Enough,
             Fact::ClocksCompared(clocks) => {
-                messages::tell_clocks(&known, clocks);
-                known.clocks = clocks.clone();
+                messages::log_clock_skew(&facts, clocks);
+                facts.clocks = clocks.clone();
             }
-            Fact::ForgettingWaits(nodes) => known.forgetting_waits = nodes.clone(),
+            Fact::ForgettingWaits(nodes) => facts.gc_waits_for = nodes.clone(),
             Fact::PeerSpeaks { node, version } => {
-                known.peers_speak.insert(*node, *version);
+                facts.peer_versions.insert(*node, *version);
             }
             Fact::ClusterSpeaks(version) => {
                 self.cluster.set_speaks(*version);
-                known.cluster_speaks = Some(*version);
+                facts.cluster_speaks = Some(*version);
                 tracing::info!(%version, "all members support this protocol version; older releases can no longer open the data directory");
             }
             Fact::TablesChanged { .. }
@@ -108,13 +108,14 @@ impl PeerBook {
 
     /// Records a node that presented its certificate, and warns if it has a member's name but another key.
     /// The key is the identity, so that is a different node.
-    pub(crate) fn meet(&self, identity: &Identity, address: SocketAddr, is_founded: bool) {
-        let mut known = self.lock();
-        if known.strangers.len() < STRANGERS_MAX {
-            known.strangers.insert(identity.node, identity.name.clone());
+    pub(crate) fn meet(&self, identity: &Identity, address: SocketAddr, is_in_cluster: bool) {
+        let mut facts = self.lock();
+        if facts.certificate_names.len() < NAMES_MAX {
+            facts.certificate_names.insert(identity.node, identity.name.clone());
         }
-        let Some(record) = &known.record else {
-            known.founded = Some(identity.name.clone()).filter(|_| is_founded).or(known.founded.take());
+        let Some(record) = &facts.record else {
+            facts.clustered_peer =
+                Some(identity.name.clone()).filter(|_| is_in_cluster).or(facts.clustered_peer.take());
             return;
         };
         let is_namesake = record.entry(&identity.node).is_none()
@@ -134,12 +135,12 @@ impl PeerBook {
     }
 
     /// A snapshot of the latest facts.
-    pub(crate) fn known(&self) -> Known {
+    pub(crate) fn facts(&self) -> Facts {
         self.lock().clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Facts> {
+        self.facts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the network has irrecoverably stopped receiving.

@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 const DIAL_EVERY: Duration = Duration::from_secs(1);
 /// With peers, seeds are dialled once in this many intervals. A seed may be the only link to the other half
 /// of a split cluster.
-const SELDOM: u64 = 30;
+const IDLE_DIAL_FACTOR: u64 = 30;
 /// The DNS lookup timeout.
-const FOUND_WITHIN: Duration = Duration::from_secs(10);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Dials until the task is aborted.
 pub(crate) async fn dial(
@@ -43,11 +43,11 @@ async fn dial_one(
     let warnings = LogLimiter::default();
     for round in 0_u64.. {
         every.tick().await;
-        let alone = switchboard.peers().known().peers.is_empty();
-        if !alone && !round.is_multiple_of(SELDOM) {
+        let alone = switchboard.peers().facts().peers.is_empty();
+        if !alone && !round.is_multiple_of(IDLE_DIAL_FACTOR) {
             continue;
         }
-        match seed.resolve(FOUND_WITHIN).await {
+        match seed.resolve(LOOKUP_TIMEOUT).await {
             Ok(addresses) => {
                 warnings.reset();
                 addresses

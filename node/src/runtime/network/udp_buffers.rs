@@ -1,5 +1,5 @@
-//! Warns when the kernel limits UDP socket buffers. Linux caps the requested size without an error, and then drops packets in
-//! bursts.
+//! Warns when the kernel limits UDP socket buffers. Linux caps the requested size without an error, and then
+//! drops packets in bursts.
 
 use anser_quic::SOCKET_BUFFER_BYTES;
 use socket2::{Domain, Socket, Type};
@@ -12,7 +12,8 @@ pub(crate) fn warn_if_capped() {
     }
 }
 
-/// The receive and send buffer sizes that a socket is granted. Containers often cannot read the limits from `/proc`.
+/// The receive and send buffer sizes that a socket is granted. Containers often cannot read the limits from
+/// `/proc`.
 fn granted_bytes() -> io::Result<[usize; 2]> {
     let socket = Socket::new(Domain::IPV4, Type::DGRAM, None)?;
     socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;

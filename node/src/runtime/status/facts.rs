@@ -10,7 +10,7 @@ use std::time::Instant;
 
 /// The state of the ring, the peers and the local shards.
 #[derive(Clone, Default)]
-pub(crate) struct Known {
+pub(crate) struct Facts {
     /// `None` until the node has joined a cluster.
     pub(crate) record: Option<Arc<Record>>,
     pub(crate) peers: Arc<Peers>,
@@ -23,21 +23,21 @@ pub(crate) struct Known {
     /// Whether the data directory is current, once the other members have confirmed or denied that.
     pub(crate) directory: Option<DirectoryTrust>,
     /// Whether disk space is too low for writes, and therefore for rebuilds.
-    pub(crate) lacks_room: bool,
+    pub(crate) is_low_on_space: bool,
     /// The clock skew among the members.
     pub(crate) clocks: Arc<Clocks>,
     /// The members for which tombstone GC is waiting.
-    pub(crate) forgetting_waits: Arc<BTreeSet<NodeId>>,
+    pub(crate) gc_waits_for: Arc<BTreeSet<NodeId>>,
     /// The cluster protocol version, and the version of each peer.
     pub(crate) cluster_speaks: Option<Version>,
-    pub(crate) peers_speak: BTreeMap<NodeId, Version>,
+    pub(crate) peer_versions: BTreeMap<NodeId, Version>,
     /// Certificate names of the nodes that have connected, for those missing from the ring record.
-    pub(crate) strangers: BTreeMap<NodeId, String>,
+    pub(crate) certificate_names: BTreeMap<NodeId, String>,
     /// A peer that belongs to a cluster, seen while this node has no ring record.
-    pub(crate) founded: Option<String>,
+    pub(crate) clustered_peer: Option<String>,
 }
 
-impl Known {
+impl Facts {
     /// Replica counts over all shards: serving, being rebuilt, and being rebuilt without any source.
     pub(crate) fn copies(&self) -> (usize, usize, usize) {
         self.copies.values().fold((0, 0, 0), |(serving, joining, alone), copies| {
@@ -57,7 +57,7 @@ impl Known {
     /// A peer's name for display, or its short ID if the name is unknown.
     pub(crate) fn name_of(&self, node: &NodeId) -> String {
         let entry = self.record.as_ref().and_then(|record| record.entry(node));
-        let stranger = || self.strangers.get(node).cloned().unwrap_or_else(|| node.short());
+        let stranger = || self.certificate_names.get(node).cloned().unwrap_or_else(|| node.short());
         entry.map_or_else(stranger, |entry| entry.name.as_str().to_owned())
     }
 }

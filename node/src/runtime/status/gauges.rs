@@ -1,7 +1,7 @@
 //! The network, clock and partition gauges, which are computed at scrape time.
 
-use super::facts::Known;
-use crate::runtime::network::peers::PeerBook;
+use super::facts::Facts;
+use crate::runtime::network::peers::PeerTracker;
 use anser_machine::Clocks;
 use anser_model::ring::{Record, Replicas};
 use anser_model::{NodeId, PartitionId};
@@ -9,14 +9,14 @@ use anser_quic::{Direction, NetworkHandle, Traffic};
 use std::collections::BTreeSet;
 
 /// Updates the gauges that have fixed labels.
-pub(super) fn refresh(me: NodeId, peers: &PeerBook) {
-    let known = peers.known();
-    metrics::gauge!("anser_clock_ahead_seconds").set(clock_ahead_ms(&known.clocks, me) as f64 / 1e3);
+pub(super) fn refresh(me: NodeId, peers: &PeerTracker) {
+    let facts = peers.facts();
+    metrics::gauge!("anser_clock_ahead_seconds").set(clock_ahead_ms(&facts.clocks, me) as f64 / 1e3);
     if let Some(network) = peers.network() {
         refresh_wire(network);
     }
-    if let Some(record) = &known.record {
-        refresh_partitions(me, record, &known);
+    if let Some(record) = &facts.record {
+        refresh_partitions(me, record, &facts);
     }
 }
 
@@ -32,8 +32,8 @@ fn refresh_wire(network: &NetworkHandle) {
 }
 
 /// Records the gauges that have one series per member, inside a [`crate::metrics::snapshot`].
-pub(super) fn record_per_peer(peers: &PeerBook) {
-    let (Some(network), Some(record)) = (peers.network(), peers.known().record) else { return };
+pub(super) fn record_per_peer(peers: &PeerTracker) {
+    let (Some(network), Some(record)) = (peers.network(), peers.facts().record) else { return };
     for (node, rtt) in network.rtts() {
         if let Some(entry) = record.entry(&node) {
             metrics::gauge!("anser_wire_rtt_seconds", "peer" => entry.name.to_string())
@@ -42,15 +42,15 @@ pub(super) fn record_per_peer(peers: &PeerBook) {
     }
 }
 
-fn refresh_partitions(me: NodeId, record: &Record, known: &Known) {
+fn refresh_partitions(me: NodeId, record: &Record, facts: &Facts) {
     let profiles: BTreeSet<&Replicas> = record.keyspaces.iter().map(|keyspace| &keyspace.replicas).collect();
     let holds = |partition: &u16| {
         let replicas = |profile| record.placement.replicas(profile, PartitionId(*partition));
         profiles.iter().any(|profile| replicas(profile).any(|member| member.node == me))
     };
     let held = (0..record.partitions).filter(holds).count();
-    let all_serve = known.serving.values().all(|serving| *serving) && !known.serving.is_empty();
-    let (_, joining, _) = known.copies();
+    let all_serve = facts.serving.values().all(|serving| *serving) && !facts.serving.is_empty();
+    let (_, joining, _) = facts.copies();
     let (serving, starting, joining) =
         if all_serve { (held.saturating_sub(joining), 0, joining) } else { (0, held, 0) };
     metrics::gauge!("anser_partitions", "state" => "joining").set(joining as f64);

@@ -3,7 +3,7 @@
 //! Invariant: a condition is logged when it starts and ends, not repeatedly. Deliberately absent: decisions,
 //! which the actors make.
 
-use super::facts::Known;
+use super::facts::Facts;
 use anser_machine::{Clocks, CopiesSummary, DirectoryTrust, Peers};
 use anser_model::NodeId;
 use anser_proto::gossip::PeerState;
@@ -12,21 +12,21 @@ use anser_proto::gossip::PeerState;
 const PROGRESS_PARTITIONS: usize = 16;
 
 /// Logs the members that died or recovered.
-pub(crate) fn tell_states(known: &Known, now: &Peers) {
+pub(crate) fn log_liveness(facts: &Facts, now: &Peers) {
     for (node, peer) in now {
-        let before = known.peers.get(node).map(|before| before.state);
+        let before = facts.peers.get(node).map(|before| before.state);
         match (before, peer.state) {
             (Some(PeerState::Alive | PeerState::Suspect), PeerState::Dead) => {
-                tracing::warn!("{} is not responding and counts as dead until it does", known.name_of(node));
+                tracing::warn!("{} is not responding and counts as dead until it does", facts.name_of(node));
             }
-            (Some(PeerState::Dead), PeerState::Alive) => tracing::info!("{} is back", known.name_of(node)),
+            (Some(PeerState::Dead), PeerState::Alive) => tracing::info!("{} is back", facts.name_of(node)),
             (None | Some(_), PeerState::Alive | PeerState::Suspect | PeerState::Dead) => {}
         }
     }
 }
 
 /// Logs the start, progress and end of a shard's rebuild, and any data that cannot be rebuilt.
-pub(crate) fn tell_progress(shard: u32, before: Option<&CopiesSummary>, now: &CopiesSummary) {
+pub(crate) fn log_rebuild(shard: u32, before: Option<&CopiesSummary>, now: &CopiesSummary) {
     let joining = |copies: &CopiesSummary| copies.joining.len();
     let was = before.map_or(0, joining);
     let left = joining(now);
@@ -63,7 +63,7 @@ pub const REMOVED: &str = "this node was permanently removed from its cluster an
                            key (`anser certs node`) and an empty data directory";
 
 /// Logs why the data directory cannot be used, if that is so.
-pub(crate) fn tell_directory(trust: DirectoryTrust) {
+pub(crate) fn log_directory_status(trust: DirectoryTrust) {
     match trust {
         DirectoryTrust::Sound => {}
         DirectoryTrust::Old { replaceable: true } => {
@@ -82,13 +82,13 @@ pub(crate) fn tell_directory(trust: DirectoryTrust) {
     }
 }
 
-/// Logs newly detected clock skew, and its end. `known` holds the previous state.
-pub(crate) fn tell_clocks(known: &Known, clocks: &Clocks) {
-    let before = &known.clocks;
-    let is_news = |node: &NodeId| before.agreed != clocks.agreed || !before.ahead_ms.contains_key(node);
-    for (node, ahead_ms) in clocks.ahead_ms.iter().filter(|(node, _)| is_news(node)) {
-        let whose = if clocks.agreed { MOST } else { "this node's" };
-        tracing::warn!("{}", clock_words(&known.name_of(node), *ahead_ms, whose));
+/// Logs newly detected clock skew, and its end. `facts` holds the previous state.
+pub(crate) fn log_clock_skew(facts: &Facts, clocks: &Clocks) {
+    let before = &facts.clocks;
+    let is_new = |node: &NodeId| before.agreed != clocks.agreed || !before.ahead_ms.contains_key(node);
+    for (node, ahead_ms) in clocks.ahead_ms.iter().filter(|(node, _)| is_new(node)) {
+        let reference = if clocks.agreed { MOST } else { "this node's" };
+        tracing::warn!("{}", clock_words(&facts.name_of(node), *ahead_ms, reference));
     }
     if clocks.ahead_ms.is_empty() && !before.ahead_ms.is_empty() {
         tracing::info!("the members' clocks agree again");
@@ -98,15 +98,15 @@ pub(crate) fn tell_clocks(known: &Known, clocks: &Clocks) {
 /// The reference in [`clock_words`] if a majority of clocks agree.
 pub const MOST: &str = "the majority's";
 
-/// Describes a skewed clock. `whose` names the reference clock: [`MOST`], or a node in the possessive.
-pub fn clock_words(name: &str, ahead_ms: i64, whose: &str) -> String {
+/// Describes a skewed clock. `reference` names the other clock: [`MOST`], or a node in the possessive.
+pub fn clock_words(name: &str, ahead_ms: i64, reference: &str) -> String {
     let seconds = ahead_ms.unsigned_abs().saturating_add(500) / 1000;
     let way = if ahead_ms < 0 { "behind" } else { "ahead of" };
-    let follows = match whose {
+    let follows = match reference {
         MOST => "the node uses the majority's time until its clock is corrected",
         _ => "no majority agrees on the time, so each node uses its own clock",
     };
-    format!("the clock of {name} is {seconds} s {way} {whose}; {follows}. Check that NTP is running")
+    format!("the clock of {name} is {seconds} s {way} {reference}; {follows}. Check that NTP is running")
 }
 
 #[cfg(test)]

@@ -1,19 +1,19 @@
 //! The reasons that `/ready` gives for incomplete replicas and a missing cluster, each with a remedy.
 
-use super::facts::Known;
-use crate::runtime::monitors::stalled_rebuild::Awaited;
+use super::facts::Facts;
+use crate::runtime::monitors::stalled_rebuild::StalledRebuild;
 use std::path::PathBuf;
 
 /// Checks that every local replica serves. Until then, stopping another node could remove a partition's last
 /// serving replica.
-pub(super) fn copies_are_whole(known: &Known, set_aside: &[PathBuf]) -> Result<(), String> {
-    let (serving, joining, alone) = known.copies();
+pub(super) fn check_replicas(facts: &Facts, quarantined: &[PathBuf]) -> Result<(), String> {
+    let (serving, joining, alone) = facts.copies();
     let all = serving + joining;
     if joining > alone {
         let progress = format!("rebuilding {} of {all} replicas from other nodes", joining - alone);
-        return Err(match Awaited::of(known) {
-            _ if known.lacks_room => progress + &no_room(set_aside),
-            Some(awaited) => format!("{progress}, and some are stalled: {}", awaited.words()),
+        return Err(match StalledRebuild::of(facts) {
+            _ if facts.is_low_on_space => progress + &low_space_reason(quarantined),
+            Some(awaited) => format!("{progress}, and some are stalled: {}", awaited.describe()),
             None => progress,
         });
     }
@@ -22,7 +22,7 @@ pub(super) fn copies_are_whole(known: &Known, set_aside: &[PathBuf]) -> Result<(
             "{alone} partitions have no other replica to rebuild from; restore the data directory that held them"
         ));
     }
-    let (partitions, keyspaces) = known.gone();
+    let (partitions, keyspaces) = facts.gone();
     if partitions > 0 {
         return Err(format!(
             "this node lost the only replica of {partitions} partitions in {keyspaces} keyspaces; run `anser cluster accept-loss` \
@@ -33,36 +33,36 @@ pub(super) fn copies_are_whole(known: &Known, set_aside: &[PathBuf]) -> Result<(
 }
 
 /// The explanation for a rebuild that is blocked by low disk space.
-fn no_room(set_aside: &[PathBuf]) -> String {
+fn low_space_reason(quarantined: &[PathBuf]) -> String {
     let reason = "; there is not enough disk space for them";
-    if set_aside.is_empty() {
+    if quarantined.is_empty() {
         return reason.to_owned();
     }
-    format!("{reason}; delete the quarantined directories unless you need them: {}", list(set_aside))
+    format!("{reason}; delete the quarantined directories unless you need them: {}", list(quarantined))
 }
 
 fn list(paths: &[PathBuf]) -> String {
     paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// The reason why a node without a ring record does not serve. `founded` names a peer that is in a cluster.
-pub(super) fn unknown_cluster(set_aside: &[PathBuf], founded: Option<&str>) -> String {
+/// The reason why a node without a ring record does not serve. `clustered_peer` is a peer in a cluster.
+pub(super) fn unknown_cluster(quarantined: &[PathBuf], clustered_peer: Option<&str>) -> String {
     let waits = "it is waiting to learn its cluster from the seeds ([cluster] seeds)";
 
-    if let Some(peer) = founded {
+    if let Some(peer) = clustered_peer {
         // A member would have received the ring record immediately.
         format!(
             "this node is not a member of the cluster of {peer}; members are identified by key, so if it was a member, start it \
              with its original key"
         )
-    } else if set_aside.is_empty() {
+    } else if quarantined.is_empty() {
         format!(
             "this node has not joined a cluster; create one with `anser init` or join one with `anser join`; if it was a member, its data directory is empty and {waits}"
         )
     } else {
         format!(
             "this node has a new data directory, because the previous one was quarantined as {}; {waits}",
-            list(set_aside)
+            list(quarantined)
         )
     }
 }
@@ -89,14 +89,14 @@ mod tests {
 
     #[test]
     fn node_is_ready_once_every_replica_serves() {
-        let ready = |known: &Known| copies_are_whole(known, &[]);
+        let ready = |facts: &Facts| check_replicas(facts, &[]);
         let of = |joining: &[u16], alone, waiting| {
             let joining = joining.iter().map(|partition| PartitionId(*partition)).collect();
             let awaited = (waiting > 0).then_some((NodeId([7; 16]), waiting)).into_iter().collect();
             let copies =
                 CopiesSummary { serving: 9, joining, alone, waiting, awaited, ..CopiesSummary::default() };
             let waiting_since = (waiting > 0).then(Instant::now);
-            Known { copies: [(0, copies.into())].into(), waiting_since, ..Known::default() }
+            Facts { copies: [(0, copies.into())].into(), waiting_since, ..Facts::default() }
         };
         assert_eq!(ready(&of(&[], 0, 0)), Ok(()));
         let rebuilt = "rebuilding 1 of 10 replicas from other nodes";
@@ -104,7 +104,7 @@ mod tests {
         let waits = ready(&of(&[3], 0, 1)).unwrap_err();
         assert!(waits.contains("stalled") && waits.contains("07070707 (appears to be down)"), "{waits}");
         assert!(
-            ready(&Known { lacks_room: true, ..of(&[3], 0, 1) })
+            ready(&Facts { is_low_on_space: true, ..of(&[3], 0, 1) })
                 .unwrap_err()
                 .ends_with("disk space for them")
         );
@@ -112,7 +112,7 @@ mod tests {
         let tree = |partition| TreeId { partition: PartitionId(partition), keyspace: KeyspaceId(2) };
         let copies =
             CopiesSummary { serving: 9, gone: [tree(3), tree(4)].into(), ..CopiesSummary::default() };
-        let lost = ready(&Known { copies: [(0, copies.into())].into(), ..Known::default() }).unwrap_err();
+        let lost = ready(&Facts { copies: [(0, copies.into())].into(), ..Facts::default() }).unwrap_err();
         assert!(
             lost.starts_with("this node lost the only replica of 2 partitions in 1 keyspaces")
                 && lost.contains("accept-loss"),
@@ -122,7 +122,9 @@ mod tests {
 
     #[test]
     fn low_space_reason_lists_quarantined_directories() {
-        assert_eq!(no_room(&[]), "; there is not enough disk space for them");
-        assert!(no_room(&["/d/data.aside-1".into()]).ends_with("unless you need them: /d/data.aside-1"));
+        assert_eq!(low_space_reason(&[]), "; there is not enough disk space for them");
+        assert!(
+            low_space_reason(&["/d/data.aside-1".into()]).ends_with("unless you need them: /d/data.aside-1")
+        );
     }
 }

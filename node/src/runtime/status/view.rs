@@ -1,10 +1,10 @@
 //! The health checks and status documents behind the HTTP endpoints.
 
-use super::readiness::{copies_are_whole, unknown_cluster};
+use super::readiness::{check_replicas, unknown_cluster};
 use super::{gauges, messages};
 use crate::http::View;
 use crate::runtime::monitors::disk_hang;
-use crate::runtime::monitors::stalled_rebuild::Awaited;
+use crate::runtime::monitors::stalled_rebuild::StalledRebuild;
 use crate::runtime::network::advertised::Advertised;
 use crate::runtime::network::certificates;
 use crate::runtime::switchboard::Switchboard;
@@ -24,17 +24,17 @@ pub(crate) struct NodeView {
     /// Whether shutdown has begun.
     pub(crate) draining: AtomicBool,
     /// The data directories quarantined at this or an earlier start.
-    pub(crate) set_aside: Vec<PathBuf>,
+    pub(crate) quarantined: Vec<PathBuf>,
 }
 
 impl View for NodeView {
     fn live(&self) -> Result<(), String> {
-        disk_hang::judge(self.switchboard.disk_is_silent_for())?;
-        let directory = self.switchboard.directory().ok_or("this node is starting")?;
+        disk_hang::check(self.switchboard.oldest_disk_call_age())?;
+        let actors = self.switchboard.actors().ok_or("this node is starting")?;
         if self.switchboard.peers().is_deaf() {
             return Err("the network task is stuck or has exited, so this node receives nothing; if that persists, it exits to be restarted".to_owned());
         }
-        match directory.all().find(|handle| handle.status().stuck) {
+        match actors.all().find(|handle| handle.status().stuck) {
             Some(handle) => Err(format!("actor {} {} is stuck", handle.name(), handle.slot())),
             None => Ok(()),
         }
@@ -48,8 +48,8 @@ impl View for NodeView {
         if let Some(reason) = self.switchboard.fenced() {
             return Err(reason);
         }
-        let directory = self.switchboard.directory().ok_or("this node is starting")?;
-        if let Some(handle) = directory.all().find(|handle| !handle.status().up) {
+        let actors = self.switchboard.actors().ok_or("this node is starting")?;
+        if let Some(handle) = actors.all().find(|handle| !handle.status().up) {
             return Err(format!("actor {} {} is down", handle.name(), handle.slot()));
         }
         if self.address.now().ip().is_unspecified() {
@@ -58,11 +58,11 @@ impl View for NodeView {
                     .to_owned(),
             );
         }
-        let known = self.switchboard.peers().known();
-        if known.record.is_none() {
-            return Err(unknown_cluster(&self.set_aside, known.founded.as_deref()));
+        let facts = self.switchboard.peers().facts();
+        if facts.record.is_none() {
+            return Err(unknown_cluster(&self.quarantined, facts.clustered_peer.as_deref()));
         }
-        match known.directory {
+        match facts.directory {
             Some(DirectoryTrust::Sound) => {}
             Some(DirectoryTrust::Old { .. }) => {
                 return Err("the data directory is stale: other members know of a newer state; it will be quarantined and \
@@ -77,8 +77,8 @@ impl View for NodeView {
                 );
             }
         }
-        let shards = directory.replicas.len();
-        let serving = known.serving.values().filter(|serving| **serving).count();
+        let shards = actors.replicas.len();
+        let serving = facts.serving.values().filter(|serving| **serving).count();
         if serving < shards {
             return Err(format!(
                 "{serving} of {shards} shards are serving; the others are replaying the commit log or have failed"
@@ -91,28 +91,28 @@ impl View for NodeView {
         // First, because an expired certificate causes several of the other reasons.
         certificates::check_expiry(self.switchboard.peers().network(), &self.name)?;
         self.serves()?;
-        copies_are_whole(&self.switchboard.peers().known(), &self.set_aside)
+        check_replicas(&self.switchboard.peers().facts(), &self.quarantined)
     }
 
     fn notes(&self) -> Value {
-        let known = self.switchboard.peers().known();
-        let (serving, joining, alone) = known.copies();
-        let serves = known.directory == Some(DirectoryTrust::Sound);
+        let facts = self.switchboard.peers().facts();
+        let (serving, joining, alone) = facts.copies();
+        let serves = facts.directory == Some(DirectoryTrust::Sound);
         let serving = if serves { serving } else { 0 };
         json!({
-            "partitions": { "serving": serving, "joining": joining, "alone": alone, "gone": known.gone().0 },
-            "forgetting_waits_for": known.forgetting_waits.iter().map(|node| known.name_of(node)).collect::<Vec<_>>(),
-            "waiting": Awaited::of(&known).map(|awaited| awaited.document()),
-            "set_aside": self.set_aside.iter().map(|aside| aside.display().to_string()).collect::<Vec<_>>(),
+            "partitions": { "serving": serving, "joining": joining, "alone": alone, "gone": facts.gone().0 },
+            "forgetting_waits_for": facts.gc_waits_for.iter().map(|node| facts.name_of(node)).collect::<Vec<_>>(),
+            "waiting": StalledRebuild::of(&facts).map(|awaited| awaited.to_json()),
+            "set_aside": self.quarantined.iter().map(|quarantined| quarantined.display().to_string()).collect::<Vec<_>>(),
         })
     }
 
     fn cluster(&self) -> Value {
-        let known = self.switchboard.peers().known();
-        if known.directory == Some(DirectoryTrust::Removed) {
+        let facts = self.switchboard.peers().facts();
+        if facts.directory == Some(DirectoryTrust::Removed) {
             return json!({ "node": self.name, "id": self.me.to_string(), "founded": false, "removed": true });
         }
-        let Some(record) = known.record else {
+        let Some(record) = facts.record else {
             return json!({ "node": self.name, "id": self.me.to_string(), "founded": false });
         };
         let members: Vec<Value> = record
@@ -120,7 +120,7 @@ impl View for NodeView {
             .iter()
             .map(|entry| {
                 let node = entry.member.node;
-                let peer = known.peers.get(&node);
+                let peer = facts.peers.get(&node);
                 let state =
                     if node == self.me { "alive" } else { peer.map_or("dead", |peer| peer.state.name()) };
                 let address =
@@ -140,8 +140,8 @@ impl View for NodeView {
     }
 
     fn actors(&self) -> Value {
-        let Some(directory) = self.switchboard.directory() else { return json!([]) };
-        let actors: Vec<Value> = directory
+        let Some(actors) = self.switchboard.actors() else { return json!([]) };
+        let actors: Vec<Value> = actors
             .all()
             .map(|handle| {
                 let status = handle.status();
@@ -161,7 +161,7 @@ impl View for NodeView {
 
     #[cfg(feature = "faults")]
     fn inject_panic(&self, actor: &str, slot: u32) -> bool {
-        let mut actors = self.switchboard.directory().into_iter().flat_map(|directory| directory.all());
+        let mut actors = self.switchboard.actors().into_iter().flat_map(|actors| actors.all());
         let found = actors.find(|handle| handle.name() == actor && handle.slot() == slot);
         found.map(anser_host::Handle::inject_panic).is_some()
     }

@@ -4,7 +4,7 @@
 //! When the cache is full, no piece is added until one is dropped, and reads of the others go through sled.
 //! Eviction would make a large store thrash.
 
-use super::pages::Place;
+use super::pages::Location;
 use crate::disk::sled_trees::pieces::Piece;
 use anser_storage::store::row::{ROW_CHUNKS, begins};
 use std::collections::BTreeMap;
@@ -48,27 +48,27 @@ pub(super) struct ChunkOffsets {
 }
 
 impl ChunkOffsets {
-    /// Records the offsets of `row`, which occupies `range` within the message at `place`.
-    pub fn note(&self, place: Place, row: &[u8], lies: &Range<usize>) {
-        self.forget();
-        let mut found = begins(row).map(|begin| u16::try_from(lies.start + begin).unwrap_or_default());
+    /// Records the offsets of `row`, which occupies `range` within the message at `location`.
+    pub fn record(&self, location: Location, row: &[u8], range: &Range<usize>) {
+        self.invalidate();
+        let mut found = begins(row).map(|begin| u16::try_from(range.start + begin).unwrap_or_default());
         self.begins.iter().for_each(|begin| begin.store(found.next().unwrap_or_default(), Relaxed));
-        self.of.store(place.at, Relaxed);
+        self.of.store(location.at, Relaxed);
     }
 
     /// Invalidates the offsets.
-    pub fn forget(&self) {
+    pub fn invalidate(&self) {
         self.of.store(0, Relaxed);
     }
 
     /// The file range of a chunk, including its length prefix and possibly trailing bytes.
-    pub fn find(&self, place: Place, within: usize) -> Option<Range<u64>> {
+    pub fn find(&self, location: Location, within: usize) -> Option<Range<u64>> {
         let begin = |within: usize| {
             let begin = self.begins.get(within).map_or(0, |begin| begin.load(Relaxed));
             (begin > 0).then_some(begin.into())
         };
-        let end = begin(within + 1).or(place.length.and_then(|length| u64::try_from(length).ok()));
-        (self.of.load(Relaxed) == place.at).then_some(place.at + begin(within)?..place.at + end?)
+        let end = begin(within + 1).or(location.length.and_then(|length| u64::try_from(length).ok()));
+        (self.of.load(Relaxed) == location.at).then_some(location.at + begin(within)?..location.at + end?)
     }
 }
 
@@ -94,19 +94,19 @@ impl Leaves {
         self.count.load(Relaxed)
     }
 
-    /// Returns a piece's leaves. On a miss, calls `learn` unless the cache is full.
-    pub fn get_or(&self, piece: Piece, learn: impl FnOnce() -> Option<Arc<[Leaf]>>) -> Option<Arc<[Leaf]>> {
+    /// Returns a piece's leaves. On a miss, calls `load` unless the cache is full.
+    pub fn get_or(&self, piece: Piece, load: impl FnOnce() -> Option<Arc<[Leaf]>>) -> Option<Arc<[Leaf]>> {
         let known = self.pieces.read().unwrap_or_else(PoisonError::into_inner).get(&piece).cloned();
         if known.is_some() || self.count() >= self.max {
             return known;
         }
-        let learnt = learn().unwrap_or_default();
-        self.change(|pieces| drop(pieces.insert(piece, learnt.clone())));
-        Some(learnt)
+        let loaded = load().unwrap_or_default();
+        self.change(|pieces| drop(pieces.insert(piece, loaded.clone())));
+        Some(loaded)
     }
 
     /// Returns a piece's cached leaves, without waiting for the lock.
-    pub fn get_at_once(&self, piece: Piece) -> Option<Arc<[Leaf]>> {
+    pub fn try_get(&self, piece: Piece) -> Option<Arc<[Leaf]>> {
         match self.pieces.try_read() {
             Ok(pieces) => pieces.get(&piece).cloned(),
             Err(TryLockError::Poisoned(pieces)) => pieces.into_inner().get(&piece).cloned(),
@@ -115,12 +115,12 @@ impl Leaves {
     }
 
     /// Removes a dropped piece.
-    pub fn forget(&self, piece: Piece) {
+    pub fn invalidate(&self, piece: Piece) {
         self.change(|pieces| drop(pieces.remove(&piece)));
     }
 
     /// Allows failed loads to be retried. Retrying on every read would slow reads down.
-    pub fn try_again(&self) {
+    pub fn retry_failed(&self) {
         let is_missing = |pieces: &Pieces| pieces.values().any(|leaves| leaves.is_empty());
         if is_missing(&self.pieces.read().unwrap_or_else(PoisonError::into_inner)) {
             self.change(|pieces| pieces.retain(|_, leaves| !leaves.is_empty()));
@@ -146,17 +146,17 @@ mod tests {
         let piece = |table| Piece::of(TreeName::Table(TableId(table)), &[0; 4]);
         let mut tried = 0;
         let mut get = |table, found: Option<u64>| {
-            let learn = || {
+            let load = || {
                 tried += 1;
                 found.map(|count| (0..count).filter_map(|page| Leaf::new(&[], page)).collect())
             };
-            (leaves.get_or(piece(table), learn).map(|leaves| leaves.len()), tried)
+            (leaves.get_or(piece(table), load).map(|leaves| leaves.len()), tried)
         };
         assert_eq!([get(1, None), get(1, Some(1))], [(Some(0), 1), (Some(0), 1)]);
-        leaves.try_again();
+        leaves.retry_failed();
         assert_eq!([get(1, Some(1)), get(2, Some(3))], [(Some(1), 2), (Some(3), 3)]);
         assert_eq!(get(3, Some(1)), (None, 3), "the cache is full");
-        leaves.forget(piece(2));
+        leaves.invalidate(piece(2));
         assert_eq!(get(3, Some(1)), (Some(1), 4));
     }
 }

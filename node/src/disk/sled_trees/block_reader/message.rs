@@ -14,9 +14,9 @@ pub(super) const HEADER_BYTES_MAX: usize = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Replaces the page.
-    Whole,
+    Replace,
     /// Applies a delta to the page.
-    Change,
+    Delta,
     /// Frees the page, or moves it to a blob.
     Gone,
     /// Affects no page.
@@ -33,7 +33,7 @@ pub(super) struct Header {
     pub segment: u64,
     pub page: u64,
     /// The size of the header.
-    pub before: usize,
+    pub header_bytes: usize,
     /// The size of the header and content.
     pub length: usize,
 }
@@ -70,23 +70,23 @@ impl Header {
         reader.take(4)?;
         let kind = match reader.byte()? {
             // 6 is the page of tree names, and 8 a node. Values stored in blobs are not tracked.
-            6 | 8 => Kind::Whole,
-            10 => Kind::Change,
+            6 | 8 => Kind::Replace,
+            10 => Kind::Delta,
             4 | 7 | 9 | 11 => Kind::Gone,
             1 | 3 | 5 => Kind::Other,
             2 => Kind::Last,
             _ => return None,
         };
         let (content, segment, page) = (length(&mut reader)?, varint(&mut reader)?, varint(&mut reader)?);
-        let before = message.len().checked_sub(reader.rest().len())?;
-        Some(Header { kind, segment, page, before, length: before.checked_add(content)? })
+        let header_bytes = message.len().checked_sub(reader.rest().len())?;
+        Some(Header { kind, segment, page, header_bytes, length: header_bytes.checked_add(content)? })
     }
 }
 
 /// The kind and content of a message.
 fn content(message: &[u8]) -> Option<(Kind, ByteReader<'_>)> {
     let header = Header::read(message)?;
-    Some((header.kind, ByteReader::new(message.get(header.before..header.length)?)))
+    Some((header.kind, ByteReader::new(message.get(header.header_bytes..header.length)?)))
 }
 
 /// Finds a tree's root page in the message that lists all trees.
@@ -126,8 +126,8 @@ fn node(mut reader: ByteReader<'_>) -> Option<Node<'_>> {
 }
 
 /// The children of an index node, each with its lowest key. Returns `None` for a leaf.
-pub(super) fn below(message: &[u8]) -> Option<Vec<(Vec<u8>, u64)>> {
-    let (Kind::Whole, reader) = content(message)? else { return None };
+pub(super) fn children(message: &[u8]) -> Option<Vec<(Vec<u8>, u64)>> {
+    let (Kind::Replace, reader) = content(message)? else { return None };
     let Node { prefix, is_leaf: false, keys, mut rest } = node(reader)? else { return None };
     keys.into_iter().map(|key| Some(([prefix, key].concat(), varint(&mut rest)?))).collect()
 }
@@ -136,7 +136,7 @@ pub(super) fn below(message: &[u8]) -> Option<Vec<(Vec<u8>, u64)>> {
 pub(super) fn value(message: &[u8], key: &[u8]) -> Option<Range<usize>> {
     let (kind, mut reader) = content(message)?;
     let end = Header::read(message)?.length;
-    if kind == Kind::Change {
+    if kind == Kind::Delta {
         // An insert, whose key omits the leaf's common prefix.
         let is_of_key = reader.byte()? == 0 && key.ends_with(string(&mut reader)?);
         is_of_key.then_some(())?;
@@ -168,16 +168,16 @@ mod tests {
     #[test]
     fn parses_sleds_message_format() {
         let leaf = message(8, b"\0\0\0\x02\x04abcd\0\0\x02\x02cd\x02ce\x03one\x04more, and what is behind");
-        let header = Header { kind: Kind::Whole, segment: 3, page: 5, before: 8, length: leaf.len() };
+        let header = Header { kind: Kind::Replace, segment: 3, page: 5, header_bytes: 8, length: leaf.len() };
         assert_eq!(Header::read(&leaf), Some(header));
-        assert_eq!(value(&leaf, b"abce").map(|lies| &leaf[lies]), Some(&b"more"[..]));
+        assert_eq!(value(&leaf, b"abce").map(|range| &leaf[range]), Some(&b"more"[..]));
         assert_eq!(value(&leaf, b"abcf"), None);
-        assert_eq!(below(&leaf), None, "a leaf has no children");
+        assert_eq!(children(&leaf), None, "a leaf has no children");
         let put = message(10, b"\0\x02ce\x04more");
-        assert_eq!(value(&put, b"abce").map(|lies| &put[lies]), Some(&b"more"[..]));
+        assert_eq!(value(&put, b"abce").map(|range| &put[range]), Some(&b"more"[..]));
         assert_eq!(value(&put, b"abcd"), None, "another key was inserted");
         let index = message(8, b"\0\0\0\x01\x01a\0\x01\x02\0\x01b\x07\xf1\x02");
-        assert_eq!(below(&index), Some(vec![(b"a".to_vec(), 7), (b"ab".to_vec(), 242)]));
+        assert_eq!(children(&index), Some(vec![(b"a".to_vec(), 7), (b"ab".to_vec(), 242)]));
         let names = message(6, b"\x05sst/6\x07\x05sst/7\xf9\x01\x02");
         assert_eq!([root(&names, b"sst/7"), root(&names, b"sst/8")], [Some(2288 + 258), None]);
     }
@@ -191,10 +191,10 @@ mod tests {
         ) {
             let whole = message(kind, &content);
             for bytes in [&whole[..], &content, &whole[..cut.min(whole.len())]] {
-                let lies = [&[0; 4][..], &[]].map(|key| value(bytes, key));
-                prop_assert!(lies.into_iter().flatten().all(|lies| bytes.get(lies).is_some()));
+                let range = [&[0; 4][..], &[]].map(|key| value(bytes, key));
+                prop_assert!(range.into_iter().flatten().all(|range| bytes.get(range).is_some()));
                 root(bytes, b"sst/7");
-                below(bytes);
+                children(bytes);
                 Pages::of_snapshot(bytes, 100).get(0);
             }
         }

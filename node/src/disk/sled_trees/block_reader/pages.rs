@@ -20,23 +20,23 @@ const LENGTH_BITS: u32 = 16;
 
 /// The location of a page's largest message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Location {
     pub at: u64,
     /// The message size, or `None` if it is too large to record.
     pub length: Option<usize>,
 }
 
-impl Place {
+impl Location {
     const LONGEST: u64 = (1 << LENGTH_BITS) - 1;
 
     fn pack(at: u64, length: usize) -> u64 {
-        at << LENGTH_BITS | u64::try_from(length).unwrap_or(u64::MAX).min(Place::LONGEST)
+        at << LENGTH_BITS | u64::try_from(length).unwrap_or(u64::MAX).min(Location::LONGEST)
     }
 
-    fn unpack(packed: u64) -> Option<Place> {
-        let length = packed & Place::LONGEST;
-        let known = (length < Place::LONGEST).then(|| usize::try_from(length).ok()).flatten();
-        (packed != 0).then_some(Place { at: packed >> LENGTH_BITS, length: known })
+    fn unpack(packed: u64) -> Option<Location> {
+        let length = packed & Location::LONGEST;
+        let known = (length < Location::LONGEST).then(|| usize::try_from(length).ok()).flatten();
+        (packed != 0).then_some(Location { at: packed >> LENGTH_BITS, length: known })
     }
 }
 
@@ -44,7 +44,7 @@ impl Place {
 #[derive(Debug)]
 pub(super) struct Pages {
     /// Packed locations by page ID; 0 if unknown.
-    places: RwLock<Vec<AtomicU64>>,
+    locations: RwLock<Vec<AtomicU64>>,
     /// Pages from this ID on are not tracked.
     max: usize,
     /// The log position up to which the table is current.
@@ -54,7 +54,7 @@ pub(super) struct Pages {
 impl Pages {
     /// An empty table, for a database that has written nothing.
     pub fn new(max: usize) -> Pages {
-        Pages { places: RwLock::default(), max, followed: Mutex::new(0) }
+        Pages { locations: RwLock::default(), max, followed: Mutex::new(0) }
     }
 
     /// Loads the table from a snapshot. If that cannot be parsed, the table stays empty for good.
@@ -69,8 +69,8 @@ impl Pages {
         let followed = reader.u64()?.saturating_sub(1);
         // Skip the active segment.
         varint(&mut reader)?;
-        let mut places = Vec::new();
-        while !reader.rest().is_empty() && places.len() < max {
+        let mut locations = Vec::new();
+        while !reader.rest().is_empty() && locations.len() < max {
             let (parts, mut largest) = (reader.byte()?, None);
             for _ in 0..parts.max(1) {
                 // Log position, blob flag and file offset.
@@ -86,19 +86,19 @@ impl Pages {
                     largest = largest.max((!is_apart).then_some((length, at)));
                 }
             }
-            places.push(AtomicU64::new(largest.map_or(0, |(length, at)| Place::pack(at, length))));
+            locations.push(AtomicU64::new(largest.map_or(0, |(length, at)| Location::pack(at, length))));
         }
-        Some(Pages { places: RwLock::new(places), max, followed: Mutex::new(followed) })
+        Some(Pages { locations: RwLock::new(locations), max, followed: Mutex::new(followed) })
     }
 
     /// Returns a page's location, or `None` if it is unknown or the table is being resized.
-    pub fn get(&self, page: u64) -> Option<Place> {
-        let places = match self.places.try_read() {
-            Ok(places) => places,
-            Err(TryLockError::Poisoned(places)) => places.into_inner(),
+    pub fn get(&self, page: u64) -> Option<Location> {
+        let locations = match self.locations.try_read() {
+            Ok(locations) => locations,
+            Err(TryLockError::Poisoned(locations)) => locations.into_inner(),
             Err(TryLockError::WouldBlock) => return None,
         };
-        Place::unpack(places.get(usize::try_from(page).ok()?)?.load(Relaxed))
+        Location::unpack(locations.get(usize::try_from(page).ok()?)?.load(Relaxed))
     }
 
     /// Applies the log up to position `stable`, if that is at least `more` bytes ahead, and returns whether
@@ -116,26 +116,32 @@ impl Pages {
         if followed.saturating_add(more) > stable {
             return false;
         }
-        for (begins, lies) in segments(from) {
-            let Ok(begins) = u64::try_from(begins) else { continue };
-            if begins > stable {
+        for (segment_start, segment_offset) in segments(from) {
+            let Ok(segment_start) = u64::try_from(segment_start) else { continue };
+            if segment_start > stable {
                 // The preceding segment is not completely written yet.
                 break;
             }
-            let from = followed.saturating_sub(begins).max(SEGMENT_HEADER_BYTES);
-            let to = segment_bytes.min(stable.saturating_sub(begins).saturating_add(1));
-            let number = begins / segment_bytes;
-            *followed = begins + self.follow_segment(file, lies, from..to, number);
+            let from = followed.saturating_sub(segment_start).max(SEGMENT_HEADER_BYTES);
+            let to = segment_bytes.min(stable.saturating_sub(segment_start).saturating_add(1));
+            let number = segment_start / segment_bytes;
+            *followed = segment_start + self.follow_segment(file, segment_offset, from..to, number);
         }
         true
     }
 
     /// Applies the messages in one segment, and returns the offset reached.
-    fn follow_segment(&self, file: &File, lies: u64, within: std::ops::Range<u64>, number: u64) -> u64 {
+    fn follow_segment(
+        &self,
+        file: &File,
+        segment_offset: u64,
+        within: std::ops::Range<u64>,
+        number: u64,
+    ) -> u64 {
         let mut buffer = [0; READ_BYTES];
         let mut at = within.start;
         while at < within.end {
-            let Ok(read) = file.read_at(&mut buffer, lies + at) else { return at };
+            let Ok(read) = file.read_at(&mut buffer, segment_offset + at) else { return at };
             let (mut rest, before) = (buffer.get(..read).unwrap_or_default(), at);
             while at < within.end && (rest.len() >= HEADER_BYTES_MAX || at == before) {
                 let is_next = |header: &Header| header.segment == number && header.kind != Kind::Last;
@@ -144,7 +150,7 @@ impl Pages {
                 if length > within.end - at {
                     return at;
                 }
-                self.note(&header, lies + at);
+                self.record(&header, segment_offset + at);
                 at += length;
                 rest = rest.get(header.length..).unwrap_or_default();
             }
@@ -152,29 +158,29 @@ impl Pages {
         at
     }
 
-    fn note(&self, header: &Header, at: u64) {
+    fn record(&self, header: &Header, at: u64) {
         let Ok(page) = usize::try_from(header.page) else { return };
-        let place = match header.kind {
-            Kind::Whole | Kind::Change => Place::pack(at, header.length),
+        let location = match header.kind {
+            Kind::Replace | Kind::Delta => Location::pack(at, header.length),
             Kind::Gone => 0,
             Kind::Other | Kind::Last => return,
         };
-        let places = self.places.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = places.get(page) {
-            let larger = known.load(Relaxed) & Place::LONGEST < place & Place::LONGEST;
-            if header.kind != Kind::Change || larger {
-                known.store(place, Relaxed);
+        let locations = self.locations.read().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = locations.get(page) {
+            let larger = known.load(Relaxed) & Location::LONGEST < location & Location::LONGEST;
+            if header.kind != Kind::Delta || larger {
+                known.store(location, Relaxed);
             }
-        } else if page < self.max.min(places.len() + AHEAD_MAX) {
-            drop(places);
-            let mut places = self.places.write().unwrap_or_else(PoisonError::into_inner);
-            if page >= places.capacity() {
+        } else if page < self.max.min(locations.len() + AHEAD_MAX) {
+            drop(locations);
+            let mut locations = self.locations.write().unwrap_or_else(PoisonError::into_inner);
+            if page >= locations.capacity() {
                 // Avoid doubling the capacity.
-                let more = page + AHEAD_MAX - places.len();
-                places.reserve_exact(more);
+                let more = page + AHEAD_MAX - locations.len();
+                locations.reserve_exact(more);
             }
-            places.resize_with(page, AtomicU64::default);
-            places.push(AtomicU64::new(place));
+            locations.resize_with(page, AtomicU64::default);
+            locations.push(AtomicU64::new(location));
         }
     }
 }

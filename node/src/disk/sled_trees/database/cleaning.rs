@@ -1,7 +1,7 @@
 //! Makes sled reclaim half-empty segments when disk space is low. sled cleans only during writes, so this
 //! writes filler data.
 
-use super::{Database, write_past_damage};
+use super::{Database, write_despite_corruption};
 use anser_storage::store::StoreError;
 use std::time::{Duration, Instant};
 
@@ -16,9 +16,9 @@ const CLEANING_BYTES: u64 = 128 << 10;
 /// The size of a large filler value.
 const FILLER_BYTES: usize = 16 << 10;
 /// A thorough pass is this many times as long.
-const THOROUGH_TIMES: usize = 8;
+const THOROUGH_FACTOR: usize = 8;
 /// The time limit of one [`Database::clean`] call.
-const CLEANING_WITHIN: Duration = Duration::from_millis(200);
+const CLEANING_STEP_MAX: Duration = Duration::from_millis(200);
 
 /// The progress of cleaning a database.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Database {
     /// because sled frees emptied segments only then. Returns whether the pass continues; if not, a further
     /// call starts another pass within the same budget.
     pub fn clean(&self, cleaning: &mut Cleaning) -> Result<bool, StoreError> {
-        let tree = self.write(|| write_past_damage(|| self.db.open_tree(CLEANING_TREE)))?;
+        let tree = self.write(|| write_despite_corruption(|| self.db.open_tree(CLEANING_TREE)))?;
         let mut writes = cleaning.writes;
         // Vary the value, since sled skips a write that changes nothing.
         let mut put = |bytes: usize| {
@@ -47,7 +47,7 @@ impl Database {
             self.insert(&tree, CLEANING_TREE.as_bytes(), &value)
         };
         let begun = Instant::now();
-        while begun.elapsed() < CLEANING_WITHIN {
+        while begun.elapsed() < CLEANING_STEP_MAX {
             let before = self.log().stable_offset();
             (0..CLEANING_LEAVES * LEAF_WRITES).try_for_each(|_| put(size_of::<u64>()))?;
             self.sync()?;
@@ -78,7 +78,7 @@ impl Database {
     /// file can shrink.
     pub fn thorough_cleaning(&self) -> Cleaning {
         let cleaning = self.cleaning();
-        Cleaning { quiet_max: cleaning.quiet_max * THOROUGH_TIMES, ..cleaning }
+        Cleaning { quiet_max: cleaning.quiet_max * THOROUGH_FACTOR, ..cleaning }
     }
 }
 

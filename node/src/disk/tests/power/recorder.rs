@@ -1,7 +1,8 @@
-//! The durable content of a file, as observed at the `fsync` and `fdatasync` calls of the C library (`recorder.c`).
+//! The durable content of a file, as observed at the `fsync` and `fdatasync` calls of the C library
+//! (`recorder.c`).
 //!
-//! Invariant: no counter or hook of the store decides what survives a power cut, so a missing sync loses data here as on a real disk.
-//! Deliberately absent: the loss of directory entries.
+//! Invariant: no counter or hook of the store decides what survives a power cut, so a missing sync loses data
+//! here as on a real disk. Deliberately absent: the loss of directory entries.
 
 use std::io::ErrorKind;
 use std::ops::Range;

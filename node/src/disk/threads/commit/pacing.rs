@@ -13,52 +13,52 @@ pub(super) const GROUP_BYTES: usize = 4 << 20;
 /// since a shard batches the requests of dozens of clients into one.
 const LOAD_JOBS_MIN: usize = 2;
 /// A group of this many jobs is committed without further waiting.
-pub(super) const GROWN_JOBS: usize = 64;
+pub(super) const BATCH_JOBS: usize = 64;
 /// If at least this many jobs are expected, it pays to wait for a full batch.
-const NEARLY_GROWN_JOBS: usize = GROWN_JOBS / 4 * 3;
+const NEARLY_BATCH_JOBS: usize = BATCH_JOBS / 4 * 3;
 /// The target if more than two batches are expected. With 1,024 concurrent puts it saves a fifth of the CPU
 /// time.
-const GROWN_JOBS_MAX: usize = 192;
+const BATCH_JOBS_MAX: usize = 192;
 /// After a group of this size, the next is large enough without waiting.
-const GROWN_BYTES: usize = GROUP_BYTES / 4;
+const BATCH_BYTES: usize = GROUP_BYTES / 4;
 /// The wait limit, as a multiple of the last commit's duration. With 4, 64 writers form groups of only 35 and
 /// throughput falls by a fifth.
-const GROWTH_SYNCS: u32 = 10;
+const WAIT_SYNCS: u32 = 10;
 /// The multiple after a group of fewer than [`MANY_JOBS`], whose writers may not write again soon.
-const GROWTH_SYNCS_OF_FEW: u32 = 5;
+const WAIT_SYNCS_SMALL_GROUP: u32 = 5;
 const MANY_JOBS: usize = 8;
 /// The absolute wait limit.
-const GROWTH_MAX: Duration = Duration::from_millis(4);
+const WAIT_MAX: Duration = Duration::from_millis(4);
 
 /// The backpressure pause per job queued for the SSTable thread, and its maximum.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(5);
 const BACKLOG_PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// The size of the previous commit.
-pub(super) struct Load {
+pub(super) struct LastCommit {
     pub jobs: usize,
     pub bytes: usize,
 }
 
-impl Load {
+impl LastCommit {
     /// The wait limit for the next group, given that this one took `took`.
-    pub fn growth(&self, took: Duration) -> Duration {
+    pub fn wait_limit(&self, took: Duration) -> Duration {
         let syncs = match self.jobs {
-            jobs if jobs < LOAD_JOBS_MIN || self.bytes >= GROWN_BYTES => 0,
-            ..MANY_JOBS => GROWTH_SYNCS_OF_FEW,
-            MANY_JOBS.. => GROWTH_SYNCS,
+            jobs if jobs < LOAD_JOBS_MIN || self.bytes >= BATCH_BYTES => 0,
+            ..MANY_JOBS => WAIT_SYNCS_SMALL_GROUP,
+            MANY_JOBS.. => WAIT_SYNCS,
         };
-        took.saturating_mul(syncs).min(GROWTH_MAX)
+        took.saturating_mul(syncs).min(WAIT_MAX)
     }
 
     /// The number of jobs that ends the wait, given that `since` jobs arrived during this commit. Most
     /// writers write again immediately, so their number plus the new arrivals is the most to expect. A node
     /// that lags behind its peers counts some writers twice, since they have already written again.
-    pub fn grown(&self, since: usize) -> usize {
+    pub fn target_jobs(&self, since: usize) -> usize {
         match self.jobs.saturating_add(since) {
-            expected @ ..NEARLY_GROWN_JOBS => expected,
-            expected if expected <= 2 * GROWN_JOBS => GROWN_JOBS,
-            expected => expected.min(GROWN_JOBS_MAX),
+            expected @ ..NEARLY_BATCH_JOBS => expected,
+            expected if expected <= 2 * BATCH_JOBS => BATCH_JOBS,
+            expected => expected.min(BATCH_JOBS_MAX),
         }
     }
 }
@@ -82,12 +82,12 @@ mod tests {
 
     #[test]
     fn wait_ends_once_all_expected_writers_have_joined() {
-        let grown = |jobs, since| Load { jobs, bytes: 0 }.grown(since);
-        assert_eq!([grown(2, 0), grown(16, 4), grown(40, 7)], [2, 20, 47]);
-        assert_eq!([grown(40, 8), grown(64, 0), grown(64, 64)], [GROWN_JOBS; 3]);
+        let target_jobs = |jobs, since| LastCommit { jobs, bytes: 0 }.target_jobs(since);
+        assert_eq!([target_jobs(2, 0), target_jobs(16, 4), target_jobs(40, 7)], [2, 20, 47]);
+        assert_eq!([target_jobs(40, 8), target_jobs(64, 0), target_jobs(64, 64)], [BATCH_JOBS; 3]);
         assert_eq!(
-            [grown(64, 100), grown(500, 0), grown(1, usize::MAX)],
-            [164, GROWN_JOBS_MAX, GROWN_JOBS_MAX]
+            [target_jobs(64, 100), target_jobs(500, 0), target_jobs(1, usize::MAX)],
+            [164, BATCH_JOBS_MAX, BATCH_JOBS_MAX]
         );
     }
 
@@ -100,12 +100,16 @@ mod tests {
             ((7, 100), us(200), us(1_000)),
             ((8, 100), us(200), us(2_000)),
             ((500, 100), us(200), us(2_000)),
-            ((9, 100), us(90_000), GROWTH_MAX),
+            ((9, 100), us(90_000), WAIT_MAX),
             // Few jobs, but large ones.
-            ((9, GROWN_BYTES), us(200), us(0)),
+            ((9, BATCH_BYTES), us(200), us(0)),
         ];
         for ((jobs, bytes), took, expected) in table {
-            assert_eq!(Load { jobs, bytes }.growth(took), expected, "{jobs} jobs, {bytes} bytes in {took:?}");
+            assert_eq!(
+                LastCommit { jobs, bytes }.wait_limit(took),
+                expected,
+                "{jobs} jobs, {bytes} bytes in {took:?}"
+            );
         }
     }
 }
