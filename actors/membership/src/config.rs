@@ -1,4 +1,4 @@
-//! What a node's membership is made with: itself, and the pace of its probes.
+//! The settings of the membership actor: the node's identity, and the timing of probes.
 
 use alloc::string::String;
 use anser_model::Member;
@@ -6,56 +6,56 @@ use anser_model::ring::{DcName, NodeName, Weight, ZoneName};
 use anser_proto::Version;
 use core::net::SocketAddr;
 
-/// What a node's membership is made with.
+/// The settings of a [`Membership`](crate::Membership).
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Its identity.
+    /// The node's ID and data directory ID.
     pub member: Member,
-    /// Shards of its data folder.
+    /// The number of shards in the data directory.
     pub shards: u32,
-    /// Its name.
+    /// The node's name.
     pub name: NodeName,
-    /// Its data centre.
+    /// The node's data centre.
     pub dc: DcName,
-    /// Its zone.
+    /// The node's zone within its data centre.
     pub zone: ZoneName,
-    /// Its strength.
+    /// The node's relative share of the data.
     pub weight: Weight,
-    /// Where it tells others to reach it.
+    /// The address that the node advertises to peers.
     pub address: SocketAddr,
-    /// The cluster it may be in, as its certificate says.
+    /// The cluster name in the node's certificate. The node joins no other cluster.
     pub cluster_name: String,
-    /// The pace of probes.
+    /// The timing of probes and gossip.
     pub probing: Probing,
-    /// A member that is dead for so long is replaced until it is back; none if it never is.
+    /// A member that has been dead this long is replaced until it returns; `None` disables replacement.
     pub replace_after_ms: Option<u64>,
-    /// How often this actor was rebuilt.
+    /// The number of restarts of this actor.
     pub generation: u32,
-    /// For the order of probes.
+    /// Seeds all random choices, such as the order of probes.
     pub random_seed: u64,
-    /// The newest version that it speaks.
+    /// The newest protocol version that this node supports.
     pub speaks: Version,
-    /// What its cluster speaks, as its data folder says.
+    /// The cluster protocol version that is recorded in the data directory.
     pub cluster_speaks: Version,
 }
 
-/// The pace of probes and gossip. With the defaults, and three nodes, one that stops is suspected by all within 1.6 s and
-/// dead to all within 3 s.
+/// The timing of probes and gossip. With the defaults, a stopped node in a cluster of three is suspected by
+/// all within 1.6 s, and declared dead within 3 s.
 #[derive(Clone, Copy, Debug)]
 pub struct Probing {
-    /// Between two probes of peers not dead; never 0.
+    /// The interval between probes of peers that are not dead; never 0.
     pub probe_interval_ms: u64,
-    /// How long the answer may take before others are asked to try.
+    /// The timeout of a direct probe, after which other peers are asked to probe.
     pub direct_timeout_ms: u64,
-    /// How long theirs may take before the peer is suspected.
+    /// The timeout of the indirect probes, after which the peer is suspected.
     pub indirect_timeout_ms: u64,
-    /// How long a suspect may take to say otherwise.
+    /// The time in which a suspect must refute the suspicion.
     pub suspicion_ms: u64,
-    /// Between two rounds of rumours, while there are fresh ones; never 0.
+    /// The interval between rounds of gossip, while there are rumours to spread; never 0.
     pub gossip_interval_ms: u64,
-    /// Between two probes of dead peers, for ever; never 0.
+    /// The interval between probes of dead peers, which never stop; never 0.
     pub dead_probe_interval_ms: u64,
-    /// Between two exchanges of all beliefs with somebody; never 0.
+    /// The interval between full state exchanges with a random peer; never 0.
     pub push_pull_interval_ms: u64,
 }
 

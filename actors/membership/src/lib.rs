@@ -1,40 +1,43 @@
-//! Who is there: failure detection, gossip, and this node's end of the ring chain, as one pure machine.
+//! The membership actor: SWIM failure detection, and Paxos for the ring record.
 //!
-//! Liveness is gossip's business, placement is the chain's: rumours move no data and guard nothing. Keeps: a node's step
-//! grows only, and a step or incarnation is durable before it is said (I-13); a forgotten node is never believed in again.
-//! Deliberately absent: dialling (seeds are the node's job, which tells of an answer by `Fact::PeerSeen`), sockets, clocks,
-//! and any decision to move data.
+//! Gossip reports liveness and never moves data. Only the ring record, which the voters decide, assigns data
+//! to nodes. [`Membership`] routes each event to components that keep their state private. Arrows point to
+//! the components that a component borrows:
 //!
-//! Sources: Das et al., "SWIM" (2002); Dadgar et al., "Lifeguard" (2017).
+//! ```text
+//! membership                 routes events and passes results between the components
+//!  |- consensus              Paxos; stores and distributes the ring record
+//!  |    '-> topology, stale_directory, protocol_version, swim
+//!  |- topology               rebalancing, decommissioning, replacement of dead members  -> swim
+//!  |- stale_directory        detects a data directory restored from an old copy         -> swim
+//!  |- protocol_version       negotiates the cluster protocol version                    -> swim
+//!  |- peer_store             persists addresses and directory histories -> stale_directory, swim
+//!  |- clock_skew             compares wall clocks
+//!  '- swim                   probes, suspicion, rumours, incarnation
+//!
+//! shared by all: context (time, outbox, adopted record), slots (disk formats), config
+//! ```
+//!
+//! Invariants: a node's ring version never decreases (I-13), a ring version or incarnation is durable before
+//! it is announced, and a removed node never becomes a member again (I-17).
+//!
+//! Deliberately absent: sockets, clocks and dialling. The node dials the seeds, and reports each connection
+//! with `Fact::PeerSeen`.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
 
-mod absences;
-mod answers;
-mod chatter;
-mod claim;
-mod clocks;
+mod clock_skew;
 mod config;
-mod detector;
-mod directories;
-mod election;
-mod first_record;
-mod founding;
-mod greeting;
-mod leaving;
+mod consensus;
+mod context;
 mod membership;
-mod moving;
-mod non_members;
-mod peers;
-mod probing;
-mod proposing;
-mod ring_keeper;
-mod rumours;
+mod peer_store;
+mod protocol_version;
 mod slots;
-mod timers;
-mod versions;
-mod voting;
+mod stale_directory;
+mod swim;
+mod topology;
 
 pub use config::{Config, Probing};
 pub use membership::Membership;

@@ -1,205 +1,145 @@
-//! The machine: what happens goes to the part whose business it is; what became of it is settled at the end of each step.
+//! The membership machine: loads the slots, and routes each event to the component that handles it.
 //!
-//! Keeps: nothing is gossiped before the own incarnation is durable. Deliberately absent: the rules themselves, which are in
-//! `rumours`, `claim`, `ring_keeper` and `voting`.
+//! A component borrows the components that it needs, and returns results for this module to pass on.
+//! After every event, [`Components::reconcile`] starts whatever work the new state requires.
+//!
+//! Invariant: nothing is gossiped before this node's incarnation is durable.
 
-use crate::absences::Absences;
-use crate::claim::Claim;
-use crate::clocks::ClockTable;
+mod gossip;
+mod requests;
+
+use crate::clock_skew::ClockSkew;
 use crate::config::Config;
-use crate::detector::{Detector, LATE_MS};
-use crate::directories::{Directories, Other, OwnDirectory};
-use crate::first_record::FirstRecord;
-use crate::founding::Founding;
-use crate::moving::Moving;
-use crate::peers::PeerTable;
-use crate::proposing::Proposing;
-use crate::ring_keeper::RingKeeper;
-use crate::rumours::Spread;
-use crate::slots::{KeptPeers, decode_incarnation, decode_peers, encode_incarnation, encode_peers};
-use crate::timers::Timers;
-use crate::versions::Versions;
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::sync::Arc;
+use crate::consensus::{Adoption, Consensus, Proposer};
+use crate::context::{Context, LocalNode, Sender, Timer};
+use crate::peer_store::PeerStore;
+use crate::protocol_version::ProtocolVersions;
+use crate::slots::{self, PeersSlot};
+use crate::stale_directory::{OwnDirectory, PeerDirectories};
+use crate::swim::Swim;
+use crate::topology::{LocalShards, Topology};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use anser_machine::{
-    CopiesSummary, DiskRequest, Event, Fact, Feedback, Machine, Now, Outbox, Random, SlotName,
-};
-use anser_model::{DirectoryId, NodeId, RingVersion};
-use anser_proto::admin::AdminRequest;
-use anser_proto::client::ClientRequest;
-use anser_proto::gossip::PeerState;
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use anser_machine::{DirectoryTrust, DiskRequest, Event, Fact, Feedback, Machine, Now, Outbox, SlotName};
+use anser_model::{DirectoryId, NodeId};
+use anser_proto::{Body, Envelope, Refusal, Tick, Version};
 use bytes::Bytes;
+use core::net::SocketAddr;
 
-/// A peer of whom only the address is known gets this long for its first word.
-const FIRST_WORD_MS: u64 = 3000;
-/// A node that was away this long tells everybody that it is back.
-const ABSENCE_MS: u64 = 1500;
+const SLOTS: [SlotName; 3] = [SlotName::Ring, SlotName::Incarnation, SlotName::Peers];
 
-/// How far a start is.
-#[derive(Debug)]
-enum Phase {
-    /// Nothing asked yet.
-    Fresh,
-    /// Slots are being read.
-    Loading(Slots),
-    /// All slots are read.
-    Loaded,
-    /// The ring slot can't be read. To go on without it could make this node forget its cluster, so it stays silent.
-    Broken,
-}
-
-/// The slots read so far; the inner option is whether one was ever saved.
-#[derive(Debug, Default)]
-struct Slots {
-    ring: Option<Option<Bytes>>,
-    incarnation: Option<Option<Bytes>>,
-    peers: Option<Option<Bytes>>,
-}
-
-/// Failure detection, gossip and the ring chain of one node.
+/// The state machine of a node's membership actor: failure detection, gossip and consensus on the ring.
 #[derive(Debug)]
 pub struct Membership {
-    pub(crate) config: Config,
-    pub(crate) random: Random,
-    pub(crate) claim: Claim,
-    pub(crate) ring: RingKeeper,
-    pub(crate) peers: PeerTable,
-    pub(crate) spread: Spread,
-    pub(crate) detector: Detector,
-    pub(crate) timers: Timers,
-    pub(crate) founding: Founding,
-    pub(crate) first_record: FirstRecord,
-    pub(crate) proposing: Proposing,
-    pub(crate) moving: Moving,
-    /// This node's data folder, as the others remember it, and theirs.
-    pub(crate) own: OwnDirectory,
-    pub(crate) directories: Directories,
-    /// How this node's copies are, by shard.
-    pub(crate) copies: BTreeMap<u32, Arc<CopiesSummary>>,
-    /// How many bytes of keys and values each shard's tables hold.
-    pub(crate) stored: BTreeMap<u32, u64>,
-    /// By shard, whether it holds nothing for others, and by the record of which step.
-    pub(crate) hinted: BTreeMap<u32, (bool, RingVersion)>,
-    pub(crate) versions: Versions,
-    pub(crate) absences: Absences,
-    pub(crate) clocks: ClockTable,
-    /// Who told of a rumour that this node refutes, and is to hear so first.
-    pub(crate) tellers: BTreeSet<NodeId>,
-    pub(crate) disk_failed: bool,
-    phase: Phase,
-    seq: u64,
+    local: LocalNode,
+    components: Components,
+}
+
+/// Separate from [`LocalNode`], so that the components can be borrowed while a [`Context`] borrows the node.
+#[derive(Debug)]
+struct Components {
+    startup: Startup,
+    swim: Swim,
+    consensus: Consensus,
+    topology: Topology,
+    shards: LocalShards,
+    own_directory: OwnDirectory,
+    peer_directories: PeerDirectories,
+    peer_store: PeerStore,
+    versions: ProtocolVersions,
+    clock_skew: ClockSkew,
+    /// The members' addresses from cluster initialization, held until the genesis record is adopted.
+    genesis_addresses: Vec<(NodeId, SocketAddr)>,
+}
+
+#[derive(Debug, PartialEq)]
+enum Startup {
+    NotStarted,
+    /// Holds the slots that have been read; `None` for a slot that was never saved.
+    Loading(BTreeMap<SlotName, Option<Bytes>>),
+    Loaded,
+    /// The ring slot is unreadable. The node stays silent, because continuing could make it forget its
+    /// cluster.
+    Failed,
 }
 
 impl Membership {
-    /// A machine that has read nothing yet.
+    /// Creates the machine. Its first timeout loads the saved state.
     pub fn new(config: Config) -> Membership {
-        Membership {
-            random: Random::new(config.random_seed),
-            own: OwnDirectory::new(config.member.directory, config.shards),
-            directories: Directories::default(),
-            copies: BTreeMap::new(),
-            absences: Absences::new(),
-            hinted: BTreeMap::new(),
-            stored: BTreeMap::new(),
-            versions: Versions::restored(config.speaks, config.cluster_speaks),
-            clocks: ClockTable::default(),
-            config,
-            claim: Claim::default(),
-            ring: RingKeeper::default(),
-            peers: PeerTable::default(),
-            spread: Spread::default(),
-            detector: Detector::default(),
-            timers: Timers::default(),
-            founding: Founding::default(),
-            first_record: FirstRecord::default(),
-            proposing: Proposing::default(),
-            moving: Moving::default(),
-            tellers: BTreeSet::new(),
-            disk_failed: false,
-            phase: Phase::Fresh,
-            seq: 0,
+        let components = Components {
+            startup: Startup::NotStarted,
+            swim: Swim::new(config.member.node),
+            consensus: Consensus::default(),
+            topology: Topology::default(),
+            shards: LocalShards::default(),
+            own_directory: OwnDirectory::new(config.member.directory, config.shards),
+            peer_directories: PeerDirectories::default(),
+            peer_store: PeerStore::default(),
+            versions: ProtocolVersions::new(config.cluster_speaks),
+            clock_skew: ClockSkew::default(),
+            genesis_addresses: Vec::new(),
+        };
+        Membership { local: LocalNode::new(config), components }
+    }
+
+    /// The data directory and log record count that this node has durably recorded for a peer.
+    pub fn remembers(&self, node: &NodeId) -> Option<(DirectoryId, u64)> {
+        self.components.peer_directories.durable(node).map(|history| (history.directory, history.records))
+    }
+}
+
+impl Machine for Membership {
+    fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
+        let components = &mut self.components;
+        let cx = &mut Context::new(now, components.own_directory.mark(), &mut self.local, out);
+        components.detect_pause(cx);
+        match event {
+            Event::Message(envelope) => components.on_message(cx, envelope),
+            Event::Own(feedback) => components.on_feedback(cx, feedback),
+            Event::Fact(fact) => components.on_fact(cx, fact),
         }
+        components.reconcile(cx);
     }
 
-    /// This node.
-    pub(crate) fn me(&self) -> NodeId {
-        self.config.member.node
+    fn next_timeout(&self) -> Option<(Tick, &'static str)> {
+        let is_new = self.components.startup == Startup::NotStarted;
+        if is_new { Some((Tick(0), "start")) } else { self.components.next_timer() }
     }
 
-    /// Whether all slots are read.
-    pub(crate) fn is_loaded(&self) -> bool {
-        matches!(self.phase, Phase::Loaded)
+    fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
+        let components = &mut self.components;
+        let cx = &mut Context::new(now, components.own_directory.mark(), &mut self.local, out);
+        if components.startup == Startup::NotStarted {
+            components.startup = Startup::Loading(BTreeMap::new());
+            SLOTS.into_iter().for_each(|slot| cx.out.disk(DiskRequest::Load { slot }));
+        } else if components.is_active() {
+            components.detect_pause(cx);
+            components.on_timeout(cx);
+        }
+        components.reconcile(cx);
+    }
+}
+
+impl Components {
+    /// Whether this node may gossip: its incarnation is durable, and it has not been removed.
+    fn is_active(&self) -> bool {
+        self.swim.incarnation() > 0 && !self.consensus.is_removed()
     }
 
-    /// Whether this node may gossip: its incarnation is durable, and it was not removed.
-    pub(crate) fn speaks(&self) -> bool {
-        self.claim.said() > 0 && !self.ring.cell.removed
+    fn proposer(&mut self) -> Proposer<'_> {
+        self.consensus.proposer(self.swim.peers(), &self.peer_directories, &self.versions, &mut self.topology)
     }
 
-    /// Whether a node's words, and words about it, count.
-    pub(crate) fn admits(&self, node: &NodeId) -> bool {
-        *node != self.me()
-            && match self.ring.counts(node) {
-                Some(counts) => counts,
-                None => self.peers.get(node).is_some() || self.peers.has_room(),
-            }
-    }
-
-    /// The next operation of this machine.
-    pub(crate) fn next_op(&mut self) -> OpId {
-        self.seq += 1;
-        OpId { generation: self.config.generation, seq: self.seq }
-    }
-
-    /// Sends something, at this node's step.
-    pub(crate) fn send(&self, to: Address, op: OpId, deadline: Tick, body: Body, out: &mut Outbox) {
-        let from = Address { node: self.me(), role: Role::Membership, slot: 0 };
-        out.send(Envelope { from, to, op, step: self.ring.step(), deadline, body });
-    }
-
-    /// How long somebody who becomes suspect now may take to say otherwise.
-    pub(crate) fn suspect_until(&self, now: Tick, incarnation: u64) -> Tick {
-        let patience_ms = if incarnation == 0 { FIRST_WORD_MS } else { self.config.probing.suspicion_ms };
-        now.plus_ms(self.detector.stretched_ms(patience_ms))
-    }
-
-    fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
-        let Envelope { from, op, step, deadline, body, .. } = envelope;
+    fn on_message(&mut self, cx: &mut Context, envelope: Envelope) {
+        let Envelope { from: address, op, step: ring_version, deadline, body, .. } = envelope;
+        let from = Sender { address, op, deadline, ring_version };
         match body {
-            Body::Gossip(gossip) if self.speaks() => self.on_gossip(now, from, op, step, gossip, out),
-            // `join` asks a removed node for its identity, to explain why it cannot return.
-            Body::Admin(request) if self.ring.cell.removed && request != AdminRequest::DescribeNode => {
-                self.send(from, op, deadline, Body::Refused(Refusal::NotServing), out);
-            }
-            Body::Admin(request) => self.on_admin(now.tick, (from, op, deadline), request, out),
-            Body::Client(ClientRequest::DescribeRing) => {
-                let reply = Body::ClientReply(self.describe_ring(now.wall_ms));
-                self.send(from, op, deadline, reply, out);
-            }
-            Body::Client(ClientRequest::DescribeCluster) => {
-                let reply = Body::ClientReply(self.describe_cluster(now.wall_ms));
-                self.send(from, op, deadline, reply, out);
-            }
-            Body::Client(ClientRequest::DescribeDifferences) => {
-                let reply = Body::ClientReply(self.describe_differences(now.wall_ms));
-                self.send(from, op, deadline, reply, out);
-            }
-            Body::Client(ClientRequest::DescribeRecord) => {
-                let reply = Body::ClientReply(self.describe_record(now.wall_ms));
-                self.send(from, op, deadline, reply, out);
-            }
-            Body::Client(ClientRequest::DescribeKeyspaces) => {
-                let reply = Body::ClientReply(self.describe_keyspaces(now.wall_ms));
-                self.send(from, op, deadline, reply, out);
-            }
-            Body::Client(ClientRequest::Put(_) | ClientRequest::Get(_) | ClientRequest::Repair { .. })
-            | Body::Replicate(_)
-            | Body::ForwardPut(_)
-            | Body::Sync(_) => self.send(from, op, deadline, Body::Refused(Refusal::NotAllowed), out),
-            // Gossip before the first word is lost on purpose; the rest answers nothing that this machine asked. What
-            // could not be sent shows by itself: the probe's time ends.
+            Body::Gossip(gossip) if self.is_active() => self.on_gossip(cx, from, gossip),
+            Body::Admin(request) => self.on_admin_request(cx, from, request),
+            Body::Client(request) => self.on_client_request(cx, from, &request),
+            Body::Replicate(_) | Body::ForwardPut(_) | Body::Sync(_) => cx.refuse(from, Refusal::NotAllowed),
+            // An inactive node drops gossip, and this actor expects none of these replies. A probe that could
+            // not be sent simply times out.
             Body::Gossip(_)
             | Body::Replicated(_)
             | Body::ForwardPutReply(_)
@@ -210,18 +150,60 @@ impl Membership {
         }
     }
 
-    fn on_feedback(&mut self, now: Tick, feedback: Feedback, out: &mut Outbox) {
-        match feedback {
-            Feedback::Loaded { slot, bytes } => self.on_loaded(now, slot, bytes, out),
-            Feedback::Saved { slot: SlotName::Incarnation } => self.on_claim_saved(now, out),
-            Feedback::Saved { slot: SlotName::Ring } => self.on_ring_saved(now, out),
-            Feedback::Saved { slot: SlotName::Peers } => self.on_peers_saved(out),
-            Feedback::LeftTo(version) => self.on_left_to(now, version, out),
-            Feedback::DiskFailed => {
-                self.disk_failed = true;
-                self.refuse_waiters(out);
+    fn on_fact(&mut self, cx: &mut Context, fact: Fact) {
+        match fact {
+            Fact::PeerSeen { node, address } if node == cx.me() => self.swim.set_address(cx, address),
+            Fact::PeerSeen { node, address } => self.on_peer_address(cx, node, address),
+            Fact::PeerSpeaks { node, version } => {
+                let can_poll = self.versions.on_handshake(cx, self.swim.peers(), node, version);
+                if self.is_active() {
+                    self.clock_skew.poll(cx, can_poll.then_some(node));
+                    Consensus::notify_if_removed(cx, node, version);
+                }
             }
-            // A shard's, never this machine's.
+            Fact::ClusterSpeaks(version) => self.versions.restore(version),
+            Fact::ClocksCompared(clocks) => self.clock_skew.on_corrected(clocks),
+            Fact::LogGrown { shard, records } => self.own_directory.on_log_length(shard, records),
+            Fact::TablesChanged { shard, tables } => {
+                self.shards.on_stored_bytes(shard, tables.iter().map(|table| table.held).sum());
+            }
+            Fact::HintsChanged { shard, trees, step } => self.shards.on_hints(shard, !trees.is_empty(), step),
+            Fact::CopiesChanged { shard, copies } => {
+                self.own_directory.on_rebuilding(shard, copies.joining.len());
+                self.shards.on_replicas(shard, copies);
+            }
+            // Published by this actor, or irrelevant to it.
+            Fact::RingAdopted(_)
+            | Fact::DirectoryJudged(_)
+            | Fact::PeersChanged(_)
+            | Fact::ShardChanged { .. }
+            | Fact::RootsChanged { .. }
+            | Fact::ForgettingWaits(_)
+            | Fact::LossAccepted(_)
+            | Fact::RoomChanged(_) => {}
+        }
+    }
+
+    fn on_feedback(&mut self, cx: &mut Context, feedback: Feedback) {
+        match feedback {
+            Feedback::Loaded { slot, bytes } => self.on_loaded(cx, slot, bytes),
+            Feedback::Saved { slot: SlotName::Incarnation } => self.on_incarnation_saved(cx),
+            Feedback::Saved { slot: SlotName::Ring } => {
+                if let Some(adoption) = self.consensus.on_saved(cx) {
+                    self.on_adopted(cx, adoption);
+                }
+                self.confirm_genesis(cx);
+            }
+            Feedback::Saved { slot: SlotName::Peers } => {
+                self.peer_store.on_saved(&mut self.peer_directories);
+                self.confirm_genesis(cx);
+            }
+            Feedback::LeftTo(version) => self.versions.on_saved(cx, version),
+            Feedback::DiskFailed => {
+                cx.local.disk_failed = true;
+                self.consensus.on_disk_failed(cx);
+            }
+            // Only shards receive these.
             Feedback::Saved { slot: SlotName::Copies }
             | Feedback::ReadOnly
             | Feedback::Durable { .. }
@@ -241,213 +223,158 @@ impl Membership {
         }
     }
 
-    fn on_loaded(&mut self, now: Tick, slot: SlotName, bytes: Option<Bytes>, out: &mut Outbox) {
-        let Phase::Loading(slots) = &mut self.phase else { return };
-        match slot {
-            SlotName::Ring => slots.ring = Some(bytes),
-            SlotName::Incarnation => slots.incarnation = Some(bytes),
-            SlotName::Peers => slots.peers = Some(bytes),
-            // A shard's.
-            SlotName::Copies => {}
-        }
-        let (Some(ring), Some(incarnation), Some(peers)) = (&slots.ring, &slots.incarnation, &slots.peers)
+    /// Restores the components once all slots have been read.
+    fn on_loaded(&mut self, cx: &mut Context, slot: SlotName, bytes: Option<Bytes>) {
+        let Startup::Loading(loaded) = &mut self.startup else { return };
+        loaded.insert(slot, bytes);
+        let [Some(ring), Some(incarnation), Some(peers)] = SLOTS.map(|slot| loaded.get(&slot).cloned())
         else {
             return;
         };
-        let Ok(ring) = RingKeeper::restored(ring.as_deref()) else {
-            self.phase = Phase::Broken;
+        let Ok(record) = self.consensus.restore(ring.as_deref()) else {
+            self.startup = Startup::Failed;
             return;
         };
-        // A damaged incarnation or address book only costs time: a rumour of the higher one is refuted, addresses are learnt.
-        let incarnation = incarnation.as_deref().and_then(|bytes| decode_incarnation(bytes).ok());
-        // So does what is remembered of folders: an old copy is then recognised by others only.
-        let peers = peers.as_deref().and_then(|bytes| decode_peers(bytes).ok()).unwrap_or_default();
-        self.directories = Directories::restored(peers.directories);
-        self.phase = Phase::Loaded;
-        self.claim = Claim::restored(incarnation);
-        self.ring = ring;
+        self.startup = Startup::Loaded;
         if self.versions.cluster() > Version::ONE {
-            out.publish(Fact::ClusterSpeaks(self.versions.cluster()));
+            cx.out.publish(Fact::ClusterSpeaks(self.versions.cluster()));
         }
-        if let Some(record) = self.ring.newest() {
-            out.publish(Fact::RingAdopted(record.clone()));
+        if let Some(record) = record {
+            cx.adopt(record);
         }
-        if let Some(removed) = self.told_removed() {
-            out.publish(Fact::DirectoryJudged(removed));
+        if self.consensus.is_removed() {
+            cx.out.publish(Fact::DirectoryJudged(DirectoryTrust::Removed));
         }
-        for (node, address) in peers.addresses {
-            self.learn_address(now, node, address);
-        }
-        self.peers.take_addresses();
+        // Corruption of the other slots is tolerable. Rumours of a higher incarnation are refuted, addresses
+        // are learnt again, and other members can still recognize a peer's stale directory.
+        let peers: PeersSlot = peers.and_then(|bytes| slots::decode(&bytes).ok()).unwrap_or_default();
+        self.peer_directories = PeerDirectories::restored(peers.directories);
+        self.swim.restore(cx, incarnation.and_then(|bytes| slots::decode(&bytes).ok()), &peers.addresses);
     }
 
-    /// The incarnation is durable, so it may be said. With the first one gossip begins.
-    fn on_claim_saved(&mut self, now: Tick, out: &mut Outbox) {
-        let begins = !self.speaks();
-        if !self.claim.saved() {
+    /// Announces a durable incarnation. The first one activates the node.
+    fn on_incarnation_saved(&mut self, cx: &mut Context) {
+        let was_active = self.is_active();
+        if !self.swim.on_incarnation_saved(cx.me()) {
             return;
         }
-        let me = self.me();
-        self.spread.add(me);
-        if begins {
-            self.begin_timers(now);
-            self.own.ask(now);
-            self.peers.give_time(self.suspect_until(now, 0));
-            self.greet_all(now);
-            self.compare_first(now, out);
+        if !was_active {
+            self.swim.start(cx);
+            self.own_directory.start_check(cx.now);
+            self.clock_skew.poll(cx, self.versions.poll_burst(cx, self.swim.peers()));
         }
-        for teller in core::mem::take(&mut self.tellers) {
-            self.send_rumours(now, teller, out);
+        self.swim.send_refutations(cx);
+    }
+
+    /// Drops the state of former members, and spreads the news of an adopted record.
+    fn on_adopted(&mut self, cx: &mut Context, adoption: Adoption) {
+        self.swim.retain_members(cx);
+        self.peer_directories.retain(|node| cx.is_member(node));
+        self.swim.learn_addresses(cx, &core::mem::take(&mut self.genesis_addresses));
+        match adoption {
+            _ if !self.is_active() => {}
+            Adoption { is_first: true, .. } => self.swim.announce(cx.now),
+            // The ping carries the new ring version, and so acknowledges the record.
+            Adoption { source: Some(source), .. } => self.swim.ping(cx, source),
+            Adoption { source: None, .. } => self.consensus.broadcast_record(cx, self.swim.peers()),
+        }
+        self.proposer().propose(cx);
+    }
+
+    /// Handles an address from a connection or an operator, and contacts the peer if the address is new.
+    fn on_peer_address(&mut self, cx: &mut Context, node: NodeId, address: SocketAddr) {
+        if self.startup == Startup::Loaded && self.swim.learn_address(cx, node, address) && self.is_active() {
+            self.swim.ping(cx, node);
         }
     }
 
-    /// This node is reached elsewhere from now on. Others believe that of a new incarnation only.
-    fn move_to(&mut self, address: core::net::SocketAddr) {
-        if self.config.address != address {
-            self.config.address = address;
-            self.claim.renew();
+    /// Initialization is complete once both the record and the members' addresses are durable.
+    fn confirm_genesis(&mut self, cx: &mut Context) {
+        if !self.peer_store.is_saving() {
+            self.consensus.confirm_genesis(cx);
         }
     }
 
-    /// Learns where somebody listens from elsewhere than rumours. True if that is news.
-    pub(crate) fn learn_address(&mut self, now: Tick, node: NodeId, address: core::net::SocketAddr) -> bool {
-        self.admits(&node) && self.peers.note_address(node, address, self.suspect_until(now, 0))
+    fn next_timer(&self) -> Option<Timer> {
+        let timers = [
+            self.swim.next_timer(),
+            self.peer_store.next_timer(),
+            self.own_directory.next_timer(),
+            self.versions.next_timer(),
+            self.consensus.next_timer(),
+            self.topology.next_timer(),
+        ];
+        timers.into_iter().flatten().min_by_key(|(at, _)| *at).filter(|_| self.is_active())
     }
 
-    /// The other members; none before there is a ring.
-    pub(crate) fn others(&self) -> Option<Vec<Other>> {
-        let nodes = self.ring.newest()?.roster.iter().map(|entry| entry.member.node);
-        let is_dead = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.state == PeerState::Dead);
-        let others = nodes.filter(|node| *node != self.me());
-        Some(others.map(|node| Other { node, is_dead: is_dead(&node) }).collect())
+    fn detect_pause(&mut self, cx: &Context) {
+        if let Some((due, _)) = self.next_timer() {
+            self.swim.detect_pause(cx, due);
+        }
     }
 
-    /// What this node will remember of a peer's folder after a crash: which one, and how many records it held.
-    pub fn remembers(&self, node: &NodeId) -> Option<(DirectoryId, u64)> {
-        self.directories.durable(node).map(|known| (known.directory, known.records))
+    /// The timers of `topology`, and the deadlines of checks and confirmations, need only
+    /// [`Self::reconcile`].
+    fn on_timeout(&mut self, cx: &mut Context) {
+        self.consensus.on_timeout(cx);
+        self.swim.on_timeout(cx);
+        if self.own_directory.on_timeout(cx.now) {
+            self.swim.ping_burst(cx, |node| !self.own_directory.has_answered(node));
+        }
+        self.clock_skew.poll(cx, self.versions.on_timeout(cx.now, self.swim.peers()));
+        self.proposer().on_timeout(cx);
+        self.peer_store.on_timeout(cx, &mut self.swim, &mut self.peer_directories);
     }
 
-    /// Writes the address book, with some addresses more, and what is remembered of folders.
-    pub(crate) fn save_peers(&mut self, more: &[(NodeId, core::net::SocketAddr)], out: &mut Outbox) {
-        let mut addresses = self.peers.take_addresses();
-        let known: BTreeSet<NodeId> = addresses.iter().map(|(node, _)| *node).collect();
-        let unknown = more.iter().filter(|(node, _)| !known.contains(node));
-        addresses.extend(unknown.copied().collect::<Vec<_>>());
-        self.founding.peers_saves += 1;
-        let kept = KeptPeers { addresses, directories: self.directories.begin_save() };
-        out.disk(DiskRequest::Save { slot: SlotName::Peers, bytes: encode_peers(&kept) });
-    }
-
-    /// A node that was away must not judge others by that time; after long it says that it is back.
-    fn notice_absence(&mut self, now: Tick) {
-        let Some((due, _)) = self.next_timeout() else { return };
-        let late_ms = now.since_us(due) / 1000;
-        if !self.speaks() || late_ms < LATE_MS {
+    /// Starts the saves, proposals and reports that the current state requires, and publishes changes.
+    fn reconcile(&mut self, cx: &mut Context) {
+        if self.startup != Startup::Loaded || self.consensus.is_removed() {
             return;
         }
-        if let Some(until) = self.detector.put_off(now, &self.config.probing) {
-            self.detector.worsen();
-            self.peers.give_time(until);
-            if late_ms >= ABSENCE_MS {
-                self.greet_all(now);
-            }
-        }
-    }
-
-    /// What follows from any step: a refutation to save, news to publish, timers to set.
-    fn settle(&mut self, now: Tick, out: &mut Outbox) {
-        if !self.is_loaded() || self.ring.cell.removed {
-            return;
-        }
-        if !self.disk_failed
-            && let Some(incarnation) = self.claim.next_save()
+        if !cx.local.disk_failed
+            && let Some(incarnation) = self.swim.incarnation_to_save()
         {
-            let bytes = encode_incarnation(incarnation);
-            out.disk(DiskRequest::Save { slot: SlotName::Incarnation, bytes });
+            cx.save(SlotName::Incarnation, slots::encode(&incarnation));
         }
-        self.judge_directory(now, out);
-        self.conclude(out);
-        self.claim_seat(now, out);
-        self.answer_spread(now, out);
-        let change = self.peers.take_change();
-        if change.is_some() {
-            self.note_absences(now);
+        self.own_directory.update(cx, self.swim.peers());
+        self.versions.try_upgrade(cx);
+        if self.own_directory.is_complete() {
+            self.proposer().rejoin(cx);
         }
-        self.tell_moving(now, out);
-        if let Some(peers) = change {
-            out.publish(Fact::PeersChanged(peers.into()));
+        self.consensus.confirm_changes(cx, self.swim.peers());
+        let snapshot = self.swim.take_snapshot();
+        if snapshot.is_some() {
+            self.topology.on_peers_changed(cx.now, self.swim.peers());
         }
-        if self.speaks() {
-            self.call_election(now, out);
-            self.set_timers(now);
+        if self.topology.report(cx, self.swim.peers(), &self.shards, self.versions.allows_ring_changes()) {
+            self.proposer().propose(cx);
+            self.topology.defer_proposal(cx.now);
+        }
+        if let Some(peers) = snapshot {
+            cx.out.publish(Fact::PeersChanged(peers.into()));
+        }
+        if self.is_active() {
+            self.proposer().call_election(cx);
+            self.swim.schedule_gossip(cx.now);
+            self.peer_store.schedule(cx, &self.swim, &self.peer_directories);
         }
     }
 }
 
-impl Machine for Membership {
-    fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
-        self.notice_absence(now.tick);
-        match event {
-            Event::Message(envelope) => self.on_message(now, envelope, out),
-            Event::Own(feedback) => self.on_feedback(now.tick, feedback, out),
-            Event::Fact(Fact::PeerSeen { node, address }) if node == self.me() => self.move_to(address),
-            Event::Fact(Fact::PeerSeen { node, address }) => {
-                if self.is_loaded() && self.learn_address(now.tick, node, address) && self.speaks() {
-                    self.send_rumours(now.tick, node, out);
-                }
-            }
-            Event::Fact(Fact::PeerSpeaks { node, version }) => {
-                self.on_peer_speaks(now.tick, node, version, out);
-                self.notify_if_removed(now.tick, node, version, out);
-            }
-            Event::Fact(Fact::ClusterSpeaks(version)) => self.versions.remember(version),
-            Event::Fact(Fact::ClocksCompared(clocks)) => self.clocks.corrected(clocks),
-            // Its own facts, or nothing to it.
-            Event::Fact(Fact::LogGrown { shard, records }) => self.own.grow(shard, records),
-            Event::Fact(Fact::TablesChanged { shard, tables }) => {
-                self.stored.insert(shard, tables.iter().map(|table| table.held).sum());
-            }
-            Event::Fact(Fact::HintsChanged { shard, trees, step }) => self.on_hints(shard, &trees, step),
-            Event::Fact(Fact::CopiesChanged { shard, copies }) => {
-                self.own.rebuilds(shard, copies.joining.len());
-                self.copies.insert(shard, copies);
-            }
-            Event::Fact(
-                Fact::RingAdopted(_)
-                | Fact::DirectoryJudged(_)
-                | Fact::PeersChanged(_)
-                | Fact::ShardChanged { .. }
-                | Fact::RootsChanged { .. }
-                | Fact::ForgettingWaits(_)
-                | Fact::LossAccepted(_)
-                | Fact::RoomChanged(_),
-            ) => {}
+/// Access to internals for the crate's tests.
+#[cfg(test)]
+mod inspect {
+    impl super::Membership {
+        pub(crate) fn swim(&self) -> &crate::swim::Swim {
+            &self.components.swim
         }
-        self.settle(now.tick, out);
-    }
 
-    fn next_timeout(&self) -> Option<(Tick, &'static str)> {
-        match self.phase {
-            Phase::Fresh => Some((Tick(0), "start")),
-            Phase::Loaded if self.speaks() => self.next_timer(),
-            Phase::Loading(_) | Phase::Loaded | Phase::Broken => None,
+        pub(crate) fn ring_version(&self) -> anser_model::RingVersion {
+            self.local.ring_version()
         }
-    }
 
-    fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
-        match self.phase {
-            Phase::Fresh => {
-                self.phase = Phase::Loading(Slots::default());
-                for slot in [SlotName::Ring, SlotName::Incarnation, SlotName::Peers] {
-                    out.disk(DiskRequest::Load { slot });
-                }
-            }
-            Phase::Loaded if self.speaks() => {
-                self.notice_absence(now.tick);
-                self.run_timers(now.tick, out);
-            }
-            Phase::Loading(_) | Phase::Loaded | Phase::Broken => {}
+        pub(crate) fn is_active(&self) -> bool {
+            self.components.is_active()
         }
-        self.settle(now.tick, out);
     }
 }

@@ -1,161 +1,136 @@
-//! The three slots on disk: the ring, the incarnation, what is kept of the peers. Each begins with a format byte.
+//! The disk formats of the three membership slots: ring, incarnation and peers.
 //!
-//! Keeps: reading is total, in memory bounded by the input's length.
+//! A slot is a format byte followed by postcard. The incarnation slot holds a `u64`.
+//!
+//! Invariant: any input decodes to a value or an error, in memory bounded by its length.
 
-use crate::directories::Remembered;
 use alloc::vec::Vec;
-use anser_model::NodeId;
+use anser_model::{DirectoryId, NodeId};
 use anser_proto::gossip::Ballot;
 use bytes::Bytes;
 use core::net::SocketAddr;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The format that this build writes and reads.
 const FORMAT: u8 = 2;
-/// That of a ring with votes in it.
+/// The format of a ring slot that holds more than the genesis record.
 const RING_FORMAT: u8 = 3;
 
-/// Bytes that are no slot of this format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a slot that this build can't read")]
+/// A slot that is corrupt or has an unknown format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BadSlot;
 
-/// What is kept of the ring: records, encoded, and this node's vote on the next one.
+/// The encoded ring records, and this node's Paxos acceptor state for the next record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeptRing {
-    /// The first record, if this folder was there when the cluster was founded.
+pub(crate) struct RingSlot {
+    /// The first record, if this data directory existed when the cluster was initialized.
     pub genesis: Option<Bytes>,
-    /// The newest.
     pub newest: Option<Bytes>,
-    /// Earlier ballots are not heeded.
+    /// Lower ballots are rejected.
     pub promised: Option<Ballot>,
-    /// The record that was voted for last.
+    /// The proposal that this node accepted last.
     pub accepted: Option<(Ballot, Bytes)>,
-    /// Whether this node was removed for good.
+    /// Whether this node was permanently removed from the cluster.
     pub removed: bool,
 }
 
-/// The ring. As long as there was no vote, in the format of version 1: all records, which is one.
-pub(crate) fn encode_ring(ring: &KeptRing) -> Bytes {
-    match ring {
-        KeptRing {
-            genesis: Some(first),
-            newest: Some(newest),
-            promised: None,
-            accepted: None,
-            removed: false,
-        } if first == newest => encode(&[first].as_slice()),
-        ring => encode_as(RING_FORMAT, ring),
+impl RingSlot {
+    /// The slot of a node that knows only the genesis record.
+    pub fn with_genesis(genesis: Bytes) -> RingSlot {
+        RingSlot { genesis: Some(genesis.clone()), newest: Some(genesis), ..RingSlot::default() }
+    }
+
+    /// Until the first vote, uses the format that builds of protocol version 1 read: a list of one record.
+    pub fn encode(&self) -> Bytes {
+        match &self.genesis {
+            Some(genesis) if *self == RingSlot::with_genesis(genesis.clone()) => {
+                encode(&[genesis].as_slice())
+            }
+            Some(_) | None => encode_as(RING_FORMAT, self),
+        }
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<RingSlot, BadSlot> {
+        if bytes.first() == Some(&RING_FORMAT) {
+            return decode_as(RING_FORMAT, bytes);
+        }
+        let mut records: Vec<Bytes> = decode(bytes)?;
+        records.pop().filter(|_| records.is_empty()).map(RingSlot::with_genesis).ok_or(BadSlot)
     }
 }
 
-/// Reads it back.
-pub(crate) fn decode_ring(bytes: &[u8]) -> Result<KeptRing, BadSlot> {
-    if bytes.first() == Some(&RING_FORMAT) {
-        return decode_as(RING_FORMAT, bytes);
-    }
-    let mut records: Vec<Bytes> = decode(bytes)?;
-    let genesis = records.pop().filter(|_| records.is_empty()).ok_or(BadSlot)?;
-    Ok(KeptRing { genesis: Some(genesis.clone()), newest: Some(genesis), ..KeptRing::default() })
-}
-
-/// An incarnation.
-pub(crate) fn encode_incarnation(incarnation: u64) -> Bytes {
-    encode(&incarnation)
-}
-
-/// Reads an incarnation back.
-pub(crate) fn decode_incarnation(bytes: &[u8]) -> Result<u64, BadSlot> {
-    decode(bytes)
-}
-
-/// What is kept of peers.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeptPeers {
-    /// Where they listen.
+pub(crate) struct PeersSlot {
     pub addresses: Vec<(NodeId, SocketAddr)>,
-    /// How far their folders were.
-    pub directories: Vec<(NodeId, Remembered)>,
+    pub directories: Vec<(NodeId, DirectoryHistory)>,
 }
 
-/// What is kept of peers.
-pub(crate) fn encode_peers(peers: &KeptPeers) -> Bytes {
-    encode(peers)
+/// The data directories that one peer has used.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DirectoryHistory {
+    /// The most recent directory.
+    pub directory: DirectoryId,
+    /// The highest count of log records that the peer has reported for it.
+    pub records: u64,
+    /// Earlier directories, oldest first.
+    pub replaced: Vec<DirectoryId>,
 }
 
-/// Reads it back.
-pub(crate) fn decode_peers(bytes: &[u8]) -> Result<KeptPeers, BadSlot> {
-    decode(bytes)
-}
-
-fn encode<T: Serialize>(content: &T) -> Bytes {
+/// Encodes the incarnation slot or the peers slot.
+pub(crate) fn encode<T: Serialize>(content: &T) -> Bytes {
     encode_as(FORMAT, content)
 }
 
-fn encode_as<T: Serialize>(format: u8, content: &T) -> Bytes {
-    // Serializing plain values into memory has no way to fail; if it ever did, an empty slot reads back as a bad one.
-    postcard::to_extend(content, Vec::from([format])).unwrap_or_default().into()
-}
-
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BadSlot> {
+/// Decodes the incarnation slot or the peers slot.
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BadSlot> {
     decode_as(FORMAT, bytes)
 }
 
-fn decode_as<T: DeserializeOwned>(known: u8, bytes: &[u8]) -> Result<T, BadSlot> {
-    let (format, rest) = bytes.split_first().ok_or(BadSlot)?;
-    match postcard::take_from_bytes(rest) {
-        Ok((content, [])) if *format == known => Ok(content),
-        Ok(_) | Err(_) => Err(BadSlot),
-    }
+fn encode_as<T: Serialize>(format: u8, content: &T) -> Bytes {
+    // Serializing plain values to memory cannot fail. If it did, the empty slot would fail to decode.
+    postcard::to_extend(content, Vec::from([format])).unwrap_or_default().into()
 }
 
-#[cfg(test)]
-impl KeptRing {
-    /// That of a node that knows the first record alone.
-    pub fn founded(genesis: Bytes) -> KeptRing {
-        KeptRing { genesis: Some(genesis.clone()), newest: Some(genesis), ..KeptRing::default() }
+fn decode_as<T: DeserializeOwned>(expected: u8, bytes: &[u8]) -> Result<T, BadSlot> {
+    let (format, rest) = bytes.split_first().ok_or(BadSlot)?;
+    match postcard::take_from_bytes(rest) {
+        Ok((content, [])) if *format == expected => Ok(content),
+        Ok(_) | Err(_) => Err(BadSlot),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::directories::Directories;
-    use anser_model::DirectoryId;
-    use anser_proto::gossip::{Mark, Trust};
 
     #[test]
-    fn slots_have_their_golden_bytes_and_read_back() {
-        let mut ring = KeptRing::founded(Bytes::from_static(b"one"));
-        assert_eq!(encode_ring(&ring)[..], *b"\x02\x01\x03one", "as version 1 reads it");
-        assert_eq!(decode_ring(&encode_ring(&ring)), Ok(ring.clone()));
+    fn slots_match_golden_bytes_and_round_trip() {
+        let mut ring = RingSlot::with_genesis(Bytes::from_static(b"one"));
+        assert_eq!(ring.encode()[..], *b"\x02\x01\x03one", "the format that protocol version 1 reads");
+        assert_eq!(RingSlot::decode(&ring.encode()), Ok(ring.clone()));
         let ballot = Ballot { number: 9, proposer: NodeId([7; 16]), draw: 300 };
         (ring.promised, ring.accepted) = (Some(ballot), Some((ballot, Bytes::from_static(b"two"))));
         let encoded = [&[9][..], &[7; 16], &[0xac, 2]].concat();
         let golden =
             [b"\x03\x01\x03one\x01\x03one\x01", &encoded[..], b"\x01", &encoded, b"\x03two\0"].concat();
-        assert_eq!(encode_ring(&ring)[..], golden);
-        assert_eq!(decode_ring(&encode_ring(&ring)), Ok(ring));
+        assert_eq!(ring.encode()[..], golden);
+        assert_eq!(RingSlot::decode(&ring.encode()), Ok(ring));
 
-        assert_eq!(encode_incarnation(300)[..], [2, 0xac, 2]);
-        assert_eq!(decode_incarnation(&encode_incarnation(300)), Ok(300));
+        assert_eq!(encode(&300u64)[..], [2, 0xac, 2]);
+        assert_eq!(decode::<u64>(&encode(&300u64)), Ok(300));
 
-        let mut directories = Directories::default();
-        for (directory, records) in [(3, 9), (4, 300)] {
-            let mark = Mark { directory: DirectoryId([directory; 16]), records, trust: Trust::Sound };
-            directories.hear(NodeId([7; 16]), &mark);
-        }
+        let replaced = [DirectoryId([3; 16])].to_vec();
+        let history = DirectoryHistory { directory: DirectoryId([4; 16]), records: 300, replaced };
         let addresses = [(NodeId([7; 16]), "127.0.0.1:4100".parse().unwrap())].to_vec();
-        let peers = KeptPeers { addresses, directories: directories.begin_save() };
+        let peers = PeersSlot { addresses, directories: [(NodeId([7; 16]), history)].to_vec() };
         let address = [&[1][..], &[7; 16], &[0, 127, 0, 0, 1, 0x84, 0x20]].concat();
         let directory = [&[1][..], &[7; 16], &[4; 16], &[0xac, 2, 1], &[3; 16]].concat();
-        assert_eq!(encode_peers(&peers)[..], [&[2][..], &address, &directory].concat());
-        assert_eq!(decode_peers(&encode_peers(&peers)), Ok(peers));
+        assert_eq!(encode(&peers)[..], [&[2][..], &address, &directory].concat());
+        assert_eq!(decode(&encode(&peers)), Ok(peers));
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn malformed_ring_slots_are_rejected() {
         for bytes in [
             &b""[..],
             b"\x01\x00",
@@ -165,7 +140,7 @@ mod tests {
             b"\x02\x00\x00",
             b"\x02\xff\xff\xff\xff\x0f",
         ] {
-            assert_eq!(decode_ring(bytes), Err(BadSlot), "{bytes:?}");
+            assert_eq!(RingSlot::decode(bytes), Err(BadSlot), "{bytes:?}");
         }
     }
 }

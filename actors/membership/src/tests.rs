@@ -1,4 +1,4 @@
-//! Tests of the machine: exact effects of single steps, and small clusters in virtual time.
+//! Tests of the whole machine: single events on one node, and small clusters in virtual time.
 
 mod alone;
 mod bounds;

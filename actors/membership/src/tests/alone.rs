@@ -1,7 +1,7 @@
-//! One machine, by hand: each event and what follows from it.
+//! A harness that drives one machine, event by event, and returns its effects.
 
 use super::harness::{WALL_MS, address, addresses_slot, config, genesis, member, membership, session};
-use crate::slots::KeptRing;
+use crate::slots::RingSlot;
 use crate::{Config, Membership};
 use anser_machine::{Effect, Event, Feedback, Machine, Now, Outbox, SlotName};
 use anser_model::ring::{MemberState, Record};
@@ -9,14 +9,14 @@ use anser_model::{NodeId, RingVersion};
 use anser_proto::gossip::{Gossip, PeerState, Rumour};
 use anser_proto::{Body, Envelope, OpId, Tick};
 
-/// One machine, by hand. Node 0; the others are what the test says.
+/// The machine of node 0. The test plays the other nodes.
 pub struct Alone {
     pub machine: Membership,
     pub now_ms: u64,
 }
 
 impl Alone {
-    /// Its slots not yet read.
+    /// A node that has not read its slots yet.
     pub fn fresh() -> Alone {
         Alone::configured(config(0, 1))
     }
@@ -28,22 +28,22 @@ impl Alone {
         alone
     }
 
-    /// Its slots read, its first incarnation said, in the cluster of so many (0: in none).
-    pub fn speaking(of: usize) -> Alone {
+    /// An active node in a cluster of `of` members, or in no cluster if `of` is 0.
+    pub fn active(of: usize) -> Alone {
         Alone::fresh().join(of, (of > 0).then(|| genesis(of)).as_ref())
     }
 
-    /// The same where a member that is dead for so long is replaced, and this node alone decides on that.
+    /// An active node that is the only voter, and replaces members that have been dead for `after_ms`.
     pub fn replacing(after_ms: u64, mut record: Record) -> Alone {
         record.voters = vec![member(0)];
         let config = Config { replace_after_ms: Some(after_ms), ..config(0, 1) };
         Alone::configured(config).join(record.roster.len(), Some(&record))
     }
 
-    /// Loads `record`, and hears from the nodes below `of`.
+    /// Loads `record`, and receives gossip from the nodes below `of`.
     pub fn join(mut self, of: usize, record: Option<&Record>) -> Alone {
         let alone = &mut self;
-        let ring = record.map(|record| crate::slots::encode_ring(&KeptRing::founded(record.encode())));
+        let ring = record.map(|record| RingSlot::with_genesis(record.encode()).encode());
         let addresses: Vec<_> = (1..of).map(|n| (member(n).node, address(n))).collect();
         alone.own(Feedback::Loaded { slot: SlotName::Ring, bytes: ring });
         alone.own(Feedback::Loaded { slot: SlotName::Incarnation, bytes: None });
@@ -55,7 +55,7 @@ impl Alone {
             entry.is_some_and(|entry| entry.state == MemberState::Away)
         };
         for n in (1..of).filter(|n| !is_away(*n)) {
-            alone.hear(n, Gossip::PushPullReply { rumours: vec![rumour(n, 1, PeerState::Alive)] });
+            alone.receive(n, Gossip::PushPullReply { rumours: vec![rumour(n, 1, PeerState::Alive)] });
         }
         self
     }
@@ -76,12 +76,12 @@ impl Alone {
         self.event(Event::Own(feedback))
     }
 
-    /// Node n's membership says something.
-    pub fn hear(&mut self, n: usize, gossip: Gossip) -> Vec<Effect> {
-        self.hear_at(n, RingVersion(0), gossip)
+    /// Delivers gossip from node `n`.
+    pub fn receive(&mut self, n: usize, gossip: Gossip) -> Vec<Effect> {
+        self.receive_at(n, RingVersion(0), gossip)
     }
 
-    pub fn hear_at(&mut self, n: usize, step: RingVersion, gossip: Gossip) -> Vec<Effect> {
+    pub fn receive_at(&mut self, n: usize, step: RingVersion, gossip: Gossip) -> Vec<Effect> {
         let from = membership(member(n).node);
         let to = membership(member(0).node);
         let op = OpId { generation: 5, seq: 77 };
@@ -89,14 +89,14 @@ impl Alone {
         self.event(Event::Message(Envelope { from, to, op, step, deadline: Tick(u64::MAX), body }))
     }
 
-    /// A session asks.
+    /// Delivers a request from a client session.
     pub fn ask(&mut self, body: Body) -> Vec<Effect> {
         let (from, to) = (session(member(0).node), membership(member(0).node));
         let (op, step) = (OpId { generation: 5, seq: 78 }, RingVersion(0));
         self.event(Event::Message(Envelope { from, to, op, step, deadline: Tick(9), body }))
     }
 
-    /// Runs its timers for so long: the effects.
+    /// Runs the timers for `ms`, and returns the effects.
     pub fn run_ms(&mut self, ms: u64) -> Vec<Effect> {
         let end = Tick((self.now_ms + ms) * 1000);
         let mut effects = Vec::new();
@@ -117,7 +117,7 @@ pub fn rumour(n: usize, incarnation: u64, state: PeerState) -> Rumour {
     Rumour { node: member(n).node, address: address(n), incarnation, state }
 }
 
-pub fn said(effects: &[Effect]) -> Vec<(NodeId, OpId, Gossip)> {
+pub fn sent_gossip(effects: &[Effect]) -> Vec<(NodeId, OpId, Gossip)> {
     let gossip = |effect: &Effect| match effect {
         Effect::Send(Envelope { to, op, body: Body::Gossip(gossip), .. }) => {
             Some((to.node, *op, gossip.clone()))

@@ -1,25 +1,25 @@
-//! Clocks of small clusters: whoever is off goes by the others', whatever the network does.
+//! Clock skew detection and correction in small clusters.
 
 use super::harness::Cluster;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// How far the time that each node's machines are told is off, in milliseconds.
+/// The error of each node's corrected clock, in milliseconds.
 fn off_ms(cluster: &Cluster) -> Vec<i64> {
     cluster.ids.iter().map(|id| cluster.hosts[id].clock_ms + cluster.hosts[id].clocks.correction_ms).collect()
 }
 
-fn put_off(cluster: &mut Cluster, n: usize, clock_ms: i64) {
+fn set_clock_error(cluster: &mut Cluster, n: usize, clock_ms: i64) {
     let node = cluster.ids[n];
     cluster.hosts.get_mut(&node).unwrap().clock_ms = clock_ms;
 }
 
 #[test]
-fn one_of_three_that_is_an_hour_off_goes_by_the_others_and_by_itself_once_it_is_right() {
-    let mut cluster = Cluster::founded(3, 1);
+fn skewed_clock_follows_the_majority_until_it_is_fixed() {
+    let mut cluster = Cluster::initialized(3, 1);
     cluster.meet();
     for clock_ms in [HOUR_MS, -HOUR_MS, 5000] {
-        put_off(&mut cluster, 1, clock_ms);
+        set_clock_error(&mut cluster, 1, clock_ms);
         assert!(cluster.run_until(4000, |cluster| off_ms(cluster).iter().all(|off_ms| off_ms.abs() < 100)));
         cluster.run_ms(5000);
         let off = cluster.ids[1];
@@ -30,7 +30,7 @@ fn one_of_three_that_is_an_hour_off_goes_by_the_others_and_by_itself_once_it_is_
                 "{ahead:?}"
             );
         }
-        put_off(&mut cluster, 1, 0);
+        set_clock_error(&mut cluster, 1, 0);
         cluster.run_ms(6000);
         assert!(
             cluster
@@ -42,22 +42,22 @@ fn one_of_three_that_is_an_hour_off_goes_by_the_others_and_by_itself_once_it_is_
 }
 
 #[test]
-fn of_two_that_differ_each_goes_by_its_own_clock_and_both_say_so() {
-    let mut cluster = Cluster::founded(2, 1);
+fn two_disagreeing_nodes_keep_their_clocks_and_report_the_skew() {
+    let mut cluster = Cluster::initialized(2, 1);
     cluster.meet();
-    put_off(&mut cluster, 1, HOUR_MS);
+    set_clock_error(&mut cluster, 1, HOUR_MS);
     cluster.run_ms(12_000);
     assert_eq!(off_ms(&cluster), [0, HOUR_MS]);
     assert!(cluster.hosts.values().all(|host| !host.clocks.agreed && host.clocks.ahead_ms.len() == 1));
 }
 
 #[test]
-fn small_differences_and_a_slow_network_move_no_clock() {
-    let mut cluster = Cluster::founded(5, 1);
+fn small_skew_and_a_slow_network_cause_no_correction() {
+    let mut cluster = Cluster::initialized(5, 1);
     cluster.meet();
     (cluster.loss_percent, cluster.delay_us_max) = (10, 900_000);
     for (n, clock_ms) in [(0, 450), (1, -450), (2, 90), (3, -300)] {
-        put_off(&mut cluster, n, clock_ms);
+        set_clock_error(&mut cluster, n, clock_ms);
     }
     for _ in 0..60 {
         cluster.run_ms(1000);

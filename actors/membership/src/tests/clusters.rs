@@ -1,4 +1,4 @@
-//! Whole clusters in virtual time: what is found, how fast, and what is not found though it would be wrong.
+//! Failure detection and stale-directory detection in whole clusters, in virtual time.
 
 use super::harness::{Cluster, address, genesis, member, membership, probe};
 use anser_machine::{CopiesSummary, DirectoryTrust, Event, Fact, SlotName};
@@ -9,20 +9,20 @@ use anser_proto::{Body, Envelope, OpId, Tick};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-fn found(state: PeerState) -> bool {
+fn is_detected(state: PeerState) -> bool {
     state != PeerState::Alive
 }
 
 #[test]
-fn a_stopped_node_is_found_in_3_s_and_its_return_in_2_s() {
+fn stopped_node_is_detected_in_3_s_and_its_return_in_2_s() {
     for n in [2, 3, 5, 9] {
         for seed in 0..8 {
-            let mut cluster = Cluster::founded(n, seed);
+            let mut cluster = Cluster::initialized(n, seed);
             cluster.run_ms(seed * 137);
             let victim = cluster.ids[0];
             cluster.stop(victim);
-            let found_all = |c: &Cluster| c.all_say(&[victim], found);
-            assert!(cluster.run_until(3000, found_all), "{n} nodes, seed {seed}: not found");
+            let detected_by_all = |c: &Cluster| c.all_see(&[victim], is_detected);
+            assert!(cluster.run_until(3000, detected_by_all), "{n} nodes, seed {seed}: not detected");
             assert!(cluster.run_until(3000, |c| c.all_agree(PeerState::Dead, &[victim])), "{n} {seed}: dead");
             cluster.run_ms(20_000 + seed * 1000);
             let everybody = cluster.ids.clone();
@@ -31,15 +31,15 @@ fn a_stopped_node_is_found_in_3_s_and_its_return_in_2_s() {
             assert!(back, "{n} nodes, seed {seed}: not back");
             let since = cluster.now_us;
             cluster.run_ms(20_000);
-            assert_eq!(cluster.turns_to(PeerState::Dead, since), 0);
+            assert_eq!(cluster.transitions_to(PeerState::Dead, since), 0);
         }
     }
 }
 
 #[test]
-fn in_three_nodes_death_itself_is_found_in_3_s() {
+fn three_nodes_declare_a_stopped_node_dead_in_3_s() {
     for seed in 0..20 {
-        let mut cluster = Cluster::founded(3, seed);
+        let mut cluster = Cluster::initialized(3, seed);
         cluster.run_ms(seed * 61);
         let victim = cluster.ids[1];
         cluster.stop(victim);
@@ -48,8 +48,8 @@ fn in_three_nodes_death_itself_is_found_in_3_s() {
 }
 
 #[test]
-fn a_restarted_node_is_alive_again_though_rumours_say_dead_at_a_higher_incarnation() {
-    let mut cluster = Cluster::founded(3, 1);
+fn restarted_node_refutes_a_death_rumour_with_a_higher_incarnation() {
+    let mut cluster = Cluster::initialized(3, 1);
     let (victim, other) = (cluster.ids[0], cluster.ids[1]);
     cluster.stop(victim);
     assert!(cluster.run_until(5000, |c| c.all_agree(PeerState::Dead, &[victim])));
@@ -75,28 +75,28 @@ fn a_restarted_node_is_alive_again_though_rumours_say_dead_at_a_higher_incarnati
     assert!(cluster.run_until(2000, |c| c.all_agree(PeerState::Alive, &everybody)));
     assert!(cluster.hosts[&other].peers[&victim].incarnation > 100);
     let saved = &cluster.hosts[&victim].slots[&SlotName::Incarnation];
-    assert_eq!(*saved, crate::slots::encode_incarnation(101), "durable before said");
+    assert_eq!(*saved, crate::slots::encode(&101u64), "durable before it is announced");
 }
 
 #[test]
-fn a_link_broken_one_way_makes_nobody_flap() {
+fn one_way_link_failure_causes_no_flapping() {
     for n in [3, 5] {
         for seed in 0..5 {
-            let mut cluster = Cluster::founded(n, seed);
+            let mut cluster = Cluster::initialized(n, seed);
             let since = cluster.now_us;
             cluster.cut.insert((cluster.ids[0], cluster.ids[1]));
             cluster.run_ms(120_000);
             let everybody = cluster.ids.clone();
             assert!(cluster.all_agree(PeerState::Alive, &everybody));
-            assert_eq!(cluster.turns_to(PeerState::Dead, since), 0, "{n} nodes, seed {seed}");
-            assert_eq!(cluster.turns_to(PeerState::Suspect, since), 0, "{n} nodes, seed {seed}");
+            assert_eq!(cluster.transitions_to(PeerState::Dead, since), 0, "{n} nodes, seed {seed}");
+            assert_eq!(cluster.transitions_to(PeerState::Suspect, since), 0, "{n} nodes, seed {seed}");
         }
     }
 }
 
 #[test]
-fn who_can_speak_but_not_hear_is_dead_and_stays_so() {
-    let mut cluster = Cluster::founded(4, 3);
+fn node_that_can_send_but_not_receive_stays_dead() {
+    let mut cluster = Cluster::initialized(4, 3);
     let deaf = cluster.ids[0];
     cluster.cut = cluster.ids.iter().filter(|id| **id != deaf).map(|id| (*id, deaf)).collect();
     cluster.run_ms(6000);
@@ -107,29 +107,29 @@ fn who_can_speak_but_not_hear_is_dead_and_stays_so() {
     assert!(seen_by_others(&cluster, PeerState::Dead));
     cluster.run_ms(60_000);
     assert!(seen_by_others(&cluster, PeerState::Dead));
-    assert_eq!(cluster.turns_to(PeerState::Alive, since), 0, "no flapping");
+    assert_eq!(cluster.transitions_to(PeerState::Alive, since), 0, "no flapping");
     cluster.cut.clear();
     let everybody = cluster.ids.clone();
     assert!(cluster.run_until(4000, |c| c.all_agree(PeerState::Alive, &everybody)));
 }
 
 #[test]
-fn a_fifth_of_all_datagrams_lost_kills_nobody() {
+fn twenty_percent_packet_loss_kills_no_node() {
     for (n, minutes) in [(3, 6), (5, 6), (10, 2)] {
         for seed in 0..2 {
-            let mut cluster = Cluster::founded(n, seed);
+            let mut cluster = Cluster::initialized(n, seed);
             let since = cluster.now_us;
             cluster.loss_percent = 20;
             cluster.run_ms(minutes * 60_000);
-            assert_eq!(cluster.turns_to(PeerState::Dead, since), 0, "{n} nodes, seed {seed}");
-            assert!(cluster.turns_to(PeerState::Suspect, since) > 0, "and refutation was needed for it");
+            assert_eq!(cluster.transitions_to(PeerState::Dead, since), 0, "{n} nodes, seed {seed}");
+            assert!(cluster.transitions_to(PeerState::Suspect, since) > 0, "refutations were needed");
         }
     }
 }
 
 #[test]
-fn two_halves_that_hold_each_other_for_dead_find_together() {
-    let mut cluster = Cluster::founded(6, 4);
+fn cluster_recovers_from_a_network_partition() {
+    let mut cluster = Cluster::initialized(6, 4);
     let (left, right): (Vec<_>, Vec<_>) =
         cluster.ids.iter().copied().enumerate().partition(|(i, _)| i % 2 == 0);
     for (_, l) in &left {
@@ -138,18 +138,22 @@ fn two_halves_that_hold_each_other_for_dead_find_together() {
         }
     }
     cluster.run_ms(600_000);
-    assert_eq!(cluster.turns_to(PeerState::Dead, 0), 18, "each of three by each of three, both ways");
+    assert_eq!(
+        cluster.transitions_to(PeerState::Dead, 0),
+        18,
+        "three nodes declare three dead, on each side"
+    );
     cluster.cut.clear();
     let since = cluster.now_us;
     let everybody = cluster.ids.clone();
     assert!(cluster.run_until(6000, |c| c.all_agree(PeerState::Alive, &everybody)));
     cluster.run_ms(10_000);
-    assert_eq!(cluster.turns_to(PeerState::Dead, since), 0, "their old verdicts harm nobody");
+    assert_eq!(cluster.transitions_to(PeerState::Dead, since), 0, "old death rumours kill no node");
 }
 
 #[test]
-fn everybody_at_once_restarts_from_its_address_book() {
-    let mut cluster = Cluster::founded(5, 5);
+fn full_cluster_restart_uses_the_saved_addresses() {
+    let mut cluster = Cluster::initialized(5, 5);
     cluster.run_ms(10_000);
     for n in 0..5 {
         cluster.restart(n);
@@ -160,59 +164,60 @@ fn everybody_at_once_restarts_from_its_address_book() {
     let everybody = cluster.ids.clone();
     assert!(cluster.run_until(2000, |c| c.all_agree(PeerState::Alive, &everybody)));
     assert!(cluster.hosts.values().all(|host| host.ring.as_deref() == Some(&genesis(5))));
-    assert!(
-        cluster
-            .hosts
-            .values()
-            .all(|h| h.slots[&SlotName::Incarnation] == crate::slots::encode_incarnation(2))
-    );
+    assert!(cluster.hosts.values().all(|h| h.slots[&SlotName::Incarnation] == crate::slots::encode(&2u64)));
 }
 
 #[test]
-fn a_record_spreads_from_one_founded_node_to_all_that_it_names() {
+fn genesis_record_spreads_from_one_node_to_all_members() {
     let mut cluster = Cluster::new(6, 6);
     cluster.run_ms(50);
-    // Node 5 is not in the genesis, but the others' seeds name it.
+    // Node 5 is not in the genesis record, but is a seed of another node.
     for n in 0..6 {
         let seen = Fact::PeerSeen { node: member((n + 1) % 6).node, address: address((n + 1) % 6) };
         cluster.step(cluster.ids[n], Some(Event::Fact(seen)));
     }
     cluster.run_ms(2000);
-    assert!(cluster.all_agree(PeerState::Alive, &cluster.ids.clone()), "without a record all count");
-    cluster.found(2, 5);
+    assert!(
+        cluster.all_agree(PeerState::Alive, &cluster.ids.clone()),
+        "without a record, all nodes are admitted"
+    );
+    cluster.initialize(2, 5);
     let members: BTreeSet<_> = cluster.ids[..5].iter().copied().collect();
     let adopted = |c: &Cluster| members.iter().all(|id| c.hosts[id].ring.is_some());
     assert!(cluster.run_until(5000, adopted));
     cluster.run_ms(10_000);
-    assert!(cluster.hosts[&cluster.ids[5]].ring.is_none(), "it is not named");
+    assert!(cluster.hosts[&cluster.ids[5]].ring.is_none(), "node 5 is not a member");
     for id in &members {
         let seen: BTreeSet<_> = cluster.hosts[id].peers.keys().copied().chain([*id]).collect();
-        assert_eq!(seen, members, "strangers don't count any more");
+        assert_eq!(seen, members, "non-members are dropped");
     }
     assert_eq!(cluster.replies.len(), 1);
 }
 
 #[test]
 fn a_hundred_nodes_agree() {
-    let mut cluster = Cluster::founded(100, 7);
+    let mut cluster = Cluster::initialized(100, 7);
     let victim = cluster.ids[42];
     cluster.stop(victim);
-    assert!(cluster.run_until(2000, |c| c.turns_to(PeerState::Suspect, 4_000_000) > 0));
-    assert!(cluster.run_until(1000, |c| c.all_say(&[victim], found)), "news travels within a second");
+    assert!(cluster.run_until(2000, |c| c.transitions_to(PeerState::Suspect, 4_000_000) > 0));
+    assert!(
+        cluster.run_until(1000, |c| c.all_see(&[victim], is_detected)),
+        "the rumour spreads within a second"
+    );
     assert!(cluster.run_until(3000, |c| c.all_agree(PeerState::Dead, &[victim])));
     cluster.run_ms(5000);
     let (messages, idle_ms) = (cluster.messages, 5000);
     cluster.run_ms(idle_ms);
     let each_s = (cluster.messages - messages) / 100 / (idle_ms / 1000);
-    assert!(each_s <= 12, "{each_s} messages a second and node when nothing happens");
+    assert!(each_s <= 12, "{each_s} messages per second and node in an idle cluster");
     cluster.resume(victim);
     let everybody = cluster.ids.clone();
     assert!(cluster.run_until(2500, |c| c.all_agree(PeerState::Alive, &everybody)));
 }
 
 #[test]
-fn a_ring_slot_that_cannot_be_read_keeps_the_node_silent() {
-    let mut cluster = Cluster::founded(3, 8);
+fn unreadable_ring_slot_keeps_the_node_silent() {
+    let mut cluster = Cluster::initialized(3, 8);
     let broken = cluster.ids[0];
     cluster.stop(broken);
     cluster.hosts.get_mut(&broken).unwrap().slots.insert(SlotName::Ring, Bytes::from_static(b"?"));
@@ -222,7 +227,7 @@ fn a_ring_slot_that_cannot_be_read_keeps_the_node_silent() {
     assert!(others.iter().all(|id| cluster.hosts[id].peers[&broken].state == PeerState::Dead));
 }
 
-/// The trust of each node, after so long.
+/// Runs for `ms`, and returns each node's verdict on its data directory.
 fn trusts(cluster: &mut Cluster, ms: u64) -> Vec<Option<DirectoryTrust>> {
     cluster.run_ms(ms);
     cluster.ids.iter().map(|node| cluster.hosts[node].trust).collect()
@@ -230,9 +235,9 @@ fn trusts(cluster: &mut Cluster, ms: u64) -> Vec<Option<DirectoryTrust>> {
 
 const SOUND: Option<DirectoryTrust> = Some(DirectoryTrust::Sound);
 
-/// A cluster in which every folder has grown, which the others remember durably.
+/// A cluster in which every log has 100 records, and all nodes have saved each other's marks.
 fn grown() -> Cluster {
-    let mut cluster = Cluster::founded(3, 7);
+    let mut cluster = Cluster::initialized(3, 7);
     for n in 0..3 {
         cluster.grow(n, 100);
     }
@@ -241,27 +246,27 @@ fn grown() -> Cluster {
 }
 
 #[test]
-fn an_old_copy_of_a_directory_is_recognised_by_what_others_remember() {
+fn stale_directory_is_detected_from_the_peers_marks() {
     let mut cluster = grown();
     let node = cluster.ids[1];
     cluster.hosts.get_mut(&node).unwrap().records = 99;
     cluster.restart(1);
     let old = Some(DirectoryTrust::Old { replaceable: true });
     assert_eq!(trusts(&mut cluster, 1000), [SOUND, old, SOUND]);
-    // As it was, it is sound.
+    // The current directory is accepted again.
     cluster.hosts.get_mut(&node).unwrap().records = 100;
     cluster.restart(1);
     assert_eq!(trusts(&mut cluster, 1000), [SOUND; 3]);
 }
 
 #[test]
-fn all_may_be_put_back_together_and_none_is_replaced_if_they_differ() {
+fn no_directory_is_quarantined_if_all_are_stale() {
     let mut cluster = grown();
     for n in 0..3 {
         cluster.restart(n);
     }
-    assert_eq!(trusts(&mut cluster, 1000), [SOUND; 3], "as they were");
-    // Copies of different moments, of which each remembers more of the others than they hold.
+    assert_eq!(trusts(&mut cluster, 1000), [SOUND; 3], "after a plain restart");
+    // Backups from different times: each remembers more records of its peers than they have.
     for n in 0..3 {
         let node = cluster.ids[n];
         cluster.hosts.get_mut(&node).unwrap().records = 90;
@@ -271,7 +276,7 @@ fn all_may_be_put_back_together_and_none_is_replaced_if_they_differ() {
 }
 
 #[test]
-fn a_directory_whose_others_are_away_is_trusted_after_a_while() {
+fn directory_is_trusted_after_a_timeout_if_all_peers_are_down() {
     let mut cluster = grown();
     let others = [cluster.ids[0], cluster.ids[2]];
     others.iter().for_each(|node| cluster.stop(*node));
@@ -279,14 +284,14 @@ fn a_directory_whose_others_are_away_is_trusted_after_a_while() {
     cluster.hosts.get_mut(&node).unwrap().records = 50;
     cluster.restart(1);
     assert_eq!(trusts(&mut cluster, 2500)[1], None);
-    assert_eq!(trusts(&mut cluster, 1000)[1], SOUND, "nobody to ask");
-    // Better late than never.
+    assert_eq!(trusts(&mut cluster, 1000)[1], SOUND, "no peer answers");
+    // It is detected as soon as the peers return.
     others.iter().for_each(|node| cluster.resume(*node));
     assert_eq!(trusts(&mut cluster, 10_000)[1], Some(DirectoryTrust::Old { replaceable: true }));
 }
 
 #[test]
-fn two_old_directories_of_three_wait_for_an_operator() {
+fn two_stale_directories_of_three_wait_for_an_operator() {
     let mut cluster = grown();
     for n in 0..2 {
         let node = cluster.ids[n];
@@ -298,19 +303,19 @@ fn two_old_directories_of_three_wait_for_an_operator() {
 }
 
 #[test]
-fn an_old_directory_is_not_set_aside_while_another_member_is_away_or_rebuilt() {
+fn stale_directory_is_not_quarantined_while_a_member_is_down_or_rebuilding() {
     let mut cluster = grown();
     let (old, other) = (cluster.ids[0], cluster.ids[1]);
     cluster.hosts.get_mut(&old).unwrap().records = 80;
     cluster.stop(other);
     cluster.restart(0);
     let waits = Some(DirectoryTrust::Old { replaceable: false });
-    assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "one is away");
+    assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "a member is down");
     cluster.restart(1);
     let joining = [PartitionId(3)].into();
     let copies = CopiesSummary { joining, ..CopiesSummary::default() };
     cluster.step(other, Some(Event::Fact(Fact::CopiesChanged { shard: 0, copies: copies.into() })));
-    assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "one is refilled");
+    assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "a member is rebuilding");
     let fact = Fact::CopiesChanged { shard: 0, copies: CopiesSummary::default().into() };
     cluster.step(other, Some(Event::Fact(fact)));
     assert_eq!(trusts(&mut cluster, 10_000)[0], Some(DirectoryTrust::Old { replaceable: true }));

@@ -1,5 +1,5 @@
-//! How the next record is decided: whole clusters that are asked for keyspaces, while nodes stop, restart and lose messages. (The harness
-//! asserts that there is one record a step.)
+//! Paxos in whole clusters: operators create keyspaces while nodes stop, restart and lose messages. The
+//! harness asserts that each ring version has one record.
 
 use super::harness::{Cluster, config, member};
 use crate::Membership;
@@ -12,9 +12,9 @@ use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
 use anser_proto::{Body, Refusal, Tick};
 use std::collections::BTreeSet;
 
-/// So many nodes that all speak the newest version, and know so.
+/// A cluster of `n` nodes that has negotiated the newest protocol version.
 fn cluster(n: usize, seed: u64) -> Cluster {
-    let mut cluster = Cluster::founded(n, seed);
+    let mut cluster = Cluster::initialized(n, seed);
     cluster.meet();
     cluster.run_ms(200);
     cluster
@@ -29,14 +29,14 @@ fn create(name: &str) -> Change {
 }
 
 impl Cluster {
-    /// An operator at a node wants a change, for 5 s.
-    pub(super) fn want(&mut self, at: usize, id: u64, change: Change) {
+    /// An operator requests a change at node `at`, with a timeout of 5 s.
+    pub(super) fn request_change(&mut self, at: usize, id: u64, change: Change) {
         let request = AdminRequest::ChangeRing { id: ChangeId(id), change };
         let until = Tick(self.now_us).plus_ms(5000);
         self.ask_until(self.ids[at], id, until, Body::Admin(request));
     }
 
-    /// What it was answered, if it was.
+    /// The reply to the request `id`, if any.
     fn answer(&self, id: u64) -> Option<&AdminReply> {
         let reply = self.replies.iter().find(|reply| reply.op.seq == id)?;
         match &reply.body {
@@ -56,15 +56,15 @@ fn changed(step: u64) -> Option<AdminReply> {
 }
 
 #[test]
-fn a_change_is_made_within_a_quarter_of_a_second_and_known_to_all_when_it_is_answered() {
+fn change_reaches_all_nodes_and_is_confirmed_within_250_ms() {
     for (n, seed) in [(1, 1), (2, 2), (3, 3), (5, 4), (9, 5)] {
         let mut cluster = cluster(n, seed);
-        cluster.want(n - 1, 7, create("logs"));
+        cluster.request_change(n - 1, 7, create("logs"));
         cluster.run_ms(250);
         assert_eq!(cluster.answer(7).cloned(), changed(2), "{n} nodes");
         assert!(cluster.all_know("logs"));
-        cluster.want(0, 7, create("logs"));
-        cluster.want(0, 8, create("logs"));
+        cluster.request_change(0, 7, create("logs"));
+        cluster.request_change(0, 8, create("logs"));
         cluster.run_ms(250);
         let retried = cluster.replies.iter().filter(|reply| reply.op.seq == 7);
         assert!(
@@ -79,31 +79,31 @@ fn a_change_is_made_within_a_quarter_of_a_second_and_known_to_all_when_it_is_ans
 }
 
 #[test]
-fn one_of_three_may_be_down_and_two_may_not() {
+fn change_needs_two_of_three_voters() {
     let mut cluster = cluster(3, 1);
     let (one, two) = (cluster.ids[1], cluster.ids[2]);
     cluster.stop(two);
-    cluster.want(0, 7, create("logs"));
+    cluster.request_change(0, 7, create("logs"));
     assert!(cluster.run_until(1000, |cluster| cluster.answer(7).is_some()));
     assert_eq!(cluster.answer(7).cloned(), changed(2));
     cluster.stop(one);
-    cluster.want(0, 8, create("more"));
+    cluster.request_change(0, 8, create("more"));
     cluster.run_ms(5000);
     let none = NotChanged::NoMajority { alive: 1, voters: 3 };
     assert_eq!(cluster.answer(8), Some(&AdminReply::NotChanged(none)));
     cluster.resume(one);
     cluster.resume(two);
     cluster.run_ms(6000);
-    assert!(cluster.all_know("logs") && !cluster.all_know("more"), "whoever slept learns the newest");
+    assert!(cluster.all_know("logs") && !cluster.all_know("more"), "resumed nodes learn the newest record");
 }
 
 #[test]
-fn of_two_who_want_the_same_name_one_gets_it() {
+fn only_one_of_two_concurrent_creations_of_a_keyspace_succeeds() {
     for seed in 0..20 {
         let mut cluster = cluster(3, seed);
-        cluster.want(0, 7, create("logs"));
-        cluster.want(1, 8, create("logs"));
-        cluster.want(2, 9, create("other"));
+        cluster.request_change(0, 7, create("logs"));
+        cluster.request_change(1, 8, create("logs"));
+        cluster.request_change(2, 9, create("other"));
         cluster.run_ms(3000);
         let answers: Vec<bool> =
             [7, 8].map(|id| matches!(cluster.answer(id).unwrap(), AdminReply::Changed { .. })).to_vec();
@@ -113,12 +113,12 @@ fn of_two_who_want_the_same_name_one_gets_it() {
 }
 
 #[test]
-fn changes_survive_restarts_losses_and_each_other() {
+fn concurrent_changes_survive_restarts_and_message_loss() {
     for seed in 0..25 {
         let mut cluster = cluster(5, seed);
         let mut random = Random::new(seed);
         cluster.loss_percent = 10;
-        let mut wanted = BTreeSet::new();
+        let mut requested = BTreeSet::new();
         for id in 100..130 {
             let at = usize::try_from(random.below(5)).unwrap();
             match random.below(4) {
@@ -127,8 +127,8 @@ fn changes_survive_restarts_losses_and_each_other() {
                 _ => cluster.ids.clone().into_iter().for_each(|node| cluster.resume(node)),
             }
             if cluster.hosts[&cluster.ids[at]].running {
-                wanted.insert(id);
-                cluster.want(at, id, create(&format!("k{id}")));
+                requested.insert(id);
+                cluster.request_change(at, id, create(&format!("k{id}")));
             }
             cluster.run_ms(random.below(700));
         }
@@ -137,14 +137,14 @@ fn changes_survive_restarts_losses_and_each_other() {
         cluster.run_ms(15_000);
         let newest = cluster.decided.values().next_back().unwrap().clone();
         assert!(cluster.hosts.values().all(|host| host.ring.as_ref() == Some(&newest)), "seed {seed}");
-        for id in wanted {
+        for id in requested {
             let is_there = newest.keyspace(&named(&format!("k{id}"))).is_some();
             match cluster.replies.iter().find(|reply| reply.op.seq == id).map(|reply| &reply.body) {
                 Some(Body::AdminReply(AdminReply::Changed { .. })) => assert!(is_there, "seed {seed}: {id}"),
                 Some(Body::AdminReply(AdminReply::NotChanged(NotChanged::NoMajority { .. }))) => {
-                    assert!(!is_there, "seed {seed}: {id} was said not to be made");
+                    assert!(!is_there, "seed {seed}: {id} was reported as not applied");
                 }
-                // The node that was asked may have ended meanwhile.
+                // The node that received the request may have restarted.
                 Some(Body::AdminReply(AdminReply::NotChanged(NotChanged::Unknown)) | Body::Refused(_))
                 | None => {}
                 other => panic!("seed {seed}: {other:?}"),
@@ -153,23 +153,23 @@ fn changes_survive_restarts_losses_and_each_other() {
     }
 }
 
-/// Node n starts with an empty folder.
+/// Restarts node `n` with an empty data directory.
 fn lose_directory(cluster: &mut Cluster, n: usize, directory: DirectoryId) {
     let node = cluster.ids[n];
     cluster.hosts.get_mut(&node).unwrap().slots.clear();
     cluster.restart(n);
-    let mut anew = config(n, 77);
-    anew.member.directory = directory;
-    anew.cluster_speaks = cluster.hosts[&node].speaks;
+    let mut fresh = config(n, 77);
+    fresh.member.directory = directory;
+    fresh.cluster_speaks = cluster.hosts[&node].speaks;
     let host = cluster.hosts.get_mut(&node).unwrap();
-    (host.machine, host.ring, host.records) = (Membership::new(anew), None, 0);
+    (host.machine, host.ring, host.records) = (Membership::new(fresh), None, 0);
     cluster.grow(n, 0);
 }
 
 #[test]
 fn votes_that_were_lost_with_their_directories_are_restored_by_all_members() {
     let mut cluster = cluster(3, 4);
-    cluster.want(0, 7, create("logs"));
+    cluster.request_change(0, 7, create("logs"));
     cluster.run_ms(500);
     let directory = DirectoryId([99; 16]);
     lose_directory(&mut cluster, 1, directory);
@@ -177,20 +177,20 @@ fn votes_that_were_lost_with_their_directories_are_restored_by_all_members() {
     cluster.run_ms(5000);
     let seats = [member(0), Member { directory, ..member(1) }, Member { directory, ..member(2) }];
     let restore = Change::RestoreVotes { members: seats.to_vec() };
-    cluster.want(0, 8, create("vain"));
+    cluster.request_change(0, 8, create("vain"));
     cluster.run_ms(5000);
     assert!(matches!(cluster.answer(8), Some(AdminReply::NotChanged(_))));
     let away = cluster.ids[2];
     cluster.stop(away);
-    cluster.want(1, 9, restore.clone());
+    cluster.request_change(1, 9, restore.clone());
     cluster.run_ms(5000);
-    assert!(matches!(cluster.answer(9), Some(AdminReply::NotChanged(_))), "it takes all of them");
+    assert!(matches!(cluster.answer(9), Some(AdminReply::NotChanged(_))), "all members must vote");
     cluster.resume(away);
     cluster.run_ms(1000);
-    cluster.want(1, 10, restore);
+    cluster.request_change(1, 10, restore);
     cluster.run_ms(2000);
     assert_eq!(cluster.answer(10).cloned(), changed(1_000_000_000));
-    cluster.want(2, 11, create("more"));
+    cluster.request_change(2, 11, create("more"));
     cluster.run_ms(1000);
     assert_eq!(cluster.answer(11).cloned(), changed(1_000_000_001));
     assert!(cluster.all_know("logs") && cluster.all_know("more"));
@@ -209,53 +209,57 @@ fn a_node_with_another_directory_gets_its_vote_back() {
         (RingVersion(2), directory, true)
     );
     cluster.stop(cluster.ids[0]);
-    cluster.want(1, 7, create("logs"));
+    cluster.request_change(1, 7, create("logs"));
     cluster.run_ms(2000);
-    assert_eq!(cluster.answer(7).cloned(), changed(3), "it is one of the two that decide");
+    assert_eq!(cluster.answer(7).cloned(), changed(3), "node 2 is part of the majority");
 }
 
 #[test]
-fn a_cluster_with_older_nodes_names_them() {
-    let mut cluster = Cluster::founded(3, 1);
-    cluster.want(0, 7, create("logs"));
+fn change_is_refused_with_the_list_of_outdated_members() {
+    let mut cluster = Cluster::initialized(3, 1);
+    cluster.request_change(0, 7, create("logs"));
     let others = [cluster.ids[1], cluster.ids[2]];
     let Some(AdminReply::NotChanged(NotChanged::OldMembers(old))) = cluster.answer(7) else { panic!() };
     assert!(others.iter().all(|node| old.contains(node)));
     let take = Change::TakeSeat { member: member(1) };
-    cluster.want(0, 8, take);
-    assert_eq!(cluster.replies.last().unwrap().body, Body::Refused(Refusal::NotAllowed), "only nodes do");
+    cluster.request_change(0, 8, take);
+    assert_eq!(
+        cluster.replies.last().unwrap().body,
+        Body::Refused(Refusal::NotAllowed),
+        "only a node itself may request TakeSeat"
+    );
 }
 
 #[test]
-fn an_old_copy_of_a_directory_has_no_vote() {
+fn stale_directory_has_no_vote() {
     let mut cluster = cluster(3, 8);
     (0..3).for_each(|n| cluster.grow(n, 100));
     cluster.run_ms(10_000);
     let (old, away) = (cluster.ids[1], cluster.ids[2]);
-    let put_back = |cluster: &mut Cluster, records| {
+    let restore_backup = |cluster: &mut Cluster, records| {
         cluster.hosts.get_mut(&old).unwrap().records = records;
         cluster.restart(1);
         cluster.run_ms(1000);
     };
-    put_back(&mut cluster, 90);
+    restore_backup(&mut cluster, 90);
     cluster.stop(away);
-    cluster.want(0, 7, create("logs"));
+    cluster.request_change(0, 7, create("logs"));
     cluster.run_ms(6000);
     assert!(matches!(cluster.answer(7), Some(AdminReply::NotChanged(_))), "it may have forgotten promises");
-    put_back(&mut cluster, 100);
-    cluster.want(0, 8, create("logs"));
+    restore_backup(&mut cluster, 100);
+    cluster.request_change(0, 8, create("logs"));
     cluster.run_ms(1000);
     assert_eq!(cluster.answer(8).cloned(), changed(2));
 }
 
 #[test]
-fn who_is_dead_is_elected_after_who_is_there() {
+fn election_prefers_a_drained_member_to_a_dead_one() {
     let mut cluster = cluster(4, 9);
     let voters = |cluster: &Cluster, at: usize| -> Vec<NodeId> {
         let record = cluster.hosts[&cluster.ids[at]].ring.clone().unwrap();
         record.voters.iter().map(|voter| voter.node).collect()
     };
-    cluster.want(0, 7, create("logs"));
+    cluster.request_change(0, 7, create("logs"));
     cluster.run_ms(500);
     let three = voters(&cluster, 0);
     let other = (0..4).find(|n| !three.contains(&cluster.ids[*n])).unwrap();
@@ -263,7 +267,11 @@ fn who_is_dead_is_elected_after_who_is_there() {
     cluster.stop(cluster.ids[other]);
     cluster.run_ms(5000);
     let changes = vec![(NodeName::new(format!("n{drained}")).unwrap(), MemberChange::Drain)];
-    cluster.want(at, 8, Change::Members(MemberChanges { changes, since: None, fewer_replicas: true }));
+    cluster.request_change(
+        at,
+        8,
+        Change::Members(MemberChanges { changes, since: None, fewer_replicas: true }),
+    );
     cluster.run_ms(1000);
-    assert_eq!(voters(&cluster, at), three, "one that holds nothing, rather than one that is dead");
+    assert_eq!(voters(&cluster, at), three, "the drained member keeps its vote");
 }

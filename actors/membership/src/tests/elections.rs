@@ -9,7 +9,7 @@ use anser_proto::admin::AdminRequest;
 fn cluster(members: usize, nodes: usize, seed: u64) -> Cluster {
     let mut cluster = Cluster::new(nodes, seed);
     cluster.run_ms(50);
-    (0..members).for_each(|n| cluster.found(n, members));
+    (0..members).for_each(|n| cluster.initialize(n, members));
     cluster.meet();
     cluster.run_ms(3000);
     cluster
@@ -22,7 +22,7 @@ fn join(n: usize) -> (NodeName, MemberChange) {
 
 fn apply(cluster: &mut Cluster, changes: impl IntoIterator<Item = (NodeName, MemberChange)>) {
     let changes = MemberChanges { changes: changes.into_iter().collect(), since: None, fewer_replicas: true };
-    cluster.want(0, cluster.now_us, Change::Members(changes));
+    cluster.request_change(0, cluster.now_us, Change::Members(changes));
     cluster.run_ms(300);
 }
 

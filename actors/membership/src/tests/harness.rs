@@ -1,8 +1,8 @@
-//! A small cluster of membership machines in virtual time: a queue of deliveries with delay and loss, and a disk a node.
+//! A cluster of membership machines in virtual time, with message delay and loss, and a disk per node.
 //!
-//! Every datagram that is sent is encoded, and asserted to fit.
+//! Every datagram is encoded, to assert that it fits the size limit.
 
-use crate::slots::{KeptPeers, encode_peers};
+use crate::slots::{PeersSlot, encode};
 use crate::{Config, Membership, Probing};
 use anser_machine::{
     Clocks, DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Machine, Now, Outbox, Peers, Random,
@@ -41,17 +41,17 @@ pub fn session(node: NodeId) -> Address {
     Address { node, role: Role::Session, slot: 9 }
 }
 
-/// The slot of peers of whom only the addresses are known.
+/// A peers slot that holds only addresses.
 pub fn addresses_slot(addresses: &[(NodeId, SocketAddr)]) -> Bytes {
-    encode_peers(&KeptPeers { addresses: addresses.to_vec(), directories: Vec::new() })
+    encode(&PeersSlot { addresses: addresses.to_vec(), directories: Vec::new() })
 }
 
-/// A probe of a node of whose folder nothing is known.
+/// A probe with an empty directory mark.
 pub fn probe(rumours: Vec<Rumour>) -> Gossip {
     Gossip::Probe { rumours, mark: Mark::default() }
 }
 
-/// The answer to one.
+/// An acknowledgement with an empty directory mark.
 pub fn ack(rumours: Vec<Rumour>) -> Gossip {
     Gossip::ProbeAck { rumours, mark: Mark::default(), heard: Heard::Nothing }
 }
@@ -101,7 +101,7 @@ pub fn genesis_of(cluster: ClusterId, name: &str, n: usize) -> Record {
     .unwrap()
 }
 
-#[allow(clippy::large_enum_variant, reason = "a test's few messages")]
+#[allow(clippy::large_enum_variant, reason = "tests queue few messages")]
 enum Delivery {
     Message(Envelope),
     Feedback(NodeId, Feedback),
@@ -114,17 +114,17 @@ pub struct Host {
     pub running: bool,
     pub peers: Arc<Peers>,
     pub ring: Option<Arc<Record>>,
-    /// How many records its log holds.
+    /// The number of records in the node's log.
     pub records: u64,
-    /// What it makes of its folder.
+    /// The node's verdict on its data directory.
     pub trust: Option<DirectoryTrust>,
-    /// What the cluster speaks, as its folder says.
+    /// The cluster protocol version in the data directory.
     pub speaks: Version,
-    /// How far its wall clock is off, and what it makes of all clocks.
+    /// The error of the node's wall clock.
     pub clock_ms: i64,
     pub clocks: Arc<Clocks>,
     /// Every change of a peer's state, as published.
-    pub turns: Vec<(u64, NodeId, PeerState)>,
+    pub transitions: Vec<(u64, NodeId, PeerState)>,
     due: Option<u64>,
 }
 
@@ -133,16 +133,16 @@ pub struct Cluster {
     pub hosts: BTreeMap<NodeId, Host>,
     pub ids: Vec<NodeId>,
     pub loss_percent: u64,
-    /// How long messages take at most, and half a millisecond more.
+    /// Messages take 500 microseconds, plus up to this many.
     pub delay_us_max: u64,
-    /// Links that carry nothing, from and to.
+    /// Links that drop all messages, as (from, to).
     pub cut: BTreeSet<(NodeId, NodeId)>,
-    /// What sessions were sent.
+    /// Messages sent to client sessions.
     pub replies: Vec<Envelope>,
     pub messages: u64,
-    /// The record of each step, as the first node that adopted it has it.
+    /// The record of each ring version, from the first node that adopted it.
     pub decided: BTreeMap<RingVersion, Arc<Record>>,
-    /// Whether something was published since it was last looked at.
+    /// Whether a fact was published since the last check of the stop condition.
     news: bool,
     queue: BTreeMap<(u64, u64), Delivery>,
     seq: u64,
@@ -151,7 +151,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Machines that know nothing of each other.
+    /// Creates `n` nodes that do not know each other.
     pub fn new(n: usize, seed: u64) -> Cluster {
         let mut cluster = Cluster {
             now_us: 1_000_000,
@@ -182,7 +182,7 @@ impl Cluster {
                 speaks: Version::ONE,
                 clock_ms: 0,
                 clocks: Arc::default(),
-                turns: Vec::new(),
+                transitions: Vec::new(),
                 due: Some(0),
             };
             cluster.hosts.insert(member(n).node, host);
@@ -191,19 +191,19 @@ impl Cluster {
         cluster
     }
 
-    /// A cluster founded by an operator at each node, and settled.
-    pub fn founded(n: usize, seed: u64) -> Cluster {
+    /// A cluster that is initialized at every node, and in which all nodes see each other alive.
+    pub fn initialized(n: usize, seed: u64) -> Cluster {
         let mut cluster = Cluster::new(n, seed);
         cluster.run_ms(50);
         for i in 0..n {
-            cluster.found(i, n);
+            cluster.initialize(i, n);
         }
         cluster.run_ms(3000);
-        assert!(cluster.all_agree(PeerState::Alive, &cluster.ids.clone()), "settled");
+        assert!(cluster.all_agree(PeerState::Alive, &cluster.ids.clone()), "all nodes are alive");
         cluster
     }
 
-    /// All say hello to each other, and speak the newest version.
+    /// Completes a handshake at the newest protocol version between all pairs of nodes.
     pub fn meet(&mut self) {
         let ids = self.ids.clone();
         for (at, node) in ids.iter().flat_map(|at| ids.iter().map(move |node| (*at, *node))) {
@@ -214,19 +214,19 @@ impl Cluster {
         }
     }
 
-    /// An operator founds the cluster of the first `n` at one node.
-    pub fn found(&mut self, at: usize, n: usize) {
+    /// Initializes a cluster of the first `n` nodes, at node `at`.
+    pub fn initialize(&mut self, at: usize, n: usize) {
         let addresses = (0..n).map(|n| (member(n).node, address(n))).collect();
         let request = AdminRequest::FoundCluster { record: genesis(n).encode(), addresses };
         self.ask(self.ids[at], Body::Admin(request));
     }
 
-    /// Somebody's session at a node asks something.
+    /// Delivers a request from a client session.
     pub fn ask(&mut self, node: NodeId, body: Body) {
         self.ask_until(node, 1, Tick(u64::MAX), body);
     }
 
-    /// The same, by a number of its own, and with a deadline.
+    /// Like `ask`, with a sequence number and a deadline.
     pub fn ask_until(&mut self, node: NodeId, seq: u64, deadline: Tick, body: Body) {
         let envelope = Envelope {
             from: session(node),
@@ -239,17 +239,17 @@ impl Cluster {
         self.step(node, Some(Event::Message(envelope)));
     }
 
-    /// The process is stopped: it neither hears nor speaks.
+    /// Pauses a node, which then neither sends nor receives.
     pub fn stop(&mut self, node: NodeId) {
         self.hosts.get_mut(&node).unwrap().running = false;
     }
 
-    /// The stopped process goes on.
+    /// Resumes a paused node.
     pub fn resume(&mut self, node: NodeId) {
         self.hosts.get_mut(&node).unwrap().running = true;
     }
 
-    /// The process ends; a new one starts on its disk.
+    /// Restarts a node from its disk.
     pub fn restart(&mut self, n: usize) {
         let node = self.ids[n];
         let gone = |delivery: &Delivery| matches!(delivery, Delivery::Feedback(of, _) if *of == node);
@@ -265,7 +265,7 @@ impl Cluster {
         self.grow(n, 0);
     }
 
-    /// Its log has so many records more.
+    /// Appends `by` records to a node's log.
     pub fn grow(&mut self, n: usize, by: u64) {
         let host = self.hosts.get_mut(&self.ids[n]).unwrap();
         host.records += by;
@@ -279,7 +279,8 @@ impl Cluster {
         self.run_until(ms, |_| false);
     }
 
-    /// Runs for at most `ms`; true as soon as `done`, which looks at what was published.
+    /// Runs until `done` or for `ms`, and returns whether `done` holds. It is checked whenever a fact is
+    /// published.
     pub fn run_until(&mut self, ms: u64, mut done: impl FnMut(&Cluster) -> bool) -> bool {
         self.news = true;
         let end_us = self.now_us + ms * 1000;
@@ -313,23 +314,23 @@ impl Cluster {
         }
     }
 
-    /// Whether every running node but they themselves believes this of these.
+    /// Whether every running node sees the nodes `of`, other than itself, in `state`.
     pub fn all_agree(&self, state: PeerState, of: &[NodeId]) -> bool {
-        self.all_say(of, |seen| seen == state)
+        self.all_see(of, |seen| seen == state)
     }
 
-    /// Whether every running node but they themselves says so of these.
-    pub fn all_say(&self, of: &[NodeId], says: impl Fn(PeerState) -> bool) -> bool {
+    /// Like `all_agree`, with a predicate on the state.
+    pub fn all_see(&self, of: &[NodeId], says: impl Fn(PeerState) -> bool) -> bool {
         self.hosts.iter().filter(|(_, host)| host.running).all(|(at, host)| {
             let others = of.iter().filter(|node| *node != at);
             others.into_iter().all(|node| host.peers.get(node).is_some_and(|peer| says(peer.state)))
         })
     }
 
-    /// How often anybody published this of anybody since.
-    pub fn turns_to(&self, state: PeerState, since_us: u64) -> usize {
-        let turns = self.hosts.values().flat_map(|host| &host.turns);
-        turns.filter(|(at, _, to)| *at >= since_us && *to == state).count()
+    /// The number of published transitions to `state`, over all nodes, since `since_us`.
+    pub fn transitions_to(&self, state: PeerState, since_us: u64) -> usize {
+        let transitions = self.hosts.values().flat_map(|host| &host.transitions);
+        transitions.filter(|(at, _, to)| *at >= since_us && *to == state).count()
     }
 
     /// One step of a machine: an event, or its timeout.
@@ -366,7 +367,7 @@ impl Cluster {
                         host.speaks = version;
                         Feedback::LeftTo(version)
                     }
-                    other => panic!("not membership's: {other:?}"),
+                    other => panic!("unexpected disk request: {other:?}"),
                 };
                 self.enqueue(self.now_us + DISK_US, Delivery::Feedback(node, feedback));
             }
@@ -375,19 +376,23 @@ impl Cluster {
                 let host = self.hosts.get_mut(&node).unwrap();
                 for (peer, view) in peers.iter() {
                     if host.peers.get(peer).map(|before| before.state) != Some(view.state) {
-                        host.turns.push((self.now_us, *peer, view.state));
+                        host.transitions.push((self.now_us, *peer, view.state));
                     }
                 }
                 host.peers = peers;
             }
             Effect::Publish(Fact::RingAdopted(record)) => {
                 self.news = true;
-                let saved = crate::slots::decode_ring(&self.hosts[&node].slots[&SlotName::Ring]).unwrap();
-                assert_eq!(saved.newest, Some(record.encode()), "durable before it is said");
+                let saved =
+                    crate::slots::RingSlot::decode(&self.hosts[&node].slots[&SlotName::Ring]).unwrap();
+                assert_eq!(saved.newest, Some(record.encode()), "durable before it is published");
                 let decided = self.decided.entry(record.step).or_insert_with(|| Arc::clone(&record));
-                assert_eq!(*decided, record, "one record a step");
+                assert_eq!(*decided, record, "one record per ring version");
                 let before = self.hosts.get_mut(&node).unwrap().ring.replace(Arc::clone(&record));
-                assert!(before.is_none_or(|before| before.step <= record.step), "a step only grows");
+                assert!(
+                    before.is_none_or(|before| before.step <= record.step),
+                    "the ring version never decreases"
+                );
             }
             Effect::Publish(Fact::ClocksCompared(clocks)) => {
                 self.news = true;
@@ -395,13 +400,13 @@ impl Cluster {
                 self.enqueue(self.now_us, Delivery::Fact(node, Fact::ClocksCompared(clocks)));
             }
             Effect::Publish(Fact::ClusterSpeaks(version)) => {
-                assert_eq!(self.hosts[&node].speaks, version, "durable before it is said");
+                assert_eq!(self.hosts[&node].speaks, version, "durable before it is published");
             }
             Effect::Publish(Fact::DirectoryJudged(trust)) => {
                 self.news = true;
                 self.hosts.get_mut(&node).unwrap().trust = Some(trust);
             }
-            other => panic!("not membership's: {other:?}"),
+            other => panic!("unexpected effect: {other:?}"),
         }
     }
 
@@ -426,7 +431,7 @@ impl Cluster {
             if class == Class::Datagram {
                 return;
             }
-            // A lane repeats what is lost.
+            // A lane retransmits lost packets.
             delay_us += 50_000;
         }
         self.enqueue(self.now_us + delay_us, Delivery::Message(envelope));

@@ -1,15 +1,15 @@
-//! A node whose address changes while it runs, or with its data folder.
+//! A node's address changes, while it runs or together with its data directory.
 
-use super::alone::{Alone, rumour, said};
+use super::alone::{Alone, rumour, sent_gossip};
 use super::harness::{address, member, probe};
 use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback, SlotName};
 use anser_proto::gossip::{Gossip, PeerState, Rumour};
 use std::net::SocketAddr;
 
-/// What the node says of itself when it is asked: its address and incarnation.
-fn own_word(alone: &mut Alone) -> (SocketAddr, u64) {
-    let effects = alone.hear(1, probe(Vec::new()));
-    let answer = said(&effects).into_iter().find_map(|(_, _, gossip)| match gossip {
+/// The address and incarnation that the node gossips about itself.
+fn own_rumour(alone: &mut Alone) -> (SocketAddr, u64) {
+    let effects = alone.receive(1, probe(Vec::new()));
+    let answer = sent_gossip(&effects).into_iter().find_map(|(_, _, gossip)| match gossip {
         Gossip::ProbeAck { rumours, .. } => rumours.first().copied(),
         _ => None,
     });
@@ -19,28 +19,28 @@ fn own_word(alone: &mut Alone) -> (SocketAddr, u64) {
 }
 
 #[test]
-fn others_are_told_the_new_address_with_a_new_incarnation() {
-    let mut alone = Alone::speaking(3);
-    assert_eq!(own_word(&mut alone), (address(0), 1));
+fn new_address_is_announced_with_a_new_incarnation() {
+    let mut alone = Alone::active(3);
+    assert_eq!(own_rumour(&mut alone), (address(0), 1));
     let moved = || Event::Fact(Fact::PeerSeen { node: member(0).node, address: address(9) });
     let effects = alone.event(moved());
     let saves = |effect: &Effect| {
         matches!(effect, Effect::Disk(DiskRequest::Save { slot: SlotName::Incarnation, .. }))
     };
-    assert!(effects.iter().any(saves), "it is durable before it is said");
+    assert!(effects.iter().any(saves), "the incarnation is saved before it is announced");
     alone.own(Feedback::Saved { slot: SlotName::Incarnation });
-    assert_eq!(own_word(&mut alone), (address(9), 2));
-    assert!(alone.event(moved()).is_empty(), "no news");
+    assert_eq!(own_rumour(&mut alone), (address(9), 2));
+    assert!(alone.event(moved()).is_empty(), "the address is unchanged");
 }
 
 #[test]
-fn with_an_empty_directory_the_incarnation_of_the_former_address_is_refuted() {
-    let mut alone = Alone::speaking(3);
+fn rumour_with_the_current_incarnation_and_an_old_address_is_refuted() {
+    let mut alone = Alone::active(3);
     let former = Rumour { address: address(9), ..rumour(0, 1, PeerState::Alive) };
-    alone.hear(1, Gossip::PushPullReply { rumours: vec![former] });
+    alone.receive(1, Gossip::PushPullReply { rumours: vec![former] });
     alone.own(Feedback::Saved { slot: SlotName::Incarnation });
-    assert_eq!(own_word(&mut alone), (address(0), 2));
-    alone.hear(1, Gossip::PushPullReply { rumours: vec![former] });
+    assert_eq!(own_rumour(&mut alone), (address(0), 2));
+    alone.receive(1, Gossip::PushPullReply { rumours: vec![former] });
     alone.own(Feedback::Saved { slot: SlotName::Incarnation });
-    assert_eq!(own_word(&mut alone), (address(0), 2), "nobody believes that one any more");
+    assert_eq!(own_rumour(&mut alone), (address(0), 2), "the rumour is outdated now");
 }

@@ -1,6 +1,6 @@
 //! Every kind of membership message, from a member, a removed node and a node that never joined.
 
-use super::alone::{Alone, rumour, said};
+use super::alone::{Alone, rumour, sent_gossip};
 use super::harness::{ack, genesis, member, probe};
 use anser_machine::{Effect, Event, Fact, Feedback, SlotName};
 use anser_model::RingVersion;
@@ -24,13 +24,13 @@ fn record(step: u64, members: &[usize], removed: &[usize]) -> Record {
     Record { step: RingVersion(step), prev: [7; 32], forgotten, ..Record::genesis(founding).unwrap() }
 }
 
-/// Node 0 of three members at step 5, of which `alive` are alive.
+/// Node 0 of three members at ring version 5, of which `alive` are alive.
 fn node(alive: usize) -> Alone {
     Alone::fresh().join(alive, Some(&record(5, &[0, 1, 2], &[REMOVED])))
 }
 
-/// The record after both other members were exchanged.
-fn exchanged() -> Record {
+/// The record after both other members were replaced.
+fn all_replaced() -> Record {
     record(9, &[0, UNKNOWN, 5], &[1, 2, REMOVED])
 }
 
@@ -43,7 +43,8 @@ fn push(record: &Record) -> Gossip {
     Gossip::PushRing { records: vec![record.encode()] }
 }
 
-/// One message of each kind. Each arm names the next kind, so a new kind does not compile without a place in the chain.
+/// One message of each kind. Each arm names the next kind, so a new kind does not compile without a place in
+/// the chain.
 fn every_kind(record: &Record) -> Vec<Gossip> {
     let rumours = || vec![rumour(1, 50, PeerState::Dead), rumour(0, 50, PeerState::Dead)];
     let (target, step) = (member(1).node, RingVersion(6));
@@ -77,34 +78,34 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
     std::iter::successors(Some(probe(rumours())), next).collect()
 }
 
-/// Delivers a message from step 9. Returns whether any state of the machine changed, and the effects.
+/// Delivers a message at ring version 9. Returns whether any state of the machine changed, and the effects.
 fn deliver(mut node: Alone, sender: usize, gossip: Gossip) -> (bool, Vec<Effect>) {
     let before = format!("{:?}", node.machine);
-    let effects = node.hear_at(sender, RingVersion(9), gossip);
+    let effects = node.receive_at(sender, RingVersion(9), gossip);
     (before != format!("{:?}", node.machine), effects)
 }
 
 fn assert_no_effect(alive: usize, sender: usize, record: &Record, allowed_reply: Option<&Gossip>) {
     for gossip in every_kind(record) {
         let (changed, effects) = deliver(node(alive), sender, gossip.clone());
-        let allowed = said(&effects).iter().filter(|(.., reply)| Some(reply) == allowed_reply).count();
+        let allowed = sent_gossip(&effects).iter().filter(|(.., reply)| Some(reply) == allowed_reply).count();
         assert!(!changed && allowed == effects.len(), "{gossip:?}: {effects:?}");
     }
 }
 
 fn adopts(mut node: Alone, sender: usize, record: &Record) -> bool {
-    node.hear_at(sender, record.step, push(record));
+    node.receive_at(sender, record.step, push(record));
     node.own(RING_SAVED);
-    node.machine.ring.step() == record.step
+    node.machine.ring_version() == record.step
 }
 
 #[test]
 fn every_message_of_a_member_is_processed() {
-    for gossip in every_kind(&exchanged()) {
+    for gossip in every_kind(&all_replaced()) {
         assert!(deliver(node(3), MEMBER, gossip.clone()).0, "{gossip:?}");
     }
-    assert!(adopts(node(3), MEMBER, &exchanged()));
-    assert!(!adopts(node(3), MEMBER, &without_secret(exchanged())), "not even passed on by a member");
+    assert!(adopts(node(3), MEMBER, &all_replaced()));
+    assert!(!adopts(node(3), MEMBER, &without_secret(all_replaced())), "not even passed on by a member");
 }
 
 #[test]
@@ -113,41 +114,41 @@ fn no_message_of_a_removed_node_changes_anything_although_it_knows_the_secret() 
         assert_no_effect(alive, REMOVED, &record(9, &[0, REMOVED], &[1, 2]), Some(&Gossip::Removed));
     }
     let (_, effects) = deliver(node(3), REMOVED, probe(Vec::new()));
-    assert!(matches!(said(&effects)[..], [(_, _, Gossip::Removed)]));
+    assert!(matches!(sent_gossip(&effects)[..], [(_, _, Gossip::Removed)]));
 }
 
 #[test]
 fn no_message_of_a_node_that_never_joined_changes_anything() {
     let pull = Gossip::PullRing { have: RingVersion(5) };
     for alive in 1..=3 {
-        assert_no_effect(alive, UNKNOWN, &without_secret(exchanged()), Some(&pull));
+        assert_no_effect(alive, UNKNOWN, &without_secret(all_replaced()), Some(&pull));
     }
 }
 
 #[test]
 fn an_unknown_node_is_ignored_while_all_members_are_alive() {
-    assert_no_effect(3, UNKNOWN, &exchanged(), None);
+    assert_no_effect(3, UNKNOWN, &all_replaced(), None);
 }
 
 #[test]
-fn a_node_that_slept_through_a_full_exchange_gets_the_record_from_a_new_member() {
-    // Alone, or together with another sleeper.
+fn node_that_missed_the_replacement_of_all_peers_gets_the_record_from_a_new_member() {
+    // Alone, or together with another outdated node.
     for alive in [1, 2] {
         let mut node = node(alive);
-        assert!(node.hear_at(UNKNOWN, RingVersion(5), probe(Vec::new())).is_empty());
-        let effects = node.hear_at(UNKNOWN, RingVersion(9), probe(Vec::new()));
-        assert!(matches!(said(&effects)[..], [(_, _, Gossip::PullRing { have: RingVersion(5) })]));
-        assert!(adopts(node, UNKNOWN, &exchanged()));
+        assert!(node.receive_at(UNKNOWN, RingVersion(5), probe(Vec::new())).is_empty());
+        let effects = node.receive_at(UNKNOWN, RingVersion(9), probe(Vec::new()));
+        assert!(matches!(sent_gossip(&effects)[..], [(_, _, Gossip::PullRing { have: RingVersion(5) })]));
+        assert!(adopts(node, UNKNOWN, &all_replaced()));
     }
 }
 
 #[test]
 fn a_record_from_an_unknown_node_must_continue_the_known_one() {
     for (flaw, record) in [
-        ("the sender is no member", record(9, &[0, 5], &[1, 2, REMOVED])),
+        ("the sender is not a member", record(9, &[0, 5], &[1, 2, REMOVED])),
         ("a removed node is back", record(9, &[0, REMOVED, UNKNOWN], &[1, 2])),
         ("a member vanished", record(9, &[0, UNKNOWN], &[1, REMOVED])),
-        ("keys hash differently", Record { seed: 6, ..exchanged() }),
+        ("keys hash differently", Record { seed: 6, ..all_replaced() }),
     ] {
         assert!(!adopts(node(1), UNKNOWN, &record), "{flaw}");
     }
@@ -156,7 +157,7 @@ fn a_record_from_an_unknown_node_must_continue_the_known_one() {
 #[test]
 fn a_removed_node_answers_only_with_its_identity() {
     let mut node = node(3);
-    node.hear(MEMBER, Gossip::Removed);
+    node.receive(MEMBER, Gossip::Removed);
     node.own(RING_SAVED);
     let mut ask = |body| match &node.ask(body)[..] {
         [Effect::Send(reply)] => reply.body.clone(),
@@ -180,18 +181,18 @@ fn a_removed_node_answers_only_with_its_identity() {
 }
 
 #[test]
-fn a_node_removed_during_a_full_exchange_learns_it_from_a_new_member() {
+fn node_removed_with_all_its_peers_learns_of_it_from_a_new_member() {
     let greet = |n: usize, version| {
-        said(&node(3).event(Event::Fact(Fact::PeerSpeaks { node: member(n).node, version })))
+        sent_gossip(&node(3).event(Event::Fact(Fact::PeerSpeaks { node: member(n).node, version })))
     };
     assert!(greet(UNKNOWN, Version::NEWEST).is_empty() && greet(REMOVED, Version::TWO).is_empty());
     let [(_, _, Gossip::RemovedWithProof { proof })] = greet(REMOVED, Version::NEWEST)[..] else { panic!() };
     assert!(genesis(4).verifies_removal(&member(REMOVED).node, &proof));
 
     let mut sleeper = node(1);
-    sleeper.hear(UNKNOWN, Gossip::RemovedWithProof { proof });
-    assert!(sleeper.machine.speaks(), "that proof is for another node");
+    sleeper.receive(UNKNOWN, Gossip::RemovedWithProof { proof });
+    assert!(sleeper.machine.is_active(), "that proof is for another node");
     let proof = record(9, &[UNKNOWN], &[0, 1, 2, REMOVED]).removal_proof(&member(0).node).unwrap();
-    sleeper.hear(UNKNOWN, Gossip::RemovedWithProof { proof });
-    assert!(!sleeper.machine.speaks());
+    sleeper.receive(UNKNOWN, Gossip::RemovedWithProof { proof });
+    assert!(!sleeper.machine.is_active());
 }

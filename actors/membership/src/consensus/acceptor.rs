@@ -1,0 +1,59 @@
+//! The Paxos acceptor: this node's votes on the next ring record.
+//!
+//! Invariant (I-12): each ring version has one record. A vote is therefore durable before it is sent, and
+//! belongs to a data directory. A node does not vote if the ring names a different directory, or while its
+//! directory is not *trusted*: a stale copy has forgotten its promises.
+
+use super::Consensus;
+use crate::context::{Context, Sender};
+use anser_model::RingVersion;
+use anser_model::ring::Record;
+use anser_proto::gossip::{Ballot, Gossip};
+use bytes::Bytes;
+
+impl Consensus {
+    /// Handles phase 1 of a ballot.
+    pub fn on_prepare(
+        &mut self,
+        cx: &mut Context,
+        from: Sender,
+        version: RingVersion,
+        ballot: Ballot,
+        trusted: bool,
+    ) {
+        if self.can_vote(cx, from, version, trusted) && self.check_ballot(cx, from, ballot) {
+            self.store.promise(cx, from, ballot);
+        }
+    }
+
+    /// Handles phase 2 of a ballot.
+    pub fn on_accept(&mut self, cx: &mut Context, from: Sender, ballot: Ballot, bytes: Bytes, trusted: bool) {
+        if let Ok(record) = Record::decode(&bytes)
+            && self.can_vote(cx, from, record.step, trusted)
+            && self.check_ballot(cx, from, ballot)
+            && self.store.latest().is_some_and(|latest| record.follows(latest))
+        {
+            self.store.accept(cx, from, ballot, bytes);
+        }
+    }
+
+    /// Whether this node has a vote on `version`. A proposer of a decided version is sent the newest record.
+    fn can_vote(&self, cx: &mut Context, from: Sender, version: RingVersion, trusted: bool) -> bool {
+        let Some(latest) = self.store.latest() else { return false };
+        if version <= latest.step {
+            self.push_record(cx, from, RingVersion(version.0.saturating_sub(1)));
+            return false;
+        }
+        // Restoring lost votes needs all members, so each has a vote on it, whichever directory it runs with.
+        let has_vote = version == latest.step.next_reign()
+            || version == latest.step.next() && latest.voters.contains(&cx.local.config.member);
+        has_vote && trusted && !self.is_removed() && !cx.local.disk_failed
+    }
+
+    /// Returns false, and informs the proposer, if this node has promised a higher ballot.
+    fn check_ballot(&self, cx: &mut Context, from: Sender, ballot: Ballot) -> bool {
+        let Some(by) = self.store.slot().promised.filter(|promised| *promised > ballot) else { return true };
+        cx.reply(from, Gossip::Outvoted { by });
+        false
+    }
+}

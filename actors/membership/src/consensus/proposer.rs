@@ -1,0 +1,363 @@
+//! The Paxos proposer: runs ballots for requested changes, topology changes and the election of voters.
+//!
+//! Each record carries one change. Changes are rare, and each is a pure function of the previous record.
+//!
+//! Invariants: a proposal that may already have been decided is completed first. Once a change has been put
+//! to the vote, its operator never gets the reply that nothing changed.
+
+use super::election::Eligibility;
+use super::propagation::reply_deadline;
+use super::store::RingStore;
+use crate::context::{Context, Sender};
+use crate::protocol_version::ProtocolVersions;
+use crate::stale_directory::PeerDirectories;
+use crate::swim::PeerTable;
+use crate::topology::{Topology, first_live_voter};
+use alloc::collections::{BTreeSet, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use anser_model::NodeId;
+use anser_model::ring::{Change, ChangeId, Electorate, Record};
+use anser_proto::admin::{AdminReply, NotChanged, required_version};
+use anser_proto::gossip::{Ballot, Gossip};
+use anser_proto::{Refusal, Tick};
+use bytes::Bytes;
+
+const QUEUED_CHANGES_MAX: usize = 64;
+/// The timeout of each phase of a ballot.
+const PHASE_TIMEOUT_MS: u64 = 1000;
+/// The longest pause after a failed ballot. It is random, so that two proposers do not duel for ever.
+const RETRY_JITTER_MS: u64 = 150;
+
+#[derive(Debug)]
+struct ChangeRequest {
+    /// `None` for this node's own request.
+    operator: Option<Sender>,
+    id: ChangeId,
+    change: Change,
+    /// Whether the change has been put to the vote, and may therefore be decided.
+    is_proposed: bool,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// Holds the accepted proposal with the highest ballot among the promises.
+    Prepare(Option<(Ballot, Bytes)>),
+    /// Holds the proposed record.
+    Accept(Bytes),
+}
+
+/// A ballot in progress.
+#[derive(Debug)]
+struct Attempt {
+    ballot: Ballot,
+    /// The record whose successor is being decided.
+    base: Arc<Record>,
+    electorate: Electorate,
+    voters: Vec<NodeId>,
+    quorum: usize,
+    phase: Phase,
+    /// The nodes that have voted in this phase.
+    votes: BTreeSet<NodeId>,
+    deadline: Tick,
+}
+
+/// The state of the proposer.
+#[derive(Debug, Default)]
+pub(super) struct Proposals {
+    queue: VecDeque<ChangeRequest>,
+    attempt: Option<Attempt>,
+    /// Whether a ballot is needed without a request: to resolve an accepted proposal, or to elect voters.
+    needs_ballot: bool,
+    /// The highest ballot number seen so far.
+    highest_ballot: u64,
+    not_before: Tick,
+}
+
+impl Proposals {
+    pub fn next_deadline(&self) -> Option<Tick> {
+        let start = (self.needs_ballot || !self.queue.is_empty()).then_some(self.not_before);
+        let ballot = self.attempt.as_ref().map(|attempt| attempt.deadline).or(start);
+        self.queue.iter().filter_map(|request| request.operator).map(reply_deadline).chain(ballot).min()
+    }
+
+    /// Abandons a ballot that `record` has overtaken. Returns the operators whose changes are in the record.
+    pub fn on_adopted(&mut self, now: Tick, record: &Record) -> Vec<Sender> {
+        self.attempt.take_if(|attempt| attempt.base.step < record.step);
+        (self.not_before, self.needs_ballot) = (now, false);
+        let is_done = |request: &ChangeRequest| record.changes.contains(&request.id);
+        let done: VecDeque<_>;
+        (done, self.queue) = self.queue.drain(..).partition(is_done);
+        // A different record was decided, so earlier ballots can no longer apply the remaining changes.
+        self.queue.iter_mut().for_each(|request| request.is_proposed = false);
+        done.into_iter().filter_map(|request| request.operator).collect()
+    }
+
+    /// Abandons the ballot, and schedules a retry.
+    fn back_off(&mut self, cx: &mut Context) {
+        self.attempt = None;
+        self.not_before = cx.now.plus_ms(1 + cx.local.random.below(RETRY_JITTER_MS));
+    }
+}
+
+/// The proposer's state, together with the components that inform its proposals.
+pub(crate) struct Proposer<'a> {
+    pub(super) state: &'a mut Proposals,
+    pub(super) store: &'a mut RingStore,
+    pub(super) peers: &'a PeerTable,
+    pub(super) directories: &'a PeerDirectories,
+    pub(super) versions: &'a ProtocolVersions,
+    pub(super) topology: &'a mut Topology,
+}
+
+impl Proposer<'_> {
+    /// Queues an operator's change, or refuses it.
+    pub fn request_change(&mut self, cx: &mut Context, operator: Sender, id: ChangeId, change: Change) {
+        if matches!(change, Change::TakeSeat { .. }) {
+            cx.refuse(operator, Refusal::NotAllowed);
+        } else if self.state.queue.len() >= QUEUED_CHANGES_MAX {
+            cx.refuse(operator, Refusal::Busy);
+        } else if cx.local.disk_failed {
+            cx.refuse(operator, Refusal::DiskFailed);
+        } else if cx.record().is_none() {
+            cx.refuse(operator, Refusal::NotServing);
+        } else if self.versions.cluster() < required_version(&change) {
+            let reason = NotChanged::OldMembers(self.versions.outdated_members(cx));
+            cx.respond_admin(operator, AdminReply::NotChanged(reason));
+        } else {
+            self.enqueue(cx, ChangeRequest { operator: Some(operator), id, change, is_proposed: false });
+        }
+    }
+
+    /// Proposes that the ring name this node's data directory, if it names another. Called only while all
+    /// local replicas are complete.
+    pub fn rejoin(&mut self, cx: &mut Context) {
+        let member = cx.local.config.member;
+        if cx
+            .record()
+            .is_some_and(|record| record.entry(&member.node).is_some_and(|own| own.member != member))
+            && self.can_initiate(cx)
+            && self.state.queue.iter().all(|request| request.operator.is_some())
+        {
+            let (id, change) = (ChangeId(cx.local.random.below(u64::MAX)), Change::TakeSeat { member });
+            self.enqueue(cx, ChangeRequest { operator: None, id, change, is_proposed: false });
+        }
+    }
+
+    /// Starts an election if this node is the first live voter, and a member has become eligible. An idle
+    /// cluster would otherwise keep too few voters indefinitely.
+    pub fn call_election(&mut self, cx: &mut Context) {
+        let Some(record) = cx.record() else { return };
+        let is_idle =
+            self.state.attempt.is_none() && !self.state.needs_ballot && cx.now >= self.state.not_before;
+        if first_live_voter(&record, self.peers) == Some(cx.me())
+            && self.can_initiate(cx)
+            && is_idle
+            && self.eligibility(cx).election_record(&record).is_some()
+        {
+            self.force_ballot(cx);
+        }
+    }
+
+    /// Whether this node has accepted a proposal whose outcome is unknown, and a ballot can still resolve it.
+    pub fn has_unresolved_vote(&self, cx: &Context) -> bool {
+        self.store.slot().accepted.is_some()
+            && cx.record().is_some_and(|record| self.eligibility(cx).is_majority_intact(&record))
+    }
+
+    /// Runs a ballot even if no change is queued.
+    pub fn force_ballot(&mut self, cx: &mut Context) {
+        self.state.needs_ballot = true;
+        self.propose(cx);
+    }
+
+    /// Starts a ballot, if there is something to decide and none is running.
+    pub fn propose(&mut self, cx: &mut Context) {
+        let Some(base) = cx.record() else { return };
+        if self.state.attempt.is_some() || cx.now < self.state.not_before {
+            return;
+        }
+        let (step, electorate) = match self.state.queue.front() {
+            Some(first) => (first.change.step_after(base.step), first.change.electorate()),
+            None if self.state.needs_ballot || self.has_topology_change(cx, &base) => {
+                (base.step.next(), Electorate::Voters)
+            }
+            None => return,
+        };
+        let (voters, quorum) = base.deciders(&electorate);
+        let deadline = cx.now.plus_ms(PHASE_TIMEOUT_MS);
+        if self.count_up(&voters) < quorum {
+            // Operators are refused immediately. This node's own request stays queued.
+            self.state.not_before = deadline;
+            return self
+                .fail(cx, |request| !request.is_proposed && request.change.electorate() == electorate);
+        }
+        let number = self.state.highest_ballot.saturating_add(1);
+        self.state.highest_ballot = number;
+        let ballot = Ballot { number, proposer: cx.me(), draw: cx.local.random.below(u64::MAX) };
+        voters.iter().for_each(|voter| cx.send(*voter, Gossip::Prepare { step, ballot }));
+        let (phase, votes) = (Phase::Prepare(None), BTreeSet::new());
+        self.state.attempt =
+            Some(Attempt { ballot, base, electorate, voters, quorum, phase, votes, deadline });
+    }
+
+    /// Handles `Promised`, `Accepted` and `Outvoted`.
+    pub fn on_vote(&mut self, cx: &mut Context, from: Sender, vote: Gossip) {
+        let Some(attempt) = &mut self.state.attempt else { return };
+        if from.ring_version > attempt.base.step {
+            // A proposal that is based on an outdated record would fail, or undo a newer change.
+            return self.state.back_off(cx);
+        }
+        match (vote, &mut attempt.phase) {
+            (Gossip::Promised { ballot, accepted }, Phase::Prepare(highest)) if ballot == attempt.ballot => {
+                if accepted.as_ref().map(|(ballot, _)| ballot) > highest.as_ref().map(|(ballot, _)| ballot) {
+                    *highest = accepted;
+                }
+            }
+            (Gossip::Accepted { ballot }, Phase::Accept(_)) if ballot == attempt.ballot => {}
+            (Gossip::Outvoted { by }, _) if by > attempt.ballot => {
+                self.state.highest_ballot = self.state.highest_ballot.max(by.number);
+                return self.state.back_off(cx);
+            }
+            _ => return,
+        }
+        attempt.votes.insert(from.node());
+        let votes = attempt.voters.iter().filter(|voter| attempt.votes.contains(voter)).count();
+        let Some(mut attempt) = self.state.attempt.take_if(|attempt| votes >= attempt.quorum) else { return };
+        match &mut attempt.phase {
+            Phase::Prepare(highest) => {
+                let accepted = highest.take().map(|(_, bytes)| bytes);
+                self.on_prepared(cx, attempt, accepted);
+            }
+            Phase::Accept(bytes) => self.on_decided(cx, bytes.clone()),
+        }
+    }
+
+    pub fn on_timeout(&mut self, cx: &mut Context) {
+        let now = cx.now;
+        if self.state.attempt.as_ref().is_some_and(|attempt| attempt.deadline <= now) {
+            self.state.back_off(cx);
+        }
+        self.fail(cx, |request| request.operator.is_some_and(|operator| reply_deadline(operator) <= now));
+        self.propose(cx);
+    }
+
+    fn enqueue(&mut self, cx: &mut Context, request: ChangeRequest) {
+        match request.change.electorate() {
+            // Nothing else can be decided until lost votes are restored.
+            Electorate::AllBut(_) => self.state.queue.push_front(request),
+            Electorate::Voters => self.state.queue.push_back(request),
+        }
+        self.propose(cx);
+    }
+
+    /// Starts phase 2: proposes a previously `accepted` record again if there is one, else the next change.
+    fn on_prepared(&mut self, cx: &mut Context, attempt: Attempt, accepted: Option<Bytes>) {
+        let restores_votes = attempt.electorate != Electorate::Voters;
+        let proposal = match accepted.and_then(|bytes| Some((Record::decode(&bytes).ok()?, bytes))) {
+            // The lost voters may have decided this record, so the restoration builds on it.
+            Some((record, _)) if restores_votes && record.step == attempt.base.step.next() => {
+                self.next_record(cx, &record, &attempt).map(|record| record.encode())
+            }
+            Some((_, bytes)) => Some(bytes),
+            None => self.next_record(cx, &attempt.base, &attempt).map(|record| record.encode()),
+        };
+        let Some(record) = proposal else {
+            self.state.needs_ballot = false;
+            return;
+        };
+        for voter in &attempt.voters {
+            cx.send(*voter, Gossip::Accept { ballot: attempt.ballot, record: record.clone() });
+        }
+        let (phase, deadline) = (Phase::Accept(record), cx.now.plus_ms(PHASE_TIMEOUT_MS));
+        self.state.attempt = Some(Attempt { phase, votes: BTreeSet::new(), deadline, ..attempt });
+    }
+
+    fn on_decided(&mut self, cx: &mut Context, bytes: Bytes) {
+        // Nothing more is proposed until the record is durable and adopted here.
+        self.state.not_before = cx.now.plus_ms(PHASE_TIMEOUT_MS);
+        if let Ok(record) = Record::decode(&bytes)
+            && self.store.latest().is_none_or(|latest| record.step > latest.step)
+        {
+            self.store.save_record(cx, bytes, record, None);
+        }
+    }
+
+    /// The successor of `base`: with a requested change, else a topology change, else only new voters.
+    fn next_record(&mut self, cx: &mut Context, base: &Record, attempt: &Attempt) -> Option<Record> {
+        let mut record = match self.apply_first_request(cx, base, &attempt.electorate) {
+            Some(record) => record,
+            None if attempt.electorate != Electorate::Voters => return None,
+            None => {
+                let Some(record) = self.topology.next_record(cx, self.peers, base) else {
+                    return self.eligibility(cx).election_record(base);
+                };
+                self.topology.start_cooldowns(cx.now, self.peers, base);
+                record
+            }
+        };
+        record.seat_voters(&base.voters, |member| self.eligibility(cx).franchise(member, &attempt.votes));
+        Some(record)
+    }
+
+    /// Applies the first effective request. Earlier ones, which are invalid or already applied, are answered.
+    fn apply_first_request(
+        &mut self,
+        cx: &mut Context,
+        base: &Record,
+        electorate: &Electorate,
+    ) -> Option<Record> {
+        loop {
+            let first =
+                self.state.queue.front_mut().filter(|first| first.change.electorate() == *electorate)?;
+            let reply = match base.next(first.id, &first.change) {
+                Ok(Some(record)) => {
+                    first.is_proposed = true;
+                    return Some(record);
+                }
+                Ok(None) => AdminReply::Changed { step: base.step },
+                Err(error) => AdminReply::NotChanged(NotChanged::Refused(error)),
+            };
+            if let Some(operator) = self.state.queue.pop_front()?.operator {
+                cx.respond_admin(operator, reply);
+            }
+        }
+    }
+
+    /// Fails the operators' requests that `select` accepts.
+    fn fail(&mut self, cx: &mut Context, select: impl Fn(&ChangeRequest) -> bool) {
+        for request in core::mem::take(&mut self.state.queue) {
+            let Some(operator) = request.operator.filter(|_| select(&request)) else {
+                self.state.queue.push_back(request);
+                continue;
+            };
+            let reason =
+                if request.is_proposed { NotChanged::Unknown } else { self.no_majority(cx, &request.change) };
+            cx.respond_admin(operator, AdminReply::NotChanged(reason));
+        }
+    }
+
+    fn no_majority(&self, cx: &Context, change: &Change) -> NotChanged {
+        let voters = cx.record().map(|record| record.deciders(&change.electorate()).0).unwrap_or_default();
+        NotChanged::NoMajority { alive: self.count_up(&voters), voters: voters.len() }
+    }
+
+    fn count_up(&self, voters: &[NodeId]) -> usize {
+        voters.iter().filter(|voter| self.peers.is_up(voter)).count()
+    }
+
+    /// Whether this node may start a change that no operator has requested.
+    fn can_initiate(&self, cx: &Context) -> bool {
+        self.versions.allows_ring_changes() && !cx.local.disk_failed
+    }
+
+    fn has_topology_change(&self, cx: &Context, base: &Record) -> bool {
+        self.versions.allows_ring_changes()
+            && self.topology.is_proposal_due(cx.now)
+            && self.topology.next_record(cx, self.peers, base).is_some()
+    }
+
+    fn eligibility(&self, cx: &Context) -> Eligibility<'_> {
+        Eligibility::new(cx, self.peers, self.directories)
+    }
+}

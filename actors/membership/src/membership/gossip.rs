@@ -1,0 +1,80 @@
+//! Routes the messages of other nodes' membership actors to the components.
+
+use super::Components;
+use crate::context::{Context, Sender};
+use anser_model::RingVersion;
+use anser_proto::Role;
+use anser_proto::gossip::{Gossip, Heard, Mark};
+
+impl Components {
+    pub(super) fn on_gossip(&mut self, cx: &mut Context, from: Sender, gossip: Gossip) {
+        if from.address.role != Role::Membership {
+            return;
+        }
+        // A proposer sends Paxos messages to its own acceptor as well.
+        if from.node() != cx.me() {
+            if !self.swim.peers().admits(cx, &from.node()) {
+                return self.consensus.on_non_member(cx, self.swim.peers(), from, gossip);
+            }
+            self.swim.on_contact(cx);
+            self.consensus.on_contact(from);
+        }
+        self.consensus.pull_if_behind(cx, from);
+        self.route(cx, from, gossip);
+        self.swim.sync_if_new(cx, from.node());
+    }
+
+    /// Handles a message from a member, or from any node while this one has no record.
+    fn route(&mut self, cx: &mut Context, from: Sender, gossip: Gossip) {
+        let (node, trusted) = (from.node(), self.own_directory.is_trusted());
+        match gossip {
+            Gossip::Probe { rumours, mark } => {
+                let heard = self.on_mark(cx, from, &mark, None);
+                self.swim.on_probe(cx, from, &rumours, heard);
+            }
+            Gossip::ProbeAck { rumours, mark, heard } => {
+                // An answer to a previous process may concern a different data directory.
+                self.on_mark(cx, from, &mark, cx.is_current(from.op).then_some(heard));
+                self.swim.on_ack(cx, from, node, &rumours);
+            }
+            Gossip::ProbeFor { target, rumours } => self.swim.on_probe_request(cx, from, target, &rumours),
+            Gossip::ProbeForAck { target, rumours } => self.swim.on_ack(cx, from, target, &rumours),
+            Gossip::PushPull { rumours } => self.swim.on_push_pull(cx, from, &rumours),
+            Gossip::PushPullReply { rumours } => self.swim.on_push_pull_reply(cx, node, &rumours),
+            // A node with an empty directory needs the newest record, which may be the accepted proposal.
+            Gossip::PullRing { have: RingVersion(0) } if self.proposer().has_unresolved_vote(cx) => {
+                self.proposer().force_ballot(cx);
+            }
+            Gossip::PullRing { have } => self.consensus.push_record(cx, from, have),
+            Gossip::PushRing { records } => self.consensus.on_records(cx, node, records),
+            Gossip::Prepare { step, ballot } => self.consensus.on_prepare(cx, from, step, ballot, trusted),
+            Gossip::Accept { ballot, record } => self.consensus.on_accept(cx, from, ballot, record, trusted),
+            Gossip::Promised { .. } | Gossip::Accepted { .. } | Gossip::Outvoted { .. } => {
+                self.proposer().on_vote(cx, from, gossip);
+            }
+            Gossip::Removed | Gossip::RemovedWithProof { .. } => self.consensus.on_removed(cx),
+            Gossip::Moving { step, filled, hopeless } => {
+                self.topology.on_report(node, step, filled, hopeless)
+            }
+            Gossip::HoldsNothing { step } => self.topology.on_drained(node, step),
+            Gossip::Compare => self.clock_skew.on_poll(cx, from, self.versions.cluster()),
+            Gossip::Compared { wall_ms, cluster } => {
+                self.versions.on_report(cx, node, cluster);
+                self.clock_skew.on_reply(cx, from, wall_ms, self.versions.poll_burst(cx, self.swim.peers()));
+            }
+        }
+    }
+
+    /// Records a member's directory mark and, in `heard`, its knowledge of this node's directory. Returns
+    /// this node's earlier knowledge of the member's directory.
+    fn on_mark(&mut self, cx: &Context, from: Sender, mark: &Mark, heard: Option<Heard>) -> Heard {
+        if !cx.is_member(&from.node()) {
+            return Heard::Nothing;
+        }
+        self.own_directory.on_report(from.node(), mark.trust, heard);
+        match from.ring_version {
+            RingVersion(0) => self.peer_directories.observe_without_record(from.node(), mark),
+            RingVersion(_) => self.peer_directories.observe(from.node(), mark),
+        }
+    }
+}

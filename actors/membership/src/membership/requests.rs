@@ -1,0 +1,183 @@
+//! Serves the requests of operators and clients: initialization, ring changes, and descriptions of the
+//! cluster.
+//!
+//! Deliberately absent: authorization, which the session has checked.
+
+use super::{Components, Startup};
+use crate::config::Config;
+use crate::context::{Context, Sender};
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::ToString;
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use anser_machine::{AcceptedLoss, Fact};
+use anser_model::merkle::TreeId;
+use anser_model::ring::{AccessList, Record, Replicas, RosterEntry};
+use anser_model::{Hlc, Member, NodeId, PartitionId};
+use anser_proto::admin::{AccessDescription, AdminReply, AdminRequest, CopiesDescription, NodeDescription};
+use anser_proto::client::{
+    ClientReply, ClientRequest, ClusterReply, DifferencesReply, Failure, MemberView, Outcome, RingReply,
+};
+use anser_proto::gossip::PeerState;
+use anser_proto::sync::TreeName;
+use anser_proto::{Body, Refusal};
+use bytes::Bytes;
+use core::net::SocketAddr;
+
+impl Components {
+    pub(super) fn on_admin_request(&mut self, cx: &mut Context, from: Sender, request: AdminRequest) {
+        // `join` asks a removed node for its identity, to explain why it cannot return.
+        let is_refused = self.consensus.is_removed() && request != AdminRequest::DescribeNode;
+        if is_refused || self.startup != Startup::Loaded {
+            return cx.refuse(from, Refusal::NotServing);
+        }
+        let reply = match request {
+            AdminRequest::FoundCluster { record, addresses } => {
+                return self.initialize(cx, from, record, addresses);
+            }
+            AdminRequest::ChangeRing { id, change } => {
+                return self.proposer().request_change(cx, from, id, change);
+            }
+            AdminRequest::Meet { addresses } => {
+                addresses.into_iter().for_each(|(node, address)| self.on_peer_address(cx, node, address));
+                AdminReply::Met
+            }
+            AdminRequest::AcceptLoss { whole, gone } => {
+                let whole =
+                    whole.into_iter().map(|(partition, nodes)| (partition, nodes.into_iter().collect()));
+                let gone =
+                    gone.into_iter().map(|TreeName { partition, keyspace }| TreeId { partition, keyspace });
+                let loss = AcceptedLoss { whole: whole.collect(), gone: gone.collect() };
+                cx.out.publish(Fact::LossAccepted(Arc::new(loss)));
+                AdminReply::LossAccepted
+            }
+            AdminRequest::DescribeNode => AdminReply::Node(Box::new(self.describe_node(cx))),
+            AdminRequest::DescribeAccess => match cx.record() {
+                Some(record) => AdminReply::Access(describe_access(&record)),
+                None => return cx.refuse(from, Refusal::NotServing),
+            },
+            AdminRequest::DescribeStored => AdminReply::Stored { bytes: self.shards.stored_bytes() },
+            AdminRequest::DescribeCopies => AdminReply::Copies(self.describe_lost_replicas(cx)),
+        };
+        cx.respond_admin(from, reply);
+    }
+
+    pub(super) fn on_client_request(&self, cx: &mut Context, from: Sender, request: &ClientRequest) {
+        // A removed node receives no more records, so its last one is permanently stale.
+        let outcome = match (request, cx.record().filter(|_| !self.consensus.is_removed())) {
+            (ClientRequest::Put(_) | ClientRequest::Get(_) | ClientRequest::Repair { .. }, _) => {
+                return cx.refuse(from, Refusal::NotAllowed);
+            }
+            (_, None) => Outcome::Failed(Failure::NotReady),
+            (ClientRequest::DescribeRing, Some(record)) => Outcome::Ring(self.describe_ring(cx, &record)),
+            (ClientRequest::DescribeRecord, Some(record)) => Outcome::Record(redact(&record).encode()),
+            (ClientRequest::DescribeCluster, Some(record)) => {
+                Outcome::Cluster(self.describe_cluster(cx, &record))
+            }
+            (ClientRequest::DescribeKeyspaces, Some(record)) => Outcome::Keyspaces(record.keyspaces.clone()),
+            (ClientRequest::DescribeDifferences, Some(_)) => {
+                Outcome::Differences(self.describe_differences(cx))
+            }
+        };
+        cx.respond(from, Body::ClientReply(ClientReply { clock: Hlc::from_ms(cx.wall_ms), outcome }));
+    }
+
+    /// Saves a genesis record and its members' addresses. The operator gets a reply once both are durable.
+    fn initialize(
+        &mut self,
+        cx: &mut Context,
+        from: Sender,
+        bytes: Bytes,
+        mut addresses: Vec<(NodeId, SocketAddr)>,
+    ) {
+        let Some(record) = self.consensus.admit_genesis(cx, from, &bytes) else { return };
+        addresses.retain(|(node, _)| *node != cx.me() && record.entry(node).is_some());
+        addresses.sort_unstable();
+        addresses.dedup_by_key(|(node, _)| *node);
+        self.peer_store.save(cx, &mut self.swim, &mut self.peer_directories, &addresses);
+        match cx.record() {
+            Some(_) => self.swim.learn_addresses(cx, &addresses),
+            None => self.genesis_addresses = addresses,
+        }
+        self.consensus.save_genesis(cx, bytes, record);
+    }
+
+    fn describe_node(&self, cx: &Context) -> NodeDescription {
+        let Config { member, name, dc, zone, weight, address, .. } = cx.local.config.clone();
+        NodeDescription { member, name, dc, zone, weight, address, genesis: self.consensus.genesis() }
+    }
+
+    fn describe_lost_replicas(&self, cx: &Context) -> CopiesDescription {
+        let lost = self.shards.replicas().flat_map(|replicas| replicas.joining.iter().copied());
+        let gone = self.shards.replicas().flat_map(|replicas| &replicas.gone);
+        let gone = gone.map(|&TreeId { partition, keyspace }| TreeName { partition, keyspace });
+        CopiesDescription { member: cx.local.config.member, lost: lost.collect(), gone: gone.collect() }
+    }
+
+    /// The record in the format that clients of protocol version 1 read, and the members' addresses.
+    fn describe_ring(&self, cx: &Context, record: &Record) -> RingReply {
+        let mut addresses = self.swim.peers().addresses();
+        addresses.push((cx.me(), cx.local.config.address));
+        addresses.sort_unstable();
+        RingReply { record: redact(record).encode_as_first(), addresses }
+    }
+
+    fn describe_cluster(&self, cx: &Context, record: &Record) -> ClusterReply {
+        let replicas = count_replicas(record);
+        let view = |entry: &RosterEntry| {
+            let RosterEntry { member: Member { node, .. }, name, dc, zone, weight, .. } = entry.clone();
+            let (address, state, incarnation) = match self.swim.peers().get(&node) {
+                Some(peer) => (Some(peer.address), peer.state, peer.incarnation),
+                None if node == cx.me() => {
+                    (Some(cx.local.config.address), PeerState::Alive, self.swim.incarnation())
+                }
+                // This member has never been in contact.
+                None => (None, PeerState::Dead, 0),
+            };
+            let replicas = replicas.get(&node).copied().unwrap_or(0);
+            MemberView { node, name, dc, zone, weight: weight.get(), address, state, incarnation, replicas }
+        };
+        let mut members: Vec<MemberView> = record.roster.iter().map(view).collect();
+        members.sort_by(|a, b| a.name.cmp(&b.name).then(a.node.cmp(&b.node)));
+        let (name, id) = (record.cluster_name.clone(), record.cluster.to_string());
+        ClusterReply { name, id, seen_by: cx.me(), step: record.step, partitions: record.partitions, members }
+    }
+
+    /// The members with an outdated protocol version or a skewed clock.
+    fn describe_differences(&self, cx: &Context) -> DifferencesReply {
+        let clocks = self.clock_skew.current();
+        DifferencesReply {
+            old: self.versions.outdated_members(cx),
+            clocks_ahead_ms: clocks.ahead_ms.clone().into_iter().collect(),
+            clocks_agreed: clocks.agreed,
+        }
+    }
+}
+
+/// The record as clients receive it. A key of zeros replaces the MAC keys, since a record needs at least one.
+/// The access list is for operators only; without it the record encodes in format 2, which 0.2.0 clients
+/// read.
+fn redact(record: &Record) -> Record {
+    Record { mac_keys: vec![[0; 32]], access: AccessList::default(), ..record.clone() }
+}
+
+fn describe_access(record: &Record) -> AccessDescription {
+    let members = record.roster.iter().map(|entry| (entry.member.node, entry.name.clone())).collect();
+    AccessDescription { step: record.step, list: record.access.clone(), members }
+}
+
+/// The number of replicas on each node, summed over the replication profiles in use.
+fn count_replicas(record: &Record) -> BTreeMap<NodeId, u32> {
+    let profiles: BTreeSet<&Replicas> = record.keyspaces.iter().map(|keyspace| &keyspace.replicas).collect();
+    let mut counts = BTreeMap::new();
+    for profile in profiles {
+        for partition in 0..record.partitions {
+            for member in record.placement.replicas(profile, PartitionId(partition)) {
+                *counts.entry(member.node).or_insert(0) += 1;
+            }
+        }
+    }
+    counts
+}

@@ -1,0 +1,166 @@
+//! Negotiates the cluster protocol version: the newest one that every member supports, dead members included.
+//!
+//! Members poll each other for their result, because a node that restarts after another has died would never
+//! learn the dead member's version. The same poll samples the peer's clock (`clock_skew`).
+//!
+//! Invariants: the version never decreases. It is durable before it is published, so an older build never
+//! opens a data directory that may contain newer formats.
+//!
+//! Deliberately absent: the new formats themselves. Each actor enables its own on `Fact::ClusterSpeaks`.
+
+use crate::context::{Context, Timer, earliest};
+use crate::swim::{PeerTable, is_up};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use anser_machine::{DiskRequest, Fact};
+use anser_model::{NodeId, RingVersion};
+use anser_proto::{Tick, Version};
+
+/// The interval between polls, which visit the peers in turn.
+const POLL_INTERVAL_MS: u64 = 1000;
+/// The most peers that are polled together.
+const POLL_BURST: usize = 32;
+/// The most non-members whose version is remembered.
+const NON_MEMBERS_MAX: usize = 64;
+/// The delay before a failed save of the version is retried.
+const SAVE_RETRY_MS: u64 = 60_000;
+/// The first version that answers polls.
+const POLLS_SINCE: Version = Version::TWO;
+/// The first version that understands ring records after the genesis record.
+const RING_CHANGES_SINCE: Version = Version::TWO;
+
+#[derive(Debug)]
+pub(crate) struct ProtocolVersions {
+    /// The durable cluster version.
+    cluster: Version,
+    /// The version of each peer's last handshake.
+    peers: BTreeMap<NodeId, Version>,
+    /// The cluster version that each peer has reported. Whether the peer is a member may be known only later.
+    reported: BTreeMap<NodeId, Version>,
+    is_saving: bool,
+    retry_save_at: Option<Tick>,
+    poll_at: Tick,
+    /// The peers that remain in the current round of polls.
+    round: Vec<NodeId>,
+}
+
+impl ProtocolVersions {
+    /// Starts from the cluster version in the data directory.
+    pub fn new(cluster: Version) -> ProtocolVersions {
+        ProtocolVersions {
+            cluster,
+            peers: BTreeMap::new(),
+            reported: BTreeMap::new(),
+            is_saving: false,
+            retry_save_at: None,
+            poll_at: Tick(0),
+            round: Vec::new(),
+        }
+    }
+
+    pub fn cluster(&self) -> Version {
+        self.cluster
+    }
+
+    /// Whether every member understands ring changes, including the moves of replicas.
+    pub fn allows_ring_changes(&self) -> bool {
+        self.cluster >= RING_CHANGES_SINCE
+    }
+
+    /// Restores a version that an earlier generation of this actor has published.
+    pub fn restore(&mut self, cluster: Version) {
+        self.cluster = self.cluster.max(cluster);
+    }
+
+    /// The members that may keep the cluster below this node's version.
+    pub fn outdated_members(&self, cx: &Context) -> Vec<NodeId> {
+        let own = cx.local.config.speaks;
+        let Some(record) = cx.record().filter(|_| self.cluster < own) else { return Vec::new() };
+        let others = record.roster.iter().map(|entry| entry.member.node).filter(|node| *node != cx.me());
+        others.filter(|node| self.peers.get(node).is_none_or(|version| *version < own)).collect()
+    }
+
+    /// Records the version of a peer's handshake. Returns true if the peer can be polled.
+    pub fn on_handshake(&mut self, cx: &Context, table: &PeerTable, node: NodeId, version: Version) -> bool {
+        if !table.admits(cx, &node) {
+            // The node may join soon, and will not repeat its handshake.
+            if self.peers.keys().filter(|known| cx.lists(known) == Some(false)).count() < NON_MEMBERS_MAX {
+                self.peers.insert(node, version);
+            }
+            return false;
+        }
+        if self.next_poll().is_none() {
+            self.poll_at = cx.now.plus_ms(POLL_INTERVAL_MS);
+        }
+        self.peers.insert(node, version);
+        self.can_poll(&node)
+    }
+
+    /// Records the cluster version that a peer has reported.
+    pub fn on_report(&mut self, cx: &Context, node: NodeId, cluster: Version) {
+        if cx.lists(&node).unwrap_or_else(|| self.peers.contains_key(&node)) {
+            let reported = self.reported.entry(node).or_insert(cluster);
+            *reported = cluster.max(*reported);
+        }
+    }
+
+    /// The peers to poll together, such as those that connected before this node could gossip.
+    pub fn poll_burst(&self, cx: &Context, table: &PeerTable) -> Vec<NodeId> {
+        let peers = self.peers.keys().filter(|node| table.admits(cx, node) && self.can_poll(node));
+        peers.copied().take(POLL_BURST).collect()
+    }
+
+    /// Saves a higher cluster version, if the known versions justify one.
+    pub fn try_upgrade(&mut self, cx: &mut Context) {
+        let own = cx.local.config.speaks;
+        if self.cluster >= own || self.is_saving || self.retry_save_at.is_some() || cx.local.disk_failed {
+            return;
+        }
+        let Some(record) = cx.record() else { return };
+        let members = || record.roster.iter().map(|entry| entry.member.node);
+        let version_of = |node| self.peers.get(&node).copied().unwrap_or(Version::ONE);
+        let common = members().map(|node| if node == cx.me() { own } else { version_of(node) }).min();
+        let reported = members().filter_map(|node| self.reported.get(&node).copied()).max();
+        // A second record exists only if all members understand ring changes.
+        let implied = (record.step > RingVersion(1)).then_some(RING_CHANGES_SINCE);
+        let version = common.max(reported).max(implied).unwrap_or(Version::ONE).min(own);
+        if version > self.cluster {
+            self.is_saving = true;
+            cx.out.disk(DiskRequest::LeaveTo(version));
+        }
+    }
+
+    /// Handles the result of a save. After a failure, the disk reports the previous version.
+    pub fn on_saved(&mut self, cx: &mut Context, version: Version) {
+        self.is_saving = false;
+        if version > self.cluster {
+            self.cluster = version;
+            cx.out.publish(Fact::ClusterSpeaks(version));
+        } else {
+            self.retry_save_at = Some(cx.now.plus_ms(SAVE_RETRY_MS));
+        }
+    }
+
+    pub fn next_timer(&self) -> Option<Timer> {
+        earliest([(self.next_poll(), "poll clock and version"), (self.retry_save_at, "save cluster version")])
+    }
+
+    /// Returns the peer to poll now, if any.
+    pub fn on_timeout(&mut self, now: Tick, table: &PeerTable) -> Option<NodeId> {
+        self.retry_save_at.take_if(|at| *at <= now);
+        self.next_poll().filter(|at| *at <= now)?;
+        self.poll_at = now.plus_ms(POLL_INTERVAL_MS);
+        if self.round.is_empty() {
+            self.round = table.select(is_up).filter(|node| self.can_poll(node)).collect();
+        }
+        self.round.pop()
+    }
+
+    fn can_poll(&self, node: &NodeId) -> bool {
+        self.peers.get(node).is_some_and(|version| *version >= POLLS_SINCE)
+    }
+
+    fn next_poll(&self) -> Option<Tick> {
+        self.peers.values().any(|version| *version >= POLLS_SINCE).then_some(self.poll_at)
+    }
+}

@@ -1,0 +1,217 @@
+//! Decides from the other members' reports whether this node's data directory is current or stale.
+
+use crate::context::{Context, Timer, earliest};
+use crate::swim::{PeerTable, is_dead};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use anser_machine::{DirectoryTrust, Fact};
+use anser_model::{DirectoryId, NodeId};
+use anser_proto::Tick;
+use anser_proto::gossip::{Heard, Mark, Trust};
+
+/// The longest wait for the members' answers. A member that is unreachable cannot join a quorum either.
+pub(super) const CHECK_TIMEOUT_MS: u64 = 3000;
+/// The interval between queries to the members that have not answered.
+const QUERY_INTERVAL_MS: u64 = 200;
+
+/// The reports of one member.
+#[derive(Clone, Copy, Debug, Default)]
+struct Witness {
+    /// The member's record of this node's directory, once it has answered.
+    heard: Option<Heard>,
+    /// The member's trust in its own directory.
+    trust: Trust,
+    /// Whether it has confirmed to this process that this node's directory is current.
+    has_confirmed: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OtherMember {
+    pub node: NodeId,
+    pub is_dead: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct OwnDirectory {
+    directory: DirectoryId,
+    shards: usize,
+    /// The durable log records of each shard; `None` if its log is unreadable.
+    records: BTreeMap<u32, Option<u64>>,
+    /// The number of replicas that each shard is rebuilding.
+    rebuilding: BTreeMap<u32, usize>,
+    witnesses: BTreeMap<NodeId, Witness>,
+    trust: Trust,
+    /// Whether a report of a newer directory is about another process with this node's key: all members had
+    /// confirmed this directory, or the reporting member had. It is then never quarantined.
+    was_confirmed: bool,
+    /// The end of the wait for answers, once the check has started.
+    check_deadline: Option<Tick>,
+    query_at: Option<Tick>,
+    /// Whether a report that may change the verdict has arrived.
+    has_news: bool,
+    published: Option<DirectoryTrust>,
+}
+
+impl OwnDirectory {
+    pub fn new(directory: DirectoryId, shards: u32) -> OwnDirectory {
+        OwnDirectory { directory, shards: shards as usize, ..OwnDirectory::default() }
+    }
+
+    /// The state of this directory, as reported to peers.
+    pub fn mark(&self) -> Mark {
+        let trust =
+            if self.trust == Trust::Sound && !self.is_complete() { Trust::Unsure } else { self.trust };
+        Mark { directory: self.directory, records: self.total_records(), trust }
+    }
+
+    /// Whether all shards have reported, and none is rebuilding a replica.
+    pub fn is_complete(&self) -> bool {
+        self.rebuilding.len() >= self.shards && self.rebuilding.values().all(|replicas| *replicas == 0)
+    }
+
+    /// Whether the check has finished without finding the directory stale.
+    pub fn is_trusted(&self) -> bool {
+        matches!(self.trust, Trust::Unsure | Trust::Sound)
+    }
+
+    pub fn has_answered(&self, node: &NodeId) -> bool {
+        self.answer_of(node).is_some()
+    }
+
+    /// Records the length of a shard's log; `None` if the log is unreadable.
+    pub fn on_log_length(&mut self, shard: u32, records: Option<u64>) {
+        let known = self.records.entry(shard).or_default();
+        *known = records.max(*known);
+    }
+
+    pub fn on_rebuilding(&mut self, shard: u32, replicas: usize) {
+        self.rebuilding.insert(shard, replicas);
+    }
+
+    pub fn start_check(&mut self, now: Tick) {
+        self.check_deadline.get_or_insert(now.plus_ms(CHECK_TIMEOUT_MS));
+    }
+
+    /// Records a member's trust in its own directory and, if it has answered a probe, its record of this one.
+    pub fn on_report(&mut self, node: NodeId, trust: Trust, heard: Option<Heard>) {
+        let contradicts = heard.is_some_and(|heard| self.is_contradicted_by(heard));
+        let confirms = heard.is_some() && !contradicts && self.is_recovered() && self.trust != Trust::Old;
+        let witness = self.witnesses.entry(node).or_default();
+        let is_relevant = match self.trust {
+            Trust::Asking | Trust::Old => true,
+            Trust::Unsure => witness.heard.is_none() && heard.is_some(),
+            Trust::Sound => false,
+        };
+        self.has_news |= is_relevant || contradicts;
+        self.was_confirmed |= contradicts && witness.has_confirmed;
+        witness.has_confirmed |= confirms;
+        witness.trust = trust;
+        witness.heard = heard.or(witness.heard);
+    }
+
+    /// Publishes the verdict if it has changed, and schedules the next query while the check is running.
+    pub fn update(&mut self, cx: &mut Context, peers: &PeerTable) {
+        if self.needs_evaluation() {
+            let other = |node| OtherMember {
+                node,
+                is_dead: peers.get(&node).is_some_and(|peer| is_dead(peer.state)),
+            };
+            let others: Option<Vec<_>> = cx.record().map(|record| {
+                let members = record.roster.iter().map(|entry| entry.member.node);
+                members.filter(|node| *node != cx.me()).map(other).collect()
+            });
+            if let Some(verdict) = self.evaluate(cx.now, others.as_deref()) {
+                cx.out.publish(Fact::DirectoryJudged(verdict));
+            }
+        }
+        self.query_at =
+            self.is_checking().then(|| self.query_at.unwrap_or(cx.now.plus_ms(QUERY_INTERVAL_MS)));
+    }
+
+    pub fn next_timer(&self) -> Option<Timer> {
+        earliest([(self.query_at, "query directory marks"), (self.deadline(), "directory check timeout")])
+    }
+
+    /// Returns true if the members that have not answered must be queried again.
+    pub fn on_timeout(&mut self, now: Tick) -> bool {
+        self.query_at.take_if(|at| *at <= now).is_some()
+    }
+
+    pub(super) fn needs_evaluation(&self) -> bool {
+        self.has_news || self.trust == Trust::Asking
+    }
+
+    pub(super) fn is_checking(&self) -> bool {
+        self.trust == Trust::Asking && self.check_deadline.is_some()
+    }
+
+    /// The time at which the check ends without the missing answers.
+    pub(super) fn deadline(&self) -> Option<Tick> {
+        self.check_deadline.filter(|_| self.trust == Trust::Asking && self.is_recovered())
+    }
+
+    /// Returns the verdict if it differs from the last one. `others` is `None` without a ring record.
+    pub(super) fn evaluate(&mut self, now: Tick, others: Option<&[OtherMember]>) -> Option<DirectoryTrust> {
+        self.has_news = false;
+        // A directory that has never been in a ring has acknowledged nothing.
+        let verdict = others.map_or(Some(DirectoryTrust::Sound), |others| self.verdict(now, others))?;
+        let all_answered = others.into_iter().flatten().all(|other| self.has_answered(&other.node));
+        self.trust = match verdict {
+            DirectoryTrust::Sound if all_answered => Trust::Sound,
+            DirectoryTrust::Sound => self.trust.max(Trust::Unsure),
+            DirectoryTrust::Old { .. } | DirectoryTrust::Removed => Trust::Old,
+        };
+        self.was_confirmed |= self.trust == Trust::Sound && others.is_some();
+        (self.published.replace(verdict) != Some(verdict)).then_some(verdict)
+    }
+
+    fn verdict(&self, now: Tick, others: &[OtherMember]) -> Option<DirectoryTrust> {
+        let answers = || others.iter().filter_map(|other| self.answer_of(&other.node));
+        if self.trust == Trust::Old || answers().any(|heard| self.is_contradicted_by(heard)) {
+            return Some(DirectoryTrust::Old {
+                replaceable: !self.was_confirmed && self.can_rebuild(others),
+            });
+        }
+        // Dead members are not awaited, provided that some member has answered and gossiped their state.
+        let is_answered = (others.is_empty() || answers().next().is_some())
+            && others.iter().all(|other| other.is_dead || self.has_answered(&other.node));
+        let timed_out = self.check_deadline.is_some_and(|deadline| deadline <= now);
+        (self.is_trusted() || self.is_recovered() && (is_answered || timed_out))
+            .then_some(DirectoryTrust::Sound)
+    }
+
+    /// Whether a stale directory may be quarantined and rebuilt, which requires every other member to be
+    /// sound.
+    ///
+    /// A member that is down, unchecked, rebuilding or stale may hold the only copy of some data, or may need
+    /// this directory's. If several nodes were restored from different backups, an operator has to choose.
+    /// Half of the other members is not enough: of three directories restored in turn, each would be
+    /// quarantined while the other two are rebuilding.
+    fn can_rebuild(&self, others: &[OtherMember]) -> bool {
+        let is_sound = |node| self.witnesses.get(node).is_some_and(|witness| witness.trust == Trust::Sound);
+        others.iter().all(|other| !other.is_dead && is_sound(&other.node))
+    }
+
+    fn answer_of(&self, node: &NodeId) -> Option<Heard> {
+        self.witnesses.get(node)?.heard
+    }
+
+    fn is_contradicted_by(&self, heard: Heard) -> bool {
+        // An unreadable log leaves no count to compare.
+        let is_comparable = self.is_recovered() && self.records.values().all(Option::is_some);
+        match heard {
+            Heard::Nothing => false,
+            Heard::Records(records) => is_comparable && records > self.total_records(),
+            Heard::Replaced => true,
+        }
+    }
+
+    /// Whether every shard has finished reading its log.
+    fn is_recovered(&self) -> bool {
+        self.records.len() >= self.shards
+    }
+
+    fn total_records(&self) -> u64 {
+        self.records.values().flatten().fold(0, |total, records| total.saturating_add(*records))
+    }
+}

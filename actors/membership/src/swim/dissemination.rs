@@ -1,0 +1,125 @@
+//! Dissemination of rumours: piggybacked on probes, or all at once in a push-pull exchange.
+//!
+//! Invariants: a datagram carries at most [`RUMOURS_PER_DATAGRAM_MAX`] rumours, and a push-pull message at
+//! most [`RUMOURS_PER_PUSH_PULL_MAX`]. The sender's own rumour comes first. A receiver that is considered
+//! suspect or dead is always informed of that.
+//!
+//! A peer counts as alive only if messages flow in both directions: it needs a new incarnation to recover,
+//! and increments its incarnation only after it has received the rumour of its failure.
+
+use super::rumours::INCARNATION_MAX;
+use super::{Swim, sample};
+use crate::context::{Context, Sender};
+use alloc::vec::Vec;
+use anser_model::NodeId;
+use anser_proto::gossip::{Gossip, PeerState, RUMOURS_PER_DATAGRAM_MAX, Rumour};
+
+/// The limit for sending and for receiving. This many rumours fit one frame of the control lane.
+pub(super) const RUMOURS_PER_PUSH_PULL_MAX: usize = 512;
+/// The most suspects that are notified because of one incoming message.
+const NOTIFICATIONS_PER_MESSAGE_MAX: usize = 4;
+/// The expected number of nodes in a cluster that notify one suspect.
+const NOTIFIERS_PER_SUSPECT: u64 = 16;
+/// The most accusers that are remembered while a refutation is being saved.
+const ACCUSERS_MAX: usize = 16;
+/// The minimum interval between push-pull exchanges with new peers.
+const SYNC_GAP_MS: u64 = 100;
+
+impl Swim {
+    /// Merges the sender's complete state, and replies with this node's.
+    pub fn on_push_pull(&mut self, cx: &mut Context, from: Sender, rumours: &[Rumour]) {
+        self.on_push_pull_reply(cx, from.node(), rumours);
+        let rumours = self.all_rumours(cx);
+        cx.reply(from, Gossip::PushPullReply { rumours });
+    }
+
+    pub fn on_push_pull_reply(&mut self, cx: &mut Context, from: NodeId, rumours: &[Rumour]) {
+        self.merge_rumours(cx, from, rumours);
+        self.peers.mark_synced(&from);
+    }
+
+    /// Starts a push-pull exchange on first contact with a peer, or on first contact since it was dead.
+    pub fn sync_if_new(&mut self, cx: &mut Context, node: NodeId) {
+        if self.peers.get(&node).is_some_and(|peer| !peer.is_synced) && cx.now >= self.sync_not_before {
+            self.sync_not_before = cx.now.plus_ms(SYNC_GAP_MS);
+            self.peers.mark_synced(&node);
+            self.push_pull(cx, node);
+        }
+    }
+
+    /// Sends the new incarnation to the peers whose rumours it refutes.
+    pub fn send_refutations(&mut self, cx: &mut Context) {
+        for accuser in core::mem::take(&mut self.accusers) {
+            self.ping(cx, accuser);
+        }
+    }
+
+    pub(super) fn push_pull(&mut self, cx: &mut Context, node: NodeId) {
+        let rumours = self.all_rumours(cx);
+        cx.send(node, Gossip::PushPull { rumours });
+    }
+
+    /// The rumours for one datagram: this node's own, the receiver's unless it is alive, and the queued
+    /// rumours with the fewest transmissions.
+    pub(super) fn piggyback(&mut self, cx: &Context, to: &NodeId) -> Vec<Rumour> {
+        let mut rumours = Vec::with_capacity(RUMOURS_PER_DATAGRAM_MAX);
+        rumours.push(self.own_rumour(cx));
+        rumours.extend(self.peers.rumour(to).filter(|rumour| rumour.state != PeerState::Alive));
+        let queued = self.rumours.pick(RUMOURS_PER_DATAGRAM_MAX - rumours.len(), self.peers.len());
+        rumours.extend(queued.iter().filter(|node| *node != to).filter_map(|node| self.peers.rumour(node)));
+        rumours
+    }
+
+    pub(super) fn merge_rumours(&mut self, cx: &mut Context, from: NodeId, rumours: &[Rumour]) {
+        let mut notified = 0;
+        for rumour in rumours.iter().take(RUMOURS_PER_PUSH_PULL_MAX) {
+            if rumour.node == cx.me() {
+                self.on_rumour_about_self(cx, from, rumour);
+                continue;
+            }
+            let is_reachable = rumour.address.port() != 0 && !rumour.address.ip().is_unspecified();
+            if !is_reachable || !self.peers.admits(cx, &rumour.node) {
+                continue;
+            }
+            let deadline = self.suspicion_deadline(cx, rumour.incarnation);
+            let Some(state) = self.peers.merge(rumour, deadline) else { continue };
+            self.rumours.add(rumour.node);
+            // Several nodes notify a suspect, so that a false suspicion is refuted in time.
+            let is_notifier = cx.local.random.below(self.peers.len() as u64) < NOTIFIERS_PER_SUSPECT;
+            let is_uninformed = state == PeerState::Suspect && rumour.node != from;
+            if is_uninformed && is_notifier && notified < NOTIFICATIONS_PER_MESSAGE_MAX {
+                notified += 1;
+                self.ping(cx, rumour.node);
+            }
+        }
+    }
+
+    fn on_rumour_about_self(&mut self, cx: &Context, from: NodeId, rumour: &Rumour) {
+        let wrong_address = rumour.address != cx.local.config.address;
+        if rumour.incarnation <= INCARNATION_MAX
+            && self.incarnation.refute(rumour.incarnation, rumour.state, wrong_address)
+        {
+            if self.accusers.is_empty() {
+                self.detector.worsen_health();
+            }
+            if self.accusers.len() < ACCUSERS_MAX {
+                self.accusers.insert(from);
+            }
+        }
+    }
+
+    fn own_rumour(&self, cx: &Context) -> Rumour {
+        let (address, incarnation) = (cx.local.config.address, self.incarnation());
+        Rumour { node: cx.me(), address, incarnation, state: PeerState::Alive }
+    }
+
+    /// A rumour for this node and for every peer, or for a random sample if they do not fit one message.
+    fn all_rumours(&self, cx: &mut Context) -> Vec<Rumour> {
+        let nodes = match self.peers.len() < RUMOURS_PER_PUSH_PULL_MAX {
+            true => self.peers.nodes().collect(),
+            false => sample(cx, RUMOURS_PER_PUSH_PULL_MAX - 1, self.peers.nodes()),
+        };
+        let rumours = nodes.iter().filter_map(|node| self.peers.rumour(node));
+        core::iter::once(self.own_rumour(cx)).chain(rumours).collect()
+    }
+}

@@ -1,0 +1,127 @@
+//! Direct and indirect probes, and the suspicion that follows when both fail.
+//!
+//! Invariant: every peer is probed indefinitely. Dead peers are probed at a lower rate.
+
+use super::detector::{Probe, Stage};
+use super::{Swim, is_alive, is_dead, is_up, sample};
+use crate::context::{Context, Sender};
+use alloc::vec::Vec;
+use anser_model::NodeId;
+use anser_proto::OpId;
+use anser_proto::gossip::{Gossip, Heard, PeerState, Rumour};
+
+/// The number of peers that are asked to probe a silent target.
+const INDIRECT_PROBES: usize = 3;
+/// Each round probes one in this many dead peers.
+const DEAD_PEERS_PER_PROBE: usize = 16;
+
+impl Swim {
+    /// Notes that a message from some peer has arrived, so this node is not isolated.
+    pub fn on_contact(&mut self, cx: &Context) {
+        self.detector.on_contact(cx.now);
+    }
+
+    /// Acknowledges a probe. `heard` is this node's record of the sender's data directory.
+    pub fn on_probe(&mut self, cx: &mut Context, from: Sender, rumours: &[Rumour], heard: Heard) {
+        self.merge_rumours(cx, from.node(), rumours);
+        let rumours = self.piggyback(cx, &from.node());
+        cx.reply(from, Gossip::ProbeAck { rumours, mark: cx.mark, heard });
+    }
+
+    /// Probes `target` on behalf of the sender.
+    pub fn on_probe_request(&mut self, cx: &mut Context, from: Sender, target: NodeId, rumours: &[Rumour]) {
+        self.merge_rumours(cx, from.node(), rumours);
+        self.start_probe(cx, target, Stage::Relayed(from), cx.local.config.probing.direct_timeout_ms);
+    }
+
+    /// Completes a probe of `target`, whose acknowledgement has arrived directly or through a relay.
+    pub fn on_ack(&mut self, cx: &mut Context, from: Sender, target: NodeId, rumours: &[Rumour]) {
+        self.merge_rumours(cx, from.node(), rumours);
+        if !cx.is_current(from.op) {
+            return;
+        }
+        match self.detector.complete(from.op, &target) {
+            Some(Stage::Direct | Stage::Indirect) => self.detector.improve_health(),
+            Some(Stage::Relayed(origin)) => {
+                let rumours = self.piggyback(cx, &origin.node());
+                cx.reply(origin, Gossip::ProbeForAck { target, rumours });
+            }
+            None => {}
+        }
+    }
+
+    /// Sends rumours to a peer, in a probe that has no timeout.
+    pub fn ping(&mut self, cx: &mut Context, node: NodeId) {
+        let op = cx.next_op();
+        self.send_probe(cx, node, op);
+    }
+
+    pub(super) fn probe_next(&mut self, cx: &mut Context) {
+        let candidates = self.peers.select(is_up).collect();
+        if let Some(target) = self.detector.next_target(&mut cx.local.random, candidates) {
+            let timeout_ms = self.detector.scaled_ms(cx.local.config.probing.direct_timeout_ms);
+            self.start_probe(cx, target, Stage::Direct, timeout_ms);
+        }
+    }
+
+    pub(super) fn probe_dead(&mut self, cx: &mut Context) {
+        let dead: Vec<NodeId> = self.peers.select(is_dead).collect();
+        for _ in 0..dead.len().div_ceil(DEAD_PEERS_PER_PROBE) {
+            if let Some(node) = self.detector.next_dead_target(&mut cx.local.random, dead.clone()) {
+                self.ping(cx, node);
+            }
+        }
+    }
+
+    pub(super) fn expire_probes(&mut self, cx: &mut Context) {
+        for (op, probe) in self.detector.take_expired(cx.now) {
+            match probe.stage {
+                Stage::Direct => self.probe_indirectly(cx, op, probe),
+                Stage::Indirect => self.suspect(cx, &probe),
+                Stage::Relayed(_) => {}
+            }
+        }
+    }
+
+    fn start_probe(&mut self, cx: &mut Context, target: NodeId, stage: Stage, timeout_ms: u64) {
+        let Some(incarnation) = self.peers.get(&target).map(|peer| peer.incarnation) else { return };
+        let (op, deadline) = (cx.next_op(), cx.now.plus_ms(timeout_ms));
+        if self.detector.track(op, Probe { target, incarnation, sent: cx.now, stage, deadline }) {
+            self.send_probe(cx, target, op);
+        }
+    }
+
+    /// Asks other peers to probe a silent target, and repeats the direct probe.
+    fn probe_indirectly(&mut self, cx: &mut Context, op: OpId, probe: Probe) {
+        let target = probe.target;
+        let deadline = cx.now.plus_ms(self.detector.scaled_ms(cx.local.config.probing.indirect_timeout_ms));
+        if !self.detector.track(op, Probe { stage: Stage::Indirect, deadline, ..probe }) {
+            return;
+        }
+        for relay in sample(cx, INDIRECT_PROBES, self.peers.select(is_alive).filter(|node| *node != target)) {
+            let rumours = self.piggyback(cx, &relay);
+            cx.send_op(relay, op, Gossip::ProbeFor { target, rumours });
+        }
+        self.send_probe(cx, target, op);
+    }
+
+    /// Suspects the target of a failed probe, unless its state or incarnation has changed meanwhile.
+    fn suspect(&mut self, cx: &mut Context, probe: &Probe) {
+        if self.peers.select(is_alive).count() > 1 && !self.detector.had_contact_since(probe.sent) {
+            self.detector.worsen_health();
+        }
+        let probed = (probe.incarnation, PeerState::Alive);
+        if self.peers.get(&probe.target).is_some_and(|peer| peer.status() == probed) {
+            let deadline = self.suspicion_deadline(cx, probe.incarnation);
+            self.peers.set_state(probe.target, PeerState::Suspect, deadline);
+            self.rumours.add(probe.target);
+            // The suspect must learn of the suspicion. Push-pull uses a stream, which retransmits.
+            self.push_pull(cx, probe.target);
+        }
+    }
+
+    fn send_probe(&mut self, cx: &mut Context, node: NodeId, op: OpId) {
+        let rumours = self.piggyback(cx, &node);
+        cx.send_op(node, op, Gossip::Probe { rumours, mark: cx.mark });
+    }
+}

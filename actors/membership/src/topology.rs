@@ -1,0 +1,172 @@
+//! Drives rebalancing, decommissioning and the replacement of dead members.
+//!
+//! Each member reports the progress of its transfers to the *driver*, which is the first voter that is not
+//! dead. The driver derives the next ring record from these reports, and `consensus` proposes it. The record
+//! itself decides which replica moves next. Nothing here is persistent: members repeat their reports, so a
+//! new driver soon catches up.
+//!
+//! Invariant (I-15): a move completes only after its target has reported, under the current record, that it
+//! holds all required data.
+
+mod downtime;
+mod shards;
+
+pub(crate) use shards::LocalShards;
+
+use crate::context::{Context, Timer, earliest};
+use crate::swim::PeerTable;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use anser_model::ring::{MemberState, Move, Progress, Record};
+use anser_model::{Member, NodeId, RingVersion};
+use anser_proto::Tick;
+use anser_proto::gossip::Gossip;
+use downtime::Downtime;
+use shards::MoveReport;
+
+/// The interval at which a report is repeated, because the driver may have restarted or changed.
+const REPORT_INTERVAL_MS: u64 = 500;
+/// The minimum interval between proposals, so that each record completes many moves.
+const PROPOSAL_GAP_MS: u64 = 100;
+/// After a failed transfer, its target is assigned no replica for this long.
+const COOLDOWN_MS: u64 = 5_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Topology {
+    downtime: Downtime,
+    /// This node's last report, and the driver that it went to.
+    last_report: Option<(MoveReport, NodeId)>,
+    report_at: Option<Tick>,
+    /// The earliest time of the next proposal; `None` unless this node is the driver.
+    propose_at: Option<Tick>,
+    /// The last report of each member.
+    reports: BTreeMap<NodeId, MoveReport>,
+    /// Leaving members that hold no data, with the ring version at which they reported that.
+    drained: BTreeMap<NodeId, RingVersion>,
+    cooldowns: BTreeMap<NodeId, Tick>,
+}
+
+impl Topology {
+    pub fn on_peers_changed(&mut self, now: Tick, peers: &PeerTable) {
+        self.downtime.update(now, peers);
+    }
+
+    /// Records a member's progress, given as indexes into the moves of the record `version`.
+    pub fn on_report(&mut self, node: NodeId, version: RingVersion, complete: Vec<u16>, failed: Vec<u16>) {
+        self.reports.insert(node, MoveReport { version, complete, failed });
+    }
+
+    pub fn on_drained(&mut self, node: NodeId, version: RingVersion) {
+        self.drained.insert(node, version);
+    }
+
+    /// Reports this node's progress to the driver, if it has changed or is due again. Moves are reported only
+    /// if `moves_allowed`: in a cluster at protocol version 1, the new replicas would mint in the old way.
+    ///
+    /// Returns true if this node is the driver and may propose now. The caller then runs the proposer, and
+    /// calls [`Self::defer_proposal`].
+    pub fn report(
+        &mut self,
+        cx: &mut Context,
+        peers: &PeerTable,
+        shards: &LocalShards,
+        moves_allowed: bool,
+    ) -> bool {
+        let Some(record) = cx.record().filter(|record| self.is_changing(cx, peers, record)) else {
+            *self = Topology { downtime: core::mem::take(&mut self.downtime), ..Topology::default() };
+            return false;
+        };
+        let Some(driver) = first_live_voter(&record, peers) else {
+            (self.report_at, self.propose_at) = (None, None);
+            return false;
+        };
+        let is_driver = driver == cx.me();
+        let report = (shards.move_report(&record, moves_allowed), driver);
+        if self.report_at.is_none_or(|at| at <= cx.now) || self.last_report.as_ref() != Some(&report) {
+            let MoveReport { version, complete, failed } = report.0.clone();
+            self.last_report = Some(report);
+            self.report_at = Some(cx.now.plus_ms(REPORT_INTERVAL_MS));
+            match shards.is_drained(cx, &record) {
+                true if is_driver => self.on_drained(driver, version),
+                true => cx.send(driver, Gossip::HoldsNothing { step: version }),
+                false => {}
+            }
+            if is_driver {
+                self.on_report(driver, version, complete, failed);
+            } else if !complete.is_empty() || !failed.is_empty() {
+                cx.send(driver, Gossip::Moving { step: version, filled: complete, hopeless: failed });
+            }
+        }
+        self.propose_at.take_if(|_| !is_driver);
+        is_driver && self.propose_at.is_none_or(|at| at <= cx.now)
+    }
+
+    /// Whether this node is the driver, and has collected reports for a full interval.
+    pub fn is_proposal_due(&self, now: Tick) -> bool {
+        self.propose_at.is_some_and(|at| at <= now)
+    }
+
+    pub fn defer_proposal(&mut self, now: Tick) {
+        self.propose_at = Some(now.plus_ms(PROPOSAL_GAP_MS));
+    }
+
+    /// The record that follows `base`, if a member's state changes, a move starts or ends, or a drained
+    /// member can be removed.
+    pub fn next_record(&self, cx: &Context, peers: &PeerTable, base: &Record) -> Option<Record> {
+        let can_receive = |member: &Member| {
+            peers.is_alive(&member.node) && self.cooldowns.get(&member.node).is_none_or(|end| *end <= cx.now)
+        };
+        let is_drained = |member: &Member| self.drained.get(&member.node) == Some(&base.step);
+        base.turned(&self.downtime.state_changes(cx, peers, base))
+            .or_else(|| {
+                base.moved(|one| self.progress(peers, base, one), can_receive, |node| peers.is_up(node))
+            })
+            .or_else(|| base.without_leavers(is_drained))
+    }
+
+    /// Starts a cooldown for the target of each failed move. Called when the successor of `base` is proposed.
+    pub fn start_cooldowns(&mut self, now: Tick, peers: &PeerTable, base: &Record) {
+        for one in &base.moves {
+            if let Some(target) = one.joins.filter(|_| self.progress(peers, base, one) == Progress::Hopeless)
+            {
+                self.cooldowns.insert(target.node, now.plus_ms(COOLDOWN_MS));
+            }
+        }
+    }
+
+    pub fn next_timer(&self) -> Option<Timer> {
+        earliest([(self.report_at, "report transfers"), (self.propose_at, "propose moves")])
+    }
+
+    fn is_changing(&self, cx: &Context, peers: &PeerTable, record: &Record) -> bool {
+        record.goal.is_some()
+            || record.roster.iter().any(|entry| entry.state == MemberState::Leaving)
+            || !self.downtime.state_changes(cx, peers, record).is_empty()
+    }
+
+    /// The progress of one of the record's moves, according to the members' reports.
+    fn progress(&self, peers: &PeerTable, record: &Record, one: &Move) -> Progress {
+        let Some(index) = record.moves.iter().position(|known| known == one) else {
+            return Progress::UnderWay;
+        };
+        let reported = |node: &NodeId| {
+            let report = self.reports.get(node).filter(|report| report.version == record.step);
+            report.map_or(Progress::UnderWay, |report| report.progress(index))
+        };
+        match one.joins {
+            Some(target) if peers.is_up(&target.node) => reported(&target.node),
+            Some(_) => Progress::Hopeless,
+            // The move only removes a replica. A majority of the remaining replicas must hold its data, both
+            // overall and in its data centre.
+            None if record.is_majority_after(one, |node| reported(node) == Progress::Filled) => {
+                Progress::Filled
+            }
+            None => Progress::UnderWay,
+        }
+    }
+}
+
+/// The voter that proposes the records that no operator has requested.
+pub(crate) fn first_live_voter(record: &Record, peers: &PeerTable) -> Option<NodeId> {
+    record.voters.iter().map(|voter| voter.node).find(|node| peers.is_up(node))
+}
