@@ -1,11 +1,20 @@
-//! What the syncer does, step by step.
+//! Tests of anti-entropy, one event at a time.
 
 mod slow_links;
 
-use super::*;
-use anser_machine::{Effect, PeerView};
-use anser_model::ring::{DcName, Founding, MemberState, NodeName, RosterEntry, Weight, ZoneName};
-use anser_model::{ClusterId, DirectoryId, KeyspaceId, Member, PartitionId};
+use crate::anti_entropy::inspect::COMPARE_INTERVAL_MS;
+use crate::anti_entropy::name_of;
+use crate::{Syncer, SyncerConfig};
+use anser_machine::{Count, Effect, Event, Fact, Machine, Now, Outbox, PeerView, RoomLevel};
+use anser_model::merkle::TreeId;
+use anser_model::ring::{DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
+use anser_model::{ClusterId, DirectoryId, KeyspaceId, Member, NodeId, PartitionId, RingVersion};
+use anser_proto::client::{ClientReply, ClientRequest, Outcome, RepairReply};
+use anser_proto::gossip::PeerState;
+use anser_proto::sync::{SyncReply, SyncRequest};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 const ME: NodeId = NodeId([1; 16]);
 const OTHER: NodeId = NodeId([2; 16]);
@@ -42,7 +51,7 @@ fn ring_of(partitions: u16) -> Arc<Record> {
     Arc::new(Record::genesis(founding).unwrap())
 }
 
-/// What it says at a moment, after an event.
+/// Delivers an event and any due timeout at `ms`, and returns the messages that are sent.
 fn step(syncer: &mut Syncer, ms: u64, event: Option<Event>) -> Vec<Envelope> {
     let mut out = Outbox::new();
     if let Some(event) = event {
@@ -51,11 +60,11 @@ fn step(syncer: &mut Syncer, ms: u64, event: Option<Event>) -> Vec<Envelope> {
     if syncer.next_timeout().is_some_and(|(due, _)| due <= at(ms).tick) {
         syncer.handle_timeout(at(ms), &mut out);
     }
-    let said = |effect| match effect {
+    let sent = |effect| match effect {
         Effect::Send(envelope) => Some(envelope),
         Effect::Disk(_) | Effect::Publish(_) | Effect::Count(_) => None,
     };
-    out.drain().filter_map(said).collect()
+    out.drain().filter_map(sent).collect()
 }
 
 fn peers(state: PeerState) -> Event {
@@ -68,98 +77,102 @@ fn roots(of: &[(u16, u64)]) -> Event {
     Event::Fact(Fact::RootsChanged { shard: 0, roots: Arc::new(roots), graves: 0 })
 }
 
-/// One that has two trees in common with a member that seems alive, and has just asked about them.
-fn asking() -> (Syncer, Envelope) {
-    asking_in(ring(), &[(0, 5), (1, 6)])
+/// A syncer that shares two trees with a live peer, and the comparison that it has just sent.
+fn comparing() -> (Syncer, Envelope) {
+    comparing_in(ring(), &[(0, 5), (1, 6)])
 }
 
-/// The same, with these trees.
-fn asking_in(ring: Arc<Record>, of: &[(u16, u64)]) -> (Syncer, Envelope) {
+/// Like `comparing`, with the given record and roots.
+fn comparing_in(ring: Arc<Record>, of: &[(u16, u64)]) -> (Syncer, Envelope) {
     let mut syncer = Syncer::new(SyncerConfig { me: ME, shards: 1, forgetting: None }, 3);
     assert!(step(&mut syncer, 0, Some(Event::Fact(Fact::RingAdopted(ring)))).is_empty());
     assert!(step(&mut syncer, 0, Some(peers(PeerState::Alive))).is_empty());
-    assert!(step(&mut syncer, 0, Some(roots(of))).is_empty(), "not before all speak of it");
-    let said = step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterSpeaks(Version::TWO))));
-    let [asked] = <[Envelope; 1]>::try_from(said).unwrap();
-    (syncer, asked)
+    assert!(step(&mut syncer, 0, Some(roots(of))).is_empty(), "not before all members support anti-entropy");
+    let sent = step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterSpeaks(Version::TWO))));
+    let [request] = <[Envelope; 1]>::try_from(sent).unwrap();
+    (syncer, request)
 }
 
-fn answer(asked: &Envelope, body: Body) -> Option<Event> {
-    let Envelope { from, to, .. } = *asked;
-    Some(Event::Message(Envelope { from: to, to: from, body, ..asked.clone() }))
+fn answer(request: &Envelope, body: Body) -> Option<Event> {
+    let Envelope { from, to, .. } = *request;
+    Some(Event::Message(Envelope { from: to, to: from, body, ..request.clone() }))
 }
 
-fn differ(asked: &Envelope, partitions: &[u16]) -> Option<Event> {
+fn differ(request: &Envelope, partitions: &[u16]) -> Option<Event> {
     let trees = partitions.iter().map(|partition| name_of(tree(*partition))).collect();
-    answer(asked, Body::Synced(SyncReply::Differ { trees }))
+    answer(request, Body::Synced(SyncReply::Differ { trees }))
 }
 
 #[test]
-fn what_differs_twice_catches_up_and_equal_copies_cost_one_message() {
-    let (mut syncer, asked) = asking();
+fn tree_is_repaired_after_differing_twice_and_equal_trees_cost_one_message() {
+    let (mut syncer, request) = comparing();
     let roots = vec![(name_of(tree(0)), 5), (name_of(tree(1)), 6)];
-    assert_eq!(asked.body, Body::Sync(SyncRequest::CompareRoots { roots }));
-    assert!(step(&mut syncer, 1, differ(&asked, &[1])).is_empty(), "a write may be under way");
+    assert_eq!(request.body, Body::Sync(SyncRequest::CompareRoots { roots }));
+    assert!(step(&mut syncer, 1, differ(&request, &[1])).is_empty(), "a write may be in flight");
     let again = step(&mut syncer, 2000, None).remove(0);
-    let said = step(&mut syncer, 2001, differ(&again, &[1]));
-    let catch_up = SyncRequest::CatchUp { tree: name_of(tree(1)), with: OTHER };
-    assert_eq!(said.iter().map(|said| &said.body).collect::<Vec<_>>(), [&Body::Sync(catch_up)]);
-    assert_eq!(said[0].to, Address { node: ME, role: Role::Replica, slot: 1 });
+    let sent = step(&mut syncer, 2001, differ(&again, &[1]));
+    let repair_request = SyncRequest::CatchUp { tree: name_of(tree(1)), with: OTHER };
+    assert_eq!(sent.iter().map(|sent| &sent.body).collect::<Vec<_>>(), [&Body::Sync(repair_request)]);
+    assert_eq!(sent[0].to, Address { node: ME, role: Role::Replica, slot: 1 });
     let done = Body::Synced(SyncReply::CaughtUp { keys: 4, bytes: 100 });
-    assert!(step(&mut syncer, 2100, answer(&said[0], done)).is_empty());
+    assert!(step(&mut syncer, 2100, answer(&sent[0], done)).is_empty());
     let again = step(&mut syncer, 4000, None).remove(0);
     assert!(step(&mut syncer, 4001, differ(&again, &[])).is_empty());
-    assert!(step(&mut syncer, 9000, None).is_empty(), "equal copies are let be for a while");
+    assert!(step(&mut syncer, 9000, None).is_empty(), "equal trees are compared less often");
     assert_eq!(step(&mut syncer, 15_000, None).len(), 1);
 }
 
 #[test]
-fn a_member_that_comes_back_is_compared_at_once() {
-    let (mut syncer, asked) = asking();
-    step(&mut syncer, 1, differ(&asked, &[]));
+fn returning_peer_is_compared_immediately() {
+    let (mut syncer, request) = comparing();
+    step(&mut syncer, 1, differ(&request, &[]));
     assert!(step(&mut syncer, 500, Some(peers(PeerState::Dead))).is_empty());
-    assert!(step(&mut syncer, 60_000, None).is_empty(), "nobody asks the dead");
+    assert!(step(&mut syncer, 60_000, None).is_empty(), "a dead peer is not compared");
     assert_eq!(step(&mut syncer, 60_001, Some(peers(PeerState::Alive))).len(), 1);
 }
 
 #[test]
-fn who_has_come_back_is_read_from_now_and_then_until_something_is_found() {
-    let (mut syncer, asked) = asking_in(ring(), &[(0, 5), (1, 6), (2, 7), (3, 8)]);
-    step(&mut syncer, 1, differ(&asked, &[]));
+fn repairs_from_a_returning_peer_are_throttled_until_one_fetches_keys() {
+    let (mut syncer, request) = comparing_in(ring(), &[(0, 5), (1, 6), (2, 7), (3, 8)]);
+    step(&mut syncer, 1, differ(&request, &[]));
     step(&mut syncer, 500, Some(peers(PeerState::Dead)));
-    let asked = step(&mut syncer, 600, Some(peers(PeerState::Alive))).remove(0);
+    let request = step(&mut syncer, 600, Some(peers(PeerState::Alive))).remove(0);
     let all = [0, 1, 2, 3];
-    assert!(step(&mut syncer, 601, differ(&asked, &all)).is_empty());
-    let asked = step(&mut syncer, 2_200, None).remove(0);
-    let begun = step(&mut syncer, 2_201, differ(&asked, &all));
-    assert_eq!(begun.len(), 1, "it reads what it lacks meanwhile");
-    let vain = Body::Synced(SyncReply::CaughtUp { keys: 0, bytes: 0 });
-    assert!(step(&mut syncer, 2_210, answer(&begun[0], vain)).is_empty());
-    let begun = step(&mut syncer, 3_300, None);
-    assert_eq!(begun.len(), 1);
+    assert!(step(&mut syncer, 601, differ(&request, &all)).is_empty());
+    let request = step(&mut syncer, 2_200, None).remove(0);
+    let started = step(&mut syncer, 2_201, differ(&request, &all));
+    assert_eq!(started.len(), 1, "throttled while the peer repairs its own replicas");
+    let fruitless = Body::Synced(SyncReply::CaughtUp { keys: 0, bytes: 0 });
+    assert!(step(&mut syncer, 2_210, answer(&started[0], fruitless)).is_empty());
+    let started = step(&mut syncer, 3_300, None);
+    assert_eq!(started.len(), 1);
     let some = Body::Synced(SyncReply::CaughtUp { keys: 1, bytes: 9 });
-    assert_eq!(step(&mut syncer, 3_310, answer(&begun[0], some)).len(), 2, "this node lacks things too");
+    assert_eq!(
+        step(&mut syncer, 3_310, answer(&started[0], some)).len(),
+        2,
+        "fetching a key lifts the throttle"
+    );
 }
 
 #[test]
-fn a_copy_that_lacks_nothing_is_let_be_longer_each_time() {
-    let (mut syncer, mut asked) = asking();
-    let (mut ms, mut caught_up) = (1, 0);
+fn fruitless_repairs_back_off_exponentially() {
+    let (mut syncer, mut request) = comparing();
+    let (mut ms, mut repairs) = (1, 0);
     for _ in 0..40 {
-        for said in step(&mut syncer, ms, differ(&asked, &[1])) {
-            caught_up += 1;
-            let vain = Body::Synced(SyncReply::CaughtUp { keys: 0, bytes: 0 });
-            assert!(step(&mut syncer, ms, answer(&said, vain)).is_empty());
+        for sent in step(&mut syncer, ms, differ(&request, &[1])) {
+            repairs += 1;
+            let fruitless = Body::Synced(SyncReply::CaughtUp { keys: 0, bytes: 0 });
+            assert!(step(&mut syncer, ms, answer(&sent, fruitless)).is_empty());
         }
         ms += 1500;
-        asked = step(&mut syncer, ms, None).remove(0);
+        request = step(&mut syncer, ms, None).remove(0);
     }
-    assert!((3..8).contains(&caught_up), "{caught_up}");
+    assert!((3..8).contains(&repairs), "{repairs}");
 }
 
 #[test]
-fn others_are_told_what_differs_of_copies_that_answer() {
-    let (mut syncer, _) = asking();
+fn comparison_reply_lists_the_differing_trees_of_serving_replicas() {
+    let (mut syncer, _) = comparing();
     let ask = |from: NodeId, roots: &[(u16, u64)]| {
         let address = |node| Address { node, role: Role::Syncer, slot: 0 };
         let roots = roots.iter().map(|(partition, root)| (name_of(tree(*partition)), *root)).collect();
@@ -172,15 +185,15 @@ fn others_are_told_what_differs_of_copies_that_answer() {
             body: Body::Sync(SyncRequest::CompareRoots { roots }),
         }))
     };
-    let said = step(&mut syncer, 1, ask(OTHER, &[(0, 5), (1, 7), (2, 8)]));
-    assert_eq!(said[0].body, Body::Synced(SyncReply::Differ { trees: vec![name_of(tree(1))] }));
-    let said = step(&mut syncer, 1, ask(NodeId([9; 16]), &[(1, 7)]));
-    assert_eq!(said[0].body, Body::Refused(Refusal::NotServing), "it is no member");
+    let sent = step(&mut syncer, 1, ask(OTHER, &[(0, 5), (1, 7), (2, 8)]));
+    assert_eq!(sent[0].body, Body::Synced(SyncReply::Differ { trees: vec![name_of(tree(1))] }));
+    let sent = step(&mut syncer, 1, ask(NodeId([9; 16]), &[(1, 7)]));
+    assert_eq!(sent[0].body, Body::Refused(Refusal::NotServing), "the sender is not a member");
 }
 
-/// What a client hears that asks for a repair, or how far that is; and what is said beside.
+/// Starts or polls a manual repair. Returns the other messages that are sent, and the client's reply.
 fn repair(syncer: &mut Syncer, ms: u64, begin: bool, event: Option<Event>) -> (Vec<Envelope>, RepairReply) {
-    let mut said = step(syncer, ms, event);
+    let mut sent = step(syncer, ms, event);
     let address = |role| Address { node: ME, role, slot: 0 };
     let request = Envelope {
         from: address(Role::Session),
@@ -190,132 +203,136 @@ fn repair(syncer: &mut Syncer, ms: u64, begin: bool, event: Option<Event>) -> (V
         deadline: Tick(u64::MAX),
         body: Body::Client(ClientRequest::Repair { begin, keyspace: None }),
     };
-    said.extend(step(syncer, ms, Some(Event::Message(request))));
-    let is_reply = |said: &mut Envelope| matches!(said.body, Body::ClientReply(_));
-    let reply = said.extract_if(.., is_reply).next();
-    match reply.map(|said| said.body) {
-        Some(Body::ClientReply(ClientReply { outcome: Outcome::Repair(reply), .. })) => (said, reply),
+    sent.extend(step(syncer, ms, Some(Event::Message(request))));
+    let is_reply = |sent: &mut Envelope| matches!(sent.body, Body::ClientReply(_));
+    let reply = sent.extract_if(.., is_reply).next();
+    match reply.map(|sent| sent.body) {
+        Some(Body::ClientReply(ClientReply { outcome: Outcome::Repair(reply), .. })) => (sent, reply),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn a_client_hears_how_far_all_is_compared() {
-    let (mut syncer, asked) = asking();
-    step(&mut syncer, 1, differ(&asked, &[]));
+fn manual_repair_reports_progress() {
+    let (mut syncer, request) = comparing();
+    step(&mut syncer, 1, differ(&request, &[]));
     let mut repair = |ms, begin, event: Option<Event>| repair(&mut syncer, ms, begin, event);
-    let (_, begun) = repair(10, true, None);
-    assert_eq!(begun.left, [OTHER]);
-    let (said, reply) = repair(2000, false, None);
-    assert_eq!(reply.left, [OTHER], "it has not answered yet");
-    let (_, reply) = repair(2001, false, differ(&said[0], &[]));
-    assert_eq!((reply.left, reply.compared - begun.compared), (vec![], 2));
+    let (_, started) = repair(10, true, None);
+    assert_eq!(started.left, [OTHER]);
+    let (sent, reply) = repair(2000, false, None);
+    assert_eq!(reply.left, [OTHER], "the peer has not answered yet");
+    let (_, reply) = repair(2001, false, differ(&sent[0], &[]));
+    assert_eq!((reply.left, reply.compared - started.compared), (vec![], 2));
     let (_, reply) = repair(2002, true, Some(peers(PeerState::Dead)));
     assert_eq!((reply.left, reply.away), (vec![], vec![OTHER]));
 }
 
 #[test]
-fn a_repair_ends_though_a_member_has_nothing_in_common() {
+fn manual_repair_ends_when_a_peer_shares_no_tree() {
     let mut syncer = Syncer::new(SyncerConfig { me: ME, shards: 1, forgetting: None }, 3);
     step(&mut syncer, 0, Some(Event::Fact(Fact::RingAdopted(ring()))));
     step(&mut syncer, 0, Some(peers(PeerState::Alive)));
     step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterSpeaks(Version::TWO))));
     assert_eq!(repair(&mut syncer, 10, true, None).1.left, [OTHER]);
-    assert_eq!(repair(&mut syncer, 2000, false, None).1.left, [OTHER], "its copies do not answer yet");
+    assert_eq!(repair(&mut syncer, 2000, false, None).1.left, [OTHER], "no shard has reported its roots yet");
     step(&mut syncer, 2000, Some(roots(&[])));
     assert_eq!(repair(&mut syncer, 2001, false, None).1.left, []);
 }
 
 #[test]
-fn a_repair_does_not_count_what_was_asked_before_it() {
-    let (mut syncer, asked) = asking();
+fn manual_repair_ignores_comparisons_that_started_before_it() {
+    let (mut syncer, request) = comparing();
     assert_eq!(repair(&mut syncer, 10, true, None).1.left, [OTHER]);
-    assert_eq!(repair(&mut syncer, 20, false, differ(&asked, &[])).1.left, [OTHER], "of roots from before");
+    assert_eq!(
+        repair(&mut syncer, 20, false, differ(&request, &[])).1.left,
+        [OTHER],
+        "the reply concerns older roots"
+    );
     let again = step(&mut syncer, 1600, None).remove(0);
     assert_eq!(repair(&mut syncer, 1601, false, differ(&again, &[])).1.left, []);
 }
 
 #[test]
-fn copies_catch_up_however_often_a_repair_is_asked_for() {
-    let (mut syncer, asked) = asking();
-    let mut said = step(&mut syncer, 1, differ(&asked, &[1]));
-    let mut caught_up = 0;
+fn repeated_manual_repairs_do_not_starve_anti_entropy() {
+    let (mut syncer, request) = comparing();
+    let mut sent = step(&mut syncer, 1, differ(&request, &[1]));
+    let mut repairs = 0;
     for ms in (500..10_000).step_by(500) {
-        said.extend(repair(&mut syncer, ms, true, None).0);
-        for asked in core::mem::take(&mut said) {
-            match asked.body {
-                Body::Sync(SyncRequest::CatchUp { .. }) => caught_up += 1,
-                _ => said.extend(step(&mut syncer, ms, differ(&asked, &[1]))),
+        sent.extend(repair(&mut syncer, ms, true, None).0);
+        for request in core::mem::take(&mut sent) {
+            match request.body {
+                Body::Sync(SyncRequest::CatchUp { .. }) => repairs += 1,
+                _ => sent.extend(step(&mut syncer, ms, differ(&request, &[1]))),
             }
         }
     }
-    assert!(caught_up > 0);
+    assert!(repairs > 0);
 }
 
 #[test]
-fn a_repair_waits_for_a_copy_that_could_not_catch_up_at_once() {
-    let (mut syncer, asked) = asking();
-    step(&mut syncer, 1, differ(&asked, &[]));
+fn manual_repair_waits_for_a_busy_replica() {
+    let (mut syncer, request) = comparing();
+    step(&mut syncer, 1, differ(&request, &[]));
     let (mut ms, mut refused) = (10, 0);
-    let (mut said, _) = repair(&mut syncer, ms, true, None);
+    let (mut sent, _) = repair(&mut syncer, ms, true, None);
     while ms < 60_000 {
         ms += 100;
         let (more, reply) = repair(&mut syncer, ms, false, None);
-        said.extend(more);
+        sent.extend(more);
         if reply.left.is_empty() {
             break;
         }
-        for asked in core::mem::take(&mut said) {
-            let answer = match asked.body {
+        for request in core::mem::take(&mut sent) {
+            let answer = match request.body {
                 Body::Sync(SyncRequest::CatchUp { .. }) if refused < 3 => {
                     refused += 1;
-                    answer(&asked, Body::Refused(Refusal::Busy))
+                    answer(&request, Body::Refused(Refusal::Busy))
                 }
                 Body::Sync(SyncRequest::CatchUp { .. }) => {
                     refused += 1;
-                    answer(&asked, Body::Synced(SyncReply::CaughtUp { keys: 1, bytes: 9 }))
+                    answer(&request, Body::Synced(SyncReply::CaughtUp { keys: 1, bytes: 9 }))
                 }
-                _ => differ(&asked, if refused > 3 { &[] } else { &[1] }),
+                _ => differ(&request, if refused > 3 { &[] } else { &[1] }),
             };
-            said.extend(step(&mut syncer, ms, answer));
+            sent.extend(step(&mut syncer, ms, answer));
         }
     }
     assert_eq!((refused, ms < 60_000), (4, true));
 }
 
 #[test]
-fn only_its_own_node_says_that_a_copy_has_caught_up() {
-    let (mut syncer, asked) = asking();
-    step(&mut syncer, 1, differ(&asked, &[1]));
+fn repair_completion_from_another_node_is_ignored() {
+    let (mut syncer, request) = comparing();
+    step(&mut syncer, 1, differ(&request, &[1]));
     let again = step(&mut syncer, 2000, None).remove(0);
-    let catch_up = step(&mut syncer, 2001, differ(&again, &[1])).remove(0);
+    let repair_request = step(&mut syncer, 2001, differ(&again, &[1])).remove(0);
     let done = Body::Synced(SyncReply::CaughtUp { keys: u64::MAX, bytes: u64::MAX });
-    let from_other = Envelope { to: asked.to, ..catch_up };
+    let from_other = Envelope { to: request.to, ..repair_request };
     step(&mut syncer, 2002, answer(&from_other, done));
-    assert!(syncer.repaired.values().all(|repaired| repaired.keys == 0));
-    assert_eq!(syncer.catching_up.len(), 1);
+    assert!(!syncer.anti_entropy().has_repaired_keys());
+    assert_eq!(syncer.anti_entropy().repairs_in_flight(), 1);
 }
 
 #[test]
-fn trees_that_an_answer_was_lost_about_are_asked_about_again() {
+fn batch_is_compared_again_after_a_lost_reply() {
     let many: Vec<(u16, u64)> = (0..8192).map(|partition| (partition, 1)).collect();
-    let (mut syncer, asked) = asking_in(ring_of(8192), &many);
-    let first = |asked: &Envelope| match &asked.body {
+    let (mut syncer, request) = comparing_in(ring_of(8192), &many);
+    let first = |request: &Envelope| match &request.body {
         Body::Sync(SyncRequest::CompareRoots { roots }) => roots[0].0.partition.0,
         other => panic!("{other:?}"),
     };
-    assert_eq!(first(&asked), 0);
-    assert!(step(&mut syncer, 2000, None).is_empty(), "it gives up on the answer");
-    let asked = step(&mut syncer, 4000, None).remove(0);
-    assert_eq!(first(&asked), 0);
-    let next = step(&mut syncer, 4001, differ(&asked, &[])).remove(0);
+    assert_eq!(first(&request), 0);
+    assert!(step(&mut syncer, 2000, None).is_empty(), "the comparison times out");
+    let request = step(&mut syncer, 4000, None).remove(0);
+    assert_eq!(first(&request), 0);
+    let next = step(&mut syncer, 4001, differ(&request, &[])).remove(0);
     assert_eq!(first(&next), 4096);
     assert!(step(&mut syncer, 4002, differ(&next, &[])).is_empty());
 }
 
 #[test]
 fn repair_status_reports_a_full_disk_until_it_has_space() {
-    let (mut syncer, _) = asking();
+    let (mut syncer, _) = comparing();
     for (level, is_full) in [(RoomLevel::Low, true), (RoomLevel::Full, true), (RoomLevel::Enough, false)] {
         let room = Event::Fact(Fact::RoomChanged(anser_machine::Room { level, free_bytes: 0 }));
         assert_eq!(repair(&mut syncer, 1, false, Some(room)).1.is_full, is_full);

@@ -6,8 +6,8 @@ const REPAIRED: Body = Body::Synced(SyncReply::CaughtUp { keys: 1, bytes: 9 });
 
 fn lag_ms(syncer: &mut Syncer, ms: u64) -> u64 {
     let mut out = Outbox::new();
-    syncer.next_lag_report = Tick(0);
-    syncer.report_lag(at(ms), &mut out);
+    syncer.anti_entropy().make_lag_report_due();
+    syncer.anti_entropy().report_lag(at(ms).tick, &mut out);
     match out.drain().collect::<Vec<_>>().as_slice() {
         [Effect::Count(Count::ReplicationLag { peer: OTHER, ms })] => *ms,
         other => panic!("{other:?}"),
@@ -16,7 +16,7 @@ fn lag_ms(syncer: &mut Syncer, ms: u64) -> u64 {
 
 /// A syncer that scheduled the repair of tree 1 at 2 s, and its request.
 fn repairing() -> (Syncer, Envelope) {
-    let (mut syncer, comparison) = asking();
+    let (mut syncer, comparison) = comparing();
     step(&mut syncer, 1, differ(&comparison, &[1]));
     assert_eq!(lag_ms(&mut syncer, 1_000), 0, "a write may be in flight");
     let comparison = step(&mut syncer, 2_000, None).remove(0);
@@ -51,7 +51,7 @@ fn lag_ignores_a_tree_that_is_no_longer_shared() {
 
 #[test]
 fn lag_grows_while_the_peer_is_silent_or_down() {
-    let (mut syncer, comparison) = asking();
+    let (mut syncer, comparison) = comparing();
     assert_eq!(lag_ms(&mut syncer, 1_000), 1_000);
     step(&mut syncer, 1_000, differ(&comparison, &[]));
     step(&mut syncer, 2_000, Some(peers(PeerState::Dead)));
@@ -60,7 +60,7 @@ fn lag_grows_while_the_peer_is_silent_or_down() {
 
 #[test]
 fn comparison_timeout_follows_the_link() {
-    let (mut syncer, mut comparison) = asking();
+    let (mut syncer, mut comparison) = comparing();
     let mut ms = 0;
     for timeout_ms in [2_000, 4_000, 8_000, 16_000, 32_000, 32_000] {
         ms += timeout_ms;
@@ -71,7 +71,7 @@ fn comparison_timeout_follows_the_link() {
     }
     for (took_ms, timeout_ms) in [(5_000, 10_000), (1, 2_000)] {
         step(&mut syncer, ms + took_ms, differ(&comparison, &[]));
-        ms += took_ms + EVERY_MS;
+        ms += took_ms + COMPARE_INTERVAL_MS;
         comparison = step(&mut syncer, ms, None).remove(0);
         assert_eq!(comparison.deadline, at(ms + timeout_ms).tick);
     }
@@ -80,7 +80,7 @@ fn comparison_timeout_follows_the_link() {
 #[test]
 fn every_tree_gets_a_turn_while_all_stay_behind() {
     let all = [0, 1, 2, 3, 4, 5, 6, 7];
-    let (mut syncer, comparison) = asking_in(ring(), &all.map(|partition| (partition, 1)));
+    let (mut syncer, comparison) = comparing_in(ring(), &all.map(|partition| (partition, 1)));
     let (mut pending, mut repaired) = (vec![comparison], BTreeSet::new());
     for ms in (0..30_000).step_by(1_500) {
         pending.extend(step(&mut syncer, ms, None));

@@ -1,15 +1,15 @@
 //! Replication lag behind one peer: the age of the oldest unfinished anti-entropy work.
 //!
-//! A difference counts from when its repair is scheduled, not from when roots first differ: under load they differ all the time.
-//! Deliberately absent: write timestamps, since the syncer sees only hashes.
+//! A difference counts from when its repair is scheduled, not from when roots first differ: under load they
+//! differ all the time. Deliberately absent: write timestamps, since the syncer sees only hashes.
 
 use alloc::collections::BTreeMap;
 use anser_model::merkle::TreeId;
 use anser_proto::Tick;
 
-/// The start times of unfinished work.
+/// The start times of unfinished comparisons and repairs.
 #[derive(Debug, Default)]
-pub(crate) struct Lag {
+pub(super) struct Lag {
     /// Since when the peer is down or has not answered a comparison. It may have taken writes meanwhile.
     silent_since: Option<Tick>,
     /// Failed attempts do not reset a tree's time.
@@ -17,7 +17,7 @@ pub(crate) struct Lag {
 }
 
 impl Lag {
-    /// The peer owes a comparison.
+    /// A comparison was sent, or the peer is down.
     pub fn comparison_pending(&mut self, now: Tick) {
         self.silent_since.get_or_insert(now);
     }

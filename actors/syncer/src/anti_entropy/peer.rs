@@ -1,0 +1,264 @@
+//! The anti-entropy state for one peer: the schedule of comparisons, and the trees that differ.
+//!
+//! A *round* compares all trees that both nodes hold, in batches of at most [`ROOTS_MAX`] roots.
+
+use super::lag::Lag;
+use super::name_of;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use anser_model::merkle::TreeId;
+use anser_model::{KeyspaceId, backoff};
+use anser_proto::Tick;
+use anser_proto::sync::{ROOTS_MAX, TreeName};
+use core::ops::Bound::{Excluded, Unbounded};
+
+/// The interval between rounds while all trees are equal.
+pub(super) const COMPARE_INTERVAL_MS: u64 = 10_000;
+/// The interval while trees differ. Shards publish their roots once a second, so both sides have newer ones.
+const RECHECK_MS: u64 = 1_500;
+/// A peer that has just returned probably differs because it is behind itself. For this long, or until a
+/// repair fetches a key, repairs from it are throttled: a fruitless one still costs the hashes of a tree's
+/// keys.
+const RETURN_THROTTLE_MS: u64 = 30_000;
+/// The interval between throttled repairs.
+const THROTTLED_GAP_MS: u64 = 1_000;
+/// The most rounds that a tree skips after fruitless repairs.
+const SKIPPED_ROUNDS_MAX: u64 = 32;
+/// Timeout of a comparison. It doubles after each miss: the roots of many trees take seconds on a slow link.
+const REPLY_TIMEOUT_MS: u64 = 2_000;
+const REPLY_TIMEOUT_MS_MAX: u64 = 32_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Peer {
+    is_alive: bool,
+    was_ever_alive: bool,
+    throttled_until: Tick,
+    repair_not_before: Tick,
+    compare_at: Tick,
+    /// The sequence number and deadline of the comparison in flight.
+    in_flight: Option<(u64, Tick)>,
+    /// The timeout of the next comparison.
+    timeout_ms: u64,
+    /// The trees of the last comparison.
+    batch: Vec<TreeId>,
+    has_more_batches: bool,
+    /// The last tree that this round has compared; `None` at the start of a round.
+    cursor: Option<TreeId>,
+    /// Trees that differed in their last comparison.
+    differing: BTreeSet<TreeId>,
+    /// Trees that differed twice, and await repair.
+    queued: BTreeSet<TreeId>,
+    /// Trees whose repair has failed, and has not started again.
+    failed: BTreeSet<TreeId>,
+    backoffs: BTreeMap<TreeId, Backoff>,
+    /// The tree whose repair began last. Trees take turns, or on a saturated link the first few would starve
+    /// the rest.
+    last_started: Option<TreeId>,
+    /// The number of complete rounds that started at or after `rounds_from`. A manual repair resets it.
+    rounds: u32,
+    rounds_from: Tick,
+    is_round_counted: bool,
+    lag: Lag,
+}
+
+/// Delays the next repair of a tree after a fruitless one. The peer may be the side that lacks keys, and will
+/// fetch them itself.
+#[derive(Clone, Copy, Debug, Default)]
+struct Backoff {
+    retries: u32,
+    rounds_to_skip: u64,
+}
+
+impl Peer {
+    pub fn new(now: Tick) -> Peer {
+        Peer { compare_at: now, repair_not_before: now, timeout_ms: REPLY_TIMEOUT_MS, ..Peer::default() }
+    }
+
+    /// Updates the peer's liveness. A peer that returns is compared immediately.
+    pub fn set_alive(&mut self, now: Tick, is_alive: bool) {
+        if !is_alive {
+            self.lag.comparison_pending(now);
+            self.timeout_ms = REPLY_TIMEOUT_MS;
+        } else if !self.is_alive {
+            self.compare_now(now);
+            if self.was_ever_alive {
+                self.throttled_until = now.plus_ms(RETURN_THROTTLE_MS);
+            }
+        }
+        self.is_alive = is_alive;
+        self.was_ever_alive |= is_alive;
+    }
+
+    pub fn compare_now(&mut self, now: Tick) {
+        self.compare_at = now;
+        self.backoffs.clear();
+    }
+
+    /// Schedules a round for when both sides have published their current roots. Never postpones a round that
+    /// is due earlier, so repeated requests cannot starve the comparisons.
+    pub fn start_manual_repair(&mut self, now: Tick) {
+        self.backoffs.clear();
+        (self.throttled_until, self.repair_not_before) = (now, now);
+        self.rounds_from = now.plus_ms(RECHECK_MS);
+        self.compare_at = self.compare_at.min(self.rounds_from);
+        (self.rounds, self.is_round_counted) = (0, false);
+    }
+
+    /// Whether all differences that the selected keyspaces had at the start of a manual repair are repaired,
+    /// or being repaired. Later differences come from writes in flight.
+    pub fn is_repaired(&self, is_selected: impl Fn(KeyspaceId) -> bool) -> bool {
+        let has_none = |trees: &BTreeSet<TreeId>| !trees.iter().any(|tree| is_selected(tree.keyspace));
+        let is_compared = self.rounds > 1 || self.rounds == 1 && has_none(&self.differing);
+        is_compared && has_none(&self.queued) && has_none(&self.failed)
+    }
+
+    pub fn is_alive(&self) -> bool {
+        self.is_alive
+    }
+
+    /// The replication lag behind this peer, in milliseconds.
+    pub fn lag_ms(&self, now: Tick) -> u64 {
+        self.lag.ms(now)
+    }
+
+    /// The deadline of a comparison that is sent now.
+    pub fn reply_deadline(&self, now: Tick) -> Tick {
+        now.plus_ms(self.timeout_ms)
+    }
+
+    pub fn batch(&self) -> &[TreeId] {
+        &self.batch
+    }
+
+    pub fn is_due(&self, now: Tick) -> bool {
+        self.is_alive && self.in_flight.is_none() && self.compare_at <= now
+    }
+
+    pub fn next_deadline(&self) -> Option<Tick> {
+        self.in_flight.map(|(_, deadline)| deadline).or(self.is_alive.then_some(self.compare_at))
+    }
+
+    /// Selects the next batch from the roots of the `shared` trees. An empty batch ends the round.
+    pub fn next_batch(&mut self, now: Tick, mut shared: Vec<(TreeId, u64)>) -> Vec<(TreeName, u64)> {
+        if self.cursor.is_none() {
+            self.is_round_counted = self.rounds_from <= now;
+            // Trees that are no longer shared must not hold up a manual repair.
+            let trees: BTreeSet<TreeId> = shared.iter().map(|(tree, _)| *tree).collect();
+            self.differing.retain(|tree| trees.contains(tree));
+            self.failed.retain(|tree| trees.contains(tree));
+            self.lag.retain(|tree| trees.contains(tree));
+        }
+        shared.retain(|(tree, _)| Some(*tree) > self.cursor);
+        shared.sort_unstable();
+        self.has_more_batches = shared.len() > ROOTS_MAX;
+        shared.truncate(ROOTS_MAX);
+        self.batch = shared.iter().map(|(tree, _)| *tree).collect();
+        self.lag.comparison_pending(now);
+        if shared.is_empty() {
+            self.finish_round(now);
+        }
+        shared.into_iter().map(|(tree, root)| (name_of(tree), root)).collect()
+    }
+
+    pub fn on_sent(&mut self, seq: u64, deadline: Tick) {
+        self.in_flight = Some((seq, deadline));
+    }
+
+    /// Whether `seq` is the comparison in flight.
+    pub fn awaits(&self, seq: u64) -> bool {
+        self.in_flight.is_some_and(|(sent, _)| sent == seq)
+    }
+
+    /// Records which trees of the batch differ. Returns true if the round is complete.
+    pub fn on_compared(&mut self, now: Tick, differing: BTreeSet<TreeId>) -> bool {
+        if let Some((_, deadline)) = self.in_flight.take() {
+            let took_ms = self.timeout_ms.saturating_sub(deadline.since_us(now) / 1000);
+            self.timeout_ms = (2 * took_ms).clamp(REPLY_TIMEOUT_MS, REPLY_TIMEOUT_MS_MAX);
+        }
+        for tree in &self.batch {
+            if !differing.contains(tree) {
+                self.differing.remove(tree);
+                self.queued.remove(tree);
+                self.failed.remove(tree);
+                self.backoffs.remove(tree);
+                self.lag.repair_done(*tree);
+            } else if !self.differing.insert(*tree) {
+                match self.backoffs.get_mut(tree) {
+                    Some(backoff) if backoff.rounds_to_skip > 0 => backoff.rounds_to_skip -= 1,
+                    Some(_) | None => {
+                        self.queued.insert(*tree);
+                        self.lag.repair_pending(now, *tree);
+                    }
+                }
+            }
+        }
+        if self.has_more_batches {
+            (self.cursor, self.compare_at) = (self.batch.last().copied(), now);
+        } else {
+            self.finish_round(now);
+        }
+        !self.has_more_batches
+    }
+
+    /// Schedules the same batch again.
+    pub fn on_refused(&mut self, now: Tick, seq: u64) {
+        if self.awaits(seq) {
+            self.in_flight = None;
+            self.compare_at = now.plus_ms(RECHECK_MS);
+        }
+    }
+
+    pub fn expire_comparison(&mut self, now: Tick) {
+        if let Some((seq, _)) = self.in_flight.filter(|(_, deadline)| *deadline <= now) {
+            self.timeout_ms = backoff(self.timeout_ms, REPLY_TIMEOUT_MS_MAX, 1);
+            self.on_refused(now, seq);
+        }
+    }
+
+    /// The next tree to repair, and its earliest start. Skips the `busy` trees, which are being repaired
+    /// already.
+    pub fn next_repair(&self, busy: &[TreeId]) -> Option<(Tick, TreeId)> {
+        let later = self.queued.range((self.last_started.map_or(Unbounded, Excluded), Unbounded));
+        let next = later.chain(&self.queued).find(|tree| self.is_alive && !busy.contains(tree));
+        next.map(|tree| (self.repair_not_before, *tree))
+    }
+
+    pub fn on_repair_started(&mut self, now: Tick, tree: TreeId) {
+        self.repair_not_before = if now < self.throttled_until { now.plus_ms(THROTTLED_GAP_MS) } else { now };
+        self.last_started = Some(tree);
+        self.queued.remove(&tree);
+        self.failed.remove(&tree);
+    }
+
+    /// Handles a repair that was refused or timed out. It is repeated if the tree still differs.
+    pub fn on_repair_failed(&mut self, now: Tick, tree: TreeId) {
+        self.failed.insert(tree);
+        self.compare_at = self.compare_at.min(now.plus_ms(RECHECK_MS));
+    }
+
+    pub fn on_repaired(&mut self, now: Tick, tree: TreeId, fetched_keys: bool) {
+        self.lag.repair_done(tree);
+        if fetched_keys {
+            (self.throttled_until, self.repair_not_before) = (now, now);
+            self.backoffs.remove(&tree);
+            self.compare_at = self.compare_at.min(now.plus_ms(RECHECK_MS));
+        } else {
+            self.back_off(tree);
+        }
+    }
+
+    /// Skips the tree's repair for a number of rounds that doubles each time.
+    pub fn back_off(&mut self, tree: TreeId) {
+        let state = self.backoffs.entry(tree).or_default();
+        state.rounds_to_skip = backoff(1, SKIPPED_ROUNDS_MAX, state.retries);
+        state.retries = state.retries.saturating_add(1);
+    }
+
+    fn finish_round(&mut self, now: Tick) {
+        self.cursor = None;
+        self.lag.comparison_done();
+        self.rounds = self.rounds.saturating_add(u32::from(self.is_round_counted));
+        let is_equal = self.differing.is_empty() && self.rounds > 0;
+        self.compare_at = now.plus_ms(if is_equal { COMPARE_INTERVAL_MS } else { RECHECK_MS });
+    }
+}

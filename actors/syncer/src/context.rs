@@ -1,0 +1,69 @@
+//! The state and effects that both components share while the actor handles one event.
+
+use alloc::sync::Arc;
+use anser_machine::{Now, Outbox};
+use anser_model::NodeId;
+use anser_model::ring::Record;
+use anser_proto::sync::SyncRequest;
+use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
+
+/// The origin of a request, and the address for its reply.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sender {
+    pub address: Address,
+    pub op: OpId,
+    pub deadline: Tick,
+}
+
+/// The state of this node that belongs to neither component.
+#[derive(Debug)]
+pub(crate) struct LocalNode {
+    pub id: NodeId,
+    /// The ID of the last request.
+    pub last_op: OpId,
+    /// The adopted ring record.
+    pub record: Option<Arc<Record>>,
+}
+
+/// A component's access to the time, the outbox and the local node, for the duration of one event.
+pub(crate) struct Context<'a> {
+    pub now: Tick,
+    pub wall_ms: u64,
+    pub local: &'a mut LocalNode,
+    pub out: &'a mut Outbox,
+}
+
+impl<'a> Context<'a> {
+    pub fn new(now: Now, local: &'a mut LocalNode, out: &'a mut Outbox) -> Context<'a> {
+        Context { now: now.tick, wall_ms: now.wall_ms, local, out }
+    }
+
+    pub fn is_member(&self, node: &NodeId) -> bool {
+        self.local.record.as_ref().is_some_and(|record| record.entry(node).is_some())
+    }
+
+    /// The local replica actor for a partition. Shard `n` serves partition `n`, so a shard number works too.
+    pub fn local_replica(&self, partition: u32) -> Address {
+        Address { node: self.local.id, role: Role::Replica, slot: partition }
+    }
+
+    /// Sends a request, and returns its sequence number.
+    pub fn request(&mut self, to: Address, deadline: Tick, request: SyncRequest) -> u64 {
+        self.local.last_op.seq += 1;
+        self.post(to, self.local.last_op, deadline, Body::Sync(request));
+        self.local.last_op.seq
+    }
+
+    pub fn respond(&mut self, to: Sender, body: Body) {
+        self.post(to.address, to.op, to.deadline, body);
+    }
+
+    fn post(&mut self, to: Address, op: OpId, deadline: Tick, body: Body) {
+        let step = self.local.record.as_ref().map(|record| record.step).unwrap_or_default();
+        self.out.send(Envelope { from: syncer_of(self.local.id), to, op, step, deadline, body });
+    }
+}
+
+pub(crate) fn syncer_of(node: NodeId) -> Address {
+    Address { node, role: Role::Syncer, slot: 0 }
+}

@@ -1,0 +1,154 @@
+//! The syncer machine: routes each event to anti-entropy or to tombstone GC.
+
+use crate::anti_entropy::AntiEntropy;
+use crate::context::{Context, LocalNode, Sender};
+use crate::tombstone_gc::{Forgetting, TombstoneGc};
+use anser_machine::{Event, Fact, Machine, Now, Outbox, RoomLevel};
+use anser_model::{Hlc, NodeId};
+use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
+use anser_proto::sync::SyncRequest;
+use anser_proto::{Body, Envelope, OpId, Tick, Version};
+
+/// The settings of a [`Syncer`].
+#[derive(Clone, Copy, Debug)]
+pub struct SyncerConfig {
+    /// This node's ID.
+    pub me: NodeId,
+    /// The number of shards on this node.
+    pub shards: u32,
+    /// The schedule of tombstone GC; `None` disables it.
+    pub forgetting: Option<Forgetting>,
+}
+
+/// The state machine of a node's syncer actor: anti-entropy and tombstone GC.
+#[derive(Debug)]
+pub struct Syncer {
+    local: LocalNode,
+    anti_entropy: AntiEntropy,
+    gc: TombstoneGc,
+    /// Whether every member supports anti-entropy and tombstone GC.
+    is_supported: bool,
+    /// Whether the disk has too little space for writes.
+    is_disk_full: bool,
+}
+
+impl Syncer {
+    /// Creates the machine. `generation` counts the restarts of the actor.
+    pub fn new(config: SyncerConfig, generation: u32) -> Syncer {
+        Syncer {
+            local: LocalNode { id: config.me, last_op: OpId { generation, seq: 0 }, record: None },
+            anti_entropy: AntiEntropy::default(),
+            gc: TombstoneGc::new(config.shards.max(1), config.forgetting),
+            is_supported: false,
+            is_disk_full: false,
+        }
+    }
+
+    fn is_ready(&self) -> bool {
+        self.is_supported && self.local.record.is_some() && self.anti_entropy.has_roots()
+    }
+
+    fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
+        let Envelope { from: address, op, deadline, body, .. } = envelope;
+        let from = Sender { address, op, deadline };
+        let is_current = op.generation == self.local.last_op.generation;
+        let cx = &mut Context::new(now, &mut self.local, out);
+        match body {
+            Body::Synced(reply) if is_current && self.gc.awaits(from) => {
+                self.gc.on_reply(cx, from, Some(&reply));
+            }
+            Body::Refused(_) if is_current && self.gc.awaits(from) => self.gc.on_reply(cx, from, None),
+            Body::Synced(reply) if is_current => self.anti_entropy.on_reply(cx, from, reply),
+            Body::Refused(refusal) if is_current => self.anti_entropy.on_refusal(cx, from, refusal),
+            Body::Sync(SyncRequest::Fence { gc_generation, floor }) => {
+                self.gc.on_fence(cx, from, gc_generation, floor);
+            }
+            Body::Sync(SyncRequest::CompareRoots { roots }) => self.anti_entropy.on_compare(cx, from, roots),
+            Body::Client(ClientRequest::Repair { begin, keyspace }) => {
+                let outcome = match self.is_supported {
+                    true => self.anti_entropy.on_repair_request(cx, begin, keyspace, self.is_disk_full),
+                    false => Outcome::Failed(Failure::NotReady),
+                };
+                let clock = Hlc::from_ms(now.wall_ms);
+                cx.respond(from, Body::ClientReply(ClientReply { clock, outcome }));
+            }
+            // Replies to an earlier generation, and messages for other actors.
+            Body::Sync(_)
+            | Body::Synced(_)
+            | Body::Refused(_)
+            | Body::Gossip(_)
+            | Body::Replicate(_)
+            | Body::Replicated(_)
+            | Body::ForwardPut(_)
+            | Body::ForwardPutReply(_)
+            | Body::Client(_)
+            | Body::ClientReply(_)
+            | Body::Admin(_)
+            | Body::AdminReply(_) => {}
+        }
+        self.start_due_work(now, out);
+    }
+
+    fn start_due_work(&mut self, now: Now, out: &mut Outbox) {
+        if self.is_ready() {
+            let cx = &mut Context::new(now, &mut self.local, out);
+            self.anti_entropy.start_comparisons(cx);
+            self.gc.start_run(cx);
+            self.anti_entropy.start_repairs(cx);
+        }
+    }
+}
+
+impl Machine for Syncer {
+    fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
+        let cx = &mut Context::new(now, &mut self.local, out);
+        match event {
+            Event::Message(envelope) => self.on_message(now, envelope, out),
+            Event::Fact(Fact::RingAdopted(record)) => self.local.record = Some(record),
+            Event::Fact(Fact::PeersChanged(peers)) => {
+                self.anti_entropy.on_peers(now.tick, &peers);
+                self.gc.on_peers(peers);
+            }
+            Event::Fact(Fact::RootsChanged { shard, roots, graves }) => {
+                self.anti_entropy.on_roots(now.tick, shard, roots);
+                self.gc.on_tombstones(shard, graves);
+            }
+            Event::Fact(Fact::CopiesChanged { shard, copies }) => {
+                self.gc.on_shard(cx, shard, copies.is_unfenced);
+            }
+            Event::Fact(Fact::PeerSpeaks { node, version }) => self.gc.on_handshake(cx, node, version),
+            Event::Fact(Fact::ClusterSpeaks(version)) => self.is_supported = version >= Version::TWO,
+            Event::Fact(Fact::RoomChanged(space)) => self.is_disk_full = space.level != RoomLevel::Enough,
+            // The syncer makes no disk requests, and needs no other facts.
+            Event::Fact(_) | Event::Own(_) => {}
+        }
+    }
+
+    fn next_timeout(&self) -> Option<(Tick, &'static str)> {
+        let timers = [
+            (self.local.record.as_ref().and(self.gc.next_fence_query()), "restore fence"),
+            (self.gc.next_deadline().filter(|_| self.is_ready()), "tombstone GC"),
+            (self.is_ready().then(|| self.anti_entropy.next_deadline()), "anti-entropy"),
+        ];
+        timers.into_iter().filter_map(|(at, label)| Some((at?, label))).min()
+    }
+
+    fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
+        self.anti_entropy.expire_requests(now.tick);
+        if self.is_ready() {
+            self.anti_entropy.report_lag(now.tick, out);
+        }
+        self.gc.restore_fence(&mut Context::new(now, &mut self.local, out));
+        self.start_due_work(now, out);
+    }
+}
+
+/// Access to internals for the crate's tests.
+#[cfg(test)]
+mod inspect {
+    impl super::Syncer {
+        pub(crate) fn anti_entropy(&mut self) -> &mut crate::anti_entropy::AntiEntropy {
+            &mut self.anti_entropy
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Tombstone GC: removes tombstones once that is provably safe, instead of after a grace period.
+//!
+//! The syncer has three roles, whose requests and replies this file carries:
+//!
+//! - It runs the GC protocol for this node's tombstones (`collector`).
+//! - It fences this node's shards on behalf of any member's run (`fencing`).
+//! - It restores the fence of shards whose data directory was lost ([`TombstoneGc::restore_fence`]).
+//!
+//! A *fence* consists of a GC generation and a timestamp floor. A shard rejects states that were read in an
+//! earlier generation, and writes that were first attempted at or before the floor.
+
+mod collector;
+mod fencing;
+
+pub use collector::Forgetting;
+
+use crate::context::{Context, Sender, syncer_of};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use anser_machine::{Fact, Peers};
+use anser_model::{GcGeneration, Hlc, NodeId};
+use anser_proto::gossip::PeerState;
+use anser_proto::sync::{SyncReply, SyncRequest};
+use anser_proto::{Body, Refusal, Tick, Version};
+use collector::{Collector, LOST_DIRECTORY_JUMP, Requests, Target};
+use fencing::FenceRequests;
+
+/// The timeout of a request to a member or a shard.
+const REQUEST_TIMEOUT_MS: u64 = 20_000;
+/// The interval between queries for the cluster's fence.
+const FENCE_QUERY_MS: u64 = 200;
+
+/// The reason for a request, which determines the handler of its reply.
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    /// A stage of this node's run.
+    Collect(Target),
+    /// One shard's part in the fence request `id`.
+    Fence { id: u64, shard: u32 },
+    /// A query for a member's fence.
+    QueryFence,
+    /// Gives a shard its initial fence.
+    RestoreFence,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PendingRequest {
+    purpose: Purpose,
+    /// The only node that may reply.
+    node: NodeId,
+    deadline: Tick,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct TombstoneGc {
+    shards: u32,
+    collector: Collector,
+    fence_requests: FenceRequests,
+    /// Keyed by sequence number.
+    pending: BTreeMap<u64, PendingRequest>,
+    peers: Arc<Peers>,
+    /// The protocol version of each peer's last handshake.
+    versions: BTreeMap<NodeId, Version>,
+    /// The number of tombstones in each shard.
+    tombstones: BTreeMap<u32, u64>,
+    /// Shards that have lost their fence.
+    unfenced: BTreeSet<u32>,
+    fence_query_at: Tick,
+    published_blockers: BTreeSet<NodeId>,
+}
+
+impl TombstoneGc {
+    pub fn new(shards: u32, schedule: Option<Forgetting>) -> TombstoneGc {
+        TombstoneGc { shards, collector: Collector::new(schedule), ..TombstoneGc::default() }
+    }
+
+    pub fn on_peers(&mut self, peers: Arc<Peers>) {
+        self.peers = peers;
+    }
+
+    pub fn on_tombstones(&mut self, shard: u32, count: u64) {
+        self.tombstones.insert(shard, count);
+    }
+
+    pub fn on_shard(&mut self, cx: &mut Context, shard: u32, is_unfenced: bool) {
+        match is_unfenced {
+            true => self.unfenced.insert(shard),
+            false => self.unfenced.remove(&shard),
+        };
+        self.restore_fence(cx);
+    }
+
+    pub fn on_handshake(&mut self, cx: &mut Context, node: NodeId, version: Version) {
+        self.versions.insert(node, version);
+        self.restore_fence(cx);
+    }
+
+    pub fn next_deadline(&self) -> Option<Tick> {
+        self.collector.next_deadline()
+    }
+
+    pub fn next_fence_query(&self) -> Option<Tick> {
+        (!self.unfenced.is_empty()).then_some(self.fence_query_at)
+    }
+
+    /// Starts a run if one is due, there are tombstones, and all members are alive.
+    pub fn start_run(&mut self, cx: &mut Context) {
+        self.pending.retain(|_, request| request.deadline > cx.now);
+        self.collector.expire_stage(cx.now);
+        if let Some(record) = cx.local.record.clone().filter(|_| self.collector.is_due(cx.now)) {
+            let others = other_members(cx);
+            let down: BTreeSet<NodeId> = others.iter().copied().filter(|node| !self.is_alive(node)).collect();
+            if self.tombstones.values().all(|count| *count == 0) {
+                self.collector.postpone(cx.now, BTreeSet::new());
+            } else if down.is_empty() {
+                let requests = self.collector.start(cx, record.step, others);
+                self.send_all(cx, requests);
+            } else {
+                self.collector.postpone(cx.now, down);
+            }
+        }
+        self.publish_blockers(cx);
+    }
+
+    /// Passes a member's fence to all local shards.
+    pub fn on_fence(&mut self, cx: &mut Context, from: Sender, gc_generation: GcGeneration, floor: Hlc) {
+        let id = self.fence_requests.begin(cx.now, from, self.shards);
+        let Some(id) = id.filter(|_| cx.is_member(&from.address.node)) else {
+            return cx.respond(from, Body::Refused(Refusal::NotServing));
+        };
+        for shard in 0..self.shards {
+            let request = SyncRequest::Fence { gc_generation, floor };
+            self.send(cx, Target::Shard(shard), request, Purpose::Fence { id, shard });
+        }
+    }
+
+    /// Whether a reply answers one of this component's requests.
+    pub fn awaits(&self, from: Sender) -> bool {
+        self.pending.get(&from.op.seq).is_some_and(|request| request.node == from.address.node)
+    }
+
+    /// Handles an awaited reply; `None` is a refusal.
+    pub fn on_reply(&mut self, cx: &mut Context, from: Sender, reply: Option<&SyncReply>) {
+        let Some(request) = self.pending.remove(&from.op.seq) else { return };
+        match (request.purpose, reply) {
+            (Purpose::Collect(target), Some(reply)) => {
+                let requests = self.collector.on_reply(cx, target, reply, self.shards);
+                self.send_all(cx, requests);
+            }
+            (Purpose::Collect(target), None) => self.collector.on_refusal(cx.now, target),
+            (Purpose::Fence { id, shard }, Some(reply)) => self.fence_requests.on_reply(cx, id, shard, reply),
+            (Purpose::Fence { id, .. }, None) => self.fence_requests.on_refusal(cx, id),
+            (Purpose::QueryFence, Some(SyncReply::Fenced { gc_generation, floor, .. })) => {
+                self.set_fence(cx, GcGeneration(gc_generation.0.saturating_add(LOST_DIRECTORY_JUMP)), *floor);
+            }
+            (Purpose::QueryFence | Purpose::RestoreFence, _) => {}
+        }
+        self.publish_blockers(cx);
+    }
+
+    /// Asks the members for their fence, on behalf of shards whose empty data directory has replaced a lost
+    /// one. Such a shard accepts no data until it has a fence.
+    pub fn restore_fence(&mut self, cx: &mut Context) {
+        if cx.local.record.is_none() || self.next_fence_query().is_none_or(|at| cx.now < at) {
+            return;
+        }
+        self.fence_query_at = cx.now.plus_ms(FENCE_QUERY_MS);
+        let others = other_members(cx);
+        if others.iter().any(|node| self.versions.get(node) == Some(&Version::ONE)) {
+            // A cluster with a member at protocol version 1 has never collected tombstones.
+            return self.set_fence(cx, GcGeneration(0), Hlc(0));
+        }
+        if others.is_empty() {
+            return self.set_fence(cx, GcGeneration(LOST_DIRECTORY_JUMP), Hlc(0));
+        }
+        for node in others {
+            if self.is_alive(&node) && self.versions.get(&node) >= Some(&Version::TWO) {
+                // The lowest fence changes nothing, and its reply contains the member's own.
+                let request = SyncRequest::Fence { gc_generation: GcGeneration(0), floor: Hlc(0) };
+                self.send(cx, Target::Member(node), request, Purpose::QueryFence);
+            }
+        }
+    }
+
+    fn set_fence(&mut self, cx: &mut Context, gc_generation: GcGeneration, floor: Hlc) {
+        for shard in self.unfenced.clone() {
+            let request = SyncRequest::BeginAnew { gc_generation, floor };
+            self.send(cx, Target::Shard(shard), request, Purpose::RestoreFence);
+        }
+    }
+
+    fn is_alive(&self, node: &NodeId) -> bool {
+        self.peers.get(node).is_some_and(|peer| peer.state == PeerState::Alive)
+    }
+
+    fn send(&mut self, cx: &mut Context, target: Target, request: SyncRequest, purpose: Purpose) {
+        let to = match target {
+            Target::Member(node) => syncer_of(node),
+            Target::Shard(shard) => cx.local_replica(shard),
+        };
+        let deadline = cx.now.plus_ms(REQUEST_TIMEOUT_MS);
+        let seq = cx.request(to, deadline, request);
+        self.pending.insert(seq, PendingRequest { purpose, node: to.node, deadline });
+    }
+
+    fn send_all(&mut self, cx: &mut Context, requests: Requests) {
+        for (target, request) in requests {
+            self.send(cx, target, request, Purpose::Collect(target));
+        }
+    }
+
+    fn publish_blockers(&mut self, cx: &mut Context) {
+        if self.published_blockers != *self.collector.blockers() {
+            self.published_blockers = self.collector.blockers().clone();
+            cx.out.publish(Fact::ForgettingWaits(Arc::new(self.published_blockers.clone())));
+        }
+    }
+}
+
+fn other_members(cx: &Context) -> Vec<NodeId> {
+    let roster = cx.local.record.iter().flat_map(|record| &record.roster);
+    roster.map(|entry| entry.member.node).filter(|node| *node != cx.local.id).collect()
+}

@@ -1,0 +1,244 @@
+//! The stages of a tombstone GC run.
+//!
+//! A tombstone is removed once every replica stores it, and every member, dead ones included, rejects the
+//! states that were read before then. [`Stage`] lists the steps. A member that is down or restarts aborts the
+//! run before anything is removed, and the next run starts from the first stage.
+//!
+//! Invariant (I-23): when a replica removes a tombstone, no replica accepts a state that contains a
+//! superseded version without that tombstone. Deliberately absent: the keys, which the shards handle.
+
+use crate::context::Context;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use anser_model::{GcGeneration, Hlc, NodeId, RingVersion};
+use anser_proto::Tick;
+use anser_proto::sync::{SyncReply, SyncRequest};
+
+const STAGE_TIMEOUT_MS: u64 = 20_000;
+/// A node with an empty data directory starts this far above a member's GC generation, because its lost
+/// directory may have seen generations that no other node knows.
+pub(super) const LOST_DIRECTORY_JUMP: u64 = 1 << 32;
+/// GC generations this far apart show that a node has made that jump.
+const GENERATION_SPREAD_MAX: u64 = 1 << 31;
+
+/// The schedule of tombstone GC.
+#[derive(Clone, Copy, Debug)]
+pub struct Forgetting {
+    /// The interval between runs, in milliseconds.
+    pub every_ms: u64,
+    /// The minimum age of a collected tombstone, in milliseconds: the clients' retry window plus a margin.
+    pub after_ms: u64,
+}
+
+impl Default for Forgetting {
+    fn default() -> Forgetting {
+        Forgetting { every_ms: 30_000, after_ms: 6 * 60_000 }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    /// The other members start rejecting late retries of writes up to the floor, and report their
+    /// generations.
+    FenceOthers,
+    /// This node does the same, with the lowest floor that the other members accepted. It goes last because
+    /// its clock may be wrong, and it would then reject new writes.
+    FenceSelf,
+    /// This node's shards ensure that all replicas store the tombstones up to the floor.
+    Replicate,
+    /// All members move to a generation above every reported one, and reject the states that were read
+    /// earlier.
+    Raise,
+    /// This node's shards have all replicas remove the tombstones.
+    Remove,
+}
+
+/// The recipient of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Target {
+    /// A member's syncer.
+    Member(NodeId),
+    /// A shard of this node.
+    Shard(u32),
+}
+
+/// Requests for the caller to send.
+pub(super) type Requests = Vec<(Target, SyncRequest)>;
+
+#[derive(Debug)]
+struct Run {
+    stage: Stage,
+    /// Every member must stay at this ring version throughout the run.
+    ring_version: RingVersion,
+    floor: Hlc,
+    /// The range of the reported GC generations.
+    lowest: GcGeneration,
+    highest: GcGeneration,
+    /// The instance number in each member's first reply. It changes if the member restarts or loses data.
+    instances: BTreeMap<NodeId, u64>,
+    awaited: BTreeSet<Target>,
+    /// The number of tombstones that all replicas store.
+    replicated: u64,
+    deadline: Tick,
+}
+
+impl Run {
+    /// Enters a stage, and returns its requests.
+    fn enter(&mut self, cx: &Context, stage: Stage, targets: BTreeSet<Target>) -> Requests {
+        let (floor, raised) = (self.floor, GcGeneration(self.highest.0.saturating_add(1)));
+        let request = match stage {
+            Stage::FenceOthers | Stage::FenceSelf => {
+                SyncRequest::Fence { gc_generation: GcGeneration(0), floor }
+            }
+            Stage::Replicate => SyncRequest::Hold { floor },
+            Stage::Raise => SyncRequest::Fence { gc_generation: raised, floor },
+            Stage::Remove => SyncRequest::Forget { gc_generation: raised },
+        };
+        (self.stage, self.awaited, self.deadline) = (stage, targets, cx.now.plus_ms(STAGE_TIMEOUT_MS));
+        self.awaited.iter().map(|target| (*target, request.clone())).collect()
+    }
+
+    /// Records a reply. Returns false if the run must be aborted.
+    fn accept(&mut self, from: Target, reply: &SyncReply) -> bool {
+        match (self.stage, from, reply) {
+            (
+                Stage::FenceOthers | Stage::FenceSelf,
+                Target::Member(node),
+                &SyncReply::Fenced { gc_generation, floor, generation: instance, since },
+            ) => {
+                self.instances.insert(node, instance);
+                self.floor = self.floor.min(floor);
+                self.lowest = self.lowest.min(gc_generation);
+                self.highest = self.highest.max(gc_generation);
+                since == self.ring_version
+            }
+            (Stage::Raise, Target::Member(node), SyncReply::Fenced { generation: instance, since, .. }) => {
+                self.instances.get(&node) == Some(instance) && *since == self.ring_version
+            }
+            (Stage::Replicate, Target::Shard(_), &SyncReply::Held { keys, gc_generation }) => {
+                self.replicated += keys;
+                self.highest = self.highest.max(gc_generation);
+                true
+            }
+            (Stage::Remove, Target::Shard(_), SyncReply::Forgotten { .. }) => true,
+            (_, _, _) => false,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Collector {
+    /// `None` disables GC.
+    schedule: Option<Forgetting>,
+    next_run: Tick,
+    run: Option<Run>,
+    /// The members that prevented the last run.
+    blockers: BTreeSet<NodeId>,
+}
+
+impl Collector {
+    pub fn new(schedule: Option<Forgetting>) -> Collector {
+        Collector { schedule, ..Collector::default() }
+    }
+
+    pub fn next_deadline(&self) -> Option<Tick> {
+        self.schedule.map(|_| self.run.as_ref().map_or(self.next_run, |run| run.deadline))
+    }
+
+    pub fn blockers(&self) -> &BTreeSet<NodeId> {
+        &self.blockers
+    }
+
+    pub fn is_due(&self, now: Tick) -> bool {
+        self.schedule.is_some() && self.run.is_none() && self.next_run <= now
+    }
+
+    /// Starts a run with the `others`, which are all members except this node.
+    pub fn start(&mut self, cx: &Context, ring_version: RingVersion, others: Vec<NodeId>) -> Requests {
+        let Some(schedule) = self.schedule else { return Vec::new() };
+        let run = self.run.insert(Run {
+            stage: Stage::FenceOthers,
+            ring_version,
+            floor: Hlc::from_ms(cx.wall_ms.saturating_sub(schedule.after_ms)),
+            lowest: GcGeneration(u64::MAX),
+            highest: GcGeneration(0),
+            instances: BTreeMap::new(),
+            awaited: BTreeSet::new(),
+            replicated: 0,
+            deadline: cx.now,
+        });
+        match others.is_empty() {
+            true => run.enter(cx, Stage::FenceSelf, [Target::Member(cx.local.id)].into()),
+            false => run.enter(cx, Stage::FenceOthers, others.into_iter().map(Target::Member).collect()),
+        }
+    }
+
+    /// Handles a reply, and starts the next stage after the last one. `shards` is this node's number of
+    /// shards.
+    pub fn on_reply(&mut self, cx: &Context, from: Target, reply: &SyncReply, shards: u32) -> Requests {
+        let Some(run) = self.run.as_mut().filter(|run| run.awaited.contains(&from)) else {
+            return Vec::new();
+        };
+        run.awaited.remove(&from);
+        if !run.accept(from, reply) {
+            self.end_run(cx.now);
+            return Vec::new();
+        }
+        if !run.awaited.is_empty() {
+            return Vec::new();
+        }
+        self.blockers.clear();
+        let members: BTreeSet<Target> = run.instances.keys().copied().map(Target::Member).collect();
+        let shards = (0..shards).map(Target::Shard).collect();
+        match run.stage {
+            Stage::FenceOthers => {
+                return run.enter(cx, Stage::FenceSelf, [Target::Member(cx.local.id)].into());
+            }
+            Stage::FenceSelf if run.highest.0.saturating_sub(run.lowest.0) >= GENERATION_SPREAD_MAX => {
+                // Moves all members to the highest generation first, and starts again.
+                let request = SyncRequest::Fence { gc_generation: run.highest, floor: run.floor };
+                (self.run, self.next_run) = (None, cx.now);
+                return members.into_iter().map(|member| (member, request.clone())).collect();
+            }
+            Stage::FenceSelf => return run.enter(cx, Stage::Replicate, shards),
+            Stage::Replicate if run.replicated == 0 => self.end_run(cx.now),
+            Stage::Replicate => return run.enter(cx, Stage::Raise, members),
+            Stage::Raise => return run.enter(cx, Stage::Remove, shards),
+            // There may be more tombstones, so the next run starts immediately.
+            Stage::Remove => (self.run, self.next_run) = (None, cx.now),
+        }
+        Vec::new()
+    }
+
+    pub fn on_refusal(&mut self, now: Tick, from: Target) {
+        if self.run.as_ref().is_some_and(|run| run.awaited.contains(&from)) {
+            self.postpone(now, members_among([from]));
+        }
+    }
+
+    /// Aborts the run if its stage has timed out.
+    pub fn expire_stage(&mut self, now: Tick) {
+        if let Some(run) = self.run.take_if(|run| run.deadline <= now) {
+            self.postpone(now, members_among(run.awaited));
+        }
+    }
+
+    /// Aborts or skips a run, and records the members that are responsible.
+    pub fn postpone(&mut self, now: Tick, blockers: BTreeSet<NodeId>) {
+        self.blockers = blockers;
+        self.end_run(now);
+    }
+
+    fn end_run(&mut self, now: Tick) {
+        self.run = None;
+        self.next_run = now.plus_ms(self.schedule.map_or(0, |schedule| schedule.every_ms));
+    }
+}
+
+fn members_among(targets: impl IntoIterator<Item = Target>) -> BTreeSet<NodeId> {
+    let member = |target| match target {
+        Target::Member(node) => Some(node),
+        Target::Shard(_) => None,
+    };
+    targets.into_iter().filter_map(member).collect()
+}
