@@ -1,13 +1,13 @@
 //! Tests of the whole machine: single events on one node, and small clusters in virtual time.
 
-mod alone;
+mod address_change;
 mod bounds;
-mod clocks;
+mod clock_skew;
 mod clusters;
-mod deciding;
 mod elections;
 mod harness;
-mod moved;
+mod protocol_version;
+mod ring_changes;
 mod senders;
+mod single_node;
 mod steps;
-mod versions;

@@ -1,7 +1,7 @@
 //! No input from peers makes state or messages grow without bound.
 
-use super::alone::{Alone, rumour, sent_gossip};
 use super::harness::{Cluster, address, addresses_slot, config, member, membership, probe};
+use super::single_node::{Alone, rumour, sent_gossip};
 use crate::slots::RingSlot;
 use crate::swim::inspect::{PROBES_MAX, RUMOURS_PER_PUSH_PULL_MAX, UNLISTED_PEERS_MAX};
 use anser_machine::Effect;

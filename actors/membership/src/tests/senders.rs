@@ -1,7 +1,7 @@
 //! Every kind of membership message, from a member, a removed node and a node that never joined.
 
-use super::alone::{Alone, rumour, sent_gossip};
 use super::harness::{ack, genesis, member, probe};
+use super::single_node::{Alone, rumour, sent_gossip};
 use anser_machine::{Effect, Event, Fact, Feedback, SlotName};
 use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeId, Founding, Record};

@@ -1,9 +1,9 @@
 //! The exact effects of single events.
 
-use super::alone::{Alone, rumour, sent_gossip};
 use super::harness::{
     WALL_MS, ack, address, addresses_slot, config, genesis, genesis_of, member, membership, probe, session,
 };
+use super::single_node::{Alone, rumour, sent_gossip};
 use crate::Membership;
 use crate::consensus::inspect::{Verdict, check_record};
 use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback, Machine, SlotName};

@@ -1,7 +1,7 @@
 //! Negotiation of the cluster protocol version.
 
-use super::alone::{Alone, rumour, sent_gossip};
 use super::harness::{Cluster, genesis, member};
+use super::single_node::{Alone, rumour, sent_gossip};
 use super::steps::RING;
 use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback};
 use anser_model::ring::MemberState;

@@ -1,7 +1,7 @@
 //! A node's address changes, while it runs or together with its data directory.
 
-use super::alone::{Alone, rumour, sent_gossip};
 use super::harness::{address, member, probe};
+use super::single_node::{Alone, rumour, sent_gossip};
 use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback, SlotName};
 use anser_proto::gossip::{Gossip, PeerState, Rumour};
 use std::net::SocketAddr;
