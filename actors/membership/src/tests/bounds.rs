@@ -1,7 +1,7 @@
 //! No input from peers makes state or messages grow without bound.
 
 use super::harness::{Cluster, address, addresses_slot, config, member, membership, probe};
-use super::single_node::{Alone, rumour, sent_gossip};
+use super::single_node::{SingleNode, rumour, sent_gossip};
 use crate::slots::RingSlot;
 use crate::swim::inspect::{PROBES_MAX, RUMOURS_PER_PUSH_PULL_MAX, UNLISTED_PEERS_MAX};
 use anser_machine::Effect;
@@ -35,7 +35,7 @@ fn assert_fits(effects: &[Effect]) {
 
 #[test]
 fn rumour_flood_does_not_overflow_the_peer_table() {
-    let mut alone = Alone::active(0);
+    let mut alone = SingleNode::active(0);
     for i in 0..200 {
         let rumours: Vec<_> = (i * 100..i * 100 + 800).map(large).collect();
         let effects = alone.receive(1, Gossip::PushPull { rumours });
@@ -56,7 +56,7 @@ fn rumour_flood_does_not_overflow_the_peer_table() {
 
 #[test]
 fn rumours_about_non_members_or_with_invalid_fields_are_ignored() {
-    let mut alone = Alone::active(3);
+    let mut alone = SingleNode::active(3);
     let nowhere = Rumour { address: SocketAddr::from(([0; 4], 80)), ..rumour(2, 9, PeerState::Alive) };
     let no_port = Rumour { address: SocketAddr::from(([127, 0, 0, 1], 0)), ..nowhere };
     let beyond = Rumour { incarnation: u64::MAX, ..rumour(2, 1, PeerState::Dead) };
@@ -69,9 +69,9 @@ fn rumours_about_non_members_or_with_invalid_fields_are_ignored() {
 
 #[test]
 fn relayed_probes_are_limited() {
-    let mut alone = Alone::active(3);
+    let mut alone = SingleNode::active(3);
     let target = member(2).node;
-    let passed_on = |alone: &mut Alone| {
+    let passed_on = |alone: &mut SingleNode| {
         let relays =
             (0..10 * PROBES_MAX).map(|_| alone.receive(1, Gossip::ProbeFor { target, rumours: vec![] }));
         relays.map(|effects| sent_gossip(&effects).len()).sum::<usize>()
@@ -83,7 +83,7 @@ fn relayed_probes_are_limited() {
 
 #[test]
 fn push_pull_in_a_large_cluster_fits_a_lane_frame() {
-    let mut alone = Alone { machine: crate::Membership::new(config(0, 1)), now_ms: 1000 };
+    let mut alone = SingleNode { machine: crate::Membership::new(config(0, 1)), now_ms: 1000 };
     alone.timeout();
     let ring = RingSlot::with_genesis(super::harness::genesis(700).encode()).encode();
     let peers: Vec<_> = (1..700).map(|n| (member(n).node, large(0).address)).collect();

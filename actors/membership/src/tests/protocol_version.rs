@@ -1,14 +1,14 @@
 //! Negotiation of the cluster protocol version.
 
 use super::harness::{Cluster, genesis, member};
-use super::single_node::{Alone, rumour, sent_gossip};
+use super::single_node::{SingleNode, rumour, sent_gossip};
 use super::steps::RING;
 use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback};
 use anser_model::ring::MemberState;
 use anser_proto::Version;
 use anser_proto::gossip::{Gossip, PeerState};
 
-fn handshake(alone: &mut Alone, n: usize, version: Version) -> Vec<Effect> {
+fn handshake(alone: &mut SingleNode, n: usize, version: Version) -> Vec<Effect> {
     alone.event(Event::Fact(Fact::PeerSpeaks { node: member(n).node, version }))
 }
 
@@ -30,7 +30,7 @@ fn published_version(effects: &[Effect]) -> Option<Version> {
 
 #[test]
 fn version_is_published_once_all_members_support_it_and_it_is_durable() {
-    let mut alone = Alone::active(3);
+    let mut alone = SingleNode::active(3);
     assert_eq!(saved_version(&handshake(&mut alone, 1, Version::TWO)), None);
     assert_eq!(saved_version(&handshake(&mut alone, 2, Version::ONE)), None);
     // The version of a non-member does not count.
@@ -46,7 +46,7 @@ fn version_is_published_once_all_members_support_it_and_it_is_durable() {
 
 #[test]
 fn downgraded_member_counts_as_outdated() {
-    let mut alone = Alone::active(3);
+    let mut alone = SingleNode::active(3);
     handshake(&mut alone, 1, Version::TWO);
     handshake(&mut alone, 1, Version::ONE);
     assert_eq!(saved_version(&handshake(&mut alone, 2, Version::TWO)), None);
@@ -54,7 +54,7 @@ fn downgraded_member_counts_as_outdated() {
 
 #[test]
 fn failed_save_is_retried_after_a_minute() {
-    let mut alone = Alone::active(1);
+    let mut alone = SingleNode::active(1);
     alone.own(Feedback::LeftTo(Version::ONE));
     assert_eq!(saved_version(&alone.run_ms(59_000)), None);
     assert_eq!(saved_version(&alone.run_ms(2_000)), Some(Version::NEWEST));
@@ -63,7 +63,7 @@ fn failed_save_is_retried_after_a_minute() {
 
 #[test]
 fn members_report_the_cluster_version_to_each_other() {
-    let mut alone = Alone::active(3);
+    let mut alone = SingleNode::active(3);
     let effects = handshake(&mut alone, 1, Version::TWO);
     assert!(
         sent_gossip(&effects)
@@ -84,7 +84,7 @@ fn members_report_the_cluster_version_to_each_other() {
 
 #[test]
 fn report_received_before_the_first_record_counts_if_from_a_member() {
-    let mut alone = Alone::active(0);
+    let mut alone = SingleNode::active(0);
     for n in [1, 2, 7] {
         alone.receive(n, Gossip::PushPullReply { rumours: vec![rumour(n, 1, PeerState::Alive)] });
         handshake(&mut alone, n, if n == 7 { Version::TWO } else { Version::ONE });
@@ -95,7 +95,7 @@ fn report_received_before_the_first_record_counts_if_from_a_member() {
     alone.receive(1, push());
     alone.receive(2, push());
     assert_eq!(saved_version(&alone.own(RING)), None, "node 7 is not a member");
-    let mut alone = Alone::active(0);
+    let mut alone = SingleNode::active(0);
     handshake(&mut alone, 1, Version::TWO);
     assert_eq!(saved_version(&alone.receive(1, compared(Version::TWO))), None);
     alone.receive(1, push());
@@ -105,7 +105,7 @@ fn report_received_before_the_first_record_counts_if_from_a_member() {
 
 #[test]
 fn peers_at_version_1_are_never_polled() {
-    let mut alone = Alone::active(3);
+    let mut alone = SingleNode::active(3);
     for n in [1, 2] {
         handshake(&mut alone, n, Version::ONE);
     }
@@ -123,7 +123,7 @@ fn single_node_cluster_upgrades_by_itself() {
 }
 
 /// Whether the node starts a ballot within five seconds, in which all members except `silent` are alive.
-fn asks_for_votes(alone: &mut Alone, silent: &[usize], from: u64) -> bool {
+fn asks_for_votes(alone: &mut SingleNode, silent: &[usize], from: u64) -> bool {
     let mut asks = false;
     for second in from..from + 5 {
         let alive = (1..5).filter(|n| !silent.contains(n)).map(|n| rumour(n, 2 + second, PeerState::Alive));
@@ -136,7 +136,7 @@ fn asks_for_votes(alone: &mut Alone, silent: &[usize], from: u64) -> bool {
 
 #[test]
 fn dead_member_is_not_replaced_while_a_member_is_outdated() {
-    let mut alone = Alone::replacing(100, genesis(5));
+    let mut alone = SingleNode::replacing(100, genesis(5));
     assert!(!asks_for_votes(&mut alone, &[4], 0));
     (1..5).for_each(|n| drop(handshake(&mut alone, n, Version::TWO)));
     alone.own(Feedback::LeftTo(Version::TWO));
@@ -149,7 +149,7 @@ fn replaced_member_is_reinstated_once_it_is_alive() {
     record.roster.iter_mut().filter(|entry| entry.member == member(4)).for_each(|entry| {
         entry.state = MemberState::Away;
     });
-    let mut alone = Alone::replacing(100, record);
+    let mut alone = SingleNode::replacing(100, record);
     (1..5).for_each(|n| drop(handshake(&mut alone, n, Version::TWO)));
     alone.own(Feedback::LeftTo(Version::TWO));
     assert!(!asks_for_votes(&mut alone, &[4], 0));

@@ -1,7 +1,7 @@
 //! Every kind of membership message, from a member, a removed node and a node that never joined.
 
 use super::harness::{ack, genesis, member, probe};
-use super::single_node::{Alone, rumour, sent_gossip};
+use super::single_node::{SingleNode, rumour, sent_gossip};
 use anser_machine::{Effect, Event, Fact, Feedback, SlotName};
 use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeId, Founding, Record};
@@ -25,8 +25,8 @@ fn record(step: u64, members: &[usize], removed: &[usize]) -> Record {
 }
 
 /// Node 0 of three members at ring version 5, of which `alive` are alive.
-fn node(alive: usize) -> Alone {
-    Alone::fresh().join(alive, Some(&record(5, &[0, 1, 2], &[REMOVED])))
+fn node(alive: usize) -> SingleNode {
+    SingleNode::fresh().join(alive, Some(&record(5, &[0, 1, 2], &[REMOVED])))
 }
 
 /// The record after both other members were replaced.
@@ -79,7 +79,7 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
 }
 
 /// Delivers a message at ring version 9. Returns whether any state of the machine changed, and the effects.
-fn deliver(mut node: Alone, sender: usize, gossip: Gossip) -> (bool, Vec<Effect>) {
+fn deliver(mut node: SingleNode, sender: usize, gossip: Gossip) -> (bool, Vec<Effect>) {
     let before = format!("{:?}", node.machine);
     let effects = node.receive_at(sender, RingVersion(9), gossip);
     (before != format!("{:?}", node.machine), effects)
@@ -93,7 +93,7 @@ fn assert_no_effect(alive: usize, sender: usize, record: &Record, allowed_reply:
     }
 }
 
-fn adopts(mut node: Alone, sender: usize, record: &Record) -> bool {
+fn adopts(mut node: SingleNode, sender: usize, record: &Record) -> bool {
     node.receive_at(sender, record.step, push(record));
     node.own(RING_SAVED);
     node.machine.ring_version() == record.step

@@ -10,38 +10,38 @@ use anser_proto::gossip::{Gossip, PeerState, Rumour};
 use anser_proto::{Body, Envelope, OpId, Tick};
 
 /// The machine of node 0. The test plays the other nodes.
-pub struct Alone {
+pub struct SingleNode {
     pub machine: Membership,
     pub now_ms: u64,
 }
 
-impl Alone {
+impl SingleNode {
     /// A node that has not read its slots yet.
-    pub fn fresh() -> Alone {
-        Alone::configured(config(0, 1))
+    pub fn fresh() -> SingleNode {
+        SingleNode::configured(config(0, 1))
     }
 
-    fn configured(config: Config) -> Alone {
-        let mut alone = Alone { machine: Membership::new(config), now_ms: 1000 };
+    fn configured(config: Config) -> SingleNode {
+        let mut alone = SingleNode { machine: Membership::new(config), now_ms: 1000 };
         assert_eq!(alone.machine.next_timeout(), Some((Tick(0), "start")));
         alone.timeout();
         alone
     }
 
     /// An active node in a cluster of `of` members, or in no cluster if `of` is 0.
-    pub fn active(of: usize) -> Alone {
-        Alone::fresh().join(of, (of > 0).then(|| genesis(of)).as_ref())
+    pub fn active(of: usize) -> SingleNode {
+        SingleNode::fresh().join(of, (of > 0).then(|| genesis(of)).as_ref())
     }
 
     /// An active node that is the only voter, and replaces members that have been dead for `after_ms`.
-    pub fn replacing(after_ms: u64, mut record: Record) -> Alone {
+    pub fn replacing(after_ms: u64, mut record: Record) -> SingleNode {
         record.voters = vec![member(0)];
         let config = Config { replace_after_ms: Some(after_ms), ..config(0, 1) };
-        Alone::configured(config).join(record.roster.len(), Some(&record))
+        SingleNode::configured(config).join(record.roster.len(), Some(&record))
     }
 
     /// Loads `record`, and receives gossip from the nodes below `of`.
-    pub fn join(mut self, of: usize, record: Option<&Record>) -> Alone {
+    pub fn join(mut self, of: usize, record: Option<&Record>) -> SingleNode {
         let alone = &mut self;
         let ring = record.map(|record| RingSlot::with_genesis(record.encode()).encode());
         let addresses: Vec<_> = (1..of).map(|n| (member(n).node, address(n))).collect();

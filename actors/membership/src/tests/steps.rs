@@ -3,7 +3,7 @@
 use super::harness::{
     WALL_MS, ack, address, addresses_slot, config, genesis, genesis_of, member, membership, probe, session,
 };
-use super::single_node::{Alone, rumour, sent_gossip};
+use super::single_node::{SingleNode, rumour, sent_gossip};
 use crate::Membership;
 use crate::consensus::inspect::{Verdict, check_record};
 use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback, Machine, SlotName};
@@ -52,7 +52,7 @@ const PEERS: Feedback = Feedback::Saved { slot: SlotName::Peers };
 
 #[test]
 fn startup_loads_the_slots_and_is_silent_until_the_incarnation_is_durable() {
-    let mut alone = Alone { machine: Membership::new(config(0, 1)), now_ms: 1000 };
+    let mut alone = SingleNode { machine: Membership::new(config(0, 1)), now_ms: 1000 };
     assert_eq!(alone.timeout().len(), 3);
     assert!(alone.timeout().is_empty(), "once");
     assert_eq!(alone.machine.next_timeout(), None);
@@ -72,7 +72,7 @@ fn startup_loads_the_slots_and_is_silent_until_the_incarnation_is_durable() {
 
 #[test]
 fn refutation_is_saved_first_and_then_sent_to_the_accuser() {
-    let mut alone = Alone::active(3);
+    let mut alone = SingleNode::active(3);
     let suspicion = rumour(0, 1, PeerState::Suspect);
     let effects = alone.receive(2, probe(vec![suspicion]));
     assert_eq!(saves(&effects), [(SlotName::Incarnation, crate::slots::encode(&2u64))]);
@@ -90,7 +90,7 @@ fn refutation_is_saved_first_and_then_sent_to_the_accuser() {
 
 #[test]
 fn suspect_is_notified_by_a_node_that_receives_the_rumour() {
-    let mut alone = Alone::active(3);
+    let mut alone = SingleNode::active(3);
     let suspicion = rumour(2, 1, PeerState::Suspect);
     let effects = alone.receive(1, probe(vec![suspicion]));
     let notified = |(to, _, gossip): &(NodeId, OpId, Gossip)| match gossip {
@@ -102,7 +102,7 @@ fn suspect_is_notified_by_a_node_that_receives_the_rumour() {
 
 #[test]
 fn new_addresses_are_saved_in_one_delayed_write() {
-    let mut alone = Alone::active(0);
+    let mut alone = SingleNode::active(0);
     let hello = |n| probe(vec![rumour(n, 1, PeerState::Alive)]);
     let mut effects = alone.receive(1, hello(1));
     effects.extend(alone.receive(2, hello(2)));
@@ -118,7 +118,7 @@ fn new_addresses_are_saved_in_one_delayed_write() {
 
 #[test]
 fn silent_peer_is_probed_indirectly_then_suspected_then_declared_dead() {
-    let mut alone = Alone::active(3);
+    let mut alone = SingleNode::active(3);
     alone.run_ms(1);
     // Node 2 answers every probe. Node 1 answers none.
     let (mut asked_for, mut notified, mut history, mut probed) = (Vec::new(), 0, Vec::new(), Vec::new());
@@ -165,7 +165,7 @@ fn silent_peer_is_probed_indirectly_then_suspected_then_declared_dead() {
 
 #[test]
 fn relay_forwards_a_probe_and_its_acknowledgement() {
-    let mut alone = Alone::active(3);
+    let mut alone = SingleNode::active(3);
     let target = member(2).node;
     let effects = alone.receive(1, Gossip::ProbeFor { target, rumours: vec![] });
     let (to, op, probe) = sent_gossip(&effects).remove(0);
@@ -183,7 +183,7 @@ fn relay_forwards_a_probe_and_its_acknowledgement() {
 
 #[test]
 fn early_and_repeated_timeouts_do_nothing() {
-    let mut alone = Alone::active(5);
+    let mut alone = SingleNode::active(5);
     for _ in 0..2000 {
         let (at, _) = alone.machine.next_timeout().unwrap();
         if at.0 > alone.now_ms * 1000 {
@@ -197,7 +197,7 @@ fn early_and_repeated_timeouts_do_nothing() {
 
 #[test]
 fn paused_node_grants_its_peers_a_grace_period() {
-    let mut alone = Alone::active(3);
+    let mut alone = SingleNode::active(3);
     alone.run_ms(5000);
     alone.receive(1, probe(vec![rumour(1, 9, PeerState::Alive)]));
     let suspicion = rumour(2, 9, PeerState::Suspect);
@@ -218,7 +218,7 @@ fn paused_node_grants_its_peers_a_grace_period() {
 
 #[test]
 fn isolated_node_lengthens_its_timeouts() {
-    let mut alone = Alone::active(30);
+    let mut alone = SingleNode::active(30);
     let mut timeouts = Vec::new();
     for _ in 0..60 {
         timeouts.push(alone.machine.swim().scaled_ms(100));
@@ -230,7 +230,7 @@ fn isolated_node_lengthens_its_timeouts() {
 
 #[test]
 fn push_pull_runs_on_first_contact_and_after_a_peer_was_dead() {
-    let mut alone = Alone::active(0);
+    let mut alone = SingleNode::active(0);
     let exchanges = |effects: &[Effect]| {
         sent_gossip(effects).iter().filter(|(_, _, gossip)| matches!(gossip, Gossip::PushPull { .. })).count()
     };
@@ -283,7 +283,7 @@ fn init_request(record: &Record) -> Body {
 
 #[test]
 fn initialization_is_confirmed_once_durable_and_is_idempotent() {
-    let mut alone = Alone::active(0);
+    let mut alone = SingleNode::active(0);
     let effects = alone.ask(init_request(&genesis(3)));
     let slots: Vec<_> = saves(&effects).into_iter().map(|(slot, _)| slot).collect();
     assert_eq!(slots, [SlotName::Peers, SlotName::Ring]);
@@ -307,7 +307,7 @@ fn initialization_is_confirmed_once_durable_and_is_idempotent() {
 
 #[test]
 fn invalid_genesis_changes_nothing() {
-    let mut alone = Alone::active(0);
+    let mut alone = SingleNode::active(0);
     let mut without_me = genesis(3);
     without_me.roster.retain(|entry| entry.member != member(0));
     let bad = [
@@ -323,13 +323,13 @@ fn invalid_genesis_changes_nothing() {
     alone.ask(init_request(&genesis(3)));
     assert_eq!(replies(&alone.own(Feedback::DiskFailed)), [Body::Refused(Refusal::DiskFailed)]);
     assert_eq!(replies(&alone.ask(init_request(&genesis(3)))), [Body::Refused(Refusal::DiskFailed)]);
-    let early = Alone::fresh().ask(Body::Admin(AdminRequest::DescribeNode));
+    let early = SingleNode::fresh().ask(Body::Admin(AdminRequest::DescribeNode));
     assert_eq!(replies(&early), [Body::Refused(Refusal::NotServing)]);
 }
 
 #[test]
 fn pulls_are_rate_limited_and_only_valid_records_are_adopted() {
-    let mut alone = Alone::active(0);
+    let mut alone = SingleNode::active(0);
     let pulls = |effects: &[Effect]| {
         sent_gossip(effects)
             .iter()
@@ -364,20 +364,20 @@ fn pulls_are_rate_limited_and_only_valid_records_are_adopted() {
 
 #[test]
 fn connected_seed_is_pinged() {
-    let mut alone = Alone::active(0);
+    let mut alone = SingleNode::active(0);
     let seen = Fact::PeerSeen { node: member(4).node, address: address(4) };
     let effects = alone.event(Event::Fact(seen.clone()));
     assert_eq!(states(&effects), Some(vec![PeerState::Suspect]));
     assert_eq!(sent_gossip(&effects).len(), 1);
     assert!(alone.event(Event::Fact(seen)).is_empty(), "known already");
-    let mut member_of_three = Alone::active(3);
+    let mut member_of_three = SingleNode::active(3);
     let non_member = Fact::PeerSeen { node: member(4).node, address: address(4) };
     assert!(member_of_three.event(Event::Fact(non_member)).is_empty());
 }
 
 #[test]
 fn clients_receive_the_redacted_ring_and_the_cluster_status() {
-    let mut alone = Alone::active(3);
+    let mut alone = SingleNode::active(3);
     let answer = |effects: Vec<Effect>| match replies(&effects).remove(0) {
         Body::ClientReply(ClientReply { clock, outcome }) => {
             assert_eq!(clock, Hlc::from_ms(WALL_MS));
@@ -406,7 +406,7 @@ fn clients_receive_the_redacted_ring_and_the_cluster_status() {
     );
     assert_eq!(cluster.members.iter().map(|member| member.replicas).sum::<u32>(), 16 * 3);
 
-    let mut uninitialized = Alone::active(0);
+    let mut uninitialized = SingleNode::active(0);
     let outcome = answer(uninitialized.ask(Body::Client(ClientRequest::DescribeRing)));
     assert_eq!(outcome, Outcome::Failed(Failure::NotReady));
 }
