@@ -1,5 +1,5 @@
-//! Data folders are gone, and with them what nobody else has: what is left is shown, and the cluster goes on with it once an operator
-//! says so.
+//! Permanent data loss: `cluster accept-loss` reports what remains, and the cluster resumes once an operator
+//! accepts the loss.
 
 use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::{keyspace, name};
@@ -11,7 +11,7 @@ use std::time::Duration;
 const KEYS: usize = 500;
 
 #[test]
-fn a_cluster_goes_on_with_what_one_of_three_directories_has() {
+fn cluster_recovers_from_one_of_three_data_directories() {
     let mut cluster = TestCluster::start();
     block_on(async {
         let client = cluster.client().await;
@@ -30,7 +30,7 @@ fn a_cluster_goes_on_with_what_one_of_three_directories_has() {
     }
     cluster.run_dev();
     let losses = || cluster.anser(&["cluster", "accept-loss", "--json"]).exits(0).json();
-    wait_for("both to wait for each other", SOON, || {
+    wait_for("both rebuilds wait for each other", SOON, || {
         losses()["waiting"] == json!([{"whole": ["n1"], "partitions": 256}])
     });
     assert_eq!(losses()["votes_lost"], true);
@@ -54,9 +54,10 @@ fn a_cluster_goes_on_with_what_one_of_three_directories_has() {
     );
 }
 
-/// Whoever loses the only copies of one keyspace is refilled with all others, and a keyspace that is made later is whole.
+/// A node that loses a keyspace's only replicas still rebuilds the other keyspaces, and keyspaces created
+/// later are unaffected.
 #[test]
-fn a_keyspace_with_one_replica_that_was_lost_keeps_no_other_waiting() {
+fn lost_sole_replicas_do_not_block_other_keyspaces() {
     let mut cluster = TestCluster::start();
     cluster.anser(&["keyspace", "create", "one", "--replicas", "1"]).exits(0);
     let only = KeyspaceName::new("one").unwrap();
@@ -84,7 +85,7 @@ fn a_keyspace_with_one_replica_that_was_lost_keeps_no_other_waiting() {
     cluster.stop();
     fs::remove_dir_all(cluster.nodes[1].directory.join("data")).unwrap();
     cluster.run_dev();
-    wait_for("it is refilled", SOON, || {
+    wait_for("the node is rebuilt", SOON, || {
         let partitions = &cluster.nodes[1].page("/api/v1/cluster")["this_node"]["partitions"];
         partitions["serving"] == 256 && partitions["joining"] == 0
     });
@@ -104,14 +105,14 @@ fn a_keyspace_with_one_replica_that_was_lost_keeps_no_other_waiting() {
         assert!(found > 0 && refused > 0 && empty == 0, "{found} {empty} {refused}");
 
         assert_eq!(losses(&["--yes"])["accepted"], true);
-        wait_for("nothing is lost", SOON, || losses(&[])["gone"] == json!([]));
+        wait_for("no loss is reported", SOON, || losses(&[])["gone"] == json!([]));
         assert_eq!(read_all(&client, &only).await, [found, refused, 0]);
     });
     cluster.wait_whole();
 }
 
 #[test]
-fn a_cluster_goes_on_without_most_of_its_nodes_once_they_are_given_up() {
+fn cluster_recovers_once_a_lost_majority_is_abandoned() {
     let words = &["--no-restart"];
     let cluster = TestCluster::start_as(Setup { words, ..Setup::default() });
     cluster.anser(&["put", "k", "kept", "--consistency", "all"]).exits(0);
@@ -119,7 +120,9 @@ fn a_cluster_goes_on_without_most_of_its_nodes_once_they_are_given_up() {
     cluster.nodes[1].kill();
     cluster.anser(&["cluster", "accept-loss", "--without", "n2"]).refused(2, &["remove n2 --dead"]);
     cluster.nodes[2].kill();
-    wait_for("nobody to decide", SOON, || cluster.anser(&["cluster", "remove", "n2", "--dead"]).code == 3);
+    wait_for("the voters have no majority", SOON, || {
+        cluster.anser(&["cluster", "remove", "n2", "--dead"]).code == 3
+    });
     cluster.anser(&["get", "k", "--timeout", "1s"]).exits(3);
 
     let lost = cluster.anser(&["cluster", "accept-loss", "--without", "n2", "n3", "--json"]).exits(0).json();
@@ -128,6 +131,6 @@ fn a_cluster_goes_on_without_most_of_its_nodes_once_they_are_given_up() {
         [&json!([]), &json!(true), &json!(false), &json!(["n2", "n3"])]
     );
     cluster.anser(&["cluster", "accept-loss", "--yes", "--without", "n2", "n3"]).exits(0);
-    wait_for("the key to be there", SOON, || cluster.anser(&["get", "k", "--timeout", "1s"]).out == b"kept");
+    wait_for("the key is readable", SOON, || cluster.anser(&["get", "k", "--timeout", "1s"]).out == b"kept");
     cluster.anser(&["keyspace", "create", "logs", "--replicas", "1"]).exits(0);
 }

@@ -68,7 +68,7 @@ fn grants_limit_a_client_to_its_keyspaces() {
             assert_eq!(put(&client).await, Err(PutError::NotAllowed));
         }
         assert_eq!(get(&client).await, Ok(()));
-        assert_eq!(record_format(&profile).await, 2, "0.2.0 clients know no later format");
+        assert_eq!(record_format(&profile).await, 2, "0.2.0 clients cannot decode a later format");
     });
     let denied =
         cluster.nodes.iter().map(|node| node.metric("anser_access_denied_total", &[("reason", "no_grant")]));

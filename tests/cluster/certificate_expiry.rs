@@ -32,7 +32,7 @@ async fn read_until(client: &Client, expected: GetError) {
 }
 
 #[test]
-fn a_connected_client_is_shut_out_on_expiry_and_a_node_is_unready_until_renewal() {
+fn expiry_disconnects_a_client_and_makes_a_node_unready_until_renewal() {
     let cluster = single_node();
     let node = &cluster.nodes[0];
     set_expiry(&cluster, "client", SystemTime::now() + Duration::from_secs(4));

@@ -1,4 +1,4 @@
-//! New certificates, and another authority, without a restart.
+//! Certificate renewal and CA rotation without a restart.
 
 use crate::harness::{SOON, TestCluster, TestNode, block_on, wait_for};
 use crate::ledger::{keyspace, name};
@@ -8,16 +8,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-/// Other than those that the cluster begins with are good for.
+/// Validity of the renewed certificates; differs from that of the initial ones.
 const DAYS: u32 = 700;
-/// A client has taken up its new files within this.
+/// Time within which a client reloads its certificate files.
 const CLIENTS_FOLLOW: Duration = Duration::from_secs(12);
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// Makes another authority in a folder; and for each node a profile by which a client of that authority asks it alone.
+/// Creates a second CA in `directory`. Returns one profile per node, which connects only to that node with a
+/// client certificate from the new CA.
 fn make_authority(cluster: &TestCluster, directory: &Path) -> Vec<PathBuf> {
     let called = cluster.nodes[0].page("/api/v1/cluster")["cluster"].as_str().unwrap().to_owned();
     cluster.anser(&["certs", "ca", "--cluster", &called, "--dir", text(directory)]).exits(0);
@@ -31,7 +32,7 @@ fn make_authority(cluster: &TestCluster, directory: &Path) -> Vec<PathBuf> {
     cluster.nodes.iter().map(profile).collect()
 }
 
-/// Writes by one client, without an error, until it is to end. How often.
+/// Writes through one client until `ends` is set, and returns the number of writes. Panics if a write fails.
 fn write_until(profile: Profile, ends: &AtomicBool) -> u64 {
     block_on(async {
         let client = Client::connect(profile).await.unwrap();
@@ -46,7 +47,7 @@ fn write_until(profile: Profile, ends: &AtomicBool) -> u64 {
 }
 
 #[test]
-fn another_authority_is_taken_up_while_the_cluster_serves() {
+fn ca_is_rotated_while_the_cluster_serves() {
     let cluster = TestCluster::start();
     let pids = || cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>();
     let (certs, other, before) = (cluster.certs(), cluster.scratch().join("other"), pids());
@@ -54,15 +55,15 @@ fn another_authority_is_taken_up_while_the_cluster_serves() {
     let is_let_in = |profile: &PathBuf| cluster.anser(&["get", "k", "--profile", text(profile)]).code == 0;
     cluster.anser(&["put", "k", "v"]).exits(0);
 
-    // First all believe both authorities.
+    // Phase 1: the nodes trust both CAs.
     let (old, new) = (fs::read(certs.join("ca.pem")).unwrap(), fs::read(other.join("ca.pem")).unwrap());
     let both = [old, new.clone()].concat();
     fs::write(other.join("both.pem"), &both).unwrap();
     assert!(!profiles.iter().any(is_let_in));
     fs::write(certs.join("ca.pem"), &both).unwrap();
-    wait_for("the new authority's clients to be let in", SOON, || profiles.iter().all(is_let_in));
+    wait_for("clients of the new CA are accepted", SOON, || profiles.iter().all(is_let_in));
 
-    // Then they show its certificates, and so does a client that goes on writing.
+    // Phase 2: the nodes, and a client that keeps writing, switch to certificates from the new CA.
     let ends = AtomicBool::new(false);
     let own = cluster.scratch().join("own");
     let hold = |files: [PathBuf; 3]| {
@@ -91,19 +92,17 @@ fn another_authority_is_taken_up_while_the_cluster_serves() {
             cluster.anser(&["put", "k", "v"]).exits(0);
             expiries().iter().zip(&first).all(|(now, first)| now != first)
         };
-        wait_for("the new certificates to be shown", SOON, is_shown);
+        wait_for("the nodes present the new certificates", SOON, is_shown);
         hold(["both.pem", "web.pem", "web.key"].map(|file| other.join(file)));
         thread::sleep(CLIENTS_FOLLOW);
 
-        // At last they believe it alone.
+        // Phase 3: the nodes trust only the new CA.
         fs::write(certs.join("ca.pem"), &new).unwrap();
         let old_client = || cluster.anser(&["get", "k", "--consistency", "one"]).code;
-        wait_for("the old authority's clients to be refused", SOON, || {
-            old_client() == 6 || old_client() == 7
-        });
+        wait_for("clients of the old CA are refused", SOON, || old_client() == 6 || old_client() == 7);
         assert!(profiles.iter().all(is_let_in));
         ends.store(true, Ordering::Relaxed);
         assert!(writes.join().unwrap() > 0);
     });
-    assert_eq!(pids(), before, "nobody was started anew");
+    assert_eq!(pids(), before, "no node restarted");
 }

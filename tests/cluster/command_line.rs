@@ -1,11 +1,11 @@
-//! Commands that stream, measure and show: `load`, `bench`, `cluster status`, and what all of them have.
+//! The commands `load`, `bench` and `cluster status`, and the help text of the main commands.
 
 use crate::harness::{ANSER, TestCluster, run};
 use std::fs;
 use std::process::Command;
 
 #[test]
-fn commands_stream_measure_and_show() {
+fn load_bench_and_status_work_on_a_cluster() {
     let cluster = TestCluster::start();
     json_lines(&cluster);
     csv(&cluster);
@@ -24,11 +24,12 @@ fn json_lines(cluster: &TestCluster) {
     assert_eq!((&report["loaded"], &report["failed"]), (&4.into(), &0.into()), "{report}");
     assert!(report["seconds"].is_number(), "{report}");
     assert_eq!(get(cluster, "text"), "hé".as_bytes());
-    assert_eq!(get(cluster, "json"), b"{\"x\" : 1.50}", "as it was written");
+    assert_eq!(get(cluster, "json"), b"{\"x\" : 1.50}", "the JSON text is stored unchanged");
     assert_eq!(get(cluster, "7"), b"null");
     assert_eq!(get(cluster, "bytes"), [0xff, 0]);
 
-    // What failed is told with its line, the others are stored, and the status says that not all is well.
+    // Invalid rows are reported by line number, valid rows are stored, and the exit status signals the
+    // failure.
     let lines = "{\"key\":\"good-1\",\"value\":1}\nnot json\n{\"key\":\"\",\"value\":2}\n{\"key\":\"good-2\",\"value\":3}\n";
     let said = cluster.anser_with_input(&["load", "-", "--json"], lines.as_bytes()).exits(2);
     let report = said.json();
@@ -36,7 +37,7 @@ fn json_lines(cluster: &TestCluster) {
     assert!(said.err.contains("line 2") && said.err.contains("line 3"), "{}", said.err);
     assert_eq!(get(cluster, "good-2"), b"3");
 
-    // Taken up where it ended.
+    // `--from` resumes an import.
     let file = cluster.scratch().join("rows.jsonl");
     let rows: Vec<String> = (1..=300).map(|i| format!("{{\"id\":\"row-{i}\",\"n\":{i}}}")).collect();
     fs::write(&file, rows.join("\n")).unwrap();
@@ -44,7 +45,7 @@ fn json_lines(cluster: &TestCluster) {
     assert_eq!(cluster.anser(&words).exits(0).json()["loaded"], 100);
     cluster.anser(&["get", "row-200"]).exits(1);
     assert_eq!(get(cluster, "row-201"), b"{\"id\":\"row-201\",\"n\":201}");
-    // Read back and compared: what is there, what never was, and what has changed since.
+    // `--verify` distinguishes matching, missing and modified rows.
     let verify = |from: &str| {
         let file = file.to_str().unwrap();
         cluster.anser(&["load", file, "--key-field", "id", "--verify", "--from", from, "--json"])
@@ -136,7 +137,7 @@ fn status(cluster: &TestCluster) {
 }
 
 #[test]
-fn every_command_explains_itself() {
+fn commands_have_help_with_examples() {
     let said = |words: &[&str]| {
         let mut command = Command::new(ANSER);
         command.args(words).env_remove("ANSER_PROFILE");

@@ -1,4 +1,4 @@
-//! `anser demo`: the whole story with no other set-up.
+//! `anser demo` runs its whole scenario without any setup.
 
 use crate::harness::{ANSER, Turn, run};
 use std::fs;
@@ -6,8 +6,8 @@ use std::process::Command;
 use tempfile::TempDir;
 
 #[test]
-fn the_demo_ends_well_and_leaves_nothing() {
-    // Alone: its time-outs are the client's own, and none of its operations may fail.
+fn demo_succeeds_and_cleans_up() {
+    // Runs alone: the demo uses the client's default timeouts, and none of its operations may fail.
     let _turn = Turn::take(true);
     let directory = TempDir::new().unwrap();
     let (files, temporary) = (directory.path().join("files"), directory.path().join("tmp"));
@@ -27,6 +27,6 @@ fn the_demo_ends_well_and_leaves_nothing() {
         assert_eq!(figures[zero], 0, "{figures}");
     }
     assert_eq!((&figures["siblings"], &figures["siblings_settled"]), (&2.into(), &1.into()), "{figures}");
-    assert!(said.err.contains("SIGKILL") && said.err.contains("Nothing was lost"), "{}", said.err);
-    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "its folder is gone");
+    assert!(said.err.contains("SIGKILL") && said.err.contains("No data was lost"), "{}", said.err);
+    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the demo's directory is removed");
 }

@@ -1,17 +1,17 @@
-//! Failure detection: a node that stops answering is found, and so is its return.
+//! Failure detection: peers detect that a node has stopped responding, and that it has recovered.
 
 use crate::harness::{READY_WITHIN, Setup, Signal, TestCluster, block_on, signal, wait_for};
 use crate::ledger::{Load, Plan};
 use std::time::{Duration, Instant};
 
-/// How long the others may take to find that a node is silent: one of the nodes at least, since the machine may be busy.
+/// Limit for detecting a paused node. Only the fastest round must meet it, since the machine may be busy.
 const FOUND_WITHIN: Duration = Duration::from_secs(3);
-/// How long they may take to find that it is back, likewise.
+/// Limit for detecting that the node has resumed; also for the fastest round.
 const BACK_WITHIN: Duration = Duration::from_secs(5);
-/// Writes that must get through in each state.
+/// Writes that must succeed in each phase.
 const WRITES: u64 = 200;
 
-/// A process that is stopped, until this is dropped.
+/// Resumes a paused process when dropped.
 struct Stopped(u32);
 
 impl Drop for Stopped {
@@ -20,12 +20,12 @@ impl Drop for Stopped {
     }
 }
 
-/// How long it takes until all others see node `of` as wanted.
+/// Returns the time until every peer reports node `of` in a wanted state.
 fn seen(cluster: &TestCluster, of: usize, wanted: impl Fn(&str) -> bool) -> Duration {
     let begun = Instant::now();
     let name = &cluster.nodes[of].name;
     let mut others: Vec<_> = cluster.nodes.iter().filter(|node| node.name != *name).collect();
-    wait_for(&format!("all others see what became of {name}"), READY_WITHIN, || {
+    wait_for(&format!("all peers report the new state of {name}"), READY_WITHIN, || {
         others.retain(|node| !wanted(&node.state_of(name)));
         others.is_empty()
     });
@@ -33,7 +33,7 @@ fn seen(cluster: &TestCluster, of: usize, wanted: impl Fn(&str) -> bool) -> Dura
 }
 
 #[test]
-fn a_silent_node_is_found_and_its_return_too() {
+fn paused_node_and_its_recovery_are_detected() {
     let cluster = TestCluster::start_as(Setup { alone: true, ..Setup::default() });
     cluster.wait_whole();
     let load = Load::start(cluster.profile(), "meanwhile", Plan { writers: 4, ..Plan::default() });
@@ -46,12 +46,15 @@ fn a_silent_node_is_found_and_its_return_too() {
         load.go_on(WRITES);
         drop(stopped);
         let back = seen(&cluster, victim, |state| state == "alive");
-        println!("{}: found in {found:?}, back in {back:?}", cluster.nodes[victim].name);
+        println!("{}: failure detected in {found:?}, recovery in {back:?}", cluster.nodes[victim].name);
         soonest = (soonest.0.min(found), soonest.1.min(back));
         cluster.wait_whole();
         load.go_on(WRITES);
     }
-    assert!(soonest.0 < FOUND_WITHIN && soonest.1 < BACK_WITHIN, "found and back in {soonest:?} at best");
+    assert!(
+        soonest.0 < FOUND_WITHIN && soonest.1 < BACK_WITHIN,
+        "fastest detection of failure and of recovery: {soonest:?}"
+    );
     let ledger = load.end();
     ledger.flawless();
     block_on(async { ledger.check(&cluster.client().await, None).await });

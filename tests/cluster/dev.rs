@@ -1,4 +1,5 @@
-//! `anser dev`: folders, ports and files as promised, an orderly end, no orphans, and data that outlives it.
+//! `anser dev`: the documented layout of directories and ports, clean shutdown, no orphaned nodes, and data
+//! that survives a restart.
 
 use crate::harness::{
     ANSER, SOON, STOP_WITHIN, Setup, Signal, TestCluster, free_port, is_alive, run, signal, wait_for,
@@ -7,34 +8,34 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// A crashed node is back within a second; its start, on a busy machine, takes some more.
+/// A crashed node is respawned within a second; startup takes longer on a busy machine.
 const BACK_WITHIN: Duration = Duration::from_secs(5);
 
 #[test]
-fn a_cluster_is_laid_out_as_promised_and_ends_in_order() {
+fn dev_cluster_has_the_documented_layout_and_stops_cleanly() {
     let mut cluster = TestCluster::start();
     layout(&cluster, 3);
     cluster.anser(&["put", "k", "kept", "--consistency", "all"]).exits(0);
 
     let second = run(cluster.dev_command(), b"");
-    second.refused(2, &["another `anser dev` runs"]);
+    second.refused(2, &["another `anser dev` is running"]);
     let node = &cluster.nodes[1];
     let before = node.kill();
-    wait_for("it is started again", BACK_WITHIN, || node.pid() != before && is_alive(node.pid()));
+    wait_for("the node is restarted", BACK_WITHIN, || node.pid() != before && is_alive(node.pid()));
     cluster.wait_whole();
 
     let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.pid()).collect();
     let (status, took) = cluster.stop();
     assert!(status.success() && took < STOP_WITHIN, "{status} after {took:?}");
-    assert!(!pids.iter().any(|pid| is_alive(*pid)), "its nodes have ended with it");
+    assert!(!pids.iter().any(|pid| is_alive(*pid)), "the nodes exit with `anser dev`");
 
-    // On other ports, with the same data.
+    // Restart on other ports, with the same data.
     cluster.port = free_port(16);
     cluster.run_dev();
     layout(&cluster, 3);
     cluster.wait_whole();
     assert_eq!(cluster.anser(&["get", "k", "--consistency", "all"]).exits(0).out, b"kept");
-    // Another shape is refused; a new beginning is not.
+    // A different node count is refused without `--fresh`.
     cluster.stop();
     let mut other = cluster.dev_command();
     other.args(["--nodes", "4"]);
@@ -42,7 +43,7 @@ fn a_cluster_is_laid_out_as_promised_and_ends_in_order() {
     table_for_people(&cluster);
 }
 
-/// What the contract says of folders, ports and files.
+/// Checks the documented directories, ports and files.
 fn layout(cluster: &TestCluster, nodes: u16) {
     assert_eq!(cluster.nodes.len(), usize::from(nodes), "{}", cluster.table);
     for (node, i) in cluster.nodes.iter().zip(0..) {
@@ -58,11 +59,12 @@ fn layout(cluster: &TestCluster, nodes: u16) {
     let mut names: Vec<&str> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
     let sorted = names.clone();
     names.sort_unstable();
-    assert_eq!(names, sorted, "folders sort in the order of ports");
+    assert_eq!(names, sorted, "node names sort in port order");
     assert!(cluster.profile_path().exists());
 }
 
-/// Without --json: a table, what to try next, and `ready` on a line of its own. With --fresh, all is gone.
+/// Without `--json`, the output is a table, suggested commands, and `ready` on its own line. `--fresh`
+/// deletes all data.
 fn table_for_people(cluster: &TestCluster) {
     let mut command = Command::new(ANSER);
     command.args(["dev", "--fresh", "--port", &cluster.port.to_string(), "--dir"]).arg(&cluster.dir);
@@ -88,9 +90,9 @@ fn a_killed_dev_leaves_no_orphans() {
     cluster.anser(&["put", "k", "kept"]).exits(0);
     let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.pid()).collect();
     cluster.kill_dev();
-    // Nothing that it left is in the way of the next one, not even nodes that have not ended yet.
+    // Nothing left behind blocks the next run, not even nodes that have yet to exit.
     cluster.run_dev();
-    wait_for("its nodes have ended", SOON, || !pids.iter().any(|pid| is_alive(*pid)));
+    wait_for("the old nodes have exited", SOON, || !pids.iter().any(|pid| is_alive(*pid)));
     assert_eq!(cluster.anser(&["get", "k"]).exits(0).out, b"kept");
 }
 
@@ -100,7 +102,7 @@ fn a_cluster_may_span_data_centres() {
     layout(&cluster, 4);
     let dcs: Vec<&str> = (0..4).map(|i| cluster.table["nodes"][i]["dc"].as_str().unwrap()).collect();
     assert_eq!(dcs, ["dc1", "dc1", "dc2", "dc2"]);
-    // Three replicas a data centre, or as many as there are nodes.
+    // The replication factor is three per data centre, capped at its node count.
     for level in ["each_quorum", "local_quorum", "quorum", "all"] {
         let put = cluster.anser(&["put", level, "v", "--consistency", level, "--json"]).exits(0).json();
         assert_eq!(

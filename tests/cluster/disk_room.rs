@@ -1,4 +1,5 @@
-//! A disk that fills up: writes are refused in time and by name, reads and deletes go on, and it mends by itself.
+//! Full disks: writes are refused early with a clear error, reads and deletes continue, and the node recovers
+//! once space is freed.
 
 use crate::harness::commit_log::{CommitLog, FILES, SLED};
 use crate::harness::{READY_WITHIN, Setup, TestCluster, TestNode, block_on, wait_for};
@@ -8,15 +9,15 @@ use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use std::fs::{self, File};
 use std::time::Duration;
 
-/// How much is free beyond the reserve at first, at most; a stranger then takes that and as much of the reserve. It is large
-/// beside what others on this machine do meanwhile, and none of it is written.
+/// Maximum initial free space above the reserve. The test then allocates twice this amount, without writing
+/// it. The value is large compared with the disk use of other processes.
 const SPARE_BYTES_MAX: u64 = 3 << 30;
 const PATIENCE: Duration = Duration::from_secs(60);
-/// No file may grow beyond so many bytes where a disk refuses to write.
+/// File size limit that makes a node's writes fail.
 const FILE_BYTES_MAX: u64 = 64 << 10;
-/// Writes that must get through before and after.
+/// Writes that must succeed before and after the fault.
 const WRITES: u64 = 200;
-/// A keyspace of so many values of 1 MiB grows the commit log beyond the size that it keeps on a full disk.
+/// This many values of 1 MiB grow the commit log beyond the size that it keeps on a full disk.
 const JUNK_VALUES: usize = 48;
 const RECLAIMED_LOG_BYTES_MAX: u64 = 40 << 20;
 
@@ -37,7 +38,7 @@ fn free_bytes() -> u64 {
     space.f_bavail * space.f_frsize
 }
 
-/// Makes a file longer until no more than so much is free, whatever others on this machine have taken or given back.
+/// Extends `file` until at most `free` bytes remain, compensating for the disk use of other processes.
 fn fill(file: &File, free: u64) -> std::io::Result<()> {
     match free_bytes().saturating_sub(free) {
         0 => Ok(()),
@@ -46,10 +47,10 @@ fn fill(file: &File, free: u64) -> std::io::Result<()> {
 }
 
 #[test]
-fn a_disk_that_fills_up_takes_deletes_and_mends_by_itself() {
+fn full_disk_accepts_deletes_and_recovers() {
     let free = free_bytes();
     let spare = SPARE_BYTES_MAX.min(free / 8);
-    // A set-up's settings live as long as the tests.
+    // `Setup` needs `'static` settings.
     let reserve: &'static str = (free - spare).to_string().leak();
     let settings: &'static [_] = vec![("ANSER_LIMITS_DISK_RESERVE", reserve)].leak();
     let cluster = TestCluster::start_as(Setup { settings, ..Setup::default() });
@@ -69,7 +70,7 @@ fn a_disk_that_fills_up_takes_deletes_and_mends_by_itself() {
     let file = File::create(&hog).unwrap();
     let full = free - 2 * spare;
     if let Err(error) = fill(&file, full) {
-        eprintln!("left out, since no room can be taken here without writing to it: {error}");
+        eprintln!("skipped: the file system cannot preallocate space: {error}");
         return;
     }
     wait_for("writes are refused", PATIENCE, || {
@@ -88,7 +89,7 @@ fn a_disk_that_fills_up_takes_deletes_and_mends_by_itself() {
 
     drop(file);
     fs::remove_file(&hog).unwrap();
-    wait_for("writes are taken again", PATIENCE, || cluster.anser(&["put", "after", "v"]).code == 0);
+    wait_for("writes are accepted again", PATIENCE, || cluster.anser(&["put", "after", "v"]).code == 0);
     assert_eq!(cluster.anser(&["get", "after"]).exits(0).out, b"v");
 }
 
@@ -131,8 +132,8 @@ fn node_restarts_intact_after_a_failed_write_to_the_file_log() {
     writes_fail(FILES);
 }
 
-/// What a write left behind that the disk refused is known only once the store is read anew. So the process ends, and whoever
-/// supervises it starts it again.
+/// After a failed write, the state on disk is unknown until the store is reopened. The node therefore exits,
+/// and its supervisor restarts it.
 fn writes_fail(commit_log: CommitLog) {
     let settings = vec![commit_log.setting()].leak();
     let cluster = TestCluster::start_as(Setup { settings, ..Setup::default() });
@@ -142,12 +143,12 @@ fn writes_fail(commit_log: CommitLog) {
     let limit = Rlimit { current: Some(FILE_BYTES_MAX), maximum: None };
     let process = Pid::from_raw(i32::try_from(before).unwrap());
     prlimit(process, Resource::Fsize, limit).unwrap();
-    wait_for("the node has been started anew", READY_WITHIN, || cluster.nodes[1].pid() != before);
+    wait_for("the node has restarted", READY_WITHIN, || cluster.nodes[1].pid() != before);
     load.go_on(WRITES);
     cluster.wait_whole();
     let ledger = load.end();
     ledger.sound();
     block_on(async { ledger.check(&cluster.client().await, None).await });
     let log = fs::read_to_string(cluster.nodes[1].directory.join("log")).unwrap();
-    assert!(log.contains("the store has stopped, and must be opened anew"), "{log}");
+    assert!(log.contains("the store has stopped and must be reopened"), "{log}");
 }

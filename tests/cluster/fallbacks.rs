@@ -1,4 +1,5 @@
-//! Most replicas of many keys are away, and writes go on: others stand in, and hand over what they took.
+//! Sloppy quorum and hinted handoff: fallback nodes accept writes while most replicas are down, and deliver
+//! them later.
 
 use crate::harness::{SOON, Setup, TestCluster, TestNode, block_on, wait_for};
 use crate::ledger::{keyspace, name};
@@ -7,13 +8,13 @@ use anser_client::{
 };
 use std::time::Duration;
 
-/// So many that some have no replica left, if two of five nodes are.
+/// Enough keys that some lose all their replicas when three of five nodes are down.
 const KEYS: usize = 200;
 
-/// Time enough to be served, where that can be.
+/// Long enough for any request that can succeed.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Does something with each key, all at once.
+/// Runs an operation on every key concurrently.
 async fn each<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     does: impl Fn(usize) -> F,
 ) -> Vec<T> {
@@ -38,7 +39,7 @@ async fn put(
     .await
 }
 
-/// What is shown of each key whose name begins so.
+/// Reads the values of every key with this prefix.
 async fn get(client: &Client, prefix: &str, level: Option<Level>) -> Vec<Result<Vec<String>, GetError>> {
     each(|key| {
         let (client, key) = (client.clone(), name(&format!("{prefix}{key}")));
@@ -57,7 +58,7 @@ fn held_for_others(node: &TestNode) -> f64 {
 }
 
 #[test]
-fn writes_go_on_without_most_replicas_and_are_handed_over_when_these_are_back() {
+fn fallback_nodes_accept_writes_and_hand_them_off() {
     let words = &["--nodes", "5", "--no-restart"];
     let mut cluster = TestCluster::start_as(Setup { words, ..Setup::default() });
     cluster.anser(&["keyspace", "create", "strict", "--quorum", "strict"]).exits(0);
@@ -70,7 +71,7 @@ fn writes_go_on_without_most_replicas_and_are_handed_over_when_these_are_back() 
             node.kill();
         });
         cluster.anser(&["put", "at-once", "1"]).exits(0);
-        wait_for("the others count as dead", SOON, || {
+        wait_for("the killed nodes are reported as dead", SOON, || {
             let is_dead =
                 |name: &str| [0, 4].iter().all(|node| cluster.nodes[*node].state_of(name) == "dead");
             cluster.nodes[1..4].iter().all(|node| is_dead(&node.name))
@@ -83,7 +84,7 @@ fn writes_go_on_without_most_replicas_and_are_handed_over_when_these_are_back() 
         });
         assert_eq!(stood_in.max(), Some(2), "some keys have no replica left");
         assert_eq!(get(&client, "", None).await, meanwhile);
-        // What nobody has told of is not known to be missing.
+        // Without a reply from a replica, a key cannot be reported as missing.
         let never = get(&client, "never-", None).await;
         assert!(never.iter().any(|read| matches!(read, Err(GetError::Unavailable { .. }))), "{never:?}");
         let refused = put(&client, &strict, "meanwhile").await;
@@ -93,10 +94,10 @@ fn writes_go_on_without_most_replicas_and_are_handed_over_when_these_are_back() 
         };
         assert!(refused.iter().all(is_sound) && refused.iter().any(Result::is_err), "{refused:?}");
     });
-    // It is on the disks of those that stood in.
+    // Hints are durable, so they survive a restart.
     cluster.stop();
     cluster.run_dev();
-    wait_for("nothing is held for others any more", SOON, || {
+    wait_for("all hints are delivered", SOON, || {
         cluster.nodes.iter().all(|node| node.is_ready() && held_for_others(node) == 0.0)
     });
     let found = block_on(async { get(&cluster.client().await, "", Some(Level::All)).await });

@@ -1,6 +1,6 @@
-//! Nothing leaks: descriptors, threads and memory of every node stay flat over many requests.
+//! Soak test for leaks: each node's file descriptors, threads and memory stay flat over many requests.
 //!
-//! `ANSER_SOAK_REQUESTS=1000000 cargo test --test cluster flat` makes it a million.
+//! `ANSER_SOAK_REQUESTS=1000000 cargo test --test cluster soak` runs a million requests.
 
 use crate::harness::{Setup, TestCluster, block_on, proc_entries, resident_bytes};
 use crate::ledger::{keyspace, name, scatter};
@@ -8,27 +8,27 @@ use anser_client::{Client, GetOptions, PutOptions};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Requests unless told.
+/// Default number of requests.
 const REQUESTS: u64 = 60_000;
-/// It is looked at what the nodes hold after each of so many parts; the first is the warm-up.
+/// Resource usage is measured after each of this many phases; the first is the warm-up.
 const PARTS: u64 = 5;
-/// Long: it is not about time, and the machine may be busy.
+/// Generous, since latency is not under test and the machine may be busy.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
-/// Outstanding at once.
+/// Concurrent requests.
 const AT_ONCE: u64 = 64;
-/// So many keys are written over and over: they fill the log sooner than a memtable.
+/// Keys are overwritten repeatedly, so the commit log fills before a memtable does.
 const KEYS: u64 = 2_000;
 const VALUE_BYTES: usize = 1_500;
-/// What each node is told to stay within.
+/// Memory limit of each node.
 const MEMORY: &str = "256MiB";
 const MEMORY_BYTES: u64 = 256 << 20;
-/// How often it is looked at the open descriptors of a node.
+/// Samples per count of open file descriptors.
 const LOOKS: usize = 10;
 const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
-/// How much a node may grow after the middle: memtables and the log that they keep fill and are cut off again.
+/// Allowed memory growth in the second half, as memtables and the commit log fill and are truncated.
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 
-/// What a node holds.
+/// A node's resource usage.
 #[derive(Clone, Copy, Debug)]
 struct Holds {
     descriptors: usize,
@@ -36,13 +36,13 @@ struct Holds {
     resident: u64,
 }
 
-/// What is open for a moment, as a file that is written anew, is not counted: the least of some looks is taken.
+/// Counts open descriptors. Takes the minimum of several samples, to ignore files that are open only briefly.
 fn descriptors(pid: u32) -> usize {
     let looks = (0..LOOKS).map(|_| {
         std::thread::sleep(BETWEEN_LOOKS);
         proc_entries(pid, "fd")
     });
-    looks.min().expect("some looks")
+    looks.min().expect("at least one sample")
 }
 
 fn holds(cluster: &TestCluster) -> Vec<Holds> {
@@ -54,7 +54,7 @@ fn holds(cluster: &TestCluster) -> Vec<Holds> {
     cluster.nodes.iter().map(|node| of(node.pid())).collect()
 }
 
-/// Puts and gets in turn.
+/// Sends alternating puts and gets.
 async fn requests(client: &Client, count: u64) {
     let mut tasks = JoinSet::new();
     let put = PutOptions { timeout: ANSWERED_WITHIN, ..PutOptions::default() };
@@ -103,6 +103,6 @@ fn descriptors_threads_and_memory_stay_flat() {
         assert!(growth <= GROWTH_BYTES_MAX, "memory: {middle:?} {end:?}");
     }
     for node in &cluster.nodes {
-        assert!(node.metric("anser_sstables", &[]) >= 1.0, "{}: the log was never cut off", node.name);
+        assert!(node.metric("anser_sstables", &[]) >= 1.0, "{}: no memtable was flushed", node.name);
     }
 }

@@ -1,4 +1,4 @@
-//! Deletes are forgotten, by all nodes and only with all of them.
+//! Tombstone GC removes tombstones from every node, but only while all members take part.
 
 use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::{keyspace, name};
@@ -15,28 +15,30 @@ fn tombstones(cluster: &TestCluster, node: usize) -> f64 {
 }
 
 #[test]
-fn while_a_member_is_away_deletes_are_kept_and_the_page_names_it() {
+fn dead_member_blocks_tombstone_gc_and_is_reported() {
     let cluster = TestCluster::start_as(NO_RESTART);
-    // Once all members have said that they can.
-    wait_for("a keyspace to be made", SOON, || cluster.anser(&["keyspace", "create", "logs"]).code == 0);
+    // Succeeds once all members have announced a protocol version that supports keyspaces.
+    wait_for("the keyspace is created", SOON, || cluster.anser(&["keyspace", "create", "logs"]).code == 0);
     cluster.anser(&["put", "a", "1"]).exits(0);
     cluster.nodes[2].kill();
     cluster.anser(&["del", "a"]).exits(0);
     let waits_for = || cluster.nodes[0].page("/api/v1/cluster")["this_node"]["forgetting_waits_for"].clone();
-    wait_for("the page to name it", Duration::from_secs(60), || waits_for() == json!(["n3"]));
-    wait_for("both to know of the delete", SOON, || tombstones(&cluster, 0) + tombstones(&cluster, 1) == 2.0);
+    wait_for("the API names the dead member", Duration::from_secs(60), || waits_for() == json!(["n3"]));
+    wait_for("both live nodes have the tombstone", SOON, || {
+        tombstones(&cluster, 0) + tombstones(&cluster, 1) == 2.0
+    });
 }
 
-/// How many keys are deleted.
+/// Number of deleted keys.
 const KEYS: usize = 100_000;
-/// Between two looks.
+/// Polling interval.
 const BESIDE: Duration = Duration::from_secs(1);
-/// Writes at a time.
+/// Concurrent writes.
 const AT_ONCE: usize = 64;
 
 #[test]
-#[ignore = "takes ten minutes: what clients may still try again is not forgotten"]
-fn what_was_deleted_while_a_node_was_away_is_forgotten_and_never_shows_again() {
+#[ignore = "takes ten minutes: tombstones are kept while clients may still retry"]
+fn deletes_missed_by_a_node_are_collected_and_never_resurrected() {
     let mut cluster = TestCluster::start_as(NO_RESTART);
     let write = |cluster: &TestCluster, delete: bool| {
         block_on(async {
@@ -77,16 +79,16 @@ fn what_was_deleted_while_a_node_was_away_is_forgotten_and_never_shows_again() {
         })
     };
     let left = || (0..3).map(|node| tombstones(&cluster, node)).sum::<f64>();
-    // A node counts as many as it keeps in memory.
+    // The metric counts only the tombstones that the node tracks in memory.
     let has_all = || tombstones(&cluster, 2) > 0.8 * KEYS as f64;
-    wait_for("the third node to have the deletes", Duration::from_secs(180), has_all);
-    println!("it has them {:?} after its return", back.elapsed());
+    wait_for("the third node has the tombstones", Duration::from_secs(180), has_all);
+    println!("tombstones replicated {:?} after the restart", back.elapsed());
     while left() > 0.0 {
         assert_eq!(shown(Level::Count(1)), 0);
         assert!(back.elapsed() < Duration::from_secs(600), "{} are left", left());
         println!("{:?}: {} are left", back.elapsed(), left());
         sleep(BESIDE);
     }
-    println!("all forgotten {:?} after the return", back.elapsed());
+    println!("all tombstones collected {:?} after the restart", back.elapsed());
     assert_eq!(shown(Level::All), 0);
 }

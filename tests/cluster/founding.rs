@@ -1,11 +1,11 @@
-//! Mistakes at `anser init`: each is named in one line and does no harm.
+//! Mistakes in `anser init` are reported in one line and change nothing.
 
 use crate::harness::{READY_WITHIN, wait_for};
 use crate::lone::Site;
 use std::net::SocketAddr;
 
 #[test]
-fn mistakes_at_the_founding_are_named_and_do_no_harm() {
+fn init_mistakes_are_reported_and_change_nothing() {
     let site = Site::new(2);
     let first = site.start(1, site.node_command(1));
     let (one, two) = (format!("n1={}", site.address(1)), format!("n2={}", site.address(2)));
@@ -26,11 +26,11 @@ fn mistakes_at_the_founding_are_named_and_do_no_harm() {
     init("alice.toml", &[&one, "n2=127.0.0.1"]).refused(2, &["NODE=HOST:PORT"]);
     let bulk = site.address(1).parse::<SocketAddr>().unwrap().port() + 1;
     init("alice.toml", &[&format!("n1=127.0.0.1:{bulk}"), &two]).refused(2, &["[listen] quic"]);
-    assert!(!first.answers("/ready") && !second.answers("/ready"), "nothing was founded");
+    assert!(!first.answers("/ready") && !second.answers("/ready"), "no cluster was initialized");
 
     init("alice.toml", &[&one, &two]).exits(0);
     init("alice.toml", &[&one, &two]).exits(0);
     init("alice.toml", &[&one]).refused(2, &["n2"]);
     init("alice.toml", &[&one, &two, "--partitions=512"]).refused(2, &["256 partitions"]);
-    wait_for("both serve", READY_WITHIN, || first.answers("/ready") && second.answers("/ready"));
+    wait_for("both nodes are ready", READY_WITHIN, || first.answers("/ready") && second.answers("/ready"));
 }

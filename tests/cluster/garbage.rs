@@ -1,4 +1,4 @@
-//! Garbage on the UDP ports changes nothing: random bytes, torn and altered packets of the protocol itself.
+//! Nodes ignore garbage on their UDP ports: random bytes, and truncated or modified QUIC packets.
 
 use crate::harness::{SOON, Setup, TestCluster, block_on, proc_entries, wait_for};
 use crate::ledger::{Load, Plan, scatter};
@@ -6,20 +6,20 @@ use anser_client::{Client, Profile};
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-/// Datagrams in all.
+/// Total number of datagrams.
 const DATAGRAMS: u64 = 20_000;
 /// Longest datagram of random bytes.
 const BYTES_MAX: u64 = 1500;
-/// A pause after so many lets the nodes' own traffic through, as on a real network.
+/// Pausing after each burst lets the nodes' own traffic through, as on a real network.
 const BURST: u64 = 50;
 
-/// The first datagrams that a client sends: real ones to alter.
+/// Captures a client's first datagrams, as real packets to modify.
 fn first_flight(profile: Profile) -> Vec<Vec<u8>> {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     let profile = Profile { addresses: vec![socket.local_addr().unwrap()], ..profile };
     let dialling = std::thread::spawn(|| {
-        // Nobody answers it; what it sends is all that is wanted.
+        // The connection is expected to fail; only the packets matter.
         let connect = async { tokio::time::timeout(Duration::from_secs(2), Client::connect(profile)).await };
         let _ = block_on(connect).map(drop);
     });
@@ -41,25 +41,25 @@ fn datagram(i: u64, real: &[Vec<u8>]) -> Vec<u8> {
     let mut packet = real[usize::try_from(random(2)).unwrap() % real.len()].clone();
     match i % 5 {
         0 => noise(random(0) % BYTES_MAX),
-        // A long header of some version with a connection id, then noise.
+        // A long header with an arbitrary version and a connection ID, then noise.
         1 => {
             let mut bytes = noise(1200 + random(0) % 200);
             bytes[0] = 0xc0 | (bytes[0] & 0x3f);
             bytes[1..6].copy_from_slice(&[0, 0, 0, (random(3) % 3).to_le_bytes()[0], 8]);
             bytes
         }
-        // A short header: of a connection that is not there.
+        // A short header for an unknown connection.
         2 => {
             let mut bytes = noise(21 + random(0) % 100);
             bytes[0] = 0x40 | (bytes[0] & 0x3f);
             bytes
         }
-        // A real packet, torn.
+        // A truncated real packet.
         3 => {
             packet.truncate(place(packet.len()));
             packet
         }
-        // A real packet, altered.
+        // A real packet with flipped bits.
         _ => {
             for salt in 4..4 + random(0) % 8 {
                 let at = usize::try_from(random(salt)).unwrap() % packet.len();
@@ -86,7 +86,7 @@ fn garbage_on_the_udp_ports_changes_nothing() {
     load.go_on(100);
     let (before, pids) = (counts(&cluster), cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>());
 
-    // Over few sockets and many: a handshake that never goes on must not hold anything either.
+    // Use many source ports: abandoned handshakes must not leak resources either.
     let mut socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     for i in 0..DATAGRAMS {
         if i % BURST == 0 {
@@ -94,7 +94,7 @@ fn garbage_on_the_udp_ports_changes_nothing() {
             std::thread::park_timeout(Duration::from_millis(2));
         }
         let to = ports[usize::try_from(i).unwrap() % ports.len()];
-        // An empty buffer or a closed port is nothing to the test: it is the nodes that are watched.
+        // Send errors do not matter; only the nodes are under test.
         let _ = socket.send_to(&datagram(i, &real), to);
     }
     load.go_on(100);
@@ -104,6 +104,6 @@ fn garbage_on_the_udp_ports_changes_nothing() {
     block_on(async { ledger.check(&cluster.client().await, None).await });
     cluster.wait_whole();
     assert_eq!(pids, cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>());
-    // The load's client has gone, one that checks has come and gone.
+    // By now both the load's clients and the checking client have disconnected.
     wait_for("descriptors and threads are as before", SOON, || counts(&cluster) == before);
 }

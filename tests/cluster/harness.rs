@@ -1,4 +1,4 @@
-//! A real cluster for a test: `anser dev` on free ports in a folder of its own, ended when the test ends.
+//! Runs a real cluster for a test: `anser dev` on free ports in a temporary directory, stopped on drop.
 
 mod command;
 pub mod commit_log;
@@ -30,43 +30,43 @@ use tempfile::TempDir;
 
 /// The program under test.
 pub const ANSER: &str = env!("CARGO_BIN_EXE_anser");
-/// How long a cluster gets to serve, and a killed node to be back.
+/// Time allowed for a cluster to start, or for a killed node to become ready again.
 pub const READY_WITHIN: Duration = Duration::from_secs(60);
-/// How long anything else that is waited for may take.
+/// Default deadline for any other condition.
 pub const SOON: Duration = Duration::from_secs(30);
 /// How long `anser dev` may take to stop.
 pub const STOP_WITHIN: Duration = Duration::from_secs(10);
-/// How long an operation of the command line may take, unless a test says: the machine may be busy.
+/// Default `--timeout` for commands; generous, since the machine may be busy.
 const ANSWERED_WITHIN: &str = "30s";
-/// The commands that are told so.
+/// The commands that take `--timeout`.
 const ASKING: [&str; 5] = ["put", "get", "del", "load", "bench"];
-/// Ports that a cluster of a test may use.
+/// Ports reserved per cluster.
 const PORTS: u16 = 16;
-/// Lines of each log that a failed test shows.
+/// Lines printed from the end of each log when a test fails.
 const LOG_LINES_SHOWN: usize = 12;
 
-/// What cluster a test wants.
+/// Options for a test cluster.
 #[derive(Clone, Copy, Default)]
 pub struct Setup {
-    /// More words for `anser dev`.
+    /// Extra arguments for `anser dev`.
     pub words: &'static [&'static str],
-    /// Settings in its environment.
+    /// Environment variables for `anser dev`.
     pub settings: &'static [(&'static str, &'static str)],
-    /// Whether no other cluster may run meanwhile: the test measures.
+    /// Whether to run with no other cluster, for tests that measure time or resources.
     pub alone: bool,
-    /// Whether it runs under the filters of the shipped systemd unit.
+    /// Whether to run under the seccomp filters of the shipped systemd unit.
     pub confined: bool,
 }
 
 /// A running cluster.
 pub struct TestCluster {
-    /// The cluster's folder.
+    /// The cluster's directory.
     pub dir: PathBuf,
-    /// Its nodes, in the order of their names.
+    /// The nodes, sorted by name.
     pub nodes: Vec<TestNode>,
-    /// What `anser dev --json` printed.
+    /// The output of `anser dev --json`.
     pub table: Value,
-    /// Its first port.
+    /// The first port of the cluster's range.
     pub port: u16,
     dev: Option<Child>,
     setup: Setup,
@@ -74,7 +74,7 @@ pub struct TestCluster {
     _turn: Turn,
 }
 
-/// One of its nodes.
+/// A node of a [`TestCluster`].
 pub struct TestNode {
     pub name: String,
     pub directory: PathBuf,
@@ -83,15 +83,15 @@ pub struct TestNode {
 }
 
 impl TestCluster {
-    /// Three nodes in one data centre that restart when they crash.
+    /// Starts three nodes in one data centre, which restart after a crash.
     pub fn start() -> TestCluster {
         TestCluster::start_as(Setup::default())
     }
 
-    /// Another one.
+    /// Starts a cluster with these options.
     pub fn start_as(setup: Setup) -> TestCluster {
         let turn = Turn::take(setup.alone);
-        let root = TempDir::new().expect("a folder");
+        let root = TempDir::new().expect("a temporary directory");
         let (dir, port) = (root.path().join("cluster"), free_port(PORTS));
         let (nodes, table) = (Vec::new(), Value::Null);
         let mut cluster = TestCluster { dir, nodes, table, port, dev: None, setup, root, _turn: turn };
@@ -99,7 +99,7 @@ impl TestCluster {
         cluster
     }
 
-    /// The command that starts it.
+    /// The `anser dev` command for this cluster.
     pub fn dev_command(&self) -> Command {
         let mut command = Command::new(ANSER);
         command.args(["dev", "--json", "--port", &self.port.to_string(), "--dir"]).arg(&self.dir);
@@ -107,7 +107,7 @@ impl TestCluster {
         command
     }
 
-    /// Starts `anser dev` in the cluster's folder, and waits until it is ready.
+    /// Starts `anser dev` in the cluster's directory, and waits until it is ready.
     pub fn run_dev(&mut self) {
         let log = File::options().create(true).append(true).open(self.dev_log()).expect("a log");
         let mut command = self.dev_command();
@@ -120,10 +120,10 @@ impl TestCluster {
         let out = child.stdout.take().expect("a pipe");
         self.dev = Some(child);
         let (sender, lines) = mpsc::channel();
-        // Reads on to the end, so that nothing it prints can block it.
+        // Drain stdout until it closes, so that a full pipe cannot block the process.
         std::thread::spawn(move || {
             for line in BufReader::new(out).lines().map_while(Result::ok) {
-                // After `ready` nobody listens.
+                // The receiver is dropped after `ready`.
                 let _ = sender.send(line);
             }
         });
@@ -149,22 +149,22 @@ impl TestCluster {
         self.root.path().join("dev.log")
     }
 
-    /// A folder for the test's own files.
+    /// A directory for the test's own files.
     pub fn scratch(&self) -> &Path {
         self.root.path()
     }
 
-    /// The client's profile.
+    /// The path of the client's profile.
     pub fn profile_path(&self) -> PathBuf {
         self.dir.join("client.toml")
     }
 
-    /// The certificates' folder.
+    /// The directory of the certificates.
     pub fn certs(&self) -> PathBuf {
         self.dir.join("certs")
     }
 
-    /// What a client needs to know.
+    /// A client profile with the addresses of all nodes.
     pub fn profile(&self) -> Profile {
         let certs = self.certs();
         Profile {
@@ -175,7 +175,7 @@ impl TestCluster {
         }
     }
 
-    /// A client that knows every node.
+    /// Connects a client to all nodes.
     pub async fn client(&self) -> Client {
         Client::connect(self.profile()).await.expect("the cluster is reached")
     }
@@ -185,7 +185,7 @@ impl TestCluster {
         self.anser_with_input(words, b"")
     }
 
-    /// With something on its standard input.
+    /// Like [`Self::anser`], with data on standard input.
     pub fn anser_with_input(&self, words: &[impl AsRef<OsStr>], input: &[u8]) -> Said {
         let words: Vec<&OsStr> = words.iter().map(AsRef::as_ref).collect();
         let mut command = Command::new(ANSER);
@@ -197,13 +197,13 @@ impl TestCluster {
         run(command, input)
     }
 
-    /// Waits until a node serves.
+    /// Waits until a node is ready.
     pub fn wait_ready(&self, node: usize) {
         let node = &self.nodes[node];
-        wait_for(&format!("{} serves", node.name), READY_WITHIN, || node.is_ready());
+        wait_for(&format!("{} is ready", node.name), READY_WITHIN, || node.is_ready());
     }
 
-    /// Waits until every node serves, and every node sees every other alive.
+    /// Waits until every node is ready and sees all its peers as alive.
     pub fn wait_whole(&self) {
         for node in 0..self.nodes.len() {
             self.wait_ready(node);
@@ -213,14 +213,14 @@ impl TestCluster {
         });
     }
 
-    /// Ends `anser dev` by SIGKILL.
+    /// Kills `anser dev` with SIGKILL.
     pub fn kill_dev(&mut self) {
         let mut dev = self.dev.take().expect("anser dev runs");
-        dev.kill().expect("it is this test's own");
+        dev.kill().expect("the child process can be killed");
         dev.wait().expect("anser dev ends");
     }
 
-    /// Stops the cluster as Ctrl-C would: how it ended, and how long it took.
+    /// Stops the cluster with SIGTERM. Returns the exit status and the time taken.
     pub fn stop(&mut self) -> (ExitStatus, Duration) {
         let mut dev = self.dev.take().expect("anser dev runs");
         let begun = Instant::now();
@@ -251,7 +251,7 @@ impl Drop for TestCluster {
         while dev.try_wait().is_ok_and(|ended| ended.is_none()) && Instant::now() < deadline {
             std::thread::park_timeout(Duration::from_millis(20));
         }
-        // Its nodes end with it; an error here has nobody left to be told.
+        // The nodes exit with `anser dev`. Errors cannot be reported from `drop`.
         let _ = dev.kill();
         let _ = dev.wait();
     }
@@ -268,13 +268,13 @@ impl TestNode {
         }
     }
 
-    /// Its process.
+    /// The node's current process ID.
     pub fn pid(&self) -> u32 {
         let text = fs::read_to_string(self.directory.join("pid")).expect("a pid file");
         text.trim().parse().expect("a process id")
     }
 
-    /// Ends it by SIGKILL, and waits until it is gone. Its process id.
+    /// Kills the node with SIGKILL, waits for it to exit, and returns its process ID.
     pub fn kill(&self) -> u32 {
         let pid = self.pid();
         signal(pid, Signal::KILL);
@@ -282,17 +282,18 @@ impl TestNode {
         pid
     }
 
-    /// Whether it serves.
+    /// Whether `/ready` returns 200.
     pub fn is_ready(&self) -> bool {
         http_get(self.http, "/ready").is_some_and(|(status, _)| status == 200)
     }
 
-    /// A page in JSON; null if it did not answer.
+    /// Fetches a JSON endpoint; null if the node did not respond.
     pub fn page(&self, path: &str) -> Value {
         http_get(self.http, path).map_or(Value::Null, |(_, text)| serde_json::from_str(&text).expect("JSON"))
     }
 
-    /// The members' states as it sees them, by name; none if it did not answer.
+    /// Each member's name and state as this node sees them. If the node does not respond, returns only its
+    /// own name, with the state `silent`.
     pub fn states(&self) -> Vec<(String, String)> {
         let page = self.page("/api/v1/cluster");
         let text = |member: &Value, key: &str| member[key].as_str().expect(key).to_owned();
@@ -301,13 +302,13 @@ impl TestNode {
         if states.is_empty() { vec![(self.name.clone(), "silent".to_owned())] } else { states }
     }
 
-    /// How it sees a member.
+    /// A member's state as this node sees it, or `silent` if unknown.
     pub fn state_of(&self, name: &str) -> String {
         let found = self.states().into_iter().find(|(member, _)| member == name);
         found.map_or_else(|| "silent".to_owned(), |(_, state)| state)
     }
 
-    /// All that its metrics page shows.
+    /// Scrapes `/metrics`.
     pub fn samples(&self) -> Vec<Sample> {
         let (status, page) = http_get(self.http, "/metrics").expect("the metrics page");
         assert_eq!(status, 200, "{page}");
@@ -323,16 +324,16 @@ impl TestNode {
     }
 }
 
-/// Waits for a condition.
+/// Polls `condition` until it holds. Panics after `within`, quoting `what`.
 pub fn wait_for(what: &str, within: Duration, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + within;
     while !condition() {
-        assert!(Instant::now() < deadline, "waited {within:?} in vain until {what}");
+        assert!(Instant::now() < deadline, "timed out after {within:?} waiting until {what}");
         std::thread::park_timeout(Duration::from_millis(20));
     }
 }
 
-/// Runs what talks to a cluster by the SDK.
+/// Runs a future, typically SDK calls, on a new single-threaded runtime.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(future)

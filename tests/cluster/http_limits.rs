@@ -18,7 +18,7 @@ fn idle_connections_are_capped_and_time_out() {
     let mut idle = Vec::new();
     for count in 0..DESCRIPTORS_MAX + 100 {
         idle.push(TcpStream::connect_timeout(&node.http, SOON).unwrap());
-        assert!(count % 50 != 0 || node.answers("/live"), "no probe is answered beside {count} connections");
+        assert!(count % 50 != 0 || node.answers("/live"), "the probe failed with {count} idle connections");
     }
     idle.last().unwrap().write_all(b"GET /live HTTP/1.1\r\nHost: unfinished").unwrap();
     // Initializing the cluster opens files.

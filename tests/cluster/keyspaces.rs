@@ -1,4 +1,4 @@
-//! Keyspaces are made, altered and dropped while nodes are down, and keep their promises.
+//! Creating, altering and dropping keyspaces, also while nodes are down, and last-write-wins conflicts.
 
 use crate::harness::{SOON, Said, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::name;
@@ -7,7 +7,7 @@ use serde_json::json;
 use std::time::{Duration, Instant};
 
 const NO_RESTART: Setup = Setup { words: &["--no-restart"], settings: &[], alone: false, confined: false };
-/// Writers that race for each key, and keys.
+/// Concurrent writers per key, and the number of keys.
 const RACERS: usize = 10;
 const RACES: usize = 200;
 
@@ -16,7 +16,7 @@ fn keyspace(cluster: &TestCluster, words: &[&str]) -> Said {
 }
 
 #[test]
-fn a_keyspace_is_made_while_a_node_is_down_and_nothing_happens_without_a_majority() {
+fn keyspace_changes_tolerate_a_dead_node_but_need_a_majority() {
     let cluster = TestCluster::start_as(NO_RESTART);
     cluster.nodes[2].kill();
     let begun = Instant::now();
@@ -31,14 +31,14 @@ fn a_keyspace_is_made_while_a_node_is_down_and_nothing_happens_without_a_majorit
         (&shown["quorum"], &shown["ttl"], &shown["replicas"]),
         (&json!("strict"), &json!(null), &json!(3))
     );
-    assert_eq!(cluster.anser(&["get", "logs/a"]).exits(0).text(), "1", "as it was");
+    assert_eq!(cluster.anser(&["get", "logs/a"]).exits(0).text(), "1", "altering keeps the data");
 
     std::thread::scope(|scope| {
         let race = || keyspace(&cluster, &["create", "one"]).code;
         let racers = [scope.spawn(race), scope.spawn(race)];
         let mut codes = racers.map(|racer| racer.join().unwrap());
         codes.sort_unstable();
-        assert_eq!(codes, [0, 5], "of two one gets the name");
+        assert_eq!(codes, [0, 5], "exactly one of two concurrent creations succeeds");
     });
 
     cluster.nodes[1].kill();
@@ -63,7 +63,7 @@ fn a_dropped_keyspace_is_gone_on_all_nodes_also_after_a_restart() {
 }
 
 #[test]
-fn where_the_last_write_wins_races_leave_one_version_and_never_the_older() {
+fn last_write_wins_keeps_only_the_newest_version() {
     let cluster = TestCluster::start();
     keyspace(&cluster, &["create", "counters", "--conflicts", "last_write_wins"]).exits(0);
     let counters = KeyspaceName::new("counters").unwrap();
@@ -81,7 +81,7 @@ fn where_the_last_write_wins_races_leave_one_version_and_never_the_older() {
             };
             let racing = clients.iter().enumerate().map(|(racer, client)| put(racer, client));
             futures(racing).await;
-            // Whoever writes after all of them wins.
+            // A write that starts after all others have finished must win.
             if race % 2 == 0 {
                 put(RACERS, &clients[0]).await;
                 last.push(race);
@@ -98,10 +98,10 @@ fn where_the_last_write_wins_races_leave_one_version_and_never_the_older() {
         }
     });
     let equal = || cluster.anser(&["repair", "counters", "--json"]).json()["repaired"] == 0;
-    wait_for("the copies to be equal", SOON, equal);
+    wait_for("the replicas agree", SOON, equal);
 }
 
-/// Drives several futures at once, to the end of all.
+/// Runs futures concurrently until all have completed.
 pub async fn futures(all: impl Iterator<Item = impl Future<Output = ()>>) {
     let mut running: Vec<_> = all.map(Box::pin).collect();
     std::future::poll_fn(|context| {

@@ -1,4 +1,4 @@
-//! A killed cluster: all processes get SIGKILL at once in the middle of writing, again and again.
+//! Durability: all nodes are repeatedly killed with SIGKILL at the same time, under write load.
 
 use crate::harness::commit_log::FILES;
 use crate::harness::{READY_WITHIN, Signal, TestCluster, block_on, is_alive, signal, wait_for};
@@ -6,18 +6,20 @@ use crate::ledger::{Ledger, Load, Plan};
 use std::time::Duration;
 
 const ROUNDS: usize = 10;
-/// After every so many kills the nodes switch to the file log. After the next one they are back on sled: `anser dev` rewrites `node.toml`.
+/// Every this many rounds, the nodes switch to the file log. They return to sled after the next kill, when
+/// `anser dev` rewrites `node.toml`.
 const FILE_LOG_EVERY: usize = 4;
-/// Writes that are acknowledged before each kill, at least.
+/// Minimum number of acknowledged writes before each kill.
 const WRITES: u64 = 400;
-/// Short, since nobody answers after the kill.
+/// A short timeout, since no node responds after the kill.
 const PLAN: Plan = Plan { writers: 16, timeout: Duration::from_secs(2) };
 
-/// Kills every node at once; in every other round `anser dev` too, which is then started anew.
+/// Kills every node, and optionally `anser dev`, then waits for the cluster to restart.
 fn kill_all(cluster: &mut TestCluster, dev_too: bool) {
     let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.pid()).collect();
     if dev_too {
-        // First, so that it starts none of them again; they would end with it, in good order, but get no time to.
+        // Kill `anser dev` first, so that it restarts no node. The nodes are killed before they can shut down
+        // gracefully.
         cluster.kill_dev();
     }
     for pid in &pids {
@@ -36,7 +38,7 @@ fn kill_all(cluster: &mut TestCluster, dev_too: bool) {
 }
 
 #[test]
-fn every_acknowledged_write_is_there_after_all_nodes_are_killed() {
+fn acknowledged_writes_survive_killing_all_nodes() {
     let mut cluster = TestCluster::start();
     let mut all = Ledger::default();
     for round in 0..ROUNDS {
@@ -60,7 +62,7 @@ fn every_acknowledged_write_is_there_after_all_nodes_are_killed() {
     block_on(async { all.check(&cluster.client().await, None).await });
     assert!(all.acknowledged() > ROUNDS * 100, "only {} new keys were written", all.acknowledged());
     println!(
-        "{} new keys, {} reads, {} operations cut off",
+        "{} new keys, {} reads, {} operations interrupted",
         all.acknowledged(),
         all.reads,
         all.failures.len()

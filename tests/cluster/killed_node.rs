@@ -1,4 +1,4 @@
-//! A killed node: what was stored reads back byte for byte, and nothing fails that the others can serve.
+//! One killed node: stored data reads back unchanged, and no request fails that the other nodes can serve.
 
 use crate::harness::{READY_WITHIN, SOON, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::{Load, Plan, first, keyspace, name, read_all};
@@ -6,10 +6,10 @@ use crate::samples::{self, Rows};
 use anser_client::{Client, GetOptions, Level, PutOptions};
 use std::collections::BTreeMap;
 
-/// Writes that must get through after each blow.
+/// Writes that must succeed after each kill.
 const WRITES: u64 = 300;
 
-/// Loads a table by the command line, and files by the SDK.
+/// Imports a table with `anser load`, and stores files through the SDK.
 async fn fill(cluster: &TestCluster, client: &Client) -> BTreeMap<String, Vec<u8>> {
     let table = cluster.scratch().join("table.json");
     let rows = samples::write_table(&table);
@@ -34,7 +34,7 @@ async fn reads_back(client: &Client, stored: &BTreeMap<String, Vec<u8>>, level: 
             {
                 None
             }
-            Ok(found) => Some(format!("{key}: {} versions, or another content", found.versions.len())),
+            Ok(found) => Some(format!("{key}: {} versions, or the wrong value", found.versions.len())),
             Err(why) => Some(format!("{key}: {why}")),
         })
         .collect();
@@ -57,7 +57,7 @@ fn nothing_fails_while_a_node_is_down() {
         ledger.flawless();
         ledger.check(&client, None).await;
         assert!(cluster.nodes[1].states()[0].1 == "silent", "the killed node stays down");
-        // A client that comes now finds its way, too.
+        // A client that connects while the node is down also works.
         let late = cluster.client().await;
         reads_back(&late, &stored.into_iter().take(100).collect(), None).await;
     });

@@ -23,7 +23,8 @@ fn sibling(number: u8) -> Vec<u8> {
 }
 
 impl LargeKey {
-    /// Writes half of the siblings on each replica while the other is paused. All nodes run when this returns.
+    /// Writes half of the siblings on each replica while the other is paused. All nodes run when this
+    /// returns.
     fn written_in_isolation(settings: &'static [(&str, &str)]) -> LargeKey {
         let cluster =
             TestCluster::start_as(Setup { words: &["--no-restart"], settings, alone: true, confined: false });
@@ -130,7 +131,8 @@ fn a_state_past_64_mib_survives_anti_entropy_hinted_handoff_rebuild_and_rebalanc
     large.repair();
     large.assert_stored_on(0);
 
-    // A tombstone sibling adds no bytes, so it is accepted, and the fallback node receives the complete state.
+    // A tombstone sibling adds no bytes, so it is accepted, and the fallback node receives the complete
+    // state.
     large.run_only(&[0, FALLBACK]);
     large
         .until_definite(&["del", &large.path(), "--context", "none", "--w", "2", "--timeout", "100s"])

@@ -1,7 +1,9 @@
-//! A load whose every write is remembered, and the judgement of what is there after it.
+//! A background workload that records the outcome of every write, and checks the stored data against that
+//! record.
 //!
-//! An acknowledged write must be there, whole. One whose end is unknown may be there, whole. One that was refused must not
-//! be there (I-7: *failed* is never said of a write that a copy may hold).
+//! An acknowledged write must be present and intact. A write with an unknown outcome may be present, and then
+//! must be intact. A failed write must be absent (I-7: a write that a replica may hold is never reported as
+//! *failed*).
 
 use crate::harness::{SOON, block_on, wait_for};
 use anser_client::{
@@ -14,22 +16,22 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// How long an operation of a load may take over all attempts, unless said: more than the client's default, since
-/// clusters and compilers may share the machine.
+/// Default timeout of an operation, including retries. Longer than the client's default, since other clusters
+/// and compilers may share the machine.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
-/// Reads at once when a ledger is checked.
+/// Concurrent reads when checking a ledger.
 const READS_AT_ONCE: usize = 32;
-/// How long one of these may take over all attempts.
+/// Timeout of such a read, including retries.
 const READ_WITHIN: Duration = Duration::from_secs(30);
-/// How many wrong things a failed test shows.
+/// Maximum number of errors that a failed test prints.
 const SHOWN_MAX: usize = 10;
 
-/// What a load does.
+/// Parameters of a workload.
 #[derive(Clone, Copy)]
 pub struct Plan {
-    /// Writers at once.
+    /// Concurrent writers.
     pub writers: usize,
-    /// How long an operation may take over all attempts.
+    /// Timeout of an operation, including retries.
     pub timeout: Duration,
 }
 
@@ -39,27 +41,27 @@ impl Default for Plan {
     }
 }
 
-/// A load that runs on a thread of its own until it is ended.
+/// A workload that runs on its own thread until [`Load::end`].
 pub struct Load {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
     thread: JoinHandle<Ledger>,
 }
 
-/// What became of each write.
+/// The outcome of every write of a workload.
 #[derive(Debug, Default)]
 pub struct Ledger {
     once: BTreeMap<String, Fate>,
     counters: BTreeMap<String, Counter>,
-    /// What did not succeed, in words.
+    /// Descriptions of the operations that returned an error.
     pub failures: Vec<String>,
-    /// Reads that showed what can't be, in words.
+    /// Descriptions of the reads that returned an impossible result.
     pub wrong: Vec<String>,
-    /// Reads that were made on the way.
+    /// Number of reads during the workload.
     pub reads: u64,
 }
 
-/// What became of a key's only write.
+/// The outcome of a key's only write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Acknowledged,
@@ -67,7 +69,7 @@ enum Fate {
     Refused,
 }
 
-/// A key that one writer writes over and over, with the numbers from 1.
+/// A key that one writer overwrites with increasing numbers, starting at 1.
 #[derive(Clone, Debug, Default)]
 struct Counter {
     issued: u64,
@@ -76,13 +78,14 @@ struct Counter {
 }
 
 impl Load {
-    /// Starts it; no other load of the cluster may have the same name.
+    /// Starts the workload. `name` prefixes its keys, and must be unique within the cluster.
     pub fn start(profile: Profile, name: &str, plan: Plan) -> Load {
         let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (name, flag, count) = (name.to_owned(), stop.clone(), acknowledged.clone());
         let thread = std::thread::spawn(move || {
             block_on(async {
-                // One each: a client asks one node at a time, and whichever is hit shall have requests in its hands.
+                // One client per writer: a client uses one node at a time, and whichever node fails should
+                // have requests in flight.
                 let mut clients = Vec::new();
                 for _ in 0..plan.writers {
                     clients.push(Client::connect(profile.clone()).await.expect("the cluster is reached"));
@@ -109,30 +112,30 @@ impl Load {
         Load { stop, acknowledged, thread }
     }
 
-    /// Waits until so many more writes were acknowledged.
+    /// Waits until `more` further writes have been acknowledged.
     #[track_caller]
     pub fn go_on(&self, more: u64) {
         let goal = self.acknowledged.load(Ordering::Relaxed) + more;
         wait_for(&format!("{more} more writes are acknowledged"), SOON, || {
             self.acknowledged.load(Ordering::Relaxed) >= goal || self.thread.is_finished()
         });
-        assert!(!self.thread.is_finished(), "the load ended by itself");
+        assert!(!self.thread.is_finished(), "the workload stopped unexpectedly");
     }
 
-    /// Ends it.
+    /// Stops the workload and returns its ledger.
     pub fn end(self) -> Ledger {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("the load ends")
     }
 }
 
-/// One writer of a load: writes a new key, counts one up, reads back; in turn.
+/// One writer. Each iteration writes a new key, increments a counter and reads a key back.
 struct Writer {
     client: Client,
     name: String,
     plan: Plan,
     ledger: Ledger,
-    /// Of the counter.
+    /// The context of the counter's last write.
     context: ContextArg,
     acknowledged: Arc<AtomicU64>,
 }
@@ -188,7 +191,7 @@ impl Writer {
         }
     }
 
-    /// Reads one of its keys, an old one or the newest.
+    /// Reads one of this writer's keys, alternating between the newest and an older one.
     async fn read_back(&mut self, turn: u64) {
         let old = if turn.is_multiple_of(2) { turn } else { scatter(turn) % turn };
         let key = format!("{}/{old}", self.name);
@@ -209,7 +212,7 @@ fn fate_of(error: &PutError) -> Fate {
 }
 
 impl Ledger {
-    /// Takes in another one, of other keys.
+    /// Merges a ledger that covers different keys.
     pub fn take_in(&mut self, other: Ledger) {
         self.once.extend(other.once);
         self.counters.extend(other.counters);
@@ -218,12 +221,12 @@ impl Ledger {
         self.reads += other.reads;
     }
 
-    /// Writes to new keys that were acknowledged.
+    /// Number of acknowledged writes to new keys.
     pub fn acknowledged(&self) -> usize {
         self.once.values().filter(|fate| **fate == Fate::Acknowledged).count()
     }
 
-    /// Every operation succeeded, and no read showed what can't be.
+    /// Asserts that every operation succeeded and that no read returned an impossible result.
     #[track_caller]
     pub fn flawless(&self) {
         assert!(
@@ -235,13 +238,13 @@ impl Ledger {
         self.sound();
     }
 
-    /// No read showed what can't be.
+    /// Asserts that no read returned an impossible result.
     #[track_caller]
     pub fn sound(&self) {
         assert!(self.wrong.is_empty(), "{} reads are wrong: {}", self.wrong.len(), first(&self.wrong));
     }
 
-    /// Reads every key that was written, and judges it. A cluster that serves answers every read.
+    /// Reads every written key and checks it against the ledger. Every read must succeed.
     pub async fn check(&self, client: &Client, level: Option<Level>) {
         let keys: Vec<String> = self.once.keys().chain(self.counters.keys()).cloned().collect();
         let mut wrong = Vec::new();
@@ -263,7 +266,7 @@ impl Ledger {
             (Fate::Refused, 0) => true,
             (Fate::Acknowledged | Fate::Unknown | Fate::Refused, _) => false,
         };
-        (!fine).then(|| format!("{key}: its write is {fate:?}, and it shows {}", shown(found)))
+        (!fine).then(|| format!("{key}: the write is {fate:?}, but the read returned {}", shown(found)))
     }
 
     fn judge_counter(&self, key: &str, found: &Found) -> Option<String> {
@@ -273,18 +276,25 @@ impl Ledger {
             let number = number_in(&version.value).unwrap_or_default();
             let issued = (1..=counter.issued).contains(&number) && !counter.refused.contains(&number);
             if !issued || version.value != value_of(key, number) {
-                return Some(format!("{key}: it shows what was never written: {}", shown(found)));
+                return Some(format!(
+                    "{key}: the read returned a value that was never written: {}",
+                    shown(found)
+                ));
             }
             highest = highest.max(number);
         }
         let lost = highest < counter.acknowledged;
         lost.then(|| {
-            format!("{key}: {} was acknowledged, and it shows {}", counter.acknowledged, shown(found))
+            format!(
+                "{key}: {} was acknowledged, but the read returned {}",
+                counter.acknowledged,
+                shown(found)
+            )
         })
     }
 }
 
-/// Reads keys, many at once.
+/// Reads keys concurrently.
 pub async fn read_all(
     client: &Client,
     keys: Vec<String>,
@@ -309,17 +319,17 @@ pub async fn read_all(
     results
 }
 
-/// The keyspace of all these tests.
+/// The default keyspace.
 pub fn keyspace() -> KeyspaceName {
-    KeyspaceName::new("default").expect("a good name")
+    KeyspaceName::new("default").expect("a valid keyspace name")
 }
 
-/// A key from its text.
+/// Converts text to a key.
 pub fn name(key: &str) -> Key {
-    Key::new(key.as_bytes().to_vec()).expect("a good key")
+    Key::new(key.as_bytes().to_vec()).expect("a valid key")
 }
 
-/// The first of what is wrong.
+/// Formats the first few errors, one per line.
 pub fn first(wrong: &[String]) -> String {
     wrong.iter().take(SHOWN_MAX).cloned().collect::<Vec<_>>().join("\n")
 }
@@ -333,17 +343,18 @@ fn shown(found: &Found) -> String {
             format!("{:?} ({} bytes)", text.chars().take(40).collect::<String>(), version.value.len())
         })
         .collect();
-    format!("{versions:?}, {} replicas having answered", found.receipt.answered)
+    format!("{versions:?} from {} replicas", found.receipt.answered)
 }
 
-/// Spreads a number over all numbers (the last step of SplitMix64).
+/// Hashes a number with the SplitMix64 finalizer.
 pub fn scatter(number: u64) -> u64 {
     let mixed = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)
 }
 
-/// The value of write number `number` to a key: both of them, then bytes that follow from them. Most are short, some long.
+/// The value of write `number` to `key`: the key and number, then pseudo-random bytes derived from them. Most
+/// values are short; a few are long.
 pub fn value_of(key: &str, number: u64) -> Vec<u8> {
     let mut value = format!("{key} {number};").into_bytes();
     let seed = value.iter().fold(7, |seed, byte| scatter(seed ^ u64::from(*byte)));
@@ -357,7 +368,7 @@ pub fn value_of(key: &str, number: u64) -> Vec<u8> {
     value
 }
 
-/// The number in a value.
+/// Extracts the write number from a value.
 fn number_in(value: &[u8]) -> Option<u64> {
     let head = value.split(|byte| *byte == b';').next()?;
     std::str::from_utf8(head).ok()?.rsplit_once(' ')?.1.parse().ok()
@@ -383,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_or_torn_write_is_noticed() {
+    fn lost_or_torn_write_is_detected() {
         let judge = |fate: Fate, values: &[Vec<u8>]| {
             let ledger = Ledger { once: [("k".to_owned(), fate)].into(), ..Ledger::default() };
             ledger.judge_once("k", &found(values)).is_none()
@@ -401,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_that_went_backwards_is_noticed() {
+    fn counter_regression_is_detected() {
         let counter = Counter { issued: 5, acknowledged: 3, refused: [5].into() };
         let ledger = Ledger { counters: [("k".to_owned(), counter)].into(), ..Ledger::default() };
         let judge = |numbers: &[u64]| {

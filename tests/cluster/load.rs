@@ -1,13 +1,14 @@
-//! `load` tells the truth about a file: every row is stored, or the file's fault is named and the exit status says so.
+//! `anser load` either stores every row, or reports the error in the file and exits with a failure status.
 
 use crate::harness::{Setup, TestCluster};
 use std::fs;
 
-/// Loads of a file with a fault at its end. A reader that was not waited for let one in a few end well.
+/// Repetitions for a file with an error at its end. Not waiting for the reader would hide the error in only
+/// some runs.
 const LOADS: usize = 40;
 
 #[test]
-fn files_are_loaded_whole_or_their_fault_is_named() {
+fn files_load_completely_or_report_their_error() {
     let cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
     a_fault_at_the_end_is_always_told(&cluster);
     the_last_row_of_a_key_counts(&cluster);
@@ -27,7 +28,7 @@ fn a_fault_at_the_end_is_always_told(cluster: &TestCluster) {
     let lines = file(cluster, "cut.jsonl", "{\"key\":\"a1\",\"value\":1}\n{\"key\":\"a2\",\"va");
     for _ in 0..LOADS {
         let said = cluster.anser(&["load", &csv]).exits(2);
-        assert!(said.err.contains("line 3: a quotation mark"), "{}", said.err);
+        assert!(said.err.contains("line 3: unclosed quote"), "{}", said.err);
         let said = cluster.anser(&["load", &lines]).exits(2);
         assert!(said.err.contains("line 2"), "{}", said.err);
     }
@@ -37,12 +38,12 @@ fn the_last_row_of_a_key_counts(cluster: &TestCluster) {
     let rows: String = (1..=400).map(|n| format!("k{},{n}\n", n % 4)).collect();
     let path = file(cluster, "again.csv", format!("id,n\n{rows}"));
     let said = cluster.anser(&["load", &path]).exits(0);
-    assert!(said.err.contains("396 rows have the same key"), "{}", said.err);
+    assert!(said.err.contains("396 rows have a duplicate key"), "{}", said.err);
     assert_eq!(cluster.anser(&["get", "k0"]).exits(0).text(), r#"{"id":"k0","n":"400"}"#);
     let report = cluster.anser(&["load", &path, "--json"]).exits(0).json();
     assert_eq!((&report["loaded"], &report["repeated"]), (&400.into(), &396.into()), "{report}");
 
-    // Compared are the last rows, also where the file can be read only once.
+    // `--verify` compares the last row of each key, even if the input can be read only once.
     let verified = |input: &[u8], path: &str| {
         let words = ["load", path, "--format", "csv", "--verify", "--json"];
         let report = cluster.anser_with_input(&words, input).exits(0).json();
@@ -59,14 +60,14 @@ fn to_go_on_is_advised_where_it_helps(cluster: &TestCluster) {
     let path = file(cluster, "middle.csv", "id,n\na,1\n\"b\nc\",2\nd,\"3\" x\ne,4\n");
     let said = cluster.anser(&["load", &path]).exits(2);
     assert!(
-        said.err.contains("line 5") && said.err.contains("--from 5, once the file is mended"),
+        said.err.contains("line 5") && said.err.contains("--from 5 after fixing the file"),
         "{}",
         said.err
     );
     let report = cluster.anser(&["load", &path, "--from", "6", "--json"]).exits(0).json();
     assert_eq!(report["loaded"], 1, "{report}");
     let said = cluster.anser(&["load", &path, "--from", "7"]).exits(0);
-    assert!(said.err.contains("the last one is line 6"), "{}", said.err);
+    assert!(said.err.contains("the last row is line 6"), "{}", said.err);
     let path = file(cluster, "first.csv", "id,n\na\nb,1\n");
     let said = cluster.anser(&["load", &path]).exits(2);
     assert!(!said.err.contains("--from"), "{}", said.err);
@@ -74,7 +75,7 @@ fn to_go_on_is_advised_where_it_helps(cluster: &TestCluster) {
 
 fn odd_files_are_named(cluster: &TestCluster) {
     let directory = cluster.scratch().to_str().unwrap();
-    cluster.anser(&["load", directory]).refused(2, &["it is a folder"]);
+    cluster.anser(&["load", directory]).refused(2, &["this is a directory"]);
     let sheet = file(cluster, "sheet.csv", b"PK\x03\x04\x14\x00\x06\x00\x08\x00\x00\x00");
     cluster.anser(&["load", &sheet]).refused(2, &["spreadsheet", "save the sheet as CSV"]);
     let empty = file(cluster, "empty.csv", "id,name\n");

@@ -1,4 +1,4 @@
-//! Nodes that are started by a file of their own, as by the manual, and not by `dev`.
+//! Harness for nodes started from their own configuration files, as in the manual, without `anser dev`.
 
 use crate::harness::{
     ANSER, READY_WITHIN, STOP_WITHIN, Said, Signal, free_port, http_get, is_alive, run, signal, wait_for,
@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
-/// A folder with certificates and the files of some nodes.
+/// A directory with the certificates and configuration files of several nodes.
 pub struct Site {
     root: TempDir,
     port: u16,
 }
 
-/// A node that runs. It ends with the test.
+/// A running node, killed on drop.
 pub struct Lone {
     pub http: SocketAddr,
     log: PathBuf,
@@ -23,7 +23,8 @@ pub struct Lone {
 }
 
 impl Site {
-    /// Certificates for nodes n1, n2 and so on, for the operator `alice` and the client `web`, and a profile for each.
+    /// Certificates for nodes n1, n2 and so on, for the operator `alice` and the client `web`, and a profile
+    /// for each.
     pub fn new(nodes: u16) -> Site {
         let site = Site { root: TempDir::new().unwrap(), port: free_port(2 * nodes) };
         site.anser(&["certs", "ca", "--cluster", "site"]).exits(0);
@@ -42,7 +43,7 @@ impl Site {
         site
     }
 
-    /// Where it is.
+    /// The site's directory.
     pub fn path(&self) -> &Path {
         self.root.path()
     }
@@ -52,7 +53,7 @@ impl Site {
         format!("127.0.0.1:{}", self.port + 2 * (node - 1))
     }
 
-    /// A node's file.
+    /// A node's configuration.
     pub fn config(&self, node: u16) -> String {
         format!(
             "[node]\nname = \"n{node}\"\ndc = \"dc1\"\nzone = \"z{node}\"\ndata_dir = \"data-{node}\"\n\
@@ -61,19 +62,19 @@ impl Site {
         )
     }
 
-    /// Writes a file of it.
+    /// Writes a file in the site's directory.
     pub fn write(&self, name: &str, text: &str) {
         fs::write(self.path().join(name), text).unwrap();
     }
 
-    /// A command in its folder.
+    /// Builds an `anser` command that runs in the site's directory.
     pub fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(ANSER);
         command.args(words).current_dir(self.path());
         command
     }
 
-    /// Runs a command there.
+    /// Runs `anser` in the site's directory.
     pub fn anser(&self, words: &[&str]) -> Said {
         run(self.command(words), b"")
     }
@@ -83,7 +84,7 @@ impl Site {
         self.command(&["node", "--config", &format!("n{node}.toml")])
     }
 
-    /// Starts a node by its command, and waits until it is live.
+    /// Starts a node with `command`, and waits until it is live.
     pub fn start(&self, node: u16, mut command: Command) -> Lone {
         let log = self.path().join(format!("n{node}.log"));
         let quiet = command.stdin(Stdio::null()).stdout(Stdio::null());
@@ -91,7 +92,7 @@ impl Site {
         let http = SocketAddr::from(([127, 0, 0, 1], self.port + 2 * node - 1));
         let mut lone = Lone { http, log, process };
         wait_for("the node is live", READY_WITHIN, || {
-            assert!(lone.process.try_wait().unwrap().is_none(), "it ended: {}", lone.log());
+            assert!(lone.process.try_wait().unwrap().is_none(), "the node exited: {}", lone.log());
             lone.answers("/live")
         });
         lone
@@ -99,32 +100,32 @@ impl Site {
 }
 
 impl Lone {
-    /// Whether a page says yes.
+    /// Whether an HTTP endpoint returns 200.
     pub fn answers(&self, path: &str) -> bool {
         http_get(self.http, path).is_some_and(|(status, _)| status == 200)
     }
 
-    /// What it logged.
+    /// The node's log so far.
     pub fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap()
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to the node.
     pub fn signal(&self, which: Signal) {
         signal(self.process.id(), which);
     }
 
-    /// Stops it, which must go in order.
+    /// Stops the node, and asserts a clean exit.
     pub fn stop(mut self) {
         self.signal(Signal::TERM);
-        wait_for("it stops", STOP_WITHIN, || !is_alive(self.process.id()));
+        wait_for("the node exits", STOP_WITHIN, || !is_alive(self.process.id()));
         assert!(self.process.wait().unwrap().success(), "{}", self.log());
     }
 }
 
 impl Drop for Lone {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may already have exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -1,10 +1,11 @@
-//! Real clusters on this machine: processes that are killed, stopped and refused, sockets, disks, the command line and the SDK.
+//! End-to-end tests of real clusters on this machine: processes, sockets, disks, the command line and the
+//! SDK.
 //!
-//! One module a promise; what they share is in `harness` (clusters, processes, pages) and `ledger` (what was written, and
-//! what must be there after). Every wait is for a condition with a deadline. Deliberately absent: what the simulator can
-//! show in virtual time.
+//! Each module tests one guarantee. They share `harness` (clusters, processes, HTTP), `standalone` (nodes
+//! without `anser dev`) and `ledger` (a workload that checks its own writes). Every wait is for a condition
+//! with a deadline. Anything that the simulator can check in virtual time is tested there instead.
 
-// A test says what went wrong by panicking, also outside of the functions that are tests themselves.
+// Tests report failures by panicking, in helper functions too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 mod accepted_loss;

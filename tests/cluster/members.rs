@@ -1,4 +1,4 @@
-//! Members come, go and are gone for good, while clients read and write.
+//! Topology changes under client load: joining, decommissioning and removing nodes.
 
 mod outages;
 mod terminal;
@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// What `anser bench` checks beside a change.
+/// A benchmark that verifies its reads while the topology changes.
 const BENCH: [&str; 12] = [
     "bench",
     "--load",
@@ -28,7 +28,7 @@ const BENCH: [&str; 12] = [
     "--workload=a",
 ];
 
-/// Ended when the test ends.
+/// A process that is killed on drop.
 struct Running(Child);
 
 impl Drop for Running {
@@ -79,7 +79,7 @@ fn ring(cluster: &TestCluster) -> Value {
     cluster.anser(&["cluster", "ring", "--json"]).exits(0).json()
 }
 
-/// Every partition has so many copies, and so many nodes hold some.
+/// Asserts that the ring has settled, with `nodes` members and three replicas per partition.
 fn check_ring(cluster: &TestCluster, nodes: usize) {
     let ring = ring(cluster);
     assert_eq!((&ring["settled"], &ring["moving"]), (&true.into(), &0.into()), "{ring}");
@@ -88,7 +88,7 @@ fn check_ring(cluster: &TestCluster, nodes: usize) {
 }
 
 #[test]
-fn a_cluster_grows_and_shrinks_under_its_clients() {
+fn cluster_grows_and_shrinks_under_load() {
     let cluster = TestCluster::start();
     let mut bench = Command::new(ANSER);
     bench.args(BENCH).env("ANSER_PROFILE", cluster.profile_path());
@@ -115,13 +115,13 @@ fn a_cluster_grows_and_shrinks_under_its_clients() {
 }
 
 #[test]
-fn a_node_that_is_gone_for_good_is_removed_and_stays_out() {
+fn dead_node_is_removed_and_cannot_rejoin() {
     let words = &["--nodes", "4", "--no-restart"];
     let cluster = TestCluster::start_as(Setup { words, ..Setup::default() });
     cluster.anser(&["put", "k", "kept"]).exits(0);
-    cluster.anser(&["cluster", "remove", "n2", "--dead"]).refused(2, &["does not seem dead"]);
+    cluster.anser(&["cluster", "remove", "n2", "--dead"]).refused(2, &["does not appear to be dead"]);
     cluster.nodes[1].kill();
-    wait_for("the others know that it is dead", SOON, || {
+    wait_for("the node is reported as dead", SOON, || {
         cluster.anser(&["cluster", "status"]).text().contains("dead")
     });
     cluster.anser(&["cluster", "remove", "n2"]).refused(2, &["start it first"]);
@@ -131,14 +131,15 @@ fn a_node_that_is_gone_for_good_is_removed_and_stays_out() {
 
     let node = &cluster.nodes[1];
     let _node = start_node(&node.directory);
-    wait_for("it knows that it was removed", READY_WITHIN, || {
-        http_get(node.http, "/ready").is_some_and(|(_, page)| page.contains("was removed from its cluster"))
+    wait_for("the node knows that it was removed", READY_WITHIN, || {
+        http_get(node.http, "/ready")
+            .is_some_and(|(_, page)| page.contains("was permanently removed from its cluster"))
     });
     cluster.anser(&["join", &node.quic.to_string()]).refused(2, &["new key"]);
 }
 
 #[test]
-fn of_two_operators_who_planned_the_same_the_second_is_refused() {
+fn change_planned_on_an_outdated_ring_is_refused() {
     block_on(async {
         let cluster = TestCluster::start();
         let certs = cluster.certs();

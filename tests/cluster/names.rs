@@ -1,10 +1,11 @@
-//! Host names do wherever addresses do; one that can't be resolved is a warning; and what is said of who is away is true and short.
+//! Host names work wherever addresses do, an unresolvable seed is only a warning, and unreachable nodes are
+//! reported accurately and briefly.
 
 use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
 use anser_client::{Client, HostProfile};
 use std::fs;
 
-/// A name that the system's resolver refuses to ask anybody for: a part of it is too long.
+/// A name that the resolver rejects without a DNS query, because one label is too long.
 const NOWHERE: &str = "n2.xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx.test:7400";
 const SEEDS: Setup = Setup {
     words: &["--no-restart"],
@@ -12,15 +13,15 @@ const SEEDS: Setup = Setup {
     alone: false,
     confined: false,
 };
-/// Lines that a node may log about a member that went away.
+/// Maximum number of lines that a node may log about a dead member.
 const LINES_MAX: usize = 8;
 
 #[test]
-fn names_do_wherever_addresses_do() {
+fn host_names_work_in_place_of_addresses() {
     let mut cluster = TestCluster::start_as(SEEDS);
     cluster.wait_whole();
     let log = |node: usize| fs::read_to_string(cluster.nodes[node].directory.join("log")).unwrap();
-    assert!(log(0).contains(NOWHERE), "the seed that has no address is named:\n{}", log(0));
+    assert!(log(0).contains(NOWHERE), "the log names the unresolvable seed:\n{}", log(0));
 
     let by_name = |text: &str| text.replace("127.0.0.1", "localhost");
     let certs = cluster.certs();
@@ -37,7 +38,7 @@ fn names_do_wherever_addresses_do() {
     });
     assert_eq!(members, 3);
 
-    // A founding may be repeated with the same members.
+    // `anser init` can be repeated with the same members.
     let operator = cluster.dir.join("operator.toml");
     let mut words = vec!["init".to_owned(), "--profile".to_owned(), operator.to_str().unwrap().to_owned()];
     for node in &cluster.nodes {
@@ -53,18 +54,22 @@ fn names_do_wherever_addresses_do() {
 
     cluster.stop();
     let said = cluster.anser(&["get", "k", "--profile", profile]);
-    assert!(!said.err.contains("serve"), "of ports where nobody listens it says: {}", said.err);
+    assert!(
+        !said.err.contains("serve"),
+        "closed ports are reported as nodes that are not serving: {}",
+        said.err
+    );
     said.refused(7, &["unreachable", &cluster.nodes[2].quic.to_string()]);
 }
 
 #[test]
-fn a_member_that_is_away_is_named_in_few_lines() {
+fn dead_member_is_logged_in_few_lines() {
     let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
     cluster.wait_whole();
     let log = || fs::read_to_string(cluster.nodes[0].directory.join("log")).unwrap();
     let before = log().lines().count();
     cluster.nodes[2].kill();
-    wait_for("it counts as dead", SOON, || cluster.nodes[0].state_of("n3") == "dead");
+    wait_for("n3 is reported as dead", SOON, || cluster.nodes[0].state_of("n3") == "dead");
     for i in 0..30 {
         cluster.anser(&["put", &format!("k{i}"), "v"]).exits(0);
     }

@@ -1,10 +1,11 @@
-//! A cluster of which every member runs this build finds that out, keeps it on disk, and tells no difference between them.
+//! When every member runs this build, the cluster upgrades its protocol version, persists that, and reports
+//! no differences between members.
 
 use crate::harness::{READY_WITHIN, SOON, Signal, TestCluster, signal, wait_for};
 use std::fs;
 
 #[test]
-fn a_cluster_of_new_nodes_is_soon_and_for_good_left_to_new_builds() {
+fn cluster_of_current_nodes_upgrades_its_format_permanently() {
     let cluster = TestCluster::start();
     let left = || {
         cluster.nodes.iter().all(|node| {
@@ -12,7 +13,7 @@ fn a_cluster_of_new_nodes_is_soon_and_for_good_left_to_new_builds() {
             identity.contains("\nformat 9\n")
         })
     };
-    wait_for("all members know that all are new", SOON, left);
+    wait_for("every data directory has the new format", SOON, left);
     let agreed = || {
         let differences = &cluster.anser(&["cluster", "status", "--json"]).exits(0).json()["differences"];
         assert_eq!(differences["old"], serde_json::json!([]));
@@ -25,7 +26,7 @@ fn a_cluster_of_new_nodes_is_soon_and_for_good_left_to_new_builds() {
     let node = &cluster.nodes[0];
     let pid = node.pid();
     signal(pid, Signal::KILL);
-    wait_for("it serves again", READY_WITHIN, || node.pid() != pid && node.is_ready());
+    wait_for("the node is ready again", READY_WITHIN, || node.pid() != pid && node.is_ready());
     assert!(left());
     assert_eq!(cluster.anser(&["get", "k"]).exits(0).out, b"v");
 }

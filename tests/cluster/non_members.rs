@@ -1,6 +1,7 @@
 //! A valid node certificate gives no access to data unless the node is a member.
 //!
-//! `anser-proto` tests every kind of message against every identity; this checks that a real node applies those rules.
+//! `anser-proto` tests every kind of message against every identity; this checks that a real node applies
+//! those rules.
 
 use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::{keyspace, name};

@@ -1,10 +1,10 @@
-//! The operator's pages: health, and metrics whose names and labels dashboards rely on.
+//! The HTTP endpoints: health checks, and the metric names and labels that dashboards rely on.
 
 use crate::harness::{Sample, TestCluster, http, http_get};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-/// Metrics with their closed label sets. Each combination is there from the start.
+/// A metric's labels with their fixed values. Every combination is exported from startup.
 type Labels = &'static [(&'static str, &'static [&'static str])];
 
 const ACTORS: &[&str] = &["membership", "coordinator", "replica", "compactor", "syncer", "hints"];
@@ -106,7 +106,7 @@ const HISTOGRAMS: &[(&str, Labels)] = &[
 const SERIES_MAX: usize = 600;
 
 #[test]
-fn pages_show_what_dashboards_rely_on() {
+fn endpoints_export_the_metrics_that_dashboards_use() {
     let cluster = TestCluster::start();
     let node = &cluster.nodes[0];
     for page in ["/live", "/ready"] {
@@ -124,7 +124,7 @@ fn pages_show_what_dashboards_rely_on() {
     promtool(&http_get(node.http, "/metrics").unwrap().1);
 }
 
-/// Every family has its help and type, once and before its samples, and no series is there twice.
+/// Checks that each family has one HELP and one TYPE line before its samples, and that no series repeats.
 fn check_page(page: &str) {
     let mut helped = BTreeSet::new();
     let mut typed: BTreeMap<&str, &str> = BTreeMap::new();
@@ -188,7 +188,7 @@ fn check_sets(samples: &[Sample]) {
     }
 }
 
-/// The numbers follow what happens, and no key or client is in a label.
+/// Checks that the metrics reflect activity, and that no label contains client input.
 fn check_values(cluster: &TestCluster) {
     let sum = |name: &str, labels: &[(&str, &str)]| {
         cluster.nodes.iter().map(|node| node.metric(name, labels)).sum::<f64>()
@@ -200,7 +200,7 @@ fn check_values(cluster: &TestCluster) {
         cluster.anser(&["put", &format!("secret-key-{i}"), "v"]).exits(0);
     }
     cluster.anser(&["get", "nowhere/secret-key"]).exits(2);
-    // A client that waited in vain asks once more.
+    // A client may retry after a timeout, so the count can be higher.
     assert!(sum("anser_requests_total", &puts) >= before + 5.0);
     assert!(sum("anser_requests_total", &[("outcome", "invalid")]) > invalid);
     assert!(sum("anser_commit_seconds_count", &[]) > 0.0 && sum("anser_disk_bytes", &[]) > 0.0);
@@ -213,7 +213,7 @@ fn check_values(cluster: &TestCluster) {
         let page = http_get(node.http, "/metrics").unwrap().1;
         assert!(
             !page.contains("secret") && !page.contains("nowhere"),
-            "a key or a stranger's word is in a label"
+            "a label contains a key or an unknown keyspace name"
         );
     }
 }
@@ -235,14 +235,14 @@ fn api(cluster: &TestCluster) {
     assert!(actors.as_array().unwrap().len() >= ACTORS.len(), "{actors}");
 }
 
-/// As Prometheus itself judges the page, where its tool is installed.
+/// Lints the metrics with `promtool`, if it is installed.
 fn promtool(page: &str) {
     let mut command = Command::new("promtool");
     command.args(["check", "metrics"]);
     if Command::new("promtool").arg("--version").output().is_err() {
-        println!("promtool is not installed (Debian's package prometheus): its check is left out");
+        println!("skipped: promtool is not installed (Debian package prometheus)");
         return;
     }
     let said = crate::harness::run(command, page.as_bytes()).exits(0);
-    assert_eq!((said.text().as_str(), said.err.as_str()), ("", ""), "promtool has something to say");
+    assert_eq!((said.text().as_str(), said.err.as_str()), ("", ""), "promtool reported problems");
 }

@@ -1,4 +1,4 @@
-//! Data folders that are deleted, damaged, or put back from an old copy: the node takes its seat again and is refilled, and then holds all that was stored.
+//! A node whose data directory is deleted, corrupt or stale rejoins the cluster and rebuilds all its data.
 
 use crate::harness::{SOON, Setup, TestCluster, TestNode, block_on, wait_for};
 use crate::ledger::{keyspace, name, read_all};
@@ -13,7 +13,7 @@ use std::time::Duration;
 const KEYS: usize = 300;
 const STAY_DOWN: Setup = Setup { words: &["--no-restart"], settings: &[], alone: false, confined: false };
 const VALUE_BYTES: usize = 2000;
-/// How long it takes at most until others remember, durably, how far a folder is.
+/// Maximum time until the peers have durably recorded a data directory's progress.
 const TOLD_WITHIN: Duration = Duration::from_secs(8);
 
 fn value(key: usize, round: u8) -> Vec<u8> {
@@ -38,7 +38,7 @@ async fn write_at(client: &Client, round: u8, level: Level) {
     }
 }
 
-/// Waits until a node has all that the others hold.
+/// Waits until a node has finished rebuilding.
 fn wait_rebuilt(cluster: &TestCluster, node: usize) {
     cluster.wait_whole();
     let node = &cluster.nodes[node];
@@ -46,7 +46,7 @@ fn wait_rebuilt(cluster: &TestCluster, node: usize) {
     assert!(in_state("serving") > 0.0 && in_state("joining") == 0.0 && in_state("starting") == 0.0);
 }
 
-/// What one node alone answers, all others being down.
+/// Kills all other nodes, and checks that this node alone returns every key.
 async fn holds_all_alone(cluster: &TestCluster, node: usize, round: u8) {
     for other in (0..cluster.nodes.len()).filter(|other| *other != node) {
         cluster.nodes[other].kill();
@@ -66,7 +66,7 @@ fn data(node: &TestNode) -> PathBuf {
     node.directory.join("data")
 }
 
-/// The largest file below a folder.
+/// The largest file under a directory.
 fn largest(dir: &Path) -> (u64, PathBuf) {
     let below = |entry: fs::DirEntry| {
         let path = entry.path();
@@ -76,7 +76,7 @@ fn largest(dir: &Path) -> (u64, PathBuf) {
 }
 
 #[test]
-fn a_node_that_was_away_catches_up_without_readers() {
+fn anti_entropy_repairs_a_restarted_node_without_reads() {
     let mut cluster = TestCluster::start_as(STAY_DOWN);
     block_on(async { write_all(&cluster.client().await, 1).await });
     cluster.nodes[1].kill();
@@ -85,7 +85,7 @@ fn a_node_that_was_away_catches_up_without_readers() {
     cluster.run_dev();
     cluster.wait_whole();
     let caught_up = || cluster.nodes[1].metric("anser_sync_keys_repaired_total", &[]);
-    wait_for("it has caught up", SOON, || caught_up() >= KEYS as f64);
+    wait_for("anti-entropy has repaired every key", SOON, || caught_up() >= KEYS as f64);
     let repair = cluster.anser(&["repair", "--json"]).exits(0).json();
     assert_eq!((&repair["repaired"], &repair["away"]), (&0.into(), &json!([])), "{repair}");
     block_on(holds_all_alone(&cluster, 1, 2));
@@ -103,7 +103,7 @@ fn a_node_whose_directory_was_deleted_is_rebuilt() {
 }
 
 #[test]
-fn copies_that_wait_for_each_other_are_told_of_and_hold_up_no_start() {
+fn rebuilds_that_wait_for_each_other_are_reported_and_do_not_block_startup() {
     let mut cluster = TestCluster::start_as(STAY_DOWN);
     block_on(async { write_all(&cluster.client().await, 1).await });
     cluster.stop();
@@ -113,7 +113,7 @@ fn copies_that_wait_for_each_other_are_told_of_and_hold_up_no_start() {
     cluster.run_dev();
     cluster.wait_ready(2);
     let page = || cluster.nodes[0].page("/ready");
-    wait_for("whom it waits for is told", SOON, || {
+    wait_for("/ready names the awaited node", SOON, || {
         page()["reason"].as_str().is_some_and(|why| why.contains("n2"))
     });
     let page = page();
@@ -132,14 +132,14 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// What lies beside a node's data folder.
+/// The entries of the directory that contains a node's data directory.
 fn beside(node: &TestNode) -> Vec<String> {
     let entries = fs::read_dir(&node.directory).unwrap();
     entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
 #[test]
-fn an_old_copy_of_a_directory_is_recognised_set_aside_and_rebuilt() {
+fn stale_directory_is_detected_quarantined_and_rebuilt() {
     let mut cluster = TestCluster::start_as(STAY_DOWN);
     block_on(async { write_all(&cluster.client().await, 1).await });
     cluster.stop();
@@ -150,7 +150,7 @@ fn an_old_copy_of_a_directory_is_recognised_set_aside_and_rebuilt() {
     cluster.run_dev();
     cluster.wait_whole();
     block_on(async { write_all(&cluster.client().await, 2).await });
-    // The others remember how far it was once they were told.
+    // Give the peers time to record the directory's progress.
     std::thread::park_timeout(TOLD_WITHIN);
     cluster.stop();
     fs::remove_dir_all(&directory).unwrap();
@@ -159,14 +159,14 @@ fn an_old_copy_of_a_directory_is_recognised_set_aside_and_rebuilt() {
     wait_rebuilt(&cluster, 0);
     let aside = fs::canonicalize(&cluster.nodes[0].directory).unwrap().join("data.aside-1");
     assert!(aside.is_dir());
-    // The process that set it aside is another than the one that tells.
+    // The quarantine is still reported, although the process that performed it has exited.
     let told = &cluster.nodes[0].page("/ready")["notes"]["set_aside"];
     assert_eq!(*told, serde_json::json!([aside]));
     block_on(holds_all_alone(&cluster, 0, 2));
 }
 
 #[test]
-fn a_damaged_directory_is_set_aside_and_rebuilt() {
+fn corrupt_directory_is_quarantined_and_rebuilt() {
     let mut cluster = TestCluster::start_as(STAY_DOWN);
     block_on(async { write_all(&cluster.client().await, 1).await });
     cluster.stop();

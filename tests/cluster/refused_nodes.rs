@@ -1,4 +1,4 @@
-//! Nodes that do not start, or start and do not join: each says why in one line, and harms nobody.
+//! Nodes that cannot start or cannot join report the reason in one line, and do not affect the cluster.
 
 use crate::harness::{
     ANSER, READY_WITHIN, SOON, STOP_WITHIN, Said, Setup, Signal, TestCluster, free_port, http_get, is_alive,
@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// A node beside the cluster's own, with settings of its own.
+/// An extra node outside the test cluster, with its own configuration.
 struct Stray {
     directory: PathBuf,
     name: String,
@@ -20,7 +20,8 @@ struct Stray {
 }
 
 impl Stray {
-    /// One that has its own ports and data, and the name and certificate of a node of the cluster. It knows nobody.
+    /// A node with its own ports and data directory, the name and certificate of a cluster node, and no
+    /// seeds.
     fn new(cluster: &TestCluster, name: &str) -> Stray {
         let port = free_port(2);
         let directory = cluster.scratch().join(format!("stray-{port}"));
@@ -52,49 +53,49 @@ impl Stray {
         let path = self.directory.join("node.toml");
         fs::write(&path, config).unwrap();
         let mut command = Command::new(ANSER);
-        // What it logs on its way up is not the line that tells why it ends.
+        // Suppress startup logs, so that stderr contains only the error.
         command.arg("node").arg("--config").arg(path).env("ANSER_LOG_LEVEL", "warn");
         command
     }
 
-    /// Runs it to its end, which is soon.
+    /// Runs the node, which is expected to exit promptly.
     fn runs(&self) -> Said {
         run(self.command(&self.config()), b"")
     }
 
-    /// Starts it and waits until it is live.
+    /// Starts the node and waits until it is live.
     fn start(&self) -> Running {
         let mut command = self.command(&self.config());
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         let running = Running(child);
-        wait_for("it is live", READY_WITHIN, || {
+        wait_for("the node is live", READY_WITHIN, || {
             http_get(self.http(), "/live").is_some_and(|(status, _)| status == 200)
         });
         running
     }
 }
 
-/// A process that ends with the test.
+/// A process that is killed on drop.
 struct Running(Child);
 
 impl Running {
     fn stop(mut self) {
         signal(self.0.id(), Signal::TERM);
-        wait_for("it stops", STOP_WITHIN, || !is_alive(self.0.id()));
-        assert!(self.0.wait().unwrap().success(), "it stops in order");
+        wait_for("the node exits", STOP_WITHIN, || !is_alive(self.0.id()));
+        assert!(self.0.wait().unwrap().success(), "the node exits cleanly");
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
 #[test]
-fn a_node_that_can_not_start_says_why() {
+fn node_that_cannot_start_reports_the_reason() {
     let cluster = TestCluster::start();
     configurations(&cluster);
     ports(&cluster);
@@ -116,7 +117,7 @@ fn configurations(cluster: &TestCluster) {
     refused("dc = \"dc1\"", "dc = 1", &["node.toml:3", "dc"]);
     refused("name = \"n1\"\n", "", &["node.toml", "[node] name"]);
     refused("[tls]", "[limits]\nmemory = \"12MiB\"\n\n[tls]", &["node.toml", "[limits] memory", "128MiB"]);
-    // A name that the certificate doesn't have.
+    // A name that does not match the certificate.
     refused("name = \"n1\"", "name = \"n7\"", &["n7", "n1", "certs"]);
     let mut missing = Command::new(ANSER);
     missing.args(["node", "--config", "/nowhere/node.toml"]);
@@ -124,7 +125,7 @@ fn configurations(cluster: &TestCluster) {
     let mut overridden = stray.command(&config);
     overridden.env("ANSER_LISTEN_QUIC", "here");
     run(overridden, b"").refused(2, &["ANSER_LISTEN_QUIC"]);
-    assert!(!stray.data.exists(), "no data folder was made");
+    assert!(!stray.data.exists(), "no data directory was created");
 }
 
 fn ports(cluster: &TestCluster) {
@@ -142,25 +143,25 @@ fn ports(cluster: &TestCluster) {
 fn data_directories(cluster: &TestCluster) {
     let running = cluster.nodes[0].directory.join("data");
     let stray = Stray { data: running, ..Stray::new(cluster, "n1") };
-    stray.runs().refused(2, &["data folder", "in use by another process"]);
+    stray.runs().refused(2, &["data directory", "in use by another process"]);
 
-    // A folder that is n1's, and is not in use.
+    // A data directory that belongs to n1 and is not in use.
     let first = Stray::new(cluster, "n1");
     let started = first.start();
     assert_eq!(http_get(first.http(), "/ready").unwrap().0, 503, "a node in no cluster does not serve");
     started.stop();
     let second = Stray { data: first.data.clone(), ..Stray::new(cluster, "n2") };
-    second.runs().refused(2, &["data folder", "belongs to node"]);
-    // Its owner may have it still.
+    second.runs().refused(2, &["data directory", "belongs to node"]);
+    // The owner can still use the directory.
     first.start().stop();
 
-    let file = cluster.scratch().join("no-folder");
+    let file = cluster.scratch().join("not-a-directory");
     fs::write(&file, "").unwrap();
     let stray = Stray { data: file, ..Stray::new(cluster, "n1") };
-    stray.runs().refused(2, &["data folder"]);
+    stray.runs().refused(2, &["data directory"]);
 }
 
-/// A node of another authority that has the cluster's nodes as its seeds.
+/// A node with a certificate from another CA, and the cluster's nodes as seeds.
 fn another_cluster(cluster: &TestCluster) {
     let certs = cluster.scratch().join("elsewhere");
     certificates(cluster, &certs, "dev", "n4");
@@ -170,7 +171,7 @@ fn another_cluster(cluster: &TestCluster) {
         || cluster.nodes.iter().map(|node| node.metric("anser_wire_rejected_total", &[])).sum::<f64>();
     let before = rejected();
     let running = stray.start();
-    wait_for("it was refused", SOON, || rejected() > before);
+    wait_for("the node is rejected", SOON, || rejected() > before);
     assert_eq!(http_get(stray.http(), "/ready").unwrap().0, 503);
     for node in &cluster.nodes {
         let states = node.states();
@@ -181,7 +182,7 @@ fn another_cluster(cluster: &TestCluster) {
 }
 
 #[test]
-fn a_node_with_a_members_name_and_another_key_is_told_of() {
+fn node_with_a_members_name_and_another_key_is_reported() {
     let cluster = TestCluster::start();
     let (ca, certs) = (cluster.certs(), cluster.scratch().join("other-key"));
     let [from, to] = [&ca, &certs].map(|directory| directory.to_str().unwrap());
@@ -191,10 +192,10 @@ fn a_node_with_a_members_name_and_another_key_is_told_of() {
     let stray = Stray { certs, seeds, ..Stray::new(&cluster, "n3") };
     let running = stray.start();
     let log = || fs::read_to_string(cluster.nodes[0].directory.join("log")).unwrap();
-    wait_for("the members tell of it", SOON, || log().contains("another key than the member n3"));
-    wait_for("and so does it itself", SOON, || {
+    wait_for("a member logs the key mismatch", SOON, || log().contains("a different key than member n3"));
+    wait_for("the node reports that it is not a member", SOON, || {
         let page = http_get(stray.http(), "/ready");
-        page.is_some_and(|(status, text)| status == 503 && text.contains("no member of the cluster"))
+        page.is_some_and(|(status, text)| status == 503 && text.contains("not a member of the cluster"))
     });
     running.stop();
 }

@@ -1,4 +1,4 @@
-//! Requests that are refused: the right exit status, one clear line, and nothing stored.
+//! Invalid requests fail with the right exit status and a one-line error, and store nothing.
 
 use crate::harness::{ANSER, Said, Setup, TestCluster, free_port, run};
 use crate::ledger::scatter;
@@ -50,7 +50,11 @@ fn values(cluster: &TestCluster) {
         let put = ["put", "big", "--timeout", "30s", "--consistency", "all", "--allow-empty", "--file", path];
         cluster.anser(&put).exits(0);
         let said = cluster.anser(&["get", "big", "--timeout", "30s", "--consistency", "all"]).exits(0);
-        assert!(said.out == content, "{bytes} bytes read back otherwise: {} bytes", said.out.len());
+        assert!(
+            said.out == content,
+            "a value of {bytes} bytes read back differently, as {} bytes",
+            said.out.len()
+        );
     }
     let (path, content) = file(VALUE_BYTES_MAX + 1);
     let put = ["put", "too-big", "--file", path.to_str().unwrap()];
@@ -65,7 +69,7 @@ fn values(cluster: &TestCluster) {
 }
 
 #[test]
-fn a_node_refuses_what_is_past_its_own_limit() {
+fn node_enforces_its_configured_value_limit() {
     let settings = &[("ANSER_LIMITS_MAX_VALUE", "1KiB")];
     let cluster = TestCluster::start_as(Setup { settings, ..Setup::default() });
     cluster.anser(&["put", "k", &"v".repeat(1024)]).exits(0);
@@ -101,7 +105,7 @@ fn contexts(cluster: &TestCluster) {
     put("own", "").refused(2, &["context"]);
     let torn = &own[..own.len() - 4];
     put("own", torn).refused(2, &["context"]);
-    // One bit of one character in the middle.
+    // Change one character in the middle.
     let mut altered = own.clone().into_bytes();
     let middle = altered.len() / 2;
     altered[middle] = if altered[middle] == b'A' { b'B' } else { b'A' };
@@ -114,7 +118,7 @@ fn contexts(cluster: &TestCluster) {
     );
 }
 
-/// A profile with this certificate, in a folder of the test's.
+/// Writes a profile with this certificate to the test's scratch directory.
 fn profile(cluster: &TestCluster, ca: &Path, leaf: &Path, name: &str, addresses: &[String]) -> PathBuf {
     let path = cluster.scratch().join("profile.toml");
     let text = format!(
@@ -145,13 +149,13 @@ fn certificates(cluster: &TestCluster) {
         .refused(2, &["never overwritten"]);
     let addresses: Vec<String> = cluster.nodes.iter().map(|node| node.quic.to_string()).collect();
 
-    // The nodes refuse it; then it refuses the nodes; then both.
+    // First the nodes reject the client, then the client rejects the nodes, then both.
     let put = ["put", "intruder", "v"];
     for (ca, leaf) in [(&own, &other), (&other, &own), (&other, &other)] {
         let profile = profile(cluster, ca, leaf, "client", &addresses);
         with_profile(&profile, &put).refused(6, &["not allowed", "authority"]);
     }
-    // A node's certificate is no client's, and a client founds no cluster.
+    // A node certificate is not a client certificate, and a client cannot initialize a cluster.
     let node = &cluster.nodes[0].name;
     let as_client = with_profile(&profile(cluster, &own, &own, node, &addresses), &put);
     assert_ne!(as_client.code, 70, "{as_client:?}");
@@ -160,7 +164,7 @@ fn certificates(cluster: &TestCluster) {
     with_profile(&client, &["init", "--member", &member]).refused(6, &["operator"]);
     let stranger = profile(cluster, &own, &other, "operator", &addresses);
     with_profile(&stranger, &["init", "--member", &member]).refused(6, &["authority"]);
-    // Without a readable certificate nothing is even tried.
+    // Without a readable certificate, the command fails before connecting.
     let missing = profile(cluster, &own, cluster.scratch(), "client", &addresses);
     with_profile(&missing, &put).refused(2, &["client.pem"]);
     absent(cluster, "intruder");
@@ -178,7 +182,7 @@ fn addresses(cluster: &TestCluster) {
         said.refused(7, &["cannot be reached", &nobody[0], &nobody[1]]);
     }
     with_profile(&profile_of(&[]), &["get", "k"]).refused(2, &["no address"]);
-    // One that answers is enough.
+    // One reachable address is enough.
     let one = [nobody[0].clone(), cluster.nodes[2].quic.to_string()];
     with_profile(&profile_of(&one), &["put", "reached", "v", "--timeout", "30s"]).exits(0);
 

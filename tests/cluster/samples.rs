@@ -1,11 +1,12 @@
-//! Real data: a table of some thousand JSON objects, as ISO tables are, and the files of this project.
+//! Realistic test data: a table of several thousand JSON objects, modelled on ISO code lists, and files from
+//! this repository.
 
 use std::fs;
 use std::path::Path;
 
 /// Rows of the table.
 const ROWS: usize = 4000;
-/// Names in many scripts, with what JSON must escape.
+/// Names in several scripts, some with JSON escapes.
 const NAMES: [&str; 8] = [
     "Aruba",
     "Åland",
@@ -20,12 +21,12 @@ const NAMES: [&str; 8] = [
 /// Keys and values.
 pub type Rows = Vec<(String, Vec<u8>)>;
 
-/// Writes the table as a JSON document: its rows, each object's text kept to the byte.
+/// Writes the table as a JSON document, and returns each row's key and exact text.
 pub fn write_table(path: &Path) -> Rows {
     let rows: Vec<(String, String)> = (0..ROWS)
         .map(|i| {
             let (code, name) = (format!("x-{i:05}"), NAMES[i % NAMES.len()]);
-            // Spaces here and there: the text is kept as it was written.
+            // Irregular spacing checks that the text is stored unchanged.
             let gap = " ".repeat(i % 3);
             let object = format!("{{\"code\":{gap}\"{code}\", \"name\": \"{name}\",{gap}\"number\":{i}.50}}");
             (code, object)

@@ -1,4 +1,5 @@
-//! Damage in a table that nobody reads: the node finds it by itself, and the other replicas make it good.
+//! Scrubbing finds corruption in an SSTable that no client reads, and the node rebuilds the data from other
+//! replicas.
 
 use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::{keyspace, name};
@@ -6,7 +7,7 @@ use crate::store_check::store;
 use anser_client::{Level, PutOptions};
 use std::fs;
 
-/// All tables are written anew within two seconds, and there are some: memory keeps less than is stored.
+/// Scrubs all SSTables every two seconds. The memory limit is low enough to force flushes.
 const SCRUBBED: Setup = Setup {
     words: &["--no-restart"],
     settings: &[("ANSER_LIMITS_SCRUB", "2s"), ("ANSER_LIMITS_MEMORY", "128MiB")],
@@ -14,17 +15,17 @@ const SCRUBBED: Setup = Setup {
     confined: false,
 };
 const VALUES: u64 = 400;
-/// Of eight bytes each.
+/// Eight-byte words per value.
 const WORDS: u64 = 8 << 10;
 
-/// No bytes that could be packed: they lie in the file as they are.
+/// An incompressible value, so that it appears verbatim in the file.
 fn value(number: u64) -> Vec<u8> {
     let word = |n: u64| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes();
     (number * WORDS..(number + 1) * WORDS).flat_map(word).collect()
 }
 
 #[test]
-fn damage_that_nobody_reads_is_found_and_made_good() {
+fn scrub_finds_and_repairs_corruption_in_unread_data() {
     let mut cluster = TestCluster::start_as(SCRUBBED);
     block_on(async {
         let client = cluster.client().await;
@@ -35,7 +36,8 @@ fn damage_that_nobody_reads_is_found_and_made_good() {
         }
     });
     cluster.stop();
-    // What was written since the last start is read at the next one: damage there is found then.
+    // Startup verifies the data written since the previous start. Restart once, so that only the scrub can
+    // find the corruption.
     cluster.run_dev();
     cluster.stop();
     let node = cluster.nodes[2].directory.clone();
@@ -45,17 +47,17 @@ fn damage_that_nobody_reads_is_found_and_made_good() {
     let tables = data.join("store/tables/db");
     let mut content = fs::read(&tables).unwrap();
     let oldest = &value(0)[..16];
-    // Where sled moved it, the old place is there too.
+    // If sled has moved the value, the old copy is still in the file.
     let places: Vec<usize> =
         (0..content.len() - oldest.len()).filter(|at| content[*at..].starts_with(oldest)).collect();
-    assert!(!places.is_empty(), "it is in no table");
+    assert!(!places.is_empty(), "the value is not in any SSTable");
     places.iter().for_each(|place| content[*place] ^= 1);
     fs::write(&tables, content).unwrap();
     check().exits(2);
 
     cluster.run_dev();
-    let is_told = || fs::read_to_string(&log).unwrap().contains("copies lost what they held");
-    wait_for("the damage to be found", SOON, is_told);
+    let is_told = || fs::read_to_string(&log).unwrap().contains("replicas lost their data");
+    wait_for("the corruption is found", SOON, is_told);
     cluster.wait_whole();
     cluster.stop();
     check().exits(0);

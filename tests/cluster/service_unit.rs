@@ -1,4 +1,5 @@
-//! The shipped systemd unit lets a node do all that it has to, and what it refuses kills nobody.
+//! The shipped systemd unit allows every system call that a node needs, and denies others without killing the
+//! process.
 
 use crate::harness::{Setup, TestCluster, spawn_confined};
 use std::os::unix::process::ExitStatusExt as _;
@@ -19,7 +20,7 @@ fn nodes_serve_and_stop_under_the_filters_of_the_unit() {
 }
 
 #[test]
-fn what_the_unit_does_not_allow_is_refused_and_kills_nobody() {
+fn denied_system_call_fails_without_killing_the_process() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let mut command = Command::new("chown");
     command.arg("12345").arg(file.path()).stderr(Stdio::null());

@@ -1,16 +1,17 @@
-//! Writers that did not see each other: nothing is hidden, and a write with the joint context settles it.
+//! Concurrent writes create siblings, and a write with their combined context resolves them.
 
 use crate::harness::{Said, TestCluster};
 use serde_json::Value;
 
-/// A cluster and one key of it, on the command line.
+/// Runs commands on one key.
 struct OneKey<'a> {
     cluster: &'a TestCluster,
     key: &'a str,
 }
 
 impl OneKey<'_> {
-    /// Puts, and gives the context back. On all replicas, so that which one mints next makes no difference.
+    /// Writes a value and returns the context. Writes to all replicas, so that the choice of the next minter
+    /// does not matter.
     fn put(&self, value: &str, more: &[&str]) -> String {
         let words = [&["put", self.key, value, "--consistency", "all", "--json"], more].concat();
         let json = self.cluster.anser(&words).exits(0).json();
@@ -22,7 +23,7 @@ impl OneKey<'_> {
         self.cluster.anser(&["get", self.key, "--json"])
     }
 
-    /// The values it has, sorted, and their context; the exit status is checked against how many.
+    /// Returns the sorted values and their context, and checks that the exit status matches their number.
     fn values(&self) -> (Vec<String>, String) {
         let said = self.get();
         let json = said.json();
@@ -41,7 +42,7 @@ impl OneKey<'_> {
 }
 
 #[test]
-fn writers_that_did_not_see_each_other_leave_siblings() {
+fn concurrent_writes_create_siblings() {
     let cluster = TestCluster::start();
     two_writers_with_the_same_context(&OneKey { cluster: &cluster, key: "cart" });
     a_stale_context(&OneKey { cluster: &cluster, key: "stale" });
@@ -57,7 +58,7 @@ fn two_writers_with_the_same_context(key: &OneKey<'_>) {
     let (values, both) = key.values();
     assert_eq!(values, ["bread, eggs", "bread, milk"]);
 
-    // Without --json the versions are listed on stderr, and with --all printed.
+    // Without `--json`, the versions are listed on stderr; `--all` prints them on stdout.
     let listed = key.cluster.anser(&["get", key.key]).exits(5);
     assert_eq!(listed.text(), "");
     assert!(listed.err.contains("bread, eggs") && listed.err.contains("bread, milk"), "{}", listed.err);
@@ -74,16 +75,16 @@ fn a_stale_context(key: &OneKey<'_>) {
     let first = key.put("1", &[]);
     let second = key.put("2", &["--context", &first]);
     assert_eq!(key.values().0, ["2"]);
-    // Of somebody who saw 1 only: it must not hide 2.
+    // A writer that saw only 1 must not supersede 2.
     key.put("3", &["--context", &first]);
     assert_eq!(key.values().0, ["2", "3"]);
-    // Of somebody who saw 2 only: it must not hide 3.
+    // A writer that saw only 2 must not supersede 3.
     key.put("4", &["--context", &second]);
     let (values, all) = key.values();
     assert_eq!(values, ["3", "4"]);
     key.put("5", &["--context", &all]);
     assert_eq!(key.values().0, ["5"]);
-    // Used once more, the joint context settles nothing that came after it.
+    // Reusing the combined context does not supersede later writes.
     key.put("6", &["--context", &all]);
     assert_eq!(key.values().0, ["5", "6"]);
 }
@@ -93,9 +94,9 @@ fn without_context(key: &OneKey<'_>) {
     key.put("2", &[]);
     assert_eq!(key.values().0, ["2"], "a write without context supersedes");
     key.put("3", &["--context", "none"]);
-    assert_eq!(key.values().0, ["2", "3"], "`none` asks for a sibling");
+    assert_eq!(key.values().0, ["2", "3"], "`none` creates a sibling");
     key.put("4", &[]);
-    assert_eq!(key.values().0, ["4"], "and one without context supersedes both");
+    assert_eq!(key.values().0, ["4"], "a write without context supersedes both siblings");
 }
 
 fn deletes(key: &OneKey<'_>) {
@@ -103,25 +104,25 @@ fn deletes(key: &OneKey<'_>) {
         let words = [&["del", key.key, "--consistency", "all", "--json"], more].concat();
         key.cluster.anser(&words).exits(0).json()
     };
-    assert_eq!(delete(&[])["receipt"]["durable"], 3, "deleting what isn't there is done, too");
+    assert_eq!(delete(&[])["receipt"]["durable"], 3, "deleting a missing key succeeds");
     let first = key.put("1", &[]);
     delete(&[]);
     assert_eq!(key.values().0, [] as [&str; 0]);
     let missing = key.cluster.anser(&["get", key.key]);
     missing.refused(1, &["does not exist"]);
-    // A delete by somebody who saw 1 only does not delete what came after.
+    // A delete that saw only 1 does not remove later writes.
     key.put("2", &[]);
     delete(&["--context", &first]);
     assert_eq!(key.values().0, ["2"]);
     delete(&["--context", &key.values().1]);
     assert_eq!(key.values().0, [] as [&str; 0]);
-    // The context of a key that isn't there may be written with.
+    // The context of a missing key is valid for a write.
     let context = key.values().1;
     key.put("3", &["--context", &context]);
     assert_eq!(key.values().0, ["3"]);
 }
 
-/// What scripts rely on.
+/// Checks the JSON fields and raw output that scripts rely on.
 fn documents(cluster: &TestCluster) {
     let path = "default/shape/of/it";
     let put = cluster.anser(&["put", path, "hé", "--json"]).exits(0).json();

@@ -1,4 +1,5 @@
-//! `anser store check` and `store stat` on the folder of a real node: in use, sound, damaged in each of its files.
+//! `anser store check` and `store stat` on a real node's data directory: in use, intact, and with each file
+//! corrupted.
 
 use crate::harness::commit_log::{CommitLog, FILES, SLED};
 use crate::harness::{ANSER, Said, Setup, TestCluster, run};
@@ -9,14 +10,14 @@ use std::process::Command;
 
 const ROWS: usize = 400;
 
-/// `anser store` with these words.
+/// Runs `anser store` with these arguments on `dir`.
 pub fn store(words: &[&str], dir: &Path) -> Said {
     let mut command = Command::new(ANSER);
     command.arg("store").args(words).arg(dir);
     run(command, b"")
 }
 
-/// All files of a folder with their contents.
+/// Reads all files under a directory, recursively.
 pub fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
     for entry in fs::read_dir(dir).unwrap() {
@@ -69,13 +70,14 @@ fn sound(node: &Path, data: &Path) {
         assert!(report[number].is_u64(), "{number}: {report}");
     }
     let said = store(&["check"], data).exits(0);
-    assert!(said.text().starts_with("sound: ") && said.text().lines().count() == 1, "{said:?}");
-    assert_eq!(said.err, "", "no progress but on a terminal");
-    assert!(contents(node) == before, "something was changed, or left beside the folder");
-    let scratch = node.join("no such folder");
+    assert!(said.text().starts_with("intact: ") && said.text().lines().count() == 1, "{said:?}");
+    assert_eq!(said.err, "", "progress is shown only on a terminal");
+    assert!(contents(node) == before, "the check modified or created a file");
+    let scratch = node.join("no such directory");
     store(&["check", "--scratch", scratch.to_str().unwrap()], data).refused(2, &["--scratch"]);
-    store(&["check"], node).refused(2, &["is no data folder", "data is one"]);
-    store(&["check"], Path::new("/nowhere")).refused(2, &["/nowhere is no data folder"]);
+    let hint = format!("did you mean {}?", data.display());
+    store(&["check"], node).refused(2, &["is not a data directory", &hint]);
+    store(&["check"], Path::new("/nowhere")).refused(2, &["/nowhere is not a data directory"]);
 }
 
 fn stat(data: &Path) {
@@ -101,7 +103,7 @@ fn damaged(data: &Path, commit_log: CommitLog) {
     let log = contents(data).into_iter().filter(|(file, _)| file.starts_with(data.join(commit_log.path)));
     let mut log = log.map(|(file, content)| (file, places_in(&content)));
     let (file, places) =
-        log.find(|(_, places)| !places.is_empty()).expect("the value lies in the log as it is");
+        log.find(|(_, places)| !places.is_empty()).expect("the log contains the value verbatim");
     let flip = |path: &Path, places: &[usize]| {
         let sound = fs::read(path).unwrap();
         let mut content = sound.clone();
@@ -111,16 +113,16 @@ fn damaged(data: &Path, commit_log: CommitLog) {
         let report = store(&["check", "--json"], data).exits(2).json();
         assert_eq!(report["sound"], false, "{report}");
         let damages = report["damages"].as_array().unwrap();
-        assert_eq!(said.text().lines().count(), damages.len() + 1, "a line each: {said:?}");
+        assert_eq!(said.text().lines().count(), damages.len() + 1, "one line per corruption: {said:?}");
         assert!(
-            said.err.contains("leave the folder where it is") && said.err.lines().count() == 1,
+            said.err.contains("leave the directory in place") && said.err.lines().count() == 1,
             "{said:?}"
         );
         fs::write(path, sound).unwrap();
         said.text()
     };
     flip(&file, &places);
-    assert!(flip(&data.join("witness"), &[9]).contains("the witness: its checksum is wrong"));
-    assert!(flip(&data.join("identity"), &[30]).contains("the identity: its checksum is wrong"));
+    assert!(flip(&data.join("witness"), &[9]).contains("the witness: checksum mismatch"));
+    assert!(flip(&data.join("identity"), &[30]).contains("the identity: checksum mismatch"));
     store(&["check"], data).exits(0);
 }

@@ -1,11 +1,11 @@
-//! What is around a node: variables of other tools, a home folder, signals. It goes on, and tells mistakes.
+//! A node's process environment: unrelated variables, home directory expansion and signals.
 
 use crate::harness::{SOON, Signal, run, wait_for};
 use crate::lone::Site;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
-/// As Kubernetes makes them for services called `anser` and `anser-node`.
+/// The variables that Kubernetes sets for services named `anser` and `anser-node`.
 const OF_SERVICES: [(&str, &str); 8] = [
     ("ANSER_SERVICE_HOST", "10.0.0.1"),
     ("ANSER_SERVICE_PORT_QUIC", "7400"),
@@ -18,7 +18,7 @@ const OF_SERVICES: [(&str, &str); 8] = [
 ];
 
 #[test]
-fn variables_that_are_no_settings_do_not_stop_a_node() {
+fn unrelated_variables_do_not_stop_a_node() {
     let site = Site::new(1);
     let mut command = site.node_command(1);
     command.envs(OF_SERVICES).env("ANSER_LIMIT_MEMORY", "1GiB").env("LATIN", OsStr::from_bytes(b"\xfc"));
@@ -42,7 +42,7 @@ fn variables_that_are_no_settings_do_not_stop_a_node() {
 }
 
 #[test]
-fn a_home_directory_is_meant_where_it_is_written() {
+fn home_directory_is_expanded_in_paths() {
     let site = Site::new(1);
     let home = site.path().join("home");
     std::fs::create_dir(&home).unwrap();
@@ -57,23 +57,23 @@ fn a_home_directory_is_meant_where_it_is_written() {
         assert!(home.join(directory).join("identity").exists(), "{written}");
     }
     run(with_data("$DATA/n1"), b"").refused(2, &["n1.toml", "[node] data_dir", "$DATA/n1"]);
-    // In a profile, and where a shell leaves it to the program.
+    // Expansion also applies to profile paths that the shell leaves unexpanded.
     std::fs::copy(site.path().join("web.toml"), home.join("web.toml")).unwrap();
     let mut command = site.command(&["get", "k", "--profile=~/web.toml", "--timeout", "100ms"]);
     command.env("HOME", &home);
     run(command, b"").refused(2, &["credentials", &home.join("ca.pem").display().to_string()]);
     for name in ["~", "$HOME", "${HOME}", "$DATA"] {
-        assert!(!site.path().join(name).exists(), "a folder called {name}");
+        assert!(!site.path().join(name).exists(), "a directory named {name} was created");
     }
 }
 
 #[test]
-fn a_node_outlasts_signals_that_ask_others_to_read_anew() {
+fn node_ignores_reload_signals() {
     let site = Site::new(1);
     let node = site.start(1, site.node_command(1));
     for (signal, name) in [(Signal::HUP, "SIGHUP"), (Signal::USR1, "SIGUSR1"), (Signal::USR2, "SIGUSR2")] {
         node.signal(signal);
-        wait_for("it says so", SOON, || node.log().contains(&format!("{name}: the node goes on")));
+        wait_for("the signal is logged", SOON, || node.log().contains(&format!("ignoring {name}: ")));
     }
     assert!(node.answers("/live"));
     node.stop();

@@ -1,4 +1,5 @@
-//! `anser dev` as somebody tries it out: in any folder, on taken ports, on a full disk, at a terminal, without a data centre.
+//! A new user's first steps with `anser dev`: unusual directory names, ports in use, a full disk, a terminal,
+//! and a lost data centre.
 
 use crate::harness::{
     ANSER, SOON, STOP_WITHIN, Setup, Signal, TestCluster, free_port, run, signal, wait_for,
@@ -12,10 +13,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 use tempfile::TempDir;
 
-/// A refusal comes within seconds, also on a busy machine.
+/// Errors are reported within seconds, even on a busy machine.
 const REFUSED_WITHIN: std::time::Duration = STOP_WITHIN;
 
-/// `anser dev` with one node, and what it printed.
+/// A single-node `anser dev` and its output.
 struct Trial {
     process: Child,
     printed: Vec<String>,
@@ -43,7 +44,7 @@ impl Trial {
 
 impl Drop for Trial {
     fn drop(&mut self) {
-        // It may have ended already; its nodes end with it.
+        // The process may already have exited; its nodes exit with it.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -71,7 +72,7 @@ fn printed_commands_can_be_pasted_whatever_the_directory_is_called() {
 }
 
 #[test]
-fn taken_ports_are_named_before_anything_is_removed() {
+fn ports_in_use_are_reported_before_anything_is_removed() {
     let mut cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
     cluster.anser(&["put", "k", "kept"]).exits(0);
     let begun = Instant::now();
@@ -92,7 +93,7 @@ fn taken_ports_are_named_before_anything_is_removed() {
 }
 
 #[test]
-fn a_disk_without_room_is_told_with_the_settings() {
+fn full_disk_is_reported_with_the_relevant_settings() {
     let here = TempDir::new().unwrap();
     let trial = Trial::start(here.path(), "anser-dev", &[("ANSER_LIMITS_DISK_RESERVE", "1024TiB")]);
     let notes = fs::read_to_string(&trial.notes).unwrap();
@@ -104,21 +105,22 @@ fn a_disk_without_room_is_told_with_the_settings() {
 }
 
 #[test]
-fn a_lost_data_centre_leads_to_the_level_that_does_without_it() {
+fn lost_data_centre_error_suggests_local_quorum() {
     let words = &["--dcs", "2", "--nodes", "1", "--no-restart"];
-    // A setting that no two nodes can share is another node's.
+    // A setting that must differ between nodes is not passed on to them.
     let settings = &[("ANSER_NODE_NAME", "web")];
     let mut cluster = TestCluster::start_as(Setup { words, settings, ..Setup::default() });
     cluster.anser(&["put", "k", "v", "--consistency", "all"]).exits(0);
     cluster.nodes[1].kill();
-    wait_for("it is known to be dead", SOON, || cluster.nodes[0].state_of("n2") == "dead");
+    wait_for("n2 is reported as dead", SOON, || cluster.nodes[0].state_of("n2") == "dead");
     for command in [&["put", "k", "w"][..], &["del", "k"], &["get", "k"]] {
         cluster.anser(command).refused(3, &["2 replicas and 1", "--consistency local_quorum"]);
     }
     cluster.anser(&["put", "k", "w", "--consistency", "local_quorum"]).exits(0);
     assert_eq!(cluster.anser(&["get", "k", "--consistency", "local_quorum"]).exits(0).out, b"w");
 
-    // What was written here is found here, while the other data centre lacks it: the first address says where a client is.
+    // The write is visible in the local data centre while the other still lacks it. The first address in a
+    // profile determines the client's data centre.
     cluster.stop();
     cluster.run_dev();
     let here = fs::read_to_string(cluster.profile_path()).unwrap();
@@ -134,7 +136,7 @@ fn a_lost_data_centre_leads_to_the_level_that_does_without_it() {
 }
 
 #[test]
-fn a_put_that_waits_at_a_terminal_says_so() {
+fn put_prompts_for_the_value_on_a_terminal() {
     let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&terminal).unwrap();
     unlockpt(&terminal).unwrap();

@@ -1,7 +1,7 @@
-//! Laws that hold for whatever happens: of the machines' timeouts, of the memtable, of what is read back from a disk.
+//! Property tests of state machine timeouts, the memtable and stored formats.
 //!
-//! The laws of key states, contexts, tokens and placement are in `wire/model/tests/properties`; those of tables and of the
-//! engine over them in `actors/storage`, those of frames in `wire/proto`.
+//! Those of key states, contexts, tokens and placement are in `wire/model/tests/properties`, those of
+//! SSTables and the storage engine in `actors/storage`, and those of frames in `wire/proto`.
 
 mod memtable;
 mod stored;

@@ -1,4 +1,4 @@
-//! A memtable is a map, and counts its bytes exactly.
+//! A memtable behaves like a map, and accounts for its size exactly.
 
 use anser_machine::{Depths, Lsn, Voided};
 use anser_model::merkle::Fingerprint;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// Keys that share long beginnings, among them some that are the beginning of another.
+/// Keys with long common prefixes, some of which are prefixes of others.
 fn keys() -> impl Strategy<Value = StoreKey> {
     let text = (0..3_usize, prop::collection::vec(0..2_u8, 0..4));
     (0..3_u16, 0..2_u32, 0..2_u32, text).prop_map(|(partition, keyspace, within, (long, rest))| {
@@ -23,7 +23,7 @@ fn states() -> impl Strategy<Value = Bytes> {
     prop::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from)
 }
 
-/// What an entry is counted beside its key, twice, and its state.
+/// The bytes charged per entry in addition to its state and twice its key.
 fn overhead() -> usize {
     let key = StoreKey::new(PartitionId(0), KeyspaceId(0), Within(0), &Key::new("k").unwrap());
     let mut memtable = Memtable::new();
@@ -52,7 +52,7 @@ proptest! {
         let bytes = map.iter().map(|(key, (state, _))| 2 * key.len() + state.len() + overhead()).sum();
         prop_assert_eq!((memtable.len(), memtable.bytes()), (map.len(), bytes));
         prop_assert_eq!(memtable.through(), Lsn(inserts.len() as u64));
-        // Frozen, it has the same entries in the order of their keys' bytes, and the next one is empty.
+        // Freezing yields the same entries in key order, and leaves the memtable empty.
         let frozen = memtable.freeze(Depths::new(), false, Default::default());
         prop_assert!(frozen.entries.iter().all(|(_, stored)| stored.replaces == replaces));
         prop_assert!(frozen.entries.iter().all(|(_, stored)| stored.counts.0 == u128::from(stored.lsn.0)));

@@ -1,5 +1,5 @@
-//! What is read back: it comes back as it was written, and any other bytes are an error or another value, even behind a
-//! good checksum.
+//! Stored formats round-trip. Modified bytes decode to an error or to a different value, even with a valid
+//! checksum.
 
 use anser_machine::Voided;
 use anser_model::merkle::Fingerprint;
@@ -12,7 +12,7 @@ use anser_storage::{StoreKey, record};
 use bytes::Bytes;
 use proptest::prelude::*;
 
-/// Bytes, and the checksum of them.
+/// Appends a valid checksum.
 fn sealed(content: &[u8]) -> Vec<u8> {
     [content, &crc32c::crc32c(content).to_le_bytes()].concat()
 }
@@ -72,7 +72,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn manifests_come_back(manifest in manifests(), at in any::<prop::sample::Index>(), flip in 1..=255_u8) {
+    fn manifests_round_trip(manifest in manifests(), at in any::<prop::sample::Index>(), flip in 1..=255_u8) {
         let bytes = manifest.encode();
         prop_assert_eq!(&sealed(&bytes[..bytes.len() - 4]), &bytes);
         prop_assert_eq!(&Manifest::decode(&bytes).unwrap(), &manifest);
@@ -84,7 +84,7 @@ proptest! {
     }
 
     #[test]
-    fn log_records_come_back(
+    fn log_records_round_trip(
         key in prop::collection::vec(any::<u8>(), 1..40), state in prop::collection::vec(any::<u8>(), 0..60),
         place in any::<(u16, u32, u32)>(), replaces in prop_oneof![Just((0, 0)), (1_u128.., any::<u32>())], at in any::<prop::sample::Index>(), flip in 1..=255_u8,
     ) {
@@ -102,7 +102,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_behind_a_checksum_are_read_or_refused(content in prop::collection::vec(any::<u8>(), 0..200), version in 0..4_u8) {
+    fn arbitrary_bytes_with_a_valid_checksum_decode_or_fail(content in prop::collection::vec(any::<u8>(), 0..200), version in 0..4_u8) {
         let content = [&[version][..], &content].concat();
         let bytes = sealed(&content);
         if let Ok(manifest) = Manifest::decode(&bytes) {
@@ -115,7 +115,7 @@ proptest! {
     }
 
     #[test]
-    fn ring_records_come_back(ring in rings(), at in any::<prop::sample::Index>(), flip in 1..=255_u8) {
+    fn ring_records_round_trip(ring in rings(), at in any::<prop::sample::Index>(), flip in 1..=255_u8) {
         let bytes = ring.encode();
         prop_assert_eq!(&Record::decode(&bytes).unwrap(), &ring);
         let mut other = bytes.to_vec();

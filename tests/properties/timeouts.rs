@@ -1,8 +1,9 @@
-//! Timeouts that are called early and twice change nothing, in random histories of each machine alone. What that means
-//! exactly is in `anser_sim::twin`; `cargo sim --eager-timers` asks the same of whole clusters.
+//! Early and repeated timeout calls have no effect, checked on random histories of each state machine in
+//! isolation. `anser_sim::twin` defines the property; `cargo sim --eager-timers` checks it for whole
+//! clusters.
 //!
-//! A history answers what the machine asks for, now and then wrongly, late, twice or never, and lets time pass: up to a
-//! moment, or past it, as a host does that was away.
+//! A history replies to the machine's requests, sometimes wrongly, late, twice or never. It advances time up
+//! to the next timeout or beyond it, as a stalled host would.
 
 use anser_coordinator::{Config, Coordinator};
 use anser_machine::{
@@ -27,7 +28,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Steps of a history.
+/// Steps per history.
 const STEPS: u32 = 300;
 const WALL_MS: u64 = 1_700_000_000_000;
 const NODES: u8 = 4;
@@ -64,16 +65,16 @@ fn ring() -> Arc<Record> {
     Arc::new(Record::genesis(founding).unwrap())
 }
 
-/// A machine and its twin in a history.
+/// A machine under test and its twin.
 struct Pair<M> {
     machine: M,
     twin: Twin,
     now: Now,
     random: Random,
-    /// What was asked, and may be answered.
+    /// Sent messages that have not been answered yet.
     asked: Vec<Envelope>,
     requests: Vec<DiskRequest>,
-    /// Steps in which a timeout was due.
+    /// Number of steps in which a timeout was due.
     woken: u32,
 }
 
@@ -100,12 +101,12 @@ impl<M: Machine + 'static> Pair<M> {
         1 + self.random.below(u64::from(NODES)) as u8
     }
 
-    /// One of a few.
+    /// Picks a random element.
     fn pick<T: Clone>(&mut self, of: &[T]) -> T {
         of[self.random.below(of.len() as u64) as usize].clone()
     }
 
-    /// A step of both, as a host takes it.
+    /// Steps both machines, as a host would.
     fn step(&mut self, event: Option<Event>) {
         let (mut out, early) = (Outbox::new(), self.early());
         if let Some(event) = event.clone() {
@@ -127,7 +128,7 @@ impl<M: Machine + 'static> Pair<M> {
         }
     }
 
-    /// Moments before now: the last one, and some drawn.
+    /// Ticks in the past: the previous one and several random ones.
     fn early(&mut self) -> Vec<Tick> {
         let now = self.now.tick.0;
         let mut early: Vec<Tick> = (0..4).map(|_| Tick(now - self.random.below(now.min(400_000)))).collect();
@@ -135,7 +136,7 @@ impl<M: Machine + 'static> Pair<M> {
         early
     }
 
-    /// Time passes, up to the next timeout or to some moment; hosts that were away come late.
+    /// Advances time to the next timeout, past it as a stalled host would, or by a random amount.
     fn pass(&mut self) {
         let drawn = self.random.below(50_000) + 1;
         let until = self.machine.next_timeout().map(|(at, _)| at.since_us(self.now.tick));
@@ -149,7 +150,7 @@ impl<M: Machine + 'static> Pair<M> {
         self.step(None);
     }
 
-    /// Takes out something that waits; now and then it stays, to come twice, or is lost.
+    /// Takes a random pending item. Sometimes it stays pending, to be delivered twice, or is dropped.
     fn take<T: Clone>(&mut self, waiting: fn(&mut Pair<M>) -> &mut Vec<T>) -> Option<T> {
         let count = waiting(self).len();
         if count == 0 {
@@ -262,14 +263,14 @@ fn membership(seed: u64) -> u32 {
     pair.woken
 }
 
-/// The slot of a node that is in the ring.
+/// The encoded ring slot of a member node.
 fn postcard_ring() -> Bytes {
     let chain = vec![ring().encode()];
     let fields = postcard::to_allocvec(&chain).unwrap();
     [&[2][..], &fields].concat().into()
 }
 
-/// A state that a copy may hold.
+/// A random key state.
 fn state<M: Machine + 'static>(pair: &mut Pair<M>) -> KeyState {
     let mut state = KeyState::default();
     for counter in 1..=pair.random.below(3) {
@@ -432,22 +433,22 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn of_membership(seed in any::<u64>()) {
+    fn membership_ignores_early_timeouts(seed in any::<u64>()) {
         prop_assert!(membership(seed) > 0);
     }
 
     #[test]
-    fn of_a_coordinator(seed in any::<u64>()) {
+    fn coordinator_ignores_early_timeouts(seed in any::<u64>()) {
         prop_assert!(coordinator(seed) > 0);
     }
 
     #[test]
-    fn of_a_replica(seed in any::<u64>()) {
-        prop_assert_eq!(replica(seed), 1, "a copy waits for nothing but its start");
+    fn replica_ignores_early_timeouts(seed in any::<u64>()) {
+        prop_assert_eq!(replica(seed), 1, "a replica's only timeout is its startup");
     }
 }
 
-/// Histories in which nothing waits for time would show nothing.
+/// Guards against vacuous histories in which no timeout fires.
 #[test]
 fn histories_are_full_of_timeouts() {
     let all = |history: fn(u64) -> u32| (0..20).map(history).sum::<u32>();

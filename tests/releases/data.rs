@@ -1,7 +1,7 @@
-//! Folders of clusters that releases wrote: today's build starts on them and finds everything.
+//! The current build starts on data directories written by earlier releases, and finds all their data.
 //!
-//! `save_data.sh` made them. What it wrote is said again here, as what must be found. Keeps also: contexts that a release
-//! gave away settle what they showed, and no folder is given up and refilled from the others.
+//! `save_data.sh` created the fixtures; [`written`] repeats the data that it wrote. Contexts issued by a
+//! release must still supersede their versions, and no directory may be quarantined and rebuilt.
 
 use crate::harness::{ANSER, TestCluster, block_on, run};
 use anser_client::{Client, ContextArg, GetOptions, Key, KeyspaceName, Level, PutOptions};
@@ -11,11 +11,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// How long an operation may take: the machine may be busy.
+/// Timeout of an operation; generous, since the machine may be busy.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 const LARGE_BYTES: usize = 5_000_000;
 
-/// Unpacks the folder of a cluster that a release wrote.
+/// Unpacks a cluster directory saved from a release.
 pub fn unpack(saved: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     let mut tar = Command::new("tar");
@@ -24,10 +24,10 @@ pub fn unpack(saved: &Path, to: &Path) {
 }
 
 #[test]
-fn everything_that_releases_wrote_is_found() {
-    // Builds of 0.2.0 wrote the second one before they were released.
+fn data_written_by_releases_is_readable() {
+    // The second archive comes from a pre-release build of 0.2.0.
     for saved in ["data.tar.gz", "data-format-7.tar.gz"].into_iter().flat_map(crate::of_releases) {
-        // The saved folder takes the place of the new one that the harness begins with.
+        // Replace the directory that the harness created with the saved one.
         let mut cluster = TestCluster::start();
         cluster.stop();
         fs::remove_dir_all(&cluster.dir).unwrap();
@@ -37,7 +37,12 @@ fn everything_that_releases_wrote_is_found() {
         cluster.run_dev();
         for node in &cluster.nodes {
             let own = &node.page("/api/v1/cluster")["this_node"];
-            assert_eq!(own["set_aside"], serde_json::json!([]), "{} gave its folder up", node.name);
+            assert_eq!(
+                own["set_aside"],
+                serde_json::json!([]),
+                "{} quarantined its data directory",
+                node.name
+            );
         }
         if let Ok(saved) = fs::read_to_string(cluster.dir.join("access.json")) {
             let listed = cluster.anser(&["access", "list", "--json"]).exits(0).json();
@@ -51,7 +56,7 @@ fn everything_that_releases_wrote_is_found() {
     }
 }
 
-/// By now they may have expired.
+/// Renews the saved certificates, which may have expired.
 fn renew_certificates(cluster: &TestCluster) {
     let certs = cluster.certs();
     for name in ["n1", "n2", "n3", "client", "operator"] {
@@ -99,12 +104,12 @@ fn written() -> BTreeMap<String, Vec<Vec<u8>>> {
 
 async fn read_back(cluster: &TestCluster, context: &str) {
     let client = cluster.client().await;
-    // As users read, and then every replica: one of them missed the newest writes.
+    // Read at the default level, then from all replicas, one of which missed the newest writes.
     for level in [None, Some(Level::All)] {
         for (key, values) in written() {
             assert!(
                 values_of(&client, &key, level).await == values,
-                "{key} has other values at level {level:?}"
+                "{key} has the wrong values at level {level:?}"
             );
         }
     }
@@ -115,7 +120,11 @@ async fn read_back(cluster: &TestCluster, context: &str) {
     };
     let key = Key::new("cart").unwrap();
     client.put(&KeyspaceName::default(), &key, "all three", options).await.unwrap();
-    assert_eq!(values_of(&client, "cart", None).await, [b"all three"], "the context settles what it showed");
+    assert_eq!(
+        values_of(&client, "cart", None).await,
+        [b"all three"],
+        "the saved context resolves the siblings"
+    );
     client.close().await;
 }
 

@@ -1,7 +1,8 @@
-//! Commands, flags, exit statuses, routes, fields of JSON and metrics: what a release offered is never missing.
+//! Every released command, flag, exit status, route, JSON field and metric still exists.
 //!
-//! A list has a line for each, as a build showed it itself. Today's build shows its own in the same way, and each line of
-//! every release must be there. `ANSER_RELEASE=0.2.0 cargo test --test releases interface` writes the list of a new one.
+//! A release's `interface.txt` has one line per item, generated from its binary. This test generates the same
+//! list from the current build, and checks that it covers every released line. `ANSER_RELEASE=0.2.0 cargo
+//! test --test releases interface` writes the list for a new release.
 
 mod documents;
 mod help;
@@ -12,16 +13,16 @@ use crate::harness::{Setup, TestCluster};
 use std::collections::BTreeSet;
 use std::fs;
 
-/// Lines of an interface, each once.
+/// The lines of an interface list.
 type Lines = BTreeSet<String>;
 
 #[test]
-fn everything_that_releases_offered_is_there() {
+fn released_interfaces_still_exist() {
     let today = offered();
     if let Some(release) = std::env::var_os("ANSER_RELEASE") {
         let directory = crate::directory().join(release);
         let list = directory.join("interface.txt");
-        assert!(!list.exists(), "{} is written once and stays", list.display());
+        assert!(!list.exists(), "{} exists and must not be overwritten", list.display());
         fs::create_dir_all(&directory).unwrap();
         let text: String = today.iter().map(|line| format!("{line}\n")).collect();
         fs::write(&list, text).unwrap();
@@ -29,13 +30,13 @@ fn everything_that_releases_offered_is_there() {
     for list in crate::of_releases("interface.txt") {
         let text = fs::read_to_string(&list).unwrap();
         let then: Lines = text.lines().map(str::to_owned).collect();
-        assert!(then.len() > 100, "{} is no list", list.display());
+        assert!(then.len() > 100, "{} is implausibly short", list.display());
         let broken = broken(&then, &today);
-        assert!(broken.is_empty(), "{} says more:\n{}", list.display(), broken.join("\n"));
+        assert!(broken.is_empty(), "incompatible with {}:\n{}", list.display(), broken.join("\n"));
     }
 }
 
-/// All that today's build offers.
+/// Generates the current build's interface list.
 fn offered() -> Lines {
     let mut lines = help::lines();
     let mut cluster = TestCluster::start_as(Setup::default());
@@ -47,7 +48,8 @@ fn offered() -> Lines {
     lines
 }
 
-/// The promises of `then` that `today` breaks: what is missing, and what a command demands that did without.
+/// Lists the incompatibilities of `today` with `then`: missing items, and newly required arguments of
+/// existing commands.
 fn broken(then: &Lines, today: &Lines) -> Vec<String> {
     let missing = then.iter().filter(|line| !is_kept(line, today)).map(|line| format!("missing: {line}"));
     let demanded = today.iter().filter(|line| {
@@ -58,7 +60,7 @@ fn broken(then: &Lines, today: &Lines) -> Vec<String> {
 }
 
 fn is_kept(line: &str, today: &Lines) -> bool {
-    // What was empty may have got a value of any type, and what was demanded may be left out.
+    // A null field may now have any type, and a required argument may have become optional.
     let field = line.strip_suffix("null");
     today.contains(line)
         || line.contains(help::DEMANDS)
@@ -66,7 +68,7 @@ fn is_kept(line: &str, today: &Lines) -> bool {
 }
 
 #[test]
-fn a_broken_promise_is_noticed() {
+fn incompatible_changes_are_detected() {
     let lines = |lines: &[&str]| -> Lines { lines.iter().map(|line| (*line).to_owned()).collect() };
     let then = lines(&["anser get", "anser get demands KEY", "anser get --json .a null", "anser get --r N"]);
     let kept = lines(&["anser get", "anser get --json .a string", "anser get --r N", "anser scan"]);

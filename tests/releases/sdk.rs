@@ -1,4 +1,4 @@
-//! Programs against the client of each release: they build and run as their users wrote them.
+//! Programs written for each released SDK still compile and run unchanged.
 
 use crate::harness::{TestCluster, block_on};
 
@@ -8,7 +8,7 @@ mod release_0_1_0;
 mod release_0_2_0;
 
 #[test]
-fn programs_of_users_build_and_run() {
+fn programs_for_released_sdks_build_and_run() {
     let cluster = TestCluster::start();
     cluster.wait_whole();
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.quic).collect();

@@ -1,5 +1,5 @@
-//! Configuration files of releases: a node of today's build starts with every setting that there was, in the file and by the
-//! environment, and says why it does not serve yet.
+//! The current build starts with every released setting, from the file and from the environment, and reports
+//! why it is not ready.
 
 use crate::harness::{ANSER, SOON, Signal, free_port, http_get, run, signal, wait_for};
 use std::fs;
@@ -35,7 +35,7 @@ fn start(settings: &Path) {
     let mut node = node.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
     let http = format!("127.0.0.1:{}", port + 1).parse().unwrap();
     let mut ended = None;
-    wait_for("the node answers, or ends", SOON, || {
+    wait_for("the node responds or exits", SOON, || {
         ended = node.try_wait().unwrap();
         ended.is_some() || http_get(http, "/live").is_some_and(|(status, _)| status == 200)
     });
@@ -45,6 +45,6 @@ fn start(settings: &Path) {
     assert!(node.wait().unwrap().success());
     let (status, page) = ready.unwrap();
     let page: serde_json::Value = serde_json::from_str(&page).unwrap();
-    assert_eq!((status, &page["ok"]), (503, &false.into()), "it is in no cluster: {page}");
+    assert_eq!((status, &page["ok"]), (503, &false.into()), "the node has not joined a cluster: {page}");
     assert!(page["reason"].is_string() && page["notes"].is_object(), "{page}");
 }

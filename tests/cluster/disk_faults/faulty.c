@@ -1,10 +1,10 @@
-/* A disk that fails where a test says so. Preloaded into a node, it stands before the system calls by which files are read,
- * written, synced and locked.
+/* Disk fault injection. Preloaded into a node, this library intercepts the calls that read, write, sync and lock files.
  *
- * The file that FAULTY_RULES names has a rule a line: CALL PATH FROM TO WHAT, without blanks within them. It is for the calls
- * (pread, pwrite, sync, flock) of files whose path contains PATH, where they touch the bytes FROM to TO. WHAT is an error's
- * number, or 0 to hang for as long as the rule is there. `flock` is for descriptors that can't be written: a network file
- * system has no exclusive lock for them. Each fault is noted by a dot in the file beside, named as that one and ".met". */
+ * The file named by FAULTY_RULES has one rule per line: CALL PATH FROM TO WHAT, where no field contains a space. A rule
+ * applies to a call (pread, pwrite, sync, flock) on a file whose path contains PATH, if the call touches the bytes FROM
+ * to TO. WHAT is an errno, or 0 to block for as long as the rule exists. `flock` rules apply only to read-only
+ * descriptors, on which a network file system refuses exclusive locks. Each injected fault appends a dot to a file with
+ * the name of the rules file and the extension ".met". */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -23,7 +23,7 @@ static void note(const char *rules) {
     close(file);
 }
 
-/* What a rule says of a call; -1 if none does. */
+/* Returns WHAT of the rule that matches a call, or -1 if none does. */
 static int rule(const char *rules, const char *call, int fd, long long at, long long length) {
     char link[64], path[4096], of_call[16], of_path[4096];
     long long from, to;
@@ -39,7 +39,7 @@ static int rule(const char *rules, const char *call, int fd, long long at, long 
     return found;
 }
 
-/* Whether the call fails; it hangs before, if a rule says so. */
+/* Returns whether the call must fail, after blocking if a rule requires it. */
 static int fails(const char *call, int fd, long long at, long long length) {
     const char *rules = getenv("FAULTY_RULES");
     if (!rules) return 0;

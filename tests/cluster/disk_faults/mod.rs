@@ -1,7 +1,8 @@
-//! Disks that fail beneath a node: reads that are refused for a while, syncs that hang, locks of a network file system. Nothing that was
-//! acknowledged is lost by that.
+//! Injected disk faults: temporary read errors, failing or hanging syncs, and the file locks of a network
+//! file system. None may lose an acknowledged write.
 //!
-//! sled opens its files itself, so the faults come from beneath: `faulty.c` is compiled, and preloaded into the nodes.
+//! sled opens its own files, so faults are injected at the libc level: `faulty.c` is compiled and preloaded
+//! into the nodes.
 
 use crate::harness::commit_log::{CommitLog, FILES, SLED};
 use crate::harness::{ANSER, READY_WITHIN, Setup, TestCluster, TestNode, block_on, http_get, run, wait_for};
@@ -17,25 +18,25 @@ use tempfile::TempDir;
 
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/disk_faults/faulty.c");
 const LIBRARY: &str = "faulty.so";
-/// The error of a sector that can't be read, and of a descriptor that can't be used so.
+/// The errno values for an unreadable sector and for an unsuitable file descriptor.
 const EIO: u32 = 5;
 const EBADF: u32 = 9;
-/// Instead of an error.
+/// In place of an errno: the call blocks.
 const HANGS: u32 = 0;
-/// Whatever is touched of a file.
+/// A byte range that covers any file.
 const ALL: (u64, u64) = (0, u64::MAX >> 1);
 
 const MEMORY: &str = "128MiB";
-/// Keys of a store: some memtables full, and several of sled's segments.
+/// Enough keys to fill several memtables and several sled segments.
 const KEYS: usize = 600;
 const VALUE_BYTES: usize = 60_000;
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Writes that must get through before and after.
+/// Writes that must succeed before and after the fault.
 const WRITES: u64 = 200;
-/// After a minute a disk that hangs is told of, and the process ends soon after.
+/// A node reports a hanging disk after a minute, and exits soon afterwards.
 const HANG_SEEN_WITHIN: Duration = Duration::from_secs(90);
 
-/// A disk that fails when it is told to.
+/// Controls the fault injection library.
 struct Faulty {
     rules: PathBuf,
     directory: TempDir,
@@ -55,7 +56,7 @@ impl Faulty {
         Faulty { rules: directory.path().join("rules"), directory, commit_log }
     }
 
-    /// What a process is to have in its environment.
+    /// The environment variables that a node needs for fault injection.
     fn settings(&self) -> [(&'static str, String); 4] {
         let (log_variable, log) = self.commit_log.setting();
         let text = |path: &Path| path.to_str().unwrap().to_owned();
@@ -68,13 +69,13 @@ impl Faulty {
         ]
     }
 
-    /// The same for a cluster: its settings live as long as the tests.
+    /// A cluster setup with these variables. They are leaked, since `Setup` needs `'static`.
     fn setup(&self, words: &'static [&'static str]) -> Setup {
         let settings = self.settings().map(|(key, value)| (key, &*value.leak()));
         Setup { words, settings: settings.to_vec().leak(), alone: false, confined: false }
     }
 
-    /// From now on these calls fail so, for files with this in their path.
+    /// Makes `call` fail with errno `what` in a byte range of the files whose path contains `path`.
     fn begin(&self, call: &str, path: &str, (from, to): (u64, u64), what: u32) {
         let new = self.rules.with_extension("new");
         fs::write(&new, format!("{call} {path} {from} {to} {what}\n")).unwrap();
@@ -85,7 +86,7 @@ impl Faulty {
         fs::remove_file(&self.rules).unwrap();
     }
 
-    /// How many calls have met a fault.
+    /// The number of faults injected so far.
     fn met(&self) -> u64 {
         fs::metadata(self.rules.with_extension("met")).map_or(0, |met| met.len())
     }
@@ -114,7 +115,7 @@ async fn read(client: &Client, number: usize, timeout: Duration) -> Option<Vec<u
     found.value().map(|value| value.to_vec())
 }
 
-/// Every copy shows all that was written.
+/// Checks every written key at consistency level `all`.
 async fn has_all(client: &Client) {
     for number in 0..KEYS {
         assert!(read(client, number, PATIENCE).await == Some(value(number)), "{}", key(number));
@@ -126,11 +127,11 @@ fn log_of(node: &TestNode) -> String {
 }
 
 #[test]
-fn replicas_whose_common_disk_refuses_reads_for_a_while_lose_nothing() {
+fn temporary_read_errors_on_all_replicas_lose_nothing() {
     let disk = Faulty::new(SLED);
     let mut cluster = TestCluster::start_as(disk.setup(&[]));
     block_on(async { write_all(&cluster.client().await).await });
-    // What is in tables is read from the disk then.
+    // After a restart, flushed keys must be read from SSTables.
     cluster.stop();
     cluster.run_dev();
     cluster.wait_whole();
@@ -138,19 +139,19 @@ fn replicas_whose_common_disk_refuses_reads_for_a_while_lose_nothing() {
     block_on(async {
         let client = cluster.client().await;
         for number in 0..KEYS {
-            // Longer than it is tried again.
+            // The timeout exceeds the node's read retries.
             let refused = read(&client, number, Duration::from_secs(5)).await.is_none();
             if refused && disk.met() > 50 {
                 break;
             }
         }
     });
-    assert!(disk.met() > 50, "{} reads were refused", disk.met());
+    assert!(disk.met() > 50, "{} reads failed", disk.met());
     disk.end();
     block_on(async { has_all(&cluster.client().await).await });
     for node in &cluster.nodes {
         let log = log_of(node);
-        assert!(log.contains("can't be read") && !log.contains("copies lost"), "{log}");
+        assert!(log.contains("cannot read") && !log.contains("replicas lost"), "{log}");
     }
 }
 
@@ -176,7 +177,7 @@ fn start_on_unreadable_store(commit_log: CommitLog) {
         path.starts_with(directory.join("data").join(commit_log.path)) && !path.ends_with("spare")
     });
     let (segment, _) = in_log.max_by_key(|(_, content)| content.len()).unwrap();
-    // Their heads, and something within them.
+    // Fail a read at the start of each file, and one inside it.
     for file in BTreeSet::from([&store.join("log/db"), &store.join("tables/db"), segment]) {
         for at in [0, before[file].len() as u64 / 4] {
             let file = file.strip_prefix(&directory).unwrap().display();
@@ -185,18 +186,19 @@ fn start_on_unreadable_store(commit_log: CommitLog) {
             node.args(["node", "--config"]).arg(directory.join("node.toml")).envs(disk.settings());
             let said = run(node, b"").exits(2);
             let last = said.err.trim_end().lines().last().unwrap();
-            assert!(last.contains("can't be read"), "{file} at {at}: {last}");
-            assert!(contents(&store) == before, "it was written to");
+            assert!(last.contains("cannot read"), "{file} at {at}: {last}");
+            assert!(contents(&store) == before, "the store was modified");
         }
     }
-    // Now it can be read, and locked as a network file system does it.
+    // Reads succeed again, but locks behave as on a network file system.
     disk.begin("flock", "/data/", ALL, EBADF);
     cluster.run_dev();
     block_on(async { has_all(&cluster.client().await).await });
     assert!(!directory.join("data.aside-1").exists());
 }
 
-/// One node's log can't be synced for a while, amid writes: that process ends, and nothing is lost.
+/// Disrupts one node's commit log syncs under load. The node must exit, and no acknowledged write may be
+/// lost.
 fn syncs_fail(commit_log: CommitLog, what: u32, meanwhile: impl FnOnce(&TestNode)) {
     let disk = Faulty::new(commit_log);
     let cluster = TestCluster::start_as(disk.setup(&[]));
@@ -206,14 +208,14 @@ fn syncs_fail(commit_log: CommitLog, what: u32, meanwhile: impl FnOnce(&TestNode
     let before = node.pid();
     disk.begin("sync", &format!("{}/data/{}", node.name, commit_log.path), ALL, what);
     meanwhile(node);
-    wait_for("it has ended, and is started anew", READY_WITHIN, || node.pid() != before);
+    wait_for("the node has exited and restarted", READY_WITHIN, || node.pid() != before);
     disk.end();
     load.go_on(WRITES);
     cluster.wait_whole();
     let ledger = load.end();
     ledger.sound();
     block_on(async { ledger.check(&cluster.client().await, None).await });
-    assert!(!node.directory.join("data.aside-1").exists(), "what was synced is sound");
+    assert!(!node.directory.join("data.aside-1").exists(), "the data directory is not quarantined");
 }
 
 #[test]
@@ -230,9 +232,10 @@ fn node_reports_a_hanging_file_log_and_exits() {
 fn syncs_hang(commit_log: CommitLog) {
     syncs_fail(commit_log, HANGS, |node| {
         let live = || http_get(node.http, "/live");
-        wait_for("it says that its disk hangs", HANG_SEEN_WITHIN, || {
-            live()
-                .is_some_and(|(status, text)| status == 503 && text.contains("the disk has not answered for"))
+        wait_for("the node reports the hanging disk", HANG_SEEN_WITHIN, || {
+            live().is_some_and(|(status, text)| {
+                status == 503 && text.contains("the disk has not responded for")
+            })
         });
     });
 }

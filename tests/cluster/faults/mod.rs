@@ -1,4 +1,4 @@
-//! Faults that only a node itself can make: an actor that panics, a disk that is slow.
+//! Faults injected inside the node: actor panics and a slow disk.
 //!
 //! Needs the feature `faults`: `cargo test --features faults --test cluster faults`.
 

@@ -1,11 +1,11 @@
-//! An actor that panics in a live cluster under load: nothing acknowledged is lost, and the others go on.
+//! Actor panics under load: no acknowledged write is lost, and the other actors keep running.
 
 use crate::harness::{READY_WITHIN, SOON, TestCluster, TestNode, block_on, http, wait_for};
 use crate::ledger::{Load, Plan};
 
-/// Writes that must get through before and after.
+/// Writes that must succeed before and after each panic.
 const WRITES: u64 = 200;
-/// Panics of each actor.
+/// Panics per actor.
 const BLOWS: usize = 3;
 const ACTORS: [&str; 3] = ["membership", "coordinator", "replica"];
 
@@ -17,17 +17,20 @@ fn handled(node: &TestNode, actor: &str) -> f64 {
     node.metric("anser_actor_messages_total", &[("actor", actor)])
 }
 
-/// Makes an actor panic, and waits until it was rebuilt while the others went on.
+/// Makes an actor panic, and waits until it has restarted and every actor handles messages.
 fn blow(node: &TestNode, actor: &str) {
     let before = restarts(node, actor);
-    let (status, _) = http(node.http, "POST", &format!("/faults/panic/{actor}/0")).expect("it answers");
+    let (status, _) =
+        http(node.http, "POST", &format!("/faults/panic/{actor}/0")).expect("the node responds");
     assert_eq!(status, 204, "{actor}");
-    wait_for(&format!("{actor} was rebuilt"), SOON, || restarts(node, actor) > before);
+    wait_for(&format!("{actor} has restarted"), SOON, || restarts(node, actor) > before);
     for other in ACTORS {
         let so_far = handled(node, other);
-        wait_for(&format!("{other} goes on after {actor} panicked"), SOON, || handled(node, other) > so_far);
+        wait_for(&format!("{other} is running after {actor} panicked"), SOON, || {
+            handled(node, other) > so_far
+        });
     }
-    wait_for("it serves again", READY_WITHIN, || node.is_ready());
+    wait_for("the node is ready again", READY_WITHIN, || node.is_ready());
     let actors = node.page("/api/v1/actors");
     let found = actors.as_array().unwrap().iter().find(|shown| shown["actor"] == actor).unwrap();
     assert_eq!(found["state"], "up", "{actors}");
@@ -53,9 +56,9 @@ fn any_actor_may_panic_under_load() {
     let ledger = load.end();
     ledger.sound();
     block_on(async { ledger.check(&cluster.client().await, None).await });
-    assert_eq!(pids, cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>(), "no process ended");
-    // What was under way in the actor may end unknown; all else succeeds.
+    assert_eq!(pids, cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>(), "no process exited");
+    // Requests in flight in the actor may end as unknown; all others succeed.
     let total = ledger.acknowledged();
-    assert!(ledger.failures.len() * 20 < total, "{} failed beside {total}", ledger.failures.len());
+    assert!(ledger.failures.len() * 20 < total, "{} failures for {total} new keys", ledger.failures.len());
     println!("{total} new keys; {} operations failed: {:?}", ledger.failures.len(), ledger.failures.first());
 }

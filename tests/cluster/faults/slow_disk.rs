@@ -1,7 +1,7 @@
-//! A disk that takes seconds for everything, in one node of three that is written to: nobody waits for it but who needs it.
+//! One slow disk in a three-node cluster under load delays only the requests that need that disk.
 //!
-//! The delay is felt beneath the disk's own threads, so that an actor that read, wrote or synced by itself would be held up
-//! as they are. Every limit here is a part of that delay: what takes longer than that has waited for the disk.
+//! The delay is injected below the disk threads, so it would also block an actor that did its own I/O. The
+//! time limits derive from the delay: an operation that exceeds them has waited for the disk.
 
 use crate::harness::{Setup, TestCluster, TestNode, block_on, http, wait_for};
 use crate::ledger::{Load, Plan, keyspace, name};
@@ -10,26 +10,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// What each read, write and sync of the slow disk takes more. More than a peer waits for a probe's answer.
+/// Delay added to each read, write and sync. Longer than the probe timeout.
 const DELAY: Duration = Duration::from_millis(1_000);
-/// An actor that held its thread for longer has waited for something. (It is a bucket of the histogram.)
+/// Longest time for which an actor may occupy its thread, in seconds. Must be a histogram bucket boundary.
 const HELD_MAX: &str = "0.5";
 const SLOW: usize = 1;
-/// At most one look in so many may find somebody suspected.
+/// At most one in this many observations may show a suspected node.
 const ALIVE_PARTS: usize = 20;
-/// A busy machine may hold up anybody now and then; whoever waits for the disk does so in each round.
+/// A busy machine can cause an occasional stall, but blocking on the disk causes one in every round.
 const ROUNDS: usize = 3;
 const MEMORY: &str = "128MiB";
-/// Keys that go into tables: a few memtables full of them.
+/// Cold keys fill several memtables, and so are flushed to SSTables.
 const COLD: usize = 400;
 const COLD_BYTES: usize = 60_000;
 /// Keys that stay in the memtable.
 const WARM: usize = 40;
-/// Of the cold ones, so many are read in a round, others in each.
+/// Cold keys read per round; each round reads different ones.
 const COLD_READS: usize = 6;
-/// Writes that must get through on the way.
+/// Writes that must succeed between steps.
 const WRITES: u64 = 100;
-/// How long a thing may take that waits for the slow disk a few times.
+/// Timeout for an operation that waits for the slow disk several times.
 const PATIENCE: Duration = Duration::from_secs(30);
 const FLUSHED_WITHIN: Duration = Duration::from_secs(60);
 
@@ -54,7 +54,7 @@ fn set_delay(node: &TestNode, delay: Duration) {
     assert_eq!(said.map(|(status, _)| status), Some(204));
 }
 
-/// What the slow node is to the others, and they to it; nothing of one that did not answer.
+/// The slow node's state as each peer sees it, and vice versa. Omits observers that did not respond.
 fn all_known(cluster: &TestCluster) -> Vec<(String, String)> {
     let slow = &cluster.nodes[SLOW];
     let others = cluster.nodes.iter().filter(|node| node.name != slow.name);
@@ -63,9 +63,9 @@ fn all_known(cluster: &TestCluster) -> Vec<(String, String)> {
     known.filter(|(_, state)| state != "silent").collect()
 }
 
-/// How often an actor of a node held its thread for longer than [`HELD_MAX`].
+/// Counts how often an actor occupied its thread for longer than [`HELD_MAX`].
 fn long_drains(node: &TestNode) -> f64 {
-    // Of one page, since the counts go on.
+    // Use a single scrape, since the counters keep growing.
     let samples = node.samples();
     let within = |limit: &str| {
         let buckets = samples.iter().filter(|sample| sample.name == "anser_actor_drain_seconds_bucket");
@@ -82,23 +82,25 @@ async fn write(client: &Client, kind: &str, count: usize, bytes: usize) {
         let key = name(&format!("{kind}-{number}"));
         puts.spawn(async move { client.put(&keyspace(), &key, vec![b'v'; bytes], options).await });
         if puts.len() >= 8 {
-            puts.join_next().await.expect("one is under way").expect("it ends").expect("it is written");
+            puts.join_next().await.expect("a put is in flight").expect("no panic").expect("the put succeeds");
         }
     }
-    puts.join_all().await.into_iter().for_each(|put| drop(put.expect("it is written")));
+    puts.join_all().await.into_iter().for_each(|put| drop(put.expect("the put succeeds")));
 }
 
-/// How long a read of a key takes that the slow node has part in: its answer is one of all, or it is the one that is asked.
+/// Times a read that involves the slow node, as a required replica or as the coordinator.
 async fn read(client: &Client, kind: &str, number: usize, level: Level) -> Duration {
     let options = GetOptions { level: Some(level), timeout: PATIENCE };
     let begun = Instant::now();
-    let found =
-        client.get(&keyspace(), &name(&format!("{kind}-{number}")), options).await.expect("an answer");
+    let found = client
+        .get(&keyspace(), &name(&format!("{kind}-{number}")), options)
+        .await
+        .expect("the read succeeds");
     assert_eq!(found.versions.len(), 1, "{kind}-{number}");
     begun.elapsed()
 }
 
-/// The slowest of reads from the memtable, at each of the levels.
+/// Returns the latency of the slowest memtable read at any of these levels.
 async fn read_warm(client: &Client, levels: &[Level]) -> Duration {
     let mut slowest = Duration::ZERO;
     for number in 0..WARM {
@@ -109,8 +111,8 @@ async fn read_warm(client: &Client, levels: &[Level]) -> Duration {
     slowest
 }
 
-/// Reads from the memtable while the disk is slow, alone and beside reads from the disk, which have to wait for it. How long the
-/// slowest from the memtable took.
+/// Reads from the memtable, first alone and then concurrently with reads from the slow disk. Returns the
+/// latency of the slowest memtable read.
 async fn read_beside(client: &Client, round: usize) -> Duration {
     let alone = read_warm(client, &[Level::All, Level::Count(1)]).await;
     let mut reads = JoinSet::new();
@@ -120,16 +122,14 @@ async fn read_beside(client: &Client, round: usize) -> Duration {
     }
     let warm = read_warm(client, &[Level::All, Level::Count(1)]).await;
     let cold = reads.join_all().await;
-    // Not all: a filter that let pass what is not there may have brought a block into the cache before.
+    // Not all need wait: an earlier Bloom filter false positive may have cached the block.
     let waited = cold.iter().filter(|took| **took >= DELAY).count();
     assert!(waited * 2 > COLD_READS, "reads from the slow disk took {cold:?}");
-    println!(
-        "from the memtable at most {alone:?}, and {warm:?} beside reads from the disk, which took {cold:?}"
-    );
+    println!("slowest memtable read: {alone:?} alone, {warm:?} during disk reads, which took {cold:?}");
     alone.max(warm)
 }
 
-/// Looks at who is what to whom, until it is told to end.
+/// Samples the membership states until `ended` is set.
 fn watch(cluster: &TestCluster, ended: &AtomicBool) -> Vec<(String, String)> {
     let mut seen = Vec::new();
     while !ended.load(Ordering::Relaxed) {
@@ -139,7 +139,7 @@ fn watch(cluster: &TestCluster, ended: &AtomicBool) -> Vec<(String, String)> {
     seen
 }
 
-/// Ends the watch, also when the test fails meanwhile.
+/// Stops the sampling when dropped, even if the test panics.
 struct Watched<'a>(&'a AtomicBool);
 
 impl Drop for Watched<'_> {
@@ -149,7 +149,7 @@ impl Drop for Watched<'_> {
 }
 
 #[test]
-fn a_slow_disk_holds_up_only_who_needs_it() {
+fn slow_disk_delays_only_requests_that_need_it() {
     let settings = &[("ANSER_LIMITS_MEMORY", MEMORY)];
     let cluster = TestCluster::start_as(Setup { settings, alone: true, ..Setup::default() });
     cluster.wait_whole();
@@ -159,7 +159,9 @@ fn a_slow_disk_holds_up_only_who_needs_it() {
     block_on(async {
         let client = cluster.client().await;
         write(&client, "cold", COLD, COLD_BYTES).await;
-        wait_for("cold keys are in tables", FLUSHED_WITHIN, || slow.metric("anser_sstables", &[]) >= 2.0);
+        wait_for("cold keys are flushed to SSTables", FLUSHED_WITHIN, || {
+            slow.metric("anser_sstables", &[]) >= 2.0
+        });
         write(&client, "warm", WARM, 100).await;
     });
     let load = Load::start(cluster.profile(), "meanwhile", Plan { writers: 4, timeout: PATIENCE });
@@ -181,19 +183,19 @@ fn a_slow_disk_holds_up_only_who_needs_it() {
             println!("an actor held its thread for longer than {HELD_MAX} s {held} times");
             slowest < DELAY && held == 0.0
         });
-        assert!(free, "in each round somebody waited for the disk who does not need it");
+        assert!(free, "in every round, an actor or a memtable read waited for the disk");
         drop(slowed);
         drop(watched);
         watch.join().expect("the watch ends")
     });
-    assert!(!seen.is_empty(), "nobody told who is alive");
+    assert!(!seen.is_empty(), "no node reported its membership view");
     let not_alive: Vec<_> = seen.iter().filter(|(_, state)| state != "alive").collect();
-    // A machine that is busy with other things may delay a probe; whoever waits for this disk misses each.
-    assert!(not_alive.len() * ALIVE_PARTS <= seen.len(), "of {} looks: {not_alive:?}", seen.len());
+    // A busy machine may delay a probe, but a node that blocked on this disk would miss every probe.
+    assert!(not_alive.len() * ALIVE_PARTS <= seen.len(), "of {} samples: {not_alive:?}", seen.len());
     assert!(not_alive.iter().all(|(_, state)| state == "suspect"), "{not_alive:?}");
     let ledger = load.end();
     ledger.flawless();
     block_on(async { ledger.check(&cluster.client().await, None).await });
-    println!("{} of {} looks found somebody suspected", not_alive.len(), seen.len());
+    println!("{} of {} samples showed a suspected node", not_alive.len(), seen.len());
     println!("{} new keys meanwhile, {} reads", ledger.acknowledged(), ledger.reads);
 }

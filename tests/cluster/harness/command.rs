@@ -1,4 +1,4 @@
-//! Commands that are run to their end, and what they said.
+//! Runs a command to completion and captures its output.
 
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -9,47 +9,47 @@ use std::time::{Duration, Instant};
 /// How long a command may run.
 const ENDS_WITHIN: Duration = Duration::from_secs(120);
 
-/// What a command said, and how it ended.
+/// A command's output and exit status.
 #[derive(Debug)]
 pub struct Said {
-    /// Its exit status; -1 if a signal ended it.
+    /// The exit status; -1 if a signal killed the command.
     pub code: i32,
     pub out: Vec<u8>,
     pub err: String,
 }
 
 impl Said {
-    /// What it printed, as text.
+    /// Standard output as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.out).into_owned()
     }
 
-    /// It ended with this status.
+    /// Asserts the exit status.
     #[track_caller]
     pub fn exits(self, code: i32) -> Said {
         assert_eq!(self.code, code, "stdout: {}\nstderr: {}", self.text(), self.err);
         self
     }
 
-    /// The one JSON document that it printed.
+    /// Parses standard output as one JSON document.
     #[track_caller]
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.out).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// It was refused: with this status, nothing on stdout, and one line that tells, with these words in it.
+    /// Asserts a failure with this status, empty stdout, and one line on stderr that contains all of `words`.
     #[track_caller]
     pub fn refused(self, code: i32, words: &[&str]) {
         assert_eq!(self.code, code, "stdout: {}\nstderr: {}", self.text(), self.err);
-        assert_eq!(self.text(), "", "a refusal has no result");
+        assert_eq!(self.text(), "", "a refused command prints nothing on stdout");
         assert_eq!(self.err.trim_end().lines().count(), 1, "a refusal is one line:\n{}", self.err);
         for word in words {
-            assert!(self.err.contains(word), "it does not say {word:?}: {}", self.err);
+            assert!(self.err.contains(word), "stderr lacks {word:?}: {}", self.err);
         }
     }
 }
 
-/// Runs a command with something on its standard input.
+/// Runs a command with `input` on its standard input.
 pub fn run(mut command: Command, input: &[u8]) -> Said {
     let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = piped.spawn().expect("the command starts");
@@ -63,11 +63,11 @@ pub fn run(mut command: Command, input: &[u8]) -> Said {
         (drain(child.stdout.take().expect("a pipe")), drain(child.stderr.take().expect("a pipe")));
     let deadline = Instant::now() + ENDS_WITHIN;
     let status = loop {
-        if let Some(status) = child.try_wait().expect("the command is watched") {
+        if let Some(status) = child.try_wait().expect("the command's status is available") {
             break status;
         }
         if Instant::now() > deadline {
-            child.kill().expect("it is this test's own");
+            child.kill().expect("the child process can be killed");
         }
         std::thread::park_timeout(Duration::from_millis(2));
     };

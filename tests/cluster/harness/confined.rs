@@ -1,13 +1,13 @@
-//! Programs that run as a systemd unit confines them: its own lines make the filters of their system calls.
+//! Runs programs under seccomp filters built from the shipped systemd unit.
 //!
-//! Deliberately absent: folders, users and devices, which only systemd itself can lay out.
+//! The unit's restrictions on directories, users and devices are not reproduced, since they need systemd.
 
 use seccompiler::{BpfProgram, TargetArch, apply_filter, compile_from_json};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command};
 
-/// The unit that is shipped.
+/// The path of the shipped unit.
 const UNIT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/anser.service");
 const GROUPS: &str = include_str!("system_calls.txt");
 const EPERM: u32 = 1;
@@ -16,13 +16,13 @@ const EAFNOSUPPORT: u32 = 97;
 /// Starts a program under the filters of the shipped unit.
 pub fn spawn_confined(mut command: Command) -> Child {
     let unit = std::fs::read_to_string(UNIT).expect("the unit");
-    // The filter of calls comes last, since it allows no further one.
+    // The system call filter comes last, since it forbids installing further filters.
     let filters =
         [address_families(&unit), system_calls(&unit)].map(|filter| compile(&filter).expect("a filter"));
-    // A filter is its thread's, and that of every process which the thread starts.
+    // A filter applies to the calling thread and to every process that the thread spawns.
     let confined = std::thread::spawn(move || {
         for filter in &filters {
-            apply_filter(filter).expect("the filter is taken");
+            apply_filter(filter).expect("the filter is installed");
         }
         command.spawn().expect("the program starts")
     });
@@ -30,7 +30,8 @@ pub fn spawn_confined(mut command: Command) -> Child {
 }
 
 fn compile(filter: &Value) -> Option<BpfProgram> {
-    let arch = TargetArch::try_from(std::env::consts::ARCH).expect("a processor that filters are made for");
+    let arch =
+        TargetArch::try_from(std::env::consts::ARCH).expect("an architecture that seccompiler supports");
     let filters = json!({ "all": filter }).to_string();
     compile_from_json(filters.as_bytes(), arch).ok()?.remove("all")
 }
@@ -44,13 +45,13 @@ fn values<'a>(unit: &'a str, key: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// `SystemCallFilter`: the first line says what is allowed, later ones add to it or (with `~`) take away.
+/// `SystemCallFilter`: the first line is an allow list; later lines add to it or, with `~`, remove from it.
 fn system_calls(unit: &str) -> Value {
     let groups = groups();
     let mut allowed = BTreeSet::new();
     for value in values(unit, "SystemCallFilter") {
         let taken_away = value.strip_prefix('~');
-        assert!(taken_away.is_none() || !allowed.is_empty(), "the first line must say what is allowed");
+        assert!(taken_away.is_none() || !allowed.is_empty(), "the first line must be an allow list");
         for word in taken_away.unwrap_or(value).split_whitespace() {
             assert!(word.starts_with('@') || is_known(word), "there is no system call {word}");
             let mut named = BTreeSet::new();
@@ -64,21 +65,21 @@ fn system_calls(unit: &str) -> Value {
     let refused = match values(unit, "SystemCallErrorNumber").as_slice() {
         [] => json!("kill_process"),
         ["EPERM"] => json!({ "errno": EPERM }),
-        other => panic!("{other:?} is not known here"),
+        other => panic!("unsupported SystemCallErrorNumber {other:?}"),
     };
-    // Groups name the calls of all processors; those of others are passed over, as systemd does.
+    // Groups list the calls of all architectures. Like systemd, skip those that this one lacks.
     let rules: Vec<Value> =
         allowed.into_iter().filter(|call| is_known(call)).map(|call| json!({ "syscall": call })).collect();
     json!({ "mismatch_action": refused, "match_action": "allow", "filter": rules })
 }
 
-/// `RestrictAddressFamilies`: no sockets but of these.
+/// `RestrictAddressFamilies`: allows only sockets of the listed families.
 fn address_families(unit: &str) -> Value {
     let number = |family: &str| match family {
         "AF_UNIX" => 1,
         "AF_INET" => 2,
         "AF_INET6" => 10,
-        other => panic!("{other} is not known here"),
+        other => panic!("unsupported address family {other}"),
     };
     let allowed = values(unit, "RestrictAddressFamilies").into_iter().flat_map(str::split_whitespace);
     let is_none_of: Vec<Value> = allowed
@@ -90,7 +91,7 @@ fn address_families(unit: &str) -> Value {
     })
 }
 
-/// Whether this machine's processor has such a call.
+/// Whether the system call exists on this architecture.
 fn is_known(call: &str) -> bool {
     let alone = json!({ "mismatch_action": "allow", "match_action": "log", "filter": [{ "syscall": call }] });
     compile(&alone).is_some()

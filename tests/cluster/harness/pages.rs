@@ -1,11 +1,11 @@
-//! A node's HTTP pages, and what its metrics page says.
+//! A minimal HTTP client, and a parser for the Prometheus text format.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// How long a page may take: the machine may be busy.
+/// HTTP timeout; generous, since the machine may be busy.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 
 /// One line of a metrics page.
@@ -17,18 +17,18 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Whether it has a label.
+    /// Whether `label` has this value.
     pub fn is(&self, label: &str, value: &str) -> bool {
         self.labels.get(label).is_some_and(|is| is == value)
     }
 }
 
-/// A page of a node; none if it did not answer.
+/// Sends a GET request; see [`http`].
 pub fn http_get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
     http(address, "GET", path)
 }
 
-/// A request to a node's HTTP; none if it did not answer.
+/// Sends a request, and returns the status and body, or `None` if the node did not respond.
 pub fn http(address: SocketAddr, method: &str, path: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect_timeout(&address, ANSWERED_WITHIN).ok()?;
     stream.set_read_timeout(Some(ANSWERED_WITHIN)).ok()?;
@@ -48,7 +48,7 @@ fn sample(line: &str) -> Sample {
     let (head, value) = line.rsplit_once(' ').unwrap_or_else(|| panic!("no value: {line}"));
     let (name, labels) = head.split_once('{').unwrap_or((head, "}"));
     let inner = labels.strip_suffix('}').unwrap_or_else(|| panic!("labels not closed: {line}"));
-    // No label of ours has a comma or a quote in its value.
+    // Anser's label values contain no commas or quotes.
     let pairs = inner.split(',').filter(|pair| !pair.is_empty()).map(|pair| {
         let (label, value) = pair.split_once("=\"").unwrap_or_else(|| panic!("no label: {line}"));
         (label.to_owned(), value.strip_suffix('"').unwrap_or_else(|| panic!("not quoted: {line}")).to_owned())

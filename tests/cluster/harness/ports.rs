@@ -1,13 +1,14 @@
-//! Ports that nobody uses.
+//! Finds free local ports.
 
 use std::net::{TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Where they are looked for: below those that the system gives to outgoing connections.
+/// The search range lies below the kernel's ephemeral ports.
 const FIRST: u16 = 10_000;
 const LOOKED_AT: u16 = 20_000;
 
-/// A port such that it and the next ones are free, found a little apart from where other processes of tests look.
+/// Returns the first of `count` consecutive free ports. The search starts at an offset derived from the
+/// process ID, to avoid other test processes.
 pub fn free_port(count: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let start = u16::try_from(std::process::id() % 100).expect("small") * 100;

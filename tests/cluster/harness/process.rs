@@ -1,14 +1,14 @@
-//! Processes of this test's: signals, and what the system tells of them.
+//! Signals a test's processes, and inspects them through `/proc`.
 
 use super::Signal;
 use rustix::process::{Pid, kill_process};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Sends a signal to a process of this test's.
+/// Sends a signal to a process that the test started.
 pub fn signal(pid: u32, signal: Signal) {
     let pid = Pid::from_raw(i32::try_from(pid).expect("a process id")).expect("a process id");
-    // A process that ended meanwhile needs no signal.
+    // The process may already have exited.
     let _ = kill_process(pid, signal);
 }
 
@@ -16,10 +16,10 @@ fn directory(pid: u32) -> PathBuf {
     Path::new("/proc").join(pid.to_string())
 }
 
-/// Whether a process is there and has not ended.
+/// Whether the process exists and has not exited.
 pub fn is_alive(pid: u32) -> bool {
     let stat = fs::read_to_string(directory(pid).join("stat")).unwrap_or_default();
-    // After the name in brackets comes the state; Z is one that only waits to be noticed.
+    // The state follows the name in parentheses; Z is a zombie and X is dead.
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))
 }
 
@@ -30,7 +30,7 @@ pub fn resident_bytes(pid: u32) -> u64 {
     line.trim().trim_end_matches("kB").trim().parse::<u64>().expect("a number") << 10
 }
 
-/// Entries of a folder under /proc of a process: `fd` for descriptors, `task` for threads.
+/// Counts the entries of a directory under `/proc/PID`: `fd` for descriptors, `task` for threads.
 pub fn proc_entries(pid: u32, what: &str) -> usize {
-    fs::read_dir(directory(pid).join(what)).expect("its folder").count()
+    fs::read_dir(directory(pid).join(what)).expect("a directory under /proc").count()
 }

@@ -1,18 +1,19 @@
-//! Turns: at most two clusters run at once, however many tests do, and one that measures runs alone.
+//! A semaphore that lets at most two clusters run concurrently, or one exclusively for a test that measures.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
-/// Clusters at once.
+/// Maximum number of concurrent clusters.
 const ROOM: u32 = 2;
 
 static TAKEN: Mutex<u32> = Mutex::new(0);
 static FREED: Condvar = Condvar::new();
 
-/// The right to run a cluster, given back when dropped.
+/// Permission to run a cluster, released on drop.
 pub struct Turn(u32);
 
 impl Turn {
-    /// Waits for it. The longest wait is for the tests before it, each of which has its own deadlines.
+    /// Blocks until a permit is available. Needs no deadline, since the tests that hold permits have their
+    /// own.
     pub fn take(alone: bool) -> Turn {
         let wanted = if alone { ROOM } else { 1 };
         let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);

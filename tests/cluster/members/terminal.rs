@@ -1,4 +1,5 @@
-//! On a terminal, a destructive command warns and pauses, so that Ctrl-C changes nothing. It never reads standard input.
+//! On a terminal, a destructive command warns and pauses, so that Ctrl-C changes nothing. It never reads
+//! standard input.
 
 use super::{Running, kill, ring, start_new_node};
 use crate::harness::{ANSER, SOON, Setup, Signal, TestCluster, free_port, signal, wait_for};
@@ -84,7 +85,7 @@ fn keyspace_drop_and_new_data_centre_pause_unless_confirmed() {
     cluster.anser(&["keyspace", "create", "logs"]).exits(0);
     start(&["keyspace", "drop", "logs"]).shows("warning: keyspace logs").shows(PAUSE_NOTICE).interrupt();
     cluster.anser(&["keyspace", "show", "logs"]).exits(0);
-    start(&["keyspace", "drop", "logs", "--yes"]).shows("is gone").exits_without_pause(0);
+    start(&["keyspace", "drop", "logs", "--yes"]).shows("dropped keyspace logs").exits_without_pause(0);
     start(&["keyspace", "drop", "logs"]).shows("no keyspace logs").exits_without_pause(2);
     start(&["cluster", "weight", "n1", "200"]).shows("done").exits_without_pause(0);
 
@@ -114,6 +115,9 @@ fn blocked_command_names_the_remedy_and_the_remedy_pauses_before_losing_data() {
         (["cluster", "remove", "n3", "--dead", "--fewer-replicas"], "cache loses the last");
     start(&remove).shows(warning).shows(PAUSE_NOTICE).interrupt();
     assert!(ring(&cluster)["members"]["n3"].is_object());
-    start(&[&remove[..], &["--yes"]].concat()).shows(warning).shows("moved in").exits_without_pause(0);
+    start(&[&remove[..], &["--yes"]].concat())
+        .shows(warning)
+        .shows("partition replicas in")
+        .exits_without_pause(0);
     assert!(ring(&cluster)["members"]["n3"].is_null());
 }

@@ -1,4 +1,4 @@
-//! The fields of each JSON document, of commands and of pages, with their types.
+//! Lists the fields and types in the JSON output of commands and HTTP endpoints.
 
 use super::Lines;
 use crate::harness::{ANSER, Said, TestCluster, http_get, run};
@@ -6,10 +6,10 @@ use serde_json::Value;
 use std::fs;
 use std::process::Command;
 
-/// The operator's pages that are documents.
+/// The HTTP endpoints that return JSON.
 const PAGES: [&str; 4] = ["/live", "/ready", "/api/v1/cluster", "/api/v1/actors"];
 
-/// A line for each field: the document, where in it the field is, its type.
+/// One line per field: the document, the field's path and its type.
 pub fn lines(cluster: &TestCluster) -> Lines {
     let mut lines = Lines::new();
     let documents = keys(cluster)
@@ -77,7 +77,7 @@ fn clusters(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     demo.args(["demo", "--json", "--nodes", "3", "--files"]).arg(&files).env("TMPDIR", cluster.scratch());
     vec![
         ("dev", cluster.table.clone()),
-        // Founding it again changes nothing, and says the same.
+        // Repeating `init` changes nothing and prints the same output.
         ("init", run(init, b"").exits(0).json()),
         ("cluster status", cluster.anser(&["cluster", "status", "--json"]).exits(0).json()),
         ("demo", run(demo, b"").exits(0).json()),
@@ -104,7 +104,7 @@ fn operations(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     commands.map(document).into()
 }
 
-/// Of a folder with tables, which a release wrote: sound, and with a damaged witness.
+/// Output of `anser store` for a released data directory with SSTables: intact, then with a corrupt witness.
 fn directories(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     let saved = cluster.scratch().join("saved");
     crate::data::unpack(&crate::of_releases("data.tar.gz")[0], &saved);

@@ -1,22 +1,22 @@
-//! The command line as its own help tells it: every command, argument, flag and value.
+//! Lists every command, argument, flag and value by parsing the help output.
 
 use super::Lines;
 use crate::harness::{ANSER, run};
 use std::process::Command;
 
-/// Between a command and what it can't do without.
+/// Separates a command from a required argument in the list.
 pub const DEMANDS: &str = " demands ";
-/// What begins a line that only tells what the argument above it means.
+/// The indentation of a line that only describes the argument above it.
 const MEANING_INDENT: &str = "          ";
-/// How deep commands lie in each other, at most.
+/// Maximum nesting depth of subcommands.
 const DEPTH_MAX: usize = 4;
 
-/// A line for each.
+/// One line per command, argument, flag, value and exit status.
 pub fn lines() -> Lines {
     let mut lines = Lines::new();
     command(&mut Vec::new(), &mut lines);
     let help = said(&["--help"]);
-    let (_, statuses) = help.split_once("Exit status:").expect("the help tells exit statuses");
+    let (_, statuses) = help.split_once("Exit status:").expect("the help lists the exit statuses");
     let numbers = statuses.split(',').filter_map(|status| status.split_whitespace().next());
     lines.extend(numbers.map(|number| format!("exit {number}")));
     lines
@@ -28,9 +28,9 @@ fn said(words: &[&str]) -> String {
     run(command, b"").exits(0).text()
 }
 
-/// Reads the short help, which has a line an option, of a command and of those inside it.
+/// Parses the short help (one line per option) of a command and its subcommands.
 fn command(words: &mut Vec<String>, lines: &mut Lines) {
-    assert!(words.len() < DEPTH_MAX, "{words:?} lies too deep");
+    assert!(words.len() < DEPTH_MAX, "{words:?} is nested too deeply");
     let asked: Vec<&str> = words.iter().map(String::as_str).chain(["-h"]).collect();
     let help = said(&asked);
     let name = [&["anser".to_owned()], words.as_slice()].concat().join(" ");
@@ -44,14 +44,14 @@ fn command(words: &mut Vec<String>, lines: &mut Lines) {
             section = line;
         } else if section == "Commands:" {
             let inside = line.split_whitespace().next().expect("a name");
-            // It takes any command's name, and no flags.
+            // `help` takes any command name and no flags.
             if inside != "help" {
                 words.push(inside.to_owned());
                 command(words, lines);
                 words.pop();
             }
         } else if section.ends_with(':') {
-            // Beside a long head there is no room: what it means then has a line of its own, further in.
+            // The description of a long option is on the next line, indented further.
             let (head, told) = match line.strip_prefix(MEANING_INDENT) {
                 Some(told) => ("", told),
                 None => line.trim_start().split_once("  ").unwrap_or((line.trim(), "")),
@@ -67,7 +67,7 @@ fn command(words: &mut Vec<String>, lines: &mut Lines) {
     }
 }
 
-/// What stands in a usage without square brackets: arguments, and flags without their values.
+/// The required parts of a usage line: arguments, and flags without their values.
 fn demanded(usage: &str) -> Vec<String> {
     let words = usage.split_whitespace().filter(|word| !word.starts_with('[') && *word != "<COMMAND>");
     let mut after_flag = false;
@@ -81,7 +81,7 @@ fn demanded(usage: &str) -> Vec<String> {
     demanded
 }
 
-/// Without the brackets, which tell whether it may be left out.
+/// Strips the brackets that mark an argument as required or optional.
 fn bare(word: &str) -> String {
     word.replace(['<', '>', '[', ']'], "")
 }

@@ -1,4 +1,4 @@
-//! The metrics' names with their kinds, labels, and the labels' values.
+//! Lists metric names with their types, labels and label values.
 
 use super::Lines;
 use crate::harness::{TestNode, http_get, samples};
@@ -6,7 +6,7 @@ use crate::harness::{TestNode, http_get, samples};
 /// Labels whose values depend on the machine or the cluster.
 const OPEN: [&str; 3] = ["le", "peer", "shard"];
 
-/// A line for each.
+/// One line per metric and per label value.
 pub fn lines(node: &TestNode) -> Lines {
     let (status, page) = http_get(node.http, "/metrics").expect("the metrics page");
     let mut lines = Lines::from([format!("GET /metrics {status}")]);

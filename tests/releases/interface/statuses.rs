@@ -1,4 +1,5 @@
-//! The exit statuses, each in a situation that has it.
+//! Lists exit statuses by provoking each one. The descriptions are part of the released lists, and must not
+//! change.
 
 use super::Lines;
 use crate::harness::{ANSER, SOON, Signal, TestCluster, free_port, run, signal, wait_for};
@@ -7,7 +8,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// A line for each situation.
+/// One line per situation.
 pub fn lines(cluster: &TestCluster) -> Lines {
     let code = |words: &[&str]| cluster.anser(words).code;
     for context in [&[][..], &["--context", "none"]] {
@@ -67,14 +68,16 @@ fn interrupted(cluster: &TestCluster) -> i32 {
     load.wait().unwrap().code().unwrap_or(-1)
 }
 
-/// Two answers to the same put: while a replica that is silent still counts as alive, and after.
+/// The statuses of the same put before and after a paused replica is declared dead.
 fn silent_replica(cluster: &TestCluster) -> [(i32, &'static str); 2] {
     let [.., silent] = cluster.nodes.as_slice() else { panic!("no nodes") };
     let put = || cluster.anser(&["put", "key", "value", "--consistency", "all", "--timeout", "1s"]).code;
     signal(silent.pid(), Signal::STOP);
     let unknown = put();
     let others = &cluster.nodes[..cluster.nodes.len() - 1];
-    wait_for("it counts as dead", SOON, || others.iter().all(|node| node.state_of(&silent.name) == "dead"));
+    wait_for("the paused node is reported as dead", SOON, || {
+        others.iter().all(|node| node.state_of(&silent.name) == "dead")
+    });
     let unavailable = put();
     signal(silent.pid(), Signal::CONT);
     [
