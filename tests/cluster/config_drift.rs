@@ -1,7 +1,7 @@
 //! A data centre, zone or weight edited in `node.toml` is reported, and the ring's value stays in effect.
 
 use crate::harness::{SOON, wait_for};
-use crate::lone::Site;
+use crate::standalone::Site;
 
 #[test]
 fn edited_location_is_reported_and_local_levels_use_the_ring() {

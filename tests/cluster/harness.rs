@@ -3,18 +3,18 @@
 mod command;
 pub mod commit_log;
 mod confined;
-mod pages;
+mod http_client;
+mod permit;
 mod ports;
 mod process;
-mod turn;
 
 pub use command::{Said, run};
 pub use confined::spawn_confined;
-pub use pages::{Sample, http, http_get, samples};
+pub use http_client::{Sample, http, http_get, samples};
+pub use permit::Turn;
 pub use ports::free_port;
 pub use process::{is_alive, proc_entries, resident_bytes, signal};
 pub use rustix::process::Signal;
-pub use turn::Turn;
 
 use anser_client::{Client, Profile};
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! Idle HTTP connections neither exhaust a node's file descriptors nor lock out health probes.
 
 use crate::harness::{ANSER, SOON};
-use crate::lone::Site;
+use crate::standalone::Site;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;

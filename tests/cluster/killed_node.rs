@@ -2,7 +2,7 @@
 
 use crate::harness::{READY_WITHIN, SOON, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::{Load, Plan, first, keyspace, name, read_all};
-use crate::samples::{self, Rows};
+use crate::sample_data::{self, Rows};
 use anser_client::{Client, GetOptions, Level, PutOptions};
 use std::collections::BTreeMap;
 
@@ -12,11 +12,11 @@ const WRITES: u64 = 300;
 /// Imports a table with `anser load`, and stores files through the SDK.
 async fn fill(cluster: &TestCluster, client: &Client) -> BTreeMap<String, Vec<u8>> {
     let table = cluster.scratch().join("table.json");
-    let rows = samples::write_table(&table);
+    let rows = sample_data::write_table(&table);
     let words = ["load", table.to_str().unwrap(), "--key-field", "code", "--json"];
     let report = cluster.anser(&words).exits(0).json();
     assert_eq!((&report["loaded"], &report["failed"]), (&rows.len().into(), &0.into()), "{report}");
-    let files: Rows = samples::files();
+    let files: Rows = sample_data::files();
     let options = PutOptions { timeout: SOON, ..PutOptions::default() };
     for (path, content) in &files {
         client.put(&keyspace(), &name(path), content.clone(), options.clone()).await.unwrap();

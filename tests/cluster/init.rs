@@ -1,7 +1,7 @@
 //! Mistakes in `anser init` are reported in one line and change nothing.
 
 use crate::harness::{READY_WITHIN, wait_for};
-use crate::lone::Site;
+use crate::standalone::Site;
 use std::net::SocketAddr;
 
 #[test]

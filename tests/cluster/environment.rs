@@ -1,7 +1,7 @@
 //! A node's process environment: unrelated variables, home directory expansion and signals.
 
 use crate::harness::{SOON, Signal, run, wait_for};
-use crate::lone::Site;
+use crate::standalone::Site;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
