@@ -38,7 +38,7 @@ fn cluster_recovers_from_one_of_three_data_directories() {
     cluster.anser(&["keyspace", "create", "logs"]).exits(3);
 
     cluster.anser(&["cluster", "accept-loss", "--yes"]).exits(0);
-    cluster.wait_whole();
+    cluster.wait_healthy();
     block_on(async {
         let client = cluster.client().await;
         let all = GetOptions { level: Some(Level::All), timeout: SOON };
@@ -108,7 +108,7 @@ fn lost_sole_replicas_do_not_block_other_keyspaces() {
         wait_for("no loss is reported", SOON, || losses(&[])["gone"] == json!([]));
         assert_eq!(read_all(&client, &only).await, [found, refused, 0]);
     });
-    cluster.wait_whole();
+    cluster.wait_healthy();
 }
 
 #[test]

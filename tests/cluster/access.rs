@@ -1,6 +1,6 @@
 //! Revocations and grants, through the command line and on open SDK connections.
 
-use crate::harness::{SOON, Said, Setup, TestCluster, block_on, wait_for};
+use crate::harness::{CommandOutput, SOON, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::{keyspace, name};
 use anser_client::{Client, GetError, GetOptions, Profile, PutError, PutOptions};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
@@ -25,7 +25,7 @@ fn issue(cluster: &TestCluster, kind: &str, holder: &str) -> Profile {
     }
 }
 
-fn run_as(cluster: &TestCluster, holder: &str, command: &str) -> Said {
+fn run_as(cluster: &TestCluster, holder: &str, command: &str) -> CommandOutput {
     let profile = cluster.dir.join(format!("{holder}.toml"));
     cluster.anser(&command.split(' ').chain(["--profile", profile.to_str().unwrap()]).collect::<Vec<_>>())
 }

@@ -11,7 +11,7 @@ use std::{fs, thread};
 /// Validity of the renewed certificates; differs from that of the initial ones.
 const DAYS: u32 = 700;
 /// Time within which a client reloads its certificate files.
-const CLIENTS_FOLLOW: Duration = Duration::from_secs(12);
+const CLIENT_RELOAD: Duration = Duration::from_secs(12);
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -19,7 +19,7 @@ fn text(path: &Path) -> &str {
 
 /// Creates a second CA in `directory`. Returns one profile per node, which connects only to that node with a
 /// client certificate from the new CA.
-fn make_authority(cluster: &TestCluster, directory: &Path) -> Vec<PathBuf> {
+fn create_second_ca(cluster: &TestCluster, directory: &Path) -> Vec<PathBuf> {
     let called = cluster.nodes[0].page("/api/v1/cluster")["cluster"].as_str().unwrap().to_owned();
     cluster.anser(&["certs", "ca", "--cluster", &called, "--dir", text(directory)]).exits(0);
     cluster.anser(&["certs", "client", "web", "--ca", text(directory), "--dir", text(directory)]).exits(0);
@@ -51,7 +51,7 @@ fn ca_is_rotated_while_the_cluster_serves() {
     let cluster = TestCluster::start();
     let pids = || cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>();
     let (certs, other, before) = (cluster.certs(), cluster.scratch().join("other"), pids());
-    let profiles = make_authority(&cluster, &other);
+    let profiles = create_second_ca(&cluster, &other);
     let is_let_in = |profile: &PathBuf| cluster.anser(&["get", "k", "--profile", text(profile)]).code == 0;
     cluster.anser(&["put", "k", "v"]).exits(0);
 
@@ -94,7 +94,7 @@ fn ca_is_rotated_while_the_cluster_serves() {
         };
         wait_for("the nodes present the new certificates", SOON, is_shown);
         hold(["both.pem", "web.pem", "web.key"].map(|file| other.join(file)));
-        thread::sleep(CLIENTS_FOLLOW);
+        thread::sleep(CLIENT_RELOAD);
 
         // Phase 3: the nodes trust only the new CA.
         fs::write(certs.join("ca.pem"), &new).unwrap();

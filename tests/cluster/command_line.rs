@@ -31,10 +31,10 @@ fn json_lines(cluster: &TestCluster) {
     // Invalid rows are reported by line number, valid rows are stored, and the exit status signals the
     // failure.
     let lines = "{\"key\":\"good-1\",\"value\":1}\nnot json\n{\"key\":\"\",\"value\":2}\n{\"key\":\"good-2\",\"value\":3}\n";
-    let said = cluster.anser_with_input(&["load", "-", "--json"], lines.as_bytes()).exits(2);
-    let report = said.json();
+    let output = cluster.anser_with_input(&["load", "-", "--json"], lines.as_bytes()).exits(2);
+    let report = output.json();
     assert_eq!((&report["loaded"], &report["failed"]), (&2.into(), &2.into()), "{report}");
-    assert!(said.err.contains("line 2") && said.err.contains("line 3"), "{}", said.err);
+    assert!(output.err.contains("line 2") && output.err.contains("line 3"), "{}", output.err);
     assert_eq!(get(cluster, "good-2"), b"3");
 
     // `--from` resumes an import.
@@ -52,8 +52,8 @@ fn json_lines(cluster: &TestCluster) {
     };
     let report = verify("201").exits(0).json();
     assert_eq!((&report["verified"], &report["failed"]), (&100.into(), &0.into()), "{report}");
-    let said = verify("200").exits(1);
-    assert!(said.err.contains("line 200") && said.err.contains("row-200"), "{}", said.err);
+    let output = verify("200").exits(1);
+    assert!(output.err.contains("line 200") && output.err.contains("row-200"), "{}", output.err);
     cluster.anser(&["put", "row-300", "another"]).exits(0);
     let report = verify("201").exits(5).json();
     assert_eq!((&report["verified"], &report["resume_from"]), (&99.into(), &300.into()), "{report}");
@@ -64,12 +64,12 @@ fn json_lines(cluster: &TestCluster) {
 fn csv(cluster: &TestCluster) {
     let file = cluster.scratch().join("rows.csv");
     fs::write(&file, "code,name,note\nAW,Aruba,\"a, quoted\"\nAX,Åland,\n").unwrap();
-    let said = cluster.anser(&["load", file.to_str().unwrap(), "--json"]).exits(0);
-    assert_eq!(said.json()["loaded"], 2);
+    let output = cluster.anser(&["load", file.to_str().unwrap(), "--json"]).exits(0);
+    assert_eq!(output.json()["loaded"], 2);
     assert_eq!(get(cluster, "AW"), r#"{"code":"AW","name":"Aruba","note":"a, quoted"}"#.as_bytes());
     let by_name = ["load", file.to_str().unwrap(), "--key-field", "name"];
-    let said = cluster.anser(&by_name).exits(0);
-    assert!(said.text().contains("loaded 2 rows"), "{said:?}");
+    let output = cluster.anser(&by_name).exits(0);
+    assert!(output.text().contains("loaded 2 rows"), "{output:?}");
     assert_eq!(get(cluster, "Åland"), r#"{"code":"AX","name":"Åland","note":""}"#.as_bytes());
 }
 
@@ -138,7 +138,7 @@ fn status(cluster: &TestCluster) {
 
 #[test]
 fn commands_have_help_with_examples() {
-    let said = |words: &[&str]| {
+    let output = |words: &[&str]| {
         let mut command = Command::new(ANSER);
         command.args(words).env_remove("ANSER_PROFILE");
         run(command, b"")
@@ -163,12 +163,12 @@ fn commands_have_help_with_examples() {
     ];
     for command in commands {
         let words: Vec<&str> = command.split(' ').chain(["--help"]).collect();
-        let help = said(&words).exits(0).text();
+        let help = output(&words).exits(0).text();
         assert!(help.contains("Usage: anser") && help.contains("Example"), "{command}: {help}");
     }
-    let version = said(&["--version"]).exits(0).text();
+    let version = output(&["--version"]).exits(0).text();
     assert!(["anser", "commit", "protocol", "format"].iter().all(|word| version.contains(word)), "{version}");
     for shell in ["bash", "zsh", "fish"] {
-        assert!(said(&["completions", shell]).exits(0).text().contains("anser"), "{shell}");
+        assert!(output(&["completions", shell]).exits(0).text().contains("anser"), "{shell}");
     }
 }

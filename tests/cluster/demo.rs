@@ -1,6 +1,6 @@
 //! `anser demo` runs its whole scenario without any setup.
 
-use crate::harness::{ANSER, Turn, run};
+use crate::harness::{ANSER, ClusterPermit, run};
 use std::fs;
 use std::process::Command;
 use tempfile::TempDir;
@@ -8,7 +8,7 @@ use tempfile::TempDir;
 #[test]
 fn demo_succeeds_and_cleans_up() {
     // Runs alone: the demo uses the client's default timeouts, and none of its operations may fail.
-    let _turn = Turn::take(true);
+    let _permit = ClusterPermit::take(true);
     let directory = TempDir::new().unwrap();
     let (files, temporary) = (directory.path().join("files"), directory.path().join("tmp"));
     fs::create_dir_all(&temporary).unwrap();
@@ -19,14 +19,14 @@ fn demo_succeeds_and_cleans_up() {
     fs::write(files.join("bytes"), [0xff, 0, 1].repeat(50_000)).unwrap();
     let mut command = Command::new(ANSER);
     command.args(["demo", "--json"]).current_dir(&files).env("TMPDIR", &temporary);
-    let said = run(command, b"").exits(0);
-    let figures = said.json();
+    let output = run(command, b"").exits(0);
+    let figures = output.json();
     // An empty file is a value, too.
     assert_eq!(figures["files"], 201, "{figures}");
     for zero in ["reads_wrong", "writes_failed"] {
         assert_eq!(figures[zero], 0, "{figures}");
     }
     assert_eq!((&figures["siblings"], &figures["siblings_settled"]), (&2.into(), &1.into()), "{figures}");
-    assert!(said.err.contains("SIGKILL") && said.err.contains("No data was lost"), "{}", said.err);
+    assert!(output.err.contains("SIGKILL") && output.err.contains("No data was lost"), "{}", output.err);
     assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the demo's directory is removed");
 }

@@ -22,7 +22,7 @@ fn dev_cluster_has_the_documented_layout_and_stops_cleanly() {
     let node = &cluster.nodes[1];
     let before = node.kill();
     wait_for("the node is restarted", BACK_WITHIN, || node.pid() != before && is_alive(node.pid()));
-    cluster.wait_whole();
+    cluster.wait_healthy();
 
     let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.pid()).collect();
     let (status, took) = cluster.stop();
@@ -33,14 +33,14 @@ fn dev_cluster_has_the_documented_layout_and_stops_cleanly() {
     cluster.port = free_port(16);
     cluster.run_dev();
     layout(&cluster, 3);
-    cluster.wait_whole();
+    cluster.wait_healthy();
     assert_eq!(cluster.anser(&["get", "k", "--consistency", "all"]).exits(0).out, b"kept");
     // A different node count is refused without `--fresh`.
     cluster.stop();
     let mut other = cluster.dev_command();
     other.args(["--nodes", "4"]);
     run(other, b"").refused(2, &["--fresh"]);
-    table_for_people(&cluster);
+    check_text_output(&cluster);
 }
 
 /// Checks the documented directories, ports and files.
@@ -65,7 +65,7 @@ fn layout(cluster: &TestCluster, nodes: u16) {
 
 /// Without `--json`, the output is a table, suggested commands, and `ready` on its own line. `--fresh`
 /// deletes all data.
-fn table_for_people(cluster: &TestCluster) {
+fn check_text_output(cluster: &TestCluster) {
     let mut command = Command::new(ANSER);
     command.args(["dev", "--fresh", "--port", &cluster.port.to_string(), "--dir"]).arg(&cluster.dir);
     let piped = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());

@@ -56,7 +56,7 @@ fn full_disk_accepts_deletes_and_recovers() {
     let cluster = TestCluster::start_as(Setup { settings, ..Setup::default() });
     FILES.configure(&cluster.nodes[0]);
     restart(&cluster.nodes[0]);
-    cluster.wait_whole();
+    cluster.wait_healthy();
     cluster.anser(&["keyspace", "create", "junk"]).exits(0);
     for number in 0..JUNK_VALUES {
         let put = ["put", &format!("junk/{number}"), "--consistency", "all"];
@@ -104,7 +104,7 @@ fn moves_to_a_full_disk_are_reported_and_finish_once_it_has_space() {
     let settings = fs::read_to_string(&path).unwrap();
     fs::write(&path, format!("{settings}\n[limits]\ndisk_reserve = {}\n", 4 * free_bytes())).unwrap();
     restart(node);
-    cluster.wait_whole();
+    cluster.wait_healthy();
 
     cluster.anser(&["cluster", "keep", "n4", "--no-wait"]).exits(0);
     let reports = |command| cluster.anser(&["cluster", command]).text().contains("the disk of n4 is full");
@@ -138,16 +138,16 @@ fn writes_fail(commit_log: CommitLog) {
     let settings = vec![commit_log.setting()].leak();
     let cluster = TestCluster::start_as(Setup { settings, ..Setup::default() });
     let load = Load::start(cluster.profile(), "meanwhile", Plan::default());
-    load.go_on(WRITES);
+    load.await_writes(WRITES);
     let before = cluster.nodes[1].pid();
     let limit = Rlimit { current: Some(FILE_BYTES_MAX), maximum: None };
     let process = Pid::from_raw(i32::try_from(before).unwrap());
     prlimit(process, Resource::Fsize, limit).unwrap();
     wait_for("the node has restarted", READY_WITHIN, || cluster.nodes[1].pid() != before);
-    load.go_on(WRITES);
-    cluster.wait_whole();
+    load.await_writes(WRITES);
+    cluster.wait_healthy();
     let ledger = load.end();
-    ledger.sound();
+    ledger.assert_valid_reads();
     block_on(async { ledger.check(&cluster.client().await, None).await });
     let log = fs::read_to_string(cluster.nodes[1].directory.join("log")).unwrap();
     assert!(log.contains("the store has stopped and must be reopened"), "{log}");

@@ -6,7 +6,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
 /// The variables that Kubernetes sets for services named `anser` and `anser-node`.
-const OF_SERVICES: [(&str, &str); 8] = [
+const SERVICE_VARIABLES: [(&str, &str); 8] = [
     ("ANSER_SERVICE_HOST", "10.0.0.1"),
     ("ANSER_SERVICE_PORT_QUIC", "7400"),
     ("ANSER_PORT", "udp://10.0.0.1:7400"),
@@ -21,7 +21,10 @@ const OF_SERVICES: [(&str, &str); 8] = [
 fn unrelated_variables_do_not_stop_a_node() {
     let site = Site::new(1);
     let mut command = site.node_command(1);
-    command.envs(OF_SERVICES).env("ANSER_LIMIT_MEMORY", "1GiB").env("LATIN", OsStr::from_bytes(b"\xfc"));
+    command
+        .envs(SERVICE_VARIABLES)
+        .env("ANSER_LIMIT_MEMORY", "1GiB")
+        .env("LATIN", OsStr::from_bytes(b"\xfc"));
     let node = site.start(1, command);
     let log = node.log();
     assert!(log.contains("ANSER_LIMIT_MEMORY") && log.contains("ANSER_LIMITS_MEMORY"), "{log}");

@@ -35,27 +35,27 @@ fn seen(cluster: &TestCluster, of: usize, wanted: impl Fn(&str) -> bool) -> Dura
 #[test]
 fn paused_node_and_its_recovery_are_detected() {
     let cluster = TestCluster::start_as(Setup { alone: true, ..Setup::default() });
-    cluster.wait_whole();
+    cluster.wait_healthy();
     let load = Load::start(cluster.profile(), "meanwhile", Plan { writers: 4, ..Plan::default() });
-    load.go_on(WRITES);
+    load.await_writes(WRITES);
     let mut soonest = (Duration::MAX, Duration::MAX);
     for victim in 0..cluster.nodes.len() {
         let stopped = Stopped(cluster.nodes[victim].pid());
         signal(stopped.0, Signal::STOP);
         let found = seen(&cluster, victim, |state| state == "suspect" || state == "dead");
-        load.go_on(WRITES);
+        load.await_writes(WRITES);
         drop(stopped);
         let back = seen(&cluster, victim, |state| state == "alive");
         println!("{}: failure detected in {found:?}, recovery in {back:?}", cluster.nodes[victim].name);
         soonest = (soonest.0.min(found), soonest.1.min(back));
-        cluster.wait_whole();
-        load.go_on(WRITES);
+        cluster.wait_healthy();
+        load.await_writes(WRITES);
     }
     assert!(
         soonest.0 < FOUND_WITHIN && soonest.1 < BACK_WITHIN,
         "fastest detection of failure and of recovery: {soonest:?}"
     );
     let ledger = load.end();
-    ledger.flawless();
+    ledger.assert_no_errors();
     block_on(async { ledger.check(&cluster.client().await, None).await });
 }

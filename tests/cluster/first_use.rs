@@ -144,10 +144,10 @@ fn put_prompts_for_the_value_on_a_terminal() {
     let input = File::options().read(true).write(true).open(name.to_str().unwrap()).unwrap();
     let mut child =
         Command::new(ANSER).args(["put", "k"]).stdin(input).stderr(Stdio::piped()).spawn().unwrap();
-    let mut said = [0; 14];
-    child.stderr.take().unwrap().read_exact(&mut said).unwrap();
+    let mut output = [0; 14];
+    child.stderr.take().unwrap().read_exact(&mut output).unwrap();
     child.kill().unwrap();
     child.wait().unwrap();
-    assert_eq!(&said, b"type the value");
+    assert_eq!(&output, b"type the value");
     drop(terminal);
 }

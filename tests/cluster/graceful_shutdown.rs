@@ -11,17 +11,17 @@ fn graceful_shutdown_fails_no_request() {
     let cluster = TestCluster::start();
     let load = Load::start(cluster.profile(), "meanwhile", Plan { writers: 16, ..Plan::default() });
     for node in &cluster.nodes {
-        load.go_on(WRITES);
+        load.await_writes(WRITES);
         let pid = node.pid();
         signal(pid, Signal::TERM);
         wait_for("the node has exited", STOP_WITHIN, || !is_alive(pid));
-        load.go_on(WRITES);
+        load.await_writes(WRITES);
         // `anser dev` restarts the node.
         wait_for("the node is ready again", READY_WITHIN, || node.pid() != pid && node.is_ready());
-        cluster.wait_whole();
+        cluster.wait_healthy();
     }
-    load.go_on(WRITES);
+    load.await_writes(WRITES);
     let ledger = load.end();
-    ledger.flawless();
+    ledger.assert_no_errors();
     block_on(async { ledger.check(&cluster.client().await, None).await });
 }

@@ -8,10 +8,10 @@ mod permit;
 mod ports;
 mod process;
 
-pub use command::{Said, run};
+pub use command::{CommandOutput, run};
 pub use confined::spawn_confined;
 pub use http_client::{Sample, http, http_get, samples};
-pub use permit::Turn;
+pub use permit::ClusterPermit;
 pub use ports::free_port;
 pub use process::{is_alive, proc_entries, resident_bytes, signal};
 pub use rustix::process::Signal;
@@ -39,7 +39,7 @@ pub const STOP_WITHIN: Duration = Duration::from_secs(10);
 /// Default `--timeout` for commands; generous, since the machine may be busy.
 const ANSWERED_WITHIN: &str = "30s";
 /// The commands that take `--timeout`.
-const ASKING: [&str; 5] = ["put", "get", "del", "load", "bench"];
+const TIMEOUT_COMMANDS: [&str; 5] = ["put", "get", "del", "load", "bench"];
 /// Ports reserved per cluster.
 const PORTS: u16 = 16;
 /// Lines printed from the end of each log when a test fails.
@@ -71,7 +71,7 @@ pub struct TestCluster {
     dev: Option<Child>,
     setup: Setup,
     root: TempDir,
-    _turn: Turn,
+    _permit: ClusterPermit,
 }
 
 /// A node of a [`TestCluster`].
@@ -90,11 +90,11 @@ impl TestCluster {
 
     /// Starts a cluster with these options.
     pub fn start_as(setup: Setup) -> TestCluster {
-        let turn = Turn::take(setup.alone);
+        let turn = ClusterPermit::take(setup.alone);
         let root = TempDir::new().expect("a temporary directory");
         let (dir, port) = (root.path().join("cluster"), free_port(PORTS));
         let (nodes, table) = (Vec::new(), Value::Null);
-        let mut cluster = TestCluster { dir, nodes, table, port, dev: None, setup, root, _turn: turn };
+        let mut cluster = TestCluster { dir, nodes, table, port, dev: None, setup, root, _permit: turn };
         cluster.run_dev();
         cluster
     }
@@ -181,16 +181,16 @@ impl TestCluster {
     }
 
     /// Runs the command line against this cluster.
-    pub fn anser(&self, words: &[impl AsRef<OsStr>]) -> Said {
+    pub fn anser(&self, words: &[impl AsRef<OsStr>]) -> CommandOutput {
         self.anser_with_input(words, b"")
     }
 
     /// Like [`Self::anser`], with data on standard input.
-    pub fn anser_with_input(&self, words: &[impl AsRef<OsStr>], input: &[u8]) -> Said {
+    pub fn anser_with_input(&self, words: &[impl AsRef<OsStr>], input: &[u8]) -> CommandOutput {
         let words: Vec<&OsStr> = words.iter().map(AsRef::as_ref).collect();
         let mut command = Command::new(ANSER);
         command.args(&words).env("ANSER_PROFILE", self.profile_path());
-        let asks = ASKING.iter().any(|asking| words.first() == Some(&OsStr::new(asking)));
+        let asks = TIMEOUT_COMMANDS.iter().any(|asking| words.first() == Some(&OsStr::new(asking)));
         if asks && !words.contains(&OsStr::new("--timeout")) {
             command.args(["--timeout", ANSWERED_WITHIN]);
         }
@@ -204,7 +204,7 @@ impl TestCluster {
     }
 
     /// Waits until every node is ready and sees all its peers as alive.
-    pub fn wait_whole(&self) {
+    pub fn wait_healthy(&self) {
         for node in 0..self.nodes.len() {
             self.wait_ready(node);
         }

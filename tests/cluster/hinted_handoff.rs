@@ -52,7 +52,7 @@ async fn get(client: &Client, prefix: &str, level: Option<Level>) -> Vec<Result<
     .await
 }
 
-fn held_for_others(node: &TestNode) -> f64 {
+fn pending_hints(node: &TestNode) -> f64 {
     let pending = node.samples().into_iter().filter(|sample| sample.name == "anser_hints_pending");
     pending.map(|sample| sample.value).sum()
 }
@@ -78,11 +78,11 @@ fn fallback_nodes_accept_writes_and_hand_them_off() {
         });
         let written = put(&client, &keyspace(), "meanwhile").await;
         let receipts = written.into_iter().map(|written| written.unwrap().receipt);
-        let stood_in = receipts.map(|receipt| {
+        let fallbacks = receipts.map(|receipt| {
             assert!(receipt.durable + receipt.fallbacks >= 2, "{receipt:?}");
             receipt.fallbacks
         });
-        assert_eq!(stood_in.max(), Some(2), "some keys have no replica left");
+        assert_eq!(fallbacks.max(), Some(2), "some keys have no replica left");
         assert_eq!(get(&client, "", None).await, meanwhile);
         // Without a reply from a replica, a key cannot be reported as missing.
         let never = get(&client, "never-", None).await;
@@ -98,7 +98,7 @@ fn fallback_nodes_accept_writes_and_hand_them_off() {
     cluster.stop();
     cluster.run_dev();
     wait_for("all hints are delivered", SOON, || {
-        cluster.nodes.iter().all(|node| node.is_ready() && held_for_others(node) == 0.0)
+        cluster.nodes.iter().all(|node| node.is_ready() && pending_hints(node) == 0.0)
     });
     let found = block_on(async { get(&cluster.client().await, "", Some(Level::All)).await });
     assert_eq!(found, meanwhile, "one version each");

@@ -19,7 +19,7 @@ const LINES_MAX: usize = 8;
 #[test]
 fn host_names_work_in_place_of_addresses() {
     let mut cluster = TestCluster::start_as(SEEDS);
-    cluster.wait_whole();
+    cluster.wait_healthy();
     let log = |node: usize| fs::read_to_string(cluster.nodes[node].directory.join("log")).unwrap();
     assert!(log(0).contains(NOWHERE), "the log names the unresolvable seed:\n{}", log(0));
 
@@ -53,19 +53,19 @@ fn host_names_work_in_place_of_addresses() {
     cluster.anser(&["get", "k", "--profile", nowhere.to_str().unwrap()]).refused(7, &[NOWHERE, "no address"]);
 
     cluster.stop();
-    let said = cluster.anser(&["get", "k", "--profile", profile]);
+    let output = cluster.anser(&["get", "k", "--profile", profile]);
     assert!(
-        !said.err.contains("serve"),
+        !output.err.contains("serve"),
         "closed ports are reported as nodes that are not serving: {}",
-        said.err
+        output.err
     );
-    said.refused(7, &["unreachable", &cluster.nodes[2].quic.to_string()]);
+    output.refused(7, &["unreachable", &cluster.nodes[2].quic.to_string()]);
 }
 
 #[test]
 fn dead_member_is_logged_in_few_lines() {
     let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
-    cluster.wait_whole();
+    cluster.wait_healthy();
     let log = || fs::read_to_string(cluster.nodes[0].directory.join("log")).unwrap();
     let before = log().lines().count();
     cluster.nodes[2].kill();

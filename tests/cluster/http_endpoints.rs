@@ -115,7 +115,7 @@ fn endpoints_export_the_metrics_that_dashboards_use() {
     }
     assert_eq!(http_get(node.http, "/nowhere").unwrap().0, 404);
     assert_eq!(http(node.http, "DELETE", "/metrics").unwrap().0, 405);
-    cluster.wait_whole();
+    cluster.wait_healthy();
     let page = http_get(node.http, "/metrics").unwrap().1;
     check_page(&page);
     check_sets(&node.samples());
@@ -243,6 +243,6 @@ fn promtool(page: &str) {
         println!("skipped: promtool is not installed (Debian package prometheus)");
         return;
     }
-    let said = crate::harness::run(command, page.as_bytes()).exits(0);
-    assert_eq!((said.text().as_str(), said.err.as_str()), ("", ""), "promtool reported problems");
+    let output = crate::harness::run(command, page.as_bytes()).exits(0);
+    assert_eq!((output.text().as_str(), output.err.as_str()), ("", ""), "promtool reported problems");
 }

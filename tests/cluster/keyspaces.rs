@@ -1,6 +1,6 @@
 //! Creating, altering and dropping keyspaces, also while nodes are down, and last-write-wins conflicts.
 
-use crate::harness::{SOON, Said, Setup, TestCluster, block_on, wait_for};
+use crate::harness::{CommandOutput, SOON, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::name;
 use anser_client::{GetOptions, KeyspaceName, Level, PutOptions};
 use serde_json::json;
@@ -11,7 +11,7 @@ const NO_RESTART: Setup = Setup { words: &["--no-restart"], settings: &[], alone
 const RACERS: usize = 10;
 const RACES: usize = 200;
 
-fn keyspace(cluster: &TestCluster, words: &[&str]) -> Said {
+fn keyspace(cluster: &TestCluster, words: &[&str]) -> CommandOutput {
     cluster.anser(&[&["keyspace"], words].concat())
 }
 

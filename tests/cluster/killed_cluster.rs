@@ -34,7 +34,7 @@ fn kill_all(cluster: &mut TestCluster, dev_too: bool) {
         };
         wait_for("every node serves again", READY_WITHIN, || again(cluster));
     }
-    cluster.wait_whole();
+    cluster.wait_healthy();
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn acknowledged_writes_survive_killing_all_nodes() {
     let mut all = Ledger::default();
     for round in 0..ROUNDS {
         let load = Load::start(cluster.profile(), &format!("round-{round}"), PLAN);
-        load.go_on(WRITES);
+        load.await_writes(WRITES);
         let has_files = cluster.nodes[0].directory.join("data").join(FILES.path).exists();
         assert_eq!(has_files, round > 0, "the default is sled");
         if round % FILE_LOG_EVERY == 0 {
@@ -51,13 +51,13 @@ fn acknowledged_writes_survive_killing_all_nodes() {
         }
         kill_all(&mut cluster, round % 2 == 1);
         let ledger = load.end();
-        ledger.sound();
+        ledger.assert_valid_reads();
         block_on(async {
             let client = cluster.client().await;
             ledger.check(&client, None).await;
             client.close().await;
         });
-        all.take_in(ledger);
+        all.merge(ledger);
     }
     block_on(async { all.check(&cluster.client().await, None).await });
     assert!(all.acknowledged() > ROUNDS * 100, "only {} new keys were written", all.acknowledged());

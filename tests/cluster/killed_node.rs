@@ -48,13 +48,13 @@ fn nothing_fails_while_a_node_is_down() {
         let client = cluster.client().await;
         let stored = fill(&cluster, &client).await;
         let load = Load::start(cluster.profile(), "down", Plan::default());
-        load.go_on(WRITES);
+        load.await_writes(WRITES);
         cluster.nodes[1].kill();
-        load.go_on(WRITES);
+        load.await_writes(WRITES);
         reads_back(&client, &stored, None).await;
-        load.go_on(WRITES);
+        load.await_writes(WRITES);
         let ledger = load.end();
-        ledger.flawless();
+        ledger.assert_no_errors();
         ledger.check(&client, None).await;
         assert!(cluster.nodes[1].states()[0].1 == "silent", "the killed node stays down");
         // A client that connects while the node is down also works.
@@ -71,14 +71,14 @@ fn a_killed_node_comes_back_with_its_data() {
         let stored = fill(&cluster, &client).await;
         for victim in 0..cluster.nodes.len() {
             let load = Load::start(cluster.profile(), &format!("round-{victim}"), Plan::default());
-            load.go_on(WRITES);
+            load.await_writes(WRITES);
             let node = &cluster.nodes[victim];
             let killed = node.kill();
-            load.go_on(WRITES);
+            load.await_writes(WRITES);
             wait_for("the killed node is started again", READY_WITHIN, || node.pid() != killed);
-            cluster.wait_whole();
+            cluster.wait_healthy();
             let ledger = load.end();
-            ledger.flawless();
+            ledger.assert_no_errors();
             ledger.check(&client, Some(Level::All)).await;
         }
         reads_back(&client, &stored, Some(Level::All)).await;

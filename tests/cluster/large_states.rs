@@ -1,6 +1,6 @@
 //! A key whose siblings merge to more than 64 MiB is stored, replicated, read and resolved.
 
-use crate::harness::{Said, Setup, Signal, TestCluster, block_on, signal, wait_for};
+use crate::harness::{CommandOutput, Setup, Signal, TestCluster, block_on, signal, wait_for};
 use crate::ledger::name;
 use anser_client::{GetError, GetOptions, KeyspaceName, Level};
 use std::time::Duration;
@@ -85,7 +85,7 @@ impl LargeKey {
     }
 
     /// Repeats a command while it ends as unavailable or unknown, as it can on a machine short of CPU.
-    fn until_definite(&self, words: &[&str]) -> Said {
+    fn until_definite(&self, words: &[&str]) -> CommandOutput {
         let mut result = None;
         wait_for("the command has a definite outcome", WITHIN, || {
             !matches!(result.insert(self.cluster.anser(words)).code, 3 | 4)
@@ -150,7 +150,7 @@ fn a_state_past_64_mib_survives_anti_entropy_hinted_handoff_rebuild_and_rebalanc
     large.cluster.stop();
     std::fs::remove_dir_all(large.cluster.nodes[0].directory.join("data")).unwrap();
     large.cluster.run_dev();
-    large.cluster.wait_whole();
+    large.cluster.wait_healthy();
     large.assert_stored_on(0);
 
     large.cluster.anser(&["cluster", "drain", "n2", "--fewer-replicas"]).exits(0);

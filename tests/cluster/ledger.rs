@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 /// and compilers may share the machine.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 /// Concurrent reads when checking a ledger.
-const READS_AT_ONCE: usize = 32;
+const CONCURRENT_READS: usize = 32;
 /// Timeout of such a read, including retries.
 const READ_WITHIN: Duration = Duration::from_secs(30);
 /// Maximum number of errors that a failed test prints.
@@ -51,7 +51,7 @@ pub struct Load {
 /// The outcome of every write of a workload.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    once: BTreeMap<String, Fate>,
+    once: BTreeMap<String, WriteOutcome>,
     counters: BTreeMap<String, Counter>,
     /// Descriptions of the operations that returned an error.
     pub failures: Vec<String>,
@@ -63,7 +63,7 @@ pub struct Ledger {
 
 /// The outcome of a key's only write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum WriteOutcome {
     Acknowledged,
     Unknown,
     Refused,
@@ -101,7 +101,7 @@ impl Load {
                 }
                 let mut all = Ledger::default();
                 while let Some(ledger) = writers.join_next().await {
-                    all.take_in(ledger.expect("a writer ends"));
+                    all.merge(ledger.expect("a writer ends"));
                 }
                 for client in clients {
                     client.close().await;
@@ -114,7 +114,7 @@ impl Load {
 
     /// Waits until `more` further writes have been acknowledged.
     #[track_caller]
-    pub fn go_on(&self, more: u64) {
+    pub fn await_writes(&self, more: u64) {
         let goal = self.acknowledged.load(Ordering::Relaxed) + more;
         wait_for(&format!("{more} more writes are acknowledged"), SOON, || {
             self.acknowledged.load(Ordering::Relaxed) >= goal || self.thread.is_finished()
@@ -142,17 +142,17 @@ struct Writer {
 
 impl Writer {
     async fn run(mut self, stop: Arc<AtomicBool>) -> Ledger {
-        let mut turn = 0;
+        let mut iteration = 0;
         while !stop.load(Ordering::Relaxed) {
-            self.write_new(turn).await;
+            self.write_new(iteration).await;
             self.count_up().await;
-            self.read_back(turn).await;
-            turn += 1;
+            self.read_back(iteration).await;
+            iteration += 1;
         }
         self.ledger
     }
 
-    async fn put(&mut self, key: &str, number: u64, context: ContextArg) -> Result<String, Fate> {
+    async fn put(&mut self, key: &str, number: u64, context: ContextArg) -> Result<String, WriteOutcome> {
         let options = PutOptions { context, timeout: self.plan.timeout, ..PutOptions::default() };
         match self.client.put(&keyspace(), &name(key), value_of(key, number), options).await {
             Ok(written) => {
@@ -161,15 +161,15 @@ impl Writer {
             }
             Err(error) => {
                 self.ledger.failures.push(format!("put {key} {number}: {error}"));
-                Err(fate_of(&error))
+                Err(outcome_of(&error))
             }
         }
     }
 
-    async fn write_new(&mut self, turn: u64) {
-        let key = format!("{}/{turn}", self.name);
-        let fate = self.put(&key, 0, ContextArg::Blind).await.err().unwrap_or(Fate::Acknowledged);
-        self.ledger.once.insert(key, fate);
+    async fn write_new(&mut self, iteration: u64) {
+        let key = format!("{}/{iteration}", self.name);
+        let outcome = self.put(&key, 0, ContextArg::Blind).await.err().unwrap_or(WriteOutcome::Acknowledged);
+        self.ledger.once.insert(key, outcome);
     }
 
     async fn count_up(&mut self) {
@@ -184,36 +184,36 @@ impl Writer {
                 counter.acknowledged = number;
                 self.context = ContextArg::Token(token);
             }
-            Err(Fate::Refused) => {
+            Err(WriteOutcome::Refused) => {
                 counter.refused.insert(number);
             }
-            Err(Fate::Acknowledged | Fate::Unknown) => {}
+            Err(WriteOutcome::Acknowledged | WriteOutcome::Unknown) => {}
         }
     }
 
     /// Reads one of this writer's keys, alternating between the newest and an older one.
-    async fn read_back(&mut self, turn: u64) {
-        let old = if turn.is_multiple_of(2) { turn } else { scatter(turn) % turn };
+    async fn read_back(&mut self, iteration: u64) {
+        let old = if iteration.is_multiple_of(2) { iteration } else { scatter(iteration) % iteration };
         let key = format!("{}/{old}", self.name);
         let options = GetOptions { timeout: self.plan.timeout, ..GetOptions::default() };
         self.ledger.reads += 1;
         match self.client.get(&keyspace(), &name(&key), options).await {
-            Ok(found) => self.ledger.wrong.extend(self.ledger.judge_once(&key, &found)),
+            Ok(found) => self.ledger.wrong.extend(self.ledger.check_single_write(&key, &found)),
             Err(error) => self.ledger.failures.push(format!("get {key}: {error}")),
         }
     }
 }
 
-fn fate_of(error: &PutError) -> Fate {
+fn outcome_of(error: &PutError) -> WriteOutcome {
     match error.certainty() {
-        Certainty::Failed => Fate::Refused,
-        Certainty::Unknown => Fate::Unknown,
+        Certainty::Failed => WriteOutcome::Refused,
+        Certainty::Unknown => WriteOutcome::Unknown,
     }
 }
 
 impl Ledger {
     /// Merges a ledger that covers different keys.
-    pub fn take_in(&mut self, other: Ledger) {
+    pub fn merge(&mut self, other: Ledger) {
         self.once.extend(other.once);
         self.counters.extend(other.counters);
         self.failures.extend(other.failures);
@@ -223,24 +223,24 @@ impl Ledger {
 
     /// Number of acknowledged writes to new keys.
     pub fn acknowledged(&self) -> usize {
-        self.once.values().filter(|fate| **fate == Fate::Acknowledged).count()
+        self.once.values().filter(|outcome| **outcome == WriteOutcome::Acknowledged).count()
     }
 
     /// Asserts that every operation succeeded and that no read returned an impossible result.
     #[track_caller]
-    pub fn flawless(&self) {
+    pub fn assert_no_errors(&self) {
         assert!(
             self.failures.is_empty(),
             "{} operations failed: {}",
             self.failures.len(),
             first(&self.failures)
         );
-        self.sound();
+        self.assert_valid_reads();
     }
 
     /// Asserts that no read returned an impossible result.
     #[track_caller]
-    pub fn sound(&self) {
+    pub fn assert_valid_reads(&self) {
         assert!(self.wrong.is_empty(), "{} reads are wrong: {}", self.wrong.len(), first(&self.wrong));
     }
 
@@ -250,26 +250,26 @@ impl Ledger {
         let mut wrong = Vec::new();
         for (key, found) in read_all(client, keys, level).await {
             wrong.extend(match found {
-                Ok(found) if self.once.contains_key(&key) => self.judge_once(&key, &found),
-                Ok(found) => self.judge_counter(&key, &found),
+                Ok(found) if self.once.contains_key(&key) => self.check_single_write(&key, &found),
+                Ok(found) => self.check_counter(&key, &found),
                 Err(why) => Some(format!("{key}: {why}")),
             });
         }
         assert!(wrong.is_empty(), "{} keys are wrong: {}", wrong.len(), first(&wrong));
     }
 
-    fn judge_once(&self, key: &str, found: &Found) -> Option<String> {
-        let fate = self.once.get(key)?;
+    fn check_single_write(&self, key: &str, found: &Found) -> Option<String> {
+        let outcome = self.once.get(key)?;
         let whole = found.versions.iter().all(|version| version.value == value_of(key, 0));
-        let fine = match (fate, found.versions.len()) {
-            (Fate::Acknowledged, 1) | (Fate::Unknown, 0 | 1) => whole,
-            (Fate::Refused, 0) => true,
-            (Fate::Acknowledged | Fate::Unknown | Fate::Refused, _) => false,
+        let fine = match (outcome, found.versions.len()) {
+            (WriteOutcome::Acknowledged, 1) | (WriteOutcome::Unknown, 0 | 1) => whole,
+            (WriteOutcome::Refused, 0) => true,
+            (WriteOutcome::Acknowledged | WriteOutcome::Unknown | WriteOutcome::Refused, _) => false,
         };
-        (!fine).then(|| format!("{key}: the write is {fate:?}, but the read returned {}", shown(found)))
+        (!fine).then(|| format!("{key}: the write is {outcome:?}, but the read returned {}", shown(found)))
     }
 
-    fn judge_counter(&self, key: &str, found: &Found) -> Option<String> {
+    fn check_counter(&self, key: &str, found: &Found) -> Option<String> {
         let counter = self.counters.get(key)?;
         let mut highest = 0;
         for version in &found.versions {
@@ -303,7 +303,7 @@ pub async fn read_all(
     let mut tasks = JoinSet::new();
     let mut results = Vec::new();
     for key in keys {
-        if tasks.len() >= READS_AT_ONCE {
+        if tasks.len() >= CONCURRENT_READS {
             results.extend(tasks.join_next().await.map(|read| read.expect("a read ends")));
         }
         let client = client.clone();
@@ -395,19 +395,21 @@ mod tests {
 
     #[test]
     fn lost_or_torn_write_is_detected() {
-        let judge = |fate: Fate, values: &[Vec<u8>]| {
-            let ledger = Ledger { once: [("k".to_owned(), fate)].into(), ..Ledger::default() };
-            ledger.judge_once("k", &found(values)).is_none()
+        let judge = |outcome: WriteOutcome, values: &[Vec<u8>]| {
+            let ledger = Ledger { once: [("k".to_owned(), outcome)].into(), ..Ledger::default() };
+            ledger.check_single_write("k", &found(values)).is_none()
         };
         let (whole, mut torn) = (value_of("k", 0), value_of("k", 0));
         torn.pop();
-        assert!(judge(Fate::Acknowledged, std::slice::from_ref(&whole)));
-        assert!(!judge(Fate::Acknowledged, &[]));
-        assert!(!judge(Fate::Acknowledged, &[whole.clone(), whole.clone()]));
-        assert!(judge(Fate::Unknown, &[]) && judge(Fate::Unknown, std::slice::from_ref(&whole)));
-        assert!(judge(Fate::Refused, &[]) && !judge(Fate::Refused, &[whole]));
-        for fate in [Fate::Acknowledged, Fate::Unknown, Fate::Refused] {
-            assert!(!judge(fate, std::slice::from_ref(&torn)), "{fate:?}");
+        assert!(judge(WriteOutcome::Acknowledged, std::slice::from_ref(&whole)));
+        assert!(!judge(WriteOutcome::Acknowledged, &[]));
+        assert!(!judge(WriteOutcome::Acknowledged, &[whole.clone(), whole.clone()]));
+        assert!(
+            judge(WriteOutcome::Unknown, &[]) && judge(WriteOutcome::Unknown, std::slice::from_ref(&whole))
+        );
+        assert!(judge(WriteOutcome::Refused, &[]) && !judge(WriteOutcome::Refused, &[whole]));
+        for outcome in [WriteOutcome::Acknowledged, WriteOutcome::Unknown, WriteOutcome::Refused] {
+            assert!(!judge(outcome, std::slice::from_ref(&torn)), "{outcome:?}");
         }
     }
 
@@ -417,7 +419,7 @@ mod tests {
         let ledger = Ledger { counters: [("k".to_owned(), counter)].into(), ..Ledger::default() };
         let judge = |numbers: &[u64]| {
             let values: Vec<Vec<u8>> = numbers.iter().map(|number| value_of("k", *number)).collect();
-            ledger.judge_counter("k", &found(&values)).is_none()
+            ledger.check_counter("k", &found(&values)).is_none()
         };
         assert!(judge(&[3]) && judge(&[4]) && judge(&[2, 3]) && judge(&[3, 4]));
         assert!(!judge(&[]) && !judge(&[2]), "an acknowledged write is lost");

@@ -10,10 +10,10 @@ const LOADS: usize = 40;
 #[test]
 fn files_load_completely_or_report_their_error() {
     let cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
-    a_fault_at_the_end_is_always_told(&cluster);
-    the_last_row_of_a_key_counts(&cluster);
-    to_go_on_is_advised_where_it_helps(&cluster);
-    odd_files_are_named(&cluster);
+    error_at_the_end_is_always_reported(&cluster);
+    last_row_of_a_key_wins(&cluster);
+    resuming_is_suggested_where_it_helps(&cluster);
+    unusable_files_are_explained(&cluster);
     spreadsheet_export_loads_with_notes(&cluster);
 }
 
@@ -23,22 +23,22 @@ fn file(cluster: &TestCluster, name: &str, content: impl AsRef<[u8]>) -> String 
     path.to_str().unwrap().to_owned()
 }
 
-fn a_fault_at_the_end_is_always_told(cluster: &TestCluster) {
+fn error_at_the_end_is_always_reported(cluster: &TestCluster) {
     let csv = file(cluster, "cut.csv", "id,name\na1,Ada\na2,\"Bo");
     let lines = file(cluster, "cut.jsonl", "{\"key\":\"a1\",\"value\":1}\n{\"key\":\"a2\",\"va");
     for _ in 0..LOADS {
-        let said = cluster.anser(&["load", &csv]).exits(2);
-        assert!(said.err.contains("line 3: unclosed quote"), "{}", said.err);
-        let said = cluster.anser(&["load", &lines]).exits(2);
-        assert!(said.err.contains("line 2"), "{}", said.err);
+        let output = cluster.anser(&["load", &csv]).exits(2);
+        assert!(output.err.contains("line 3: unclosed quote"), "{}", output.err);
+        let output = cluster.anser(&["load", &lines]).exits(2);
+        assert!(output.err.contains("line 2"), "{}", output.err);
     }
 }
 
-fn the_last_row_of_a_key_counts(cluster: &TestCluster) {
+fn last_row_of_a_key_wins(cluster: &TestCluster) {
     let rows: String = (1..=400).map(|n| format!("k{},{n}\n", n % 4)).collect();
     let path = file(cluster, "again.csv", format!("id,n\n{rows}"));
-    let said = cluster.anser(&["load", &path]).exits(0);
-    assert!(said.err.contains("396 rows have a duplicate key"), "{}", said.err);
+    let output = cluster.anser(&["load", &path]).exits(0);
+    assert!(output.err.contains("396 rows have a duplicate key"), "{}", output.err);
     assert_eq!(cluster.anser(&["get", "k0"]).exits(0).text(), r#"{"id":"k0","n":"400"}"#);
     let report = cluster.anser(&["load", &path, "--json"]).exits(0).json();
     assert_eq!((&report["loaded"], &report["repeated"]), (&400.into(), &396.into()), "{report}");
@@ -52,44 +52,44 @@ fn the_last_row_of_a_key_counts(cluster: &TestCluster) {
     verified(b"", &path);
     verified(&fs::read(&path).unwrap(), "-");
     cluster.anser(&["put", "k1", "another"]).exits(0);
-    let said = cluster.anser(&["load", &path, "--verify"]).exits(5);
-    assert!(said.err.contains("line 398") && !said.err.contains("--from"), "{}", said.err);
+    let output = cluster.anser(&["load", &path, "--verify"]).exits(5);
+    assert!(output.err.contains("line 398") && !output.err.contains("--from"), "{}", output.err);
 }
 
-fn to_go_on_is_advised_where_it_helps(cluster: &TestCluster) {
+fn resuming_is_suggested_where_it_helps(cluster: &TestCluster) {
     let path = file(cluster, "middle.csv", "id,n\na,1\n\"b\nc\",2\nd,\"3\" x\ne,4\n");
-    let said = cluster.anser(&["load", &path]).exits(2);
+    let output = cluster.anser(&["load", &path]).exits(2);
     assert!(
-        said.err.contains("line 5") && said.err.contains("--from 5 after fixing the file"),
+        output.err.contains("line 5") && output.err.contains("--from 5 after fixing the file"),
         "{}",
-        said.err
+        output.err
     );
     let report = cluster.anser(&["load", &path, "--from", "6", "--json"]).exits(0).json();
     assert_eq!(report["loaded"], 1, "{report}");
-    let said = cluster.anser(&["load", &path, "--from", "7"]).exits(0);
-    assert!(said.err.contains("the last row is line 6"), "{}", said.err);
+    let output = cluster.anser(&["load", &path, "--from", "7"]).exits(0);
+    assert!(output.err.contains("the last row is line 6"), "{}", output.err);
     let path = file(cluster, "first.csv", "id,n\na\nb,1\n");
-    let said = cluster.anser(&["load", &path]).exits(2);
-    assert!(!said.err.contains("--from"), "{}", said.err);
+    let output = cluster.anser(&["load", &path]).exits(2);
+    assert!(!output.err.contains("--from"), "{}", output.err);
 }
 
-fn odd_files_are_named(cluster: &TestCluster) {
+fn unusable_files_are_explained(cluster: &TestCluster) {
     let directory = cluster.scratch().to_str().unwrap();
     cluster.anser(&["load", directory]).refused(2, &["this is a directory"]);
     let sheet = file(cluster, "sheet.csv", b"PK\x03\x04\x14\x00\x06\x00\x08\x00\x00\x00");
     cluster.anser(&["load", &sheet]).refused(2, &["spreadsheet", "save the sheet as CSV"]);
     let empty = file(cluster, "empty.csv", "id,name\n");
-    let said = cluster.anser(&["load", &empty]).exits(0);
-    assert!(said.err.contains("has no rows") && said.text().contains("loaded 0 rows"), "{said:?}");
+    let output = cluster.anser(&["load", &empty]).exits(0);
+    assert!(output.err.contains("has no rows") && output.text().contains("loaded 0 rows"), "{output:?}");
     let both = ["load", &empty, "--format", "json", "--separator", "tab"];
     cluster.anser(&both).refused(2, &["--separator"]);
 }
 
 fn spreadsheet_export_loads_with_notes(cluster: &TestCluster) {
     let path = file(cluster, "export.csv", "Customers\n\nID,name\n101.0,Ada\n102.0,Bob\n");
-    let said = cluster.anser(&["load", &path, "--key-field", "id"]).exits(0);
+    let output = cluster.anser(&["load", &path, "--key-field", "id"]).exits(0);
     for note in ["skipped line 1", "column \"ID\"", "line 4: the key \"101.0\"", "2 such keys"] {
-        assert!(said.err.contains(note), "{}", said.err);
+        assert!(output.err.contains(note), "{}", output.err);
     }
     assert_eq!(cluster.anser(&["get", "102.0"]).exits(0).text(), r#"{"ID":"102.0","name":"Bob"}"#);
     cluster.anser(&["load", &path, "--keyspace", "missing"]).refused(2, &["no keyspace missing"]);

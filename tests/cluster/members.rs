@@ -109,9 +109,9 @@ fn cluster_grows_and_shrinks_under_load() {
     cluster.anser(&["cluster", "apply", "remove=n2", "weight=n3:200"]).refused(2, &["--fewer-replicas"]);
     cluster.anser(&["cluster", "keep", "n1"]).exits(0);
     check_ring(&cluster, 4);
-    let said = bench.wait_with_output().unwrap();
-    let said: Value = serde_json::from_slice(&said.stdout).unwrap();
-    assert_eq!((&said["errors"], &said["missing"]), (&0.into(), &0.into()), "{said}");
+    let output = bench.wait_with_output().unwrap();
+    let output: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!((&output["errors"], &output["missing"]), (&0.into(), &0.into()), "{output}");
 }
 
 #[test]

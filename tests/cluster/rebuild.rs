@@ -14,7 +14,7 @@ const KEYS: usize = 300;
 const STAY_DOWN: Setup = Setup { words: &["--no-restart"], settings: &[], alone: false, confined: false };
 const VALUE_BYTES: usize = 2000;
 /// Maximum time until the peers have durably recorded a data directory's progress.
-const TOLD_WITHIN: Duration = Duration::from_secs(8);
+const RECORDED_WITHIN: Duration = Duration::from_secs(8);
 
 fn value(key: usize, round: u8) -> Vec<u8> {
     let mut value = format!("{round}:{key:05}:").into_bytes();
@@ -40,7 +40,7 @@ async fn write_at(client: &Client, round: u8, level: Level) {
 
 /// Waits until a node has finished rebuilding.
 fn wait_rebuilt(cluster: &TestCluster, node: usize) {
-    cluster.wait_whole();
+    cluster.wait_healthy();
     let node = &cluster.nodes[node];
     let in_state = |state| node.metric("anser_partitions", &[("state", state)]);
     assert!(in_state("serving") > 0.0 && in_state("joining") == 0.0 && in_state("starting") == 0.0);
@@ -83,7 +83,7 @@ fn anti_entropy_repairs_a_restarted_node_without_reads() {
     block_on(async { write_at(&cluster.client().await, 2, Level::Quorum).await });
     cluster.stop();
     cluster.run_dev();
-    cluster.wait_whole();
+    cluster.wait_healthy();
     let caught_up = || cluster.nodes[1].metric("anser_sync_keys_repaired_total", &[]);
     wait_for("anti-entropy has repaired every key", SOON, || caught_up() >= KEYS as f64);
     let repair = cluster.anser(&["repair", "--json"]).exits(0).json();
@@ -148,10 +148,10 @@ fn stale_directory_is_detected_quarantined_and_rebuilt() {
     copy_dir(&directory, &copy);
 
     cluster.run_dev();
-    cluster.wait_whole();
+    cluster.wait_healthy();
     block_on(async { write_all(&cluster.client().await, 2).await });
     // Give the peers time to record the directory's progress.
-    std::thread::park_timeout(TOLD_WITHIN);
+    std::thread::park_timeout(RECORDED_WITHIN);
     cluster.stop();
     fs::remove_dir_all(&directory).unwrap();
     copy_dir(&copy, &directory);

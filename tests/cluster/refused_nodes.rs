@@ -1,8 +1,8 @@
 //! Nodes that cannot start or cannot join report the reason in one line, and do not affect the cluster.
 
 use crate::harness::{
-    ANSER, READY_WITHIN, SOON, STOP_WITHIN, Said, Setup, Signal, TestCluster, free_port, http_get, is_alive,
-    run, signal, wait_for,
+    ANSER, CommandOutput, READY_WITHIN, SOON, STOP_WITHIN, Setup, Signal, TestCluster, free_port, http_get,
+    is_alive, run, signal, wait_for,
 };
 use std::fs;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 /// An extra node outside the test cluster, with its own configuration.
-struct Stray {
+struct ExtraNode {
     directory: PathBuf,
     name: String,
     certs: PathBuf,
@@ -19,15 +19,15 @@ struct Stray {
     seeds: Vec<SocketAddr>,
 }
 
-impl Stray {
+impl ExtraNode {
     /// A node with its own ports and data directory, the name and certificate of a cluster node, and no
     /// seeds.
-    fn new(cluster: &TestCluster, name: &str) -> Stray {
+    fn new(cluster: &TestCluster, name: &str) -> ExtraNode {
         let port = free_port(2);
         let directory = cluster.scratch().join(format!("stray-{port}"));
         fs::create_dir_all(&directory).unwrap();
         let data = directory.join("data");
-        Stray { directory, name: name.to_owned(), certs: cluster.certs(), data, port, seeds: Vec::new() }
+        ExtraNode { directory, name: name.to_owned(), certs: cluster.certs(), data, port, seeds: Vec::new() }
     }
 
     fn http(&self) -> SocketAddr {
@@ -59,7 +59,7 @@ impl Stray {
     }
 
     /// Runs the node, which is expected to exit promptly.
-    fn runs(&self) -> Said {
+    fn runs(&self) -> CommandOutput {
         run(self.command(&self.config()), b"")
     }
 
@@ -101,12 +101,12 @@ fn node_that_cannot_start_reports_the_reason() {
     ports(&cluster);
     data_directories(&cluster);
     another_cluster(&cluster);
-    cluster.wait_whole();
+    cluster.wait_healthy();
     cluster.anser(&["put", "still", "here", "--consistency", "all"]).exits(0);
 }
 
 fn configurations(cluster: &TestCluster) {
-    let stray = Stray::new(cluster, "n1");
+    let stray = ExtraNode::new(cluster, "n1");
     let config = stray.config();
     let refused = |from: &str, to: &str, words: &[&str]| {
         assert!(config.contains(from), "{from} is in the file");
@@ -130,9 +130,9 @@ fn configurations(cluster: &TestCluster) {
 
 fn ports(cluster: &TestCluster) {
     let taken = cluster.nodes[0].quic.port();
-    let stray = Stray { port: taken, ..Stray::new(cluster, "n1") };
+    let stray = ExtraNode { port: taken, ..ExtraNode::new(cluster, "n1") };
     stray.runs().refused(2, &[&(taken + 1).to_string(), "in use"]);
-    let own = Stray::new(cluster, "n1");
+    let own = ExtraNode::new(cluster, "n1");
     for (key, port) in [("ANSER_LISTEN_QUIC", taken), ("ANSER_LISTEN_BULK", taken + 1)] {
         let mut command = own.command(&own.config());
         command.env("ANSER_LISTEN_HTTP", own.http().to_string()).env(key, format!("127.0.0.1:{port}"));
@@ -142,22 +142,22 @@ fn ports(cluster: &TestCluster) {
 
 fn data_directories(cluster: &TestCluster) {
     let running = cluster.nodes[0].directory.join("data");
-    let stray = Stray { data: running, ..Stray::new(cluster, "n1") };
+    let stray = ExtraNode { data: running, ..ExtraNode::new(cluster, "n1") };
     stray.runs().refused(2, &["data directory", "in use by another process"]);
 
     // A data directory that belongs to n1 and is not in use.
-    let first = Stray::new(cluster, "n1");
+    let first = ExtraNode::new(cluster, "n1");
     let started = first.start();
     assert_eq!(http_get(first.http(), "/ready").unwrap().0, 503, "a node in no cluster does not serve");
     started.stop();
-    let second = Stray { data: first.data.clone(), ..Stray::new(cluster, "n2") };
+    let second = ExtraNode { data: first.data.clone(), ..ExtraNode::new(cluster, "n2") };
     second.runs().refused(2, &["data directory", "belongs to node"]);
     // The owner can still use the directory.
     first.start().stop();
 
     let file = cluster.scratch().join("not-a-directory");
     fs::write(&file, "").unwrap();
-    let stray = Stray { data: file, ..Stray::new(cluster, "n1") };
+    let stray = ExtraNode { data: file, ..ExtraNode::new(cluster, "n1") };
     stray.runs().refused(2, &["data directory"]);
 }
 
@@ -166,7 +166,7 @@ fn another_cluster(cluster: &TestCluster) {
     let certs = cluster.scratch().join("elsewhere");
     certificates(cluster, &certs, "dev", "n4");
     let seeds = cluster.nodes.iter().map(|node| node.quic).collect();
-    let stray = Stray { certs, seeds, ..Stray::new(cluster, "n4") };
+    let stray = ExtraNode { certs, seeds, ..ExtraNode::new(cluster, "n4") };
     let rejected =
         || cluster.nodes.iter().map(|node| node.metric("anser_wire_rejected_total", &[])).sum::<f64>();
     let before = rejected();
@@ -189,7 +189,7 @@ fn node_with_a_members_name_and_another_key_is_reported() {
     cluster.anser(&["certs", "node", "n3", "--ca", from, "--dir", to]).exits(0);
     fs::copy(ca.join("ca.pem"), certs.join("ca.pem")).unwrap();
     let seeds = cluster.nodes.iter().map(|node| node.quic).collect();
-    let stray = Stray { certs, seeds, ..Stray::new(&cluster, "n3") };
+    let stray = ExtraNode { certs, seeds, ..ExtraNode::new(&cluster, "n3") };
     let running = stray.start();
     let log = || fs::read_to_string(cluster.nodes[0].directory.join("log")).unwrap();
     wait_for("a member logs the key mismatch", SOON, || log().contains("a different key than member n3"));
@@ -206,12 +206,13 @@ fn a_clone_of_a_running_member_is_refused_and_the_member_keeps_its_data() {
     cluster.anser(&["put", "k", "kept", "--consistency", "all"]).exits(0);
     let original = &cluster.nodes[2];
     let seeds: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.quic).collect();
-    let [empty, copied] = [(); 2].map(|()| Stray { seeds: seeds.clone(), ..Stray::new(&cluster, "n3") });
+    let [empty, copied] =
+        [(); 2].map(|()| ExtraNode { seeds: seeds.clone(), ..ExtraNode::new(&cluster, "n3") });
     signal(original.pid(), Signal::STOP);
     let copy = Command::new("cp").arg("-r").arg(original.directory.join("data")).arg(&copied.data).status();
     signal(original.pid(), Signal::CONT);
     assert!(copy.unwrap().success());
-    cluster.wait_whole();
+    cluster.wait_healthy();
     let _still_running = [empty, copied].map(|clone| {
         let running = clone.start();
         wait_for("the clone reports that it is one", SOON, || {
@@ -227,7 +228,7 @@ fn a_clone_of_a_running_member_is_refused_and_the_member_keeps_its_data() {
 
     let killed = original.kill();
     wait_for("the member restarts", READY_WITHIN, || original.pid() != killed && original.is_ready());
-    cluster.wait_whole();
+    cluster.wait_healthy();
     assert_eq!(original.page("/api/v1/cluster")["this_node"]["set_aside"], serde_json::json!([]));
     assert_eq!(cluster.anser(&["get", "k", "--consistency", "all"]).exits(0).out, b"kept");
 }
@@ -238,7 +239,7 @@ fn replacing_the_only_node_finishes_and_the_removed_node_returns_no_ring() {
     let certs = cluster.certs();
     let certs = certs.to_str().unwrap();
     cluster.anser(&["certs", "node", "n2", "--ca", certs, "--dir", certs]).exits(0);
-    let replacement = Stray::new(&cluster, "n2");
+    let replacement = ExtraNode::new(&cluster, "n2");
     let _running = replacement.start();
     cluster.anser(&["cluster", "replace", "n1", &format!("127.0.0.1:{}", replacement.port)]).exits(0);
     wait_for("n1 knows that it was removed", SOON, || {

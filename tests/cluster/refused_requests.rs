@@ -1,6 +1,6 @@
 //! Invalid requests fail with the right exit status and a one-line error, and store nothing.
 
-use crate::harness::{ANSER, Said, Setup, TestCluster, free_port, run};
+use crate::harness::{ANSER, CommandOutput, Setup, TestCluster, free_port, run};
 use crate::ledger::scatter;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -49,11 +49,11 @@ fn values(cluster: &TestCluster) {
         let path = path.to_str().unwrap();
         let put = ["put", "big", "--timeout", "30s", "--consistency", "all", "--allow-empty", "--file", path];
         cluster.anser(&put).exits(0);
-        let said = cluster.anser(&["get", "big", "--timeout", "30s", "--consistency", "all"]).exits(0);
+        let output = cluster.anser(&["get", "big", "--timeout", "30s", "--consistency", "all"]).exits(0);
         assert!(
-            said.out == content,
+            output.out == content,
             "a value of {bytes} bytes read back differently, as {} bytes",
-            said.out.len()
+            output.out.len()
         );
     }
     let (path, content) = file(VALUE_BYTES_MAX + 1);
@@ -95,8 +95,8 @@ fn keyspaces_and_levels(cluster: &TestCluster) {
 
 fn contexts(cluster: &TestCluster) {
     let context = |key: &str| {
-        let said = cluster.anser(&["put", key, "v", "--consistency", "all", "--json"]).exits(0);
-        said.json()["context"].as_str().unwrap().to_owned()
+        let output = cluster.anser(&["put", key, "v", "--consistency", "all", "--json"]).exits(0);
+        output.json()["context"].as_str().unwrap().to_owned()
     };
     let (own, foreign) = (context("own"), context("foreign"));
     let put = |key: &str, token: &str| cluster.anser(&["put", key, "new", "--context", token]);
@@ -131,7 +131,7 @@ fn profile(cluster: &TestCluster, ca: &Path, leaf: &Path, name: &str, addresses:
     path
 }
 
-fn with_profile(profile: &Path, words: &[&str]) -> Said {
+fn with_profile(profile: &Path, words: &[&str]) -> CommandOutput {
     let mut command = Command::new(ANSER);
     command.args(words).arg("--profile").arg(profile);
     run(command, b"")
@@ -178,8 +178,8 @@ fn addresses(cluster: &TestCluster) {
     let certs = cluster.certs();
     let profile_of = |addresses: &[String]| profile(cluster, &certs, &certs, "client", addresses);
     for words in [&["get", "k"][..], &["put", "k", "v"], &["del", "k"], &["cluster", "status"]] {
-        let said = with_profile(&profile_of(&nobody), words);
-        said.refused(7, &["cannot be reached", &nobody[0], &nobody[1]]);
+        let output = with_profile(&profile_of(&nobody), words);
+        output.refused(7, &["cannot be reached", &nobody[0], &nobody[1]]);
     }
     with_profile(&profile_of(&[]), &["get", "k"]).refused(2, &["no address"]);
     // One reachable address is enough.

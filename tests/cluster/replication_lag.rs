@@ -14,7 +14,7 @@ impl Drop for Stopped {
 #[test]
 fn lag_grows_behind_a_silent_peer_and_clears_when_it_returns() {
     let cluster = TestCluster::start();
-    cluster.wait_whole();
+    cluster.wait_healthy();
     let lag = |peer: usize| {
         cluster.nodes[0].metric("anser_replication_lag_seconds", &[("peer", &cluster.nodes[peer].name)])
     };

@@ -56,9 +56,9 @@ fn scrub_finds_and_repairs_corruption_in_unread_data() {
     check().exits(2);
 
     cluster.run_dev();
-    let is_told = || fs::read_to_string(&log).unwrap().contains("replicas lost their data");
-    wait_for("the corruption is found", SOON, is_told);
-    cluster.wait_whole();
+    let is_logged = || fs::read_to_string(&log).unwrap().contains("replicas lost their data");
+    wait_for("the corruption is found", SOON, is_logged);
+    cluster.wait_healthy();
     cluster.stop();
     check().exits(0);
 }

@@ -10,7 +10,7 @@ const CONFINED: Setup = Setup { words: &["--no-restart"], settings: &[], alone: 
 #[test]
 fn nodes_serve_and_stop_under_the_filters_of_the_unit() {
     let mut cluster = TestCluster::start_as(CONFINED);
-    cluster.wait_whole();
+    cluster.wait_healthy();
     let large = vec![b'x'; 100_000];
     cluster.anser_with_input(&["put", "large", "-", "--consistency", "all"], &large).exits(0);
     let found = cluster.anser(&["get", "large", "--consistency", "all"]).exits(0);

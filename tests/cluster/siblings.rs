@@ -1,6 +1,6 @@
 //! Concurrent writes create siblings, and a write with their combined context resolves them.
 
-use crate::harness::{Said, TestCluster};
+use crate::harness::{CommandOutput, TestCluster};
 use serde_json::Value;
 
 /// Runs commands on one key.
@@ -19,21 +19,21 @@ impl OneKey<'_> {
         json["context"].as_str().unwrap().to_owned()
     }
 
-    fn get(&self) -> Said {
+    fn get(&self) -> CommandOutput {
         self.cluster.anser(&["get", self.key, "--json"])
     }
 
     /// Returns the sorted values and their context, and checks that the exit status matches their number.
     fn values(&self) -> (Vec<String>, String) {
-        let said = self.get();
-        let json = said.json();
+        let output = self.get();
+        let json = output.json();
         let versions = json["versions"].as_array().unwrap();
         let code = match versions.len() {
             0 => 1,
             1 => 0,
             _ => 5,
         };
-        said.exits(code);
+        output.exits(code);
         let text = |version: &Value| version["value"].as_str().unwrap().to_owned();
         let mut values: Vec<String> = versions.iter().map(text).collect();
         values.sort();

@@ -15,7 +15,7 @@ const PARTS: u64 = 5;
 /// Generous, since latency is not under test and the machine may be busy.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 /// Concurrent requests.
-const AT_ONCE: u64 = 64;
+const CONCURRENCY: u64 = 64;
 /// Keys are overwritten repeatedly, so the commit log fills before a memtable does.
 const KEYS: u64 = 2_000;
 const VALUE_BYTES: usize = 1_500;
@@ -23,14 +23,14 @@ const VALUE_BYTES: usize = 1_500;
 const MEMORY: &str = "256MiB";
 const MEMORY_BYTES: u64 = 256 << 20;
 /// Samples per count of open file descriptors.
-const LOOKS: usize = 10;
-const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
+const SAMPLES: usize = 10;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// Allowed memory growth in the second half, as memtables and the commit log fill and are truncated.
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 
 /// A node's resource usage.
 #[derive(Clone, Copy, Debug)]
-struct Holds {
+struct ResourceUsage {
     descriptors: usize,
     threads: usize,
     resident: u64,
@@ -38,15 +38,15 @@ struct Holds {
 
 /// Counts open descriptors. Takes the minimum of several samples, to ignore files that are open only briefly.
 fn descriptors(pid: u32) -> usize {
-    let looks = (0..LOOKS).map(|_| {
-        std::thread::sleep(BETWEEN_LOOKS);
+    let looks = (0..SAMPLES).map(|_| {
+        std::thread::sleep(SAMPLE_INTERVAL);
         proc_entries(pid, "fd")
     });
     looks.min().expect("at least one sample")
 }
 
-fn holds(cluster: &TestCluster) -> Vec<Holds> {
-    let of = |pid| Holds {
+fn resource_usage(cluster: &TestCluster) -> Vec<ResourceUsage> {
+    let of = |pid| ResourceUsage {
         descriptors: descriptors(pid),
         threads: proc_entries(pid, "task"),
         resident: resident_bytes(pid),
@@ -59,10 +59,10 @@ async fn requests(client: &Client, count: u64) {
     let mut tasks = JoinSet::new();
     let put = PutOptions { timeout: ANSWERED_WITHIN, ..PutOptions::default() };
     let get = GetOptions { timeout: ANSWERED_WITHIN, ..GetOptions::default() };
-    for worker in 0..AT_ONCE {
+    for worker in 0..CONCURRENCY {
         let (client, put, get) = (client.clone(), put.clone(), get.clone());
         tasks.spawn(async move {
-            for i in (worker..count).step_by(usize::try_from(AT_ONCE).unwrap()) {
+            for i in (worker..count).step_by(usize::try_from(CONCURRENCY).unwrap()) {
                 let key = name(&format!("key-{}", scatter(i) % KEYS));
                 if i % 2 == 0 {
                     let value = vec![b'v'; VALUE_BYTES];
@@ -84,12 +84,12 @@ fn descriptors_threads_and_memory_stay_flat() {
     let cluster = TestCluster::start_as(Setup { settings, alone: true, ..Setup::default() });
     let wanted = std::env::var("ANSER_SOAK_REQUESTS").map(|text| text.parse().expect("a number"));
     let count = wanted.unwrap_or(REQUESTS);
-    let history: Vec<Vec<Holds>> = block_on(async {
+    let history: Vec<Vec<ResourceUsage>> = block_on(async {
         let client = cluster.client().await;
         let mut history = Vec::new();
         for part in 1..=PARTS {
             requests(&client, count / PARTS).await;
-            history.push(holds(&cluster));
+            history.push(resource_usage(&cluster));
             println!("after {} requests: {:?}", count / PARTS * part, history.last());
         }
         history

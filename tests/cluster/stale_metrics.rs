@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 fn series_of_removed_members_data_centres_and_keyspaces_disappear() {
     let cluster = TestCluster::start_as(Setup { words: &["--dcs", "2", "--nodes", "1"], ..Setup::default() });
     let [stays, leaves] = cluster.nodes.as_slice() else { panic!("two nodes") };
-    cluster.wait_whole();
+    cluster.wait_healthy();
     wait_for("the keyspace is created", SOON, || cluster.anser(&["keyspace", "create", "old"]).code == 0);
     let labels = [("keyspace", "old"), ("dc", "dc2"), ("target", &leaves.name), ("peer", &leaves.name)];
     let present = || {

@@ -1,7 +1,8 @@
 //! Harness for nodes started from their own configuration files, as in the manual, without `anser dev`.
 
 use crate::harness::{
-    ANSER, READY_WITHIN, STOP_WITHIN, Said, Signal, free_port, http_get, is_alive, run, signal, wait_for,
+    ANSER, CommandOutput, READY_WITHIN, STOP_WITHIN, Signal, free_port, http_get, is_alive, run, signal,
+    wait_for,
 };
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -16,7 +17,7 @@ pub struct Site {
 }
 
 /// A running node, killed on drop.
-pub struct Lone {
+pub struct StandaloneNode {
     pub http: SocketAddr,
     log: PathBuf,
     process: Child,
@@ -75,7 +76,7 @@ impl Site {
     }
 
     /// Runs `anser` in the site's directory.
-    pub fn anser(&self, words: &[&str]) -> Said {
+    pub fn anser(&self, words: &[&str]) -> CommandOutput {
         run(self.command(words), b"")
     }
 
@@ -85,21 +86,21 @@ impl Site {
     }
 
     /// Starts a node with `command`, and waits until it is live.
-    pub fn start(&self, node: u16, mut command: Command) -> Lone {
+    pub fn start(&self, node: u16, mut command: Command) -> StandaloneNode {
         let log = self.path().join(format!("n{node}.log"));
         let quiet = command.stdin(Stdio::null()).stdout(Stdio::null());
         let process = quiet.stderr(File::create(&log).unwrap()).spawn().unwrap();
         let http = SocketAddr::from(([127, 0, 0, 1], self.port + 2 * node - 1));
-        let mut lone = Lone { http, log, process };
+        let mut started = StandaloneNode { http, log, process };
         wait_for("the node is live", READY_WITHIN, || {
-            assert!(lone.process.try_wait().unwrap().is_none(), "the node exited: {}", lone.log());
-            lone.answers("/live")
+            assert!(started.process.try_wait().unwrap().is_none(), "the node exited: {}", started.log());
+            started.answers("/live")
         });
-        lone
+        started
     }
 }
 
-impl Lone {
+impl StandaloneNode {
     /// Whether an HTTP endpoint returns 200.
     pub fn answers(&self, path: &str) -> bool {
         http_get(self.http, path).is_some_and(|(status, _)| status == 200)
@@ -123,7 +124,7 @@ impl Lone {
     }
 }
 
-impl Drop for Lone {
+impl Drop for StandaloneNode {
     fn drop(&mut self) {
         // The process may already have exited.
         let _ = self.process.kill();

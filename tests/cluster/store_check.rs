@@ -2,7 +2,7 @@
 //! corrupted.
 
 use crate::harness::commit_log::{CommitLog, FILES, SLED};
-use crate::harness::{ANSER, Said, Setup, TestCluster, run};
+use crate::harness::{ANSER, CommandOutput, Setup, TestCluster, run};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use std::process::Command;
 const ROWS: usize = 400;
 
 /// Runs `anser store` with these arguments on `dir`.
-pub fn store(words: &[&str], dir: &Path) -> Said {
+pub fn store(words: &[&str], dir: &Path) -> CommandOutput {
     let mut command = Command::new(ANSER);
     command.arg("store").args(words).arg(dir);
     run(command, b"")
@@ -69,9 +69,9 @@ fn sound(node: &Path, data: &Path) {
     for number in ["tables", "blocks", "bytes", "log_segments", "slots"] {
         assert!(report[number].is_u64(), "{number}: {report}");
     }
-    let said = store(&["check"], data).exits(0);
-    assert!(said.text().starts_with("intact: ") && said.text().lines().count() == 1, "{said:?}");
-    assert_eq!(said.err, "", "progress is shown only on a terminal");
+    let output = store(&["check"], data).exits(0);
+    assert!(output.text().starts_with("intact: ") && output.text().lines().count() == 1, "{output:?}");
+    assert_eq!(output.err, "", "progress is shown only on a terminal");
     assert!(contents(node) == before, "the check modified or created a file");
     let scratch = node.join("no such directory");
     store(&["check", "--scratch", scratch.to_str().unwrap()], data).refused(2, &["--scratch"]);
@@ -109,17 +109,17 @@ fn damaged(data: &Path, commit_log: CommitLog) {
         let mut content = sound.clone();
         places.iter().for_each(|place| content[*place] ^= 1);
         fs::write(path, content).unwrap();
-        let said = store(&["check"], data).exits(2);
+        let output = store(&["check"], data).exits(2);
         let report = store(&["check", "--json"], data).exits(2).json();
         assert_eq!(report["sound"], false, "{report}");
         let damages = report["damages"].as_array().unwrap();
-        assert_eq!(said.text().lines().count(), damages.len() + 1, "one line per corruption: {said:?}");
+        assert_eq!(output.text().lines().count(), damages.len() + 1, "one line per corruption: {output:?}");
         assert!(
-            said.err.contains("leave the directory in place") && said.err.lines().count() == 1,
-            "{said:?}"
+            output.err.contains("leave the directory in place") && output.err.lines().count() == 1,
+            "{output:?}"
         );
         fs::write(path, sound).unwrap();
-        said.text()
+        output.text()
     };
     flip(&file, &places);
     assert!(flip(&data.join("witness"), &[9]).contains("the witness: checksum mismatch"));

@@ -32,9 +32,9 @@ fn dead_member_blocks_tombstone_gc_and_is_reported() {
 /// Number of deleted keys.
 const KEYS: usize = 100_000;
 /// Polling interval.
-const BESIDE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Concurrent writes.
-const AT_ONCE: usize = 64;
+const CONCURRENCY: usize = 64;
 
 #[test]
 #[ignore = "takes ten minutes: tombstones are kept while clients may still retry"]
@@ -53,11 +53,11 @@ fn deletes_missed_by_a_node_are_collected_and_never_resurrected() {
                 .unwrap();
             };
             let lane = async |lane: usize| {
-                for number in (lane..KEYS).step_by(AT_ONCE) {
+                for number in (lane..KEYS).step_by(CONCURRENCY) {
                     write(number).await;
                 }
             };
-            crate::keyspaces::futures((0..AT_ONCE).map(lane)).await;
+            crate::keyspaces::futures((0..CONCURRENCY).map(lane)).await;
         });
     };
     write(&cluster, false);
@@ -87,7 +87,7 @@ fn deletes_missed_by_a_node_are_collected_and_never_resurrected() {
         assert_eq!(shown(Level::Count(1)), 0);
         assert!(back.elapsed() < Duration::from_secs(600), "{} are left", left());
         println!("{:?}: {} are left", back.elapsed(), left());
-        sleep(BESIDE);
+        sleep(POLL_INTERVAL);
     }
     println!("all tombstones collected {:?} after the restart", back.elapsed());
     assert_eq!(shown(Level::All), 0);

@@ -83,7 +83,7 @@ fn garbage_on_the_udp_ports_changes_nothing() {
     let bulk = cluster.nodes.iter().map(|node| SocketAddr::new(node.quic.ip(), node.quic.port() + 1));
     let ports: Vec<SocketAddr> = quic.chain(bulk).collect();
     let load = Load::start(cluster.profile(), "meanwhile", Plan::default());
-    load.go_on(100);
+    load.await_writes(100);
     let (before, pids) = (counts(&cluster), cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>());
 
     // Use many source ports: abandoned handshakes must not leak resources either.
@@ -97,12 +97,12 @@ fn garbage_on_the_udp_ports_changes_nothing() {
         // Send errors do not matter; only the nodes are under test.
         let _ = socket.send_to(&datagram(i, &real), to);
     }
-    load.go_on(100);
+    load.await_writes(100);
 
     let ledger = load.end();
-    ledger.flawless();
+    ledger.assert_no_errors();
     block_on(async { ledger.check(&cluster.client().await, None).await });
-    cluster.wait_whole();
+    cluster.wait_healthy();
     assert_eq!(pids, cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>());
     // By now both the load's clients and the checking client have disconnected.
     wait_for("descriptors and threads are as before", SOON, || counts(&cluster) == before);

@@ -40,7 +40,7 @@ fn released_interfaces_still_exist() {
 fn offered() -> Lines {
     let mut lines = help::lines();
     let mut cluster = TestCluster::start_as(Setup::default());
-    cluster.wait_whole();
+    cluster.wait_healthy();
     lines.extend(documents::lines(&cluster));
     lines.extend(metrics::lines(&cluster.nodes[0]));
     lines.extend(statuses::lines(&cluster));

@@ -10,7 +10,7 @@ mod release_0_2_0;
 #[test]
 fn programs_for_released_sdks_build_and_run() {
     let cluster = TestCluster::start();
-    cluster.wait_whole();
+    cluster.wait_healthy();
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.quic).collect();
     block_on(release_0_1_0::run(addresses.clone(), cluster.certs()));
     block_on(release_0_2_0::run(addresses, cluster.certs()));

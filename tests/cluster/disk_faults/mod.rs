@@ -134,7 +134,7 @@ fn temporary_read_errors_on_all_replicas_lose_nothing() {
     // After a restart, flushed keys must be read from SSTables.
     cluster.stop();
     cluster.run_dev();
-    cluster.wait_whole();
+    cluster.wait_healthy();
     disk.begin("pread", "data/store/tables/db", ALL, EIO);
     block_on(async {
         let client = cluster.client().await;
@@ -184,8 +184,8 @@ fn start_on_unreadable_store(commit_log: CommitLog) {
             disk.begin("pread", &format!("{file}"), (at, at + 1), EIO);
             let mut node = Command::new(ANSER);
             node.args(["node", "--config"]).arg(directory.join("node.toml")).envs(disk.settings());
-            let said = run(node, b"").exits(2);
-            let last = said.err.trim_end().lines().last().unwrap();
+            let output = run(node, b"").exits(2);
+            let last = output.err.trim_end().lines().last().unwrap();
             assert!(last.contains("cannot read"), "{file} at {at}: {last}");
             assert!(contents(&store) == before, "the store was modified");
         }
@@ -203,17 +203,17 @@ fn syncs_fail(commit_log: CommitLog, what: u32, meanwhile: impl FnOnce(&TestNode
     let disk = Faulty::new(commit_log);
     let cluster = TestCluster::start_as(disk.setup(&[]));
     let load = Load::start(cluster.profile(), "meanwhile", Plan::default());
-    load.go_on(WRITES);
+    load.await_writes(WRITES);
     let node = &cluster.nodes[1];
     let before = node.pid();
     disk.begin("sync", &format!("{}/data/{}", node.name, commit_log.path), ALL, what);
     meanwhile(node);
     wait_for("the node has exited and restarted", READY_WITHIN, || node.pid() != before);
     disk.end();
-    load.go_on(WRITES);
-    cluster.wait_whole();
+    load.await_writes(WRITES);
+    cluster.wait_healthy();
     let ledger = load.end();
-    ledger.sound();
+    ledger.assert_valid_reads();
     block_on(async { ledger.check(&cluster.client().await, None).await });
     assert!(!node.directory.join("data.aside-1").exists(), "the data directory is not quarantined");
 }

@@ -6,7 +6,7 @@ use crate::ledger::{Load, Plan};
 /// Writes that must succeed before and after each panic.
 const WRITES: u64 = 200;
 /// Panics per actor.
-const BLOWS: usize = 3;
+const PANICS: usize = 3;
 const ACTORS: [&str; 3] = ["membership", "coordinator", "replica"];
 
 fn restarts(node: &TestNode, actor: &str) -> f64 {
@@ -18,7 +18,7 @@ fn handled(node: &TestNode, actor: &str) -> f64 {
 }
 
 /// Makes an actor panic, and waits until it has restarted and every actor handles messages.
-fn blow(node: &TestNode, actor: &str) {
+fn inject_panic(node: &TestNode, actor: &str) {
     let before = restarts(node, actor);
     let (status, _) =
         http(node.http, "POST", &format!("/faults/panic/{actor}/0")).expect("the node responds");
@@ -44,17 +44,17 @@ fn any_actor_may_panic_under_load() {
     let load = Load::start(cluster.profile(), "meanwhile", Plan::default());
     let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.pid()).collect();
     for actor in ACTORS {
-        for i in 0..BLOWS {
-            load.go_on(WRITES);
-            blow(&cluster.nodes[i % cluster.nodes.len()], actor);
-            load.go_on(WRITES);
+        for i in 0..PANICS {
+            load.await_writes(WRITES);
+            inject_panic(&cluster.nodes[i % cluster.nodes.len()], actor);
+            load.await_writes(WRITES);
         }
     }
     let missing = http(cluster.nodes[0].http, "POST", "/faults/panic/replica/99").unwrap().0;
     assert_eq!(missing, 404);
-    cluster.wait_whole();
+    cluster.wait_healthy();
     let ledger = load.end();
-    ledger.sound();
+    ledger.assert_valid_reads();
     block_on(async { ledger.check(&cluster.client().await, None).await });
     assert_eq!(pids, cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>(), "no process exited");
     // Requests in flight in the actor may end as unknown; all others succeed.

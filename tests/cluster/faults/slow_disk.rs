@@ -50,8 +50,8 @@ impl Drop for Slowed<'_> {
 }
 
 fn set_delay(node: &TestNode, delay: Duration) {
-    let said = http(node.http, "POST", &format!("/faults/slow-disk/{}", delay.as_millis()));
-    assert_eq!(said.map(|(status, _)| status), Some(204));
+    let output = http(node.http, "POST", &format!("/faults/slow-disk/{}", delay.as_millis()));
+    assert_eq!(output.map(|(status, _)| status), Some(204));
 }
 
 /// The slow node's state as each peer sees it, and vice versa. Omits observers that did not respond.
@@ -152,7 +152,7 @@ impl Drop for Watched<'_> {
 fn slow_disk_delays_only_requests_that_need_it() {
     let settings = &[("ANSER_LIMITS_MEMORY", MEMORY)];
     let cluster = TestCluster::start_as(Setup { settings, alone: true, ..Setup::default() });
-    cluster.wait_whole();
+    cluster.wait_healthy();
     let slow = &cluster.nodes[SLOW];
     let mut profile = cluster.profile();
     profile.addresses = vec![slow.quic];
@@ -165,7 +165,7 @@ fn slow_disk_delays_only_requests_that_need_it() {
         write(&client, "warm", WARM, 100).await;
     });
     let load = Load::start(cluster.profile(), "meanwhile", Plan { writers: 4, timeout: PATIENCE });
-    load.go_on(WRITES);
+    load.await_writes(WRITES);
     let ended = AtomicBool::new(false);
     let seen = std::thread::scope(|scope| {
         let watch = scope.spawn(|| watch(&cluster, &ended));
@@ -173,12 +173,12 @@ fn slow_disk_delays_only_requests_that_need_it() {
         let slowed = Slowed::begin(slow);
         let free = (0..ROUNDS).any(|round| {
             let before = long_drains(slow);
-            load.go_on(WRITES);
+            load.await_writes(WRITES);
             let slowest = block_on(async {
                 let client = Client::connect(profile.clone()).await.expect("the slow node answers");
                 read_beside(&client, round).await
             });
-            load.go_on(WRITES);
+            load.await_writes(WRITES);
             let held = long_drains(slow) - before;
             println!("an actor held its thread for longer than {HELD_MAX} s {held} times");
             slowest < DELAY && held == 0.0
@@ -194,7 +194,7 @@ fn slow_disk_delays_only_requests_that_need_it() {
     assert!(not_alive.len() * ALIVE_PARTS <= seen.len(), "of {} samples: {not_alive:?}", seen.len());
     assert!(not_alive.iter().all(|(_, state)| state == "suspect"), "{not_alive:?}");
     let ledger = load.end();
-    ledger.flawless();
+    ledger.assert_no_errors();
     block_on(async { ledger.check(&cluster.client().await, None).await });
     println!("{} of {} samples showed a suspected node", not_alive.len(), seen.len());
     println!("{} new keys meanwhile, {} reads", ledger.acknowledged(), ledger.reads);

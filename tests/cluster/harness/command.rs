@@ -11,14 +11,14 @@ const ENDS_WITHIN: Duration = Duration::from_secs(120);
 
 /// A command's output and exit status.
 #[derive(Debug)]
-pub struct Said {
+pub struct CommandOutput {
     /// The exit status; -1 if a signal killed the command.
     pub code: i32,
     pub out: Vec<u8>,
     pub err: String,
 }
 
-impl Said {
+impl CommandOutput {
     /// Standard output as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.out).into_owned()
@@ -26,7 +26,7 @@ impl Said {
 
     /// Asserts the exit status.
     #[track_caller]
-    pub fn exits(self, code: i32) -> Said {
+    pub fn exits(self, code: i32) -> CommandOutput {
         assert_eq!(self.code, code, "stdout: {}\nstderr: {}", self.text(), self.err);
         self
     }
@@ -50,7 +50,7 @@ impl Said {
 }
 
 /// Runs a command with `input` on its standard input.
-pub fn run(mut command: Command, input: &[u8]) -> Said {
+pub fn run(mut command: Command, input: &[u8]) -> CommandOutput {
     let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = piped.spawn().expect("the command starts");
     let mut stdin = child.stdin.take().expect("a pipe");
@@ -73,7 +73,7 @@ pub fn run(mut command: Command, input: &[u8]) -> Said {
     };
     writer.join().expect("the writer ends");
     let (out, err) = (out.join().expect("stdout"), err.join().expect("stderr"));
-    Said { code: status.code().unwrap_or(-1), out, err: String::from_utf8_lossy(&err).into_owned() }
+    CommandOutput { code: status.code().unwrap_or(-1), out, err: String::from_utf8_lossy(&err).into_owned() }
 }
 
 fn drain(mut pipe: impl Read + Send + 'static) -> JoinHandle<Vec<u8>> {

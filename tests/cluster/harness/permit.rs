@@ -3,28 +3,29 @@
 use std::sync::{Condvar, Mutex, PoisonError};
 
 /// Maximum number of concurrent clusters.
-const ROOM: u32 = 2;
+const PERMITS: u32 = 2;
 
 static TAKEN: Mutex<u32> = Mutex::new(0);
 static FREED: Condvar = Condvar::new();
 
 /// Permission to run a cluster, released on drop.
-pub struct Turn(u32);
+pub struct ClusterPermit(u32);
 
-impl Turn {
+impl ClusterPermit {
     /// Blocks until a permit is available. Needs no deadline, since the tests that hold permits have their
     /// own.
-    pub fn take(alone: bool) -> Turn {
-        let wanted = if alone { ROOM } else { 1 };
+    pub fn take(alone: bool) -> ClusterPermit {
+        let wanted = if alone { PERMITS } else { 1 };
         let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut taken =
-            FREED.wait_while(taken, |taken| *taken + wanted > ROOM).unwrap_or_else(PoisonError::into_inner);
+        let mut taken = FREED
+            .wait_while(taken, |taken| *taken + wanted > PERMITS)
+            .unwrap_or_else(PoisonError::into_inner);
         *taken += wanted;
-        Turn(wanted)
+        ClusterPermit(wanted)
     }
 }
 
-impl Drop for Turn {
+impl Drop for ClusterPermit {
     fn drop(&mut self) {
         *TAKEN.lock().unwrap_or_else(PoisonError::into_inner) -= self.0;
         FREED.notify_all();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 /// The search range lies below the kernel's ephemeral ports.
 const FIRST: u16 = 10_000;
-const LOOKED_AT: u16 = 20_000;
+const SEARCH_RANGE: u16 = 20_000;
 
 /// Returns the first of `count` consecutive free ports. The search starts at an offset derived from the
 /// process ID, to avoid other test processes.
@@ -16,7 +16,7 @@ pub fn free_port(count: u16) -> u16 {
         |port| UdpSocket::bind(("127.0.0.1", port)).is_ok() && TcpListener::bind(("127.0.0.1", port)).is_ok();
     for _ in 0..300 {
         let offset = NEXT.fetch_add(count, Ordering::Relaxed);
-        let port = FIRST + (start + offset) % LOOKED_AT;
+        let port = FIRST + (start + offset) % SEARCH_RANGE;
         if (port..port + count).all(free) {
             return port;
         }

@@ -1,7 +1,7 @@
 //! Lists the fields and types in the JSON output of commands and HTTP endpoints.
 
 use super::Lines;
-use crate::harness::{ANSER, Said, TestCluster, http_get, run};
+use crate::harness::{ANSER, CommandOutput, TestCluster, http_get, run};
 use serde_json::Value;
 use std::fs;
 use std::process::Command;
@@ -46,20 +46,20 @@ fn fields(at: &str, value: &Value, lines: &mut Lines) {
 }
 
 fn keys(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
-    let said = |words: &[&str]| cluster.anser(words).exits(0).json();
+    let output = |words: &[&str]| cluster.anser(words).exits(0).json();
     let rows = b"{\"key\":\"row\",\"value\":1}\n";
     let load = |more: &[&str], rows: &[u8]| {
         cluster.anser_with_input(&[&["load", "-", "--json"], more].concat(), rows)
     };
     let bench = ["bench", "--json", "--load", "--keys", "64", "--seconds", "0.5", "--concurrency", "8"];
     vec![
-        ("put", said(&["put", "key", "value", "--ttl", "1h", "--json"])),
-        ("get", said(&["get", "key", "--json"])),
-        ("del", said(&["del", "key", "--json"])),
+        ("put", output(&["put", "key", "value", "--ttl", "1h", "--json"])),
+        ("get", output(&["get", "key", "--json"])),
+        ("del", output(&["del", "key", "--json"])),
         ("load", load(&[], rows).exits(0).json()),
         ("load", load(&["--verify"], rows).exits(0).json()),
         ("load", load(&[], &[rows, &b"no row\n"[..], rows].concat()).exits(2).json()),
-        ("bench", said(&bench)),
+        ("bench", output(&bench)),
     ]
 }
 
@@ -109,7 +109,7 @@ fn directories(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     let saved = cluster.scratch().join("saved");
     crate::data::unpack(&crate::of_releases("data.tar.gz")[0], &saved);
     let data = saved.join("n1/data");
-    let store = |command: &str| -> Said {
+    let store = |command: &str| -> CommandOutput {
         let mut store = Command::new(ANSER);
         store.args(["store", command, "--json"]).arg(&data);
         run(store, b"")

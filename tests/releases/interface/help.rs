@@ -15,14 +15,14 @@ const DEPTH_MAX: usize = 4;
 pub fn lines() -> Lines {
     let mut lines = Lines::new();
     command(&mut Vec::new(), &mut lines);
-    let help = said(&["--help"]);
+    let help = output(&["--help"]);
     let (_, statuses) = help.split_once("Exit status:").expect("the help lists the exit statuses");
     let numbers = statuses.split(',').filter_map(|status| status.split_whitespace().next());
     lines.extend(numbers.map(|number| format!("exit {number}")));
     lines
 }
 
-fn said(words: &[&str]) -> String {
+fn output(words: &[&str]) -> String {
     let mut command = Command::new(ANSER);
     command.args(words);
     run(command, b"").exits(0).text()
@@ -32,7 +32,7 @@ fn said(words: &[&str]) -> String {
 fn command(words: &mut Vec<String>, lines: &mut Lines) {
     assert!(words.len() < DEPTH_MAX, "{words:?} is nested too deeply");
     let asked: Vec<&str> = words.iter().map(String::as_str).chain(["-h"]).collect();
-    let help = said(&asked);
+    let help = output(&asked);
     let name = [&["anser".to_owned()], words.as_slice()].concat().join(" ");
     lines.insert(name.clone());
     let (mut section, mut item) = ("", String::new());
