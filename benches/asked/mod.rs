@@ -1,24 +1,24 @@
-//! What a bench program of its own was asked to do, by the words that cargo starts it with.
+//! Command-line handling for the benchmarks that do not use criterion.
 
-/// How much is to be done.
+/// The run mode that cargo's arguments select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asked {
-    /// `cargo bench`: measure.
+    /// `cargo bench`: a full measurement.
     Measure,
-    /// `cargo test --benches`: all of it once, as small as it gets.
+    /// `cargo test --benches`: every case once, at minimal size.
     Test,
-    /// `cargo bench -- WORD` with a word that is not in this bench's name.
+    /// `cargo bench -- FILTER`, where no filter matches this benchmark's name.
     Nothing,
 }
 
 impl Asked {
-    /// Reads this process's words.
+    /// Parses the process arguments for the benchmark called `name`.
     pub fn of_arguments(name: &str) -> Asked {
         let words: Vec<String> = std::env::args().skip(1).collect();
         let has = |flag: &str| words.iter().any(|word| word == flag);
         let mut filters = words.iter().filter(|word| !word.starts_with('-')).peekable();
         if filters.peek().is_some() && !filters.any(|word| name.contains(word.as_str())) {
-            println!("{name}: not asked for");
+            println!("{name}: skipped by the filter");
             Asked::Nothing
         } else if has("--bench") && !has("--test") {
             Asked::Measure

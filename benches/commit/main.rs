@@ -1,12 +1,10 @@
-//! Group commit against the least that a disk can be asked: the same bytes appended to a file with one `fdatasync` a group.
+//! Benchmarks group commit against a baseline: appending the same bytes to a file, with one `fdatasync` per
+//! group.
 //!
-//! Both in turn on one file system, so that the ratio holds on a noisy machine: `cargo bench --bench commit`.
-//! Deliberately absent: actors and quorums. A group here is handed over at once; how groups form is the loopback's matter.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a bench stops at the first surprise, as a test does"
-)]
+//! Run with `cargo bench --bench commit`. The two alternate on one file system, so their ratio is meaningful
+//! on a noisy machine. Actors and quorums are not involved: each group is submitted in one call. The loopback
+//! benchmark shows how groups form under load.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 #[path = "../asked/mod.rs"]
 mod asked;
@@ -27,13 +25,13 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// Records of a group, and how many groups are measured.
+/// Pairs of group size in records and number of measured groups.
 const GROUPS: [(u64, usize); 4] = [(1, 400), (8, 400), (64, 300), (512, 200)];
-/// Groups of each size before the first that counts.
+/// Unmeasured warm-up groups per group size.
 const WARM_UP: usize = 10;
-/// Before each group: longer than the commit thread ever lets a group grow after a busy one.
+/// Pause before each group. Exceeds the commit thread's longest batching delay after a busy group.
 const BETWEEN: Duration = Duration::from_millis(6);
-/// How long one group may take.
+/// Timeout for committing one group.
 const GROUP_WITHIN: Duration = Duration::from_secs(30);
 const SHARD: Asker = Asker::Shard(0);
 const NODE: NodeId = NodeId([7; 16]);
@@ -44,12 +42,12 @@ fn main() {
         Asked::Measure => GROUPS,
         Asked::Test => GROUPS.map(|(records, _)| (records, 3)),
     };
-    // Not the system's folder for temporary files, which may be in memory.
+    // The system's temporary directory may be in memory.
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut store = Store::open(&directory.path().join("data"));
     let mut raw = File::create(directory.path().join("raw")).unwrap();
     println!(
-        "group commit of puts of 100 bytes beside a raw append + fdatasync of the same bytes; lower quartiles"
+        "group commit of 100-byte puts versus raw append + fdatasync of the same bytes; lower quartiles"
     );
     println!("commit log: {:?}", commit_log::selected());
     println!("records  groups     raw us   store us   ratio   store us/record");
@@ -58,7 +56,7 @@ fn main() {
         for round in 0..count + WARM_UP.min(count) {
             std::thread::sleep(BETWEEN);
             let group = store.group(records);
-            // Each comes first in every other round, so that neither always follows the other's sync.
+            // Alternate the order, so that neither always runs right after the other's sync.
             let early = (round % 2 == 0).then(|| append(&mut raw, &group));
             let spent_store = store.commit(group.clone());
             let spent_raw = early.unwrap_or_else(|| append(&mut raw, &group));
@@ -82,24 +80,24 @@ fn append(file: &mut File, group: &[LogRecord]) -> Duration {
     begun.elapsed()
 }
 
-/// A quarter of the times were shorter: others' syncs on the same disk disturb less than they do the median.
+/// The lower quartile, which unrelated syncs on the same disk distort less than the median.
 fn quartile_us(mut times: Vec<Duration>) -> f64 {
     times.sort_unstable();
     times[times.len() / 4].as_secs_f64() * 1e6
 }
 
-/// Passes the disk's answers on.
+/// Forwards disk feedback to a channel.
 struct Sink(Mutex<Sender<Feedback>>);
 
 impl FeedbackSink for Sink {
     fn feed(&self, _asker: Asker, _life: u32, feedback: Vec<Feedback>) {
         let answers = self.0.lock().unwrap();
-        // While the folder closes nobody listens.
+        // The receiver may be gone during shutdown.
         feedback.into_iter().for_each(|feedback| drop(answers.send(feedback)));
     }
 }
 
-/// A node's data folder, with one shard.
+/// A data directory with one shard.
 struct Store {
     disk: Disk,
     handle: DiskHandle,
@@ -114,7 +112,7 @@ impl Store {
         let config = DiskConfig { commit_log: commit_log::selected(), ..DiskConfig::new(NODE, 1) };
         let disk = Disk::open(dir, &config, sink).unwrap().disk;
         let handle = disk.handle();
-        // As a node's folder is, once its cluster has been formed.
+        // Enable the newest format, as a node does after cluster initialisation.
         handle.submit(SHARD, 1, vec![DiskRequest::LeaveTo(Version::NEWEST), DiskRequest::Recover]);
         let next = loop {
             match answers.recv_timeout(GROUP_WITHIN).unwrap() {
@@ -122,18 +120,18 @@ impl Store {
                 Feedback::LeftTo(Version::NEWEST)
                 | Feedback::RecoveredTables { .. }
                 | Feedback::RecoveredLog { .. } => {}
-                other => panic!("an empty folder answered {other:?}"),
+                other => panic!("unexpected feedback from an empty data directory: {other:?}"),
             }
         };
         Store { disk, handle, answers, next }
     }
 
-    /// The log records of so many puts of new keys.
+    /// Builds the log records for `records` puts of new keys.
     fn group(&self, records: u64) -> Vec<LogRecord> {
         (self.next..self.next + records).map(|lsn| LogRecord { lsn: Lsn(lsn), bytes: put(lsn) }).collect()
     }
 
-    /// Hands a group over, and waits until all of it is durable.
+    /// Submits a group and returns the time until all its records are durable.
     fn commit(&mut self, group: Vec<LogRecord>) -> Duration {
         self.next += group.len() as u64;
         let last = Lsn(self.next - 1);
@@ -149,7 +147,7 @@ impl Store {
     }
 }
 
-/// The log record of a put of 100 bytes under a key of 16.
+/// The log record of a put with a 16-byte key and a 100-byte value.
 fn put(n: u64) -> Bytes {
     let key = StoreKey::new(
         PartitionId(200),

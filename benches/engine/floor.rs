@@ -1,5 +1,5 @@
-//! What lies below: the same bytes in one raw sled tree, and in a file that is only appended to; the rows of our own tables,
-//! read by sled with nothing of ours above it; and what it takes to ask another thread.
+//! Baselines for the engine benchmark: a plain sled tree, an append-only file, Anser's SSTable rows read
+//! directly through sled, and a round trip between two threads.
 
 use crate::store::Store;
 use crate::work::Choice;
@@ -11,15 +11,16 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-/// Segments of a database that only this bench has.
+/// Segment size of the plain sled baseline.
 const SEGMENT_BYTES: usize = 8 << 20;
-/// How long a database that was just closed may stay locked: a thread of sled's may still have it.
+/// How long to wait for the lock of a database that was just closed. A sled thread may still hold it.
 const LOCKED_MAX: Duration = Duration::from_secs(10);
 
-/// How often a leaf that was read is looked at again, as our disk does: sled lets go of what is over its cache only so.
+/// Extra lookups of a leaf after each read, as in Anser's disk layer. sled needs them to evict pages that
+/// exceed its cache capacity.
 const LOOKS: usize = 7;
 
-/// The tables of a closed folder of ours, as sled has them.
+/// The SSTables of a closed data directory, opened directly with sled.
 pub struct Tables {
     rows: Vec<(sled::Tree, sled::IVec)>,
     records: u64,
@@ -28,7 +29,7 @@ pub struct Tables {
 }
 
 impl Tables {
-    /// Opens a folder of ours that holds so many records.
+    /// Opens a data directory that holds `records` records.
     pub fn open(dir: &Path, cache_bytes: usize, records: u64) -> Tables {
         let dir = dir.join("store/tables");
         let db = open_closed(&sled_config(&dir, cache_bytes / 3, segment_bytes(&dir)));
@@ -39,11 +40,11 @@ impl Tables {
             let filled = tree.iter().map(Result::unwrap).filter(|(_, row)| !row.is_empty());
             rows.extend(filled.map(|(key, _)| (tree.clone(), key)));
         }
-        assert!(!rows.is_empty(), "no table: too few records");
+        assert!(!rows.is_empty(), "no SSTable was written: too few records");
         Tables { rows, records, _db: db }
     }
 
-    /// Reads the row at a record's place; rows of metadata are among them.
+    /// Reads the row at the same relative position as record `number`. This may be a metadata row.
     fn read(&self, number: u64) {
         let place = number * self.rows.len() as u64 / self.records;
         let (tree, key) = &self.rows[usize::try_from(place).unwrap()];
@@ -51,7 +52,7 @@ impl Tables {
         (0..LOOKS).for_each(|_| assert!(tree.contains_key(key).unwrap()));
     }
 
-    /// Reads the rows of so many records, one after the other.
+    /// Reads one row per draw, sequentially.
     pub fn get(&self, choice: &Choice, draws: std::ops::Range<u64>, measured: &mut crate::Measured) {
         for draw in draws {
             let begun = Instant::now();
@@ -60,7 +61,7 @@ impl Tables {
         }
     }
 
-    /// The same by two threads; rows a second.
+    /// Reads `gets` random rows on two threads. Returns rows per second.
     pub fn get_many(&self, gets: u64) -> f64 {
         let begun = Instant::now();
         std::thread::scope(|scope| {
@@ -71,7 +72,7 @@ impl Tables {
         gets as f64 / begun.elapsed().as_secs_f64()
     }
 
-    /// Reads all rows in order; records a second.
+    /// Reads all rows in order. Returns records per second.
     pub fn scan(&self) -> f64 {
         let begun = Instant::now();
         self.rows.iter().for_each(|(tree, key)| assert!(tree.get(key).unwrap().is_some()));
@@ -79,7 +80,7 @@ impl Tables {
     }
 }
 
-/// Asks another thread so often, one question after the other, and waits for its answer.
+/// Measures `times` sequential round trips to another thread.
 pub fn ask_a_thread(times: u64, measured: &mut crate::Measured) {
     let (question, questions) = channel::<u64>();
     let (answer, answers) = channel();
@@ -94,14 +95,14 @@ pub fn ask_a_thread(times: u64, measured: &mut crate::Measured) {
     other.join().unwrap().unwrap();
 }
 
-/// How large the segments of a database are: our disk chooses that by the size of the file system.
+/// Reads a database's segment size, which Anser chooses from the size of the file system.
 fn segment_bytes(dir: &Path) -> usize {
     let conf = std::fs::read(dir.join("conf")).unwrap();
     let conf = String::from_utf8_lossy(&conf);
     conf.lines().find_map(|line| line.strip_prefix("segment_size: ")).unwrap().parse().unwrap()
 }
 
-/// Opens a database that was just closed.
+/// Opens a database that was just closed, retrying while it is still locked.
 fn open_closed(config: &sled::Config) -> sled::Db {
     let begun = Instant::now();
     loop {
@@ -113,7 +114,7 @@ fn open_closed(config: &sled::Config) -> sled::Db {
     }
 }
 
-/// sled as our disk opens it.
+/// The sled configuration of Anser's disk layer.
 fn sled_config(dir: &Path, cache_bytes: usize, segment_bytes: usize) -> sled::Config {
     sled::Config::new()
         .path(dir)
@@ -123,7 +124,7 @@ fn sled_config(dir: &Path, cache_bytes: usize, segment_bytes: usize) -> sled::Co
         .flush_every_ms(None)
 }
 
-/// A sled tree from key to state, with our settings.
+/// A single sled tree that maps keys to states, with Anser's sled configuration.
 pub struct RawSled {
     dir: PathBuf,
     db: sled::Db,
@@ -131,7 +132,6 @@ pub struct RawSled {
 }
 
 impl RawSled {
-    /// A new one.
     pub fn create(dir: &Path, cache_bytes: usize) -> RawSled {
         let db = sled_config(dir, cache_bytes, SEGMENT_BYTES).open().unwrap();
         let file = File::options().read(true).write(true).open(dir.join("db")).unwrap();
@@ -179,14 +179,13 @@ impl Store for RawSled {
     }
 }
 
-/// A file that batches are appended to, each with its `fdatasync`. Nothing can be read from it.
+/// A write-only file. Each batch is appended and followed by an `fdatasync`.
 pub struct RawFile {
     dir: PathBuf,
     file: File,
 }
 
 impl RawFile {
-    /// A new one.
     pub fn create(dir: &Path) -> RawFile {
         std::fs::create_dir_all(dir).unwrap();
         RawFile { dir: dir.to_path_buf(), file: File::create(dir.join("file")).unwrap() }

@@ -1,13 +1,12 @@
-//! Our storage engine beside fjall: the same work, in turn, with the same bytes of memtable and cache, on one file system.
+//! Benchmarks Anser's storage engine against fjall. The two alternate on one file system, with the same
+//! workload, memtable size and cache size.
 //!
-//! `cargo bench --bench engine`. What "our engine" is here, see `ours.rs`. Ratios within one run count; see the README.
-//! Bytes written by the process, until all background work is done, over bytes of keys and states are what writing costs.
-//! Deliberately absent: thresholds that fail.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a bench stops at the first surprise, as a test does"
-)]
+//! Run with `cargo bench --bench engine`. Compare only ratios within one run (see `benches/README.md`); there
+//! are no pass/fail thresholds. `anser_store.rs` describes which parts of Anser are included.
+//!
+//! Write amplification is the number of bytes that the process writes until background work finishes, divided
+//! by the bytes of keys and states.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 #[path = "../asked/mod.rs"]
 mod asked;
@@ -34,42 +33,42 @@ use store::Store;
 use theirs::Theirs;
 use work::{Choice, key, state};
 
-/// The heap that the `anser` binary has; for both stores.
+/// The allocator of the `anser` binary, used for both stores.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Writes between two bursts of reads, where both are measured together, in batches; and the reads.
+/// One burst of the mixed workload: the number of write batches, then the number of gets.
 const BESIDE: (u64, u64) = (4, 64);
 
-/// How many times as many turns are taken where the slowest reads without and beside something else are compared.
+/// Multiplies the number of turns in the cases that compare tail latency with and without background work.
 const ROUNDS: u64 = 2;
 
-/// Keys of one batch.
+/// Keys per batch get.
 const BATCH_KEYS: usize = 64;
 
-/// How much is done; each can be set in the environment.
+/// Workload parameters. Most can be overridden by `ENGINE_*` environment variables.
 struct Sizes {
     records: u64,
     value_bytes: usize,
     batch: u64,
     gets: u64,
-    /// Each store has so many turns in each row.
+    /// Turns per store in each benchmark case.
     turns: u64,
-    /// Whether overwriting is left out, and what lies below.
+    /// Skips the overwrite cases and the sled tree and raw file baselines.
     reads_only: bool,
-    /// A folder on the device whose writes are counted, if that is asked for.
+    /// A directory on the block device whose writes are counted, if `ENGINE_DEVICE` is set.
     device: Option<PathBuf>,
-    /// For how long nothing must be written for the process to be quiet.
+    /// The process counts as idle after this long without a write.
     quiet: Duration,
 }
 
 static SIZES: OnceLock<Sizes> = OnceLock::new();
 
 fn sizes() -> &'static Sizes {
-    SIZES.get().expect("sizes are set first")
+    SIZES.get().expect("sizes are initialised in main")
 }
 
-/// How many keys are loaded.
+/// The number of keys loaded.
 fn records() -> usize {
     usize::try_from(sizes().records).unwrap()
 }
@@ -106,53 +105,53 @@ fn main() {
         memtable_bytes >> 10,
         cache_bytes >> 10
     );
-    // Not the system's folder for temporary files, which may be in memory.
+    // The system's temporary directory may be in memory.
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let dir = |name: &str| directory.path().join(name);
     let mut stores: [Box<dyn Store>; 2] = [
-        Box::new(Ours::create(&dir("ours"), memtable_bytes, cache_bytes)),
+        Box::new(Ours::create(&dir("anser"), memtable_bytes, cache_bytes)),
         Box::new(Theirs::create(&dir("fjall"), memtable_bytes, cache_bytes)),
     ];
-    Row::head(["ours", "fjall"]);
+    Row::head(["Anser", "fjall"]);
     let rows = all(&mut stores);
     rows.iter().for_each(|row| row.print_costs(user_bytes as u64));
     report::print_written(&rows);
     drop(stores);
-    println!("\nwhat lies below");
-    tables_alone(&dir("ours"), cache_bytes);
+    println!("\nbaselines");
+    tables_alone(&dir("anser"), cache_bytes);
     if !sizes.reads_only {
         below(RawSled::create(&dir("sled"), cache_bytes), RawFile::create(&dir("file")), user_bytes as u64);
     }
 }
 
-/// Prints what one part came to, of which there is nothing to compare.
+/// Measures and prints a case that has no counterpart to compare with.
 fn alone(name: &str, part: &mut dyn FnMut(&mut Measured)) {
     let mut measured = Measured::default();
     part(&mut measured);
     println!("{name:<48} {:.0} ops/s, us {}", measured.per_second(), measured.latencies());
 }
 
-/// The choices of keys with their names.
+/// The key distributions and their names.
 fn choices() -> [(&'static str, Choice); 2] {
     [("random", Choice::Uniform), ("zipfian", Choice::zipfian(sizes().records))]
 }
 
-/// What sled takes to read what our closed folder holds, and what a change of threads takes.
+/// Measures reading Anser's SSTables directly through sled, and a round trip between threads.
 fn tables_alone(dir: &Path, cache_bytes: usize) {
     let (tables, gets) = (Tables::open(dir, cache_bytes, sizes().records), sizes().gets);
     for (name, choice) in choices() {
-        alone(&format!("{name} row of our tables, read by sled alone"), &mut |measured| {
+        alone(&format!("{name} SSTable row, read directly through sled"), &mut |measured| {
             tables.get(&choice, 0..gets, measured);
         });
     }
-    println!("{:<48} {:.0} ops/s", "random rows, by two threads", tables.get_many(gets));
-    println!("{:<48} {:.0} records/s", "all rows in order, by one thread", tables.scan());
-    alone("a question to another thread, and its answer", &mut |measured| {
+    println!("{:<48} {:.0} ops/s", "random rows, two threads", tables.get_many(gets));
+    println!("{:<48} {:.0} records/s", "all rows in order, one thread", tables.scan());
+    alone("round trip to another thread", &mut |measured| {
         floor::ask_a_thread(gets, measured);
     });
 }
 
-/// The same bytes in a raw sled tree and in a file.
+/// Measures the plain sled tree and the raw file with the same data.
 fn below(sled: RawSled, file: RawFile, user_bytes: u64) {
     let mut stores: [Box<dyn Store>; 2] = [Box::new(sled), Box::new(file)];
     Row::head(["sled tree", "raw file"]);
@@ -170,12 +169,12 @@ fn below(sled: RawSled, file: RawFile, user_bytes: u64) {
     });
 }
 
-/// All rows of the two engines, printed as they come.
+/// Runs every case on both engines, and prints each result when it is ready.
 fn all(stores: &mut [Box<dyn Store>; 2]) -> Vec<Row> {
     let loaded = load(stores);
     let uniform = gets("random get", stores, &Choice::Uniform, false);
     let zipfian = gets("zipfian get", stores, &Choice::zipfian(sizes().records), false);
-    let many = gets("random get, many at once", stores, &Choice::Uniform, true);
+    let many = gets("random get, concurrent", stores, &Choice::Uniform, true);
     let batched = batches(stores);
     let absent = absent(stores);
     let scan = turns("ordered scan, all", stores, 1, &mut |store, _, measured| {
@@ -188,17 +187,17 @@ fn all(stores: &mut [Box<dyn Store>; 2]) -> Vec<Row> {
     }
     let overwritten = overwrite(stores);
     let [without, merging, beside] = beside_others(stores);
-    for (name, row) in [("merges", &merging), ("overwrites and merges", &beside)] {
+    for (name, row) in [("compaction", &merging), ("overwrites and compaction", &beside)] {
         let times = [0, 1].map(|place| {
             let slowest_us = |row: &Row| row.measured[place].slowest_us();
             format!("{:.2}", slowest_us(row) / slowest_us(&without))
         });
-        println!("  p99.9 of a get beside {name} over that without: {}", times.join(" / "));
+        println!("  get p99.9 during {name}, relative to idle: {}", times.join(" / "));
     }
     vec![loaded, uniform, zipfian, many, batched, absent, scan, overwritten, without, merging, beside]
 }
 
-/// Has both stores do their parts in turn, so often.
+/// Runs `count` turns of `part` on both stores, and prints the result.
 fn turns(
     name: &'static str,
     stores: &mut [Box<dyn Store>; 2],
@@ -211,7 +210,8 @@ fn turns(
     row
 }
 
-/// One turn of both, each first in every other one; settled after it, and left idle if it is the last.
+/// Runs one turn on both stores, alternating which goes first, and waits for their background work. After the
+/// last turn, also waits for the work that an idle store would start.
 fn take_turn(
     row: &mut Row,
     stores: &mut [Box<dyn Store>; 2],
@@ -233,7 +233,7 @@ fn take_turn(
     }
 }
 
-/// Writes so many batches of keys that `choose` names.
+/// Writes the keys with the given numbers, in batches.
 fn writes(store: &mut dyn Store, numbers: impl Iterator<Item = u64>, version: u64, measured: &mut Measured) {
     let numbers: Vec<u64> = numbers.collect();
     for batch in numbers.chunks(usize::try_from(sizes().batch).unwrap()) {
@@ -249,7 +249,7 @@ fn writes(store: &mut dyn Store, numbers: impl Iterator<Item = u64>, version: u6
 
 fn load(stores: &mut [Box<dyn Store>; 2]) -> Row {
     let part = sizes().records.div_ceil(sizes().turns);
-    turns("load (a batch)", stores, sizes().turns, &mut |store, turn, measured| {
+    turns("load (per batch)", stores, sizes().turns, &mut |store, turn, measured| {
         let numbers = (turn * part)..((turn + 1) * part).min(sizes().records);
         writes(store, numbers, 0, measured);
     })
@@ -257,14 +257,14 @@ fn load(stores: &mut [Box<dyn Store>; 2]) -> Row {
 
 fn overwrite(stores: &mut [Box<dyn Store>; 2]) -> Row {
     let part = sizes().records / sizes().turns;
-    turns("overwrite (a batch)", stores, sizes().turns, &mut |store, turn, measured| {
+    turns("overwrite (per batch)", stores, sizes().turns, &mut |store, turn, measured| {
         let numbers =
             (turn * part..(turn + 1) * part).map(|draw| Choice::Uniform.draw(draw, sizes().records));
         writes(store, numbers, turn + 1, measured);
     })
 }
 
-/// A turn's gets; those that `goes_on` lets be.
+/// Runs one turn of gets, stopping early when `should_continue` returns false.
 fn reads_while(
     store: &mut dyn Store,
     choice: &Choice,
@@ -282,7 +282,7 @@ fn reads_while(
         let begun = Instant::now();
         let found = store.get(&key);
         measured.op(1, begun.elapsed());
-        // Its version takes one byte, whichever it is; its number takes more, the larger it is.
+        // The encoded length depends on the key number but not on the version, which always takes one byte.
         let length = state(number, 0, sizes().value_bytes).len();
         assert_eq!(found.map(|state| state.len()), Some(length), "key {number}");
     }
@@ -306,7 +306,7 @@ fn gets(name: &'static str, stores: &mut [Box<dyn Store>; 2], choice: &Choice, m
     })
 }
 
-/// Random keys, so many of them as of one moment.
+/// Batch gets of random keys. Each batch reads a consistent snapshot.
 fn batches(stores: &mut [Box<dyn Store>; 2]) -> Row {
     let part = sizes().gets / sizes().turns;
     turns("batch get, 64 keys", stores, sizes().turns, &mut |store, turn, measured| {
@@ -321,12 +321,12 @@ fn batches(stores: &mut [Box<dyn Store>; 2]) -> Row {
     })
 }
 
-/// Keys that are not there: the filters' work.
+/// Gets of absent keys, which exercise the Bloom filters.
 fn absent(stores: &mut [Box<dyn Store>; 2]) -> Row {
     let part = sizes().gets / sizes().turns;
-    turns("get of what is not there", stores, sizes().turns, &mut |store, turn, measured| {
+    turns("get of an absent key", stores, sizes().turns, &mut |store, turn, measured| {
         for draw in turn * part..(turn + 1) * part {
-            // Among the others in order, and none of them.
+            // An absent key that sorts between existing keys.
             let near = key(Choice::Uniform.draw(draw, sizes().records));
             let key = StoreKey::parse([near.as_bytes().as_ref(), b"-"].concat().into()).unwrap();
             let begun = Instant::now();
@@ -336,10 +336,10 @@ fn absent(stores: &mut [Box<dyn Store>; 2]) -> Row {
     })
 }
 
-/// Gets without anything beside them, beside merges, and beside overwrites and merges: in turn, since a machine changes its pace
-/// within minutes.
+/// Measures gets on an idle store, during compaction, and during overwrites and compaction. The three cases
+/// are interleaved, because the machine's speed drifts within minutes.
 fn beside_others(stores: &mut [Box<dyn Store>; 2]) -> [Row; 3] {
-    let names = ["get after overwriting", "get beside merges", "get beside overwrites"];
+    let names = ["get after overwriting", "get during compaction", "get during overwrites"];
     let (mut rows, rounds) = (names.map(Row::new), sizes().turns * ROUNDS);
     for round in 0..rounds {
         let [without, merges, overwrites] = &mut rows;
@@ -353,7 +353,7 @@ fn beside_others(stores: &mut [Box<dyn Store>; 2]) -> [Row; 3] {
     rows
 }
 
-/// Gets for as long as the store flushes and merges what was overwritten just before; only they are counted.
+/// Overwrites keys, then reads for as long as the store flushes and compacts. Only the gets are timed.
 fn merging(store: &mut dyn Store, turn: u64, measured: &mut Measured) {
     let part = sizes().records / sizes().turns;
     let mut unmeasured = Measured::default();
@@ -364,7 +364,7 @@ fn merging(store: &mut dyn Store, turn: u64, measured: &mut Measured) {
     measured.user += unmeasured.user;
 }
 
-/// Gets while the store flushes and merges what is overwritten between them; only they are counted.
+/// Alternates overwrites and gets while the store flushes and compacts. Only the gets are timed.
 fn overwriting(store: &mut dyn Store, turn: u64, measured: &mut Measured) {
     let part = sizes().gets / sizes().turns;
     let mut unmeasured = Measured::default();
@@ -384,12 +384,11 @@ fn overwriting(store: &mut dyn Store, turn: u64, measured: &mut Measured) {
     measured.user += unmeasured.user;
 }
 
-/// Nanoseconds to two digits.
+/// A histogram of nanoseconds with three significant digits.
 fn histogram() -> Histogram<u64> {
     Histogram::new(3).unwrap()
 }
 
-/// Adds a time to a histogram.
 fn record(histogram: &mut Histogram<u64>, time: Duration) {
     histogram.record(u64::try_from(time.as_nanos()).unwrap()).unwrap();
 }

@@ -1,7 +1,7 @@
-//! Our engine as a node has it: [`Engine`] over the real disk on sled, with its threads, and the real compactor. The replica
-//! is left out: versions and quorums are no matter of the engine, and the other store has none.
+//! Anser's storage engine as a benchmark [`Store`]: the [`Engine`], the real disk layer with its threads, and
+//! the real compactor. The replica is omitted, because fjall has no equivalent of versions and quorums.
 //!
-//! One thread drives it, as a shard's does. A block that is not in memory is asked for and waited for.
+//! A single thread drives the engine, as in a shard, and waits for each block that is not in memory.
 
 use crate::store::Store;
 use anser_compactor::Compactor;
@@ -25,28 +25,28 @@ use std::time::{Duration, Instant};
 
 const SHARD: Asker = Asker::Shard(0);
 const LIFE: u32 = 1;
-/// How long one answer may take.
+/// Timeout for one reply from the disk.
 const ANSWER_WITHIN: Duration = Duration::from_secs(120);
-/// Reads under way at once, where many are asked for.
+/// Maximum number of reads in flight in `get_many`.
 const OUTSTANDING: usize = 16;
-/// Entries and bytes of a scan's page, as a replica shows them.
+/// Maximum entries and bytes of a scan page, as in a replica.
 const PAGE: (usize, usize) = (1024, 128 << 10);
-/// So much later the compactor takes a shard for idle.
+/// Advancing the compactor's clock by this much makes it treat the shard as idle.
 const IDLE_MS: u64 = 60_000;
-/// What it means to do within that time belongs to the work before.
+/// A compactor timeout due within this time counts as pending background work.
 const SOON_MS: u64 = 600;
 
-/// Passes the disk's answers on, as they come: many at once.
+/// Forwards batches of disk feedback to a channel.
 struct Sink(Mutex<Sender<Vec<Feedback>>>);
 
 impl FeedbackSink for Sink {
     fn feed(&self, _asker: Asker, _life: u32, feedback: Vec<Feedback>) {
-        // While the folder closes nobody listens.
+        // The receiver may be gone during shutdown.
         drop(self.0.lock().unwrap().send(feedback));
     }
 }
 
-/// See the module.
+/// One shard's engine with its disk and compactor.
 pub struct Ours {
     dir: PathBuf,
     disk: Option<Disk>,
@@ -58,22 +58,22 @@ pub struct Ours {
     flushing: usize,
     ticket: u64,
     fetched: BTreeMap<u64, Option<Vec<Bytes>>>,
-    /// What is to be asked of the disk at the end of a step, as a shard asks.
+    /// Disk requests to submit together at the end of the step, as a shard does.
     asked: Vec<DiskRequest>,
     compactor: Compactor,
     merging: bool,
     begun: Instant,
-    /// By how much the compactor's clock is ahead.
+    /// Offset of the compactor's clock from real time.
     ahead_ms: u64,
     filters: (u64, u64),
 }
 
 impl Ours {
-    /// A new one with so many bytes of memtable and of cache in all.
+    /// Creates an empty store. `cache_bytes` is shared between the block cache and sled.
     pub fn create(dir: &Path, memtable_bytes: usize, cache_bytes: usize) -> Ours {
         let (sender, answers) = channel();
         let sink = Arc::new(Sink(Mutex::new(sender)));
-        // A third of all cache; a node gives sled a fifth.
+        // sled gets a third of the cache here; a node gives it a fifth.
         let sled_bytes = cache_bytes / 3;
         let config = DiskConfig {
             cache_bytes: sled_bytes as u64,
@@ -100,7 +100,7 @@ impl Ours {
             ahead_ms: 0,
             filters: (0, 0),
         };
-        // As a node's folder is, once its cluster has been formed.
+        // Enable the newest format, as a node does after cluster initialisation.
         ours.ask(vec![DiskRequest::LeaveTo(Version::NEWEST), DiskRequest::Recover]);
         while ours.next == 0 {
             ours.wait();
@@ -117,13 +117,13 @@ impl Ours {
         answers.into_iter().for_each(|answer| self.take(answer));
     }
 
-    /// Takes what has been answered, and lets the compactor look.
+    /// Handles pending disk feedback, and the compactor's timeout if it is due.
     fn turn(&mut self) {
         loop {
             match self.answers.try_recv() {
                 Ok(answers) => answers.into_iter().for_each(|answer| self.take(answer)),
                 Err(TryRecvError::Empty) => break,
-                Err(TryRecvError::Disconnected) => panic!("the disk is gone"),
+                Err(TryRecvError::Disconnected) => panic!("the disk feedback channel is closed"),
             }
         }
         let now = self.now();
@@ -156,7 +156,7 @@ impl Ours {
             Feedback::RecoveredTables { tables, .. } => self.engine.recovered_tables(tables).unwrap(),
             Feedback::LeftTo(version) => assert_eq!(version, Version::NEWEST),
             Feedback::RecoveredLog { next, .. } => self.next = next.map_or(0, |next| next.0),
-            other => panic!("the disk answered {other:?}"),
+            other => panic!("unexpected disk feedback: {other:?}"),
         }
     }
 
@@ -201,17 +201,18 @@ impl Ours {
         }
     }
 
-    /// Goes on with a look-up as far as memory does; the fetch that it waits for, or what it came to.
+    /// Returns the result of a finished lookup. Otherwise queues a block fetch, and returns its ticket and
+    /// the suspended search as `Err`.
     fn advance(&mut self, lookup: Lookup) -> Result<Option<Bytes>, (u64, Search)> {
         match lookup {
             Lookup::Memory { state, .. } => Ok(Some(state)),
             Lookup::Table { state } => {
-                // One of those that let pass was right to.
+                // The table held the key, so one filter match was not a false positive.
                 self.filters = (self.filters.0 - 1, self.filters.1 - 1);
                 Ok(Some(state))
             }
             Lookup::Absent => Ok(None),
-            Lookup::Damaged { table, block } => panic!("{table:?}, block {block} is damaged"),
+            Lookup::Damaged { table, block } => panic!("{table:?}, block {block} is corrupt"),
             Lookup::Fetch(search) => {
                 self.ticket += 1;
                 self.asked.push(search.request(Ticket(self.ticket)));
@@ -227,7 +228,7 @@ impl Ours {
         self.advance(lookup)
     }
 
-    /// Asks the disk for what a step came to.
+    /// Submits the queued disk requests.
     fn step_ends(&mut self) {
         if !self.asked.is_empty() {
             let asked = std::mem::take(&mut self.asked);
@@ -245,7 +246,7 @@ impl Ours {
         self.advance(lookup)
     }
 
-    /// Blocks, waited for; none if their table is gone.
+    /// Waits for the blocks of a fetch. Returns `None` if their SSTable has been removed.
     fn fetched(&mut self, ticket: u64) -> Option<Vec<Bytes>> {
         self.step_ends();
         loop {
@@ -256,12 +257,12 @@ impl Ours {
         }
     }
 
-    /// The next page of a scan, its blocks fetched as it asks for them.
+    /// Returns the next page of a scan, fetching blocks as needed.
     fn page(&mut self, scan: &mut Scan, under_way: &mut BTreeMap<u64, BlockRange>) -> anser_storage::Page {
         loop {
             match self.engine.scan(scan) {
                 Scanned::Page(page) => return page,
-                Scanned::Damaged { table, block } => panic!("{table:?}, block {block} is damaged"),
+                Scanned::Damaged { table, block } => panic!("{table:?}, block {block} is corrupt"),
                 Scanned::Fetch(ranges) => {
                     for range in ranges {
                         self.ticket += 1;
@@ -276,7 +277,7 @@ impl Ours {
                     self.wait();
                 }
                 while let Some((ticket, blocks)) = self.fetched.pop_first() {
-                    // What is not of this scan was read ahead for one that has ended.
+                    // Unknown tickets belong to the read-ahead of a finished scan.
                     if let Some(range) = under_way.remove(&ticket) {
                         scan.hold(&range, blocks.unwrap_or_default());
                     }
@@ -285,7 +286,7 @@ impl Ours {
         }
     }
 
-    /// Asks for ranges of blocks, and hands over what came of those whose tables are there.
+    /// Fetches block ranges and passes each to `hold`, skipping those whose SSTable has been removed.
     fn fetch_ranges(&mut self, ranges: Vec<BlockRange>, hold: &mut dyn FnMut(&BlockRange, Vec<Bytes>)) {
         let first = self.ticket + 1;
         self.ticket += ranges.len() as u64;
@@ -309,7 +310,7 @@ impl Store for Ours {
             let lsn = Lsn(self.next);
             self.next += 1;
             let counts = fingerprint_of(key.as_bytes(), state).unwrap();
-            // As a replica, which has looked the key up before it writes.
+            // A replica reads a key before writing it, so it knows which record becomes obsolete.
             let is_next = lsn.0 > super::records() as u64;
             let replaces = if is_next { Voided::of(state, counts) } else { Voided::NOTHING };
             let encoded = record::encode(key, state, replaces);
@@ -324,7 +325,7 @@ impl Store for Ours {
     }
 
     fn get(&mut self, key: &StoreKey) -> Option<Bytes> {
-        // A node's compactor has a thread of its own.
+        // In a node the compactor runs on its own thread; here it must be polled.
         self.turn();
         let mut looked = self.look_up(key);
         loop {
@@ -375,7 +376,7 @@ impl Store for Ours {
             let batched = self.engine.batch(&mut batch, &mut out);
             let ranges = match batched {
                 Batched::Done(found) => return found.iter().filter(|found| found.state.is_some()).count(),
-                Batched::Damaged { table, block } => panic!("{table:?}, block {block} is damaged"),
+                Batched::Damaged { table, block } => panic!("{table:?}, block {block} is corrupt"),
                 Batched::Fetch(ranges) => ranges,
             };
             self.fetch_ranges(ranges, &mut |range, contents| batch.hold(range, contents));

@@ -1,4 +1,4 @@
-//! What was measured, and how it is printed.
+//! Collects and prints the measurements of the engine benchmark.
 
 use crate::{histogram, record, sizes};
 use hdrhistogram::Histogram;
@@ -7,23 +7,24 @@ use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, Instant};
 
-/// Which number of a device's `stat` has the sectors that were written.
+/// Index of the "sectors written" field in a block device's `stat` file.
 const SECTORS_WRITTEN: usize = 6;
-/// How long it may take to get quiet.
+/// Maximum wait for the process to stop writing.
 const QUIET_WITHIN: Duration = Duration::from_secs(20);
 
-/// Bytes that were written.
+/// Counters of bytes written.
 #[derive(Clone, Copy, Default)]
 pub struct Written {
-    /// That this process handed to the system. (Not `write_bytes` of `/proc`, which told up to 2.7 times as much where
-    /// the device itself told about the same as this: it counts what becomes dirty, it seems by whole large folios.)
+    /// Bytes that this process passed to write calls (`wchar`). `write_bytes` in `/proc` is unsuitable: it
+    /// counts dirtied memory, apparently in whole large folios, and reported up to 2.7 times as much as
+    /// `wchar` and the device.
     calls: u64,
-    /// That the device wrote, whoever asked for them; 0 if it is not looked at.
+    /// Bytes that the device wrote for any process, or 0 if the device is not monitored.
     device: u64,
 }
 
 impl Written {
-    /// So far. With the device's, all that was written before is there by now.
+    /// Reads the counters. If the device is monitored, syncs the file system first.
     pub fn so_far() -> Written {
         let Some(directory) = &sizes().device else { return Written { calls: handed_over(), device: 0 } };
         let directory = File::open(directory).unwrap();
@@ -35,7 +36,7 @@ impl Written {
         Written { calls: handed_over(), device: sectors * 512 }
     }
 
-    /// Adds what was written since.
+    /// Adds the difference between two readings.
     pub fn add_since(&mut self, before: Written, now: Written) {
         self.calls += now.calls - before.calls;
         self.device += now.device - before.device;
@@ -48,7 +49,7 @@ fn handed_over() -> u64 {
     line.and_then(|bytes| bytes.trim().parse().ok()).unwrap_or_default()
 }
 
-/// What was written, once nothing more is.
+/// Waits until the process stops writing, then reads the counters.
 pub fn quiet() -> Written {
     let (begun, mut since, mut bytes) = (Instant::now(), Instant::now(), handed_over());
     while since.elapsed() < sizes().quiet && begun.elapsed() < QUIET_WITHIN {
@@ -61,18 +62,18 @@ pub fn quiet() -> Written {
     Written::so_far()
 }
 
-/// Of one store in one row.
+/// The measurements of one store in one benchmark case.
 pub struct Measured {
     ops: u64,
     time: Duration,
     latency_ns: Histogram<u64>,
-    /// Until its background work was done.
+    /// Time spent waiting for background work to finish.
     pub settling: Duration,
-    /// Bytes of keys and states that were written by the work.
+    /// Bytes of keys and states that the workload wrote.
     pub user: u64,
-    /// What all of it came to.
+    /// Bytes actually written, including background work.
     pub written: Written,
-    /// Bytes of its files at the end.
+    /// Disk space in use at the end.
     pub on_disk: u64,
     filters: (u64, u64),
 }
@@ -93,35 +94,35 @@ impl Default for Measured {
 }
 
 impl Measured {
-    /// One call that did so much.
+    /// Records one call that performed `ops` operations, and its latency.
     pub fn op(&mut self, ops: u64, took: Duration) {
         self.ops(ops, took);
         record(&mut self.latency_ns, took);
     }
 
-    /// Many that were timed together.
+    /// Records `ops` operations that were timed together, without a latency sample.
     pub fn ops(&mut self, ops: u64, took: Duration) {
         self.ops += ops;
         self.time += took;
     }
 
-    /// What filters were asked in vain, and let pass.
+    /// Adds the difference between two readings of `Store::filters`.
     pub fn filters(&mut self, before: (u64, u64), after: (u64, u64)) {
         self.filters.0 += after.0.saturating_sub(before.0);
         self.filters.1 += after.1.saturating_sub(before.1);
     }
 
-    /// Operations a second.
+    /// Throughput in operations per second.
     pub fn per_second(&self) -> f64 {
         self.ops as f64 / self.time.as_secs_f64()
     }
 
-    /// What the slowest call in a thousand took, in microseconds.
+    /// The p99.9 latency in microseconds.
     pub fn slowest_us(&self) -> f64 {
         self.latency_ns.value_at_quantile(0.999) as f64 / 1e3
     }
 
-    /// The quantiles, in microseconds.
+    /// Formats the p50, p99 and p99.9 latencies in microseconds.
     pub fn latencies(&self) -> String {
         if self.latency_ns.is_empty() {
             return "-".into();
@@ -131,20 +132,19 @@ impl Measured {
     }
 }
 
-/// One row.
+/// A row of the result table: one benchmark case.
 pub struct Row {
     name: &'static str,
-    /// Of the two stores.
+    /// One entry per store.
     pub measured: [Measured; 2],
 }
 
 impl Row {
-    /// An empty one.
     pub fn new(name: &'static str) -> Row {
         Row { name, measured: [Measured::default(), Measured::default()] }
     }
 
-    /// What the columns are.
+    /// Prints the column headings.
     pub fn head(names: [&str; 2]) {
         let [first, second] = names;
         println!(
@@ -158,7 +158,7 @@ impl Row {
         );
     }
 
-    /// How fast.
+    /// Prints throughput and latency.
     pub fn print(&self) {
         let [first, second] = &self.measured;
         let (mine, others) = (first.per_second(), second.per_second());
@@ -171,13 +171,13 @@ impl Row {
         );
     }
 
-    /// What it cost, if it wrote or asked filters.
+    /// Prints write and space amplification if the case wrote data, or else Bloom filter statistics, if any.
     pub fn print_costs(&self, user_bytes: u64) {
         let [first, second] = &self.measured;
         let pair = |of: &dyn Fn(&Measured) -> f64| format!("{:.2} / {:.2}", of(first), of(second));
         if first.user > 0 {
             println!(
-                "  {:<24} bytes written per byte {}, by the device {}, on disk per byte {}, settled after {} s",
+                "  {:<24} write amplification {}, at the device {}, space amplification {}, background work {} s",
                 self.name,
                 pair(&|of| of.written.calls as f64 / of.user as f64),
                 pair(&|of| of.written.device as f64 / of.user as f64),
@@ -186,7 +186,7 @@ impl Row {
             );
         } else if first.filters.0 > 0 {
             println!(
-                "  {:<24} filters asked in vain {} a get, wrong {} of 100",
+                "  {:<24} filter checks for absent keys per get {}, false positives {} %",
                 self.name,
                 pair(&|of| of.filters.0 as f64 / of.ops as f64),
                 pair(&|of| 100.0 * of.filters.1 as f64 / of.filters.0.max(1) as f64)
@@ -195,12 +195,12 @@ impl Row {
     }
 }
 
-/// What writing cost over all rows.
+/// Prints the write amplification over all cases.
 pub fn print_written(rows: &[Row]) {
     let times = [0, 1].map(|place| {
         let all =
             |of: &dyn Fn(&Measured) -> u64| rows.iter().map(|row| of(&row.measured[place])).sum::<u64>();
         format!("{:.2}", all(&|of| of.written.calls) as f64 / all(&|of| of.user) as f64)
     });
-    println!("  bytes written per byte in all: {}", times.join(" / "));
+    println!("  total write amplification: {}", times.join(" / "));
 }

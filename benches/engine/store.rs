@@ -1,4 +1,4 @@
-//! What is asked of every store that is measured.
+//! The interface of a store under benchmark.
 
 use anser_storage::StoreKey;
 use bytes::Bytes;
@@ -6,36 +6,38 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// One that is measured.
+/// A key-value store under benchmark.
 pub trait Store {
-    /// Writes a batch, durable when it returns.
+    /// Writes a batch and waits until it is durable.
     fn write(&mut self, batch: &[(StoreKey, Bytes)]);
     /// Reads one key.
     fn get(&mut self, key: &StoreKey) -> Option<Bytes>;
-    /// Reads many keys, several at once; how many were found.
+    /// Reads keys, concurrently if the store can. Returns the number found.
     fn get_many(&mut self, keys: &[StoreKey]) -> usize;
-    /// Reads many keys as of one moment; how many were found.
+    /// Reads keys from one snapshot. Returns the number found.
     fn get_batch(&mut self, keys: &[StoreKey]) -> usize;
-    /// Reads everything in order; how many keys there are.
+    /// Scans all keys in order. Returns their number.
     fn scan(&mut self) -> usize;
-    /// Waits until nothing is left to be done in the background; `idle` as after a long time without work.
+    /// Waits for background work to finish. With `idle`, includes the work that starts after a long idle
+    /// period.
     fn settle(&mut self, idle: bool);
-    /// Whether it flushes or merges, or is about to.
+    /// Whether a flush or compaction is running or about to start.
     fn is_busy(&mut self) -> bool;
-    /// How often its filters were asked for what their table does not hold, and how often they let it pass.
+    /// The number of Bloom filter checks for keys absent from the SSTable, and the false positives among
+    /// them.
     fn filters(&self) -> (u64, u64);
-    /// Its files.
+    /// The store's data directory.
     fn dir(&self) -> &Path;
 }
 
-/// Bytes of a folder's files, as the file system has given them out.
+/// Disk space allocated to the files below `dir`.
 pub fn bytes_on_disk(dir: &Path) -> u64 {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries
         .map(|entry| match entry.metadata() {
             Ok(metadata) if metadata.is_dir() => bytes_on_disk(&entry.path()),
             Ok(metadata) => metadata.blocks() * 512,
-            // Gone meanwhile.
+            // The file was deleted after it was listed.
             Err(_) => 0,
         })
         .sum()

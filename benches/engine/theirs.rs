@@ -1,4 +1,5 @@
-//! fjall 3, an LSM store in Rust: one keyspace with its defaults but for the sizes.
+//! fjall 3, an LSM store in Rust, as a benchmark [`Store`]. Uses default settings except for the memtable and
+//! cache sizes.
 
 use crate::store::Store;
 use anser_storage::StoreKey;
@@ -7,14 +8,14 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Threads that read at once, where many reads are asked for: as many as our disk has for it.
+/// Reader threads in `get_many`: the same number as in Anser's disk layer.
 const THREADS: usize = 2;
-/// How long its background work may take to end.
+/// Timeout for background work to finish.
 const SETTLES_WITHIN: Duration = Duration::from_secs(600);
-/// For how long it must look idle to be so.
+/// Background work counts as finished after this long without activity.
 const IDLE: Duration = Duration::from_millis(300);
 
-/// See the module.
+/// A fjall database with one keyspace.
 pub struct Theirs {
     dir: PathBuf,
     db: Database,
@@ -22,7 +23,7 @@ pub struct Theirs {
 }
 
 impl Theirs {
-    /// A new one with so many bytes of memtable and of cache.
+    /// Creates an empty store.
     pub fn create(dir: &Path, memtable_bytes: usize, cache_bytes: usize) -> Theirs {
         let db = Database::builder(dir).cache_size(cache_bytes as u64).open().unwrap();
         let options = || KeyspaceCreateOptions::default().max_memtable_size(memtable_bytes as u64);
@@ -69,7 +70,7 @@ impl Store for Theirs {
         let begun = Instant::now();
         let mut idle_since = Instant::now();
         while idle_since.elapsed() < IDLE {
-            assert!(begun.elapsed() < SETTLES_WITHIN, "its background work does not end");
+            assert!(begun.elapsed() < SETTLES_WITHIN, "fjall's background work did not finish");
             if self.is_busy() {
                 idle_since = Instant::now();
             }

@@ -1,4 +1,4 @@
-//! The work: which keys, which states, in which order. The same for all stores, from one seed.
+//! The deterministic workload that all stores run: keys, states and key distributions.
 
 use anser_model::ring::place_of;
 use anser_model::state::{Seen, Write};
@@ -6,14 +6,14 @@ use anser_model::{Body, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, N
 use anser_storage::StoreKey;
 use bytes::Bytes;
 
-/// Partitions that keys are spread over.
+/// Number of partitions in the ring.
 pub const PARTITIONS: u16 = 256;
-/// The seed of the ring that they are placed by.
+/// The ring's hash seed.
 const SEED: u64 = 1;
-/// The exponent of the skewed choice, as YCSB has it.
+/// The Zipfian exponent, as in YCSB.
 const SKEW: f64 = 0.99;
 
-/// SplitMix64: spreads a number over all of 64 bits.
+/// The SplitMix64 hash function.
 pub fn spread(number: u64) -> u64 {
     let word = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(0x9e37_79b9_7f4a_7c15);
     let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -21,14 +21,14 @@ pub fn spread(number: u64) -> u64 {
     word ^ (word >> 31)
 }
 
-/// The key of a number, as a ring would place it.
+/// The store key for `number`, with the partition that the ring would assign.
 pub fn key(number: u64) -> StoreKey {
     let key = Key::new(format!("user:{number:011}").into_bytes()).unwrap();
     let (partition, within) = place_of(SEED, PARTITIONS, KeyspaceId(1), &key);
     StoreKey::new(partition, KeyspaceId(1), within, &key)
 }
 
-/// A whole state with a value of so many bytes, of which about a half can be compressed away.
+/// An encoded key state with a value of `length` bytes, which compresses to about half.
 pub fn state(number: u64, version: u64, length: usize) -> Bytes {
     let write = Write {
         rid: RequestId { writer: 1, seq: number },
@@ -57,16 +57,16 @@ fn value(number: u64, version: u64, length: usize) -> Bytes {
     bytes.into()
 }
 
-/// How keys are chosen.
+/// A distribution of accesses over keys.
 pub enum Choice {
-    /// All alike.
+    /// All keys are equally likely.
     Uniform,
-    /// Few very often. (Gray et al., "Quickly generating billion-record synthetic databases", 1994.)
+    /// A few keys are hot. See Gray et al., "Quickly generating billion-record synthetic databases", 1994.
     Zipfian { zeta: f64, eta: f64 },
 }
 
 impl Choice {
-    /// The skewed one over so many keys.
+    /// A Zipfian distribution over `keys` keys.
     pub fn zipfian(keys: u64) -> Choice {
         let zeta_of = |count: u64| (1..=count).map(|rank| (rank as f64).powf(-SKEW)).sum::<f64>();
         let zeta = zeta_of(keys);
@@ -74,7 +74,7 @@ impl Choice {
         Choice::Zipfian { zeta, eta }
     }
 
-    /// The key that the `draw`-th choice falls on.
+    /// The key number of the `draw`-th sample.
     pub fn draw(&self, draw: u64, keys: u64) -> u64 {
         let random = spread(draw ^ 0x5eed);
         match self {
@@ -88,7 +88,7 @@ impl Choice {
                 } else {
                     (keys as f64 * (eta * unit - eta + 1.0).powf(1.0 / (1.0 - SKEW))) as u64
                 };
-                // The favourites lie apart from each other.
+                // Scatter the hot keys over the key range.
                 spread(rank) % keys
             }
         }

@@ -1,15 +1,15 @@
-//! Anser as a user's program asks it: through one client, at two of three replicas.
+//! Puts and gets through one SDK client, at a quorum of two out of three replicas.
 
 use crate::load::{key, value};
 use anser_client::{Client, GetOptions, Key, KeyspaceName, Level, PutOptions};
 use std::time::Duration;
 
-/// How long an operation may take over all attempts: none may fail, however busy the machine is.
+/// Timeout of an operation including retries. Generous, so that none fails on a busy machine.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
-/// Replicas that a put is durable at, and that answer a get.
+/// The consistency level of puts and gets.
 const LEVEL: Level = Level::Count(2);
 
-/// A client, and where it asks.
+/// An SDK client and the keyspace that it uses.
 #[derive(Clone)]
 pub struct Anser {
     client: Client,
@@ -17,19 +17,19 @@ pub struct Anser {
 }
 
 impl Anser {
-    /// Asks through this client.
+    /// Uses the default keyspace.
     pub fn new(client: Client) -> Anser {
         Anser { client, keyspace: KeyspaceName::default() }
     }
 
-    /// Puts the value of a key.
+    /// Writes key `n`.
     pub async fn put(&self, n: u64) -> Result<(), String> {
         let options = PutOptions { level: Some(LEVEL), timeout: ANSWERED_WITHIN, ..PutOptions::default() };
         let put = self.client.put(&self.keyspace, &named(n), value(n), options).await;
         put.map(|_| ()).map_err(|error| error.to_string())
     }
 
-    /// Gets a key, and compares what it gets.
+    /// Reads key `n` and verifies its value.
     pub async fn get(&self, n: u64) -> Result<(), String> {
         let options = GetOptions { level: Some(LEVEL), timeout: ANSWERED_WITHIN };
         let found = self.client.get(&self.keyspace, &named(n), options).await;
@@ -39,12 +39,12 @@ impl Anser {
         }
     }
 
-    /// Attempts of the SDK so far: one an operation, where nothing is tried again.
+    /// Total attempts made by the SDK: one per operation, plus retries.
     pub fn attempts(&self) -> u64 {
         self.client.counts().attempts
     }
 
-    /// Says good-bye.
+    /// Closes the client's connections.
     pub async fn close(self) {
         self.client.close().await;
     }

@@ -1,20 +1,20 @@
-//! CPU time of processes, as the kernel counts it.
+//! Reads the CPU time of processes from `/proc`.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// Ticks a second of the times in `/proc`: the same on every Linux that this runs on.
+/// The unit of times in `/proc` (`USER_HZ`), which is the same on all supported Linux systems.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// Places of user and system time in `/proc/PID/stat`, counted from after the command's name.
+/// Indices of user and system time in `/proc/PID/stat`, counted from the field after the command name.
 const USER: usize = 11;
 const SYSTEM: usize = 12;
-/// Servers are quiet when they spend less than this in [`LOOK_EVERY`].
+/// Servers count as idle when they use at most this much CPU time per [`LOOK_EVERY`].
 const QUIET_US: f64 = 10_000.0;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How long they get to become quiet.
+/// Maximum wait for the servers to become idle.
 const SETTLE_WITHIN: Duration = Duration::from_secs(10);
 
-/// CPU time so far, or between two points.
+/// CPU time, either cumulative or over an interval.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cpu {
     pub user_us: f64,
@@ -22,38 +22,36 @@ pub struct Cpu {
 }
 
 impl Cpu {
-    /// A process's, threads that ended included.
+    /// The CPU time of a process, including threads that have exited.
     pub fn of(pid: u32) -> Cpu {
         parse(&fs::read_to_string(format!("/proc/{pid}/stat")).unwrap())
     }
 
-    /// Several processes' together. One that has ended is an error.
+    /// The total CPU time of several processes. Panics if one has exited.
     pub fn of_all(pids: &[u32]) -> Cpu {
         pids.iter().map(|pid| Cpu::of(*pid)).fold(Cpu::default(), |sum, one| sum.plus(&one))
     }
 
-    /// This process's own.
     pub fn of_this_process() -> Cpu {
         Cpu::of(std::process::id())
     }
 
-    /// What was spent since.
+    /// The CPU time used since the reading `before`.
     pub fn since(&self, before: &Cpu) -> Cpu {
         Cpu { user_us: self.user_us - before.user_us, system_us: self.system_us - before.system_us }
     }
 
-    /// Both together.
     pub fn plus(&self, other: &Cpu) -> Cpu {
         Cpu { user_us: self.user_us + other.user_us, system_us: self.system_us + other.system_us }
     }
 
-    /// User and system.
+    /// User plus system time.
     pub fn total_us(&self) -> f64 {
         self.user_us + self.system_us
     }
 }
 
-/// Waits until servers that spent so much have no work left. How long that took.
+/// Waits until the CPU time that `spent` reports has almost stopped growing. Returns the time waited.
 pub async fn settle(spent: impl Fn() -> Cpu) -> Duration {
     let begun = Instant::now();
     let mut before = spent();

@@ -1,4 +1,4 @@
-//! The load: always the same number of operations outstanding, whatever store they ask. And what is put and got.
+//! A closed-loop load generator that works with any store, and the keys and values that it uses.
 
 use bytes::Bytes;
 use hdrhistogram::Histogram;
@@ -8,22 +8,22 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 const VALUE_BYTES: usize = 100;
-/// Coprime to the numbers of keys in use: gets come in no order.
+/// Coprime to the key counts in use, so that gets visit all keys in scattered order.
 const STRIDE: u64 = 61_813;
-/// Longest latency that is told from a longer one.
+/// Upper bound of the latency histogram. Longer latencies are clamped.
 const LATENCY_US_MAX: u64 = 60_000_000;
 
-/// What came of a load.
+/// The result of a load run.
 pub struct Run {
     pub elapsed: Duration,
-    /// Of each operation.
+    /// One sample per operation.
     pub latency_us: Histogram<u64>,
     pub failed: u64,
     /// The first failure.
     pub failure: Option<String>,
 }
 
-/// Runs an operation with 0, 1, 2 and so on for as long as there is `more`, so many at a time.
+/// Calls `operation` with 0, 1, 2, ... while `more` returns true, keeping `outstanding` calls in flight.
 pub async fn run(
     outstanding: u64,
     more: impl Fn(u64) -> bool + Clone + 'static,
@@ -61,17 +61,17 @@ pub async fn run(
     }
 }
 
-/// Which of so many keys is the `n`th to be got.
+/// The key number, below `keys`, that the `n`-th get reads.
 pub fn any_of(keys: u64, n: u64) -> u64 {
     n * STRIDE % keys
 }
 
-/// A key's name.
+/// The name of key `n`.
 pub fn key(n: u64) -> String {
     format!("user:{n:011}")
 }
 
-/// A value that only this key has.
+/// The value of key `n`, distinct for each key.
 pub fn value(n: u64) -> Bytes {
     let text = format!("{n:020}");
     Bytes::from(text.bytes().cycle().take(VALUE_BYTES).collect::<Vec<u8>>())

@@ -1,13 +1,9 @@
-//! A cluster of three real node processes on this machine, loaded through the client SDK: what one operation costs them all.
+//! Measures CPU time, throughput and latency of puts and gets on three local node processes, through the SDK.
 //!
-//! Figures are CPU time (user and system) summed over the three server processes, divided by operations: on a machine that
-//! servers and client share, elapsed time says little about servers. `cargo bench --bench loopback`.
-//! Deliberately absent: thresholds that fail; the targets are printed beside what was measured.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a bench stops at the first surprise, as a test does"
-)]
+//! Run with `cargo bench --bench loopback`. The main figure is the user and system CPU time of all three
+//! servers per operation, because elapsed time says little about servers that share a machine with the
+//! client. Targets are printed next to the results but not enforced.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 mod anser;
 #[path = "../asked/mod.rs"]
@@ -24,21 +20,22 @@ use servers::Servers;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Operations outstanding at any time, unless the environment says it.
+/// Default number of operations in flight.
 const OUTSTANDING: u64 = 64;
-/// Where it does.
+/// The environment variable that overrides [`OUTSTANDING`].
 const OTHER_OUTSTANDING: &str = "BENCH_OUTSTANDING";
-/// Most operations that are measured for each that is outstanding: a lone one waits for the disk each time.
+/// Maximum operations per unit of concurrency. Keeps runs short at low concurrency, where each put waits for
+/// its own sync.
 const EACH_MAX: u64 = 5_000;
-/// Operations that are not counted, so that connections and caches are warm.
+/// Unmeasured operations that warm up connections and caches.
 const WARM_UP: u64 = 5_000;
-/// Puts of new keys that are measured.
+/// Number of measured puts, each of a new key.
 const PUTS: u64 = 100_000;
-/// Gets of those keys that are measured.
+/// Number of measured gets of those keys.
 const GETS: u64 = 200_000;
-/// Microseconds of CPU that a put is meant to stay within, and a get.
+/// Target CPU time per put and per get, in microseconds.
 const TARGET_US: (f64, f64) = (120.0, 60.0);
-/// How long idle servers are watched.
+/// How long the CPU use of idle servers is measured.
 const IDLE: Duration = Duration::from_secs(1);
 
 fn main() {
@@ -56,9 +53,7 @@ fn main() {
         put(&anser, outstanding, puts, warm_up).await;
         get(&anser, outstanding, puts..puts + warm_up, warm_up).await;
         let idle = servers.settle().await;
-        println!(
-            "three servers on this machine; {outstanding} outstanding, values of 100 bytes, W=2 durable and R=2 of N=3"
-        );
+        println!("three local servers; {outstanding} outstanding, 100-byte values, N=3, W=2 (durable), R=2");
         let before = servers.cpu();
         tokio::time::sleep(IDLE).await;
         println!(
@@ -73,13 +68,13 @@ fn main() {
     servers.stop();
 }
 
-/// Puts `count` new keys, the first of them `first`.
+/// Puts `count` new keys, numbered from `first`.
 async fn put(anser: &Anser, outstanding: u64, first: u64, count: u64) -> Run {
     let anser = anser.clone();
     load::run(outstanding, move |n| n < count, async move |n| anser.put(first + n).await).await
 }
 
-/// Gets `count` times one of the keys.
+/// Runs `count` gets over the range `keys`.
 async fn get(anser: &Anser, outstanding: u64, keys: Range<u64>, count: u64) -> Run {
     let anser = anser.clone();
     let (first, many) = (keys.start, keys.end - keys.start);
@@ -87,7 +82,8 @@ async fn get(anser: &Anser, outstanding: u64, keys: Range<u64>, count: u64) -> R
     load::run(outstanding, move |n| n < count, one).await
 }
 
-/// Measures a load. What the servers still do after its last answer (tables, repairs) counts as its own.
+/// Runs a load and prints its results. CPU time includes the background work (flushes, compaction, repair)
+/// that follows the last reply.
 async fn measure(
     name: &str,
     target_us: f64,

@@ -1,4 +1,4 @@
-//! The servers: `anser dev` in a folder of its own, on free ports.
+//! Runs the cluster under benchmark: `anser dev` in a temporary directory, on free ports.
 
 use crate::cpu::{self, Cpu};
 use anser_client::{Client, Profile};
@@ -11,20 +11,20 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The program that is measured.
+/// The default binary under benchmark.
 const ANSER: &str = env!("CARGO_BIN_EXE_anser");
-/// Names another one in its place, to compare two builds.
+/// The environment variable that selects another binary, for comparing builds.
 const OTHER_ANSER: &str = "BENCH_ANSER";
 const NODES: u16 = 3;
-/// Where free ports are looked for.
+/// The range searched for free ports.
 const PORTS: std::ops::Range<u16> = 31_000..32_500;
-/// How long a page of a node's may take.
+/// Read timeout of HTTP requests to a node.
 const PAGE_WITHIN: Duration = Duration::from_secs(30);
 
-/// A running cluster. It ends when this is dropped.
+/// A running cluster, which is stopped on drop.
 pub struct Servers {
     dev: Child,
-    /// Kept open, so that a late line of theirs finds a reader.
+    /// Kept open, so that later output does not hit a closed pipe.
     _out: BufReader<ChildStdout>,
     dir: TempDir,
     addresses: Vec<SocketAddr>,
@@ -32,7 +32,7 @@ pub struct Servers {
     pids: Vec<u32>,
 }
 
-/// What the servers' disks did together.
+/// Group commit counters, summed over all nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Commits {
     pub groups: f64,
@@ -40,13 +40,13 @@ pub struct Commits {
 }
 
 impl Servers {
-    /// Starts three nodes, and waits until they serve.
+    /// Starts three nodes and waits until they are ready.
     pub fn start() -> Servers {
-        // Not the system's folder for temporary files, which may be in memory.
+        // The system's temporary directory may be in memory.
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let port = free_ports(2 * NODES).to_string();
         let mut command = Command::new(std::env::var(OTHER_ANSER).as_deref().unwrap_or(ANSER));
-        // A node that crashes is to be seen, not replaced.
+        // A restart would hide a node crash.
         command.args(["dev", "--json", "--no-restart", "--port", &port, "--dir"]).arg(dir.path());
         let mut dev = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
         let mut out = BufReader::new(dev.stdout.take().unwrap());
@@ -73,7 +73,7 @@ impl Servers {
         }
     }
 
-    /// A client that knows every node.
+    /// Connects a client that is configured with every node's address.
     pub async fn client(&self) -> Client {
         let certs = |name: &str| -> PathBuf { self.dir.path().join("certs").join(name) };
         let profile = Profile {
@@ -85,12 +85,12 @@ impl Servers {
         Client::connect(profile).await.unwrap()
     }
 
-    /// CPU time of all nodes together. One that has ended is an error.
+    /// The total CPU time of all nodes. Panics if one has exited.
     pub fn cpu(&self) -> Cpu {
         Cpu::of_all(&self.pids)
     }
 
-    /// Groups committed since the start, and the records in them.
+    /// The number of commit groups and records since startup.
     pub fn commits(&self) -> Commits {
         let pages: Vec<String> = self.pages.iter().map(|node| page(*node, "/metrics")).collect();
         let sum = |name: &str| {
@@ -101,20 +101,20 @@ impl Servers {
         Commits { groups: sum("anser_commit_batch_count "), records: sum("anser_commit_batch_sum ") }
     }
 
-    /// Waits until no node has work left. How long that took.
+    /// Waits until all nodes are idle. Returns the time waited.
     pub async fn settle(&self) -> Duration {
         cpu::settle(|| self.cpu()).await
     }
 
-    /// Ends the cluster, as Ctrl-C would.
+    /// Shuts the cluster down gracefully, and checks its exit status.
     pub fn stop(mut self) {
         self.terminate();
-        assert!(self.dev.wait().unwrap().success(), "the cluster did not end well");
+        assert!(self.dev.wait().unwrap().success(), "the cluster did not exit cleanly");
     }
 
     fn terminate(&self) {
         let pid = Pid::from_raw(i32::try_from(self.dev.id()).unwrap()).unwrap();
-        // One that ended already needs no signal.
+        // The process may already have exited.
         let _ = kill_process(pid, Signal::TERM);
     }
 }
@@ -125,13 +125,13 @@ impl Drop for Servers {
             self.terminate();
             let _ = self.dev.wait();
         }
-        // What went wrong is in the nodes' logs, and those go with the folder.
+        // Print the end of each node's log before the directory is deleted.
         if std::thread::panicking() {
             for node in fs::read_dir(self.dir.path()).into_iter().flatten().flatten() {
                 let log = fs::read_to_string(node.path().join("log")).unwrap_or_default();
                 let lines: Vec<&str> = log.lines().rev().take(10).collect();
                 for line in lines.iter().rev() {
-                    // A second panic would end this process, and leave behind what else it has to end.
+                    // `eprintln!` can panic, and a second panic would abort before the remaining cleanup.
                     let _ = writeln!(std::io::stderr(), "{}: {line}", node.file_name().to_string_lossy());
                 }
             }
@@ -139,7 +139,7 @@ impl Drop for Servers {
     }
 }
 
-/// A page of a node's HTTP.
+/// Sends an HTTP GET to a node and returns the raw response.
 fn page(node: SocketAddr, path: &str) -> String {
     let mut stream = TcpStream::connect(node).unwrap();
     stream.set_read_timeout(Some(PAGE_WITHIN)).unwrap();
@@ -149,7 +149,7 @@ fn page(node: SocketAddr, path: &str) -> String {
     answer
 }
 
-/// The first of so many free ports in a row.
+/// Finds `count` consecutive free ports and returns the first.
 pub fn free_ports(count: u16) -> u16 {
     let here = |port: u16| (Ipv4Addr::LOCALHOST, port);
     let free = |port: u16| UdpSocket::bind(here(port)).is_ok() && TcpListener::bind(here(port)).is_ok();

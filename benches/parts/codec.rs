@@ -1,4 +1,5 @@
-//! Frames of a put of 100 bytes and of its replicate, and the key state inside: what every hop of a write pays.
+//! Benchmarks the encoding and decoding at each hop of a 100-byte write: the put frame, the replication frame
+//! and the key state.
 
 use crate::sample::{self, KEYSPACE};
 use anser_model::{GcGeneration, KeyState, KeyspaceName, PartitionId, RingVersion};

@@ -1,13 +1,9 @@
-//! What each part costs alone, without sockets, threads or disk: codec, versions, placement, memtable, and one quorum round
-//! through the machines.
+//! Microbenchmarks without sockets, threads or disks: codec, versions, placement, memtable, and a quorum
+//! round through the state machines.
 //!
-//! One part: `cargo bench --bench parts -- codec`. As a test (`cargo test --benches`) each case runs once.
-//! Deliberately absent: thresholds. Figures of two runs differ by what else the machine does; compare within one.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a bench stops at the first surprise, as a test does"
-)]
+//! Run one group with `cargo bench --bench parts -- codec`. `cargo test --benches` runs each case once. There
+//! are no pass/fail thresholds: results vary with machine load, so compare only within one run.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 mod codec;
 mod memtable;

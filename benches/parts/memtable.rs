@@ -1,4 +1,4 @@
-//! The memtable with 100,000 keys in it, and reads through the engine that owns it.
+//! Benchmarks a memtable of 100,000 keys, directly and through the storage engine.
 
 use crate::sample::{self, KEYSPACE};
 use anser_machine::{Lsn, Outbox, Voided};
@@ -11,9 +11,9 @@ use criterion::{BatchSize, Criterion, Throughput};
 use std::hint::black_box;
 
 const KEYS: usize = 100_000;
-/// Coprime to [`KEYS`]: keys come in no order.
+/// Coprime to [`KEYS`], so that all keys are visited in scattered order.
 const STRIDE: usize = 61_803;
-/// Keys of one measured batch.
+/// New keys inserted per measured iteration.
 const BATCH: usize = 1_000;
 
 pub fn bench(criterion: &mut Criterion) {
@@ -44,7 +44,7 @@ pub fn bench(criterion: &mut Criterion) {
             other => panic!("not in memory: {other:?}"),
         });
     });
-    group.bench_function("engine lookup of none", |bencher| {
+    group.bench_function("engine lookup of an absent key", |bencher| {
         let absent = StoreKey::new(PartitionId(3), KEYSPACE, Within(7), &sample::key(u64::MAX));
         bencher.iter(|| matches!(engine.lookup(black_box(&absent), &mut out), Lookup::Absent));
     });
@@ -70,7 +70,7 @@ pub fn bench(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// The `n`-th key, as a ring would place it.
+/// The `n`-th store key, with the partition that the ring would assign.
 fn store_key(n: usize) -> StoreKey {
     let n = u64::try_from(n).unwrap();
     let key = sample::key(n);
@@ -78,7 +78,7 @@ fn store_key(n: usize) -> StoreKey {
     StoreKey::new(partition, KEYSPACE, within, &key)
 }
 
-/// An engine that never freezes.
+/// An engine that holds `keys` and never freezes its memtable.
 fn engine(keys: &[StoreKey], state: &Bytes) -> Engine {
     let mut engine = Engine::new(Limits { memtable_bytes: usize::MAX, ..Limits::default() });
     keys.iter().for_each(|key| {

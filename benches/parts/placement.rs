@@ -1,4 +1,5 @@
-//! Placement at 1,000 nodes in two data centres: a table from nothing, one with a node more, and what each request asks of it.
+//! Benchmarks placement on 1,000 nodes in two data centres: computing it from scratch, adding a node, and the
+//! lookups on the request path.
 
 use crate::sample::{self, KEYSPACE};
 use anser_model::ring::{Placement, Replicas};
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 const NODES: u16 = 1_000;
 const DCS: u16 = 2;
-/// About 50 replicas a node: 3 in each data centre.
+/// Gives about 50 replicas per node, with a replication factor of 3 per data centre.
 const PARTITIONS: u16 = 8_192;
 
 pub fn bench(criterion: &mut Criterion) {
@@ -37,7 +38,7 @@ pub fn bench(criterion: &mut Criterion) {
     let record = sample::genesis(roster, PARTITIONS);
     let mut group = criterion.benchmark_group("placement at 1,000 nodes");
     let key = sample::key(1);
-    group.bench_function("place of a key", |bencher| {
+    group.bench_function("partition of a key", |bencher| {
         bencher.iter(|| black_box(&record).place_of(KEYSPACE, black_box(&key)));
     });
     let mut partition = 0;

@@ -1,7 +1,7 @@
-//! One quorum round through the machines: three nodes in one process, their effects moved by hand, the disk answering at
-//! once. What the store's own decisions cost, without host, network and disk.
+//! Benchmarks a quorum round through the coordinator and replica state machines alone, without host, network
+//! or disk. Three nodes run on one thread, and disk requests complete immediately.
 //!
-//! A put is durable on two of three, a get is answered by two of three; the third's work is in the figure.
+//! Puts and gets use a quorum of two out of three. The figures include any work of the third replica.
 
 use crate::sample::{self, WALL_MS, key};
 use anser_coordinator::{Config, Coordinator};
@@ -21,9 +21,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const NODES: u16 = 3;
-/// Puts of new keys to one cluster; then it is built anew, so that memory stays bounded.
+/// The cluster is recreated after this many puts of new keys, to bound memory use.
 const PUTS_PER_CLUSTER: u64 = 20_000;
-/// Most steps that one operation can take.
+/// Maximum state machine steps per operation.
 const STEPS_MAX: usize = 200;
 
 pub fn bench(criterion: &mut Criterion) {
@@ -63,13 +63,13 @@ fn puts(count: u64) -> Duration {
     spent
 }
 
-/// One node: what its network and its only shard run.
+/// The state machines of a node with one shard.
 struct Node {
     coordinator: Coordinator,
     replica: Replica,
 }
 
-/// Three of them.
+/// The nodes and the queue of events between them.
 struct Cluster {
     nodes: Vec<Node>,
     order: Vec<NodeId>,
@@ -96,7 +96,7 @@ impl Cluster {
         cluster
     }
 
-    /// A node learns ring and peers, and reads its empty disk back.
+    /// Gives a node the ring and its peers, and runs recovery from its empty disk.
     fn begin(&mut self, at: usize, record: &Arc<Record>) {
         let view = |port| PeerView {
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
@@ -121,7 +121,7 @@ impl Cluster {
         self.put_as(n, n);
     }
 
-    /// Puts the `k`-th key in the `n`-th request.
+    /// Puts key `k` with request number `n`.
     fn put_as(&mut self, n: u64, k: u64) {
         let rid: RequestId = sample::rid(n);
         let request = PutRequest {
@@ -138,7 +138,7 @@ impl Cluster {
         let first = minter_order(rid, &self.order)[0];
         match self.ask(self.place(first), ClientRequest::Put(Box::new(request))) {
             Outcome::Put(put) => assert!(put.receipt.durable >= 2, "{put:?}"),
-            other => panic!("a put ended as {other:?}"),
+            other => panic!("unexpected outcome of a put: {other:?}"),
         }
     }
 
@@ -148,7 +148,7 @@ impl Cluster {
         let at = usize::try_from(k % u64::from(NODES)).unwrap();
         match self.ask(at, ClientRequest::Get(request)) {
             Outcome::Get(get) => assert_eq!(get.versions.len(), 1),
-            other => panic!("a get ended as {other:?}"),
+            other => panic!("unexpected outcome of a get: {other:?}"),
         }
     }
 
@@ -168,7 +168,7 @@ impl Cluster {
         self.reply.take().unwrap().outcome
     }
 
-    /// Hands over events until none is left.
+    /// Delivers events until the queue is empty.
     fn run(&mut self) {
         for _ in 0..STEPS_MAX {
             let Some((at, role, event)) = self.todo.pop_front() else { return };
@@ -178,14 +178,14 @@ impl Cluster {
             match role {
                 Role::Coordinator => node.coordinator.handle(now, event, &mut self.out),
                 Role::Replica => node.replica.handle(now, event, &mut self.out),
-                other => panic!("nobody plays {other:?} here"),
+                other => panic!("no machine for the role {other:?}"),
             }
             self.carry_out(at, role);
         }
         panic!("more than {STEPS_MAX} steps");
     }
 
-    /// Carries a step's effects out.
+    /// Turns the effects of a step into queued events or the client's reply.
     fn carry_out(&mut self, at: usize, role: Role) {
         let (order, todo) = (&self.order, &mut self.todo);
         for effect in self.out.drain() {
@@ -212,7 +212,7 @@ impl Node {
     fn new(n: u16) -> Node {
         let engine = EngineLimits { memtable_bytes: usize::MAX, ..EngineLimits::default() };
         let mut config = Config::new(sample::node(n), DcName::new("dc0").unwrap(), 1, u64::from(n));
-        // A request now and then to a replica that is not needed would make single figures differ.
+        // Occasional exploratory requests to an extra replica would add variance.
         config.explore_one_in = 0;
         Node {
             coordinator: Coordinator::new(config),
@@ -228,7 +228,7 @@ impl Node {
     }
 }
 
-/// A disk that was empty and syncs at once.
+/// A fake disk that starts empty and syncs immediately.
 fn disk(request: DiskRequest) -> Vec<Feedback> {
     match request {
         DiskRequest::Append(record) => vec![Feedback::Durable { through: record.lsn }],
@@ -238,7 +238,7 @@ fn disk(request: DiskRequest) -> Vec<Feedback> {
         ],
         DiskRequest::Load { slot } => vec![Feedback::Loaded { slot, bytes: None }],
         DiskRequest::Save { slot, .. } => vec![Feedback::Saved { slot }],
-        other => panic!("this disk does not take {other:?}"),
+        other => panic!("unsupported disk request: {other:?}"),
     }
 }
 

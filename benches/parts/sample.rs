@@ -1,4 +1,4 @@
-//! The values that all parts are measured with: a value of 100 bytes under a key of 16.
+//! Sample data for the microbenchmarks, with 16-byte keys and 100-byte values.
 
 use anser_model::ring::{DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::state::{Body, Seen, Write};
@@ -7,13 +7,13 @@ use anser_model::{
 };
 use bytes::Bytes;
 
-/// Bytes of every value.
+/// The length of every value.
 pub const VALUE_BYTES: usize = 100;
-/// The present, in milliseconds since 1970.
+/// The fixed wall-clock time, in milliseconds since the Unix epoch.
 pub const WALL_MS: u64 = 1_760_000_000_000;
-/// The keyspace that a cluster begins with.
+/// The ID of the default keyspace.
 pub const KEYSPACE: KeyspaceId = KeyspaceId(1);
-/// The run of the client whose writes these are.
+/// The writer ID in every request ID.
 const WRITER: u128 = 0x5eed;
 
 /// The `n`-th key, 16 bytes.
@@ -21,39 +21,38 @@ pub fn key(n: u64) -> Key {
     Key::new(format!("user:{n:011}").into_bytes()).unwrap()
 }
 
-/// A value.
 pub fn value() -> Bytes {
     Bytes::from(vec![b'v'; VALUE_BYTES])
 }
 
-/// The `n`-th node.
+/// The ID of the `n`-th node.
 pub fn node(n: u16) -> NodeId {
     let mut id = [0x5a; 16];
     id[..2].copy_from_slice(&n.to_be_bytes());
     NodeId(id)
 }
 
-/// The member that serves from the `n`-th node.
+/// The `n`-th node as a ring member.
 pub fn member(n: u16) -> Member {
     Member { node: node(n), directory: DirectoryId(node(n).0) }
 }
 
-/// The `n`-th node's copy, as it mints.
+/// The dot author of the `n`-th node's replica.
 pub fn actor(n: u16) -> DotAuthor {
     DotAuthor { node: node(n), instance: InstanceId(u64::from(n) + 1) }
 }
 
-/// The `n`-th request.
+/// The ID of the `n`-th request.
 pub fn rid(n: u64) -> RequestId {
     RequestId { writer: WRITER, seq: n }
 }
 
-/// The client's clock at the `n`-th request: no two are equal.
+/// The client's timestamp for the `n`-th request, distinct for each `n`.
 pub fn issued(n: u64) -> Hlc {
     Hlc(Hlc::from_ms(WALL_MS).0 + n)
 }
 
-/// The `n`-th write: it supersedes what its minting copy holds.
+/// The `n`-th write, which supersedes all versions on the minting replica.
 pub fn write(n: u64) -> Write {
     Write {
         rid: rid(n),
@@ -65,14 +64,14 @@ pub fn write(n: u64) -> Write {
     }
 }
 
-/// A key written once, at the `n`-th node.
+/// The state of a key after one write, minted by the `n`-th node.
 pub fn state(n: u16) -> KeyState {
     let mut state = KeyState::default();
     state.mint(actor(n), 1, &write(u64::from(n))).unwrap();
     state
 }
 
-/// So many nodes, in that many data centres of ten zones each.
+/// A roster of `nodes` nodes, spread over `dcs` data centres of ten zones each.
 pub fn roster(nodes: u16, dcs: u16) -> Vec<RosterEntry> {
     (0..nodes)
         .map(|n| RosterEntry {

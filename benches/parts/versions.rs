@@ -1,11 +1,11 @@
-//! Key states: minting, merging, and the token that each answer carries.
+//! Benchmarks minting and merging of key states, and the context token in each reply.
 
 use crate::sample::{self, KEYSPACE, actor, state, write};
 use anser_model::{KeyState, Token};
 use criterion::{BatchSize, Criterion};
 use std::hint::black_box;
 
-/// Keys of the tokens' MACs.
+/// The MAC keys for context tokens.
 const MAC_KEYS: [[u8; 32]; 1] = [[7; 32]];
 
 pub fn bench(criterion: &mut Criterion) {
@@ -45,8 +45,8 @@ pub fn bench(criterion: &mut Criterion) {
             );
         });
     };
-    merge("merge into nothing", &KeyState::default(), &one);
-    merge("merge the same", &one, &one);
+    merge("merge into an empty state", &KeyState::default(), &one);
+    merge("merge an equal state", &one, &one);
     merge("merge a newer version", &one, &newer);
     merge("merge into siblings", &one, &state(1));
     merge("merge 3 siblings with 1", &siblings, &state(3));
@@ -63,7 +63,7 @@ pub fn bench(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// A key written that often, at three copies in turn.
+/// The state of a key after `writes` writes, minted by three replicas in rotation.
 fn history(writes: u64) -> KeyState {
     let mut state = KeyState::default();
     for n in 0..writes {

@@ -1,7 +1,7 @@
-//! Dynomite: three racks of one node each, that all hold every key, and a Redis below each.
+//! Runs Dynomite with three racks of one node each. Every node holds all keys, in its own Redis server.
 //!
-//! With `DC_SAFE_QUORUM` a put is answered once two of three Redis servers have it, and a get once two of them say the
-//! same: what Anser does at level 2. Its nodes talk to each other in the clear.
+//! With `DC_SAFE_QUORUM`, a put succeeds once two of the three Redis servers have it, and a get once two
+//! agree. This matches Anser's consistency level 2. Traffic between the nodes is not encrypted.
 
 use crate::load::{key, value};
 use crate::program::{self, Running};
@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 const NODES: u16 = 3;
-/// What a node listens at: its Redis, other nodes, clients, those who want its counts.
+/// Ports per node: Redis, peers, clients and statistics, in that order.
 const PORTS_EACH: u16 = 4;
-/// The same for all: each rack holds the whole ring.
+/// All nodes use the same token, because each rack holds the whole ring.
 const TOKEN: u32 = 1_383_429_731;
 
-/// Three nodes with their Redis servers, and connections to them.
+/// Three Dynomite nodes, their Redis servers, and one connection per node.
 pub struct Dynomite {
     servers: Vec<Running>,
     connections: Vec<Connection>,
@@ -25,7 +25,7 @@ pub struct Dynomite {
 }
 
 impl Dynomite {
-    /// Where the program is, if it is installed.
+    /// The path of the Dynomite binary, if it is installed.
     pub fn program() -> Option<PathBuf> {
         program::find("BENCH_DYNOMITE", "dynomite")
     }
@@ -39,7 +39,7 @@ impl Dynomite {
             servers.push(server(redis, directory.path(), port + node * PORTS_EACH, &[]));
         }
         for node in 0..NODES {
-            // A node that finds its Redis missing lets go of it for a while.
+            // Wait for Redis first: a Dynomite node that cannot reach it backs off for a while.
             connect(port + node * PORTS_EACH).await;
         }
         for node in 0..NODES {
@@ -51,7 +51,7 @@ impl Dynomite {
         let mut connections = Vec::new();
         for node in 0..NODES {
             let connection = connect(port + node * PORTS_EACH + 2).await;
-            until("a node of Dynomite reaches a quorum", async || {
+            until("a Dynomite node reaches a quorum", async || {
                 connection.ask(&[b"SET", b"ready", b"yes"]).await.is_ok()
             })
             .await;
@@ -60,17 +60,17 @@ impl Dynomite {
         Dynomite { servers, connections, _directory: directory }
     }
 
-    /// The processes, those of Redis included.
+    /// The IDs of the Dynomite and Redis processes.
     pub fn pids(&self) -> Vec<u32> {
         self.servers.iter().map(Running::pid).collect()
     }
 
-    /// Puts the value of a key.
+    /// Writes key `n`.
     pub async fn put(&self, n: u64) -> Result<(), String> {
         stored(self.any(n).ask(&[b"SET", key(n).as_bytes(), &value(n)]).await)
     }
 
-    /// Gets a key, and compares what it gets.
+    /// Reads key `n` and verifies its value.
     pub async fn get(&self, n: u64) -> Result<(), String> {
         compare(n, self.any(n).ask(&[b"GET", key(n).as_bytes()]).await)
     }
@@ -80,7 +80,7 @@ impl Dynomite {
     }
 }
 
-/// What a node is told, where the first has the ports from `first` on.
+/// The YAML configuration of a node. `first` is the first port of node 0.
 fn settings(first: u16, node: u16) -> String {
     let port = |node: u16, what: u16| first + node * PORTS_EACH + what;
     let others = (0..NODES).filter(|other| *other != node);

@@ -1,15 +1,11 @@
-//! Anser beside Redis and Dynomite: the same puts and gets, in turn, on this machine.
+//! Compares Anser with Redis and Dynomite by running the same puts and gets on each in turn, on this machine.
 //!
-//! `cargo bench --bench peers`. Each store is three servers that sync their logs before they answer, and a put is at two
-//! of them when it is answered. Ratios within one run count; see the README, also for what the stores don't share.
-//! Every get is compared with what was put. Deliberately absent: thresholds that fail.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a bench stops at the first surprise, as a test does"
-)]
+//! Run with `cargo bench --bench peers`. Each store has three servers that sync their logs before replying,
+//! and acknowledges a put once two servers have it. Every get is verified. Compare only ratios within one
+//! run; there are no pass/fail thresholds. `benches/README.md` lists the differences between the stores.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
-#[expect(dead_code, reason = "the loopback also counts attempts")]
+#[expect(dead_code, reason = "only the loopback benchmark counts attempts")]
 #[path = "../loopback/anser.rs"]
 mod anser;
 #[path = "../asked/mod.rs"]
@@ -22,7 +18,7 @@ mod load;
 mod program;
 mod redis;
 mod resp;
-#[expect(dead_code, reason = "the loopback also counts syncs")]
+#[expect(dead_code, reason = "only the loopback benchmark counts syncs")]
 #[path = "../loopback/servers.rs"]
 mod servers;
 mod store;
@@ -36,11 +32,11 @@ use std::time::{Duration, Instant};
 use store::Store;
 use table::Measured;
 
-/// Requests outstanding at any time, in turn.
+/// The concurrency levels to measure.
 const OUTSTANDING: [u64; 3] = [1, 64, 256];
-/// What is measured, in this order: there is something to get.
+/// Puts come first, so that gets have keys to read.
 const OPERATIONS: [Operation; 2] = [Operation::Put, Operation::Get];
-/// How long the last answers of a turn may take: Redis and Dynomite are asked without a limit.
+/// Timeout of a turn. Requests to Redis and Dynomite have no timeout of their own.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,16 +45,16 @@ enum Operation {
     Get,
 }
 
-/// How much is done.
+/// Workload parameters.
 struct Sizes {
-    /// Turns of each store, at each work. One before them is not counted.
+    /// Measured turns per store and workload, after one warm-up turn.
     rounds: usize,
-    /// A turn ends after so long, or so many operations.
+    /// A turn ends after this time, or after `operations_max` operations.
     turn: Duration,
     operations_max: u64,
 }
 
-/// A store, and how many keys it has.
+/// A store and the number of keys written to it.
 struct Subject {
     store: Rc<Store>,
     keys: Cell<u64>,
@@ -74,7 +70,7 @@ fn main() {
     tokio::task::LocalSet::new().block_on(&runtime, compare(&sizes));
 }
 
-/// Measures all stores at all work, and prints the table.
+/// Runs every workload on every store, and prints the result table.
 async fn compare(sizes: &Sizes) {
     let stores = Store::all(OUTSTANDING.into_iter().max().unwrap()).await;
     let subjects: Vec<Subject> =
@@ -92,7 +88,7 @@ async fn compare(sizes: &Sizes) {
             }
         }
     }
-    println!("three servers each, values of 100 bytes; medians, turns of each store: {}", sizes.rounds);
+    println!("three servers per store, 100-byte values; medians of {} turns", sizes.rounds);
     table::print_head();
     for ((operation, outstanding), turns) in works.iter().zip(&turns) {
         let rows: Vec<(&str, Measured)> = subjects
@@ -105,7 +101,7 @@ async fn compare(sizes: &Sizes) {
 }
 
 impl Subject {
-    /// One turn. What the servers still do after its last answer counts as its own.
+    /// Runs one turn. CPU time includes the background work that follows the last reply.
     async fn turn(&self, (operation, outstanding): (Operation, u64), sizes: &Sizes) -> Measured {
         let (before, own_before) = (self.store.cpu(), Cpu::of_this_process());
         let (begun, turn, operations_max) = (Instant::now(), sizes.turn, sizes.operations_max);
@@ -117,8 +113,8 @@ impl Subject {
         });
         let name = self.store.name();
         let run = tokio::time::timeout(ANSWERED_WITHIN, load).await;
-        let run = run.unwrap_or_else(|_| panic!("{name} no longer answers"));
-        assert_eq!(run.failed, 0, "{name} failed at a {operation:?}: {:?}", run.failure);
+        let run = run.unwrap_or_else(|_| panic!("{name} stopped responding"));
+        assert_eq!(run.failed, 0, "{name}: {operation:?} failed: {:?}", run.failure);
         let own = Cpu::of_this_process().since(&own_before);
         cpu::settle(|| self.store.cpu()).await;
         let count = run.latency_us.len();

@@ -1,16 +1,17 @@
-//! Other stores' programs: where they are, and running them.
+//! Finds and runs the Redis and Dynomite binaries.
 
 use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// A program that the variable names, or that is on the PATH. One that is named and not there is an error.
+/// The binary named by the environment variable, or else `name` on the `PATH`. Panics if the variable names a
+/// missing file.
 pub fn find(variable: &str, name: &str) -> Option<PathBuf> {
     if let Some(named) = std::env::var_os(variable) {
         let named = PathBuf::from(named);
-        assert!(named.is_file(), "{variable} names no program: {}", named.display());
-        // It is started in another folder.
+        assert!(named.is_file(), "{variable} is not the path of a file: {}", named.display());
+        // The path must be absolute, because the process starts in another directory.
         return Some(named.canonicalize().unwrap());
     }
     let directories = std::env::var_os("PATH")?;
@@ -19,14 +20,14 @@ pub fn find(variable: &str, name: &str) -> Option<PathBuf> {
         .find(|program| program.is_file())
 }
 
-/// A running process. It ends when this is dropped.
+/// A child process, which is killed on drop.
 pub struct Running {
     process: Child,
     log: PathBuf,
 }
 
 impl Running {
-    /// Starts a program in a folder, and writes what it says to a log there.
+    /// Starts `program` in `directory`, and redirects its output to a log file there.
     pub fn start(program: &Path, words: &[&str], directory: &Path) -> Running {
         let log = directory.join(format!("{}.log", program.file_name().unwrap().display()));
         let said = File::create(&log).unwrap();
@@ -36,7 +37,6 @@ impl Running {
         Running { process: command.spawn().unwrap(), log }
     }
 
-    /// Its number.
     pub fn pid(&self) -> u32 {
         self.process.id()
     }
@@ -44,14 +44,14 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // Its data goes with the folder: nothing is to be saved. One that ended already needs no signal.
+        // The data is temporary, so no graceful shutdown is needed. The process may already have exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
         if std::thread::panicking() {
             let log = std::fs::read_to_string(&self.log).unwrap_or_default();
             let lines: Vec<&str> = log.lines().rev().take(5).collect();
             for line in lines.iter().rev() {
-                // A second panic would end this process before its other servers are.
+                // `eprintln!` can panic, and a second panic would abort before the other servers are killed.
                 let _ = writeln!(std::io::stderr(), "{}: {line}", self.log.display());
             }
         }

@@ -1,8 +1,8 @@
-//! Redis: a primary and two replicas, each with a log that is synced before it answers.
+//! Runs Redis with a primary and two replicas, each of which syncs its append-only file before replying.
 //!
-//! A put is answered by the primary, then `WAIT` tells that a replica has it. It doesn't promise that it is
-//! synced there: that is for `WAITAOF`, which came with Redis 7.2. The replica's sync begins after the
-//! primary's, while the other stores sync at all replicas at once. A get is answered by the primary alone.
+//! A put is a `SET` on the primary and a `WAIT` for one replica. `WAIT` does not guarantee that the replica
+//! has synced the write; that needs `WAITAOF` (Redis 7.2). The replica's sync starts after the primary's,
+//! whereas the other stores sync on all replicas in parallel. Gets read only the primary.
 
 use crate::load::{key, value};
 use crate::program::{self, Running};
@@ -14,27 +14,27 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// How long servers may take to answer, and to find each other.
+/// Timeout for servers to accept connections and to connect to each other.
 const READY_WITHIN: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// Three servers, and connections to the primary.
 pub struct Redis {
     servers: Vec<Running>,
-    /// For puts, one for each that is outstanding: `WAIT` holds up all that comes after it on its connection.
+    /// One connection per concurrent put, because `WAIT` blocks later commands on its connection.
     idle: RefCell<Vec<Connection>>,
-    /// For gets, which share it, as those of Anser share its client's.
+    /// All gets share this connection, as Anser's gets share one client.
     shared: Connection,
     _directory: TempDir,
 }
 
 impl Redis {
-    /// Where the program is, if it is installed.
+    /// The path of the Redis binary, if it is installed.
     pub fn program() -> Option<PathBuf> {
         program::find("BENCH_REDIS", "redis-server")
     }
 
-    /// Starts the servers, and waits until both replicas follow.
+    /// Starts the servers and waits until both replicas are online.
     pub async fn start(program: &Path, outstanding_max: u64) -> Redis {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let port = free_ports(3);
@@ -45,7 +45,7 @@ impl Redis {
             server(program, directory.path(), port + 2, &["--replicaof", &primary]),
         ];
         let shared = connect(port).await;
-        until("both replicas follow", async || {
+        until("both replicas are online", async || {
             let said = shared.ask(&[b"INFO", b"replication"]).await.unwrap().unwrap();
             String::from_utf8_lossy(&said).matches("state=online").count() == 2
         })
@@ -57,12 +57,12 @@ impl Redis {
         Redis { servers, idle: RefCell::new(idle), shared, _directory: directory }
     }
 
-    /// The processes.
+    /// The IDs of the server processes.
     pub fn pids(&self) -> Vec<u32> {
         self.servers.iter().map(Running::pid).collect()
     }
 
-    /// Puts the value of a key.
+    /// Writes key `n` and waits for one replica.
     pub async fn put(&self, n: u64) -> Result<(), String> {
         let connection = self.idle.borrow_mut().pop().unwrap();
         let put = connection.ask(&[b"SET", key(n).as_bytes(), &value(n)]);
@@ -72,17 +72,17 @@ impl Redis {
         stored(answers.0)?;
         match answers.1? {
             Some(replicas) if *replicas != *b"0" => Ok(()),
-            other => Err(format!("WAIT was answered by {other:?}")),
+            other => Err(format!("unexpected reply to WAIT: {other:?}")),
         }
     }
 
-    /// Gets a key, and compares what it gets.
+    /// Reads key `n` and verifies its value.
     pub async fn get(&self, n: u64) -> Result<(), String> {
         compare(n, self.shared.ask(&[b"GET", key(n).as_bytes()]).await)
     }
 }
 
-/// Starts a server that keeps and syncs a log of all writes.
+/// Starts a Redis server that syncs every write to its append-only file.
 pub fn server(program: &Path, directory: &Path, port: u16, more: &[&str]) -> Running {
     let directory = directory.join(port.to_string());
     std::fs::create_dir(&directory).unwrap();
@@ -93,11 +93,11 @@ pub fn server(program: &Path, directory: &Path, port: u16, more: &[&str]) -> Run
     Running::start(program, &words, &directory)
 }
 
-/// Connects to a server that has just been started.
+/// Connects to a server, retrying while it starts.
 pub async fn connect(port: u16) -> Connection {
     let server = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let connection = RefCell::new(None);
-    until("a server answers", async || {
+    until("a server accepts connections", async || {
         connection.replace(Connection::to(server).await.ok());
         connection.borrow().is_some()
     })
@@ -105,24 +105,24 @@ pub async fn connect(port: u16) -> Connection {
     connection.into_inner().unwrap()
 }
 
-/// Waits for something that a server has to do first.
+/// Polls `done` until it returns true. Panics after [`READY_WITHIN`].
 pub async fn until(what: &str, done: impl AsyncFn() -> bool) {
     let begun = Instant::now();
     while !done().await {
-        assert!(begun.elapsed() < READY_WITHIN, "waited in vain until {what}");
+        assert!(begun.elapsed() < READY_WITHIN, "timed out waiting until {what}");
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// Whether a `SET` was done.
+/// Checks the reply to a `SET`.
 pub fn stored(reply: Reply) -> Result<(), String> {
     match reply? {
         Some(text) if *text == *b"OK" => Ok(()),
-        other => Err(format!("SET was answered by {other:?}")),
+        other => Err(format!("unexpected reply to SET: {other:?}")),
     }
 }
 
-/// Whether a `GET` found what was put.
+/// Checks that the reply to a `GET` is the value of key `n`.
 pub fn compare(n: u64, reply: Reply) -> Result<(), String> {
     match reply? {
         Some(found) if found == value(n) => Ok(()),

@@ -1,7 +1,6 @@
-//! A small client of the Redis protocol (RESP 2).
+//! A minimal pipelining client for the Redis protocol (RESP 2).
 //!
-//! A connection takes requests before earlier ones are answered. All that are asked meanwhile go out with one write.
-//! Deliberately absent: arrays in replies, and connecting anew.
+//! Queued requests are sent in one write. Array replies and reconnection are not supported.
 
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -11,13 +10,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 
-/// Requests that are written at once, at most.
+/// Maximum number of requests per write.
 const BATCH: usize = 256;
 
-/// What a server says: a text, number or value, or that there is none; or its error.
+/// A server reply: a string, integer or value as bytes, `None` for nil, or an error message.
 pub type Reply = Result<Option<Bytes>, String>;
 
-/// A connection, which a task of its own reads and writes.
+/// A handle to a connection that a background task serves.
 #[derive(Clone)]
 pub struct Connection {
     asked: mpsc::UnboundedSender<Request>,
@@ -29,7 +28,6 @@ struct Request {
 }
 
 impl Connection {
-    /// Connects.
     pub async fn to(server: SocketAddr) -> io::Result<Connection> {
         let stream = TcpStream::connect(server).await?;
         stream.set_nodelay(true)?;
@@ -38,16 +36,16 @@ impl Connection {
         Ok(Connection { asked })
     }
 
-    /// Sends a command now, whenever its reply is awaited.
+    /// Sends a command immediately, even if the returned future is not polled yet.
     pub fn ask(&self, words: &[&[u8]]) -> impl Future<Output = Reply> + use<> {
         let (answer, answered) = oneshot::channel();
-        // Where the connection has ended, the request is dropped, and that is the answer.
+        // If the connection is closed, the request is dropped and the future returns an error.
         let _ = self.asked.send(Request { bytes: encode(words), answer });
-        async { answered.await.unwrap_or_else(|_| Err("the server ended the connection".into())) }
+        async { answered.await.unwrap_or_else(|_| Err("the server closed the connection".into())) }
     }
 }
 
-/// Runs a connection until either side ends it.
+/// Writes requests and dispatches replies until either side closes the connection.
 async fn serve(mut stream: TcpStream, mut requests: mpsc::UnboundedReceiver<Request>) -> io::Result<()> {
     let (mut from_server, mut to_server) = stream.split();
     let (mut batch, mut output, mut input) = (Vec::new(), Vec::new(), BytesMut::new());
@@ -71,7 +69,7 @@ async fn serve(mut stream: TcpStream, mut requests: mpsc::UnboundedReceiver<Requ
                 }
                 while let Some(reply) = decode(&mut input) {
                     let answer: oneshot::Sender<Reply> = waiting.pop_front().unwrap();
-                    // Who asked may not want to know.
+                    // The caller may have dropped the future.
                     let _ = answer.send(reply);
                 }
             }
@@ -89,7 +87,7 @@ fn encode(words: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// Takes the first reply from what was read, if all of it is there.
+/// Removes the first reply from `input`, if it is complete.
 fn decode(input: &mut BytesMut) -> Option<Reply> {
     let line_bytes = input.windows(2).position(|pair| pair == b"\r\n")?;
     let line = std::str::from_utf8(&input[..line_bytes]).unwrap();
@@ -108,7 +106,7 @@ fn decode(input: &mut BytesMut) -> Option<Reply> {
             input.advance(2);
             return Some(Ok(Some(value)));
         }
-        _ => panic!("a reply that none of our commands has: {line}"),
+        _ => panic!("unsupported reply type: {line}"),
     };
     input.advance(line_bytes + 2);
     Some(value)

@@ -1,4 +1,4 @@
-//! The stores that are compared, each with its servers and what asks them.
+//! A common interface to the compared stores, each with its servers and client.
 
 use crate::anser::Anser;
 use crate::cpu::Cpu;
@@ -6,7 +6,7 @@ use crate::dynomite::Dynomite;
 use crate::redis::Redis;
 use crate::servers::Servers;
 
-/// A running store. Its servers end when this is dropped.
+/// A running store, whose servers are stopped on drop.
 pub enum Store {
     Anser(Anser, Servers),
     Redis(Redis),
@@ -14,13 +14,13 @@ pub enum Store {
 }
 
 impl Store {
-    /// Starts those that are installed, Anser first, and names the others.
+    /// Starts Anser and then each installed store. Prints a note about missing ones.
     pub async fn all(outstanding_max: u64) -> Vec<Store> {
         let servers = Servers::start();
         let mut stores = vec![Store::Anser(Anser::new(servers.client().await), servers)];
         let Some(redis) = Redis::program() else {
             println!(
-                "without Redis, and Dynomite that needs it: `apt-get install redis-server`, or name the program in BENCH_REDIS"
+                "skipping Redis and Dynomite: run `apt-get install redis-server`, or set BENCH_REDIS to its path"
             );
             return stores;
         };
@@ -28,13 +28,13 @@ impl Store {
         match Dynomite::program() {
             Some(program) => stores.push(Store::Dynomite(Dynomite::start(&program, &redis).await)),
             None => println!(
-                "without Dynomite: build it (see benches/README.md), and name the program in BENCH_DYNOMITE"
+                "skipping Dynomite: build it (see benches/README.md) and set BENCH_DYNOMITE to its path"
             ),
         }
         stores
     }
 
-    /// What people call it.
+    /// The display name.
     pub fn name(&self) -> &'static str {
         match self {
             Store::Anser(..) => "Anser",
@@ -43,7 +43,7 @@ impl Store {
         }
     }
 
-    /// CPU time of all its servers together.
+    /// The total CPU time of the store's servers.
     pub fn cpu(&self) -> Cpu {
         match self {
             Store::Anser(_, servers) => servers.cpu(),
@@ -52,7 +52,7 @@ impl Store {
         }
     }
 
-    /// Puts the value of a key.
+    /// Writes key `n`.
     pub async fn put(&self, n: u64) -> Result<(), String> {
         match self {
             Store::Anser(anser, _) => anser.put(n).await,
@@ -61,7 +61,7 @@ impl Store {
         }
     }
 
-    /// Gets a key, and compares what it gets.
+    /// Reads key `n` and verifies its value.
     pub async fn get(&self, n: u64) -> Result<(), String> {
         match self {
             Store::Anser(anser, _) => anser.get(n).await,

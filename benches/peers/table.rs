@@ -1,14 +1,14 @@
-//! What was measured, and how it is printed.
+//! The result table of the comparison.
 
-/// Of one store, one operation and one number outstanding; in one turn, or the medians of several.
+/// The results for one store, operation and concurrency level: from one turn, or the medians of several.
 #[derive(Clone, Copy, Debug)]
 pub struct Measured {
     pub per_second: f64,
     pub p50_us: f64,
     pub p99_us: f64,
-    /// CPU time an operation, of all servers.
+    /// CPU time per operation, summed over all servers.
     pub servers_us: f64,
-    /// The same of the client.
+    /// The client's CPU time per operation.
     pub client_us: f64,
 }
 
@@ -30,15 +30,15 @@ impl Measured {
     }
 }
 
-/// What the columns are.
+/// Prints the column headings.
 pub fn print_head() {
     println!(
         "{:<22}{:>12}{:>9}{:>9}{:>11}{:>11}{:>20}{:>12}",
-        "", "operations/s", "p50 ms", "p99 ms", "CPU/op us", "client's", "Anser, of its pace", "of its CPU"
+        "", "operations/s", "p50 ms", "p99 ms", "CPU/op us", "client us", "Anser ops/s ratio", "CPU ratio"
     );
 }
 
-/// The stores' rows, that of Anser first.
+/// Prints one row per store. Anser must be first; later rows show Anser's results relative to theirs.
 pub fn print(work: &str, rows: &[(&str, Measured)]) {
     println!("{work}");
     let (_, anser) = rows[0];
@@ -59,7 +59,7 @@ pub fn print(work: &str, rows: &[(&str, Measured)]) {
     }
 }
 
-/// A short turn may have taken less CPU time than can be told.
+/// Formats a ratio, or `-` if the divisor is zero: a short turn may use less than one tick of CPU time.
 fn ratio(ours: f64, theirs: f64) -> String {
     if theirs > 0.0 { format!("{:.2}", ours / theirs) } else { "-".into() }
 }

@@ -1,6 +1,7 @@
-//! What hosting costs: toy puts over four hosted machines (a coordinator and three replicas) on one arbiter, with the same
-//! steps run bare for comparison. Prints CPU time a put and a hosted message.
-//! `cargo run --release -p anser-host --example cost`
+//! Measures the host's overhead. Runs simplified puts through a coordinator and three replicas, once hosted
+//! on one arbiter and once by calling the machines directly. Prints the CPU time per put and per message.
+//!
+//! Run with `cargo run --release -p anser-host --example cost`.
 
 #![allow(clippy::expect_used, clippy::indexing_slicing, missing_docs)]
 
@@ -29,7 +30,7 @@ fn envelope(from: Address, to: Address, seq: u64, deadline: Tick, body: Body) ->
     Envelope { from, to, op: OpId { generation: 0, seq }, step: RingVersion(1), deadline, body }
 }
 
-/// Asks three replicas, answers at the third acknowledgement.
+/// Sends each request to three replicas, and replies after the third acknowledgement.
 struct Coordinator {
     pending: BTreeMap<u64, u8>,
     value: bytes::Bytes,
@@ -73,7 +74,7 @@ impl Machine for Coordinator {
     }
 }
 
-/// Acknowledges.
+/// Acknowledges every request.
 struct Replica;
 
 impl Machine for Replica {
@@ -99,7 +100,7 @@ fn coordinator() -> Coordinator {
     Coordinator { pending: BTreeMap::new(), value: vec![7; VALUE_BYTES].into(), deadline: None }
 }
 
-/// Routes by role and slot, one delivery a target; asks anew for each answer.
+/// Routes messages by role and slot, in one batch per actor. Issues a new request for each reply.
 struct Switchboard {
     outstanding: u64,
     begun: Instant,
@@ -128,7 +129,7 @@ impl EffectSink for Switchboard {
             };
             boxes[target].push(envelope);
         }
-        let actors = self.actors.get().expect("wired");
+        let actors = self.actors.get().expect("actors are registered");
         for (actor, batch) in actors.iter().zip(boxes) {
             if !batch.is_empty() {
                 actor.deliver(batch);
@@ -147,7 +148,7 @@ impl EffectSink for Switchboard {
     }
 }
 
-/// CPU nanoseconds of this thread.
+/// The CPU time of this thread in nanoseconds.
 fn cpu_ns() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
     text.split(' ').next().and_then(|ns| ns.parse().ok()).expect("a number")
@@ -202,8 +203,8 @@ fn hosted(outstanding: u64) -> (u64, u64) {
             };
             spawn(&arbiter, HostConfig::new(role, slot), factory, Arc::clone(&sink))
         });
-        board.actors.set(actors.collect()).ok().expect("once");
-        let actors = board.actors.get().expect("wired");
+        board.actors.set(actors.collect()).ok().expect("actors are registered once");
+        let actors = board.actors.get().expect("actors are registered");
         let before = cpu_ns();
         actors[0].deliver((1..=outstanding).map(|seq| ask(seq, board.now().tick)).collect());
         while board.answered.load(Relaxed) < PUTS {
@@ -215,12 +216,12 @@ fn hosted(outstanding: u64) -> (u64, u64) {
 
 fn main() {
     let us = |ns: u64, of: u64| ns as f64 / of as f64 / 1000.0;
-    println!("{PUTS} puts, {VALUE_BYTES}-byte values, {HOSTED_PER_PUT} messages a put");
+    println!("{PUTS} puts, {VALUE_BYTES}-byte values, {HOSTED_PER_PUT} messages per put");
     for outstanding in OUTSTANDING {
         let bare_ns = bare(outstanding);
         let (hosted_ns, sends) = hosted(outstanding);
         println!(
-            "{outstanding:3} outstanding: {:.2} us a put bare, {:.2} hosted; hosting alone {:.3} us a message, {:.1} messages a drain",
+            "{outstanding:3} outstanding: {:.2} us/put bare, {:.2} hosted; host overhead {:.3} us/message, {:.1} messages/drain",
             us(bare_ns, PUTS),
             us(hosted_ns, PUTS),
             us(hosted_ns.saturating_sub(bare_ns), PUTS * HOSTED_PER_PUT),

@@ -1,4 +1,5 @@
-//! Toy machines under the host, most of them in virtual time.
+//! Fixtures for the host's unit tests: a scripted machine and a recording effect sink. Most tests run in
+//! virtual time.
 
 mod admission;
 mod flow;
@@ -19,7 +20,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a test waits for what must happen; virtual time in most.
+/// Timeout for a condition that a test waits for. In most tests this is virtual time.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A message from a coordinator to the actor under test.
@@ -35,44 +36,44 @@ pub(crate) fn message(seq: u64, body: Body) -> Envelope {
     }
 }
 
-/// A request; its key says what the toy does with it.
+/// A request whose key is a command for [`Toy`].
 pub(crate) fn ask(seq: u64, key: &'static str) -> Envelope {
     let keyspace = KeyspaceName::new("toys").expect("a name");
     let key = Key::new(key.as_bytes()).expect("a key");
     message(seq, Body::Client(ClientRequest::Get(GetRequest { keyspace, key, level: None })))
 }
 
-/// What the toys lived through.
+/// A log of the events that the test machines handled.
 #[derive(Default)]
 struct Diary {
-    /// Life, what happened, when.
+    /// The generation, description and time of each event.
     lines: Mutex<Vec<(u32, String, Tick)>>,
 }
 
 impl Diary {
     fn note(&self, generation: u32, what: impl Into<String>, now: Now) {
-        self.lines.lock().expect("a diary").push((generation, what.into(), now.tick));
+        self.lines.lock().expect("an unpoisoned lock").push((generation, what.into(), now.tick));
     }
 
     fn of_life(&self, generation: u32) -> Vec<String> {
-        let lines = self.lines.lock().expect("a diary");
+        let lines = self.lines.lock().expect("an unpoisoned lock");
         lines.iter().filter(|line| line.0 == generation).map(|line| line.1.clone()).collect()
     }
 
     fn ticks_of(&self, what: &str) -> Vec<Tick> {
-        let lines = self.lines.lock().expect("a diary");
+        let lines = self.lines.lock().expect("an unpoisoned lock");
         lines.iter().filter(|line| line.1 == what).map(|line| line.2).collect()
     }
 
-    /// How often something happened before, between and after the timeouts of a life.
+    /// Counts the events called `what` before, between and after the timeouts of one generation.
     fn gaps(&self, what: &str, generation: u32) -> Vec<usize> {
-        let lines = self.lines.lock().expect("a diary");
+        let lines = self.lines.lock().expect("an unpoisoned lock");
         let parts = lines.split(|line| line.0 == generation && line.1 == "timeout");
         parts.map(|part| part.iter().filter(|line| line.1 == what).count()).collect()
     }
 }
 
-/// Does as keys tell it.
+/// A test machine that executes the key of each request as a command.
 struct Toy {
     generation: u32,
     diary: Arc<Diary>,
@@ -111,7 +112,7 @@ impl Machine for Toy {
 
     fn handle_timeout(&mut self, now: Now, _: &mut Outbox) {
         self.diary.note(self.generation, "timeout", now);
-        assert!(!self.sick, "sick from the start");
+        assert!(!self.sick, "scripted panic in a timeout");
         self.timeout = self.every_ms.map(|every_ms| now.tick.plus_ms(every_ms));
     }
 }
@@ -139,9 +140,9 @@ impl Toy {
                 }
                 answer(Body::AdminReply(AdminReply::Founded));
             }
-            ("stay", _) => {
+            ("block", _) => {
                 let begun = std::time::Instant::now();
-                while self.diary.ticks_of("enough").is_empty() && begun.elapsed() < PATIENCE {
+                while self.diary.ticks_of("unblock").is_empty() && begun.elapsed() < PATIENCE {
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 answer(Body::AdminReply(AdminReply::Founded));
@@ -160,7 +161,7 @@ impl Toy {
     }
 }
 
-/// A node that writes down what it is asked to do.
+/// An effect sink that records messages and counts the other effects.
 struct Desk {
     begun: Instant,
     sent: Mutex<Vec<Envelope>>,
@@ -172,9 +173,9 @@ struct Desk {
 
 impl EffectSink for Desk {
     fn send(&self, batch: Vec<Envelope>) {
-        assert!(!self.breaks.swap(false, SeqCst), "the desk broke");
+        assert!(!self.breaks.swap(false, SeqCst), "scripted panic in the sink");
         self.send_calls.fetch_add(1, SeqCst);
-        self.sent.lock().expect("a desk").extend(batch);
+        self.sent.lock().expect("an unpoisoned lock").extend(batch);
     }
 
     fn disk(&self, _: Role, _: u32, _: u32, batch: Vec<DiskRequest>) {
@@ -208,10 +209,10 @@ impl Desk {
         })
     }
 
-    /// Each request's answers: `ok`, `minted`, or the refusal.
+    /// The replies to each request, by sequence number: `ok`, `minted`, or the refusal.
     fn answers(&self) -> BTreeMap<u64, Vec<String>> {
         let mut answers: BTreeMap<u64, Vec<String>> = BTreeMap::new();
-        for envelope in self.sent.lock().expect("a desk").iter() {
+        for envelope in self.sent.lock().expect("an unpoisoned lock").iter() {
             assert_eq!(
                 (envelope.to.role, envelope.from.slot, envelope.op.generation),
                 (Role::Coordinator, 3, 9)
@@ -231,7 +232,7 @@ impl Desk {
     }
 }
 
-/// An actor with its desk and its toys' diary.
+/// A hosted [`Toy`] with its sink and event log.
 struct Scene {
     desk: Arc<Desk>,
     diary: Arc<Diary>,
@@ -243,14 +244,15 @@ impl Scene {
         Scene::with(config, None, |_| false)
     }
 
-    /// With a regular timeout, and some lives sick from the start.
+    /// Spawns a machine with a timeout every `every_ms`. The generations that `faulty` selects panic in their
+    /// first timeout.
     fn with(config: HostConfig, every_ms: Option<u64>, sick: fn(u32) -> bool) -> Scene {
         let (desk, diary) = (Desk::new(), Arc::new(Diary::default()));
         let actor = Scene::cast(config, &desk, &diary, every_ms, sick);
         Scene { desk, diary, actor }
     }
 
-    /// Another actor on the same arbiter, with the same desk and diary.
+    /// Spawns another actor on the same arbiter, with the same sink and event log.
     fn beside(&self, config: HostConfig, every_ms: Option<u64>, sick: fn(u32) -> bool) -> Handle {
         Scene::cast(config, &self.desk, &self.diary, every_ms, sick)
     }
@@ -270,9 +272,9 @@ impl Scene {
         spawn(&Arbiter::current(), config, factory, Arc::clone(desk) as Arc<dyn EffectSink>)
     }
 
-    /// Waits until so many messages were sent.
+    /// Waits until at least `count` messages have been sent.
     async fn sent(&self, count: usize) {
-        until(|| self.desk.sent.lock().expect("a desk").len() >= count).await;
+        until(|| self.desk.sent.lock().expect("an unpoisoned lock").len() >= count).await;
     }
 }
 
@@ -297,12 +299,12 @@ fn virtually(test: impl Future<Output = ()>) {
 async fn until(condition: impl Fn() -> bool) {
     let begun = Instant::now();
     while !condition() {
-        assert!(begun.elapsed() < PATIENCE, "it never happened");
+        assert!(begun.elapsed() < PATIENCE, "timed out waiting for a condition");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
-/// Lets virtual time pass.
+/// Advances virtual time.
 async fn pass_ms(ms: u64) {
     tokio::time::sleep(Duration::from_millis(ms)).await;
 }

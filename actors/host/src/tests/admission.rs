@@ -1,11 +1,11 @@
-//! A full mailbox refuses, clearly and at once, and never grows.
+//! Tests of admission control: a full mailbox rejects requests immediately and stays bounded.
 
 use super::*;
 use crate::admission::GOSSIP_QUEUED_MAX;
 use anser_proto::gossip::Gossip;
 
 #[test]
-fn a_full_mailbox_refuses_as_busy_and_never_grows() {
+fn full_mailbox_rejects_requests_as_busy_and_stays_bounded() {
     virtually(async {
         let scene = Scene::new(HostConfig { requests_max: 10, ..config() });
         for turn in 0..100 {
@@ -15,7 +15,7 @@ fn a_full_mailbox_refuses_as_busy_and_never_grows() {
         assert_eq!(scene.desk.count_of("Busy"), 9990);
         scene.sent(10_000).await;
         assert_eq!(scene.desk.count_of("ok"), 10);
-        assert!((0..10).all(|seq| scene.desk.answers()[&seq] == ["ok"]), "the first ones were in");
+        assert!((0..10).all(|seq| scene.desk.answers()[&seq] == ["ok"]), "the first ten were admitted");
         assert_eq!(scene.actor.requests_inside(), (0, 0));
         scene.actor.deliver(vec![ask(20_000, "a")]);
         scene.sent(10_001).await;
@@ -24,7 +24,7 @@ fn a_full_mailbox_refuses_as_busy_and_never_grows() {
 }
 
 #[test]
-fn room_is_held_until_the_answer_not_only_in_the_mailbox() {
+fn request_holds_capacity_until_its_reply() {
     virtually(async {
         let scene = Scene::new(HostConfig { requests_max: 2, ..config() });
         scene.actor.deliver(vec![ask(1, "hold"), ask(2, "hold")]);
@@ -36,7 +36,7 @@ fn room_is_held_until_the_answer_not_only_in_the_mailbox() {
 }
 
 #[test]
-fn room_is_bounded_in_bytes_too() {
+fn capacity_is_also_bounded_in_bytes() {
     virtually(async {
         let scene = Scene::new(HostConfig { request_bytes_max: 3 * size_of::<Envelope>(), ..config() });
         scene.actor.deliver((0..5).map(|seq| ask(seq, "a")).collect());
@@ -47,7 +47,7 @@ fn room_is_bounded_in_bytes_too() {
 }
 
 #[test]
-fn a_request_larger_than_all_room_is_taken_alone() {
+fn request_larger_than_the_byte_limit_is_admitted_alone() {
     virtually(async {
         let scene = Scene::new(HostConfig { request_bytes_max: 1, ..config() });
         scene.actor.deliver(vec![ask(1, "hold"), ask(2, "a")]);
@@ -58,7 +58,7 @@ fn a_request_larger_than_all_room_is_taken_alone() {
 }
 
 #[test]
-fn one_oversized_request_is_admitted_beside_small_ones() {
+fn one_oversized_request_is_admitted_alongside_small_ones() {
     virtually(async {
         let scene = Scene::new(HostConfig { request_bytes_max: 4000, ..config() });
         let oversized: &str = "a".repeat(8000).leak();
@@ -70,7 +70,7 @@ fn one_oversized_request_is_admitted_beside_small_ones() {
 }
 
 #[test]
-fn a_request_that_is_never_answered_gives_its_room_back_after_its_deadline() {
+fn unanswered_request_releases_capacity_after_its_deadline() {
     virtually(async {
         let scene = Scene::new(HostConfig { requests_max: 1, ..config() });
         scene.actor.deliver(vec![Envelope { deadline: Tick(500_000), ..ask(1, "hold") }]);
@@ -85,7 +85,7 @@ fn a_request_that_is_never_answered_gives_its_room_back_after_its_deadline() {
 }
 
 #[test]
-fn the_same_request_twice_takes_room_twice_and_gives_it_back() {
+fn duplicate_requests_each_take_and_release_capacity() {
     virtually(async {
         let scene = Scene::new(config());
         scene.actor.deliver(vec![ask(1, "a"), ask(1, "a"), ask(1, "hold"), ask(1, "a")]);
@@ -99,7 +99,7 @@ fn the_same_request_twice_takes_room_twice_and_gives_it_back() {
 }
 
 #[test]
-fn a_request_past_its_deadline_is_refused_unseen() {
+fn expired_request_is_rejected_before_reaching_the_machine() {
     virtually(async {
         let scene = Scene::new(config());
         pass_ms(10).await;

@@ -1,11 +1,11 @@
-//! Effects are handed over once a drain; a flood starves neither timers nor neighbours; what is stuck is noticed.
+//! Tests of effect batching, fairness under load, the watchdog, and actor shutdown.
 
 use super::*;
 use crate::Watchdog;
 use std::sync::mpsc::channel;
 
 #[test]
-fn a_drain_hands_over_each_kind_of_effect_at_once() {
+fn drain_batches_effects_by_kind() {
     virtually(async {
         let scene = Scene::new(config());
         let batch = ["a", "save", "b", "save", "c"].iter().enumerate();
@@ -17,7 +17,7 @@ fn a_drain_hands_over_each_kind_of_effect_at_once() {
 }
 
 #[test]
-fn a_long_batch_is_split_by_the_budget() {
+fn long_batch_is_split_by_the_budget() {
     virtually(async {
         let scene = Scene::new(HostConfig { yield_every: 10, ..config() });
         scene.actor.deliver((0..95).map(|seq| ask(seq, "a")).collect());
@@ -25,7 +25,7 @@ fn a_long_batch_is_split_by_the_budget() {
         let calls = scene.desk.send_calls.load(SeqCst);
         assert!((9..=11).contains(&calls), "{calls}");
         let order: Vec<u64> =
-            scene.desk.sent.lock().expect("a desk").iter().map(|sent| sent.op.seq).collect();
+            scene.desk.sent.lock().expect("an unpoisoned lock").iter().map(|sent| sent.op.seq).collect();
         assert!(order.is_sorted());
     });
 }
@@ -43,7 +43,7 @@ fn batches_that_fit_the_budget_are_not_split() {
 }
 
 #[test]
-fn what_is_for_later_lets_other_tasks_go_first_and_keeps_its_place() {
+fn deliver_later_yields_to_other_tasks_and_preserves_order() {
     virtually(async {
         let scene = Scene::new(config());
         until(|| scene.actor.status().up).await;
@@ -53,14 +53,14 @@ fn what_is_for_later_lets_other_tasks_go_first_and_keeps_its_place() {
         let seen = tokio::spawn(async move { desk.answers().len() });
         assert_eq!(seen.await.expect("a task"), 0);
         scene.sent(2).await;
-        assert!(scene.desk.sent.lock().expect("a desk").is_sorted_by_key(|sent| sent.op.seq));
+        assert!(scene.desk.sent.lock().expect("an unpoisoned lock").is_sorted_by_key(|sent| sent.op.seq));
     });
 }
 
-/// Real time, but judged by the steps of the flood that come between two timeouts, whatever else the machine does: a
-/// timeout each 10 ms and a step of 50 microseconds make 200, and a budget or two come on top.
+/// Runs in real time, but counts steps between timeouts, so that system load does not affect the result. A
+/// timeout every 10 ms and 50 microseconds per step give 200 steps, plus one or two budgets.
 #[test]
-fn a_flood_starves_neither_the_actors_timers_nor_its_neighbours() {
+fn flood_starves_neither_timers_nor_other_actors() {
     const STEPS: usize = 4000;
     System::new().block_on(async {
         let flooded = Scene::with(config(), Some(10), |_| false);
@@ -75,17 +75,20 @@ fn a_flood_starves_neither_the_actors_timers_nor_its_neighbours() {
         for generation in [0, 100] {
             let gaps = flooded.diary.gaps("spin:50", generation);
             let longest = gaps.iter().max().copied().unwrap_or(0);
-            assert!(longest <= 500 && gaps.iter().sum::<usize>() == STEPS, "life {generation}: {gaps:?}");
+            assert!(
+                longest <= 500 && gaps.iter().sum::<usize>() == STEPS,
+                "generation {generation}: {gaps:?}"
+            );
         }
     });
 }
 
-/// The watchdog looks a few times meanwhile.
+/// Long enough for several watchdog checks.
 const SEVERAL_LOOKS: Duration = Duration::from_millis(350);
 
-/// Real time, since a step that is stuck holds its thread.
+/// Runs in real time, because a stuck step blocks its thread.
 #[test]
-fn a_stuck_step_is_noticed_once_and_passes() {
+fn watchdog_reports_a_stuck_step_once_and_clears_it() {
     System::new().block_on(async {
         let arbiter = Arbiter::new();
         let (desk, diary) = (Desk::new(), Arc::new(Diary::default()));
@@ -108,12 +111,12 @@ fn a_stuck_step_is_noticed_once_and_passes() {
         .expect("a thread");
         until(|| actor.status().up).await;
         assert!(!actor.status().stuck);
-        actor.deliver(vec![ask(1, "stay")]);
+        actor.deliver(vec![ask(1, "block")]);
         until(|| actor.status().stuck).await;
         assert_eq!(told.recv_timeout(PATIENCE), Ok("replica".to_owned()));
-        // Another may be of an earlier step, if the machine is busy.
-        assert!((0..3).any(|_| told.recv_timeout(SEVERAL_LOOKS).is_err()), "told at each look");
-        diary.note(0, "enough", desk.now());
+        // On a busy machine, an earlier step may also have been reported.
+        assert!((0..3).any(|_| told.recv_timeout(SEVERAL_LOOKS).is_err()), "reported at every check");
+        diary.note(0, "unblock", desk.now());
         until(|| desk.answers().len() == 1).await;
         until(|| !actor.status().stuck).await;
         assert!(watchdog.is_alive());
@@ -124,7 +127,7 @@ fn a_stuck_step_is_noticed_once_and_passes() {
 }
 
 #[test]
-fn an_actor_ends_with_its_last_handle_and_is_not_up_without_its_arbiter() {
+fn actor_stops_with_its_last_handle_or_its_arbiter() {
     virtually(async {
         let scene = Scene::new(config());
         until(|| scene.actor.status().up).await;

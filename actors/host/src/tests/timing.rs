@@ -1,9 +1,9 @@
-//! Timeouts come when due, neither early nor twice.
+//! Tests that timeouts fire when due, neither early nor twice.
 
 use super::*;
 
 #[test]
-fn the_first_timeout_comes_at_once_and_later_ones_when_due() {
+fn first_timeout_fires_immediately_and_later_ones_when_due() {
     virtually(async {
         let scene = Scene::with(config(), Some(250), |_| false);
         pass_ms(1100).await;
@@ -17,7 +17,7 @@ fn the_first_timeout_comes_at_once_and_later_ones_when_due() {
 }
 
 #[test]
-fn a_timeout_moved_nearer_or_further_comes_when_due() {
+fn rescheduled_timeout_fires_at_its_latest_setting() {
     virtually(async {
         let scene = Scene::new(config());
         pass_ms(1).await;
@@ -33,7 +33,7 @@ fn a_timeout_moved_nearer_or_further_comes_when_due() {
 }
 
 #[test]
-fn a_machine_that_always_wants_a_timeout_at_once_does_not_spin() {
+fn always_due_timeout_does_not_busy_loop() {
     virtually(async {
         let scene = Scene::with(config(), Some(0), |_| false);
         pass_ms(1000).await;
@@ -45,7 +45,7 @@ fn a_machine_that_always_wants_a_timeout_at_once_does_not_spin() {
 }
 
 #[test]
-fn a_timer_survives_the_rebuild_of_its_machine() {
+fn timeouts_continue_after_a_restart() {
     virtually(async {
         let scene = Scene::with(config(), Some(100), |_| false);
         pass_ms(150).await;

@@ -1,11 +1,11 @@
-//! Actors as plain machines, stepped by hand.
+//! The reference runtime, which steps the machines directly, without the host.
 
 use crate::cast::Cast;
 use crate::stage::{Entry, Place, Said, Stage, take_before};
 use anser_host::{Factory, HostConfig};
 use std::collections::BTreeMap;
 
-/// See the module.
+/// Runs each machine in a [`Cast`], on a simulated clock.
 #[derive(Default)]
 pub struct Bare {
     now: u64,
@@ -14,7 +14,7 @@ pub struct Bare {
 }
 
 impl Bare {
-    /// Lets all actors do what is due.
+    /// Runs all work that is due, and collects the effects.
     fn settle(&mut self) {
         for (place, actor) in &mut self.actors {
             actor.go_on(self.now);

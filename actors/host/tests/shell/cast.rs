@@ -1,9 +1,12 @@
-//! One machine, stepped by hand: what the host promises, said once more without actors, threads or timers.
+//! A reference model of the host for one machine, without actors, threads or timers.
 //!
-//! A message from the mailbox is a drain: the timeout if it is due, up to the budget's steps, the timeout if it is due. A
-//! step that panics has no effects; all that the machine was handed and did not answer is answered; after a pause the
-//! machine of the next life is told the newest facts, has its timeout, and goes on with the rest of the message. A timer
-//! goes off at the first millisecond at which it is due, and not in the one in which it was set.
+//! - Each mailbox message starts a drain: the timeout if due, steps up to the budget, and the timeout again
+//!   if due.
+//! - A step that panics has no effects. Every request that the machine received but did not answer is refused
+//!   as crashed.
+//! - After a backoff, the next generation receives the latest facts and its timeout, then continues with the
+//!   rest of the message.
+//! - A timer fires in the first millisecond in which it is due, but never in the one in which it was set.
 
 use crate::stage::{Call, Entry, ms_of, now_at};
 use anser_host::{Factory, HostConfig};
@@ -13,7 +16,7 @@ use anser_proto::{Address, Body, Envelope, OpId, Refusal};
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// What waits in the mailbox.
+/// A mailbox message.
 enum Mail {
     Envelopes(Vec<Envelope>),
     Feedback(u32, Vec<Feedback>),
@@ -23,23 +26,23 @@ enum Mail {
 /// A step panicked.
 struct Panicked;
 
-/// See the module.
+/// One machine with its modelled mailbox, timer and restart state.
 pub struct Cast {
     config: HostConfig,
     factory: Factory,
     generation: u32,
     machine: Option<Box<dyn Machine>>,
     mailbox: VecDeque<Mail>,
-    /// What is left of the message that is being handled.
+    /// The remaining events of the current mailbox message.
     rest: VecDeque<Event>,
     bulletin: Facts,
     facts: Facts,
     budget: u32,
-    /// Requests without their last answers, and how many copies of each.
+    /// Requests that await their final reply, each with its number of copies.
     waiting: BTreeMap<(Address, OpId), (Envelope, usize)>,
-    /// When the timer goes off.
+    /// When the timer fires.
     wake: Option<u64>,
-    /// When the machine is built.
+    /// When the next machine is constructed.
     build: Option<u64>,
     crashes: Vec<u64>,
     pub restarts: u64,
@@ -67,7 +70,7 @@ impl Cast {
         }
     }
 
-    /// When something is due next.
+    /// The time of the next timeout or restart.
     pub fn due(&self) -> Option<u64> {
         if self.machine.is_some() { self.wake } else { self.build }
     }
@@ -88,7 +91,7 @@ impl Cast {
         }
     }
 
-    /// Does what is due.
+    /// Runs the restart, timeout and mailbox messages that are due at `ms`.
     pub fn go_on(&mut self, ms: u64) {
         if self.machine.is_none() && self.build.is_some_and(|at| at <= ms) {
             self.build_at(ms);
@@ -100,7 +103,7 @@ impl Cast {
             && let Some(mail) = self.mailbox.pop_front()
         {
             self.open(mail);
-            // What fits a whole budget is not split.
+            // A batch that fits into a full budget is not split.
             if (self.budget + 1..=self.config.yield_every).contains(&(self.rest.len() as u32)) {
                 self.budget = self.config.yield_every;
             }
@@ -136,7 +139,7 @@ impl Cast {
         }
     }
 
-    /// Handles the rest of the message; others' turns make no difference but to the budget.
+    /// Handles the rest of the current message. Yielding to other actors only resets the budget.
     fn drain(&mut self, ms: u64, replay: Vec<Fact>) {
         let mut replay = Some(replay);
         loop {
@@ -188,7 +191,7 @@ impl Cast {
         if wish.is_some_and(|(at, _)| at <= now.tick) { self.step(now, None) } else { Ok(()) }
     }
 
-    /// One step: of an event, or of time.
+    /// Runs one step: an event, or the timeout if `event` is `None`.
     fn step(&mut self, now: Now, event: Option<Event>) -> Result<(), Panicked> {
         self.budget = self.budget.saturating_sub(1);
         let Some(machine) = &mut self.machine else { return Ok(()) };
@@ -233,7 +236,7 @@ impl Cast {
     }
 }
 
-/// Notes that a request has its last answer, if this is that.
+/// Removes one copy of a request from `waiting` if `answer` is its final reply.
 fn answered(waiting: &mut BTreeMap<(Address, OpId), (Envelope, usize)>, answer: &Envelope) {
     let body = &answer.body;
     let more_follows = matches!(body, Body::Gossip(_) | Body::Replicated(ReplicaReply::Minted { .. }));

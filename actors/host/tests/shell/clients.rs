@@ -1,4 +1,4 @@
-//! Clients: each reads and writes a key of its own, one operation after the other, and knows what it must be shown.
+//! Simulated clients. Each reads and writes its own key sequentially, and checks the results of its reads.
 
 use crate::stage::now_at;
 use anser_model::{Body as Value, Hlc, Key, KeyspaceName, Level, RequestId};
@@ -9,9 +9,9 @@ use anser_proto::{Body, OpId, Refusal};
 use anser_sim::Dice;
 use bytes::Bytes;
 
-/// How long a client waits for an answer.
+/// The client's request timeout.
 pub const PATIENCE_MS: u64 = 400;
-/// Bytes of a value: so many that memtables fill.
+/// The value size, large enough to fill memtables.
 const VALUE_BYTES: usize = 300;
 /// The longest pause between two operations.
 const PAUSE_MS: u64 = 30;
@@ -21,19 +21,19 @@ enum Asked {
     Put(u64),
 }
 
-/// See the module.
+/// A client with at most one operation in flight.
 pub struct Client {
     number: usize,
     dice: Dice,
     seq: u64,
     asked: Option<Asked>,
-    /// When it goes on; with something asked, when it stops waiting for the answer.
+    /// The time of the next operation. While a request is in flight, this is when the client gives up on it.
     at: u64,
-    /// The last write that was acknowledged, and the last at all.
+    /// The numbers of the last acknowledged write and the last issued write.
     acked: u64,
     written: u64,
     context: Option<String>,
-    /// Whether it reads for the last time, and whether it has.
+    /// Whether the final read has been issued, and whether it has succeeded.
     last: bool,
     done: bool,
     pub succeeded: usize,
@@ -62,12 +62,12 @@ impl Client {
         self.done
     }
 
-    /// When it wants to go on.
+    /// When to poll the client next, or `None` if it has finished.
     pub fn due(&self) -> Option<u64> {
         (!self.done).then_some(self.at)
     }
 
-    /// What it asks now, if anything. After the end of the plot only a last read.
+    /// Returns the next request, if one is due. With `last`, issues only the final read.
     pub fn go_on(&mut self, now: u64, last: bool) -> Option<(OpId, ClientRequest)> {
         if self.done || now < self.at {
             return None;
@@ -110,7 +110,7 @@ impl Client {
         Key::new(Bytes::from(format!("key {}", self.number))).unwrap()
     }
 
-    /// Takes an answer.
+    /// Handles a reply, ignoring those to earlier requests.
     pub fn hear(&mut self, now: u64, op: OpId, body: Body) {
         if op.seq != self.seq {
             return;
@@ -132,17 +132,21 @@ impl Client {
             (_, Body::ClientReply(ClientReply { outcome: Outcome::Failed(Failure::Unknown { .. }), .. }))
             | (_, Body::Refused(Refusal::Crashed)) => self.unknown += 1,
             (_, Body::ClientReply(ClientReply { outcome: Outcome::Failed(_), .. }) | Body::Refused(_)) => {}
-            (_, other) => panic!("no answer to that: {other:?}"),
+            (_, other) => panic!("unexpected reply: {other:?}"),
         }
     }
 
-    /// A read must show the last acknowledged write, or one that came after it.
+    /// Checks that a read returns the last acknowledged write or a later one.
     fn is_shown(&self, reply: &GetReply) {
         let number = |value: &Bytes| u64::from_le_bytes(*value.first_chunk().unwrap());
         let shown: Vec<u64> = reply.versions.iter().map(|version| number(&version.value)).collect();
         let fine = self.acked == 0 || shown.iter().any(|number| *number >= self.acked);
-        assert!(fine, "client {} is shown {shown:?} after {} was acknowledged", self.number, self.acked);
-        assert!(shown.iter().all(|number| *number <= self.written), "{shown:?} of {}", self.written);
+        assert!(fine, "client {} read {shown:?} after write {} was acknowledged", self.number, self.acked);
+        assert!(
+            shown.iter().all(|number| *number <= self.written),
+            "read {shown:?} after only {} writes",
+            self.written
+        );
     }
 }
 

@@ -1,8 +1,9 @@
-//! A cluster on a stage: three nodes with their disks, the network between them, clients, crashes. From one seed.
+//! A seeded simulation of three nodes with disks, a network, clients and crashes, on either runtime.
 //!
-//! Everything happens at whole milliseconds, and what is said in one is taken up in the next: so it makes no difference in
-//! which order actors of one millisecond run. Keeps: what happens depends on the seed and on what actors say, not on the
-//! stage.
+//! All events occur at whole milliseconds, and effects are applied no earlier than the next millisecond, so
+//! the order in which actors run within a millisecond does not matter.
+//!
+//! Invariant: a run depends only on the seed and the actors' effects, not on the runtime.
 
 use crate::clients::Client;
 use crate::machines::{ACTORS, Boot, COORDINATOR, MEMBERSHIP, SHARDS, Trouble};
@@ -19,36 +20,36 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Microseconds that a sync takes on average.
+/// The mean duration of a disk sync.
 const SYNC_US: u64 = 1500;
-/// Partitions of the ring: of two groups of a store.
+/// Enough partitions for two partition groups.
 const PARTITIONS: u16 = 32;
-/// The session of the operator who founds the cluster.
+/// The session of the operator who initialises the cluster.
 const OPERATOR: u32 = u32::MAX;
-/// When the operator does so.
+/// The delay between a node's start and the initialisation request.
 const FOUNDED_MS: u64 = 100;
-/// When clients begin.
+/// When the clients start.
 pub const CLIENTS_MS: u64 = 600;
-/// When trouble begins, and for how long a crashed node stays away.
+/// When faults start, and the range of a crashed node's downtime.
 const TROUBLE_MS: u64 = 1000;
 const AWAY_MS: (u64, u64) = (100, 900);
 
-/// What a cluster suffers and how long it runs.
+/// The faults and duration of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plot {
-    /// Of a million lives of machines, doomed to panic.
+    /// The probability that a machine generation panics, in parts per million.
     pub doomed: u64,
-    /// Crashes of nodes.
+    /// The number of node crashes.
     pub crashes: u64,
-    /// Of a million messages between nodes, lost.
+    /// The loss rate of messages between nodes, in parts per million.
     pub lost: u64,
-    /// When all trouble ends.
+    /// When fault injection ends.
     pub trouble_until_ms: u64,
-    /// When clients stop, but for a last read each.
+    /// When each client issues its final read.
     pub until_ms: u64,
 }
 
-/// What can happen.
+/// A scheduled simulation event.
 enum Job {
     Start(usize),
     Crash(usize),
@@ -69,7 +70,7 @@ struct Node {
     disk: Disk,
 }
 
-/// See the module.
+/// A simulated cluster on the runtime `S`.
 pub struct Cluster<S> {
     seed: u64,
     plot: Plot,
@@ -82,7 +83,7 @@ pub struct Cluster<S> {
     clients: Vec<Client>,
     record: Arc<Record>,
     yield_every: u32,
-    /// What actors said, and what clients were told.
+    /// The trace: the actors' effects, node crashes, and replies to clients.
     pub lines: Vec<String>,
     pub rebuilds: u64,
 }
@@ -120,7 +121,7 @@ impl<S: Stage> Cluster<S> {
         }
     }
 
-    /// Runs the plot to its end.
+    /// Runs the scenario until all clients have finished.
     pub async fn run(mut self) -> Cluster<S> {
         for node in 0..self.nodes.len() {
             self.plan(1 + node as u64, Job::Start(node));
@@ -134,7 +135,7 @@ impl<S: Stage> Cluster<S> {
             self.plan(CLIENTS_MS, Job::Client(client));
         }
         while !self.clients.iter().all(Client::is_done) {
-            assert!(self.now < 4 * self.plot.until_ms, "seed {}: clients never finish", self.seed);
+            assert!(self.now < 4 * self.plot.until_ms, "seed {}: the clients did not finish", self.seed);
             let next = self.jobs.keys().next().map_or(self.now + 1, |(at, _)| *at);
             self.now = self.stage.wait(next.max(self.now + 1)).await;
             for said in self.stage.take(self.now) {
@@ -157,7 +158,7 @@ impl<S: Stage> Cluster<S> {
         (TROUBLE_MS..self.plot.trouble_until_ms).contains(&self.now)
     }
 
-    /// Does what is due. Neighbours for one actor are handed over in one call.
+    /// Runs the jobs that are due. Consecutive inputs for the same actor are delivered as one batch.
     fn happen(&mut self) {
         let mut handing: Option<(Place, Entry)> = None;
         while let Some(entry) = self.jobs.first_entry().filter(|entry| entry.key().0 <= self.now) {
@@ -185,13 +186,13 @@ impl<S: Stage> Cluster<S> {
     }
 
     fn hand(&mut self, place: Place, entry: Entry) {
-        // It may have crashed in this very millisecond.
+        // The node may have crashed in this millisecond.
         if self.nodes[place.0].up {
             self.stage.hand(place, entry);
         }
     }
 
-    /// Does one thing; what comes of it for an actor is given back.
+    /// Runs one job, and returns the input that it produces for an actor, if any.
     fn do_job(&mut self, job: Job) -> Option<(Place, Entry)> {
         match job {
             Job::Start(node) => self.start(node),
@@ -209,7 +210,7 @@ impl<S: Stage> Cluster<S> {
             }
             Job::Hand { .. } | Job::Frame { .. } | Job::Disk { .. } => {}
             Job::Reply { client, body, op } => {
-                self.lines.push(format!("{} client {client} hears {body:?}", self.now));
+                self.lines.push(format!("{} client {client} receives {body:?}", self.now));
                 self.clients[client].hear(self.now, op, body);
                 self.client(client);
             }
@@ -270,7 +271,7 @@ impl<S: Stage> Cluster<S> {
         self.plan(self.now + away, Job::Start(n));
     }
 
-    /// The operator founds the cluster at a node.
+    /// Sends the operator's initialisation request to a node, and schedules a retry.
     fn found(&mut self, n: usize) -> Option<(Place, Entry)> {
         if !self.nodes[n].up || self.nodes[n].founded {
             return None;
@@ -283,7 +284,7 @@ impl<S: Stage> Cluster<S> {
         Some(((n, MEMBERSHIP), Entry::Deliver(vec![envelope])))
     }
 
-    /// A request of a session at a node.
+    /// Builds a request from a session on node `n`.
     fn ask(&self, n: usize, session: u32, role: Role, op: OpId, body: Body) -> Envelope {
         let node = self.nodes[n].entry.member.node;
         Envelope {
@@ -296,7 +297,7 @@ impl<S: Stage> Cluster<S> {
         }
     }
 
-    /// A client may go on.
+    /// Polls a client, and sends its next request to a random node.
     fn client(&mut self, client: usize) {
         let last = self.now >= self.plot.until_ms;
         let Some((op, request)) = self.clients[client].go_on(self.now, last) else {
@@ -319,7 +320,7 @@ impl<S: Stage> Cluster<S> {
         }
     }
 
-    /// Carries out what an actor said.
+    /// Traces and applies an actor's effect.
     fn follow(&mut self, Said { ms, place, call }: Said) {
         if call.is_moot(ms) {
             return;
@@ -374,7 +375,7 @@ impl<S: Stage> Cluster<S> {
         let lost = self.trouble() && self.dice.chance(self.plot.lost);
         let at = ms + self.dice.between(1, 8);
         if lost || !self.nodes[to].up {
-            // The network tells of some that they never left.
+            // The transport reports some lost requests as not sent.
             if envelope.body.is_request() && self.dice.chance(500_000) {
                 let refused = Envelope {
                     from: envelope.to,
@@ -394,7 +395,7 @@ impl<S: Stage> Cluster<S> {
         self.plan(at, Job::Frame { to, boot: self.nodes[to].boot, from, bytes });
     }
 
-    /// What the clients did: operations that succeeded, and those that may or may not have.
+    /// The numbers of client operations that succeeded and that had an unknown outcome.
     pub fn done(&self) -> (usize, usize) {
         let sum = |count: fn(&Client) -> usize| self.clients.iter().map(count).sum();
         (sum(|client| client.succeeded), sum(|client| client.unknown))
@@ -407,7 +408,7 @@ fn actor_of(envelope: &Envelope) -> usize {
         Role::Coordinator => COORDINATOR,
         Role::Replica => FIRST_SHARD + (envelope.to.slot % SHARDS) as usize,
         Role::Hints | Role::Syncer | Role::Compactor | Role::Session => {
-            panic!("nobody here is {:?}", envelope.to)
+            panic!("no actor for {:?}", envelope.to)
         }
     }
 }

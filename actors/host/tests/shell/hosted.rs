@@ -1,4 +1,4 @@
-//! Actors in the host, all on one thread, in paused time.
+//! The runtime under test, which runs the machines in the real host, on one thread in virtual time.
 
 use crate::stage::{Call, Entry, Place, Said, Stage, now_at, take_before};
 use anser_host::runtime::{Arbiter, System};
@@ -12,18 +12,18 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-/// How often the driver lets the actors run before it looks at what they did: their timers go off in the same
-/// millisecond as its own.
+/// How often the driver yields before it collects effects. The actors' timers fire in the same millisecond as
+/// the driver's.
 const TURNS: usize = 3;
 
-/// What the actors say.
+/// The effects of all actors.
 #[derive(Default)]
 struct Log {
     said: Mutex<Vec<Said>>,
     bell: Notify,
 }
 
-/// The node around one actor: writes down what it is asked.
+/// An effect sink that records one actor's effects.
 struct Desk {
     place: Place,
     begun: Instant,
@@ -48,7 +48,7 @@ impl Desk {
 
 fn ms_since(begun: Instant) -> u64 {
     let us = begun.elapsed().as_micros() as u64;
-    assert_eq!(us % 1000, 0, "whatever happens does so at a whole millisecond");
+    assert_eq!(us % 1000, 0, "events must occur at whole milliseconds");
     us / 1000
 }
 
@@ -74,7 +74,7 @@ impl EffectSink for Desk {
     }
 }
 
-/// See the module.
+/// Runs each machine in a host actor.
 pub struct Hosted {
     begun: Instant,
     log: Arc<Log>,
@@ -82,7 +82,7 @@ pub struct Hosted {
 }
 
 impl Hosted {
-    /// Runs a story in a runtime of its own.
+    /// Runs `scenario` on a new actix system with a paused clock.
     pub fn run<T>(story: impl AsyncFnOnce(Hosted) -> T) -> T {
         let system = System::with_tokio_rt(|| {
             let mut builder = tokio::runtime::Builder::new_current_thread();

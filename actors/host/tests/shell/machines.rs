@@ -1,4 +1,4 @@
-//! The production machines of a node, some of whose lives end in a panic.
+//! Builds a node's production machines, with injected panics.
 
 use crate::stage::now_at;
 use anser_compactor::Compactor;
@@ -15,31 +15,31 @@ use std::net::SocketAddr;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 
-/// Shards of a node.
+/// Shards per node.
 pub const SHARDS: u32 = 2;
-/// The actors' places among a node's: the shards stand between the coordinator and the compactor.
+/// Actor indices within a node. The shards lie between the coordinator and the compactor.
 pub const MEMBERSHIP: usize = 0;
 pub const COORDINATOR: usize = 1;
 const COMPACTOR: usize = FIRST_SHARD + SHARDS as usize;
-/// Actors of a node.
+/// Actors per node.
 pub const ACTORS: usize = COMPACTOR + 1;
-/// Steps that a doomed life takes at most.
+/// The maximum number of steps before an injected panic.
 const STEPS_MAX: u64 = 150;
-/// Bytes of a memtable: few, so that tables are written and read.
+/// A small memtable, so that SSTables are written and read.
 const MEMTABLE_BYTES: usize = 4000;
 
-/// How machines are troubled.
+/// Settings for panic injection.
 #[derive(Clone, Copy, Debug)]
 pub struct Trouble {
-    /// Of a million lives, doomed to panic.
+    /// The probability that a generation panics in a step, in parts per million.
     pub doomed: u64,
-    /// Of a million lives but the first, not even built.
+    /// The probability that the factory panics when it builds the second generation, in parts per million.
     pub stillborn: u64,
-    /// Until when; nobody panics later.
+    /// No step panics after this time.
     pub until_ms: u64,
 }
 
-/// A process of a node.
+/// The configuration of a node for one run of its process.
 #[derive(Clone)]
 pub struct Boot {
     pub seed: u64,
@@ -51,7 +51,7 @@ pub struct Boot {
     pub trouble: Trouble,
 }
 
-/// A machine that panics at one of its steps: before it, or once all its effects are pushed.
+/// Wraps a machine and panics at a chosen step, either before it or after it has emitted its effects.
 struct Doomed {
     machine: Box<dyn Machine>,
     steps_left: u64,
@@ -64,11 +64,11 @@ impl Doomed {
         self.steps_left = self.steps_left.saturating_sub(1);
         let doom = self.steps_left == 0 && now.tick < self.until;
         if doom && self.before {
-            resume_unwind(Box::new("doomed"));
+            resume_unwind(Box::new("injected panic in a step"));
         }
         step(self.machine.as_mut());
         if doom {
-            resume_unwind(Box::new("doomed"));
+            resume_unwind(Box::new("injected panic in a step"));
         }
     }
 }
@@ -92,7 +92,7 @@ impl Boot {
         Dice::new(self.seed, &format!("node {} boot {} {part}", self.node, self.boot))
     }
 
-    /// How an actor is hosted.
+    /// The host configuration of an actor.
     pub fn config(&self, actor: usize) -> HostConfig {
         let (role, slot) = match actor {
             MEMBERSHIP => (Role::Membership, 0),
@@ -104,14 +104,14 @@ impl Boot {
         HostConfig { life_first, yield_every: self.yield_every, ..HostConfig::new(role, slot) }
     }
 
-    /// What builds an actor's machines.
+    /// The factory for an actor's machines.
     pub fn factory(&self, actor: usize) -> Factory {
         let (boot, first) = (self.clone(), self.config(actor).life_first);
         Arc::new(move |generation| {
             let mut dice = boot.dice(&format!("actor {actor} life {generation}"));
             let Trouble { doomed, stillborn, until_ms } = boot.trouble;
             if generation == first.wrapping_add(1) && dice.chance(stillborn) {
-                resume_unwind(Box::new("stillborn"));
+                resume_unwind(Box::new("injected panic in the factory"));
             }
             let steps_left = if dice.chance(doomed) { dice.between(1, STEPS_MAX) } else { u64::MAX };
             let (before, until) = (dice.chance(500_000), now_at(until_ms).tick);

@@ -1,11 +1,14 @@
-//! The host in virtual time: the production machines in the host do, step by step, what they do alone.
+//! Differential test of the host: production machines must behave the same when hosted as when stepped
+//! directly.
 //!
-//! A cluster of three nodes (membership, coordinator, two replicas, compactor) runs twice from one seed: with its machines
-//! stepped by hand, and with each in an actor of the host, all on one thread in paused time. Nodes crash and start again
-//! from their disks, machines panic at any step, messages are lost. What is compared: for each actor and each millisecond
-//! of virtual time, all that it said of each kind (facts and counts; disk requests with the life that asks; messages), in
-//! order. What is not: how the host batches them, and the order across kinds, which it does not keep. Everything that
-//! follows depends on what was said, so both runs part for good at the first difference.
+//! A three-node cluster (membership, coordinator, two replica shards and compactor per node) runs twice from
+//! one seed: on a reference model of the host, and on the real host, on one thread in virtual time. Nodes
+//! crash and recover from their disks, machines panic at random steps, and messages are lost.
+//!
+//! For each actor and millisecond, the test compares the sequence of effects of each kind: facts and counts,
+//! disk requests with their generation, and messages. It ignores batching and the order across kinds, which
+//! the host does not preserve. Effects determine all later events, so the runs diverge permanently at the
+//! first difference.
 #![allow(missing_docs, clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "tests")]
 
 mod bare;
@@ -24,7 +27,7 @@ use stage::Stage;
 const TROUBLED: Plot =
     Plot { doomed: 500_000, crashes: 2, lost: 30_000, trouble_until_ms: 3000, until_ms: 4000 };
 const CALM: Plot = Plot { doomed: 0, crashes: 0, lost: 0, trouble_until_ms: 0, until_ms: 2000 };
-/// All kinds of trouble in little time, to be run many times.
+/// A short scenario with every kind of fault, for repeated runs.
 const SHORT: Plot =
     Plot { doomed: 700_000, crashes: 1, lost: 30_000, trouble_until_ms: 1200, until_ms: 1400 };
 const RUNS: usize = 100;
@@ -38,7 +41,7 @@ fn hosted(seed: u64, plot: Plot) -> Cluster<Hosted> {
     Hosted::run(async |stage| Cluster::new(stage, seed, plot).run().await)
 }
 
-/// How many lines tell of something.
+/// Counts the trace lines that contain `what`.
 fn count<S: Stage>(cluster: &Cluster<S>, what: &str) -> usize {
     cluster.lines.iter().filter(|line| line.contains(what)).count()
 }
@@ -51,7 +54,7 @@ fn assert_same<S: Stage, T: Stage>(seed: u64, one: &Cluster<S>, other: &Cluster<
 }
 
 #[test]
-fn hosted_machines_do_what_they_do_alone() {
+fn hosted_machines_match_the_reference_model() {
     const MET: [&str; 8] = [
         "Refused(Crashed)",
         "Refused(NotServing)",
@@ -80,7 +83,7 @@ fn hosted_machines_do_what_they_do_alone() {
 }
 
 #[test]
-fn a_calm_cluster_in_the_host_answers_everything() {
+fn hosted_cluster_without_faults_serves_every_request() {
     let cluster = hosted(7, CALM);
     let (succeeded, unknown) = cluster.done();
     assert!(succeeded > 100 && unknown == 0 && cluster.rebuilds == 0, "{succeeded} {unknown}");
@@ -88,11 +91,11 @@ fn a_calm_cluster_in_the_host_answers_everything() {
 }
 
 #[test]
-fn one_seed_is_one_trace_a_hundred_times_over() {
+fn same_seed_always_produces_the_same_trace() {
     let first = hosted(4, SHORT);
     assert!(first.rebuilds > 0 && count(&first, "crashes") > 0 && first.done().0 > 50);
     for _ in 1..RUNS {
         assert_same(4, &first, &hosted(4, SHORT));
     }
-    assert_ne!(hosted(2, SHORT).lines, first.lines, "another seed, another trace");
+    assert_ne!(hosted(2, SHORT).lines, first.lines, "different seeds must give different traces");
 }

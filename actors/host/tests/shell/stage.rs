@@ -1,52 +1,53 @@
-//! Where actors are: stepped by hand, or hosted. A cluster is driven the same way on either.
+//! The interface through which the simulated cluster drives either runtime: the reference model or the host.
 
 use anser_host::{Factory, HostConfig};
 use anser_machine::{Count, DiskRequest, Fact, Feedback, Now};
 use anser_proto::{Body, Envelope, Refusal, Tick};
 use std::fmt;
 
-/// The first tick; not 0, so that times before it can be told of.
+/// The initial monotonic time. Not zero, so that earlier times can be represented.
 const TICK_START_MS: u64 = 10_000;
-/// The wall clock's reading at the beginning, in milliseconds.
+/// The initial wall-clock time, in milliseconds since the Unix epoch.
 const WALL_START_MS: u64 = 1_700_000_000_000;
 
-/// A node, and one of its actors.
+/// A node index, and the index of an actor within that node.
 pub type Place = (usize, usize);
 
-/// What time it is at a millisecond of virtual time.
+/// The clock readings at `ms` milliseconds of virtual time.
 pub fn now_at(ms: u64) -> Now {
     Now { tick: Tick((TICK_START_MS + ms) * 1000), wall_ms: WALL_START_MS + ms }
 }
 
-/// The first millisecond at which a tick has come.
+/// The first millisecond of virtual time at or after `tick`.
 pub fn ms_of(tick: Tick) -> u64 {
     tick.0.div_ceil(1000).saturating_sub(TICK_START_MS)
 }
 
-/// What is handed to an actor, in one call.
+/// The input that an actor receives in one call.
 #[derive(Clone, Debug)]
 pub enum Entry {
     /// Messages.
     Deliver(Vec<Envelope>),
-    /// Answers of the disk, to the machine of a life.
+    /// Disk feedback for the given generation.
     Feed(u32, Vec<Feedback>),
     /// A fact.
     Tell(Fact),
 }
 
-/// What an actor wants done.
+/// An effect emitted by an actor.
 #[allow(clippy::large_enum_variant, reason = "most are envelopes")]
 #[derive(Clone)]
 pub enum Call {
     Publish(Fact),
     Count(Count),
-    /// With the life that asks.
+    /// A disk request, with the generation that issued it.
     Disk(u32, DiskRequest),
     Send(Envelope),
 }
 
 impl Call {
-    /// The host hands over each kind of a drain at once, so the order across kinds is not kept.
+    /// The effect's kind. The host batches a drain's effects by kind, so it preserves order only within a
+    /// kind.
     pub fn kind(&self) -> u8 {
         match self {
             Call::Publish(_) | Call::Count(_) => 0,
@@ -55,7 +56,7 @@ impl Call {
         }
     }
 
-    /// Whether it is an answer for a crashed machine to somebody who waits no more: a host may have forgotten that request.
+    /// Whether this is a `Crashed` refusal of an expired request, which the host may already have discarded.
     pub fn is_moot(&self, ms: u64) -> bool {
         match self {
             Call::Send(Envelope { body: Body::Refused(Refusal::Crashed), deadline, .. }) => {
@@ -71,13 +72,13 @@ impl fmt::Debug for Call {
         match self {
             Call::Publish(fact) => write!(f, "{fact:?}"),
             Call::Count(count) => write!(f, "{count:?}"),
-            Call::Disk(generation, request) => write!(f, "life {generation}: {request:?}"),
+            Call::Disk(generation, request) => write!(f, "generation {generation}: {request:?}"),
             Call::Send(envelope) => write!(f, "{envelope:?}"),
         }
     }
 }
 
-/// Something that an actor wanted done, and when.
+/// An effect with its time and actor.
 #[derive(Debug)]
 pub struct Said {
     pub ms: u64,
@@ -85,29 +86,29 @@ pub struct Said {
     pub call: Call,
 }
 
-/// See the module. Time is in milliseconds since the beginning.
+/// A runtime for actors. Times are in milliseconds since the start of the run.
 pub trait Stage {
-    /// Puts an actor in its place.
+    /// Starts an actor.
     fn start(&mut self, place: Place, config: HostConfig, factory: Factory);
 
-    /// Ends a node's actors at once. They say nothing more.
+    /// Stops a node's actors immediately. They emit no further effects.
     fn crash(&mut self, node: usize);
 
-    /// Hands something to an actor.
+    /// Delivers an input to an actor.
     fn hand(&mut self, place: Place, entry: Entry);
 
-    /// Lets time pass until `until`, or until the millisecond after one in which something was said. What was due by then
-    /// has happened.
+    /// Advances time to `until`, or to the millisecond after the next effect if that is earlier. Runs all
+    /// work that is due by then, and returns the new time.
     fn wait(&mut self, until: u64) -> impl Future<Output = u64>;
 
-    /// Takes what was said before a millisecond.
+    /// Removes and returns the effects emitted before the millisecond `before`.
     fn take(&mut self, before: u64) -> Vec<Said>;
 
-    /// The rebuilds of an actor's machine.
+    /// How often an actor's machine has been restarted.
     fn restarts(&self, place: Place) -> u64;
 }
 
-/// Takes out what was said before a millisecond: by time, place and kind, each in its order.
+/// Removes and returns the effects emitted before `before`, stably sorted by time, actor and kind.
 pub fn take_before(said: &mut Vec<Said>, before: u64) -> Vec<Said> {
     let (mut taken, kept): (Vec<Said>, Vec<Said>) =
         std::mem::take(said).into_iter().partition(|said| said.ms < before);
