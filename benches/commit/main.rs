@@ -6,18 +6,18 @@
 //! benchmark shows how groups form under load.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
-#[path = "../asked/mod.rs"]
-mod asked;
 #[path = "../commit_log/mod.rs"]
 mod commit_log;
+#[path = "../mode/mod.rs"]
+mod mode;
 
 use anser_machine::{Asker, DiskRequest, Feedback, LogRecord, Lsn, Version, Voided};
 use anser_model::ring::Within;
 use anser_model::{Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId};
 use anser_node::disk::{Disk, DiskConfig, DiskHandle, FeedbackSink};
 use anser_storage::{StoreKey, record};
-use asked::Asked;
 use bytes::Bytes;
+use mode::Asked;
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;

@@ -8,30 +8,30 @@
 //! by the bytes of keys and states.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
-#[path = "../asked/mod.rs"]
-mod asked;
+mod anser_store;
+mod baselines;
 #[path = "../commit_log/mod.rs"]
 mod commit_log;
-mod floor;
-mod ours;
+mod fjall_store;
+#[path = "../mode/mod.rs"]
+mod mode;
 mod report;
 mod store;
-mod theirs;
-mod work;
+mod workload;
 
 use anser_storage::StoreKey;
-use asked::Asked;
+use anser_store::Ours;
+use baselines::{RawFile, RawSled, Tables};
 use bytes::Bytes;
-use floor::{RawFile, RawSled, Tables};
+use fjall_store::Theirs;
 use hdrhistogram::Histogram;
-use ours::Ours;
+use mode::Asked;
 use report::{Measured, Row, Written};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use store::Store;
-use theirs::Theirs;
-use work::{Choice, key, state};
+use workload::{Choice, key, state};
 
 /// The allocator of the `anser` binary, used for both stores.
 #[global_allocator]
@@ -147,7 +147,7 @@ fn tables_alone(dir: &Path, cache_bytes: usize) {
     println!("{:<48} {:.0} ops/s", "random rows, two threads", tables.get_many(gets));
     println!("{:<48} {:.0} records/s", "all rows in order, one thread", tables.scan());
     alone("round trip to another thread", &mut |measured| {
-        floor::ask_a_thread(gets, measured);
+        baselines::ask_a_thread(gets, measured);
     });
 }
 

@@ -6,16 +6,16 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 mod anser;
-#[path = "../asked/mod.rs"]
-mod asked;
 mod cpu;
 mod load;
+#[path = "../mode/mod.rs"]
+mod mode;
 mod servers;
 
 use anser::Anser;
-use asked::Asked;
 use cpu::Cpu;
 use load::Run;
+use mode::Asked;
 use servers::Servers;
 use std::ops::Range;
 use std::time::Duration;

@@ -8,13 +8,13 @@
 #[expect(dead_code, reason = "only the loopback benchmark counts attempts")]
 #[path = "../loopback/anser.rs"]
 mod anser;
-#[path = "../asked/mod.rs"]
-mod asked;
 #[path = "../loopback/cpu.rs"]
 mod cpu;
 mod dynomite;
 #[path = "../loopback/load.rs"]
 mod load;
+#[path = "../mode/mod.rs"]
+mod mode;
 mod program;
 mod redis;
 mod resp;
@@ -24,8 +24,8 @@ mod servers;
 mod store;
 mod table;
 
-use asked::Asked;
 use cpu::Cpu;
+use mode::Asked;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! The reference runtime, which steps the machines directly, without the host.
 
-use crate::cast::Cast;
-use crate::stage::{Entry, Place, Said, Stage, take_before};
+use crate::model::Cast;
+use crate::runtime::{Entry, Place, Said, Stage, take_before};
 use anser_host::{Factory, HostConfig};
 use std::collections::BTreeMap;
 

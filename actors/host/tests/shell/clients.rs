@@ -1,6 +1,6 @@
 //! Simulated clients. Each reads and writes its own key sequentially, and checks the results of its reads.
 
-use crate::stage::now_at;
+use crate::runtime::now_at;
 use anser_model::{Body as Value, Hlc, Key, KeyspaceName, Level, RequestId};
 use anser_proto::client::{
     ClientReply, ClientRequest, ContextArg, Failure, GetReply, GetRequest, Outcome, PutRequest,

@@ -7,7 +7,7 @@
 
 use crate::clients::Client;
 use crate::machines::{ACTORS, Boot, COORDINATOR, MEMBERSHIP, SHARDS, Trouble};
-use crate::stage::{Call, Entry, Place, Said, Stage, now_at};
+use crate::runtime::{Call, Entry, Place, Said, Stage, now_at};
 use anser_machine::Fact;
 use anser_model::ring::{Record, RosterEntry};
 use anser_model::{NodeId, RingVersion};

@@ -1,6 +1,6 @@
 //! The runtime under test, which runs the machines in the real host, on one thread in virtual time.
 
-use crate::stage::{Call, Entry, Place, Said, Stage, now_at, take_before};
+use crate::runtime::{Call, Entry, Place, Said, Stage, now_at, take_before};
 use anser_host::runtime::{Arbiter, System};
 use anser_host::{EffectSink, Factory, Handle, HostConfig, spawn};
 use anser_machine::{Count, DiskRequest, Fact, Now};

@@ -1,6 +1,6 @@
 //! Builds a node's production machines, with injected panics.
 
-use crate::stage::now_at;
+use crate::runtime::now_at;
 use anser_compactor::Compactor;
 use anser_coordinator::Coordinator;
 use anser_host::{Factory, HostConfig};

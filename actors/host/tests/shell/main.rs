@@ -12,17 +12,17 @@
 #![allow(missing_docs, clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "tests")]
 
 mod bare;
-mod cast;
 mod clients;
 mod cluster;
 mod hosted;
 mod machines;
-mod stage;
+mod model;
+mod runtime;
 
 use bare::Bare;
 use cluster::{Cluster, Plot};
 use hosted::Hosted;
-use stage::Stage;
+use runtime::Stage;
 
 const TROUBLED: Plot =
     Plot { doomed: 500_000, crashes: 2, lost: 30_000, trouble_until_ms: 3000, until_ms: 4000 };

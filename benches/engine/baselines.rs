@@ -2,7 +2,7 @@
 //! directly through sled, and a round trip between two threads.
 
 use crate::store::Store;
-use crate::work::Choice;
+use crate::workload::Choice;
 use anser_storage::StoreKey;
 use bytes::Bytes;
 use std::fs::File;

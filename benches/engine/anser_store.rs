@@ -385,7 +385,7 @@ impl Store for Ours {
 
     fn scan(&mut self) -> usize {
         let mut keys = 0;
-        for partition in (0..super::work::PARTITIONS).map(PartitionId) {
+        for partition in (0..super::workload::PARTITIONS).map(PartitionId) {
             let (mut scan, mut under_way) = (Scan::new(partition, None, PAGE.0, PAGE.1), BTreeMap::new());
             loop {
                 let page = self.page(&mut scan, &mut under_way);

@@ -8,7 +8,7 @@
 //!   rest of the message.
 //! - A timer fires in the first millisecond in which it is due, but never in the one in which it was set.
 
-use crate::stage::{Call, Entry, ms_of, now_at};
+use crate::runtime::{Call, Entry, ms_of, now_at};
 use anser_host::{Factory, HostConfig};
 use anser_machine::{Effect, Event, Fact, Facts, Feedback, Machine, Now, Outbox};
 use anser_proto::replicate::ReplicaReply;
