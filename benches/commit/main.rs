@@ -17,7 +17,7 @@ use anser_model::{Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionI
 use anser_node::disk::{Disk, DiskConfig, DiskHandle, FeedbackSink};
 use anser_storage::{StoreKey, record};
 use bytes::Bytes;
-use mode::Asked;
+use mode::Mode;
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
@@ -30,17 +30,17 @@ const GROUPS: [(u64, usize); 4] = [(1, 400), (8, 400), (64, 300), (512, 200)];
 /// Unmeasured warm-up groups per group size.
 const WARM_UP: usize = 10;
 /// Pause before each group. Exceeds the commit thread's longest batching delay after a busy group.
-const BETWEEN: Duration = Duration::from_millis(6);
+const PAUSE: Duration = Duration::from_millis(6);
 /// Timeout for committing one group.
-const GROUP_WITHIN: Duration = Duration::from_secs(30);
+const GROUP_TIMEOUT: Duration = Duration::from_secs(30);
 const SHARD: Asker = Asker::Shard(0);
 const NODE: NodeId = NodeId([7; 16]);
 
 fn main() {
-    let groups = match Asked::of_arguments("commit") {
-        Asked::Nothing => return,
-        Asked::Measure => GROUPS,
-        Asked::Test => GROUPS.map(|(records, _)| (records, 3)),
+    let groups = match Mode::from_args("commit") {
+        Mode::Skip => return,
+        Mode::Measure => GROUPS,
+        Mode::Test => GROUPS.map(|(records, _)| (records, 3)),
     };
     // The system's temporary directory may be in memory.
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -54,7 +54,7 @@ fn main() {
     for (records, count) in groups {
         let (mut raw_times, mut store_times) = (Vec::with_capacity(count), Vec::with_capacity(count));
         for round in 0..count + WARM_UP.min(count) {
-            std::thread::sleep(BETWEEN);
+            std::thread::sleep(PAUSE);
             let group = store.group(records);
             // Alternate the order, so that neither always runs right after the other's sync.
             let early = (round % 2 == 0).then(|| append(&mut raw, &group));
@@ -73,11 +73,11 @@ fn main() {
 }
 
 fn append(file: &mut File, group: &[LogRecord]) -> Duration {
-    let begun = Instant::now();
+    let started = Instant::now();
     let content: Vec<u8> = group.iter().flat_map(|record| record.bytes.iter().copied()).collect();
     file.write_all(&content).unwrap();
     file.sync_data().unwrap();
-    begun.elapsed()
+    started.elapsed()
 }
 
 /// The lower quartile, which unrelated syncs on the same disk distort less than the median.
@@ -90,7 +90,7 @@ fn quartile_us(mut times: Vec<Duration>) -> f64 {
 struct Sink(Mutex<Sender<Feedback>>);
 
 impl FeedbackSink for Sink {
-    fn feed(&self, _asker: Asker, _life: u32, feedback: Vec<Feedback>) {
+    fn feed(&self, _asker: Asker, _generation: u32, feedback: Vec<Feedback>) {
         let answers = self.0.lock().unwrap();
         // The receiver may be gone during shutdown.
         feedback.into_iter().for_each(|feedback| drop(answers.send(feedback)));
@@ -115,7 +115,7 @@ impl Store {
         // Enable the newest format, as a node does after cluster initialisation.
         handle.submit(SHARD, 1, vec![DiskRequest::LeaveTo(Version::NEWEST), DiskRequest::Recover]);
         let next = loop {
-            match answers.recv_timeout(GROUP_WITHIN).unwrap() {
+            match answers.recv_timeout(GROUP_TIMEOUT).unwrap() {
                 Feedback::RecoveredLog { next: Some(next), .. } => break next.0,
                 Feedback::LeftTo(Version::NEWEST)
                 | Feedback::RecoveredTables { .. }
@@ -135,10 +135,10 @@ impl Store {
     fn commit(&mut self, group: Vec<LogRecord>) -> Duration {
         self.next += group.len() as u64;
         let last = Lsn(self.next - 1);
-        let begun = Instant::now();
+        let started = Instant::now();
         self.handle.submit(SHARD, 1, group.into_iter().map(DiskRequest::Append).collect());
-        let answer = self.answers.recv_timeout(GROUP_WITHIN).unwrap();
-        let spent = begun.elapsed();
+        let answer = self.answers.recv_timeout(GROUP_TIMEOUT).unwrap();
+        let spent = started.elapsed();
         assert!(
             matches!(answer, Feedback::Durable { through } if through == last),
             "a group was split: {answer:?}"

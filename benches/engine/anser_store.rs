@@ -24,9 +24,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 const SHARD: Asker = Asker::Shard(0);
-const LIFE: u32 = 1;
+const GENERATION: u32 = 1;
 /// Timeout for one reply from the disk.
-const ANSWER_WITHIN: Duration = Duration::from_secs(120);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum number of reads in flight in `get_many`.
 const OUTSTANDING: usize = 16;
 /// Maximum entries and bytes of a scan page, as in a replica.
@@ -40,14 +40,14 @@ const SOON_MS: u64 = 600;
 struct Sink(Mutex<Sender<Vec<Feedback>>>);
 
 impl FeedbackSink for Sink {
-    fn feed(&self, _asker: Asker, _life: u32, feedback: Vec<Feedback>) {
+    fn feed(&self, _asker: Asker, _generation: u32, feedback: Vec<Feedback>) {
         // The receiver may be gone during shutdown.
         drop(self.0.lock().unwrap().send(feedback));
     }
 }
 
 /// One shard's engine with its disk and compactor.
-pub struct Ours {
+pub struct AnserStore {
     dir: PathBuf,
     disk: Option<Disk>,
     handle: DiskHandle,
@@ -59,18 +59,18 @@ pub struct Ours {
     ticket: u64,
     fetched: BTreeMap<u64, Option<Vec<Bytes>>>,
     /// Disk requests to submit together at the end of the step, as a shard does.
-    asked: Vec<DiskRequest>,
+    queued: Vec<DiskRequest>,
     compactor: Compactor,
     merging: bool,
-    begun: Instant,
+    started: Instant,
     /// Offset of the compactor's clock from real time.
     ahead_ms: u64,
     filters: (u64, u64),
 }
 
-impl Ours {
+impl AnserStore {
     /// Creates an empty store. `cache_bytes` is shared between the block cache and sled.
-    pub fn create(dir: &Path, memtable_bytes: usize, cache_bytes: usize) -> Ours {
+    pub fn create(dir: &Path, memtable_bytes: usize, cache_bytes: usize) -> AnserStore {
         let (sender, answers) = channel();
         let sink = Arc::new(Sink(Mutex::new(sender)));
         // sled gets a third of the cache here; a node gives it a fifth.
@@ -82,7 +82,7 @@ impl Ours {
         };
         let disk = Disk::open(dir, &config, sink).unwrap().disk;
         let limits = Limits { memtable_bytes, frozen_max: 2, cache_bytes: cache_bytes - sled_bytes };
-        let mut ours = Ours {
+        let mut store = AnserStore {
             dir: dir.to_path_buf(),
             handle: disk.handle(),
             disk: Some(disk),
@@ -93,27 +93,27 @@ impl Ours {
             flushing: 0,
             ticket: 0,
             fetched: BTreeMap::new(),
-            asked: Vec::new(),
+            queued: Vec::new(),
             compactor: Compactor::new(None),
             merging: false,
-            begun: Instant::now(),
+            started: Instant::now(),
             ahead_ms: 0,
             filters: (0, 0),
         };
         // Enable the newest format, as a node does after cluster initialisation.
-        ours.ask(vec![DiskRequest::LeaveTo(Version::NEWEST), DiskRequest::Recover]);
-        while ours.next == 0 {
-            ours.wait();
+        store.ask(vec![DiskRequest::LeaveTo(Version::NEWEST), DiskRequest::Recover]);
+        while store.next == 0 {
+            store.wait();
         }
-        ours
+        store
     }
 
     fn ask(&self, requests: Vec<DiskRequest>) {
-        self.handle.submit(SHARD, LIFE, requests);
+        self.handle.submit(SHARD, GENERATION, requests);
     }
 
     fn wait(&mut self) {
-        let answers = self.answers.recv_timeout(ANSWER_WITHIN).unwrap();
+        let answers = self.answers.recv_timeout(REPLY_TIMEOUT).unwrap();
         answers.into_iter().for_each(|answer| self.take(answer));
     }
 
@@ -168,7 +168,7 @@ impl Ours {
     }
 
     fn now(&self) -> Now {
-        let us = u64::try_from(self.begun.elapsed().as_micros()).unwrap();
+        let us = u64::try_from(self.started.elapsed().as_micros()).unwrap();
         Now { tick: Tick(us).plus_ms(self.ahead_ms), wall_ms: 0 }
     }
 
@@ -187,7 +187,7 @@ impl Ours {
         for effect in out.drain() {
             if let Effect::Disk(request) = effect {
                 self.merging |= matches!(request, DiskRequest::Merge { .. });
-                self.handle.submit(Asker::Compactor, LIFE, vec![request]);
+                self.handle.submit(Asker::Compactor, GENERATION, vec![request]);
             }
         }
     }
@@ -215,7 +215,7 @@ impl Ours {
             Lookup::Damaged { table, block } => panic!("{table:?}, block {block} is corrupt"),
             Lookup::Fetch(search) => {
                 self.ticket += 1;
-                self.asked.push(search.request(Ticket(self.ticket)));
+                self.queued.push(search.request(Ticket(self.ticket)));
                 Err((self.ticket, search))
             }
         }
@@ -229,10 +229,10 @@ impl Ours {
     }
 
     /// Submits the queued disk requests.
-    fn step_ends(&mut self) {
-        if !self.asked.is_empty() {
-            let asked = std::mem::take(&mut self.asked);
-            self.ask(asked);
+    fn submit_queued(&mut self) {
+        if !self.queued.is_empty() {
+            let queued = std::mem::take(&mut self.queued);
+            self.ask(queued);
         }
     }
 
@@ -248,7 +248,7 @@ impl Ours {
 
     /// Waits for the blocks of a fetch. Returns `None` if their SSTable has been removed.
     fn fetched(&mut self, ticket: u64) -> Option<Vec<Bytes>> {
-        self.step_ends();
+        self.submit_queued();
         loop {
             match self.fetched.remove(&ticket) {
                 Some(blocks) => return blocks,
@@ -258,7 +258,7 @@ impl Ours {
     }
 
     /// Returns the next page of a scan, fetching blocks as needed.
-    fn page(&mut self, scan: &mut Scan, under_way: &mut BTreeMap<u64, BlockRange>) -> anser_storage::Page {
+    fn page(&mut self, scan: &mut Scan, in_flight: &mut BTreeMap<u64, BlockRange>) -> anser_storage::Page {
         loop {
             match self.engine.scan(scan) {
                 Scanned::Page(page) => return page,
@@ -266,10 +266,10 @@ impl Ours {
                 Scanned::Fetch(ranges) => {
                     for range in ranges {
                         self.ticket += 1;
-                        self.asked.push(range.request(Ticket(self.ticket)));
-                        under_way.insert(self.ticket, range);
+                        self.queued.push(range.request(Ticket(self.ticket)));
+                        in_flight.insert(self.ticket, range);
                     }
-                    self.step_ends();
+                    self.submit_queued();
                 }
             }
             while !scan.is_ready() {
@@ -278,7 +278,7 @@ impl Ours {
                 }
                 while let Some((ticket, blocks)) = self.fetched.pop_first() {
                     // Unknown tickets belong to the read-ahead of a finished scan.
-                    if let Some(range) = under_way.remove(&ticket) {
+                    if let Some(range) = in_flight.remove(&ticket) {
                         scan.hold(&range, blocks.unwrap_or_default());
                     }
                 }
@@ -290,7 +290,7 @@ impl Ours {
     fn fetch_ranges(&mut self, ranges: Vec<BlockRange>, hold: &mut dyn FnMut(&BlockRange, Vec<Bytes>)) {
         let first = self.ticket + 1;
         self.ticket += ranges.len() as u64;
-        self.asked.extend((first..).zip(&ranges).map(|(ticket, range)| range.request(Ticket(ticket))));
+        self.queued.extend((first..).zip(&ranges).map(|(ticket, range)| range.request(Ticket(ticket))));
         for (ticket, range) in (first..).zip(ranges) {
             if let Some(contents) = self.fetched(ticket) {
                 hold(&range, contents);
@@ -299,7 +299,7 @@ impl Ours {
     }
 }
 
-impl Store for Ours {
+impl Store for AnserStore {
     fn write(&mut self, batch: &[(StoreKey, Bytes)]) {
         self.turn();
         while self.engine.is_full() {
@@ -355,7 +355,7 @@ impl Store for Ours {
             if out.is_empty() {
                 return found;
             }
-            self.step_ends();
+            self.submit_queued();
             if self.fetched.is_empty() {
                 self.wait();
             }
@@ -386,9 +386,9 @@ impl Store for Ours {
     fn scan(&mut self) -> usize {
         let mut keys = 0;
         for partition in (0..super::workload::PARTITIONS).map(PartitionId) {
-            let (mut scan, mut under_way) = (Scan::new(partition, None, PAGE.0, PAGE.1), BTreeMap::new());
+            let (mut scan, mut in_flight) = (Scan::new(partition, None, PAGE.0, PAGE.1), BTreeMap::new());
             loop {
-                let page = self.page(&mut scan, &mut under_way);
+                let page = self.page(&mut scan, &mut in_flight);
                 keys += page.entries.len();
                 if !page.more {
                     break;
@@ -418,8 +418,8 @@ impl Store for Ours {
 
     fn is_busy(&mut self) -> bool {
         let soon = self.now().tick.plus_ms(SOON_MS);
-        let means_to = self.compactor.next_timeout().is_some_and(|(at, _)| at <= soon);
-        self.flushing > 0 || self.merging || means_to
+        let due_soon = self.compactor.next_timeout().is_some_and(|(at, _)| at <= soon);
+        self.flushing > 0 || self.merging || due_soon
     }
 
     fn filters(&self) -> (u64, u64) {
@@ -431,7 +431,7 @@ impl Store for Ours {
     }
 }
 
-impl Drop for Ours {
+impl Drop for AnserStore {
     fn drop(&mut self) {
         if let Some(disk) = self.disk.take() {
             disk.close();

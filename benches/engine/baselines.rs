@@ -2,7 +2,7 @@
 //! directly through sled, and a round trip between two threads.
 
 use crate::store::Store;
-use crate::workload::Choice;
+use crate::workload::Distribution;
 use anser_storage::StoreKey;
 use bytes::Bytes;
 use std::fs::File;
@@ -18,7 +18,7 @@ const LOCKED_MAX: Duration = Duration::from_secs(10);
 
 /// Extra lookups of a leaf after each read, as in Anser's disk layer. sled needs them to evict pages that
 /// exceed its cache capacity.
-const LOOKS: usize = 7;
+const EXTRA_LOOKUPS: usize = 7;
 
 /// The SSTables of a closed data directory, opened directly with sled.
 pub struct Tables {
@@ -49,47 +49,54 @@ impl Tables {
         let place = number * self.rows.len() as u64 / self.records;
         let (tree, key) = &self.rows[usize::try_from(place).unwrap()];
         assert!(!tree.get(key).unwrap().unwrap().is_empty());
-        (0..LOOKS).for_each(|_| assert!(tree.contains_key(key).unwrap()));
+        (0..EXTRA_LOOKUPS).for_each(|_| assert!(tree.contains_key(key).unwrap()));
     }
 
     /// Reads one row per draw, sequentially.
-    pub fn get(&self, choice: &Choice, draws: std::ops::Range<u64>, measured: &mut crate::Measured) {
+    pub fn get(
+        &self,
+        distribution: &Distribution,
+        draws: std::ops::Range<u64>,
+        measured: &mut crate::Measurement,
+    ) {
         for draw in draws {
-            let begun = Instant::now();
-            self.read(choice.draw(draw, self.records));
-            measured.op(1, begun.elapsed());
+            let started = Instant::now();
+            self.read(distribution.draw(draw, self.records));
+            measured.op(1, started.elapsed());
         }
     }
 
     /// Reads `gets` random rows on two threads. Returns rows per second.
     pub fn get_many(&self, gets: u64) -> f64 {
-        let begun = Instant::now();
+        let started = Instant::now();
         std::thread::scope(|scope| {
             for draws in [0..gets / 2, gets / 2..gets] {
-                scope.spawn(|| draws.for_each(|draw| self.read(Choice::Uniform.draw(draw, self.records))));
+                scope.spawn(|| {
+                    draws.for_each(|draw| self.read(Distribution::Uniform.draw(draw, self.records)))
+                });
             }
         });
-        gets as f64 / begun.elapsed().as_secs_f64()
+        gets as f64 / started.elapsed().as_secs_f64()
     }
 
     /// Reads all rows in order. Returns records per second.
     pub fn scan(&self) -> f64 {
-        let begun = Instant::now();
+        let started = Instant::now();
         self.rows.iter().for_each(|(tree, key)| assert!(tree.get(key).unwrap().is_some()));
-        self.records as f64 / begun.elapsed().as_secs_f64()
+        self.records as f64 / started.elapsed().as_secs_f64()
     }
 }
 
 /// Measures `times` sequential round trips to another thread.
-pub fn ask_a_thread(times: u64, measured: &mut crate::Measured) {
+pub fn thread_round_trips(times: u64, measured: &mut crate::Measurement) {
     let (question, questions) = channel::<u64>();
     let (answer, answers) = channel();
     let other = std::thread::spawn(move || questions.into_iter().try_for_each(|asked| answer.send(asked)));
     for number in 0..times {
-        let begun = Instant::now();
+        let started = Instant::now();
         question.send(number).unwrap();
         assert_eq!(answers.recv().unwrap(), number);
-        measured.op(1, begun.elapsed());
+        measured.op(1, started.elapsed());
     }
     drop(question);
     other.join().unwrap().unwrap();
@@ -104,11 +111,11 @@ fn segment_bytes(dir: &Path) -> usize {
 
 /// Opens a database that was just closed, retrying while it is still locked.
 fn open_closed(config: &sled::Config) -> sled::Db {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         match config.open() {
             Ok(db) => return db,
-            Err(error) => assert!(begun.elapsed() < LOCKED_MAX, "{error}"),
+            Err(error) => assert!(started.elapsed() < LOCKED_MAX, "{error}"),
         }
         std::thread::park_timeout(Duration::from_millis(5));
     }

@@ -11,28 +11,28 @@ use std::time::{Duration, Instant};
 /// Reader threads in `get_many`: the same number as in Anser's disk layer.
 const THREADS: usize = 2;
 /// Timeout for background work to finish.
-const SETTLES_WITHIN: Duration = Duration::from_secs(600);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Background work counts as finished after this long without activity.
 const IDLE: Duration = Duration::from_millis(300);
 
 /// A fjall database with one keyspace.
-pub struct Theirs {
+pub struct FjallStore {
     dir: PathBuf,
     db: Database,
     keys: Keyspace,
 }
 
-impl Theirs {
+impl FjallStore {
     /// Creates an empty store.
-    pub fn create(dir: &Path, memtable_bytes: usize, cache_bytes: usize) -> Theirs {
+    pub fn create(dir: &Path, memtable_bytes: usize, cache_bytes: usize) -> FjallStore {
         let db = Database::builder(dir).cache_size(cache_bytes as u64).open().unwrap();
         let options = || KeyspaceCreateOptions::default().max_memtable_size(memtable_bytes as u64);
         let keys = db.keyspace("keys", options).unwrap();
-        Theirs { dir: dir.to_path_buf(), db, keys }
+        FjallStore { dir: dir.to_path_buf(), db, keys }
     }
 }
 
-impl Store for Theirs {
+impl Store for FjallStore {
     fn write(&mut self, batch: &[(StoreKey, Bytes)]) {
         let mut writes = self.db.batch().durability(Some(PersistMode::SyncData));
         for (key, state) in batch {
@@ -67,10 +67,10 @@ impl Store for Theirs {
     }
 
     fn settle(&mut self, _idle: bool) {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut idle_since = Instant::now();
         while idle_since.elapsed() < IDLE {
-            assert!(begun.elapsed() < SETTLES_WITHIN, "fjall's background work did not finish");
+            assert!(started.elapsed() < SETTLE_TIMEOUT, "fjall's background work did not finish");
             if self.is_busy() {
                 idle_since = Instant::now();
             }

@@ -20,25 +20,25 @@ mod store;
 mod workload;
 
 use anser_storage::StoreKey;
-use anser_store::Ours;
+use anser_store::AnserStore;
 use baselines::{RawFile, RawSled, Tables};
 use bytes::Bytes;
-use fjall_store::Theirs;
+use fjall_store::FjallStore;
 use hdrhistogram::Histogram;
-use mode::Asked;
-use report::{Measured, Row, Written};
+use mode::Mode;
+use report::{BytesWritten, Measurement, Row};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use store::Store;
-use workload::{Choice, key, state};
+use workload::{Distribution, key, state};
 
 /// The allocator of the `anser` binary, used for both stores.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// One burst of the mixed workload: the number of write batches, then the number of gets.
-const BESIDE: (u64, u64) = (4, 64);
+const BURST: (u64, u64) = (4, 64);
 
 /// Multiplies the number of turns in the cases that compare tail latency with and without background work.
 const ROUNDS: u64 = 2;
@@ -73,15 +73,15 @@ fn records() -> usize {
     usize::try_from(sizes().records).unwrap()
 }
 
-fn setting(name: &str, usual: u64) -> u64 {
-    std::env::var(name).map_or(usual, |value| value.parse().unwrap_or_else(|_| panic!("{name}: {value}")))
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |value| value.parse().unwrap_or_else(|_| panic!("{name}: {value}")))
 }
 
 fn main() {
-    let (records, gets, turns, quiet_ms) = match Asked::of_arguments("engine") {
-        Asked::Nothing => return,
-        Asked::Measure => (100_000, 40_000, 4, 400),
-        Asked::Test => (2_000, 400, 1, 50),
+    let (records, gets, turns, quiet_ms) = match Mode::from_args("engine") {
+        Mode::Skip => return,
+        Mode::Measure => (100_000, 40_000, 4, 400),
+        Mode::Test => (2_000, 400, 1, 50),
     };
     let sizes = SIZES.get_or_init(|| Sizes {
         records: setting("ENGINE_RECORDS", records),
@@ -109,8 +109,8 @@ fn main() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let dir = |name: &str| directory.path().join(name);
     let mut stores: [Box<dyn Store>; 2] = [
-        Box::new(Ours::create(&dir("anser"), memtable_bytes, cache_bytes)),
-        Box::new(Theirs::create(&dir("fjall"), memtable_bytes, cache_bytes)),
+        Box::new(AnserStore::create(&dir("anser"), memtable_bytes, cache_bytes)),
+        Box::new(FjallStore::create(&dir("fjall"), memtable_bytes, cache_bytes)),
     ];
     Row::head(["Anser", "fjall"]);
     let rows = all(&mut stores);
@@ -120,77 +120,81 @@ fn main() {
     println!("\nbaselines");
     tables_alone(&dir("anser"), cache_bytes);
     if !sizes.reads_only {
-        below(RawSled::create(&dir("sled"), cache_bytes), RawFile::create(&dir("file")), user_bytes as u64);
+        write_baselines(
+            RawSled::create(&dir("sled"), cache_bytes),
+            RawFile::create(&dir("file")),
+            user_bytes as u64,
+        );
     }
 }
 
 /// Measures and prints a case that has no counterpart to compare with.
-fn alone(name: &str, part: &mut dyn FnMut(&mut Measured)) {
-    let mut measured = Measured::default();
+fn alone(name: &str, part: &mut dyn FnMut(&mut Measurement)) {
+    let mut measured = Measurement::default();
     part(&mut measured);
     println!("{name:<48} {:.0} ops/s, us {}", measured.per_second(), measured.latencies());
 }
 
 /// The key distributions and their names.
-fn choices() -> [(&'static str, Choice); 2] {
-    [("random", Choice::Uniform), ("zipfian", Choice::zipfian(sizes().records))]
+fn distributions() -> [(&'static str, Distribution); 2] {
+    [("random", Distribution::Uniform), ("zipfian", Distribution::zipfian(sizes().records))]
 }
 
 /// Measures reading Anser's SSTables directly through sled, and a round trip between threads.
 fn tables_alone(dir: &Path, cache_bytes: usize) {
     let (tables, gets) = (Tables::open(dir, cache_bytes, sizes().records), sizes().gets);
-    for (name, choice) in choices() {
+    for (name, distribution) in distributions() {
         alone(&format!("{name} SSTable row, read directly through sled"), &mut |measured| {
-            tables.get(&choice, 0..gets, measured);
+            tables.get(&distribution, 0..gets, measured);
         });
     }
     println!("{:<48} {:.0} ops/s", "random rows, two threads", tables.get_many(gets));
     println!("{:<48} {:.0} records/s", "all rows in order, one thread", tables.scan());
     alone("round trip to another thread", &mut |measured| {
-        baselines::ask_a_thread(gets, measured);
+        baselines::thread_round_trips(gets, measured);
     });
 }
 
 /// Measures the plain sled tree and the raw file with the same data.
-fn below(sled: RawSled, file: RawFile, user_bytes: u64) {
+fn write_baselines(sled: RawSled, file: RawFile, user_bytes: u64) {
     let mut stores: [Box<dyn Store>; 2] = [Box::new(sled), Box::new(file)];
     Row::head(["sled tree", "raw file"]);
     let rows = [load(&mut stores), overwrite(&mut stores)];
     rows.iter().for_each(|row| row.print_costs(user_bytes));
     let [sled, _] = &mut stores;
-    for (name, choice) in choices() {
+    for (name, distribution) in distributions() {
         alone(&format!("{name} get from the sled tree"), &mut |measured| {
-            (0..sizes().turns).for_each(|turn| reads(sled.as_mut(), &choice, turn, measured));
+            (0..sizes().turns).for_each(|turn| reads(sled.as_mut(), &distribution, turn, measured));
         });
     }
     alone("ordered scan of the sled tree", &mut |measured| {
-        let begun = Instant::now();
-        measured.ops(sled.scan() as u64, begun.elapsed());
+        let started = Instant::now();
+        measured.ops(sled.scan() as u64, started.elapsed());
     });
 }
 
 /// Runs every case on both engines, and prints each result when it is ready.
 fn all(stores: &mut [Box<dyn Store>; 2]) -> Vec<Row> {
     let loaded = load(stores);
-    let uniform = gets("random get", stores, &Choice::Uniform, false);
-    let zipfian = gets("zipfian get", stores, &Choice::zipfian(sizes().records), false);
-    let many = gets("random get, concurrent", stores, &Choice::Uniform, true);
+    let uniform = gets("random get", stores, &Distribution::Uniform, false);
+    let zipfian = gets("zipfian get", stores, &Distribution::zipfian(sizes().records), false);
+    let many = gets("random get, concurrent", stores, &Distribution::Uniform, true);
     let batched = batches(stores);
     let absent = absent(stores);
     let scan = turns("ordered scan, all", stores, 1, &mut |store, _, measured| {
-        let begun = Instant::now();
+        let started = Instant::now();
         assert_eq!(store.scan(), records());
-        measured.ops(records() as u64, begun.elapsed());
+        measured.ops(records() as u64, started.elapsed());
     });
     if sizes().reads_only {
         return vec![loaded, uniform, zipfian, many, batched, absent, scan];
     }
     let overwritten = overwrite(stores);
-    let [without, merging, beside] = beside_others(stores);
+    let [without, merging, beside] = gets_during_background_work(stores);
     for (name, row) in [("compaction", &merging), ("overwrites and compaction", &beside)] {
         let times = [0, 1].map(|place| {
-            let slowest_us = |row: &Row| row.measured[place].slowest_us();
-            format!("{:.2}", slowest_us(row) / slowest_us(&without))
+            let p999_us = |row: &Row| row.measured[place].p999_us();
+            format!("{:.2}", p999_us(row) / p999_us(&without))
         });
         println!("  get p99.9 during {name}, relative to idle: {}", times.join(" / "));
     }
@@ -202,7 +206,7 @@ fn turns(
     name: &'static str,
     stores: &mut [Box<dyn Store>; 2],
     count: u64,
-    part: &mut dyn FnMut(&mut dyn Store, u64, &mut Measured),
+    part: &mut dyn FnMut(&mut dyn Store, u64, &mut Measurement),
 ) -> Row {
     let mut row = Row::new(name);
     (0..count).for_each(|turn| take_turn(&mut row, stores, turn, turn + 1 == count, part));
@@ -217,12 +221,12 @@ fn take_turn(
     stores: &mut [Box<dyn Store>; 2],
     turn: u64,
     last: bool,
-    part: &mut dyn FnMut(&mut dyn Store, u64, &mut Measured),
+    part: &mut dyn FnMut(&mut dyn Store, u64, &mut Measurement),
 ) {
     let order = if turn.is_multiple_of(2) { [0, 1] } else { [1, 0] };
     for place in order {
         let (store, measured) = (stores[place].as_mut(), &mut row.measured[place]);
-        let before = (Written::so_far(), store.filters());
+        let before = (BytesWritten::so_far(), store.filters());
         part(store, turn, measured);
         let working = Instant::now();
         store.settle(last);
@@ -234,14 +238,19 @@ fn take_turn(
 }
 
 /// Writes the keys with the given numbers, in batches.
-fn writes(store: &mut dyn Store, numbers: impl Iterator<Item = u64>, version: u64, measured: &mut Measured) {
+fn writes(
+    store: &mut dyn Store,
+    numbers: impl Iterator<Item = u64>,
+    version: u64,
+    measured: &mut Measurement,
+) {
     let numbers: Vec<u64> = numbers.collect();
     for batch in numbers.chunks(usize::try_from(sizes().batch).unwrap()) {
         let entry = |number: &u64| (key(*number), state(*number, version, sizes().value_bytes));
         let batch: Vec<(StoreKey, Bytes)> = batch.iter().map(entry).collect();
-        let begun = Instant::now();
+        let started = Instant::now();
         store.write(&batch);
-        measured.op(batch.len() as u64, begun.elapsed());
+        measured.op(batch.len() as u64, started.elapsed());
         let bytes = batch.iter().map(|(key, state)| key.as_bytes().len() + state.len());
         measured.user += bytes.sum::<usize>() as u64;
     }
@@ -259,7 +268,7 @@ fn overwrite(stores: &mut [Box<dyn Store>; 2]) -> Row {
     let part = sizes().records / sizes().turns;
     turns("overwrite (per batch)", stores, sizes().turns, &mut |store, turn, measured| {
         let numbers =
-            (turn * part..(turn + 1) * part).map(|draw| Choice::Uniform.draw(draw, sizes().records));
+            (turn * part..(turn + 1) * part).map(|draw| Distribution::Uniform.draw(draw, sizes().records));
         writes(store, numbers, turn + 1, measured);
     })
 }
@@ -267,42 +276,47 @@ fn overwrite(stores: &mut [Box<dyn Store>; 2]) -> Row {
 /// Runs one turn of gets, stopping early when `should_continue` returns false.
 fn reads_while(
     store: &mut dyn Store,
-    choice: &Choice,
+    distribution: &Distribution,
     turn: u64,
-    measured: &mut Measured,
-    goes_on: &mut dyn FnMut(&mut dyn Store) -> bool,
+    measured: &mut Measurement,
+    should_continue: &mut dyn FnMut(&mut dyn Store) -> bool,
 ) {
     let part = sizes().gets / sizes().turns;
     for draw in turn * part..(turn + 1) * part {
-        if !goes_on(store) {
+        if !should_continue(store) {
             return;
         }
-        let number = choice.draw(draw, sizes().records);
+        let number = distribution.draw(draw, sizes().records);
         let key = key(number);
-        let begun = Instant::now();
+        let started = Instant::now();
         let found = store.get(&key);
-        measured.op(1, begun.elapsed());
+        measured.op(1, started.elapsed());
         // The encoded length depends on the key number but not on the version, which always takes one byte.
         let length = state(number, 0, sizes().value_bytes).len();
         assert_eq!(found.map(|state| state.len()), Some(length), "key {number}");
     }
 }
 
-fn reads(store: &mut dyn Store, choice: &Choice, turn: u64, measured: &mut Measured) {
-    reads_while(store, choice, turn, measured, &mut |_| true);
+fn reads(store: &mut dyn Store, distribution: &Distribution, turn: u64, measured: &mut Measurement) {
+    reads_while(store, distribution, turn, measured, &mut |_| true);
 }
 
-fn gets(name: &'static str, stores: &mut [Box<dyn Store>; 2], choice: &Choice, many: bool) -> Row {
+fn gets(
+    name: &'static str,
+    stores: &mut [Box<dyn Store>; 2],
+    distribution: &Distribution,
+    many: bool,
+) -> Row {
     let part = sizes().gets / sizes().turns;
     turns(name, stores, sizes().turns, &mut |store, turn, measured| {
         if !many {
-            return reads(store, choice, turn, measured);
+            return reads(store, distribution, turn, measured);
         }
         let draws = turn * part..(turn + 1) * part;
-        let keys: Vec<StoreKey> = draws.map(|draw| key(choice.draw(draw, sizes().records))).collect();
-        let begun = Instant::now();
+        let keys: Vec<StoreKey> = draws.map(|draw| key(distribution.draw(draw, sizes().records))).collect();
+        let started = Instant::now();
         assert_eq!(store.get_many(&keys), keys.len());
-        measured.ops(part, begun.elapsed());
+        measured.ops(part, started.elapsed());
     })
 }
 
@@ -313,10 +327,10 @@ fn batches(stores: &mut [Box<dyn Store>; 2]) -> Row {
         for first in (turn * part..(turn + 1) * part).step_by(BATCH_KEYS) {
             let draws = first..first + BATCH_KEYS as u64;
             let keys: Vec<StoreKey> =
-                draws.map(|draw| key(Choice::Uniform.draw(draw, sizes().records))).collect();
-            let begun = Instant::now();
+                draws.map(|draw| key(Distribution::Uniform.draw(draw, sizes().records))).collect();
+            let started = Instant::now();
             assert_eq!(store.get_batch(&keys), keys.len());
-            measured.op(keys.len() as u64, begun.elapsed());
+            measured.op(keys.len() as u64, started.elapsed());
         }
     })
 }
@@ -327,24 +341,24 @@ fn absent(stores: &mut [Box<dyn Store>; 2]) -> Row {
     turns("get of an absent key", stores, sizes().turns, &mut |store, turn, measured| {
         for draw in turn * part..(turn + 1) * part {
             // An absent key that sorts between existing keys.
-            let near = key(Choice::Uniform.draw(draw, sizes().records));
+            let near = key(Distribution::Uniform.draw(draw, sizes().records));
             let key = StoreKey::parse([near.as_bytes().as_ref(), b"-"].concat().into()).unwrap();
-            let begun = Instant::now();
+            let started = Instant::now();
             assert!(store.get(&key).is_none());
-            measured.op(1, begun.elapsed());
+            measured.op(1, started.elapsed());
         }
     })
 }
 
 /// Measures gets on an idle store, during compaction, and during overwrites and compaction. The three cases
 /// are interleaved, because the machine's speed drifts within minutes.
-fn beside_others(stores: &mut [Box<dyn Store>; 2]) -> [Row; 3] {
+fn gets_during_background_work(stores: &mut [Box<dyn Store>; 2]) -> [Row; 3] {
     let names = ["get after overwriting", "get during compaction", "get during overwrites"];
     let (mut rows, rounds) = (names.map(Row::new), sizes().turns * ROUNDS);
     for round in 0..rounds {
         let [without, merges, overwrites] = &mut rows;
         take_turn(without, stores, round, false, &mut |store, turn, measured| {
-            reads(store, &Choice::Uniform, turn, measured);
+            reads(store, &Distribution::Uniform, turn, measured);
         });
         take_turn(merges, stores, round, false, &mut merging);
         take_turn(overwrites, stores, round, round + 1 == rounds, &mut overwriting);
@@ -354,31 +368,31 @@ fn beside_others(stores: &mut [Box<dyn Store>; 2]) -> [Row; 3] {
 }
 
 /// Overwrites keys, then reads for as long as the store flushes and compacts. Only the gets are timed.
-fn merging(store: &mut dyn Store, turn: u64, measured: &mut Measured) {
+fn merging(store: &mut dyn Store, turn: u64, measured: &mut Measurement) {
     let part = sizes().records / sizes().turns;
-    let mut unmeasured = Measured::default();
-    let numbers =
-        (turn * part..(turn + 1) * part).map(|draw| Choice::Uniform.draw(draw ^ 0x3e26e5, sizes().records));
+    let mut unmeasured = Measurement::default();
+    let numbers = (turn * part..(turn + 1) * part)
+        .map(|draw| Distribution::Uniform.draw(draw ^ 0x3e26e5, sizes().records));
     writes(store, numbers, 5 + 2 * turn, &mut unmeasured);
-    reads_while(store, &Choice::Uniform, turn, measured, &mut |store| store.is_busy());
+    reads_while(store, &Distribution::Uniform, turn, measured, &mut |store| store.is_busy());
     measured.user += unmeasured.user;
 }
 
 /// Alternates overwrites and gets while the store flushes and compacts. Only the gets are timed.
-fn overwriting(store: &mut dyn Store, turn: u64, measured: &mut Measured) {
+fn overwriting(store: &mut dyn Store, turn: u64, measured: &mut Measurement) {
     let part = sizes().gets / sizes().turns;
-    let mut unmeasured = Measured::default();
-    for burst in 0..part / BESIDE.1 {
-        let place = turn * part + burst * BESIDE.1;
-        let written = BESIDE.0 * sizes().batch;
-        let draws = (place * BESIDE.0..).take(usize::try_from(written).unwrap());
-        let numbers = draws.map(|draw| Choice::Uniform.draw(draw ^ 0xbe51de, sizes().records));
+    let mut unmeasured = Measurement::default();
+    for burst in 0..part / BURST.1 {
+        let place = turn * part + burst * BURST.1;
+        let written = BURST.0 * sizes().batch;
+        let draws = (place * BURST.0..).take(usize::try_from(written).unwrap());
+        let numbers = draws.map(|draw| Distribution::Uniform.draw(draw ^ 0xbe51de, sizes().records));
         writes(store, numbers, 6 + 2 * turn, &mut unmeasured);
-        for draw in place..place + BESIDE.1 {
-            let key = key(Choice::Uniform.draw(draw, sizes().records));
-            let begun = Instant::now();
+        for draw in place..place + BURST.1 {
+            let key = key(Distribution::Uniform.draw(draw, sizes().records));
+            let started = Instant::now();
             assert!(store.get(&key).is_some());
-            measured.op(1, begun.elapsed());
+            measured.op(1, started.elapsed());
         }
     }
     measured.user += unmeasured.user;

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 /// Index of the "sectors written" field in a block device's `stat` file.
 const SECTORS_WRITTEN: usize = 6;
 /// Maximum wait for the process to stop writing.
-const QUIET_WITHIN: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Counters of bytes written.
 #[derive(Clone, Copy, Default)]
-pub struct Written {
+pub struct BytesWritten {
     /// Bytes that this process passed to write calls (`wchar`). `write_bytes` in `/proc` is unsuitable: it
     /// counts dirtied memory, apparently in whole large folios, and reported up to 2.7 times as much as
     /// `wchar` and the device.
@@ -23,47 +23,49 @@ pub struct Written {
     device: u64,
 }
 
-impl Written {
+impl BytesWritten {
     /// Reads the counters. If the device is monitored, syncs the file system first.
-    pub fn so_far() -> Written {
-        let Some(directory) = &sizes().device else { return Written { calls: handed_over(), device: 0 } };
+    pub fn so_far() -> BytesWritten {
+        let Some(directory) = &sizes().device else {
+            return BytesWritten { calls: process_bytes_written(), device: 0 };
+        };
         let directory = File::open(directory).unwrap();
         syncfs(&directory).unwrap();
         let device = directory.metadata().unwrap().dev();
         let place = format!("/sys/dev/block/{}:{}/stat", major(device), minor(device));
         let stat = fs::read_to_string(&place).unwrap();
         let sectors: u64 = stat.split_whitespace().nth(SECTORS_WRITTEN).unwrap().parse().unwrap();
-        Written { calls: handed_over(), device: sectors * 512 }
+        BytesWritten { calls: process_bytes_written(), device: sectors * 512 }
     }
 
     /// Adds the difference between two readings.
-    pub fn add_since(&mut self, before: Written, now: Written) {
+    pub fn add_since(&mut self, before: BytesWritten, now: BytesWritten) {
         self.calls += now.calls - before.calls;
         self.device += now.device - before.device;
     }
 }
 
-fn handed_over() -> u64 {
+fn process_bytes_written() -> u64 {
     let io = fs::read_to_string("/proc/self/io").unwrap_or_default();
     let line = io.lines().find_map(|line| line.strip_prefix("wchar: "));
     line.and_then(|bytes| bytes.trim().parse().ok()).unwrap_or_default()
 }
 
 /// Waits until the process stops writing, then reads the counters.
-pub fn quiet() -> Written {
-    let (begun, mut since, mut bytes) = (Instant::now(), Instant::now(), handed_over());
-    while since.elapsed() < sizes().quiet && begun.elapsed() < QUIET_WITHIN {
+pub fn quiet() -> BytesWritten {
+    let (started, mut since, mut bytes) = (Instant::now(), Instant::now(), process_bytes_written());
+    while since.elapsed() < sizes().quiet && started.elapsed() < IDLE_TIMEOUT {
         std::thread::park_timeout(Duration::from_millis(20));
-        let now = handed_over();
+        let now = process_bytes_written();
         if now != bytes {
             (since, bytes) = (Instant::now(), now);
         }
     }
-    Written::so_far()
+    BytesWritten::so_far()
 }
 
 /// The measurements of one store in one benchmark case.
-pub struct Measured {
+pub struct Measurement {
     ops: u64,
     time: Duration,
     latency_ns: Histogram<u64>,
@@ -72,28 +74,28 @@ pub struct Measured {
     /// Bytes of keys and states that the workload wrote.
     pub user: u64,
     /// Bytes actually written, including background work.
-    pub written: Written,
+    pub written: BytesWritten,
     /// Disk space in use at the end.
     pub on_disk: u64,
     filters: (u64, u64),
 }
 
-impl Default for Measured {
-    fn default() -> Measured {
-        Measured {
+impl Default for Measurement {
+    fn default() -> Measurement {
+        Measurement {
             ops: 0,
             time: Duration::ZERO,
             latency_ns: histogram(),
             settling: Duration::ZERO,
             user: 0,
-            written: Written::default(),
+            written: BytesWritten::default(),
             on_disk: 0,
             filters: (0, 0),
         }
     }
 }
 
-impl Measured {
+impl Measurement {
     /// Records one call that performed `ops` operations, and its latency.
     pub fn op(&mut self, ops: u64, took: Duration) {
         self.ops(ops, took);
@@ -118,7 +120,7 @@ impl Measured {
     }
 
     /// The p99.9 latency in microseconds.
-    pub fn slowest_us(&self) -> f64 {
+    pub fn p999_us(&self) -> f64 {
         self.latency_ns.value_at_quantile(0.999) as f64 / 1e3
     }
 
@@ -136,12 +138,12 @@ impl Measured {
 pub struct Row {
     name: &'static str,
     /// One entry per store.
-    pub measured: [Measured; 2],
+    pub measured: [Measurement; 2],
 }
 
 impl Row {
     pub fn new(name: &'static str) -> Row {
-        Row { name, measured: [Measured::default(), Measured::default()] }
+        Row { name, measured: [Measurement::default(), Measurement::default()] }
     }
 
     /// Prints the column headings.
@@ -174,7 +176,7 @@ impl Row {
     /// Prints write and space amplification if the case wrote data, or else Bloom filter statistics, if any.
     pub fn print_costs(&self, user_bytes: u64) {
         let [first, second] = &self.measured;
-        let pair = |of: &dyn Fn(&Measured) -> f64| format!("{:.2} / {:.2}", of(first), of(second));
+        let pair = |of: &dyn Fn(&Measurement) -> f64| format!("{:.2} / {:.2}", of(first), of(second));
         if first.user > 0 {
             println!(
                 "  {:<24} write amplification {}, at the device {}, space amplification {}, background work {} s",
@@ -199,7 +201,7 @@ impl Row {
 pub fn print_written(rows: &[Row]) {
     let times = [0, 1].map(|place| {
         let all =
-            |of: &dyn Fn(&Measured) -> u64| rows.iter().map(|row| of(&row.measured[place])).sum::<u64>();
+            |of: &dyn Fn(&Measurement) -> u64| rows.iter().map(|row| of(&row.measured[place])).sum::<u64>();
         format!("{:.2}", all(&|of| of.written.calls) as f64 / all(&|of| of.user) as f64)
     });
     println!("  total write amplification: {}", times.join(" / "));

@@ -58,28 +58,28 @@ fn value(number: u64, version: u64, length: usize) -> Bytes {
 }
 
 /// A distribution of accesses over keys.
-pub enum Choice {
+pub enum Distribution {
     /// All keys are equally likely.
     Uniform,
     /// A few keys are hot. See Gray et al., "Quickly generating billion-record synthetic databases", 1994.
     Zipfian { zeta: f64, eta: f64 },
 }
 
-impl Choice {
+impl Distribution {
     /// A Zipfian distribution over `keys` keys.
-    pub fn zipfian(keys: u64) -> Choice {
+    pub fn zipfian(keys: u64) -> Distribution {
         let zeta_of = |count: u64| (1..=count).map(|rank| (rank as f64).powf(-SKEW)).sum::<f64>();
         let zeta = zeta_of(keys);
         let eta = (1.0 - (2.0 / keys as f64).powf(1.0 - SKEW)) / (1.0 - zeta_of(2) / zeta);
-        Choice::Zipfian { zeta, eta }
+        Distribution::Zipfian { zeta, eta }
     }
 
     /// The key number of the `draw`-th sample.
     pub fn draw(&self, draw: u64, keys: u64) -> u64 {
         let random = spread(draw ^ 0x5eed);
         match self {
-            Choice::Uniform => random % keys,
-            Choice::Zipfian { zeta, eta } => {
+            Distribution::Uniform => random % keys,
+            Distribution::Zipfian { zeta, eta } => {
                 let unit = (random >> 11) as f64 / (1_u64 << 53) as f64;
                 let rank = if unit * zeta < 1.0 {
                     0

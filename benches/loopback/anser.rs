@@ -5,7 +5,7 @@ use anser_client::{Client, GetOptions, Key, KeyspaceName, Level, PutOptions};
 use std::time::Duration;
 
 /// Timeout of an operation including retries. Generous, so that none fails on a busy machine.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The consistency level of puts and gets.
 const LEVEL: Level = Level::Count(2);
 
@@ -24,14 +24,14 @@ impl Anser {
 
     /// Writes key `n`.
     pub async fn put(&self, n: u64) -> Result<(), String> {
-        let options = PutOptions { level: Some(LEVEL), timeout: ANSWERED_WITHIN, ..PutOptions::default() };
+        let options = PutOptions { level: Some(LEVEL), timeout: REPLY_TIMEOUT, ..PutOptions::default() };
         let put = self.client.put(&self.keyspace, &named(n), value(n), options).await;
         put.map(|_| ()).map_err(|error| error.to_string())
     }
 
     /// Reads key `n` and verifies its value.
     pub async fn get(&self, n: u64) -> Result<(), String> {
-        let options = GetOptions { level: Some(LEVEL), timeout: ANSWERED_WITHIN };
+        let options = GetOptions { level: Some(LEVEL), timeout: REPLY_TIMEOUT };
         let found = self.client.get(&self.keyspace, &named(n), options).await;
         match found.map_err(|error| error.to_string())?.value() {
             Some(found) if *found == value(n) => Ok(()),

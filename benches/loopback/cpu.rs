@@ -8,11 +8,11 @@ const TICKS_PER_SECOND: f64 = 100.0;
 /// Indices of user and system time in `/proc/PID/stat`, counted from the field after the command name.
 const USER: usize = 11;
 const SYSTEM: usize = 12;
-/// Servers count as idle when they use at most this much CPU time per [`LOOK_EVERY`].
+/// Servers count as idle when they use at most this much CPU time per [`POLL_INTERVAL`].
 const QUIET_US: f64 = 10_000.0;
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum wait for the servers to become idle.
-const SETTLE_WITHIN: Duration = Duration::from_secs(10);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// CPU time, either cumulative or over an interval.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,17 +53,17 @@ impl Cpu {
 
 /// Waits until the CPU time that `spent` reports has almost stopped growing. Returns the time waited.
 pub async fn settle(spent: impl Fn() -> Cpu) -> Duration {
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut before = spent();
-    while begun.elapsed() < SETTLE_WITHIN {
-        tokio::time::sleep(LOOK_EVERY).await;
+    while started.elapsed() < SETTLE_TIMEOUT {
+        tokio::time::sleep(POLL_INTERVAL).await;
         let now = spent();
         if now.since(&before).total_us() <= QUIET_US {
             break;
         }
         before = now;
     }
-    begun.elapsed()
+    started.elapsed()
 }
 
 fn parse(stat: &str) -> Cpu {

@@ -32,7 +32,7 @@ pub async fn run(
     let next = Rc::new(Cell::new(0));
     let latency_us = Rc::new(RefCell::new(Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).unwrap()));
     let mut failures = Vec::new();
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut workers = JoinSet::new();
     for _ in 0..outstanding {
         let (next, latency_us, more, operation) =
@@ -54,7 +54,7 @@ pub async fn run(
         failures.append(&mut worker.unwrap());
     }
     Run {
-        elapsed: begun.elapsed(),
+        elapsed: started.elapsed(),
         latency_us: Rc::into_inner(latency_us).unwrap().into_inner(),
         failed: u64::try_from(failures.len()).unwrap(),
         failure: failures.into_iter().next(),

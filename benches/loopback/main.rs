@@ -15,7 +15,7 @@ mod servers;
 use anser::Anser;
 use cpu::Cpu;
 use load::Run;
-use mode::Asked;
+use mode::Mode;
 use servers::Servers;
 use std::ops::Range;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use std::time::Duration;
 /// Default number of operations in flight.
 const OUTSTANDING: u64 = 64;
 /// The environment variable that overrides [`OUTSTANDING`].
-const OTHER_OUTSTANDING: &str = "BENCH_OUTSTANDING";
+const OUTSTANDING_VARIABLE: &str = "BENCH_OUTSTANDING";
 /// Maximum operations per unit of concurrency. Keeps runs short at low concurrency, where each put waits for
 /// its own sync.
 const EACH_MAX: u64 = 5_000;
@@ -39,12 +39,13 @@ const TARGET_US: (f64, f64) = (120.0, 60.0);
 const IDLE: Duration = Duration::from_secs(1);
 
 fn main() {
-    let (warm_up, puts, gets) = match Asked::of_arguments("loopback") {
-        Asked::Nothing => return,
-        Asked::Measure => (WARM_UP, PUTS, GETS),
-        Asked::Test => (64, 300, 600),
+    let (warm_up, puts, gets) = match Mode::from_args("loopback") {
+        Mode::Skip => return,
+        Mode::Measure => (WARM_UP, PUTS, GETS),
+        Mode::Test => (64, 300, 600),
     };
-    let outstanding = std::env::var(OTHER_OUTSTANDING).map_or(OUTSTANDING, |number| number.parse().unwrap());
+    let outstanding =
+        std::env::var(OUTSTANDING_VARIABLE).map_or(OUTSTANDING, |number| number.parse().unwrap());
     let [warm_up, puts, gets] = [warm_up, puts, gets].map(|count| count.min(outstanding * EACH_MAX));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let servers = Servers::start();

@@ -14,12 +14,12 @@ use tempfile::TempDir;
 /// The default binary under benchmark.
 const ANSER: &str = env!("CARGO_BIN_EXE_anser");
 /// The environment variable that selects another binary, for comparing builds.
-const OTHER_ANSER: &str = "BENCH_ANSER";
+const ANSER_VARIABLE: &str = "BENCH_ANSER";
 const NODES: u16 = 3;
 /// The range searched for free ports.
 const PORTS: std::ops::Range<u16> = 31_000..32_500;
 /// Read timeout of HTTP requests to a node.
-const PAGE_WITHIN: Duration = Duration::from_secs(30);
+const HTTP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running cluster, which is stopped on drop.
 pub struct Servers {
@@ -45,7 +45,7 @@ impl Servers {
         // The system's temporary directory may be in memory.
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let port = free_ports(2 * NODES).to_string();
-        let mut command = Command::new(std::env::var(OTHER_ANSER).as_deref().unwrap_or(ANSER));
+        let mut command = Command::new(std::env::var(ANSER_VARIABLE).as_deref().unwrap_or(ANSER));
         // A restart would hide a node crash.
         command.args(["dev", "--json", "--no-restart", "--port", &port, "--dir"]).arg(dir.path());
         let mut dev = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
@@ -142,7 +142,7 @@ impl Drop for Servers {
 /// Sends an HTTP GET to a node and returns the raw response.
 fn page(node: SocketAddr, path: &str) -> String {
     let mut stream = TcpStream::connect(node).unwrap();
-    stream.set_read_timeout(Some(PAGE_WITHIN)).unwrap();
+    stream.set_read_timeout(Some(HTTP_TIMEOUT)).unwrap();
     write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();

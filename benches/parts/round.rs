@@ -55,9 +55,9 @@ fn puts(count: u64) -> Duration {
     while left > 0 {
         let now = left.min(PUTS_PER_CLUSTER);
         let mut cluster = Cluster::new();
-        let begun = Instant::now();
+        let started = Instant::now();
         (0..now).for_each(|n| cluster.put(n));
-        spent += begun.elapsed();
+        spent += started.elapsed();
         left -= now;
     }
     spent

@@ -38,7 +38,7 @@ pub fn member(n: u16) -> Member {
 }
 
 /// The dot author of the `n`-th node's replica.
-pub fn actor(n: u16) -> DotAuthor {
+pub fn author(n: u16) -> DotAuthor {
     DotAuthor { node: node(n), instance: InstanceId(u64::from(n) + 1) }
 }
 
@@ -67,7 +67,7 @@ pub fn write(n: u64) -> Write {
 /// The state of a key after one write, minted by the `n`-th node.
 pub fn state(n: u16) -> KeyState {
     let mut state = KeyState::default();
-    state.mint(actor(n), 1, &write(u64::from(n))).unwrap();
+    state.mint(author(n), 1, &write(u64::from(n))).unwrap();
     state
 }
 

@@ -1,6 +1,6 @@
 //! Benchmarks minting and merging of key states, and the context token in each reply.
 
-use crate::sample::{self, KEYSPACE, actor, state, write};
+use crate::sample::{self, KEYSPACE, author, state, write};
 use anser_model::{KeyState, Token};
 use criterion::{BatchSize, Criterion};
 use std::hint::black_box;
@@ -17,7 +17,7 @@ pub fn bench(criterion: &mut Criterion) {
             bencher.iter_batched(
                 || before.clone(),
                 |mut state| {
-                    state.mint(actor(9), 1, &next).unwrap();
+                    state.mint(author(9), 1, &next).unwrap();
                     state
                 },
                 BatchSize::SmallInput,
@@ -29,7 +29,7 @@ pub fn bench(criterion: &mut Criterion) {
     mint("mint over a long history", history(1_000));
 
     let mut newer = one.clone();
-    newer.mint(actor(1), 1, &write(100)).unwrap();
+    newer.mint(author(1), 1, &write(100)).unwrap();
     let mut siblings = one.clone();
     siblings.merge(&state(1));
     siblings.merge(&state(2));
@@ -68,7 +68,7 @@ fn history(writes: u64) -> KeyState {
     let mut state = KeyState::default();
     for n in 0..writes {
         let copy = u16::try_from(n % 3).unwrap();
-        state.mint(actor(copy), n + 1, &write(n)).unwrap();
+        state.mint(author(copy), n + 1, &write(n)).unwrap();
     }
     state
 }

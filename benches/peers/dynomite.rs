@@ -4,7 +4,7 @@
 //! agree. This matches Anser's consistency level 2. Traffic between the nodes is not encrypted.
 
 use crate::load::{key, value};
-use crate::program::{self, Running};
+use crate::program::{self, ChildProcess};
 use crate::redis::{compare, connect, server, stored, until};
 use crate::resp::Connection;
 use crate::servers::free_ports;
@@ -19,7 +19,7 @@ const TOKEN: u32 = 1_383_429_731;
 
 /// Three Dynomite nodes, their Redis servers, and one connection per node.
 pub struct Dynomite {
-    servers: Vec<Running>,
+    servers: Vec<ChildProcess>,
     connections: Vec<Connection>,
     _directory: TempDir,
 }
@@ -46,7 +46,7 @@ impl Dynomite {
             let home = directory.path().join(format!("rack{node}"));
             std::fs::create_dir(&home).unwrap();
             std::fs::write(home.join("dynomite.yml"), settings(port, node)).unwrap();
-            servers.push(Running::start(program, &["--conf-file", "dynomite.yml"], &home));
+            servers.push(ChildProcess::start(program, &["--conf-file", "dynomite.yml"], &home));
         }
         let mut connections = Vec::new();
         for node in 0..NODES {
@@ -62,7 +62,7 @@ impl Dynomite {
 
     /// The IDs of the Dynomite and Redis processes.
     pub fn pids(&self) -> Vec<u32> {
-        self.servers.iter().map(Running::pid).collect()
+        self.servers.iter().map(ChildProcess::pid).collect()
     }
 
     /// Writes key `n`.

@@ -25,19 +25,19 @@ mod store;
 mod table;
 
 use cpu::Cpu;
-use mode::Asked;
+use mode::Mode;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use store::Store;
-use table::Measured;
+use table::Measurement;
 
 /// The concurrency levels to measure.
 const OUTSTANDING: [u64; 3] = [1, 64, 256];
 /// Puts come first, so that gets have keys to read.
 const OPERATIONS: [Operation; 2] = [Operation::Put, Operation::Get];
 /// Timeout of a turn. Requests to Redis and Dynomite have no timeout of their own.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
@@ -61,10 +61,10 @@ struct Subject {
 }
 
 fn main() {
-    let sizes = match Asked::of_arguments("peers") {
-        Asked::Nothing => return,
-        Asked::Measure => Sizes { rounds: 5, turn: Duration::from_millis(700), operations_max: u64::MAX },
-        Asked::Test => Sizes { rounds: 1, turn: Duration::from_secs(1), operations_max: 300 },
+    let sizes = match Mode::from_args("peers") {
+        Mode::Skip => return,
+        Mode::Measure => Sizes { rounds: 5, turn: Duration::from_millis(700), operations_max: u64::MAX },
+        Mode::Test => Sizes { rounds: 1, turn: Duration::from_secs(1), operations_max: 300 },
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, compare(&sizes));
@@ -75,13 +75,13 @@ async fn compare(sizes: &Sizes) {
     let stores = Store::all(OUTSTANDING.into_iter().max().unwrap()).await;
     let subjects: Vec<Subject> =
         stores.into_iter().map(|store| Subject { store: Rc::new(store), keys: Cell::new(0) }).collect();
-    let works = OPERATIONS.map(|operation| OUTSTANDING.map(|outstanding| (operation, outstanding)));
-    let works = works.as_flattened();
-    let mut turns = vec![vec![Vec::new(); subjects.len()]; works.len()];
+    let workloads = OPERATIONS.map(|operation| OUTSTANDING.map(|outstanding| (operation, outstanding)));
+    let workloads = workloads.as_flattened();
+    let mut turns = vec![vec![Vec::new(); subjects.len()]; workloads.len()];
     for round in 0..=sizes.rounds {
-        for (work, turns) in works.iter().zip(&mut turns) {
+        for (workload, turns) in workloads.iter().zip(&mut turns) {
             for (subject, turns) in subjects.iter().zip(turns) {
-                let measured = subject.turn(*work, sizes).await;
+                let measured = subject.turn(*workload, sizes).await;
                 if round > 0 {
                     turns.push(measured);
                 }
@@ -90,11 +90,11 @@ async fn compare(sizes: &Sizes) {
     }
     println!("three servers per store, 100-byte values; medians of {} turns", sizes.rounds);
     table::print_head();
-    for ((operation, outstanding), turns) in works.iter().zip(&turns) {
-        let rows: Vec<(&str, Measured)> = subjects
+    for ((operation, outstanding), turns) in workloads.iter().zip(&turns) {
+        let rows: Vec<(&str, Measurement)> = subjects
             .iter()
             .zip(turns)
-            .map(|(subject, turns)| (subject.store.name(), Measured::medians(turns)))
+            .map(|(subject, turns)| (subject.store.name(), Measurement::medians(turns)))
             .collect();
         table::print(&format!("{operation:?}, {outstanding} outstanding").to_lowercase(), &rows);
     }
@@ -102,17 +102,17 @@ async fn compare(sizes: &Sizes) {
 
 impl Subject {
     /// Runs one turn. CPU time includes the background work that follows the last reply.
-    async fn turn(&self, (operation, outstanding): (Operation, u64), sizes: &Sizes) -> Measured {
+    async fn turn(&self, (operation, outstanding): (Operation, u64), sizes: &Sizes) -> Measurement {
         let (before, own_before) = (self.store.cpu(), Cpu::of_this_process());
-        let (begun, turn, operations_max) = (Instant::now(), sizes.turn, sizes.operations_max);
-        let more = move |n| n < operations_max && begun.elapsed() < turn;
+        let (started, turn, operations_max) = (Instant::now(), sizes.turn, sizes.operations_max);
+        let more = move |n| n < operations_max && started.elapsed() < turn;
         let (store, keys) = (self.store.clone(), self.keys.get());
         let load = load::run(outstanding, more, async move |n| match operation {
             Operation::Put => store.put(keys + n).await,
             Operation::Get => store.get(load::any_of(keys, n)).await,
         });
         let name = self.store.name();
-        let run = tokio::time::timeout(ANSWERED_WITHIN, load).await;
+        let run = tokio::time::timeout(REPLY_TIMEOUT, load).await;
         let run = run.unwrap_or_else(|_| panic!("{name} stopped responding"));
         assert_eq!(run.failed, 0, "{name}: {operation:?} failed: {:?}", run.failure);
         let own = Cpu::of_this_process().since(&own_before);
@@ -121,7 +121,7 @@ impl Subject {
         if operation == Operation::Put {
             self.keys.set(keys + count);
         }
-        Measured {
+        Measurement {
             per_second: count as f64 / run.elapsed.as_secs_f64(),
             p50_us: run.latency_us.value_at_quantile(0.5) as f64,
             p99_us: run.latency_us.value_at_quantile(0.99) as f64,

@@ -21,20 +21,20 @@ pub fn find(variable: &str, name: &str) -> Option<PathBuf> {
 }
 
 /// A child process, which is killed on drop.
-pub struct Running {
+pub struct ChildProcess {
     process: Child,
     log: PathBuf,
 }
 
-impl Running {
+impl ChildProcess {
     /// Starts `program` in `directory`, and redirects its output to a log file there.
-    pub fn start(program: &Path, words: &[&str], directory: &Path) -> Running {
+    pub fn start(program: &Path, args: &[&str], directory: &Path) -> ChildProcess {
         let log = directory.join(format!("{}.log", program.file_name().unwrap().display()));
-        let said = File::create(&log).unwrap();
+        let output = File::create(&log).unwrap();
         let mut command = Command::new(program);
-        command.args(words).current_dir(directory).stdin(Stdio::null());
-        command.stdout(said.try_clone().unwrap()).stderr(said);
-        Running { process: command.spawn().unwrap(), log }
+        command.args(args).current_dir(directory).stdin(Stdio::null());
+        command.stdout(output.try_clone().unwrap()).stderr(output);
+        ChildProcess { process: command.spawn().unwrap(), log }
     }
 
     pub fn pid(&self) -> u32 {
@@ -42,7 +42,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         // The data is temporary, so no graceful shutdown is needed. The process may already have exited.
         let _ = self.process.kill();

@@ -5,7 +5,7 @@
 //! whereas the other stores sync on all replicas in parallel. Gets read only the primary.
 
 use crate::load::{key, value};
-use crate::program::{self, Running};
+use crate::program::{self, ChildProcess};
 use crate::resp::{Connection, Reply};
 use crate::servers::free_ports;
 use std::cell::RefCell;
@@ -15,12 +15,12 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Timeout for servers to accept connections and to connect to each other.
-const READY_WITHIN: Duration = Duration::from_secs(20);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Three servers, and connections to the primary.
 pub struct Redis {
-    servers: Vec<Running>,
+    servers: Vec<ChildProcess>,
     /// One connection per concurrent put, because `WAIT` blocks later commands on its connection.
     idle: RefCell<Vec<Connection>>,
     /// All gets share this connection, as Anser's gets share one client.
@@ -46,8 +46,8 @@ impl Redis {
         ];
         let shared = connect(port).await;
         until("both replicas are online", async || {
-            let said = shared.ask(&[b"INFO", b"replication"]).await.unwrap().unwrap();
-            String::from_utf8_lossy(&said).matches("state=online").count() == 2
+            let output = shared.ask(&[b"INFO", b"replication"]).await.unwrap().unwrap();
+            String::from_utf8_lossy(&output).matches("state=online").count() == 2
         })
         .await;
         let mut idle = Vec::new();
@@ -59,7 +59,7 @@ impl Redis {
 
     /// The IDs of the server processes.
     pub fn pids(&self) -> Vec<u32> {
-        self.servers.iter().map(Running::pid).collect()
+        self.servers.iter().map(ChildProcess::pid).collect()
     }
 
     /// Writes key `n` and waits for one replica.
@@ -83,14 +83,14 @@ impl Redis {
 }
 
 /// Starts a Redis server that syncs every write to its append-only file.
-pub fn server(program: &Path, directory: &Path, port: u16, more: &[&str]) -> Running {
+pub fn server(program: &Path, directory: &Path, port: u16, more: &[&str]) -> ChildProcess {
     let directory = directory.join(port.to_string());
     std::fs::create_dir(&directory).unwrap();
     let port = port.to_string();
-    let mut words = vec!["--port", &port, "--bind", "127.0.0.1", "--save", ""];
-    words.extend(["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]);
-    words.extend(more);
-    Running::start(program, &words, &directory)
+    let mut args = vec!["--port", &port, "--bind", "127.0.0.1", "--save", ""];
+    args.extend(["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]);
+    args.extend(more);
+    ChildProcess::start(program, &args, &directory)
 }
 
 /// Connects to a server, retrying while it starts.
@@ -105,12 +105,12 @@ pub async fn connect(port: u16) -> Connection {
     connection.into_inner().unwrap()
 }
 
-/// Polls `done` until it returns true. Panics after [`READY_WITHIN`].
+/// Polls `done` until it returns true. Panics after [`READY_TIMEOUT`].
 pub async fn until(what: &str, done: impl AsyncFn() -> bool) {
-    let begun = Instant::now();
+    let started = Instant::now();
     while !done().await {
-        assert!(begun.elapsed() < READY_WITHIN, "timed out waiting until {what}");
-        tokio::time::sleep(LOOK_EVERY).await;
+        assert!(started.elapsed() < READY_TIMEOUT, "timed out waiting until {what}");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -37,10 +37,10 @@ impl Connection {
     }
 
     /// Sends a command immediately, even if the returned future is not polled yet.
-    pub fn ask(&self, words: &[&[u8]]) -> impl Future<Output = Reply> + use<> {
+    pub fn ask(&self, args: &[&[u8]]) -> impl Future<Output = Reply> + use<> {
         let (answer, answered) = oneshot::channel();
         // If the connection is closed, the request is dropped and the future returns an error.
-        let _ = self.asked.send(Request { bytes: encode(words), answer });
+        let _ = self.asked.send(Request { bytes: encode(args), answer });
         async { answered.await.unwrap_or_else(|_| Err("the server closed the connection".into())) }
     }
 }
@@ -77,9 +77,9 @@ async fn serve(mut stream: TcpStream, mut requests: mpsc::UnboundedReceiver<Requ
     }
 }
 
-fn encode(words: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
+fn encode(args: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
+    for word in args {
         bytes.extend(format!("${}\r\n", word.len()).bytes());
         bytes.extend(*word);
         bytes.extend(b"\r\n");

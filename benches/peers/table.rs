@@ -2,7 +2,7 @@
 
 /// The results for one store, operation and concurrency level: from one turn, or the medians of several.
 #[derive(Clone, Copy, Debug)]
-pub struct Measured {
+pub struct Measurement {
     pub per_second: f64,
     pub p50_us: f64,
     pub p99_us: f64,
@@ -12,15 +12,15 @@ pub struct Measured {
     pub client_us: f64,
 }
 
-impl Measured {
+impl Measurement {
     /// The median of each figure.
-    pub fn medians(turns: &[Measured]) -> Measured {
-        let median = |of: fn(&Measured) -> f64| {
+    pub fn medians(turns: &[Measurement]) -> Measurement {
+        let median = |of: fn(&Measurement) -> f64| {
             let mut figures: Vec<f64> = turns.iter().map(of).collect();
             figures.sort_by(f64::total_cmp);
             figures[figures.len() / 2]
         };
-        Measured {
+        Measurement {
             per_second: median(|turn| turn.per_second),
             p50_us: median(|turn| turn.p50_us),
             p99_us: median(|turn| turn.p99_us),
@@ -39,8 +39,8 @@ pub fn print_head() {
 }
 
 /// Prints one row per store. Anser must be first; later rows show Anser's results relative to theirs.
-pub fn print(work: &str, rows: &[(&str, Measured)]) {
-    println!("{work}");
+pub fn print(workload: &str, rows: &[(&str, Measurement)]) {
+    println!("{workload}");
     let (_, anser) = rows[0];
     for (place, (name, row)) in rows.iter().enumerate() {
         print!(

@@ -84,7 +84,7 @@ fn flood_starves_neither_timers_nor_other_actors() {
 }
 
 /// Long enough for several watchdog checks.
-const SEVERAL_LOOKS: Duration = Duration::from_millis(350);
+const SEVERAL_CHECKS: Duration = Duration::from_millis(350);
 
 /// Runs in real time, because a stuck step blocks its thread.
 #[test]
@@ -104,24 +104,24 @@ fn watchdog_reports_a_stuck_step_once_and_clears_it() {
         });
         let config = HostConfig { watchdog_after_ms: 200, ..config() };
         let actor = spawn(&arbiter.handle(), config, factory, Arc::clone(&desk) as Arc<dyn EffectSink>);
-        let (tell, told) = channel();
+        let (report, reports) = channel();
         let watchdog = Watchdog::start(vec![actor.clone()], move |stuck| {
-            tell.send(stuck.name().to_owned()).expect("a listener");
+            report.send(stuck.name().to_owned()).expect("a listener");
         })
         .expect("a thread");
         until(|| actor.status().up).await;
         assert!(!actor.status().stuck);
         actor.deliver(vec![ask(1, "block")]);
         until(|| actor.status().stuck).await;
-        assert_eq!(told.recv_timeout(PATIENCE), Ok("replica".to_owned()));
+        assert_eq!(reports.recv_timeout(PATIENCE), Ok("replica".to_owned()));
         // On a busy machine, an earlier step may also have been reported.
-        assert!((0..3).any(|_| told.recv_timeout(SEVERAL_LOOKS).is_err()), "reported at every check");
+        assert!((0..3).any(|_| reports.recv_timeout(SEVERAL_CHECKS).is_err()), "reported at every check");
         diary.note(0, "unblock", desk.now());
         until(|| desk.answers().len() == 1).await;
         until(|| !actor.status().stuck).await;
         assert!(watchdog.is_alive());
         drop(watchdog);
-        assert!(told.iter().all(|name| name == "replica"));
+        assert!(reports.iter().all(|name| name == "replica"));
         arbiter.stop();
     });
 }

@@ -1,47 +1,47 @@
 //! The reference runtime, which steps the machines directly, without the host.
 
-use crate::model::Cast;
-use crate::runtime::{Entry, Place, Said, Stage, take_before};
+use crate::model::ModelActor;
+use crate::runtime::{ActorId, Emitted, Input, Runtime, take_before};
 use anser_host::{Factory, HostConfig};
 use std::collections::BTreeMap;
 
-/// Runs each machine in a [`Cast`], on a simulated clock.
+/// Runs each machine in a [`ModelActor`], on a simulated clock.
 #[derive(Default)]
 pub struct Bare {
     now: u64,
-    actors: BTreeMap<Place, Cast>,
-    said: Vec<Said>,
+    actors: BTreeMap<ActorId, ModelActor>,
+    emitted: Vec<Emitted>,
 }
 
 impl Bare {
     /// Runs all work that is due, and collects the effects.
     fn settle(&mut self) {
-        for (place, actor) in &mut self.actors {
-            actor.go_on(self.now);
-            let (ms, place) = (self.now, *place);
-            self.said.extend(actor.said.drain(..).map(|call| Said { ms, place, call }));
+        for (actor_id, actor) in &mut self.actors {
+            actor.poll(self.now);
+            let (ms, actor_id) = (self.now, *actor_id);
+            self.emitted.extend(actor.emitted.drain(..).map(|call| Emitted { ms, actor_id, call }));
         }
     }
 }
 
-impl Stage for Bare {
-    fn start(&mut self, place: Place, config: HostConfig, factory: Factory) {
-        self.actors.insert(place, Cast::new(config, factory, self.now));
+impl Runtime for Bare {
+    fn start(&mut self, actor_id: ActorId, config: HostConfig, factory: Factory) {
+        self.actors.insert(actor_id, ModelActor::new(config, factory, self.now));
     }
 
     fn crash(&mut self, node: usize) {
-        self.actors.retain(|place, _| place.0 != node);
+        self.actors.retain(|actor_id, _| actor_id.0 != node);
     }
 
-    fn hand(&mut self, place: Place, entry: Entry) {
-        self.actors.get_mut(&place).unwrap().hand(entry);
+    fn hand(&mut self, actor_id: ActorId, entry: Input) {
+        self.actors.get_mut(&actor_id).unwrap().hand(entry);
     }
 
     async fn wait(&mut self, until: u64) -> u64 {
         self.settle();
         loop {
-            let due = self.actors.values().filter_map(Cast::due).min();
-            let heard = self.said.iter().map(|said| said.ms + 1).min();
+            let due = self.actors.values().filter_map(ModelActor::due).min();
+            let heard = self.emitted.iter().map(|emitted| emitted.ms + 1).min();
             let next = [Some(until), due, heard].into_iter().flatten().min().unwrap();
             self.now = next.max(self.now);
             self.settle();
@@ -51,11 +51,11 @@ impl Stage for Bare {
         }
     }
 
-    fn take(&mut self, before: u64) -> Vec<Said> {
-        take_before(&mut self.said, before)
+    fn take(&mut self, before: u64) -> Vec<Emitted> {
+        take_before(&mut self.emitted, before)
     }
 
-    fn restarts(&self, place: Place) -> u64 {
-        self.actors[&place].restarts
+    fn restarts(&self, actor_id: ActorId) -> u64 {
+        self.actors[&actor_id].restarts
     }
 }

@@ -10,13 +10,13 @@ use anser_sim::Dice;
 use bytes::Bytes;
 
 /// The client's request timeout.
-pub const PATIENCE_MS: u64 = 400;
+pub const TIMEOUT_MS: u64 = 400;
 /// The value size, large enough to fill memtables.
 const VALUE_BYTES: usize = 300;
 /// The longest pause between two operations.
 const PAUSE_MS: u64 = 30;
 
-enum Asked {
+enum PendingOp {
     Get,
     Put(u64),
 }
@@ -26,7 +26,7 @@ pub struct Client {
     number: usize,
     dice: Dice,
     seq: u64,
-    asked: Option<Asked>,
+    pending: Option<PendingOp>,
     /// The time of the next operation. While a request is in flight, this is when the client gives up on it.
     at: u64,
     /// The numbers of the last acknowledged write and the last issued write.
@@ -46,7 +46,7 @@ impl Client {
             number,
             dice,
             seq: 0,
-            asked: None,
+            pending: None,
             at: 0,
             acked: 0,
             written: 0,
@@ -68,29 +68,29 @@ impl Client {
     }
 
     /// Returns the next request, if one is due. With `last`, issues only the final read.
-    pub fn go_on(&mut self, now: u64, last: bool) -> Option<(OpId, ClientRequest)> {
+    pub fn poll(&mut self, now: u64, last: bool) -> Option<(OpId, ClientRequest)> {
         if self.done || now < self.at {
             return None;
         }
-        if self.asked.take().is_some() {
+        if self.pending.take().is_some() {
             self.unknown += 1;
         }
         self.last = last;
-        self.at = now + PATIENCE_MS + 10;
+        self.at = now + TIMEOUT_MS + 10;
         self.seq += 1;
         let request = if last || self.dice.chance(500_000) { self.get() } else { self.put(now) };
         Some((OpId { generation: 0, seq: self.seq }, request))
     }
 
     fn get(&mut self) -> ClientRequest {
-        self.asked = Some(Asked::Get);
+        self.pending = Some(PendingOp::Get);
         let level = self.last.then_some(Level::All);
         ClientRequest::Get(GetRequest { keyspace: keyspace(), key: self.key(), level })
     }
 
     fn put(&mut self, now: u64) -> ClientRequest {
         self.written += 1;
-        self.asked = Some(Asked::Put(self.written));
+        self.pending = Some(PendingOp::Put(self.written));
         let mut value = vec![self.number as u8; VALUE_BYTES];
         value[..8].copy_from_slice(&self.written.to_le_bytes());
         ClientRequest::Put(Box::new(PutRequest {
@@ -111,20 +111,20 @@ impl Client {
     }
 
     /// Handles a reply, ignoring those to earlier requests.
-    pub fn hear(&mut self, now: u64, op: OpId, body: Body) {
+    pub fn on_reply(&mut self, now: u64, op: OpId, body: Body) {
         if op.seq != self.seq {
             return;
         }
-        let Some(asked) = self.asked.take() else { return };
+        let Some(pending) = self.pending.take() else { return };
         self.at = now + self.dice.between(1, PAUSE_MS);
-        match (asked, body) {
-            (Asked::Get, Body::ClientReply(ClientReply { outcome: Outcome::Get(reply), .. })) => {
-                self.is_shown(&reply);
+        match (pending, body) {
+            (PendingOp::Get, Body::ClientReply(ClientReply { outcome: Outcome::Get(reply), .. })) => {
+                self.check_read(&reply);
                 self.context = Some(reply.context);
                 self.succeeded += 1;
                 self.done = self.last;
             }
-            (Asked::Put(number), Body::ClientReply(ClientReply { outcome: Outcome::Put(reply), .. })) => {
+            (PendingOp::Put(number), Body::ClientReply(ClientReply { outcome: Outcome::Put(reply), .. })) => {
                 self.acked = number;
                 self.context = Some(reply.context);
                 self.succeeded += 1;
@@ -137,7 +137,7 @@ impl Client {
     }
 
     /// Checks that a read returns the last acknowledged write or a later one.
-    fn is_shown(&self, reply: &GetReply) {
+    fn check_read(&self, reply: &GetReply) {
         let number = |value: &Bytes| u64::from_le_bytes(*value.first_chunk().unwrap());
         let shown: Vec<u64> = reply.versions.iter().map(|version| number(&version.value)).collect();
         let fine = self.acked == 0 || shown.iter().any(|number| *number >= self.acked);

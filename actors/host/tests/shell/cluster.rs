@@ -6,8 +6,8 @@
 //! Invariant: a run depends only on the seed and the actors' effects, not on the runtime.
 
 use crate::clients::Client;
-use crate::machines::{ACTORS, Boot, COORDINATOR, MEMBERSHIP, SHARDS, Trouble};
-use crate::runtime::{Call, Entry, Place, Said, Stage, now_at};
+use crate::machines::{ACTORS, Boot, COORDINATOR, MEMBERSHIP, PanicInjection, SHARDS};
+use crate::runtime::{ActorId, Emitted, Input, Output, Runtime, now_at};
 use anser_machine::Fact;
 use anser_model::ring::{Record, RosterEntry};
 use anser_model::{NodeId, RingVersion};
@@ -31,20 +31,20 @@ const FOUNDED_MS: u64 = 100;
 /// When the clients start.
 pub const CLIENTS_MS: u64 = 600;
 /// When faults start, and the range of a crashed node's downtime.
-const TROUBLE_MS: u64 = 1000;
-const AWAY_MS: (u64, u64) = (100, 900);
+const FAULTS_START_MS: u64 = 1000;
+const DOWNTIME_MS: (u64, u64) = (100, 900);
 
 /// The faults and duration of a run.
 #[derive(Clone, Copy, Debug)]
-pub struct Plot {
+pub struct Scenario {
     /// The probability that a machine generation panics, in parts per million.
-    pub doomed: u64,
+    pub panic_ppm: u64,
     /// The number of node crashes.
     pub crashes: u64,
     /// The loss rate of messages between nodes, in parts per million.
     pub lost: u64,
     /// When fault injection ends.
-    pub trouble_until_ms: u64,
+    pub faults_until_ms: u64,
     /// When each client issues its final read.
     pub until_ms: u64,
 }
@@ -55,7 +55,7 @@ enum Job {
     Crash(usize),
     Found(usize),
     Frame { to: usize, boot: u32, from: NodeId, bytes: Bytes },
-    Hand { place: Place, boot: u32, entry: Entry },
+    Hand { actor_id: ActorId, boot: u32, entry: Input },
     Disk { node: usize, boot: u32, turn: Turn },
     Reply { client: usize, body: Body, op: OpId },
     Client(usize),
@@ -73,8 +73,8 @@ struct Node {
 /// A simulated cluster on the runtime `S`.
 pub struct Cluster<S> {
     seed: u64,
-    plot: Plot,
-    stage: S,
+    scenario: Scenario,
+    runtime: S,
     dice: Dice,
     now: u64,
     planned: u64,
@@ -88,8 +88,8 @@ pub struct Cluster<S> {
     pub rebuilds: u64,
 }
 
-impl<S: Stage> Cluster<S> {
-    pub fn new(stage: S, seed: u64, plot: Plot) -> Cluster<S> {
+impl<S: Runtime> Cluster<S> {
+    pub fn new(runtime: S, seed: u64, scenario: Scenario) -> Cluster<S> {
         let mut dice = Dice::new(seed, "cluster");
         let roster = roster(&mut dice, 1, 3);
         let record = genesis(&mut dice, &roster, PARTITIONS);
@@ -104,8 +104,8 @@ impl<S: Stage> Cluster<S> {
         };
         Cluster {
             seed,
-            plot,
-            stage,
+            scenario,
+            runtime,
             now: 0,
             planned: 0,
             jobs: BTreeMap::new(),
@@ -126,8 +126,8 @@ impl<S: Stage> Cluster<S> {
         for node in 0..self.nodes.len() {
             self.plan(1 + node as u64, Job::Start(node));
         }
-        for _ in 0..self.plot.crashes {
-            let at = self.dice.between(TROUBLE_MS, self.plot.trouble_until_ms);
+        for _ in 0..self.scenario.crashes {
+            let at = self.dice.between(FAULTS_START_MS, self.scenario.faults_until_ms);
             let node = self.dice.index(self.nodes.len());
             self.plan(at, Job::Crash(node));
         }
@@ -135,16 +135,16 @@ impl<S: Stage> Cluster<S> {
             self.plan(CLIENTS_MS, Job::Client(client));
         }
         while !self.clients.iter().all(Client::is_done) {
-            assert!(self.now < 4 * self.plot.until_ms, "seed {}: the clients did not finish", self.seed);
+            assert!(self.now < 4 * self.scenario.until_ms, "seed {}: the clients did not finish", self.seed);
             let next = self.jobs.keys().next().map_or(self.now + 1, |(at, _)| *at);
-            self.now = self.stage.wait(next.max(self.now + 1)).await;
-            for said in self.stage.take(self.now) {
-                self.follow(said);
+            self.now = self.runtime.wait(next.max(self.now + 1)).await;
+            for emitted in self.runtime.take(self.now) {
+                self.follow(emitted);
             }
-            self.happen();
+            self.run_due_jobs();
         }
         for node in 0..self.nodes.len() {
-            self.rebuilds += (0..ACTORS).map(|actor| self.stage.restarts((node, actor))).sum::<u64>();
+            self.rebuilds += (0..ACTORS).map(|actor| self.runtime.restarts((node, actor))).sum::<u64>();
         }
         self
     }
@@ -154,55 +154,57 @@ impl<S: Stage> Cluster<S> {
         self.jobs.insert((at, self.planned), job);
     }
 
-    fn trouble(&self) -> bool {
-        (TROUBLE_MS..self.plot.trouble_until_ms).contains(&self.now)
+    fn faults(&self) -> bool {
+        (FAULTS_START_MS..self.scenario.faults_until_ms).contains(&self.now)
     }
 
     /// Runs the jobs that are due. Consecutive inputs for the same actor are delivered as one batch.
-    fn happen(&mut self) {
-        let mut handing: Option<(Place, Entry)> = None;
+    fn run_due_jobs(&mut self) {
+        let mut batched: Option<(ActorId, Input)> = None;
         while let Some(entry) = self.jobs.first_entry().filter(|entry| entry.key().0 <= self.now) {
             let job = entry.remove();
-            let Some((place, entry)) = self.do_job(job) else { continue };
-            match (&mut handing, entry) {
-                (Some((held, Entry::Deliver(batch))), Entry::Deliver(more)) if *held == place => {
+            let Some((actor_id, entry)) = self.do_job(job) else { continue };
+            match (&mut batched, entry) {
+                (Some((held, Input::Deliver(batch))), Input::Deliver(more)) if *held == actor_id => {
                     batch.extend(more)
                 }
-                (Some((held, Entry::Feed(generation, batch))), Entry::Feed(of, more))
-                    if *held == place && *generation == of =>
+                (Some((held, Input::Feed(generation, batch))), Input::Feed(of, more))
+                    if *held == actor_id && *generation == of =>
                 {
                     batch.extend(more);
                 }
                 (_, entry) => {
-                    if let Some((before, entry)) = handing.replace((place, entry)) {
+                    if let Some((before, entry)) = batched.replace((actor_id, entry)) {
                         self.hand(before, entry);
                     }
                 }
             }
         }
-        if let Some((place, entry)) = handing {
-            self.hand(place, entry);
+        if let Some((actor_id, entry)) = batched {
+            self.hand(actor_id, entry);
         }
     }
 
-    fn hand(&mut self, place: Place, entry: Entry) {
+    fn hand(&mut self, actor_id: ActorId, entry: Input) {
         // The node may have crashed in this millisecond.
-        if self.nodes[place.0].up {
-            self.stage.hand(place, entry);
+        if self.nodes[actor_id.0].up {
+            self.runtime.hand(actor_id, entry);
         }
     }
 
     /// Runs one job, and returns the input that it produces for an actor, if any.
-    fn do_job(&mut self, job: Job) -> Option<(Place, Entry)> {
+    fn do_job(&mut self, job: Job) -> Option<(ActorId, Input)> {
         match job {
             Job::Start(node) => self.start(node),
             Job::Crash(node) => self.crash(node),
             Job::Found(node) => return self.found(node),
-            Job::Hand { place, boot, entry } if self.is_now(place.0, boot) => return Some((place, entry)),
+            Job::Hand { actor_id, boot, entry } if self.is_now(actor_id.0, boot) => {
+                return Some((actor_id, entry));
+            }
             Job::Frame { to, boot, from, bytes } if self.is_now(to, boot) => {
                 let me = self.nodes[to].entry.member.node;
                 let envelope = frame::decode(&bytes, from, me, now_at(self.now).tick).unwrap();
-                return Some(((to, actor_of(&envelope)), Entry::Deliver(vec![envelope])));
+                return Some(((to, actor_of(&envelope)), Input::Deliver(vec![envelope])));
             }
             Job::Disk { node, boot, turn } if self.is_now(node, boot) => {
                 let outcome = self.nodes[node].disk.finish(turn);
@@ -211,7 +213,7 @@ impl<S: Stage> Cluster<S> {
             Job::Hand { .. } | Job::Frame { .. } | Job::Disk { .. } => {}
             Job::Reply { client, body, op } => {
                 self.lines.push(format!("{} client {client} receives {body:?}", self.now));
-                self.clients[client].hear(self.now, op, body);
+                self.clients[client].on_reply(self.now, op, body);
                 self.client(client);
             }
             Job::Client(client) => self.client(client),
@@ -228,10 +230,10 @@ impl<S: Stage> Cluster<S> {
         node.boot += 1;
         node.up = true;
         node.disk.open().unwrap();
-        let trouble = Trouble {
-            doomed: self.plot.doomed,
-            stillborn: self.plot.doomed / 4,
-            until_ms: self.plot.trouble_until_ms,
+        let faults = PanicInjection {
+            panic_ppm: self.scenario.panic_ppm,
+            factory_panic_ppm: self.scenario.panic_ppm / 4,
+            until_ms: self.scenario.faults_until_ms,
         };
         let boot = Boot {
             seed: self.seed,
@@ -240,16 +242,16 @@ impl<S: Stage> Cluster<S> {
             entry: node.entry.clone(),
             address: node.address,
             yield_every: self.yield_every,
-            trouble,
+            faults,
         };
         for actor in 0..ACTORS {
-            self.stage.start((n, actor), boot.config(actor), boot.factory(actor));
+            self.runtime.start((n, actor), boot.config(actor), boot.factory(actor));
         }
         let boot = node.boot;
         for other in (0..self.nodes.len()).filter(|other| *other != n) {
             let Node { entry, address, .. } = &self.nodes[other];
             let fact = Fact::PeerSeen { node: entry.member.node, address: *address };
-            let job = Job::Hand { place: (n, MEMBERSHIP), boot, entry: Entry::Tell(fact) };
+            let job = Job::Hand { actor_id: (n, MEMBERSHIP), boot, entry: Input::Tell(fact) };
             self.plan(self.now + 20, job);
         }
         if !self.nodes[n].founded {
@@ -264,15 +266,15 @@ impl<S: Stage> Cluster<S> {
         }
         node.up = false;
         node.disk.crash(if self.dice.chance(250_000) { Stays::All } else { Stays::Drawn });
-        self.rebuilds += (0..ACTORS).map(|actor| self.stage.restarts((n, actor))).sum::<u64>();
-        self.stage.crash(n);
+        self.rebuilds += (0..ACTORS).map(|actor| self.runtime.restarts((n, actor))).sum::<u64>();
+        self.runtime.crash(n);
         self.lines.push(format!("{} node {n} crashes", self.now));
-        let away = self.dice.between(AWAY_MS.0, AWAY_MS.1);
+        let away = self.dice.between(DOWNTIME_MS.0, DOWNTIME_MS.1);
         self.plan(self.now + away, Job::Start(n));
     }
 
     /// Sends the operator's initialisation request to a node, and schedules a retry.
-    fn found(&mut self, n: usize) -> Option<(Place, Entry)> {
+    fn found(&mut self, n: usize) -> Option<(ActorId, Input)> {
         if !self.nodes[n].up || self.nodes[n].founded {
             return None;
         }
@@ -281,7 +283,7 @@ impl<S: Stage> Cluster<S> {
         let request = AdminRequest::FoundCluster { record: self.record.encode(), addresses };
         let envelope =
             self.ask(n, OPERATOR, Role::Membership, OpId { generation: 0, seq: 1 }, Body::Admin(request));
-        Some(((n, MEMBERSHIP), Entry::Deliver(vec![envelope])))
+        Some(((n, MEMBERSHIP), Input::Deliver(vec![envelope])))
     }
 
     /// Builds a request from a session on node `n`.
@@ -292,15 +294,15 @@ impl<S: Stage> Cluster<S> {
             to: Address { node, role, slot: 0 },
             op,
             step: RingVersion(0),
-            deadline: now_at(self.now + crate::clients::PATIENCE_MS).tick,
+            deadline: now_at(self.now + crate::clients::TIMEOUT_MS).tick,
             body,
         }
     }
 
     /// Polls a client, and sends its next request to a random node.
     fn client(&mut self, client: usize) {
-        let last = self.now >= self.plot.until_ms;
-        let Some((op, request)) = self.clients[client].go_on(self.now, last) else {
+        let last = self.now >= self.scenario.until_ms;
+        let Some((op, request)) = self.clients[client].poll(self.now, last) else {
             if let Some(at) = self.clients[client].due() {
                 self.plan(at.max(self.now + 1), Job::Client(client));
             }
@@ -309,9 +311,9 @@ impl<S: Stage> Cluster<S> {
         let n = self.dice.index(self.nodes.len());
         if self.nodes[n].up {
             let envelope = self.ask(n, client as u32, Role::Coordinator, op, Body::Client(request));
-            let (place, boot) = ((n, COORDINATOR), self.nodes[n].boot);
+            let (actor_id, boot) = ((n, COORDINATOR), self.nodes[n].boot);
             let at = self.now + self.dice.between(1, 3);
-            self.plan(at, Job::Hand { place, boot, entry: Entry::Deliver(vec![envelope]) });
+            self.plan(at, Job::Hand { actor_id, boot, entry: Input::Deliver(vec![envelope]) });
         } else {
             self.plan(self.now + 5, Job::Reply { client, body: Body::Refused(Refusal::NotSent), op });
         }
@@ -321,36 +323,36 @@ impl<S: Stage> Cluster<S> {
     }
 
     /// Traces and applies an actor's effect.
-    fn follow(&mut self, Said { ms, place, call }: Said) {
-        if call.is_moot(ms) {
+    fn follow(&mut self, Emitted { ms, actor_id, call }: Emitted) {
+        if call.is_expired_refusal(ms) {
             return;
         }
-        self.lines.push(format!("{ms} {place:?} {call:?}"));
-        let (node, boot) = (place.0, self.nodes[place.0].boot);
+        self.lines.push(format!("{ms} {actor_id:?} {call:?}"));
+        let (node, boot) = (actor_id.0, self.nodes[actor_id.0].boot);
         if !self.nodes[node].up {
             return;
         }
         match call {
-            Call::Count(_) => {}
-            Call::Publish(fact) => {
+            Output::Count(_) => {}
+            Output::Publish(fact) => {
                 for actor in 0..ACTORS {
-                    let entry = Entry::Tell(fact.clone());
-                    self.plan(ms + 1, Job::Hand { place: (node, actor), boot, entry });
+                    let entry = Input::Tell(fact.clone());
+                    self.plan(ms + 1, Job::Hand { actor_id: (node, actor), boot, entry });
                 }
             }
-            Call::Disk(generation, request) => {
-                let outcome = self.nodes[node].disk.submit((place.1, generation), request);
+            Output::Disk(generation, request) => {
+                let outcome = self.nodes[node].disk.submit((actor_id.1, generation), request);
                 self.follow_disk(node, ms, outcome);
             }
-            Call::Send(envelope) => self.send(node, ms, envelope),
+            Output::Send(envelope) => self.send(node, ms, envelope),
         }
     }
 
     fn follow_disk(&mut self, node: usize, ms: u64, outcome: Outcome) {
         let boot = self.nodes[node].boot;
         for ((actor, generation), feedback) in outcome.answers {
-            let entry = Entry::Feed(generation, vec![feedback]);
-            self.plan(ms + 1, Job::Hand { place: (node, actor), boot, entry });
+            let entry = Input::Feed(generation, vec![feedback]);
+            self.plan(ms + 1, Job::Hand { actor_id: (node, actor), boot, entry });
         }
         for (us, turn) in outcome.turns {
             self.plan(ms + 1 + us / 1000, Job::Disk { node, boot, turn });
@@ -368,11 +370,11 @@ impl<S: Stage> Cluster<S> {
             return self.plan(at, Job::Reply { client, body: envelope.body, op: envelope.op });
         }
         if envelope.to.node == self.nodes[n].entry.member.node {
-            let place = (n, actor_of(&envelope));
-            return self.plan(ms + 1, Job::Hand { place, boot, entry: Entry::Deliver(vec![envelope]) });
+            let actor_id = (n, actor_of(&envelope));
+            return self.plan(ms + 1, Job::Hand { actor_id, boot, entry: Input::Deliver(vec![envelope]) });
         }
         let to = self.nodes.iter().position(|node| node.entry.member.node == envelope.to.node).unwrap();
-        let lost = self.trouble() && self.dice.chance(self.plot.lost);
+        let lost = self.faults() && self.dice.chance(self.scenario.lost);
         let at = ms + self.dice.between(1, 8);
         if lost || !self.nodes[to].up {
             // The transport reports some lost requests as not sent.
@@ -383,8 +385,8 @@ impl<S: Stage> Cluster<S> {
                     body: Body::Refused(Refusal::NotSent),
                     ..envelope
                 };
-                let place = (n, actor_of(&refused));
-                self.plan(at, Job::Hand { place, boot, entry: Entry::Deliver(vec![refused]) });
+                let actor_id = (n, actor_of(&refused));
+                self.plan(at, Job::Hand { actor_id, boot, entry: Input::Deliver(vec![refused]) });
             }
             return;
         }

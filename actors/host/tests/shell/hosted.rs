@@ -1,6 +1,6 @@
 //! The runtime under test, which runs the machines in the real host, on one thread in virtual time.
 
-use crate::runtime::{Call, Entry, Place, Said, Stage, now_at, take_before};
+use crate::runtime::{ActorId, Emitted, Input, Output, Runtime, now_at, take_before};
 use anser_host::runtime::{Arbiter, System};
 use anser_host::{EffectSink, Factory, Handle, HostConfig, spawn};
 use anser_machine::{Count, DiskRequest, Fact, Now};
@@ -19,54 +19,54 @@ const TURNS: usize = 3;
 /// The effects of all actors.
 #[derive(Default)]
 struct Log {
-    said: Mutex<Vec<Said>>,
+    emitted: Mutex<Vec<Emitted>>,
     bell: Notify,
 }
 
 /// An effect sink that records one actor's effects.
-struct Desk {
-    place: Place,
-    begun: Instant,
+struct RecordingSink {
+    actor_id: ActorId,
+    started: Instant,
     log: Arc<Log>,
     gone: AtomicBool,
 }
 
-impl Desk {
+impl RecordingSink {
     fn ms(&self) -> u64 {
-        ms_since(self.begun)
+        ms_since(self.started)
     }
 
-    fn note(&self, calls: impl Iterator<Item = Call>) {
+    fn note(&self, calls: impl Iterator<Item = Output>) {
         if self.gone.load(Relaxed) {
             return;
         }
-        let (ms, place) = (self.ms(), self.place);
-        self.log.said.lock().unwrap().extend(calls.map(|call| Said { ms, place, call }));
+        let (ms, actor_id) = (self.ms(), self.actor_id);
+        self.log.emitted.lock().unwrap().extend(calls.map(|call| Emitted { ms, actor_id, call }));
         self.log.bell.notify_one();
     }
 }
 
-fn ms_since(begun: Instant) -> u64 {
-    let us = begun.elapsed().as_micros() as u64;
+fn ms_since(started: Instant) -> u64 {
+    let us = started.elapsed().as_micros() as u64;
     assert_eq!(us % 1000, 0, "events must occur at whole milliseconds");
     us / 1000
 }
 
-impl EffectSink for Desk {
+impl EffectSink for RecordingSink {
     fn send(&self, batch: Vec<Envelope>) {
-        self.note(batch.into_iter().map(Call::Send));
+        self.note(batch.into_iter().map(Output::Send));
     }
 
     fn disk(&self, _: Role, _: u32, generation: u32, batch: Vec<DiskRequest>) {
-        self.note(batch.into_iter().map(|request| Call::Disk(generation, request)));
+        self.note(batch.into_iter().map(|request| Output::Disk(generation, request)));
     }
 
     fn publish(&self, fact: Fact) {
-        self.note([Call::Publish(fact)].into_iter());
+        self.note([Output::Publish(fact)].into_iter());
     }
 
     fn count(&self, _: Role, count: Count) {
-        self.note([Call::Count(count)].into_iter());
+        self.note([Output::Count(count)].into_iter());
     }
 
     fn now(&self) -> Now {
@@ -76,73 +76,73 @@ impl EffectSink for Desk {
 
 /// Runs each machine in a host actor.
 pub struct Hosted {
-    begun: Instant,
+    started: Instant,
     log: Arc<Log>,
-    actors: BTreeMap<Place, (Handle, Arc<Desk>)>,
+    actors: BTreeMap<ActorId, (Handle, Arc<RecordingSink>)>,
 }
 
 impl Hosted {
     /// Runs `scenario` on a new actix system with a paused clock.
-    pub fn run<T>(story: impl AsyncFnOnce(Hosted) -> T) -> T {
+    pub fn run<T>(scenario: impl AsyncFnOnce(Hosted) -> T) -> T {
         let system = System::with_tokio_rt(|| {
             let mut builder = tokio::runtime::Builder::new_current_thread();
             builder.enable_time().start_paused(true).build().unwrap()
         });
         system.block_on(async {
-            story(Hosted { begun: Instant::now(), log: Arc::default(), actors: BTreeMap::new() }).await
+            scenario(Hosted { started: Instant::now(), log: Arc::default(), actors: BTreeMap::new() }).await
         })
     }
 }
 
-impl Stage for Hosted {
-    fn start(&mut self, place: Place, config: HostConfig, factory: Factory) {
+impl Runtime for Hosted {
+    fn start(&mut self, actor_id: ActorId, config: HostConfig, factory: Factory) {
         let (log, gone) = (self.log.clone(), AtomicBool::new(false));
-        let desk = Arc::new(Desk { place, begun: self.begun, log, gone });
-        let handle = spawn(&Arbiter::current(), config, factory, desk.clone() as Arc<dyn EffectSink>);
-        self.actors.insert(place, (handle, desk));
+        let sink = Arc::new(RecordingSink { actor_id, started: self.started, log, gone });
+        let handle = spawn(&Arbiter::current(), config, factory, sink.clone() as Arc<dyn EffectSink>);
+        self.actors.insert(actor_id, (handle, sink));
     }
 
     fn crash(&mut self, node: usize) {
-        self.actors.retain(|place, (handle, desk)| {
-            if place.0 == node {
-                desk.gone.store(true, Relaxed);
+        self.actors.retain(|actor_id, (handle, sink)| {
+            if actor_id.0 == node {
+                sink.gone.store(true, Relaxed);
                 handle.stop();
             }
-            place.0 != node
+            actor_id.0 != node
         });
     }
 
-    fn hand(&mut self, place: Place, entry: Entry) {
-        let (handle, _) = &self.actors[&place];
+    fn hand(&mut self, actor_id: ActorId, entry: Input) {
+        let (handle, _) = &self.actors[&actor_id];
         match entry {
-            Entry::Deliver(batch) => handle.deliver(batch),
-            Entry::Feed(generation, batch) => handle.feed(generation, batch),
-            Entry::Tell(fact) => handle.tell(fact),
+            Input::Deliver(batch) => handle.deliver(batch),
+            Input::Feed(generation, batch) => handle.feed(generation, batch),
+            Input::Tell(fact) => handle.tell(fact),
         }
     }
 
     async fn wait(&mut self, until: u64) -> u64 {
         loop {
-            let now = ms_since(self.begun);
-            let quiet = self.log.said.lock().unwrap().is_empty();
+            let now = ms_since(self.started);
+            let quiet = self.log.emitted.lock().unwrap().is_empty();
             let until = if quiet { until } else { until.min(now + 1) };
             tokio::select! {
                 biased;
-                () = sleep_until(self.begun + Duration::from_millis(until)) => break,
+                () = sleep_until(self.started + Duration::from_millis(until)) => break,
                 () = self.log.bell.notified() => {}
             }
         }
         for _ in 0..TURNS {
             tokio::task::yield_now().await;
         }
-        ms_since(self.begun)
+        ms_since(self.started)
     }
 
-    fn take(&mut self, before: u64) -> Vec<Said> {
-        take_before(&mut self.log.said.lock().unwrap(), before)
+    fn take(&mut self, before: u64) -> Vec<Emitted> {
+        take_before(&mut self.log.emitted.lock().unwrap(), before)
     }
 
-    fn restarts(&self, place: Place) -> u64 {
-        self.actors[&place].0.status().restarts
+    fn restarts(&self, actor_id: ActorId) -> u64 {
+        self.actors[&actor_id].0.status().restarts
     }
 }

@@ -30,11 +30,11 @@ const MEMTABLE_BYTES: usize = 4000;
 
 /// Settings for panic injection.
 #[derive(Clone, Copy, Debug)]
-pub struct Trouble {
+pub struct PanicInjection {
     /// The probability that a generation panics in a step, in parts per million.
-    pub doomed: u64,
+    pub panic_ppm: u64,
     /// The probability that the factory panics when it builds the second generation, in parts per million.
-    pub stillborn: u64,
+    pub factory_panic_ppm: u64,
     /// No step panics after this time.
     pub until_ms: u64,
 }
@@ -48,18 +48,18 @@ pub struct Boot {
     pub entry: RosterEntry,
     pub address: SocketAddr,
     pub yield_every: u32,
-    pub trouble: Trouble,
+    pub faults: PanicInjection,
 }
 
 /// Wraps a machine and panics at a chosen step, either before it or after it has emitted its effects.
-struct Doomed {
+struct PanickingMachine {
     machine: Box<dyn Machine>,
     steps_left: u64,
     before: bool,
     until: Tick,
 }
 
-impl Doomed {
+impl PanickingMachine {
     fn step(&mut self, now: Now, step: impl FnOnce(&mut dyn Machine)) {
         self.steps_left = self.steps_left.saturating_sub(1);
         let doom = self.steps_left == 0 && now.tick < self.until;
@@ -73,7 +73,7 @@ impl Doomed {
     }
 }
 
-impl Machine for Doomed {
+impl Machine for PanickingMachine {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         self.step(now, |machine| machine.handle(now, event, out));
     }
@@ -109,13 +109,13 @@ impl Boot {
         let (boot, first) = (self.clone(), self.config(actor).life_first);
         Arc::new(move |generation| {
             let mut dice = boot.dice(&format!("actor {actor} life {generation}"));
-            let Trouble { doomed, stillborn, until_ms } = boot.trouble;
-            if generation == first.wrapping_add(1) && dice.chance(stillborn) {
+            let PanicInjection { panic_ppm, factory_panic_ppm, until_ms } = boot.faults;
+            if generation == first.wrapping_add(1) && dice.chance(factory_panic_ppm) {
                 resume_unwind(Box::new("injected panic in the factory"));
             }
-            let steps_left = if dice.chance(doomed) { dice.between(1, STEPS_MAX) } else { u64::MAX };
+            let steps_left = if dice.chance(panic_ppm) { dice.between(1, STEPS_MAX) } else { u64::MAX };
             let (before, until) = (dice.chance(500_000), now_at(until_ms).tick);
-            Box::new(Doomed {
+            Box::new(PanickingMachine {
                 machine: boot.machine(actor, generation, &mut dice),
                 steps_left,
                 before,

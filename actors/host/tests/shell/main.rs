@@ -20,33 +20,34 @@ mod model;
 mod runtime;
 
 use bare::Bare;
-use cluster::{Cluster, Plot};
+use cluster::{Cluster, Scenario};
 use hosted::Hosted;
-use runtime::Stage;
+use runtime::Runtime;
 
-const TROUBLED: Plot =
-    Plot { doomed: 500_000, crashes: 2, lost: 30_000, trouble_until_ms: 3000, until_ms: 4000 };
-const CALM: Plot = Plot { doomed: 0, crashes: 0, lost: 0, trouble_until_ms: 0, until_ms: 2000 };
+const FAULTY: Scenario =
+    Scenario { panic_ppm: 500_000, crashes: 2, lost: 30_000, faults_until_ms: 3000, until_ms: 4000 };
+const FAULT_FREE: Scenario =
+    Scenario { panic_ppm: 0, crashes: 0, lost: 0, faults_until_ms: 0, until_ms: 2000 };
 /// A short scenario with every kind of fault, for repeated runs.
-const SHORT: Plot =
-    Plot { doomed: 700_000, crashes: 1, lost: 30_000, trouble_until_ms: 1200, until_ms: 1400 };
+const SHORT: Scenario =
+    Scenario { panic_ppm: 700_000, crashes: 1, lost: 30_000, faults_until_ms: 1200, until_ms: 1400 };
 const RUNS: usize = 100;
 
-fn bare(seed: u64, plot: Plot) -> Cluster<Bare> {
+fn bare(seed: u64, scenario: Scenario) -> Cluster<Bare> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    runtime.block_on(Cluster::new(Bare::default(), seed, plot).run())
+    runtime.block_on(Cluster::new(Bare::default(), seed, scenario).run())
 }
 
-fn hosted(seed: u64, plot: Plot) -> Cluster<Hosted> {
-    Hosted::run(async |stage| Cluster::new(stage, seed, plot).run().await)
+fn hosted(seed: u64, scenario: Scenario) -> Cluster<Hosted> {
+    Hosted::run(async |runtime| Cluster::new(runtime, seed, scenario).run().await)
 }
 
 /// Counts the trace lines that contain `what`.
-fn count<S: Stage>(cluster: &Cluster<S>, what: &str) -> usize {
+fn count<S: Runtime>(cluster: &Cluster<S>, what: &str) -> usize {
     cluster.lines.iter().filter(|line| line.contains(what)).count()
 }
 
-fn assert_same<S: Stage, T: Stage>(seed: u64, one: &Cluster<S>, other: &Cluster<T>) {
+fn assert_same<S: Runtime, T: Runtime>(seed: u64, one: &Cluster<S>, other: &Cluster<T>) {
     for (nth, (one, other)) in one.lines.iter().zip(&other.lines).enumerate() {
         assert_eq!(one, other, "seed {seed}, line {nth}");
     }
@@ -55,7 +56,7 @@ fn assert_same<S: Stage, T: Stage>(seed: u64, one: &Cluster<S>, other: &Cluster<
 
 #[test]
 fn hosted_machines_match_the_reference_model() {
-    const MET: [&str; 8] = [
+    const EXPECTED: [&str; 8] = [
         "Refused(Crashed)",
         "Refused(NotServing)",
         "crashes",
@@ -65,12 +66,12 @@ fn hosted_machines_match_the_reference_model() {
         "ForwardPut(",
         "Unknown {",
     ];
-    let mut met = [0; MET.len()];
+    let mut met = [0; EXPECTED.len()];
     let (mut rebuilds, mut succeeded) = (0, 0);
     for seed in 0..8 {
-        let (bare, hosted) = (bare(seed, TROUBLED), hosted(seed, TROUBLED));
+        let (bare, hosted) = (bare(seed, FAULTY), hosted(seed, FAULTY));
         assert_same(seed, &bare, &hosted);
-        for (met, what) in met.iter_mut().zip(MET) {
+        for (met, what) in met.iter_mut().zip(EXPECTED) {
             *met += count(&hosted, what);
         }
         rebuilds += hosted.rebuilds;
@@ -78,13 +79,13 @@ fn hosted_machines_match_the_reference_model() {
     }
     assert!(
         rebuilds > 40 && succeeded > 1000 && !met.contains(&0),
-        "{rebuilds} {succeeded} {met:?} of {MET:?}"
+        "{rebuilds} {succeeded} {met:?} of {EXPECTED:?}"
     );
 }
 
 #[test]
 fn hosted_cluster_without_faults_serves_every_request() {
-    let cluster = hosted(7, CALM);
+    let cluster = hosted(7, FAULT_FREE);
     let (succeeded, unknown) = cluster.done();
     assert!(succeeded > 100 && unknown == 0 && cluster.rebuilds == 0, "{succeeded} {unknown}");
     assert_eq!(count(&cluster, "Failed("), 0);

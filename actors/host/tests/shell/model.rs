@@ -8,7 +8,7 @@
 //!   rest of the message.
 //! - A timer fires in the first millisecond in which it is due, but never in the one in which it was set.
 
-use crate::runtime::{Call, Entry, ms_of, now_at};
+use crate::runtime::{Input, Output, ms_of, now_at};
 use anser_host::{Factory, HostConfig};
 use anser_machine::{Effect, Event, Fact, Facts, Feedback, Machine, Now, Outbox};
 use anser_proto::replicate::ReplicaReply;
@@ -27,7 +27,7 @@ enum Mail {
 struct Panicked;
 
 /// One machine with its modelled mailbox, timer and restart state.
-pub struct Cast {
+pub struct ModelActor {
     config: HostConfig,
     factory: Factory,
     generation: u32,
@@ -35,7 +35,7 @@ pub struct Cast {
     mailbox: VecDeque<Mail>,
     /// The remaining events of the current mailbox message.
     rest: VecDeque<Event>,
-    bulletin: Facts,
+    pending_facts: Facts,
     facts: Facts,
     budget: u32,
     /// Requests that await their final reply, each with its number of copies.
@@ -46,12 +46,12 @@ pub struct Cast {
     build: Option<u64>,
     crashes: Vec<u64>,
     pub restarts: u64,
-    pub said: Vec<Call>,
+    pub emitted: Vec<Output>,
 }
 
-impl Cast {
-    pub fn new(config: HostConfig, factory: Factory, now: u64) -> Cast {
-        Cast {
+impl ModelActor {
+    pub fn new(config: HostConfig, factory: Factory, now: u64) -> ModelActor {
+        ModelActor {
             generation: config.life_first,
             budget: config.yield_every,
             config,
@@ -59,14 +59,14 @@ impl Cast {
             machine: None,
             mailbox: VecDeque::new(),
             rest: VecDeque::new(),
-            bulletin: Facts::default(),
+            pending_facts: Facts::default(),
             facts: Facts::default(),
             waiting: BTreeMap::new(),
             wake: None,
             build: Some(now),
             crashes: Vec::new(),
             restarts: 0,
-            said: Vec::new(),
+            emitted: Vec::new(),
         }
     }
 
@@ -75,24 +75,24 @@ impl Cast {
         if self.machine.is_some() { self.wake } else { self.build }
     }
 
-    pub fn hand(&mut self, entry: Entry) {
+    pub fn hand(&mut self, entry: Input) {
         match entry {
-            Entry::Deliver(batch) => self.mailbox.push_back(Mail::Envelopes(batch)),
-            Entry::Feed(generation, batch) if generation == self.generation => {
+            Input::Deliver(batch) => self.mailbox.push_back(Mail::Envelopes(batch)),
+            Input::Feed(generation, batch) if generation == self.generation => {
                 self.mailbox.push_back(Mail::Feedback(generation, batch));
             }
-            Entry::Feed(..) => {}
-            Entry::Tell(fact) => {
-                if self.bulletin.is_empty() {
+            Input::Feed(..) => {}
+            Input::Tell(fact) => {
+                if self.pending_facts.is_empty() {
                     self.mailbox.push_back(Mail::Facts);
                 }
-                self.bulletin.learn(fact);
+                self.pending_facts.learn(fact);
             }
         }
     }
 
     /// Runs the restart, timeout and mailbox messages that are due at `ms`.
-    pub fn go_on(&mut self, ms: u64) {
+    pub fn poll(&mut self, ms: u64) {
         if self.machine.is_none() && self.build.is_some_and(|at| at <= ms) {
             self.build_at(ms);
         }
@@ -119,7 +119,7 @@ impl Cast {
             }
             Mail::Feedback(..) => VecDeque::new(),
             Mail::Facts => {
-                let news = std::mem::take(&mut self.bulletin).all();
+                let news = std::mem::take(&mut self.pending_facts).all();
                 news.iter().cloned().for_each(|fact| self.facts.learn(fact));
                 self.facts.forget_events();
                 news.into_iter().map(Event::Fact).collect()
@@ -147,8 +147,8 @@ impl Cast {
             if let Err(Panicked) = self.slice(now, replay.take().unwrap_or_default()) {
                 return self.crash(ms);
             }
-            let wish = self.machine.as_ref().and_then(|machine| machine.next_timeout());
-            self.wake = wish.map(|(at, _)| ms_of(at).max(ms + 1));
+            let timeout = self.machine.as_ref().and_then(|machine| machine.next_timeout());
+            self.wake = timeout.map(|(at, _)| ms_of(at).max(ms + 1));
             if self.budget > 0 && self.rest.is_empty() {
                 return;
             }
@@ -174,7 +174,7 @@ impl Cast {
             && envelope.body.is_request()
         {
             if envelope.deadline < now.tick {
-                self.said.push(Call::Send(envelope.refusal(Refusal::Busy)));
+                self.emitted.push(Output::Send(envelope.refusal(Refusal::Busy)));
                 self.budget -= 1;
                 return Ok(());
             }
@@ -187,8 +187,8 @@ impl Cast {
     }
 
     fn time_out_if_due(&mut self, now: Now) -> Result<(), Panicked> {
-        let wish = self.machine.as_ref().and_then(|machine| machine.next_timeout());
-        if wish.is_some_and(|(at, _)| at <= now.tick) { self.step(now, None) } else { Ok(()) }
+        let timeout = self.machine.as_ref().and_then(|machine| machine.next_timeout());
+        if timeout.is_some_and(|(at, _)| at <= now.tick) { self.step(now, None) } else { Ok(()) }
     }
 
     /// Runs one step: an event, or the timeout if `event` is `None`.
@@ -204,13 +204,13 @@ impl Cast {
             return Err(Panicked);
         }
         for effect in out.drain() {
-            self.said.push(match effect {
-                Effect::Publish(fact) => Call::Publish(fact),
-                Effect::Count(count) => Call::Count(count),
-                Effect::Disk(request) => Call::Disk(self.generation, request),
+            self.emitted.push(match effect {
+                Effect::Publish(fact) => Output::Publish(fact),
+                Effect::Count(count) => Output::Count(count),
+                Effect::Disk(request) => Output::Disk(self.generation, request),
                 Effect::Send(envelope) => {
                     answered(&mut self.waiting, &envelope);
-                    Call::Send(envelope)
+                    Output::Send(envelope)
                 }
             });
         }
@@ -226,7 +226,7 @@ impl Cast {
             self.rest.clear();
         }
         for (request, _) in std::mem::take(&mut self.waiting).into_values() {
-            self.said.push(Call::Send(request.refusal(Refusal::Crashed)));
+            self.emitted.push(Output::Send(request.refusal(Refusal::Crashed)));
         }
         let policy = self.config.restart;
         self.crashes.retain(|at| ms - at <= policy.window_ms);
@@ -243,11 +243,11 @@ fn answered(waiting: &mut BTreeMap<(Address, OpId), (Envelope, usize)>, answer: 
     if body.is_request() || more_follows {
         return;
     }
-    let asked = (answer.to, answer.op);
-    if let Some((_, copies)) = waiting.get_mut(&asked) {
+    let pending = (answer.to, answer.op);
+    if let Some((_, copies)) = waiting.get_mut(&pending) {
         *copies -= 1;
         if *copies == 0 {
-            waiting.remove(&asked);
+            waiting.remove(&pending);
         }
     }
 }

@@ -11,7 +11,7 @@ const TICK_START_MS: u64 = 10_000;
 const WALL_START_MS: u64 = 1_700_000_000_000;
 
 /// A node index, and the index of an actor within that node.
-pub type Place = (usize, usize);
+pub type ActorId = (usize, usize);
 
 /// The clock readings at `ms` milliseconds of virtual time.
 pub fn now_at(ms: u64) -> Now {
@@ -25,7 +25,7 @@ pub fn ms_of(tick: Tick) -> u64 {
 
 /// The input that an actor receives in one call.
 #[derive(Clone, Debug)]
-pub enum Entry {
+pub enum Input {
     /// Messages.
     Deliver(Vec<Envelope>),
     /// Disk feedback for the given generation.
@@ -37,7 +37,7 @@ pub enum Entry {
 /// An effect emitted by an actor.
 #[allow(clippy::large_enum_variant, reason = "most are envelopes")]
 #[derive(Clone)]
-pub enum Call {
+pub enum Output {
     Publish(Fact),
     Count(Count),
     /// A disk request, with the generation that issued it.
@@ -45,74 +45,74 @@ pub enum Call {
     Send(Envelope),
 }
 
-impl Call {
+impl Output {
     /// The effect's kind. The host batches a drain's effects by kind, so it preserves order only within a
     /// kind.
     pub fn kind(&self) -> u8 {
         match self {
-            Call::Publish(_) | Call::Count(_) => 0,
-            Call::Disk(..) => 1,
-            Call::Send(_) => 2,
+            Output::Publish(_) | Output::Count(_) => 0,
+            Output::Disk(..) => 1,
+            Output::Send(_) => 2,
         }
     }
 
     /// Whether this is a `Crashed` refusal of an expired request, which the host may already have discarded.
-    pub fn is_moot(&self, ms: u64) -> bool {
+    pub fn is_expired_refusal(&self, ms: u64) -> bool {
         match self {
-            Call::Send(Envelope { body: Body::Refused(Refusal::Crashed), deadline, .. }) => {
+            Output::Send(Envelope { body: Body::Refused(Refusal::Crashed), deadline, .. }) => {
                 *deadline < now_at(ms).tick
             }
-            Call::Send(_) | Call::Publish(_) | Call::Count(_) | Call::Disk(..) => false,
+            Output::Send(_) | Output::Publish(_) | Output::Count(_) | Output::Disk(..) => false,
         }
     }
 }
 
-impl fmt::Debug for Call {
+impl fmt::Debug for Output {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Call::Publish(fact) => write!(f, "{fact:?}"),
-            Call::Count(count) => write!(f, "{count:?}"),
-            Call::Disk(generation, request) => write!(f, "generation {generation}: {request:?}"),
-            Call::Send(envelope) => write!(f, "{envelope:?}"),
+            Output::Publish(fact) => write!(f, "{fact:?}"),
+            Output::Count(count) => write!(f, "{count:?}"),
+            Output::Disk(generation, request) => write!(f, "generation {generation}: {request:?}"),
+            Output::Send(envelope) => write!(f, "{envelope:?}"),
         }
     }
 }
 
 /// An effect with its time and actor.
 #[derive(Debug)]
-pub struct Said {
+pub struct Emitted {
     pub ms: u64,
-    pub place: Place,
-    pub call: Call,
+    pub actor_id: ActorId,
+    pub call: Output,
 }
 
 /// A runtime for actors. Times are in milliseconds since the start of the run.
-pub trait Stage {
+pub trait Runtime {
     /// Starts an actor.
-    fn start(&mut self, place: Place, config: HostConfig, factory: Factory);
+    fn start(&mut self, actor_id: ActorId, config: HostConfig, factory: Factory);
 
     /// Stops a node's actors immediately. They emit no further effects.
     fn crash(&mut self, node: usize);
 
     /// Delivers an input to an actor.
-    fn hand(&mut self, place: Place, entry: Entry);
+    fn hand(&mut self, actor_id: ActorId, entry: Input);
 
     /// Advances time to `until`, or to the millisecond after the next effect if that is earlier. Runs all
     /// work that is due by then, and returns the new time.
     fn wait(&mut self, until: u64) -> impl Future<Output = u64>;
 
     /// Removes and returns the effects emitted before the millisecond `before`.
-    fn take(&mut self, before: u64) -> Vec<Said>;
+    fn take(&mut self, before: u64) -> Vec<Emitted>;
 
     /// How often an actor's machine has been restarted.
-    fn restarts(&self, place: Place) -> u64;
+    fn restarts(&self, actor_id: ActorId) -> u64;
 }
 
 /// Removes and returns the effects emitted before `before`, stably sorted by time, actor and kind.
-pub fn take_before(said: &mut Vec<Said>, before: u64) -> Vec<Said> {
-    let (mut taken, kept): (Vec<Said>, Vec<Said>) =
-        std::mem::take(said).into_iter().partition(|said| said.ms < before);
-    *said = kept;
-    taken.sort_by_key(|said| (said.ms, said.place, said.call.kind()));
+pub fn take_before(emitted: &mut Vec<Emitted>, before: u64) -> Vec<Emitted> {
+    let (mut taken, kept): (Vec<Emitted>, Vec<Emitted>) =
+        std::mem::take(emitted).into_iter().partition(|emitted| emitted.ms < before);
+    *emitted = kept;
+    taken.sort_by_key(|emitted| (emitted.ms, emitted.actor_id, emitted.call.kind()));
     taken
 }
