@@ -80,7 +80,7 @@ fn every_error_is_one_line_that_names_the_setting() {
         ("[listen]\n\nquic = \"here\"\n", &[], &["node.toml:3", "quic"]),
         ("[listen]\nadvertise = \"10.0.0.256:7400\"\n", &[], &["node.toml:2", "advertise", "no address"]),
         ("[cluster]\nseeds = [\"n2.shop.test\"]\n", &[], &["node.toml:2", "seeds", "port is missing"]),
-        ("[limits]\nmemory = \"lots\"\n", &[], &["node.toml:2", "not a size", "no size"]),
+        ("[limits]\nmemory = \"lots\"\n", &[], &["node.toml:2", "memory", "not a size"]),
         ("[limits]\nscrub = \"never\"\n", &[], &["node.toml:2", "scrub", "30d", "off"]),
         ("[node]\nname = \"n1\"\n", &[], &["[listen] quic is missing"]),
         ("[storage]\ncommit_log = \"file\"\n", &[], &["node.toml:2", "commit_log", "`sled` or `files`"]),

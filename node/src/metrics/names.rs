@@ -46,7 +46,7 @@ const GAUGES: [(&str, &str); 23] = [
     ("anser_tombstones", "Tombstones and values with a TTL that tombstone GC is tracking"),
     ("anser_hints_pending", "Hints (one per keyspace and partition) awaiting handoff to the target"),
     ("anser_index_bytes", "Memory used by SSTable indexes and Bloom filters, in bytes"),
-    ("SSTables on disk", "Tables on disk"),
+    ("anser_sstables", "SSTables on disk"),
     ("anser_disk_free_bytes", "Free bytes on the data directory's disk; 0 while it is not writable"),
     ("anser_disk_reserve_bytes", "Disk reserve in bytes; writes are refused when less is free"),
     ("anser_memory_target_bytes", "Configured memory target of the process, in bytes"),
