@@ -2,14 +2,14 @@
 //!
 //! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
 
-use crate::retry::AttemptResult;
+use crate::retry::Attempt;
 use anser_model::Hlc;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::{Body, Refusal};
 use anser_quic::CallError;
 
 /// Returns the attempt's result, and the node's clock if the reply carries it.
-pub(crate) fn classify(result: Result<Body, CallError>) -> (AttemptResult, Option<Hlc>) {
+pub(crate) fn classify(result: Result<Body, CallError>) -> (Attempt, Option<Hlc>) {
     match result {
         Ok(Body::ClientReply(ClientReply { clock, outcome })) => (of_outcome(outcome), Some(clock)),
         Ok(Body::Refused(refusal)) => (of_refusal(refusal), None),
@@ -25,14 +25,14 @@ pub(crate) fn classify(result: Result<Body, CallError>) -> (AttemptResult, Optio
             | Body::Sync(_)
             | Body::Synced(_),
         ) => (unknown("a node sent an unexpected reply"), None),
-        Err(CallError::NotSent) => (AttemptResult::NotSent, None),
-        Err(CallError::Busy) => (AttemptResult::Overloaded, None),
+        Err(CallError::NotSent) => (Attempt::NotSent, None),
+        Err(CallError::Busy) => (Attempt::Overloaded, None),
         Err(CallError::Lost) => (unknown("the connection was lost before the reply arrived"), None),
         Err(CallError::TimedOut) => (unknown("timed out waiting for a reply"), None),
     }
 }
 
-fn of_outcome(outcome: Outcome) -> AttemptResult {
+fn of_outcome(outcome: Outcome) -> Attempt {
     match outcome {
         Outcome::Put(_)
         | Outcome::Get(_)
@@ -41,13 +41,13 @@ fn of_outcome(outcome: Outcome) -> AttemptResult {
         | Outcome::Differences(_)
         | Outcome::Keyspaces(_)
         | Outcome::Record(_)
-        | Outcome::Repair(_) => AttemptResult::Done(outcome),
+        | Outcome::Repair(_) => Attempt::Done(outcome),
         Outcome::Failed(failure) => match failure {
-            Failure::Overloaded => AttemptResult::Overloaded,
-            Failure::NotReady => AttemptResult::NotReady,
-            Failure::Unavailable { needed, alive } => AttemptResult::Unavailable { needed, alive },
+            Failure::Overloaded => Attempt::Overloaded,
+            Failure::NotReady => Attempt::NotReady,
+            Failure::Unavailable { needed, alive } => Attempt::Unavailable { needed, alive },
             Failure::Unknown { acked, needed } => {
-                AttemptResult::Unknown { acked, needed, why: "the consistency level was not met in time" }
+                Attempt::Unknown { acked, needed, why: "the consistency level was not met in time" }
             }
             Failure::UnknownKeyspace
             | Failure::UnmeetableLevel { .. }
@@ -58,23 +58,23 @@ fn of_outcome(outcome: Outcome) -> AttemptResult {
             | Failure::DiskFull
             | Failure::BadClock { .. }
             | Failure::TooOld
-            | Failure::NotAllowed => AttemptResult::Denied(failure),
+            | Failure::NotAllowed => Attempt::Denied(failure),
         },
     }
 }
 
-fn of_refusal(refusal: Refusal) -> AttemptResult {
+fn of_refusal(refusal: Refusal) -> Attempt {
     match refusal {
-        Refusal::Busy => AttemptResult::Overloaded,
+        Refusal::Busy => Attempt::Overloaded,
         Refusal::NotSent
         | Refusal::NotServing
         | Refusal::StaleStep(_)
         | Refusal::FutureStep(_)
-        | Refusal::StaleGcGeneration(_) => AttemptResult::NotReady,
-        Refusal::NotAllowed => AttemptResult::Denied(Failure::NotAllowed),
-        Refusal::TooOld => AttemptResult::Denied(Failure::TooOld),
-        Refusal::TooManySiblings => AttemptResult::Denied(Failure::TooManySiblings),
-        Refusal::DiskFull => AttemptResult::Denied(Failure::DiskFull),
+        | Refusal::StaleGcGeneration(_) => Attempt::NotReady,
+        Refusal::NotAllowed => Attempt::Denied(Failure::NotAllowed),
+        Refusal::TooOld => Attempt::Denied(Failure::TooOld),
+        Refusal::TooManySiblings => Attempt::Denied(Failure::TooManySiblings),
+        Refusal::DiskFull => Attempt::Denied(Failure::DiskFull),
         Refusal::BadClock | Refusal::ClockBehind(_) => {
             unknown("a node rejected the write's timestamp without reporting its own clock")
         }
@@ -83,8 +83,8 @@ fn of_refusal(refusal: Refusal) -> AttemptResult {
     }
 }
 
-fn unknown(why: &'static str) -> AttemptResult {
-    AttemptResult::Unknown { acked: 0, needed: 0, why }
+fn unknown(why: &'static str) -> Attempt {
+    Attempt::Unknown { acked: 0, needed: 0, why }
 }
 
 #[cfg(test)]
@@ -100,7 +100,7 @@ mod tests {
             Ok(Body::Refused(Refusal::NotServing)),
         ];
         for result in harmless {
-            assert!(!matches!(classify(result).0, AttemptResult::Unknown { .. } | AttemptResult::Done(_)));
+            assert!(!matches!(classify(result).0, Attempt::Unknown { .. } | Attempt::Done(_)));
         }
         let unseen = [
             Err(CallError::Lost),
@@ -109,7 +109,7 @@ mod tests {
             Ok(Body::Refused(Refusal::DiskFailed)),
         ];
         for result in unseen {
-            assert!(matches!(classify(result).0, AttemptResult::Unknown { .. }));
+            assert!(matches!(classify(result).0, Attempt::Unknown { .. }));
         }
     }
 }

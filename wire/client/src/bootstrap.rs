@@ -5,7 +5,7 @@ use crate::attempt;
 use crate::error::{ConnectError, HostError, Tried};
 use crate::peer::Peer;
 use crate::profile::HostProfile;
-use crate::retry::AttemptResult;
+use crate::retry::Attempt;
 use crate::routing::view::View;
 use anser_model::Hlc;
 use anser_proto::client::{ClientRequest, Failure, Outcome, RingReply};
@@ -130,26 +130,26 @@ pub(crate) async fn fetch_ring(
         let body = Body::Client(ClientRequest::DescribeRing);
         let (answer, clock) = attempt::classify(connection.call(Role::Membership, body, left).await);
         match answer {
-            AttemptResult::Done(Outcome::Ring(ring)) => {
+            Attempt::Done(Outcome::Ring(ring)) => {
                 return Ok(RingResponse { connection, ring, clock: clock.unwrap_or_default() });
             }
-            AttemptResult::NotReady | AttemptResult::Overloaded if left > NOT_READY_RETRY => {
+            Attempt::NotReady | Attempt::Overloaded if left > NOT_READY_RETRY => {
                 tokio::time::sleep(NOT_READY_RETRY).await;
             }
-            AttemptResult::NotReady => {
+            Attempt::NotReady => {
                 return Err(plain(
                     "the node is not serving yet, or was removed; its /ready page has the reason",
                 ));
             }
-            AttemptResult::Overloaded => return Err(plain("the node is overloaded")),
-            AttemptResult::NotSent => return Err(plain("the connection was lost")),
-            AttemptResult::Unknown { why, .. } => return Err(plain(why)),
+            Attempt::Overloaded => return Err(plain("the node is overloaded")),
+            Attempt::NotSent => return Err(plain("the connection was lost")),
+            Attempt::Unknown { why, .. } => return Err(plain(why)),
             // The node learned of the revocation only after the handshake.
-            AttemptResult::Denied(Failure::NotAllowed) => {
+            Attempt::Denied(Failure::NotAllowed) => {
                 return Err(dial_error(DialError::RefusedByPeer { address, why: Rejection::Revoked }));
             }
-            AttemptResult::Denied(failure) => return Err(plain(&format!("refused: {failure:?}"))),
-            AttemptResult::Done(_) | AttemptResult::Unavailable { .. } => {
+            Attempt::Denied(failure) => return Err(plain(&format!("refused: {failure:?}"))),
+            Attempt::Done(_) | Attempt::Unavailable { .. } => {
                 return Err(plain("the node sent an unexpected reply"));
             }
         }

@@ -4,9 +4,9 @@
 use crate::admin::differences::Differences;
 use crate::error::{ClusterError, ConnectError, GetError, HostError, PutError};
 use crate::options::{Found, GetOptions, PutOptions, Written};
-use crate::peer::OperationKind;
+use crate::peer::{OpKind, Peer};
 use crate::profile::{HostProfile, Profile};
-use crate::retry::{Cause, OperationError};
+use crate::retry::{Cause, OpError};
 use crate::routing::route;
 use crate::shared::Shared;
 use crate::{bootstrap, monitor, renewal};
@@ -149,9 +149,7 @@ impl Client {
     /// A [`ClusterError`] if no node replies within two seconds, or the certificate is no longer accepted.
     pub async fn cluster(&self) -> Result<ClusterReply, ClusterError> {
         let order = route::any_order(&self.shared.view(), &mut self.shared.random());
-        let body = |_retry| Body::Client(ClientRequest::DescribeCluster);
-        let done = self.shared.execute(&order, Role::Membership, body, CLUSTER_TIMEOUT, None).await;
-        match done.map_err(GetError::of)? {
+        match self.describe(&order, ClientRequest::DescribeCluster).await? {
             Outcome::Cluster(reply) => Ok(reply),
             other => Err(GetError::Nonsense(format!("{other:?}")).into()),
         }
@@ -163,22 +161,15 @@ impl Client {
     /// # Errors
     /// The same as for [`Client::cluster`].
     pub async fn differences(&self) -> Result<Option<Differences>, ClusterError> {
-        let mut order = Vec::new();
         for peer in route::any_order(&self.shared.view(), &mut self.shared.random()) {
             if peer.version(&self.shared.endpoint).await.is_some_and(|version| version >= Version::TWO) {
-                order.push(peer);
-                break;
+                return match self.describe(&[peer], ClientRequest::DescribeDifferences).await? {
+                    Outcome::Differences(reply) => Ok(Some(reply.into())),
+                    other => Err(GetError::Nonsense(format!("{other:?}")).into()),
+                };
             }
         }
-        if order.is_empty() {
-            return Ok(None);
-        }
-        let body = |_retry| Body::Client(ClientRequest::DescribeDifferences);
-        let done = self.shared.execute(&order, Role::Membership, body, CLUSTER_TIMEOUT, None).await;
-        match done.map_err(GetError::of)? {
-            Outcome::Differences(reply) => Ok(Some(reply.into())),
-            other => Err(GetError::Nonsense(format!("{other:?}")).into()),
-        }
+        Ok(None)
     }
 
     /// Closes the connections of this client and all its clones, and notifies the nodes. Do not use the
@@ -196,6 +187,12 @@ impl Client {
         Counts { attempts: load(&self.shared.attempts), refused: load(&self.shared.refused) }
     }
 
+    /// Executes a request for the cluster's status, with retries.
+    async fn describe(&self, order: &[Arc<Peer>], request: ClientRequest) -> Result<Outcome, GetError> {
+        let body = |_retry| Body::Client(request.clone());
+        self.shared.execute(order, Role::Membership, body, CLUSTER_TIMEOUT, None).await.map_err(GetError::of)
+    }
+
     /// Executes a put or delete. If a node rejects the timestamp, the write is reissued under a new request
     /// ID: with the timestamp that the node asks for or, if it was too old for tombstone GC, with the current
     /// time as learned from the reply.
@@ -211,8 +208,7 @@ impl Client {
         let mut issued = clock.stamp();
         let mut result = self.write_once(keyspace, key, &value, &options, issued, options.timeout).await;
         for _ in 0..REISSUES_MAX {
-            let Err(OperationError { maybe_applied: false, cause: Cause::Denied(failure), .. }) = &result
-            else {
+            let Err(OpError { maybe_applied: false, cause: Cause::Denied(failure), .. }) = &result else {
                 break;
             };
             let (restamped, wait) = match failure {
@@ -244,7 +240,7 @@ impl Client {
         options: &PutOptions,
         issued: Hlc,
         timeout: Duration,
-    ) -> Result<Outcome, OperationError> {
+    ) -> Result<Outcome, OpError> {
         let shared = &self.shared;
         // Reserve all candidate IDs in one step, right after the timestamp: nodes infer a wrong clock if IDs
         // and timestamps are in different orders.
@@ -267,7 +263,7 @@ impl Client {
             retry,
         };
         let body = |retry| Body::Client(ClientRequest::Put(Box::new(request(retry))));
-        let done = shared.execute(&order, Role::Coordinator, body, timeout, Some(OperationKind::Write)).await;
+        let done = shared.execute(&order, Role::Coordinator, body, timeout, Some(OpKind::Write)).await;
         if done.as_ref().map_or_else(|result| result.maybe_applied, |_| true) {
             shared.clock.note_accepted(issued);
         }

@@ -3,11 +3,15 @@
 //! Invariant (I-7): a write that a replica may hold is never reported as failed. One attempt with an
 //! unobserved outcome makes the whole write unknown, whatever later attempts return.
 
-use crate::retry::{Cause, OperationError};
+use crate::retry::{Cause, OpError};
 use anser_model::state::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use anser_proto::client::Failure;
 use anser_quic::Unresolved;
 use std::net::SocketAddr;
+
+/// The message of [`PutError::NotAllowed`] and [`GetError::NotAllowed`].
+const NOT_ALLOWED: &str = "the certificate does not allow this: it is revoked, no longer valid, or lacks a \
+    grant for the keyspace; use another profile, or ask an operator to check `anser access list`";
 
 /// Whether an operation that returned an error may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,19 +78,13 @@ impl HostError {
 }
 
 fn describe_host_error(error: &ConnectError, unresolved: &[Unresolved]) -> String {
-    let names: Vec<String> = unresolved.iter().map(ToString::to_string).collect();
-    match error {
-        _ if names.is_empty() => error.to_string(),
-        ConnectError::Unreachable { tried } if tried.is_empty() => {
-            format!(
-                "the cluster cannot be reached: {}; check the names in [cluster] addresses",
-                names.join(", ")
-            )
-        }
-        ConnectError::NoAddress
-        | ConnectError::Credentials(_)
-        | ConnectError::NotAllowed { .. }
-        | ConnectError::Unreachable { .. } => format!("{error}; {}", names.join(", ")),
+    let names = unresolved.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    if unresolved.is_empty() {
+        error.to_string()
+    } else if matches!(error, ConnectError::Unreachable { tried } if tried.is_empty()) {
+        format!("the cluster cannot be reached: {names}; check the names in [cluster] addresses")
+    } else {
+        format!("{error}; {names}")
     }
 }
 
@@ -167,10 +165,7 @@ pub enum PutError {
     #[error("the write's timestamp is too old; nothing was written; issue the write again")]
     TooOld,
     /// The certificate is revoked or no longer valid, or lacks the write permission for the keyspace.
-    #[error(
-        "the certificate does not allow this: it is revoked, no longer valid, or lacks a grant for the keyspace; \
-         use another profile, or ask an operator to check `anser access list`"
-    )]
+    #[error("{}", NOT_ALLOWED)]
     NotAllowed,
     /// Too few replicas are up to meet the consistency level, so the write was not attempted.
     #[error(
@@ -222,28 +217,12 @@ impl PutError {
     /// Whether the write may have been applied: [`Certainty::Unknown`] for [`PutError::Unknown`], and
     /// [`Certainty::Failed`] for every other variant.
     pub fn certainty(&self) -> Certainty {
-        match self {
-            PutError::Unknown { .. } => Certainty::Unknown,
-            PutError::ValueTooLarge { .. }
-            | PutError::UnknownKeyspace
-            | PutError::UnmeetableLevel { .. }
-            | PutError::BadContext(_)
-            | PutError::ContextNeeded
-            | PutError::TooManySiblings
-            | PutError::BadClock { .. }
-            | PutError::TooOld
-            | PutError::NotAllowed
-            | PutError::Unavailable { .. }
-            | PutError::Overloaded
-            | PutError::DiskFull
-            | PutError::NotReady
-            | PutError::Unreachable { .. } => Certainty::Failed,
-        }
+        if matches!(self, PutError::Unknown { .. }) { Certainty::Unknown } else { Certainty::Failed }
     }
 
     /// Converts the retry policy's final error.
-    pub(crate) fn of(last: OperationError) -> PutError {
-        let OperationError { maybe_applied, acked, needed, cause } = last;
+    pub(crate) fn of(last: OpError) -> PutError {
+        let OpError { maybe_applied, acked, needed, cause } = last;
         if maybe_applied {
             return PutError::Unknown { acked, needed, why: cause.to_string() };
         }
@@ -299,10 +278,7 @@ pub enum GetError {
         there: u32,
     },
     /// The certificate is revoked or no longer valid, or lacks the read permission for the keyspace.
-    #[error(
-        "the certificate does not allow this: it is revoked, no longer valid, or lacks a grant for the keyspace; \
-         use another profile, or ask an operator to check `anser access list`"
-    )]
+    #[error("{}", NOT_ALLOWED)]
     NotAllowed,
     /// Too few replicas are up to meet the consistency level, so the read was not attempted.
     #[error(
@@ -351,8 +327,8 @@ impl GetError {
     }
 
     /// Converts the retry policy's final error.
-    pub(crate) fn of(last: OperationError) -> GetError {
-        let OperationError { maybe_applied: _, acked, needed, cause } = last;
+    pub(crate) fn of(last: OpError) -> GetError {
+        let OpError { maybe_applied: _, acked, needed, cause } = last;
         match cause {
             Cause::Denied(failure) => GetError::denied(failure),
             Cause::Overloaded => GetError::Overloaded,
@@ -401,8 +377,8 @@ pub struct ClusterError(#[from] pub GetError);
 mod tests {
     use super::*;
 
-    fn last(maybe_applied: bool, cause: Cause) -> OperationError {
-        OperationError { maybe_applied, acked: 1, needed: 2, cause }
+    fn last(maybe_applied: bool, cause: Cause) -> OpError {
+        OpError { maybe_applied, acked: 1, needed: 2, cause }
     }
 
     #[test]

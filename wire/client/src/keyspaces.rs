@@ -2,7 +2,7 @@
 
 use crate::admin::changes::{self, RingError, order};
 use crate::client::Client;
-use crate::retry::AttemptResult;
+use crate::retry::Attempt;
 use anser_model::KeyspaceName;
 use anser_model::ring::Change;
 pub use anser_model::ring::{
@@ -31,11 +31,11 @@ impl Client {
             }
             match self
                 .shared
-                .request(&peer, Role::Membership, ClientRequest::DescribeKeyspaces, REQUEST_TIMEOUT)
+                .send(&peer, Role::Membership, ClientRequest::DescribeKeyspaces, REQUEST_TIMEOUT)
                 .await
             {
-                AttemptResult::Done(Outcome::Keyspaces(keyspaces)) => return Ok(keyspaces),
-                AttemptResult::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
+                Attempt::Done(Outcome::Keyspaces(keyspaces)) => return Ok(keyspaces),
+                Attempt::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
                 _ => {}
             }
         }

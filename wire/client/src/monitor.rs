@@ -4,7 +4,7 @@
 use crate::attempt;
 use crate::bootstrap;
 use crate::peer::Peer;
-use crate::retry::AttemptResult;
+use crate::retry::Attempt;
 use crate::routing::route;
 use crate::routing::view::View;
 use crate::shared::Shared;
@@ -86,8 +86,7 @@ async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant) -> Option<Duration
 
 /// Sends a request only for its side effect: a reply resets the peer's failure count.
 async fn probe(shared: Arc<Shared>, peer: Arc<Peer>) {
-    let body = Body::Client(ClientRequest::DescribeCluster);
-    let _noted = peer.call(&shared.endpoint, Role::Membership, body, REQUEST_TIMEOUT).await;
+    shared.send(&peer, Role::Membership, ClientRequest::DescribeCluster, REQUEST_TIMEOUT).await;
 }
 
 /// Requests the ring from the members or, if none replies, from the profile's hosts, which are resolved
@@ -100,7 +99,7 @@ async fn refresh(shared: &Shared, view: &View) {
         if let Some(clock) = clock {
             shared.clock.follow(clock);
         }
-        if let AttemptResult::Done(Outcome::Ring(ring)) = answer {
+        if let Attempt::Done(Outcome::Ring(ring)) = answer {
             update(shared, view, ring);
             return;
         }

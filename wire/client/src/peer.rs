@@ -29,7 +29,7 @@ pub(crate) struct Peer {
 
 /// The kind of operation that a latency sample belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OperationKind {
+pub(crate) enum OpKind {
     Read,
     /// A read from a replica that is being avoided as slow. Its latency replaces the average.
     Trial,
@@ -56,15 +56,15 @@ impl Peer {
     }
 
     /// The moving average of the latency; zero if there is no sample yet.
-    pub fn latency(&self, kind: OperationKind) -> Duration {
+    pub fn latency(&self, kind: OpKind) -> Duration {
         Duration::from_micros(self.cell(kind).load(Ordering::Relaxed))
     }
 
-    fn cell(&self, kind: OperationKind) -> &AtomicU64 {
+    fn cell(&self, kind: OpKind) -> &AtomicU64 {
         let [reads, writes] = &self.latency_us;
         match kind {
-            OperationKind::Read | OperationKind::Trial => reads,
-            OperationKind::Write => writes,
+            OpKind::Read | OpKind::Trial => reads,
+            OpKind::Write => writes,
         }
     }
 
@@ -79,10 +79,10 @@ impl Peer {
     }
 
     /// Adds a latency sample.
-    pub fn note_latency(&self, kind: OperationKind, took: Duration) {
+    pub fn note_latency(&self, kind: OpKind, took: Duration) {
         let new = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         let old = self.cell(kind).load(Ordering::Relaxed);
-        let next = if old == 0 || kind == OperationKind::Trial {
+        let next = if old == 0 || kind == OpKind::Trial {
             new
         } else {
             old - old / LATENCY_WEIGHT + new / LATENCY_WEIGHT
@@ -219,10 +219,10 @@ mod tests {
     #[test]
     fn one_trial_resets_the_read_latency() {
         let (peer, ms) = (Peer::new(NodeId([1; 16]), ([127, 0, 0, 1], 1).into()), Duration::from_millis);
-        peer.note_latency(OperationKind::Read, ms(80));
-        peer.note_latency(OperationKind::Read, ms(8));
-        assert_eq!(peer.latency(OperationKind::Read), ms(71));
-        peer.note_latency(OperationKind::Trial, ms(8));
-        assert_eq!(peer.latency(OperationKind::Read), ms(8));
+        peer.note_latency(OpKind::Read, ms(80));
+        peer.note_latency(OpKind::Read, ms(8));
+        assert_eq!(peer.latency(OpKind::Read), ms(71));
+        peer.note_latency(OpKind::Trial, ms(8));
+        assert_eq!(peer.latency(OpKind::Read), ms(8));
     }
 }

@@ -8,7 +8,6 @@
 
 use anser_model::backoff;
 use anser_proto::client::{Failure, Outcome};
-use std::fmt;
 use std::time::Duration;
 
 /// An attempt gets this share of the remaining time, so that one operation can fail over from an unresponsive
@@ -46,7 +45,7 @@ const UNAVAILABLE_REPORTS: usize = 2;
 
 /// The result of one attempt.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum AttemptResult {
+pub(crate) enum Attempt {
     /// The operation succeeded.
     Done(Outcome),
     /// The request did not reach the node. Not applied.
@@ -72,12 +71,12 @@ pub(crate) enum Decision {
     /// Back off, then ask the policy again.
     Wait(Duration),
     /// The operation has ended without success.
-    GiveUp(OperationError),
+    GiveUp(OpError),
 }
 
 /// The final error of an operation, before it becomes a `PutError` or `GetError`.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct OperationError {
+pub(crate) struct OpError {
     /// Whether any attempt may have been applied.
     pub maybe_applied: bool,
     /// The highest number of acknowledgements that a coordinator reported.
@@ -89,43 +88,26 @@ pub(crate) struct OperationError {
 }
 
 /// The last failure that an operation observed. It is displayed only as the reason for an unknown outcome.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub(crate) enum Cause {
     /// A refusal that holds on every node.
+    #[error("one attempt was not confirmed, and a retry was refused ({0:?})")]
     Denied(Failure),
     /// A queue was full.
+    #[error("one attempt was not confirmed, and the nodes were then overloaded")]
     Overloaded,
     /// The node was not serving.
+    #[error("one attempt was not confirmed, and the nodes were then not serving")]
     NotReady,
     /// Too few replicas were up.
+    #[error("one attempt was not confirmed, and then {alive} of {needed} replicas were up")]
     Unavailable { needed: u32, alive: u32 },
     /// No candidate was reached.
+    #[error("one attempt was not confirmed, and then no node was reachable")]
     Unreachable { tried: usize },
     /// An attempt's outcome is unknown, for this reason.
+    #[error("{0}")]
     Unconfirmed(String),
-}
-
-impl fmt::Display for Cause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Cause::Denied(failure) => {
-                write!(f, "one attempt was not confirmed, and a retry was refused ({failure:?})")
-            }
-            Cause::Overloaded => {
-                f.write_str("one attempt was not confirmed, and the nodes were then overloaded")
-            }
-            Cause::NotReady => {
-                f.write_str("one attempt was not confirmed, and the nodes were then not serving")
-            }
-            Cause::Unavailable { needed, alive } => {
-                write!(f, "one attempt was not confirmed, and then {alive} of {needed} replicas were up")
-            }
-            Cause::Unreachable { .. } => {
-                f.write_str("one attempt was not confirmed, and then no node was reachable")
-            }
-            Cause::Unconfirmed(why) => f.write_str(why),
-        }
-    }
 }
 
 /// The retry state of one operation. It cycles through the candidates in order.
@@ -141,7 +123,7 @@ pub(crate) struct RetryPolicy {
     refused: u64,
     unavailable: usize,
     unconfirmed: u32,
-    error: OperationError,
+    error: OpError,
     denied: bool,
 }
 
@@ -150,7 +132,7 @@ impl RetryPolicy {
     pub fn new(candidates: usize, bytes: usize) -> RetryPolicy {
         let slice_min = ATTEMPT_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
         let cause = Cause::Unreachable { tried: candidates };
-        let error = OperationError { maybe_applied: false, acked: 0, needed: 0, cause };
+        let error = OpError { maybe_applied: false, acked: 0, needed: 0, cause };
         RetryPolicy {
             candidates,
             slice_min,
@@ -200,28 +182,28 @@ impl RetryPolicy {
     }
 
     /// Records the result of an attempt. Returns the outcome if the operation succeeded.
-    pub fn record(&mut self, answer: AttemptResult) -> Option<Outcome> {
+    pub fn record(&mut self, answer: Attempt) -> Option<Outcome> {
         match answer {
-            AttemptResult::Done(outcome) => return Some(outcome),
-            AttemptResult::NotSent => self.advance(),
-            AttemptResult::Overloaded => {
+            Attempt::Done(outcome) => return Some(outcome),
+            Attempt::NotSent => self.advance(),
+            Attempt::Overloaded => {
                 self.refused = self.refused.saturating_add(1);
                 self.error.cause = Cause::Overloaded;
                 self.advance();
                 self.wait_due = true;
             }
-            AttemptResult::NotReady => {
+            Attempt::NotReady => {
                 self.refused = self.refused.saturating_add(1);
                 self.error.cause = Cause::NotReady;
                 self.advance();
             }
-            AttemptResult::Unavailable { needed, alive } => {
+            Attempt::Unavailable { needed, alive } => {
                 self.unavailable += 1;
                 self.error.cause = Cause::Unavailable { needed, alive };
                 self.denied = self.unavailable >= UNAVAILABLE_REPORTS.min(self.candidates);
                 self.advance();
             }
-            AttemptResult::Unknown { acked, needed, why } => {
+            Attempt::Unknown { acked, needed, why } => {
                 self.error.maybe_applied = true;
                 self.unconfirmed = self.unconfirmed.saturating_add(1);
                 if needed > 0 && acked >= self.error.acked {
@@ -230,7 +212,7 @@ impl RetryPolicy {
                 self.error.cause = Cause::Unconfirmed(why.to_owned());
                 self.advance();
             }
-            AttemptResult::Denied(failure) => {
+            Attempt::Denied(failure) => {
                 self.error.cause = Cause::Denied(failure);
                 self.denied = true;
             }

@@ -3,7 +3,7 @@
 use crate::admin::changes::{self, RingError, order};
 use crate::client::Client;
 use crate::monitor;
-use crate::retry::AttemptResult;
+use crate::retry::Attempt;
 pub use anser_model::ring::{Blocker, MemberChange, NodeName, Warning, Weight};
 use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};
 use anser_model::{KeyspaceName, NodeId, PartitionId, RingVersion};
@@ -105,7 +105,8 @@ impl Ring {
         members
     }
 
-    fn replica_counts(&self) -> BTreeMap<NodeId, usize> {
+    /// The number of partition replicas on each node, over all replication settings.
+    pub(crate) fn replica_counts(&self) -> BTreeMap<NodeId, usize> {
         let (placement, mut counts) = (&self.record.placement, BTreeMap::new());
         for profile in placement.profiles() {
             for member in
@@ -140,10 +141,10 @@ impl Client {
             }
             match self
                 .shared
-                .request(&peer, Role::Membership, ClientRequest::DescribeRecord, REQUEST_TIMEOUT)
+                .send(&peer, Role::Membership, ClientRequest::DescribeRecord, REQUEST_TIMEOUT)
                 .await
             {
-                AttemptResult::Done(Outcome::Record(bytes)) => {
+                Attempt::Done(Outcome::Record(bytes)) => {
                     if let Ok(record) = Record::decode(&bytes) {
                         let view = self.shared.view();
                         if record.roster.iter().any(|entry| view.peer(&entry.member.node).is_none()) {
@@ -153,8 +154,8 @@ impl Client {
                         return Ok(Ring { record });
                     }
                 }
-                AttemptResult::NotReady => monitor::refresh_soon(&self.shared),
-                AttemptResult::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
+                Attempt::NotReady => monitor::refresh_soon(&self.shared),
+                Attempt::Denied(Failure::NotAllowed) => last = RingError::NotAllowed,
                 _ => {}
             }
         }

@@ -6,8 +6,8 @@
 use crate::attempt;
 use crate::clock::Clock;
 use crate::options::TIMEOUT_MAX;
-use crate::peer::{OperationKind, Peer};
-use crate::retry::{AttemptResult, Cause, Decision, OperationError, RetryPolicy};
+use crate::peer::{OpKind, Peer};
+use crate::retry::{Attempt, Cause, Decision, OpError, RetryPolicy};
 use crate::routing::rotation::Rotation;
 use crate::routing::view::View;
 use anser_model::RequestId;
@@ -63,14 +63,8 @@ impl Shared {
     }
 
     /// Sends one request to one node, without retries.
-    pub async fn request(
-        &self,
-        peer: &Arc<Peer>,
-        to: Role,
-        request: ClientRequest,
-        timeout: Duration,
-    ) -> AttemptResult {
-        attempt::classify(peer.call(&self.endpoint, to, Body::Client(request), timeout).await).0
+    pub async fn send(&self, peer: &Arc<Peer>, to: Role, body: ClientRequest, timeout: Duration) -> Attempt {
+        attempt::classify(peer.call(&self.endpoint, to, Body::Client(body), timeout).await).0
     }
 
     /// The current view of the cluster.
@@ -113,8 +107,8 @@ impl Shared {
         to: Role,
         body: impl Fn(bool) -> Body,
         timeout: Duration,
-        measure: Option<OperationKind>,
-    ) -> Result<Outcome, OperationError> {
+        measure: Option<OpKind>,
+    ) -> Result<Outcome, OpError> {
         self.used.store(true, Ordering::Relaxed);
         let _in_flight = self.rotation.track();
         let timeout = timeout.min(TIMEOUT_MAX);
@@ -154,7 +148,7 @@ impl Shared {
             }
             if let Some(outcome) = policy.record(answer) {
                 self.note_ring_version(&outcome);
-                if let Some(kind) = measure.filter(|kind| *kind != OperationKind::Trial || candidate == 0) {
+                if let Some(kind) = measure.filter(|kind| *kind != OpKind::Trial || candidate == 0) {
                     peer.note_latency(kind, attempt_started.elapsed());
                 }
                 if policy.refused() > 0 {

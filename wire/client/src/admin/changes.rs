@@ -6,7 +6,7 @@
 use crate::peer::Peer;
 use crate::routing::route;
 use crate::shared::Shared;
-use crate::{attempt, retry::AttemptResult};
+use crate::{attempt, retry::Attempt};
 use anser_model::ring::{Change, ChangeError, ChangeId};
 use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged, required_version};
@@ -144,9 +144,7 @@ fn classify(answer: Result<Body, anser_quic::CallError>) -> ChangeAttempt {
         },
         Ok(Body::Refused(Refusal::NotAllowed)) => ChangeAttempt::Refused(RingError::NotAllowed),
         answer => match attempt::classify(answer).0 {
-            AttemptResult::NotSent | AttemptResult::Overloaded | AttemptResult::NotReady => {
-                ChangeAttempt::NoEffect(None)
-            }
+            Attempt::NotSent | Attempt::Overloaded | Attempt::NotReady => ChangeAttempt::NoEffect(None),
             _ => ChangeAttempt::Pending,
         },
     }

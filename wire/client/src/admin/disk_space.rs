@@ -4,7 +4,7 @@
 
 use crate::client::Client;
 use crate::peer::Peer;
-use crate::retry::AttemptResult;
+use crate::retry::Attempt;
 use crate::shared::Shared;
 use anser_model::NodeId;
 use anser_proto::Role;
@@ -41,6 +41,6 @@ async fn is_full(shared: &Shared, peer: &Arc<Peer>) -> bool {
         return false;
     }
     let request = ClientRequest::Repair { begin: false, keyspace: None };
-    let reply = shared.request(peer, Role::Syncer, request, REPLY_TIMEOUT).await;
-    matches!(reply, AttemptResult::Done(Outcome::Repair(status)) if status.is_full)
+    let reply = shared.send(peer, Role::Syncer, request, REPLY_TIMEOUT).await;
+    matches!(reply, Attempt::Done(Outcome::Repair(status)) if status.is_full)
 }

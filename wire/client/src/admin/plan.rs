@@ -60,20 +60,20 @@ impl Ring {
         let asked = MemberChanges { changes, since: None, fewer_replicas };
         let next = self.record.next(ChangeId(0), &Change::Members(asked))?;
         let next = next.as_ref().unwrap_or(&self.record);
-        let (mut replica_counts, mut replica_sets) = (BTreeMap::<NodeId, u64>::new(), Vec::new());
+        let mut replica_sets = Vec::new();
         for profile in self.record.placement.profiles() {
             for partition in (0..self.record.partitions).map(PartitionId) {
                 let nodes = |placement: &anser_model::ring::Placement| -> Vec<NodeId> {
                     placement.replicas(profile, partition).map(|member| member.node).collect()
                 };
                 let now = nodes(&self.record.placement);
-                now.iter().for_each(|node| *replica_counts.entry(*node).or_default() += 1);
+
                 replica_sets.push((now, nodes(next.goal.as_ref().unwrap_or(&next.placement))));
             }
         }
-        let replicas: u64 =
-            replica_counts.iter().filter(|(node, _)| stored.contains_key(node)).map(|(_, count)| count).sum();
-        let replica_bytes = stored.values().sum::<u64>().checked_div(replicas).unwrap_or(0);
+        let counts = self.replica_counts();
+        let replicas: usize = stored.keys().filter_map(|node| counts.get(node)).sum();
+        let replica_bytes = stored.values().sum::<u64>().checked_div(replicas as u64).unwrap_or(0);
         // A node and its replacement may have the same name, and then share an entry.
         let name = |node: &NodeId| Some(next.entry(node).or(self.record.entry(node))?.name.clone());
         let mut planned: BTreeMap<NodeName, PlannedMember> = BTreeMap::new();

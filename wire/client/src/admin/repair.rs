@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::peer::Peer;
-use crate::retry::AttemptResult;
+use crate::retry::Attempt;
 use crate::shared::Shared;
 use anser_model::{KeyspaceName, NodeId};
 use anser_proto::Role;
@@ -122,18 +122,18 @@ impl NodeProgress {
             return Ok(());
         }
         let request = ClientRequest::Repair { begin: !self.has_started, keyspace: keyspace.cloned() };
-        let answer = shared.request(&self.peer, Role::Syncer, request, REQUEST_TIMEOUT).await;
-        self.is_unready = matches!(answer, AttemptResult::NotReady);
+        let answer = shared.send(&self.peer, Role::Syncer, request, REQUEST_TIMEOUT).await;
+        self.is_unready = matches!(answer, Attempt::NotReady);
         match answer {
-            AttemptResult::Done(Outcome::Repair(reply)) => {
+            Attempt::Done(Outcome::Repair(reply)) => {
                 if !self.has_started {
                     self.first = reply.clone();
                 }
                 self.full = if reply.is_full { self.full + 1 } else { 0 };
                 (self.latest, self.has_started, self.failed_polls) = (reply, true, 0);
             }
-            AttemptResult::Denied(Failure::UnknownKeyspace) => return Err(RepairError::UnknownKeyspace),
-            AttemptResult::Denied(Failure::NotAllowed) => return Err(RepairError::NotAllowed),
+            Attempt::Denied(Failure::UnknownKeyspace) => return Err(RepairError::UnknownKeyspace),
+            Attempt::Denied(Failure::NotAllowed) => return Err(RepairError::NotAllowed),
             _ => self.failed_polls += 1,
         }
         Ok(())

@@ -14,7 +14,7 @@ fn candidate(decision: Decision) -> (usize, bool) {
     }
 }
 
-fn gives_up(decision: Decision) -> OperationError {
+fn gives_up(decision: Decision) -> OpError {
     match decision {
         Decision::GiveUp(error) => error,
         Decision::Try { .. } | Decision::Wait(_) => panic!("{decision:?}"),
@@ -29,9 +29,7 @@ fn unresponsive_node_leaves_time_for_the_other_candidates() {
     while let Decision::Try { slice, .. } = policy.next(left, 0.5) {
         tried += 1;
         left -= slice;
-        if policy.record(AttemptResult::Unknown { acked: 0, needed: 0, why: "silent" }).is_some()
-            || tried == 3
-        {
+        if policy.record(Attempt::Unknown { acked: 0, needed: 0, why: "silent" }).is_some() || tried == 3 {
             break;
         }
     }
@@ -60,7 +58,7 @@ fn first_attempts_are_short_even_with_a_long_timeout() {
             Decision::Wait(_) => {}
             decision => panic!("{decision:?}"),
         }
-        policy.record(AttemptResult::Unknown { acked: 0, needed: 0, why: "silent" });
+        policy.record(Attempt::Unknown { acked: 0, needed: 0, why: "silent" });
     }
     assert_eq!(slices, [800, 1600, 3200, 5000]);
 }
@@ -81,12 +79,12 @@ fn known_latency_shortens_the_first_attempt() {
 fn write_to_unreachable_nodes_is_not_applied() {
     let mut policy = RetryPolicy::new(2, 0);
     assert_eq!(candidate(policy.next(SECOND, 0.0)), (0, false));
-    policy.record(AttemptResult::NotSent);
+    policy.record(Attempt::NotSent);
     assert_eq!(candidate(policy.next(SECOND, 0.0)), (1, false));
-    policy.record(AttemptResult::NotSent);
+    policy.record(Attempt::NotSent);
     assert_eq!(policy.next(SECOND, 0.0), Decision::Wait(BACKOFF_FIRST / 2));
     assert_eq!(candidate(policy.next(SECOND, 0.0)), (0, false));
-    policy.record(AttemptResult::NotSent);
+    policy.record(Attempt::NotSent);
     let error = gives_up(policy.next(Duration::ZERO, 0.0));
     assert_eq!((error.maybe_applied, error.cause), (false, Cause::Unreachable { tried: 2 }));
 }
@@ -94,9 +92,9 @@ fn write_to_unreachable_nodes_is_not_applied() {
 #[test]
 fn unknown_outcome_marks_later_attempts_and_the_final_error() {
     let mut policy = RetryPolicy::new(2, 0);
-    policy.record(AttemptResult::Unknown { acked: 1, needed: 2, why: "silent" });
+    policy.record(Attempt::Unknown { acked: 1, needed: 2, why: "silent" });
     assert_eq!(candidate(policy.next(SECOND, 0.0)), (1, true));
-    policy.record(AttemptResult::Denied(Failure::TooManySiblings));
+    policy.record(Attempt::Denied(Failure::TooManySiblings));
     let error = gives_up(policy.next(SECOND, 0.0));
     assert!(error.maybe_applied);
     assert_eq!((error.acked, error.needed), (1, 2));
@@ -107,7 +105,7 @@ fn backoff_after_overload_grows_up_to_its_limit() {
     let mut policy = RetryPolicy::new(3, 0);
     let mut last = Duration::ZERO;
     for _ in 0..20 {
-        policy.record(AttemptResult::Overloaded);
+        policy.record(Attempt::Overloaded);
         match policy.next(SECOND * 60, 1.0) {
             Decision::Wait(wait) => {
                 assert!(wait >= last && wait <= BACKOFF_MAX);
@@ -124,9 +122,9 @@ fn backoff_after_overload_grows_up_to_its_limit() {
 #[test]
 fn two_nodes_must_report_too_few_replicas() {
     let mut policy = RetryPolicy::new(3, 0);
-    policy.record(AttemptResult::Unavailable { needed: 2, alive: 1 });
+    policy.record(Attempt::Unavailable { needed: 2, alive: 1 });
     assert_eq!(candidate(policy.next(SECOND, 0.0)), (1, false));
-    policy.record(AttemptResult::Unavailable { needed: 2, alive: 1 });
+    policy.record(Attempt::Unavailable { needed: 2, alive: 1 });
     let error = gives_up(policy.next(SECOND, 0.0));
     assert_eq!((error.maybe_applied, error.cause), (false, Cause::Unavailable { needed: 2, alive: 1 }));
 }
@@ -134,7 +132,7 @@ fn two_nodes_must_report_too_few_replicas() {
 #[test]
 fn denial_ends_the_operation_immediately() {
     let mut policy = RetryPolicy::new(3, 0);
-    policy.record(AttemptResult::Denied(Failure::UnknownKeyspace));
+    policy.record(Attempt::Denied(Failure::UnknownKeyspace));
     let error = gives_up(policy.next(SECOND, 0.0));
     assert_eq!((error.maybe_applied, error.cause), (false, Cause::Denied(Failure::UnknownKeyspace)));
 }
@@ -142,7 +140,7 @@ fn denial_ends_the_operation_immediately() {
 #[test]
 fn outcome_is_returned() {
     let outcome = Outcome::Failed(Failure::BadClock { node_ms: Hlc::from_ms(1).ms() });
-    assert_eq!(RetryPolicy::new(1, 0).record(AttemptResult::Done(outcome.clone())), Some(outcome));
+    assert_eq!(RetryPolicy::new(1, 0).record(Attempt::Done(outcome.clone())), Some(outcome));
 }
 
 #[test]
@@ -157,7 +155,7 @@ fn attempts_grow_until_a_large_reply_has_time_to_arrive() {
     while seconds.len() < 9 {
         if let Decision::Try { slice, .. } = policy.next(SECOND * 300, 0.0) {
             seconds.push(slice.as_secs());
-            policy.record(AttemptResult::Unknown { acked: 0, needed: 0, why: "silent" });
+            policy.record(Attempt::Unknown { acked: 0, needed: 0, why: "silent" });
         }
     }
     assert_eq!(seconds, [0, 1, 3, 5, 10, 20, 40, 60, 60]);

@@ -8,7 +8,7 @@
 //! latency. The replica that mints a put follows from its request ID, so that a retry reaches the replica
 //! that knows the write. A put therefore picks a request ID that maps to the current replica in the rotation.
 
-use crate::peer::{OperationKind, Peer};
+use crate::peer::{OpKind, Peer};
 use crate::routing::rotation::Run;
 use crate::routing::view::View;
 use anser_model::{Key, KeyspaceName, NodeId, RequestId, minter_rank};
@@ -52,18 +52,18 @@ pub(crate) fn put_order(
 }
 
 /// Returns a get's candidates, best first. Occasionally a slow replica comes first, as a
-/// [`OperationKind::Trial`].
+/// [`OpKind::Trial`].
 pub(crate) fn get_order(
     view: &View,
     keyspace: &KeyspaceName,
     key: &Key,
     run: Run,
     random: &mut Rng,
-) -> (OperationKind, Vec<Arc<Peer>>) {
+) -> (OpKind, Vec<Arc<Peer>>) {
     let mut candidates = candidates(view, replicas(view, keyspace, key), run);
     order_gets(&mut candidates, run);
     let is_trial = random.u32(..TRIAL_ONE_IN) == 0 && promote_slow_candidate(&mut candidates, random);
-    (if is_trial { OperationKind::Trial } else { OperationKind::Read }, peers(view, &candidates))
+    (if is_trial { OpKind::Trial } else { OpKind::Read }, peers(view, &candidates))
 }
 
 /// The candidates for a request that any node can answer.
@@ -91,7 +91,7 @@ fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> 
         home: view.is_home(&peer.node),
         replica,
         failures: peer.failures(),
-        latency_us: u64::try_from(peer.latency(OperationKind::Read).as_micros()).unwrap_or(u64::MAX),
+        latency_us: u64::try_from(peer.latency(OpKind::Read).as_micros()).unwrap_or(u64::MAX),
     };
     let mut all = Vec::with_capacity(view.peers.len().min(CANDIDATES_MAX));
     all.extend(replicas.filter_map(|node| view.peer(&node)).map(|peer| candidate(peer, true)));
