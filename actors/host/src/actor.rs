@@ -1,9 +1,10 @@
-//! The actor: takes messages from its mailbox, has the machine take steps, carries out their effects, and heals it.
+//! The actix actor that runs one state machine: its lifecycle, mailbox handler and timer.
 //!
-//! Keeps: the effects of a step that panicked are never carried out, those of the steps before it always are; messages
-//! behind the one that panicked are answered by the rebuilt machine; nothing that can panic runs outside `guard`, since
-//! actix restarts no actor whose handler unwinds. Deliberately absent: a future or a timer for each request, which actix
-//! would poll at every wake.
+//! Invariant: the effects of a step that panicked are discarded, and those of earlier steps are carried out.
+//! Later messages go to the rebuilt machine. Everything that can panic runs inside `guard`, because actix
+//! does not restart an actor whose handler unwinds.
+//!
+//! There is no future or timer per request, since actix would poll each of them at every wake-up.
 
 use crate::admission::Freed;
 use crate::batch::{Batch, Delivery};
@@ -25,30 +26,30 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The shortest sleep until a timeout: a machine that always wants one at once can't spin.
+/// The shortest timer, so that a machine that is always due cannot spin.
 const TIMER_FLOOR_US: u64 = 1000;
-/// The longest; a timeout further off costs a wake-up an hour.
+/// The longest timer. A later timeout costs one spurious wake-up per hour.
 const TIMER_CEILING_US: u64 = 3_600_000_000;
 
-/// Builds the machine of a life.
+/// Builds the machine for an actor generation.
 pub type Factory = Arc<dyn Fn(u32) -> Box<dyn Machine> + Send + Sync>;
 
-/// Hosts one machine. The drains are in `drain`, what follows a panic is in `healing`.
+/// Hosts one machine. `drain` runs its steps, and `restart` handles its panics.
 pub(crate) struct Host {
     pub(crate) shared: Arc<Shared>,
     pub(crate) factory: Factory,
     pub(crate) machine: Option<Box<dyn Machine>>,
     pub(crate) generation: u32,
     pub(crate) batch: Batch,
-    /// Events of the batch that were taken and are not yet off the mailbox's depth.
+    /// Events consumed but not yet subtracted from the mailbox depth.
     pub(crate) taken: u64,
-    /// Events until it yields.
+    /// Events that may still be handled before yielding.
     pub(crate) budget: u32,
     pub(crate) nudged: bool,
     pub(crate) out: Outbox,
-    /// Effects of completed steps.
+    /// The number of effects in `out` that belong to completed steps.
     pub(crate) done: usize,
-    /// What a panic now would be blamed on.
+    /// The cause to record if the current phase panics.
     pub(crate) doing: Cause,
     pub(crate) inflight: Inflight,
     pub(crate) freed: Freed,
@@ -60,7 +61,8 @@ pub(crate) struct Host {
     pub(crate) meter: Meter,
 }
 
-/// Starts an actor on an arbiter; its machine is built there. Metrics go to the recorder installed by then.
+/// Starts an actor on `arbiter`, and builds its machine there. The metrics recorder must already be
+/// installed.
 pub fn spawn(
     arbiter: &ArbiterHandle,
     config: HostConfig,
@@ -98,7 +100,7 @@ pub fn spawn(
 impl Actor for Host {
     type Context = Context<Self>;
 
-    /// Called at the start and after each restart: builds the machine, after the pause that the supervision asked for.
+    /// Builds the machine at startup and after each restart, once the restart backoff has passed.
     fn started(&mut self, ctx: &mut Self::Context) {
         if self.shared.stopped.load(Relaxed) {
             return;
@@ -114,13 +116,13 @@ impl Actor for Host {
                 () = shared.bell.notified() => {}
             }
         };
-        // The mailbox waits meanwhile, bounded by its door.
+        // The mailbox is not polled meanwhile; admission control bounds it.
         ctx.wait(wrap_future(paused).map(|(), host: &mut Host, ctx: &mut Context<Host>| host.build(ctx)));
     }
 }
 
 impl Supervised for Host {
-    /// The restart has cancelled the timer with everything else.
+    /// actix cancels all futures at a restart, including the timer.
     fn restarting(&mut self, _: &mut Self::Context) {
         self.timer = None;
     }
@@ -146,7 +148,7 @@ impl Handler<Delivery> for Host {
                     self.facts.learn(fact.clone());
                 }
                 self.facts.forget_events();
-                // On the mailbox's depth they are one event, however many they are.
+                // All pending facts were counted as one event in the mailbox depth.
                 self.shared.depth.fetch_sub(1, Relaxed);
                 self.shared.depth.fetch_add(news.len() as u64, Relaxed);
                 self.batch = Batch::Facts(news.into_iter());
@@ -155,7 +157,7 @@ impl Handler<Delivery> for Host {
             #[cfg(feature = "faults")]
             Delivery::Nudge => self.nudged = true,
         }
-        // Rather before a batch than amid it: what comes of its two parts would travel apart.
+        // Yield before a batch rather than within it: the replies to its halves would need separate packets.
         let fits = |budget: u32| self.batch.len() <= budget as usize;
         if !fits(self.budget) && fits(self.shared.config.yield_every) {
             return Host::give_way(ctx);
@@ -165,7 +167,7 @@ impl Handler<Delivery> for Host {
 }
 
 impl Host {
-    /// Builds the machine of this life and lets it take its first steps.
+    /// Builds the machine for the current generation, and replays the known facts to it.
     fn build(&mut self, ctx: &mut Context<Self>) {
         if self.shared.stopped.load(Relaxed) {
             return self.run(ctx);
@@ -182,12 +184,12 @@ impl Host {
         }
     }
 
-    /// One drain.
+    /// Runs one drain.
     fn run(&mut self, ctx: &mut Context<Self>) {
         self.run_with(Vec::new(), ctx);
     }
 
-    /// One drain, after the replay of facts.
+    /// Runs one drain, starting with the facts in `replay`.
     fn run_with(&mut self, replay: Vec<Fact>, ctx: &mut Context<Self>) {
         if self.shared.stopped.load(Relaxed) {
             self.halt();
@@ -216,7 +218,8 @@ impl Host {
         }
     }
 
-    /// Lets the other tasks of the thread run, then goes on with a new budget. The mailbox waits meanwhile.
+    /// Yields to the thread's other tasks, then continues with a new budget. The mailbox is not polled
+    /// meanwhile.
     fn give_way(ctx: &mut Context<Self>) {
         let turn = tokio::task::yield_now();
         ctx.wait(wrap_future(turn).map(|(), host: &mut Host, ctx: &mut Context<Host>| {
@@ -225,8 +228,8 @@ impl Host {
         }));
     }
 
-    /// Sees to it that the machine's next timeout is met, with one timer, which is left alone if it goes off early enough.
-    /// `now` is the tick at which the drain had `begun`.
+    /// Sets the actor's only timer for `wake_at`, unless it already fires by then. `now` is the tick at
+    /// `begun`.
     fn arm(&mut self, now: Tick, begun: Instant, wish: Option<Tick>, ctx: &mut Context<Self>) {
         let Some(at) = wish else { return };
         if self.timer.is_some_and(|(armed, _)| armed <= at) {

@@ -1,41 +1,40 @@
-//! Admission: who may enter a mailbox. actix mailboxes push back on nobody, so room is counted here, before sending.
+//! Admission control. actix mailboxes apply no backpressure, so capacity is reserved here before sending.
 //!
-//! Keeps: a request is let in together with room for itself until it is answered; replies are never refused. Every kind
-//! has a bound: what is not a request and has no room is dropped, as a network might.
+//! Invariant: an admitted request holds its capacity until it is answered. Requests over the limit are
+//! refused; gossip and replies over their limits are dropped, as by a lossy network.
 
 use anser_machine::charged_bytes;
 use anser_proto::{Body, Envelope};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-/// Gossip messages that wait in one mailbox at most; gossip is repeated, so the surplus is dropped.
+/// Most gossip messages in one mailbox. Gossip is repeated, so dropping the excess is harmless.
 pub(crate) const GOSSIP_QUEUED_MAX: usize = 1024;
-/// Replies that wait in one mailbox at most. An actor gets no more replies than it asked for, so only a peer gone wild
-/// meets this; a dropped reply is like one that the network lost.
+/// Most replies in one mailbox. An actor receives only replies that it asked for, so only a faulty peer
+/// reaches this.
 pub(crate) const REPLIES_QUEUED_MAX: usize = 64 * 1024;
 
-/// What an envelope is to admission.
+/// The limit that applies to a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Admitted by count and bytes.
+    /// Limited by count and bytes, and refused when over the limit.
     Request,
-    /// Dropped when too many wait.
+    /// Dropped when over [`GOSSIP_QUEUED_MAX`].
     Gossip,
-    /// Never refused.
+    /// Dropped when over [`REPLIES_QUEUED_MAX`].
     Reply,
 }
 
-/// What became of an envelope at the door.
+/// The admission decision for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
-    /// It may enter.
     Admitted,
-    /// A request without room: answer that it is busy.
+    /// A request over the limit, which is answered with `Busy`.
     Refused,
-    /// Not a request, without room.
+    /// Gossip or a reply over its limit.
     Dropped,
 }
 
-/// The room of one mailbox and of the machine behind it.
+/// The capacity in use by one actor's mailbox and unanswered requests.
 #[derive(Debug)]
 pub(crate) struct Door {
     requests: AtomicUsize,
@@ -47,21 +46,16 @@ pub(crate) struct Door {
     closed: AtomicBool,
 }
 
-/// Room that was left, to be given back at once for a whole drain.
+/// Capacity to release, accumulated over a drain so that the atomics are updated once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Freed {
-    /// Requests answered.
     pub(crate) requests: usize,
-    /// Their bytes.
     pub(crate) request_bytes: usize,
-    /// Gossip taken from the mailbox.
     pub(crate) gossip: usize,
-    /// Replies taken from the mailbox.
     pub(crate) replies: usize,
 }
 
 impl Door {
-    /// A door to an empty mailbox.
     pub(crate) fn new(requests_max: usize, request_bytes_max: usize) -> Door {
         Door {
             requests: AtomicUsize::new(0),
@@ -74,17 +68,16 @@ impl Door {
         }
     }
 
-    /// Lets no more requests in: what is inside is finished, and then the actor goes.
+    /// Refuses all further requests, so that the actor can finish the admitted ones and stop.
     pub(crate) fn close(&self) {
         self.closed.store(true, Relaxed);
     }
 
-    /// Whether no more requests are let in, whatever room there is.
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Relaxed)
     }
 
-    /// Lets an envelope in, if there is room.
+    /// Reserves capacity for a message, if there is enough.
     pub(crate) fn enter(&self, envelope: &Envelope) -> Entry {
         match lane(&envelope.body) {
             Lane::Request => {
@@ -103,13 +96,13 @@ impl Door {
         }
     }
 
-    /// The bytes that a request counts as until it is answered.
+    /// The bytes charged for a request until it is answered.
     pub(crate) fn charge(&self, request: &Envelope) -> usize {
         let bytes = request.body.payload_bytes().saturating_add(size_of::<Envelope>());
         charged_bytes(bytes, self.request_bytes_max)
     }
 
-    /// Takes back room that was left.
+    /// Releases capacity.
     pub(crate) fn free(&self, freed: Freed) {
         let counts = [
             (&self.requests, freed.requests),
@@ -124,13 +117,14 @@ impl Door {
         }
     }
 
-    /// Requests inside.
+    /// The number and bytes of admitted, unanswered requests.
     pub(crate) fn requests(&self) -> (usize, usize) {
         (self.requests.load(Relaxed), self.request_bytes.load(Relaxed))
     }
 }
 
-/// Takes room if there is enough. Two takers at once may both be told no where one would fit; never both yes.
+/// Reserves `wanted` if it fits. Concurrent callers may both be refused although one would fit, but never
+/// both admitted.
 fn take(held: &AtomicUsize, wanted: usize, max: usize) -> bool {
     let before = held.fetch_add(wanted, Relaxed);
     let fits = before.checked_add(wanted).is_some_and(|after| after <= max);
@@ -140,7 +134,6 @@ fn take(held: &AtomicUsize, wanted: usize, max: usize) -> bool {
     fits
 }
 
-/// What an envelope is to admission.
 pub(crate) fn lane(body: &Body) -> Lane {
     match body {
         Body::Gossip(_) => Lane::Gossip,

@@ -1,27 +1,26 @@
-//! What an actor's mailbox holds: many events in one message, since a message costs more than a step.
+//! Mailbox messages. Each carries a batch of events, because an actix message costs more than a machine step.
 
 use actix::Message;
 use anser_machine::{Event, Fact, Feedback};
 use anser_proto::Envelope;
 
-/// What the mailbox holds.
+/// One actix message.
 pub(crate) enum Delivery {
-    /// Messages that were let in.
+    /// Admitted messages.
     Envelopes(Vec<Envelope>),
-    /// The same, to be handled after the other tasks of the thread have had a turn.
+    /// Admitted messages to handle after the thread's other tasks have run.
     Later(Vec<Envelope>),
-    /// Answers of the disk.
+    /// Disk completions.
     Feedback {
-        /// The life that asked.
+        /// The actor generation that made the requests.
         generation: u32,
-        /// The answers.
         batch: Vec<Feedback>,
     },
-    /// There are facts on the bulletin.
+    /// Facts are waiting in the shared state.
     Facts,
-    /// Stop for good.
+    /// Stops the actor permanently.
     Stop,
-    /// Take a step, if only for its own sake.
+    /// Forces a step, so that an injected panic also hits an idle machine.
     #[cfg(feature = "faults")]
     Nudge,
 }
@@ -30,7 +29,7 @@ impl Message for Delivery {
     type Result = ();
 }
 
-/// What is left of the message that is being handled. While it is not empty, the mailbox is not polled.
+/// The unhandled events of the current delivery. The mailbox is not polled until it is empty.
 pub(crate) enum Batch {
     Envelopes(std::vec::IntoIter<Envelope>),
     Feedback(std::vec::IntoIter<Feedback>),
@@ -50,7 +49,7 @@ impl Batch {
         }
     }
 
-    /// The messages that come next, so many at most.
+    /// Up to `count` upcoming messages, for prefetching.
     pub(crate) fn ahead(&self, count: usize) -> &[Envelope] {
         match self {
             Batch::Envelopes(rest) => rest.as_slice().get(..count).unwrap_or(rest.as_slice()),

@@ -1,55 +1,55 @@
-//! What the host is told about one actor: who it is, its bounds, and how it is healed.
+//! Settings of one hosted actor: identity, admission limits and restart policy.
 
 use anser_proto::Role;
 
-/// Events after which an actor lets its arbiter's timers and other actors run.
+/// Default number of events after which an actor yields to its arbiter's timers and other actors.
 const YIELD_EVERY: u32 = 64;
-/// Requests that an actor holds at a time unless told otherwise.
+/// Default limit on admitted requests.
 const REQUESTS_MAX: usize = 4096;
-/// Bytes of requests that an actor holds at a time unless told otherwise.
+/// Default limit on the bytes of admitted requests.
 const REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// A drain that takes longer than this is stuck, unless told otherwise.
+/// Default duration after which a drain counts as stuck.
 const WATCHDOG_AFTER_MS: u64 = 5000;
 
 /// One actor's settings.
 #[derive(Clone, Debug)]
 pub struct HostConfig {
-    /// What it does.
+    /// The actor's responsibility.
     pub role: Role,
     /// Its name in logs and metrics. Actors that share a name share their counters, and their gauges add up.
     pub name: String,
-    /// Which one of its role: the shard of a replica, else 0.
+    /// The shard number of a replica actor, otherwise 0.
     pub slot: u32,
-    /// The first machine's life. Drawn at random when the process starts, so that late answers to a predecessor of the
-    /// process are told apart too.
+    /// The first actor generation. Nodes choose it at random, so that late replies to a previous process are
+    /// recognized too.
     pub life_first: u32,
-    /// Requests it holds at a time, in its mailbox and unanswered in its machine; more are refused as busy.
+    /// Most requests that are queued or unanswered. Further requests are refused as `Busy`.
     pub requests_max: usize,
-    /// Bytes of requests it holds at a time; more are refused as busy.
+    /// Most bytes of such requests.
     pub request_bytes_max: usize,
-    /// Events after which it lets others on its arbiter run.
+    /// Events after which the actor yields to the other tasks of its arbiter.
     pub yield_every: u32,
-    /// How it is healed.
+    /// Backoff and health limits for restarts.
     pub restart: RestartPolicy,
-    /// A drain (of at most `yield_every` events) that takes longer than this is stuck.
+    /// A drain of at most `yield_every` events counts as stuck after this time.
     pub watchdog_after_ms: u64,
 }
 
-/// How often and how fast a machine that panics is rebuilt.
+/// How a machine is restarted after a panic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestartPolicy {
-    /// Pause before the first rebuild; doubles with each panic in the window.
+    /// Delay before the first restart. It doubles with each panic in the window.
     pub backoff_min_ms: u64,
-    /// The longest pause.
+    /// The longest delay.
     pub backoff_max_ms: u64,
-    /// With more panics than this in the window the actor counts as down, though it goes on being rebuilt.
+    /// With more panics than this in the window, the actor is reported as down. Restarts continue.
     pub restarts_max: u32,
-    /// The window.
+    /// The period over which panics are counted.
     pub window_ms: u64,
 }
 
 impl HostConfig {
-    /// The usual settings for one role; the name is the role's.
+    /// Returns the default settings, with the role as the name.
     pub fn new(role: Role, slot: u32) -> HostConfig {
         HostConfig {
             role,

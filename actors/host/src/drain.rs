@@ -1,6 +1,6 @@
-//! A drain: steps of the machine up to the budget, then their effects, each kind handed over at once.
+//! A drain: runs machine steps up to the budget, then hands over their effects in one batch per kind.
 //!
-//! Keeps: `done` is where the effects of completed steps end, at every moment at which a step may panic.
+//! Invariant: whenever a step may panic, `done` marks the end of the completed steps' effects.
 
 use crate::actor::Host;
 use crate::admission::{Lane, lane};
@@ -11,11 +11,11 @@ use anser_machine::{DiskRequest, Effect, Event, Fact, Now};
 use anser_proto::{Envelope, Refusal, Tick};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// How often requests past their deadlines are looked for.
+/// Interval between scans for requests that are past their deadline.
 const EXPIRE_EVERY_MS: u64 = 1000;
 
 impl Host {
-    /// Steps up to the budget, timeouts at both ends. Gives when the host wants to be woken.
+    /// Runs steps up to the budget, with due timeouts before and after. Returns the next wake-up time.
     pub(crate) fn slice(&mut self, now: Now, replay: Vec<Fact>) -> Option<Tick> {
         self.doing = Cause::Panic;
         for fact in replay {
@@ -27,7 +27,7 @@ impl Host {
             let Some(event) = self.batch.next() else { break };
             self.taken += 1;
             self.take(now, event);
-            // Not before the first step: a batch gets shorter even if this panics each time.
+            // Only after the first step, so that the batch still shrinks if prefetching panics every time.
             if std::mem::take(&mut is_first) {
                 self.prefetch();
             }
@@ -39,21 +39,21 @@ impl Host {
         machine.into_iter().chain(expiry).min()
     }
 
-    /// Shows the machine the other messages of this drain.
+    /// Lets the machine prefetch data for the remaining messages of this drain.
     fn prefetch(&self) {
         if let (Some(machine), ahead @ [_, _, ..]) = (&self.machine, self.batch.ahead(self.budget as usize)) {
             machine.prefetch(ahead);
         }
     }
 
-    /// Takes an event off the mailbox.
+    /// Accounts for an event that leaves the mailbox, and handles it.
     fn take(&mut self, now: Now, event: Event) {
         if let Event::Message(envelope) = &event {
             match lane(&envelope.body) {
                 Lane::Gossip => self.freed.gossip += 1,
                 Lane::Reply => self.freed.replies += 1,
                 Lane::Request if envelope.deadline < now.tick => {
-                    // Nobody waits for it any more; and nothing happened.
+                    // The requester has stopped waiting, so the request is refused without being executed.
                     self.freed.requests += 1;
                     self.freed.request_bytes += self.shared.door.charge(envelope);
                     self.out.send(envelope.refusal(Refusal::Busy));
@@ -68,7 +68,6 @@ impl Host {
         self.step(now, event);
     }
 
-    /// One step of the machine.
     fn step(&mut self, now: Now, event: Event) {
         self.budget = self.budget.saturating_sub(1);
         self.meter.note(meter::kind(&event));
@@ -79,7 +78,6 @@ impl Host {
         }
     }
 
-    /// A timeout, if it is due.
     fn time_out_if_due(&mut self, now: Now) {
         let Some(machine) = &mut self.machine else { return };
         let due = machine.next_timeout().is_some_and(|(at, _)| at <= now.tick);
@@ -92,7 +90,7 @@ impl Host {
         }
     }
 
-    /// Frees the room of requests that the machine never answered.
+    /// Releases the capacity of requests that the machine did not answer by their deadline.
     fn expire_if_due(&mut self, now: Now) {
         if self.inflight.is_empty() {
             self.expire_at = now.tick.plus_ms(EXPIRE_EVERY_MS);
@@ -102,7 +100,8 @@ impl Host {
         }
     }
 
-    /// Carries out the effects of the completed steps: one call to the node for each kind.
+    /// Carries out the effects of the completed steps. Messages and disk requests are each passed in one
+    /// call.
     pub(crate) fn carry_out(&mut self) {
         self.done = 0;
         let Shared { node, config, .. } = &*self.shared;
@@ -127,14 +126,14 @@ impl Host {
         }
     }
 
-    /// Gives back the room that was freed.
+    /// Releases the capacity that this drain freed.
     pub(crate) fn settle(&mut self) {
         self.shared.door.free(std::mem::take(&mut self.freed));
         self.shared.depth.fetch_sub(std::mem::take(&mut self.taken), Relaxed);
     }
 }
 
-/// Panics if a test asked for it: inside the step, after its effects were pushed, which is the hardest place.
+/// Injects a requested panic at the worst moment: within a step, after it has produced its effects.
 fn panic_if_told(shared: &Shared) {
     #[cfg(feature = "faults")]
     if shared.panic_next.load(Relaxed) && shared.panic_next.swap(false, Relaxed) {

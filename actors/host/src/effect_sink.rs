@@ -1,25 +1,24 @@
-//! What the host needs of the node around it: where effects go, and what time it is.
+//! The interface through which a hosted actor reaches the node: effects and the clock.
 
 use anser_machine::{Count, DiskRequest, Fact, Now};
 use anser_proto::{Envelope, Role};
 
-/// Takes what an actor's machine wants done, and tells the time: actors call the node. Called on arbiter threads, and never waits:
-/// each call hands over and returns.
+/// Receives the effects of machines. Its methods run on arbiter threads, and must never block.
 pub trait EffectSink: Send + Sync + 'static {
-    /// Routes messages: one call a drain. Also called by [`crate::Handle::deliver`], on the deliverer's thread, with the
-    /// refusals of requests without room; those are never refused themselves.
+    /// Routes the messages of one drain. [`crate::Handle::deliver`] also calls it, on the caller's thread,
+    /// with the refusals of requests that were not admitted.
     fn send(&self, batch: Vec<Envelope>);
 
-    /// Hands requests to the disk, in order: one call a drain. The answers come by [`crate::Handle::feed`] with the same
-    /// `life`.
+    /// Submits the disk requests of one drain, in order. Completions return through [`crate::Handle::feed`]
+    /// with the same `generation`.
     fn disk(&self, role: Role, slot: u32, generation: u32, batch: Vec<DiskRequest>);
 
-    /// Tells every actor of this node, by [`crate::Handle::tell`].
+    /// Broadcasts a fact to the node's actors, through [`crate::Handle::tell`].
     fn publish(&self, fact: Fact);
 
-    /// Counts something.
+    /// Records a metric.
     fn count(&self, role: Role, count: Count);
 
-    /// What time it is. The tick may not run backwards.
+    /// The current time. The tick must be monotonic.
     fn now(&self) -> Now;
 }

@@ -1,6 +1,6 @@
-//! What others hold of an actor: a way in, and a look at how it is.
+//! The handle through which the node delivers events to an actor and reads its status.
 //!
-//! Keeps: each call queues at most one actix message, and only what was let in; nothing here waits.
+//! Invariant: each call queues at most one actix message, after admission control, and never blocks.
 
 use crate::actor::Host;
 use crate::admission::Entry;
@@ -12,7 +12,7 @@ use anser_proto::{Envelope, Refusal, Role};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The way to one actor. Cheap to clone; its arbiter's thread need not be the caller's.
+/// A handle to one actor. Cheap to clone, and usable from any thread.
 #[derive(Clone)]
 pub struct Handle {
     inner: Arc<Inner>,
@@ -23,49 +23,48 @@ struct Inner {
     addr: Addr<Host>,
 }
 
-/// How an actor is.
+/// The health of an actor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActorStatus {
-    /// Whether it serves: a machine is there, and it did not panic too often of late.
+    /// Whether the machine is running and within its restart limit.
     pub up: bool,
-    /// Events that wait in its mailbox.
+    /// Events in the mailbox.
     pub mailbox_depth: u64,
-    /// How often its machine was rebuilt.
+    /// Restarts after a panic.
     pub restarts: u64,
-    /// What its last panic said, and where.
+    /// The message and location of the last panic.
     pub last_panic: Option<String>,
-    /// Whether its drain takes longer than the watchdog allows.
+    /// Whether the current drain has exceeded the watchdog's limit.
     pub stuck: bool,
 }
 
 impl Handle {
-    /// A handle to an actor that was just made.
     pub(crate) fn new(shared: Arc<Shared>, addr: Addr<Host>) -> Handle {
         Handle { inner: Arc::new(Inner { shared, addr }) }
     }
 
-    /// What it does.
+    /// The actor's responsibility.
     pub fn role(&self) -> Role {
         self.inner.shared.config.role
     }
 
-    /// Which one of its role.
+    /// The shard number of a replica actor, otherwise 0.
     pub fn slot(&self) -> u32 {
         self.inner.shared.config.slot
     }
 
-    /// Its name in logs and metrics.
+    /// The actor's name in logs and metrics.
     pub fn name(&self) -> &str {
         &self.inner.shared.config.name
     }
 
-    /// Delivers messages, in order. Requests without room are answered `Busy` (if the actor was stopped, `NotServing`)
-    /// by way of the node; nothing happened to them. Hand over many at once: this costs one wake-up.
+    /// Delivers messages in order, with one wake-up per batch. Requests over the admission limits are
+    /// answered `Busy`, or `NotServing` if the actor is stopping, and have no effect.
     pub fn deliver(&self, batch: Vec<Envelope>) {
         self.admit(batch, Delivery::Envelopes);
     }
 
-    /// The same, but the other tasks of its thread have a turn before these are handled.
+    /// Like [`Handle::deliver`], but the thread's other tasks run before the batch is handled.
     pub fn deliver_later(&self, batch: Vec<Envelope>) {
         self.admit(batch, Delivery::Later);
     }
@@ -85,7 +84,7 @@ impl Handle {
                 tracing::debug!(
                     actor = shared.config.name,
                     message = envelope.body.name(),
-                    "dropped for want of room"
+                    "dropped a message: the mailbox is full"
                 );
             }
         }
@@ -97,14 +96,14 @@ impl Handle {
         }
     }
 
-    /// Feeds back what the disk answered to the machine of this life. Dropped if that is gone.
+    /// Delivers disk completions. They are dropped if the actor has restarted since `generation`.
     pub fn feed(&self, generation: u32, batch: Vec<Feedback>) {
         if !batch.is_empty() && generation == self.inner.shared.generation.load(Relaxed) && self.is_open() {
             self.push(batch.len(), Delivery::Feedback { generation, batch });
         }
     }
 
-    /// Tells it a fact. A newer fact takes the place of one of its kind that still waits.
+    /// Delivers a fact. It replaces a pending fact of the same kind.
     pub fn tell(&self, fact: Fact) {
         let mut bulletin = self.inner.shared.bulletin();
         let first = bulletin.is_empty();
@@ -115,7 +114,7 @@ impl Handle {
         }
     }
 
-    /// How it is.
+    /// The actor's current health.
     pub fn status(&self) -> ActorStatus {
         let shared = &*self.inner.shared;
         let now = shared.node.now().tick;
@@ -129,47 +128,48 @@ impl Handle {
         }
     }
 
-    /// The life of its machine now.
+    /// The current actor generation.
     pub fn generation(&self) -> u32 {
         self.inner.shared.generation.load(Relaxed)
     }
 
-    /// From now on requests are answered `NotServing`; those inside are finished.
+    /// Answers all further requests with `NotServing`. Admitted requests are completed.
     pub fn refuse_requests(&self) {
         self.inner.shared.door.close();
     }
 
-    /// Requests inside: in the mailbox, and unanswered in the machine.
+    /// The number of requests that are queued or unanswered.
     pub fn requests(&self) -> usize {
         self.inner.shared.door.requests().0
     }
 
-    /// Stops it for good. What it was handed and has not answered ends as `Crashed`, what still waits as `NotServing`.
+    /// Stops the actor permanently. Unanswered requests are refused as `Crashed`, and queued ones as
+    /// `NotServing`.
     pub fn stop(&self) {
         self.inner.shared.stopped.store(true, Relaxed);
         self.inner.shared.bell.notify_one();
         self.push(0, Delivery::Stop);
     }
 
-    /// Makes the machine's next step panic; an idle machine is nudged into one.
+    /// Makes the machine's next step panic, and forces a step if it is idle.
     #[cfg(feature = "faults")]
     pub fn inject_panic(&self) {
         self.inner.shared.panic_next.store(true, Relaxed);
         self.push(0, Delivery::Nudge);
     }
 
-    /// Requests inside, and their bytes.
+    /// The number and bytes of admitted requests.
     #[cfg(test)]
     pub(crate) fn requests_inside(&self) -> (usize, usize) {
         self.inner.shared.door.requests()
     }
 
-    /// Whether anything delivered is taken in.
+    /// Whether the actor still accepts deliveries.
     fn is_open(&self) -> bool {
         !self.inner.shared.stopped.load(Relaxed) && self.inner.addr.connected()
     }
 
-    /// Queues one actix message. `do_send` ignores actix's own bound, on purpose: the door has counted already.
+    /// Queues one actix message. `do_send` bypasses actix's bound, which admission control replaces.
     fn push(&self, events: usize, delivery: Delivery) {
         self.inner.shared.depth.fetch_add(events as u64, Relaxed);
         self.inner.addr.do_send(delivery);

@@ -1,7 +1,7 @@
-//! The end of a machine: after a panic, to be rebuilt, or for good.
+//! Ends a machine: after a panic, for a restart, or permanently at shutdown.
 //!
-//! Keeps: all that the machine was handed and did not answer is answered here; what panics on the way is reported, and
-//! stops nothing.
+//! Invariant: every request that the machine received and did not answer is answered here. A further panic
+//! during this cleanup is logged and does not interrupt it.
 
 use crate::actor::Host;
 use crate::admission::{Lane, lane};
@@ -14,7 +14,7 @@ use anser_proto::Refusal;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Host {
-    /// After a panic: keeps what was completed, drops the machine, answers what it was handed, and restarts the actor.
+    /// Handles a panic: carries out the completed steps' effects, drops the machine, and restarts the actor.
     pub(crate) fn crash(&mut self, said: &str, ctx: &mut Context<Self>) {
         let cause = self.doing;
         let config = &self.shared.config;
@@ -24,7 +24,7 @@ impl Host {
             generation = self.generation,
             cause = cause.name(),
             panic = said,
-            "an actor panicked; it is rebuilt"
+            "an actor panicked and is restarting"
         );
         self.shared.running.store(false, Relaxed);
         self.out.truncate(if cause == Cause::Panic { self.done } else { 0 });
@@ -38,7 +38,7 @@ impl Host {
         self.shared.restarts.fetch_add(1, Relaxed);
         self.meter.restarted(cause);
         for again in [kept.err(), now.as_ref().err().cloned()].into_iter().flatten() {
-            tracing::error!(panic = again, "the node's shell panicked");
+            tracing::error!(panic = again, "an effect or the clock panicked during an actor restart");
         }
         let now = now.unwrap_or_default().tick;
         let verdict = self.book.crashed(&self.shared.config.restart, now);
@@ -46,7 +46,7 @@ impl Host {
             self.shared.down_until(until);
         }
         self.pause_ms = verdict.pause_ms.max(1);
-        // The rest of a batch is kept; only feedback was for the machine that is gone.
+        // The rest of a batch goes to the next machine, except disk completions for this one.
         if matches!(self.batch, Batch::Feedback(_)) {
             self.taken += self.batch.len() as u64;
             self.batch = Batch::empty();
@@ -55,7 +55,7 @@ impl Host {
         ctx.stop();
     }
 
-    /// Drops the machine and answers what it was handed: it may or may not have happened.
+    /// Drops the machine, and refuses its unanswered requests as `Crashed`: their outcome is unknown.
     fn drop_machine(&mut self) {
         let machine = self.machine.take();
         let dropped = guard(move || drop(machine));
@@ -70,7 +70,7 @@ impl Host {
         }
     }
 
-    /// Stopped for good: no machine any more, and what waits is refused.
+    /// Drops the machine permanently, and refuses the queued requests.
     pub(crate) fn halt(&mut self) {
         self.shared.running.store(false, Relaxed);
         self.drop_machine();
@@ -93,7 +93,7 @@ impl Host {
                 self.shared.node.send(refused)
             }
         }) {
-            tracing::error!(panic = said, "the node's shell panicked");
+            tracing::error!(panic = said, "sending refusals panicked while an actor stopped");
         }
         self.settle();
     }

@@ -1,7 +1,8 @@
-//! The requests that a machine was handed and has not answered: what its host answers when it panics.
+//! Tracks the requests that a machine has received and not answered, so that the host can answer them after a
+//! panic.
 //!
-//! Keeps: an admitted request is answered by the machine or, if that panics, as `Crashed`: it may or may not have
-//! happened. Only a request past its deadline, which nobody waits for any more, is forgotten.
+//! Invariant: an admitted request is answered by the machine, or as `Crashed` if the machine panics. It is
+//! dropped from this table unanswered only after its deadline.
 
 use crate::admission::Freed;
 use anser_model::RingVersion;
@@ -10,10 +11,10 @@ use anser_proto::{Address, Body, Envelope, OpId, Refusal, Tick};
 use foldhash::HashMap;
 use std::collections::VecDeque;
 
-/// Who asked, and which operation of theirs it is.
+/// The requester and its operation.
 type Asked = (Address, OpId);
 
-/// A request that waits for its answer.
+/// An unanswered request, with its duplicates.
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
     to: Address,
@@ -23,27 +24,27 @@ struct Waiting {
     copies: usize,
 }
 
-/// The requests that wait for their answers.
+/// The unanswered requests of one machine.
 #[derive(Debug, Default)]
 pub(crate) struct Inflight {
-    /// As they came. Most are answered in that order, and need no look-up.
+    /// In arrival order. Most requests are answered in that order, and so need no hash lookup.
     in_order: VecDeque<(Asked, Waiting)>,
     overtaken: HashMap<Asked, Waiting>,
 }
 
 impl Inflight {
-    /// Whether none waits.
     pub(crate) fn is_empty(&self) -> bool {
         self.in_order.is_empty() && self.overtaken.is_empty()
     }
 
-    /// Notes a request that the machine is handed, and the bytes charged for it. The same one twice is noted twice.
+    /// Records a request and the bytes charged for it. A duplicate is recorded again.
     pub(crate) fn note(&mut self, request: &Envelope, bytes: usize) {
         let Envelope { from, to, op, step, deadline, .. } = *request;
         self.in_order.push_back(((from, op), Waiting { to, step, deadline, bytes, copies: 1 }));
     }
 
-    /// Takes the first request of its kind out of the queue. Those before it are overtaken: all, if it is not there.
+    /// Removes the first `wanted` request from the queue, and moves those before it to `overtaken`. Moves all
+    /// of them if there is no match.
     fn take_in_order(&mut self, wanted: Option<Asked>) -> Option<Waiting> {
         while let Some((asked, waiting)) = self.in_order.pop_front() {
             if Some(asked) == wanted {
@@ -57,7 +58,7 @@ impl Inflight {
         None
     }
 
-    /// Notes what the machine sends; the last answer to a request frees its room.
+    /// Inspects an outgoing message. The last reply to a request frees its capacity.
     pub(crate) fn sent(&mut self, answer: &Envelope, freed: &mut Freed) {
         if self.is_empty() || !answer.body.is_last_answer() {
             return;
@@ -86,7 +87,7 @@ impl Inflight {
         }
     }
 
-    /// Forgets the requests that nobody waits for any more, so that one a machine never answers can't hold room for ever.
+    /// Drops the requests past their deadline, so that an unanswered one cannot hold capacity indefinitely.
     pub(crate) fn expire(&mut self, now: Tick, freed: &mut Freed) {
         self.take_in_order(None);
         self.overtaken.retain(|_, waiting| {
@@ -99,8 +100,7 @@ impl Inflight {
         });
     }
 
-    /// The answers for all that waited, when the machine is gone: by who asked, so that the same events are followed by the
-    /// same answers.
+    /// Returns a `Crashed` refusal for every request, sorted by requester to keep runs deterministic.
     pub(crate) fn crash(&mut self, freed: &mut Freed) -> Vec<Envelope> {
         self.take_in_order(None);
         let mut answers = Vec::with_capacity(self.overtaken.len());
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn each_request_gives_its_room_back_once_in_whatever_order_they_end() {
+    fn capacity_is_freed_once_per_request_in_any_order() {
         for seed in 0..200 {
             let mut random = anser_machine::Random::new(seed);
             let (mut inflight, mut freed) = (Inflight::default(), Freed::default());
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_answers_several_frees_the_room_of_each() {
+    fn batched_ack_frees_each_request() {
         let mut inflight = Inflight::default();
         (0..3).for_each(|seq| inflight.note(&request(seq), 100));
         let all = Body::Replicated(ReplicaReply::DurableAll { seqs: vec![0, 2, 7] });

@@ -1,10 +1,12 @@
-//! The one crate that names actix: a supervised actor that hosts any [`anser_machine::Machine`].
+//! Runs any [`anser_machine::Machine`] as a supervised actix actor. No other crate uses actix.
 //!
-//! What it adds to a machine: a mailbox with admission by count and bytes, one timer, one message per drain and target,
-//! a yield after so many events, healing from panics with address and mailbox kept, and metrics.
-//! Keeps: a request is answered once it is admitted, by the machine or by the host (`Busy`, `NotServing` and `Crashed`
-//! tell "nothing happened" from "unknown"); the effects of a step that panicked are never carried out.
-//! Deliberately absent: routing and I/O, which are the [`EffectSink`]'s, and anything that a machine could wait for.
+//! The host adds a mailbox with admission control by count and bytes, one timer, batched effects, cooperative
+//! yielding, metrics, and restarts after panics that keep the actor's address and mailbox. Routing and I/O
+//! belong to the [`EffectSink`].
+//!
+//! Invariant: every admitted request is answered, by the machine or the host. `Busy` and `NotServing` mean
+//! that it had no effect, and `Crashed` that its outcome is unknown. The effects of a step that panicked are
+//! never carried out.
 
 mod actor;
 mod admission;
@@ -29,7 +31,7 @@ pub use effect_sink::EffectSink;
 pub use handle::{ActorStatus, Handle};
 pub use watchdog::Watchdog;
 
-/// The runtime that actors live on, for whoever assembles a node.
+/// The actix runtime types that a node needs to start its actors.
 pub mod runtime {
     pub use actix_rt::{Arbiter, System};
 }

@@ -1,8 +1,8 @@
-//! An actor's metrics, their handles looked up once. Every label of a closed set exists from the start, at 0.
+//! Prometheus metrics of an actor. Handles are looked up once, and every label value starts at 0.
 //!
-//! Counts are kept aside during a drain and added at its end; one histogram takes a drain's mean time an event, so that
-//! measuring costs two readings of the clock a drain and not two an event, and another one the whole time, effects included,
-//! for which the actor held its thread.
+//! Counts are accumulated during a drain and added at its end, so that the clock is read twice per drain
+//! instead of twice per event. One histogram records the drain's mean time per event, and another its total
+//! time, effects included.
 
 use crate::supervision::Cause;
 use anser_machine::Event;
@@ -10,7 +10,7 @@ use anser_proto::Body;
 use metrics::{Counter, Gauge, Histogram};
 use std::time::Duration;
 
-/// The kinds of events, as the label `message` has them.
+/// The values of the `message` label.
 const KINDS: [&str; 15] = [
     "gossip",
     "replicate",
@@ -28,10 +28,10 @@ const KINDS: [&str; 15] = [
     "sync",
     "synced",
 ];
-/// Where a timeout is in [`KINDS`].
+/// Index of timeouts in [`KINDS`].
 pub(crate) const TIMEOUT: usize = 12;
 
-/// An actor's counters.
+/// An actor's counters and histograms.
 pub(crate) struct Meter {
     messages: [Counter; KINDS.len()],
     tally: [u64; KINDS.len()],
@@ -42,7 +42,7 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// The metrics of the actors of this name.
+    /// Registers the metrics. Actors with the same name share them.
     pub(crate) fn new(actor: &str) -> Meter {
         let actor = actor.to_owned();
         let messages = KINDS
@@ -59,7 +59,7 @@ impl Meter {
         Meter { messages, tally: [0; KINDS.len()], handled: 0, handle_seconds, drain_seconds, restarts }
     }
 
-    /// Notes an event.
+    /// Counts an event of the current drain.
     pub(crate) fn note(&mut self, kind: usize) {
         if let Some(tally) = self.tally.get_mut(kind) {
             *tally += 1;
@@ -67,7 +67,7 @@ impl Meter {
         }
     }
 
-    /// Adds up what a drain noted.
+    /// Publishes the counts and duration of a drain.
     pub(crate) fn drained(&mut self, took: Duration) {
         if self.handled == 0 {
             return;
@@ -83,7 +83,6 @@ impl Meter {
         }
     }
 
-    /// Counts a rebuild.
     pub(crate) fn restarted(&self, why: Cause) {
         for (cause, counter) in &self.restarts {
             if *cause == why {
@@ -93,7 +92,7 @@ impl Meter {
     }
 }
 
-/// Where an event is in [`KINDS`].
+/// Index of an event in [`KINDS`].
 pub(crate) fn kind(event: &Event) -> usize {
     match event {
         Event::Message(envelope) => match &envelope.body {
@@ -115,14 +114,13 @@ pub(crate) fn kind(event: &Event) -> usize {
     }
 }
 
-/// One actor's share of the gauges of its name. Shares add up, so that several actors of one name tell the truth together.
+/// One actor's contribution to the gauges of its name. Actors with the same name add up.
 pub(crate) struct Gauges {
     depth: (Gauge, u64),
     up: (Gauge, u64),
 }
 
 impl Gauges {
-    /// A share of nothing yet.
     pub(crate) fn new(actor: &str) -> Gauges {
         let actor = actor.to_owned();
         let depth = metrics::gauge!("anser_actor_mailbox_depth", "actor" => actor.clone());
@@ -132,7 +130,7 @@ impl Gauges {
         Gauges { depth: (depth, 0), up: (up, 0) }
     }
 
-    /// Brings the share up to date.
+    /// Replaces this actor's contribution.
     pub(crate) fn set(&mut self, depth: u64, up: bool) {
         for ((gauge, shown), value) in [(&mut self.depth, depth), (&mut self.up, u64::from(up))] {
             // Both are small counts, which f64 holds exactly.
@@ -154,7 +152,7 @@ mod tests {
     use metrics::{Key, KeyName, Metadata, Recorder, SharedString, Unit};
     use std::sync::Mutex;
 
-    /// Writes down what is registered.
+    /// A recorder that lists the registered metrics.
     #[derive(Default)]
     struct Registry(Mutex<Vec<String>>);
 

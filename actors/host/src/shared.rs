@@ -1,4 +1,5 @@
-//! What an actor and the holders of its handle both see: room, stamps and notices, none of them a machine's state.
+//! State shared between an actor and its handles: admission counters, health and pending facts. It never
+//! includes the machine's state.
 
 use crate::admission::Door;
 use crate::config::HostConfig;
@@ -9,26 +10,24 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// Seen by an actor and the holders of its handle.
 pub(crate) struct Shared {
     pub(crate) config: HostConfig,
     pub(crate) node: Arc<dyn EffectSink>,
     pub(crate) door: Door,
-    /// Events that wait in the mailbox.
+    /// Events in the mailbox.
     pub(crate) depth: AtomicU64,
-    /// The machine's life; it grows with each rebuild.
+    /// The actor generation, which grows with each restart.
     pub(crate) generation: AtomicU32,
-    /// Rebuilds so far.
     pub(crate) restarts: AtomicU64,
-    /// Whether a machine is there and was not stopped.
+    /// Whether a machine exists and is not stopped.
     pub(crate) running: AtomicBool,
-    /// Whether it was stopped for good.
+    /// Whether the actor was stopped permanently.
     pub(crate) stopped: AtomicBool,
-    /// Rung at the stop, so that a pause before a rebuild ends at once.
+    /// Notified at a stop, to end a restart backoff early.
     pub(crate) bell: Notify,
-    /// Microseconds; until then it counts as down, for it panicked too often.
+    /// The tick until which the actor counts as down for exceeding its restart limit.
     down_until_us: AtomicU64,
-    /// Microseconds; when the drain that runs now began, 0 if none does.
+    /// The tick at which the current drain began, or 0 if none is running.
     busy_since_us: AtomicU64,
     last_panic: Mutex<Option<String>>,
     bulletin: Mutex<Facts>,
@@ -37,7 +36,6 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Before the first machine is built.
     pub(crate) fn new(config: HostConfig, node: Arc<dyn EffectSink>) -> Shared {
         Shared {
             door: Door::new(config.requests_max, config.request_bytes_max),
@@ -58,38 +56,37 @@ impl Shared {
         }
     }
 
-    /// A drain begins.
+    /// Marks the start of a drain, for the watchdog.
     pub(crate) fn begin(&self, now: Tick) {
         self.busy_since_us.store(now.0.max(1), Relaxed);
     }
 
-    /// The drain ended.
+    /// Marks the end of a drain.
     pub(crate) fn end(&self) {
         self.busy_since_us.store(0, Relaxed);
     }
 
-    /// For how long the drain that runs now has taken, if one runs.
+    /// The duration of the current drain, if one is running.
     pub(crate) fn busy_us(&self, now: Tick) -> Option<u64> {
         let since = self.busy_since_us.load(Relaxed);
         (since != 0).then(|| now.since_us(Tick(since)))
     }
 
-    /// Counts as down until then.
     pub(crate) fn down_until(&self, until: Tick) {
         self.down_until_us.store(until.0, Relaxed);
     }
 
-    /// Whether it panicked too often of late.
+    /// Whether the actor has recently exceeded its restart limit.
     pub(crate) fn is_down(&self, now: Tick) -> bool {
         now.0 < self.down_until_us.load(Relaxed)
     }
 
-    /// What the last panic said.
+    /// The message of the last panic.
     pub(crate) fn last_panic(&self) -> MutexGuard<'_, Option<String>> {
         self.last_panic.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Facts that the actor has not been told yet.
+    /// Facts that the actor has not received yet.
     pub(crate) fn bulletin(&self) -> MutexGuard<'_, Facts> {
         self.bulletin.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,13 +1,13 @@
-//! When a machine that panicked is rebuilt, and when that is too often. Plain decisions; the actor carries them out.
+//! The restart policy's decisions: the backoff after a panic, and whether the actor counts as down.
 
 use crate::config::RestartPolicy;
 use anser_proto::Tick;
 use std::collections::VecDeque;
 
-/// Panics remembered at most; a policy can't allow more in its window.
+/// Most panics that are remembered, which also caps a policy's `restarts_max`.
 const RECENT_MAX: usize = 64;
 
-/// Why a machine was rebuilt.
+/// The phase in which an actor panicked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     /// A step panicked.
@@ -19,10 +19,9 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
-    /// Every cause, in order.
     pub(crate) const ALL: [Cause; 3] = [Cause::Panic, Cause::Build, Cause::Effects];
 
-    /// The name, as metrics and logs have it.
+    /// The name in metrics and logs.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Cause::Panic => "panic",
@@ -32,23 +31,23 @@ impl Cause {
     }
 }
 
-/// What follows a panic.
+/// The response to a panic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
-    /// Pause before the rebuild.
+    /// Delay before the restart.
     pub(crate) pause_ms: u64,
-    /// Until when the actor counts as down, if it panics too often.
+    /// Set if the actor exceeded its restart limit: it counts as down until then.
     pub(crate) down_until: Option<Tick>,
 }
 
-/// The panics of late.
+/// The times of recent panics.
 #[derive(Debug, Default)]
 pub(crate) struct RestartBook {
     recent: VecDeque<Tick>,
 }
 
 impl RestartBook {
-    /// Notes a panic and decides what follows.
+    /// Records a panic, and decides the response.
     pub(crate) fn crashed(&mut self, policy: &RestartPolicy, now: Tick) -> Verdict {
         let window_us = policy.window_ms.saturating_mul(1000);
         self.recent.push_back(now);
@@ -75,7 +74,7 @@ mod tests {
         RestartPolicy { backoff_min_ms: 50, backoff_max_ms: 1000, restarts_max: 3, window_ms: 10_000 };
 
     #[test]
-    fn pauses_double_up_to_the_longest_and_too_many_panics_count_as_down() {
+    fn backoff_doubles_and_too_many_panics_count_as_down() {
         let mut book = RestartBook::default();
         let verdicts: Vec<(u64, bool)> = (0..7)
             .map(|nth| {

@@ -1,5 +1,5 @@
-//! Catches panics and keeps what they said. actix restarts no actor whose handler unwinds, and tokio swallows the panics
-//! of its tasks, so whatever an actor does runs inside [`guard`].
+//! Catches panics and records their messages. actix does not restart an actor whose handler unwinds, and
+//! tokio swallows the panics of its tasks, so all of an actor's work runs inside [`guard`].
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind, set_hook, take_hook};
@@ -10,21 +10,22 @@ thread_local! {
     static SAID: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Runs `work`; an error is what its panic said, and where. The caller drops or repairs all that `work` touched.
+/// Runs `work`, and returns a panic's message and location as the error. The caller must then discard or
+/// repair all state that `work` touched.
 pub(crate) fn guard<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     let outer = GUARDED.replace(true);
     let result = catch_unwind(AssertUnwindSafe(work));
     GUARDED.set(outer);
     result.map_err(|payload| {
-        // A payload may panic when dropped; then it is leaked rather than dropped again.
+        // Dropping the payload may panic too. The second payload is leaked.
         if let Err(again) = catch_unwind(AssertUnwindSafe(move || drop(payload))) {
             std::mem::forget(again);
         }
-        SAID.with(|said| said.borrow_mut().take()).unwrap_or_else(|| "a panic without words".to_owned())
+        SAID.with(|said| said.borrow_mut().take()).unwrap_or_else(|| "a panic without a message".to_owned())
     })
 }
 
-/// Makes panics go to the log, with their place; guarded ones are kept for [`guard`] and reported by its caller.
+/// Installs a panic hook that logs unguarded panics, and saves the message of guarded ones for [`guard`].
 pub(crate) fn install_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -41,9 +42,9 @@ pub(crate) fn install_hook() {
     });
 }
 
-/// What a panic said, and where.
+/// The message and location of a panic.
 fn describe(info: &PanicHookInfo<'_>) -> String {
-    let words = info.payload_as_str().unwrap_or("a panic without words");
+    let words = info.payload_as_str().unwrap_or("a panic without a message");
     match info.location() {
         Some(place) => format!("{words} at {}:{}", place.file(), place.line()),
         None => words.to_owned(),
@@ -55,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guarded_panic_is_an_error_that_names_its_place() {
+    fn guarded_panic_is_an_error_with_its_location() {
         install_hook();
         let said = guard(|| panic!("number {}", 7)).expect_err("it panicked");
         assert!(said.starts_with("number 7 at ") && said.contains("unwind.rs"), "{said}");

@@ -1,5 +1,7 @@
-//! The watchdog: a thread of its own, since a stuck handler holds its arbiter's. It keeps the gauges, and notices actors
-//! whose drain takes too long. What to do about them is the node's decision.
+//! A thread that detects stuck actors and updates the actor gauges.
+//!
+//! It cannot run on an arbiter, since a stuck handler blocks that thread. The node decides what happens to a
+//! stuck actor.
 
 use crate::handle::Handle;
 use crate::meter::Gauges;
@@ -8,17 +10,17 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-/// How often it looks.
+/// Interval between checks.
 const LOOK_EVERY_MS: u64 = 100;
 
-/// A running watchdog. It ends when this is dropped.
+/// A running watchdog. Dropping it stops the thread.
 pub struct Watchdog {
     leash: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Watchdog {
-    /// Watches these actors. `stuck` is called, on the watchdog's thread, each time one is found stuck that was not before.
+    /// Starts watching `handles`. Calls `stuck` on the watchdog's thread whenever an actor becomes stuck.
     pub fn start(handles: Vec<Handle>, stuck: impl Fn(&Handle) + Send + 'static) -> io::Result<Watchdog> {
         let (leash, slack) = channel();
         let mut watched: Vec<(Handle, Gauges, bool)> =
@@ -33,7 +35,7 @@ impl Watchdog {
         Ok(Watchdog { leash: Some(leash), thread: Some(thread) })
     }
 
-    /// Whether its thread still runs.
+    /// Whether the thread is still running.
     pub fn is_alive(&self) -> bool {
         self.thread.as_ref().is_some_and(|thread| !thread.is_finished())
     }
@@ -50,7 +52,7 @@ impl Drop for Watchdog {
     }
 }
 
-/// One look at one actor.
+/// Updates one actor's gauges, and reports it if it has become stuck.
 fn look(handle: &Handle, gauges: &mut Gauges, was_stuck: &mut bool, stuck: &impl Fn(&Handle)) {
     let status = handle.status();
     gauges.set(status.mailbox_depth, status.up && !status.stuck);
