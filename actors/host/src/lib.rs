@@ -15,9 +15,9 @@ mod config;
 mod drain;
 mod effect_sink;
 mod handle;
-mod healing;
 mod inflight;
 mod meter;
+mod restart;
 mod shared;
 mod supervision;
 #[cfg(test)]

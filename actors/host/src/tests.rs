@@ -3,7 +3,7 @@
 
 mod admission;
 mod flow;
-mod healing;
+mod restart;
 mod timing;
 
 use crate::{EffectSink, Factory, Handle, HostConfig, spawn};
