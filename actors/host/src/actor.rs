@@ -14,7 +14,7 @@ use crate::handle::Handle;
 use crate::inflight::Inflight;
 use crate::meter::Meter;
 use crate::shared::Shared;
-use crate::supervision::{Cause, RestartBook};
+use crate::supervision::{Cause, RecentPanics};
 use crate::unwind::{guard, install_hook};
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle, Supervised, Supervisor};
@@ -50,13 +50,13 @@ pub(crate) struct Host {
     /// The number of effects in `out` that belong to completed steps.
     pub(crate) done: usize,
     /// The cause to record if the current phase panics.
-    pub(crate) doing: Cause,
+    pub(crate) phase: Cause,
     pub(crate) inflight: Inflight,
     pub(crate) freed: Freed,
     pub(crate) expire_at: Tick,
     pub(crate) facts: Facts,
     pub(crate) timer: Option<(Tick, SpawnHandle)>,
-    pub(crate) book: RestartBook,
+    pub(crate) panics: RecentPanics,
     pub(crate) pause_ms: u64,
     pub(crate) meter: Meter,
 }
@@ -82,13 +82,13 @@ pub fn spawn(
         nudged: false,
         out: Outbox::new(),
         done: 0,
-        doing: Cause::Build,
+        phase: Cause::Build,
         inflight: Inflight::default(),
         freed: Freed::default(),
         expire_at: Tick::default(),
         facts: Facts::default(),
         timer: None,
-        book: RestartBook::default(),
+        panics: RecentPanics::default(),
         pause_ms: 0,
         meter,
         shared: Arc::clone(&shared),
@@ -113,7 +113,7 @@ impl Actor for Host {
         let paused = async move {
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
-                () = shared.bell.notified() => {}
+                () = shared.stop_signal.notified() => {}
             }
         };
         // The mailbox is not polled meanwhile; admission control bounds it.
@@ -136,22 +136,22 @@ impl Handler<Delivery> for Host {
             Delivery::Envelopes(batch) => self.batch = Batch::Envelopes(batch.into_iter()),
             Delivery::Later(batch) => {
                 self.batch = Batch::Envelopes(batch.into_iter());
-                return Host::give_way(ctx);
+                return Host::yield_now(ctx);
             }
             Delivery::Feedback { generation, batch } if generation == self.generation => {
                 self.batch = Batch::Feedback(batch.into_iter());
             }
             Delivery::Feedback { batch, .. } => self.taken += batch.len() as u64,
             Delivery::Facts => {
-                let news = std::mem::take(&mut *self.shared.bulletin()).all();
-                for fact in &news {
+                let facts = std::mem::take(&mut *self.shared.pending_facts()).all();
+                for fact in &facts {
                     self.facts.learn(fact.clone());
                 }
                 self.facts.forget_events();
                 // All pending facts were counted as one event in the mailbox depth.
                 self.shared.depth.fetch_sub(1, Relaxed);
-                self.shared.depth.fetch_add(news.len() as u64, Relaxed);
-                self.batch = Batch::Facts(news.into_iter());
+                self.shared.depth.fetch_add(facts.len() as u64, Relaxed);
+                self.batch = Batch::Facts(facts.into_iter());
             }
             Delivery::Stop => {}
             #[cfg(feature = "faults")]
@@ -160,7 +160,7 @@ impl Handler<Delivery> for Host {
         // Yield before a batch rather than within it: the replies to its halves would need separate packets.
         let fits = |budget: u32| self.batch.len() <= budget as usize;
         if !fits(self.budget) && fits(self.shared.config.yield_every) {
-            return Host::give_way(ctx);
+            return Host::yield_now(ctx);
         }
         self.run(ctx);
     }
@@ -172,7 +172,7 @@ impl Host {
         if self.shared.stopped.load(Relaxed) {
             return self.run(ctx);
         }
-        self.doing = Cause::Build;
+        self.phase = Cause::Build;
         match guard(|| (self.factory)(self.generation)) {
             Ok(machine) => {
                 self.machine = Some(machine);
@@ -180,7 +180,7 @@ impl Host {
                 self.budget = self.shared.config.yield_every.max(1);
                 self.run_with(self.facts.all(), ctx);
             }
-            Err(said) => self.crash(&said, ctx),
+            Err(message) => self.crash(&message, ctx),
         }
     }
 
@@ -199,28 +199,28 @@ impl Host {
         let result = guard(|| {
             let now = self.shared.node.now();
             self.shared.begin(now.tick);
-            let wish = self.slice(now, replay);
-            self.doing = Cause::Effects;
+            let wake_at = self.run_steps(now, replay);
+            self.phase = Cause::Effects;
             self.carry_out();
-            (now.tick, wish)
+            (now.tick, wake_at)
         });
         self.shared.end();
         self.meter.drained(begun.elapsed());
-        self.settle();
+        self.release();
         match result {
-            Ok((now, wish)) => {
-                self.arm(now, begun, wish, ctx);
+            Ok((now, wake_at)) => {
+                self.arm(now, begun, wake_at, ctx);
                 if self.budget == 0 || self.batch.len() > 0 {
-                    Host::give_way(ctx);
+                    Host::yield_now(ctx);
                 }
             }
-            Err(said) => self.crash(&said, ctx),
+            Err(message) => self.crash(&message, ctx),
         }
     }
 
     /// Yields to the thread's other tasks, then continues with a new budget. The mailbox is not polled
     /// meanwhile.
-    fn give_way(ctx: &mut Context<Self>) {
+    fn yield_now(ctx: &mut Context<Self>) {
         let turn = tokio::task::yield_now();
         ctx.wait(wrap_future(turn).map(|(), host: &mut Host, ctx: &mut Context<Host>| {
             host.budget = host.shared.config.yield_every.max(1);
@@ -230,8 +230,8 @@ impl Host {
 
     /// Sets the actor's only timer for `wake_at`, unless it already fires by then. `now` is the tick at
     /// `begun`.
-    fn arm(&mut self, now: Tick, begun: Instant, wish: Option<Tick>, ctx: &mut Context<Self>) {
-        let Some(at) = wish else { return };
+    fn arm(&mut self, now: Tick, begun: Instant, wake_at: Option<Tick>, ctx: &mut Context<Self>) {
+        let Some(at) = wake_at else { return };
         if self.timer.is_some_and(|(armed, _)| armed <= at) {
             return;
         }

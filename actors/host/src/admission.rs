@@ -15,7 +15,7 @@ pub(crate) const REPLIES_QUEUED_MAX: usize = 64 * 1024;
 
 /// The limit that applies to a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lane {
+pub(crate) enum MessageKind {
     /// Limited by count and bytes, and refused when over the limit.
     Request,
     /// Dropped when over [`GOSSIP_QUEUED_MAX`].
@@ -26,7 +26,7 @@ pub(crate) enum Lane {
 
 /// The admission decision for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Entry {
+pub(crate) enum Decision {
     Admitted,
     /// A request over the limit, which is answered with `Busy`.
     Refused,
@@ -35,8 +35,8 @@ pub(crate) enum Entry {
 }
 
 /// The capacity in use by one actor's mailbox and unanswered requests.
-#[derive(Debug)]
-pub(crate) struct Door {
+#[derive(Debug, Default)]
+pub(crate) struct Admission {
     requests: AtomicUsize,
     request_bytes: AtomicUsize,
     gossip: AtomicUsize,
@@ -55,17 +55,9 @@ pub(crate) struct Freed {
     pub(crate) replies: usize,
 }
 
-impl Door {
-    pub(crate) fn new(requests_max: usize, request_bytes_max: usize) -> Door {
-        Door {
-            requests: AtomicUsize::new(0),
-            request_bytes: AtomicUsize::new(0),
-            gossip: AtomicUsize::new(0),
-            replies: AtomicUsize::new(0),
-            requests_max,
-            request_bytes_max,
-            closed: AtomicBool::new(false),
-        }
+impl Admission {
+    pub(crate) fn new(requests_max: usize, request_bytes_max: usize) -> Admission {
+        Admission { requests_max, request_bytes_max, ..Admission::default() }
     }
 
     /// Refuses all further requests, so that the actor can finish the admitted ones and stop.
@@ -78,21 +70,21 @@ impl Door {
     }
 
     /// Reserves capacity for a message, if there is enough.
-    pub(crate) fn enter(&self, envelope: &Envelope) -> Entry {
-        match lane(&envelope.body) {
-            Lane::Request => {
+    pub(crate) fn admit(&self, envelope: &Envelope) -> Decision {
+        match kind_of(&envelope.body) {
+            MessageKind::Request => {
                 if self.is_closed() || !take(&self.requests, 1, self.requests_max) {
-                    return Entry::Refused;
+                    return Decision::Refused;
                 }
                 if !take(&self.request_bytes, self.charge(envelope), self.request_bytes_max) {
                     self.requests.fetch_sub(1, Relaxed);
-                    return Entry::Refused;
+                    return Decision::Refused;
                 }
-                Entry::Admitted
+                Decision::Admitted
             }
-            Lane::Gossip if take(&self.gossip, 1, GOSSIP_QUEUED_MAX) => Entry::Admitted,
-            Lane::Reply if take(&self.replies, 1, REPLIES_QUEUED_MAX) => Entry::Admitted,
-            Lane::Gossip | Lane::Reply => Entry::Dropped,
+            MessageKind::Gossip if take(&self.gossip, 1, GOSSIP_QUEUED_MAX) => Decision::Admitted,
+            MessageKind::Reply if take(&self.replies, 1, REPLIES_QUEUED_MAX) => Decision::Admitted,
+            MessageKind::Gossip | MessageKind::Reply => Decision::Dropped,
         }
     }
 
@@ -134,10 +126,10 @@ fn take(held: &AtomicUsize, wanted: usize, max: usize) -> bool {
     fits
 }
 
-pub(crate) fn lane(body: &Body) -> Lane {
+pub(crate) fn kind_of(body: &Body) -> MessageKind {
     match body {
-        Body::Gossip(_) => Lane::Gossip,
-        body if body.is_request() => Lane::Request,
+        Body::Gossip(_) => MessageKind::Gossip,
+        body if body.is_request() => MessageKind::Request,
         Body::Replicate(_)
         | Body::ForwardPut(_)
         | Body::Client(_)
@@ -148,6 +140,6 @@ pub(crate) fn lane(body: &Body) -> Lane {
         | Body::AdminReply(_)
         | Body::Refused(_)
         | Body::Sync(_)
-        | Body::Synced(_) => Lane::Reply,
+        | Body::Synced(_) => MessageKind::Reply,
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: whenever a step may panic, `done` marks the end of the completed steps' effects.
 
 use crate::actor::Host;
-use crate::admission::{Lane, lane};
+use crate::admission::{MessageKind, kind_of};
 use crate::meter;
 use crate::shared::Shared;
 use crate::supervision::Cause;
@@ -16,8 +16,8 @@ const EXPIRE_EVERY_MS: u64 = 1000;
 
 impl Host {
     /// Runs steps up to the budget, with due timeouts before and after. Returns the next wake-up time.
-    pub(crate) fn slice(&mut self, now: Now, replay: Vec<Fact>) -> Option<Tick> {
-        self.doing = Cause::Panic;
+    pub(crate) fn run_steps(&mut self, now: Now, replay: Vec<Fact>) -> Option<Tick> {
+        self.phase = Cause::Panic;
         for fact in replay {
             self.step(now, Event::Fact(fact));
         }
@@ -49,20 +49,20 @@ impl Host {
     /// Accounts for an event that leaves the mailbox, and handles it.
     fn take(&mut self, now: Now, event: Event) {
         if let Event::Message(envelope) = &event {
-            match lane(&envelope.body) {
-                Lane::Gossip => self.freed.gossip += 1,
-                Lane::Reply => self.freed.replies += 1,
-                Lane::Request if envelope.deadline < now.tick => {
+            match kind_of(&envelope.body) {
+                MessageKind::Gossip => self.freed.gossip += 1,
+                MessageKind::Reply => self.freed.replies += 1,
+                MessageKind::Request if envelope.deadline < now.tick => {
                     // The requester has stopped waiting, so the request is refused without being executed.
                     self.freed.requests += 1;
-                    self.freed.request_bytes += self.shared.door.charge(envelope);
+                    self.freed.request_bytes += self.shared.admission.charge(envelope);
                     self.out.send(envelope.refusal(Refusal::Busy));
                     self.done = self.out.len();
                     self.budget = self.budget.saturating_sub(1);
                     self.meter.note(meter::kind(&event));
                     return;
                 }
-                Lane::Request => self.inflight.note(envelope, self.shared.door.charge(envelope)),
+                MessageKind::Request => self.inflight.note(envelope, self.shared.admission.charge(envelope)),
             }
         }
         self.step(now, event);
@@ -73,7 +73,7 @@ impl Host {
         self.meter.note(meter::kind(&event));
         if let Some(machine) = &mut self.machine {
             machine.handle(now, event, &mut self.out);
-            panic_if_told(&self.shared);
+            inject_panic(&self.shared);
             self.done = self.out.len();
         }
     }
@@ -85,7 +85,7 @@ impl Host {
             self.budget = self.budget.saturating_sub(1);
             self.meter.note(meter::TIMEOUT);
             machine.handle_timeout(now, &mut self.out);
-            panic_if_told(&self.shared);
+            inject_panic(&self.shared);
             self.done = self.out.len();
         }
     }
@@ -127,14 +127,14 @@ impl Host {
     }
 
     /// Releases the capacity that this drain freed.
-    pub(crate) fn settle(&mut self) {
-        self.shared.door.free(std::mem::take(&mut self.freed));
+    pub(crate) fn release(&mut self) {
+        self.shared.admission.free(std::mem::take(&mut self.freed));
         self.shared.depth.fetch_sub(std::mem::take(&mut self.taken), Relaxed);
     }
 }
 
 /// Injects a requested panic at the worst moment: within a step, after it has produced its effects.
-fn panic_if_told(shared: &Shared) {
+fn inject_panic(shared: &Shared) {
     #[cfg(feature = "faults")]
     if shared.panic_next.load(Relaxed) && shared.panic_next.swap(false, Relaxed) {
         std::panic::panic_any("a fault was injected");

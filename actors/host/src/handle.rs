@@ -3,7 +3,7 @@
 //! Invariant: each call queues at most one actix message, after admission control, and never blocks.
 
 use crate::actor::Host;
-use crate::admission::Entry;
+use crate::admission::Decision;
 use crate::batch::Delivery;
 use crate::shared::Shared;
 use actix::Addr;
@@ -73,11 +73,11 @@ impl Handle {
         let shared = &*self.inner.shared;
         let open = self.is_open();
         let mut refused: Vec<Envelope> = Vec::new();
-        let turned_away =
-            batch.extract_if(.., |envelope| !open || shared.door.enter(envelope) != Entry::Admitted);
-        for envelope in turned_away {
+        let rejected =
+            batch.extract_if(.., |envelope| !open || shared.admission.admit(envelope) != Decision::Admitted);
+        for envelope in rejected {
             if envelope.body.is_request() {
-                let leaving = !open || shared.door.is_closed();
+                let leaving = !open || shared.admission.is_closed();
                 let why = if leaving { Refusal::NotServing } else { Refusal::Busy };
                 refused.push(envelope.refusal(why));
             } else {
@@ -105,10 +105,10 @@ impl Handle {
 
     /// Delivers a fact. It replaces a pending fact of the same kind.
     pub fn tell(&self, fact: Fact) {
-        let mut bulletin = self.inner.shared.bulletin();
-        let first = bulletin.is_empty();
-        bulletin.learn(fact);
-        drop(bulletin);
+        let mut pending_facts = self.inner.shared.pending_facts();
+        let first = pending_facts.is_empty();
+        pending_facts.learn(fact);
+        drop(pending_facts);
         if first {
             self.push(1, Delivery::Facts);
         }
@@ -135,19 +135,19 @@ impl Handle {
 
     /// Answers all further requests with `NotServing`. Admitted requests are completed.
     pub fn refuse_requests(&self) {
-        self.inner.shared.door.close();
+        self.inner.shared.admission.close();
     }
 
     /// The number of requests that are queued or unanswered.
     pub fn requests(&self) -> usize {
-        self.inner.shared.door.requests().0
+        self.inner.shared.admission.requests().0
     }
 
     /// Stops the actor permanently. Unanswered requests are refused as `Crashed`, and queued ones as
     /// `NotServing`.
     pub fn stop(&self) {
         self.inner.shared.stopped.store(true, Relaxed);
-        self.inner.shared.bell.notify_one();
+        self.inner.shared.stop_signal.notify_one();
         self.push(0, Delivery::Stop);
     }
 
@@ -161,7 +161,7 @@ impl Handle {
     /// The number and bytes of admitted requests.
     #[cfg(test)]
     pub(crate) fn requests_inside(&self) -> (usize, usize) {
-        self.inner.shared.door.requests()
+        self.inner.shared.admission.requests()
     }
 
     /// Whether the actor still accepts deliveries.

@@ -12,24 +12,24 @@ use foldhash::HashMap;
 use std::collections::VecDeque;
 
 /// The requester and its operation.
-type Asked = (Address, OpId);
+type RequestKey = (Address, OpId);
 
 /// An unanswered request, with its duplicates.
 #[derive(Clone, Copy, Debug)]
-struct Waiting {
+struct Unanswered {
     to: Address,
     step: RingVersion,
     deadline: Tick,
     bytes: usize,
-    copies: usize,
+    count: usize,
 }
 
 /// The unanswered requests of one machine.
 #[derive(Debug, Default)]
 pub(crate) struct Inflight {
     /// In arrival order. Most requests are answered in that order, and so need no hash lookup.
-    in_order: VecDeque<(Asked, Waiting)>,
-    overtaken: HashMap<Asked, Waiting>,
+    in_order: VecDeque<(RequestKey, Unanswered)>,
+    overtaken: HashMap<RequestKey, Unanswered>,
 }
 
 impl Inflight {
@@ -40,20 +40,20 @@ impl Inflight {
     /// Records a request and the bytes charged for it. A duplicate is recorded again.
     pub(crate) fn note(&mut self, request: &Envelope, bytes: usize) {
         let Envelope { from, to, op, step, deadline, .. } = *request;
-        self.in_order.push_back(((from, op), Waiting { to, step, deadline, bytes, copies: 1 }));
+        self.in_order.push_back(((from, op), Unanswered { to, step, deadline, bytes, count: 1 }));
     }
 
     /// Removes the first `wanted` request from the queue, and moves those before it to `overtaken`. Moves all
     /// of them if there is no match.
-    fn take_in_order(&mut self, wanted: Option<Asked>) -> Option<Waiting> {
-        while let Some((asked, waiting)) = self.in_order.pop_front() {
-            if Some(asked) == wanted {
-                return Some(waiting);
+    fn take_in_order(&mut self, wanted: Option<RequestKey>) -> Option<Unanswered> {
+        while let Some((key, request)) = self.in_order.pop_front() {
+            if Some(key) == wanted {
+                return Some(request);
             }
-            let all = self.overtaken.entry(asked).or_insert(Waiting { bytes: 0, copies: 0, ..waiting });
-            all.bytes = all.bytes.saturating_add(waiting.bytes);
-            all.deadline = all.deadline.max(waiting.deadline);
-            all.copies += 1;
+            let all = self.overtaken.entry(key).or_insert(Unanswered { bytes: 0, count: 0, ..request });
+            all.bytes = all.bytes.saturating_add(request.bytes);
+            all.deadline = all.deadline.max(request.deadline);
+            all.count += 1;
         }
         None
     }
@@ -71,30 +71,30 @@ impl Inflight {
         }
     }
 
-    fn answered(&mut self, asked: Asked, freed: &mut Freed) {
-        let done = match self.overtaken.get_mut(&asked) {
-            Some(waiting) if waiting.copies > 1 => {
-                waiting.copies -= 1;
+    fn answered(&mut self, key: RequestKey, freed: &mut Freed) {
+        let done = match self.overtaken.get_mut(&key) {
+            Some(request) if request.count > 1 => {
+                request.count -= 1;
                 freed.requests += 1;
                 return;
             }
-            Some(_) => self.overtaken.remove(&asked),
-            None => self.take_in_order(Some(asked)),
+            Some(_) => self.overtaken.remove(&key),
+            None => self.take_in_order(Some(key)),
         };
-        if let Some(waiting) = done {
+        if let Some(request) = done {
             freed.requests += 1;
-            freed.request_bytes += waiting.bytes;
+            freed.request_bytes += request.bytes;
         }
     }
 
     /// Drops the requests past their deadline, so that an unanswered one cannot hold capacity indefinitely.
     pub(crate) fn expire(&mut self, now: Tick, freed: &mut Freed) {
         self.take_in_order(None);
-        self.overtaken.retain(|_, waiting| {
-            let kept = waiting.deadline >= now;
+        self.overtaken.retain(|_, request| {
+            let kept = request.deadline >= now;
             if !kept {
-                freed.requests += waiting.copies;
-                freed.request_bytes += waiting.bytes;
+                freed.requests += request.count;
+                freed.request_bytes += request.bytes;
             }
             kept
         });
@@ -104,15 +104,15 @@ impl Inflight {
     pub(crate) fn crash(&mut self, freed: &mut Freed) -> Vec<Envelope> {
         self.take_in_order(None);
         let mut answers = Vec::with_capacity(self.overtaken.len());
-        for ((from, op), waiting) in self.overtaken.drain() {
-            freed.requests += waiting.copies;
-            freed.request_bytes += waiting.bytes;
+        for ((from, op), request) in self.overtaken.drain() {
+            freed.requests += request.count;
+            freed.request_bytes += request.bytes;
             answers.push(Envelope {
-                from: waiting.to,
+                from: request.to,
                 to: from,
                 op,
-                step: waiting.step,
-                deadline: waiting.deadline,
+                step: request.step,
+                deadline: request.deadline,
                 body: Body::Refused(Refusal::Crashed),
             });
         }

@@ -4,7 +4,7 @@
 //! during this cleanup is logged and does not interrupt it.
 
 use crate::actor::Host;
-use crate::admission::{Lane, lane};
+use crate::admission::{MessageKind, kind_of};
 use crate::batch::Batch;
 use crate::supervision::Cause;
 use crate::unwind::guard;
@@ -15,15 +15,15 @@ use std::sync::atomic::Ordering::Relaxed;
 
 impl Host {
     /// Handles a panic: carries out the completed steps' effects, drops the machine, and restarts the actor.
-    pub(crate) fn crash(&mut self, said: &str, ctx: &mut Context<Self>) {
-        let cause = self.doing;
+    pub(crate) fn crash(&mut self, message: &str, ctx: &mut Context<Self>) {
+        let cause = self.phase;
         let config = &self.shared.config;
         tracing::error!(
             actor = config.name,
             slot = config.slot,
             generation = self.generation,
             cause = cause.name(),
-            panic = said,
+            panic = message,
             "an actor panicked and is restarting"
         );
         self.shared.running.store(false, Relaxed);
@@ -34,24 +34,24 @@ impl Host {
         self.drop_machine();
         self.generation = self.generation.wrapping_add(1);
         self.shared.generation.store(self.generation, Relaxed);
-        *self.shared.last_panic() = Some(said.to_owned());
+        *self.shared.last_panic() = Some(message.to_owned());
         self.shared.restarts.fetch_add(1, Relaxed);
         self.meter.restarted(cause);
         for again in [kept.err(), now.as_ref().err().cloned()].into_iter().flatten() {
             tracing::error!(panic = again, "an effect or the clock panicked during an actor restart");
         }
         let now = now.unwrap_or_default().tick;
-        let verdict = self.book.crashed(&self.shared.config.restart, now);
-        if let Some(until) = verdict.down_until {
+        let plan = self.panics.crashed(&self.shared.config.restart, now);
+        if let Some(until) = plan.down_until {
             self.shared.down_until(until);
         }
-        self.pause_ms = verdict.pause_ms.max(1);
+        self.pause_ms = plan.pause_ms.max(1);
         // The rest of a batch goes to the next machine, except disk completions for this one.
         if matches!(self.batch, Batch::Feedback(_)) {
             self.taken += self.batch.len() as u64;
             self.batch = Batch::empty();
         }
-        self.settle();
+        self.release();
         ctx.stop();
     }
 
@@ -65,8 +65,8 @@ impl Host {
                 self.shared.node.send(answers)
             }
         });
-        for said in [dropped.err(), sent.err()].into_iter().flatten() {
-            tracing::error!(panic = said, "dropping a machine panicked");
+        for message in [dropped.err(), sent.err()].into_iter().flatten() {
+            tracing::error!(panic = message, "dropping a machine panicked");
         }
     }
 
@@ -78,23 +78,23 @@ impl Host {
         while let Some(event) = self.batch.next() {
             self.taken += 1;
             let Event::Message(envelope) = event else { continue };
-            match lane(&envelope.body) {
-                Lane::Gossip => self.freed.gossip += 1,
-                Lane::Reply => self.freed.replies += 1,
-                Lane::Request => {
+            match kind_of(&envelope.body) {
+                MessageKind::Gossip => self.freed.gossip += 1,
+                MessageKind::Reply => self.freed.replies += 1,
+                MessageKind::Request => {
                     self.freed.requests += 1;
-                    self.freed.request_bytes += self.shared.door.charge(&envelope);
+                    self.freed.request_bytes += self.shared.admission.charge(&envelope);
                     refused.push(envelope.refusal(Refusal::NotServing));
                 }
             }
         }
-        if let Err(said) = guard(|| {
+        if let Err(message) = guard(|| {
             if !refused.is_empty() {
                 self.shared.node.send(refused)
             }
         }) {
-            tracing::error!(panic = said, "sending refusals panicked while an actor stopped");
+            tracing::error!(panic = message, "sending refusals panicked while an actor stopped");
         }
-        self.settle();
+        self.release();
     }
 }

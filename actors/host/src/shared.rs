@@ -1,7 +1,7 @@
 //! State shared between an actor and its handles: admission counters, health and pending facts. It never
 //! includes the machine's state.
 
-use crate::admission::Door;
+use crate::admission::Admission;
 use crate::config::HostConfig;
 use crate::effect_sink::EffectSink;
 use anser_machine::Facts;
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 pub(crate) struct Shared {
     pub(crate) config: HostConfig,
     pub(crate) node: Arc<dyn EffectSink>,
-    pub(crate) door: Door,
+    pub(crate) admission: Admission,
     /// Events in the mailbox.
     pub(crate) depth: AtomicU64,
     /// The actor generation, which grows with each restart.
@@ -24,13 +24,13 @@ pub(crate) struct Shared {
     /// Whether the actor was stopped permanently.
     pub(crate) stopped: AtomicBool,
     /// Notified at a stop, to end a restart backoff early.
-    pub(crate) bell: Notify,
+    pub(crate) stop_signal: Notify,
     /// The tick until which the actor counts as down for exceeding its restart limit.
     down_until_us: AtomicU64,
     /// The tick at which the current drain began, or 0 if none is running.
     busy_since_us: AtomicU64,
     last_panic: Mutex<Option<String>>,
-    bulletin: Mutex<Facts>,
+    pending_facts: Mutex<Facts>,
     #[cfg(feature = "faults")]
     pub(crate) panic_next: AtomicBool,
 }
@@ -38,17 +38,17 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(config: HostConfig, node: Arc<dyn EffectSink>) -> Shared {
         Shared {
-            door: Door::new(config.requests_max, config.request_bytes_max),
+            admission: Admission::new(config.requests_max, config.request_bytes_max),
             depth: AtomicU64::new(0),
             generation: AtomicU32::new(config.life_first),
             restarts: AtomicU64::new(0),
             running: AtomicBool::new(false),
             stopped: AtomicBool::new(false),
-            bell: Notify::new(),
+            stop_signal: Notify::new(),
             down_until_us: AtomicU64::new(0),
             busy_since_us: AtomicU64::new(0),
             last_panic: Mutex::new(None),
-            bulletin: Mutex::new(Facts::default()),
+            pending_facts: Mutex::new(Facts::default()),
             #[cfg(feature = "faults")]
             panic_next: AtomicBool::new(false),
             config,
@@ -87,7 +87,7 @@ impl Shared {
     }
 
     /// Facts that the actor has not received yet.
-    pub(crate) fn bulletin(&self) -> MutexGuard<'_, Facts> {
-        self.bulletin.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn pending_facts(&self) -> MutexGuard<'_, Facts> {
+        self.pending_facts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

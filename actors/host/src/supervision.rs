@@ -1,6 +1,7 @@
 //! The restart policy's decisions: the backoff after a panic, and whether the actor counts as down.
 
 use crate::config::RestartPolicy;
+use anser_model::backoff;
 use anser_proto::Tick;
 use std::collections::VecDeque;
 
@@ -33,7 +34,7 @@ impl Cause {
 
 /// The response to a panic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Verdict {
+pub(crate) struct RestartPlan {
     /// Delay before the restart.
     pub(crate) pause_ms: u64,
     /// Set if the actor exceeded its restart limit: it counts as down until then.
@@ -42,13 +43,13 @@ pub(crate) struct Verdict {
 
 /// The times of recent panics.
 #[derive(Debug, Default)]
-pub(crate) struct RestartBook {
+pub(crate) struct RecentPanics {
     recent: VecDeque<Tick>,
 }
 
-impl RestartBook {
+impl RecentPanics {
     /// Records a panic, and decides the response.
-    pub(crate) fn crashed(&mut self, policy: &RestartPolicy, now: Tick) -> Verdict {
+    pub(crate) fn crashed(&mut self, policy: &RestartPolicy, now: Tick) -> RestartPlan {
         let window_us = policy.window_ms.saturating_mul(1000);
         self.recent.push_back(now);
         while self.recent.len() > RECENT_MAX
@@ -57,10 +58,9 @@ impl RestartBook {
             self.recent.pop_front();
         }
         let crashes = u32::try_from(self.recent.len()).unwrap_or(u32::MAX);
-        let factor = 1u64.checked_shl(crashes.saturating_sub(1)).unwrap_or(u64::MAX);
         let limit = policy.restarts_max.min(RECENT_MAX as u32 - 1);
-        Verdict {
-            pause_ms: policy.backoff_min_ms.saturating_mul(factor).min(policy.backoff_max_ms),
+        RestartPlan {
+            pause_ms: backoff(policy.backoff_min_ms, policy.backoff_max_ms, crashes.saturating_sub(1)),
             down_until: (crashes > limit).then(|| now.plus_us(window_us)),
         }
     }
@@ -75,34 +75,34 @@ mod tests {
 
     #[test]
     fn backoff_doubles_and_too_many_panics_count_as_down() {
-        let mut book = RestartBook::default();
-        let verdicts: Vec<(u64, bool)> = (0..7)
+        let mut panics = RecentPanics::default();
+        let plans: Vec<(u64, bool)> = (0..7)
             .map(|nth| {
-                let verdict = book.crashed(&POLICY, Tick::default().plus_ms(nth));
-                (verdict.pause_ms, verdict.down_until.is_some())
+                let plan = panics.crashed(&POLICY, Tick::default().plus_ms(nth));
+                (plan.pause_ms, plan.down_until.is_some())
             })
             .collect();
         let expected =
             [(50, false), (100, false), (200, false), (400, true), (800, true), (1000, true), (1000, true)];
-        assert_eq!(verdicts, expected);
+        assert_eq!(plans, expected);
     }
 
     #[test]
     fn panics_older_than_the_window_are_forgotten() {
-        let mut book = RestartBook::default();
+        let mut panics = RecentPanics::default();
         for nth in 0..100 {
-            let verdict = book.crashed(&POLICY, Tick::default().plus_ms(nth * 10_001));
-            assert_eq!(verdict, Verdict { pause_ms: 50, down_until: None });
+            let plan = panics.crashed(&POLICY, Tick::default().plus_ms(nth * 10_001));
+            assert_eq!(plan, RestartPlan { pause_ms: 50, down_until: None });
         }
     }
 
     #[test]
     fn memory_of_panics_is_bounded() {
-        let mut book = RestartBook::default();
+        let mut panics = RecentPanics::default();
         for _ in 0..1000 {
-            let verdict = book.crashed(&POLICY, Tick(5));
-            assert!(verdict.pause_ms <= POLICY.backoff_max_ms);
+            let plan = panics.crashed(&POLICY, Tick(5));
+            assert!(plan.pause_ms <= POLICY.backoff_max_ms);
         }
-        assert_eq!(book.recent.len(), RECENT_MAX);
+        assert_eq!(panics.recent.len(), RECENT_MAX);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Once;
 
 thread_local! {
     static GUARDED: Cell<bool> = const { Cell::new(false) };
-    static SAID: RefCell<Option<String>> = const { RefCell::new(None) };
+    static MESSAGE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// Runs `work`, and returns a panic's message and location as the error. The caller must then discard or
@@ -21,7 +21,9 @@ pub(crate) fn guard<T>(work: impl FnOnce() -> T) -> Result<T, String> {
         if let Err(again) = catch_unwind(AssertUnwindSafe(move || drop(payload))) {
             std::mem::forget(again);
         }
-        SAID.with(|said| said.borrow_mut().take()).unwrap_or_else(|| "a panic without a message".to_owned())
+        MESSAGE
+            .with(|message| message.borrow_mut().take())
+            .unwrap_or_else(|| "a panic without a message".to_owned())
     })
 }
 
@@ -31,11 +33,11 @@ pub(crate) fn install_hook() {
     ONCE.call_once(|| {
         let former = take_hook();
         set_hook(Box::new(move |info| {
-            let said = describe(info);
+            let message = describe(info);
             if GUARDED.get() {
-                SAID.with(|place| *place.borrow_mut() = Some(said));
+                MESSAGE.with(|place| *place.borrow_mut() = Some(message));
             } else {
-                tracing::error!(panic = %said, "a thread panicked");
+                tracing::error!(panic = %message, "a thread panicked");
                 former(info);
             }
         }));
@@ -44,10 +46,10 @@ pub(crate) fn install_hook() {
 
 /// The message and location of a panic.
 fn describe(info: &PanicHookInfo<'_>) -> String {
-    let words = info.payload_as_str().unwrap_or("a panic without a message");
+    let text = info.payload_as_str().unwrap_or("a panic without a message");
     match info.location() {
-        Some(place) => format!("{words} at {}:{}", place.file(), place.line()),
-        None => words.to_owned(),
+        Some(place) => format!("{text} at {}:{}", place.file(), place.line()),
+        None => text.to_owned(),
     }
 }
 
@@ -58,20 +60,20 @@ mod tests {
     #[test]
     fn guarded_panic_is_an_error_with_its_location() {
         install_hook();
-        let said = guard(|| panic!("number {}", 7)).expect_err("it panicked");
-        assert!(said.starts_with("number 7 at ") && said.contains("unwind.rs"), "{said}");
+        let message = guard(|| panic!("number {}", 7)).expect_err("it panicked");
+        assert!(message.starts_with("number 7 at ") && message.contains("unwind.rs"), "{message}");
         assert_eq!(guard(|| 5), Ok(5));
     }
 
     #[test]
     fn a_payload_that_panics_when_dropped_is_survived() {
-        struct Spiteful;
-        impl Drop for Spiteful {
+        struct PanicsOnDrop;
+        impl Drop for PanicsOnDrop {
             fn drop(&mut self) {
                 panic!("again");
             }
         }
         install_hook();
-        assert!(guard(|| std::panic::panic_any(Spiteful)).is_err());
+        assert!(guard(|| std::panic::panic_any(PanicsOnDrop)).is_err());
     }
 }

@@ -11,28 +11,30 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 /// Interval between checks.
-const LOOK_EVERY_MS: u64 = 100;
+const CHECK_INTERVAL_MS: u64 = 100;
 
 /// A running watchdog. Dropping it stops the thread.
 pub struct Watchdog {
-    leash: Option<Sender<()>>,
+    stop: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Watchdog {
     /// Starts watching `handles`. Calls `stuck` on the watchdog's thread whenever an actor becomes stuck.
     pub fn start(handles: Vec<Handle>, stuck: impl Fn(&Handle) + Send + 'static) -> io::Result<Watchdog> {
-        let (leash, slack) = channel();
+        let (stop, stopped) = channel();
         let mut watched: Vec<(Handle, Gauges, bool)> =
             handles.into_iter().map(|handle| (handle.clone(), Gauges::new(handle.name()), false)).collect();
         let thread = Builder::new().name("watchdog".to_owned()).spawn(move || {
-            while slack.recv_timeout(Duration::from_millis(LOOK_EVERY_MS)) == Err(RecvTimeoutError::Timeout) {
+            while stopped.recv_timeout(Duration::from_millis(CHECK_INTERVAL_MS))
+                == Err(RecvTimeoutError::Timeout)
+            {
                 for (handle, gauges, was_stuck) in &mut watched {
-                    look(handle, gauges, was_stuck, &stuck);
+                    check(handle, gauges, was_stuck, &stuck);
                 }
             }
         })?;
-        Ok(Watchdog { leash: Some(leash), thread: Some(thread) })
+        Ok(Watchdog { stop: Some(stop), thread: Some(thread) })
     }
 
     /// Whether the thread is still running.
@@ -43,7 +45,7 @@ impl Watchdog {
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
-        drop(self.leash.take());
+        drop(self.stop.take());
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
@@ -53,7 +55,7 @@ impl Drop for Watchdog {
 }
 
 /// Updates one actor's gauges, and reports it if it has become stuck.
-fn look(handle: &Handle, gauges: &mut Gauges, was_stuck: &mut bool, stuck: &impl Fn(&Handle)) {
+fn check(handle: &Handle, gauges: &mut Gauges, was_stuck: &mut bool, stuck: &impl Fn(&Handle)) {
     let status = handle.status();
     gauges.set(status.mailbox_depth, status.up && !status.stuck);
     if status.stuck && !*was_stuck {
