@@ -1,6 +1,7 @@
 //! Tests of anti-entropy, one event at a time.
 
 mod slow_links;
+mod tombstone_gc;
 
 use crate::anti_entropy::inspect::COMPARE_INTERVAL_MS;
 use crate::anti_entropy::name_of;

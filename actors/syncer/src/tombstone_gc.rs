@@ -125,8 +125,9 @@ impl TombstoneGc {
 
     /// Passes a member's fence to all local shards.
     pub fn on_fence(&mut self, cx: &mut Context, from: Sender, gc_generation: GcGeneration, floor: Hlc) {
-        let id = self.fence_requests.begin(cx.now, from, self.shards);
-        let Some(id) = id.filter(|_| cx.is_member(&from.address.node)) else {
+        let is_member = cx.is_member(&from.address.node);
+        let Some(id) = is_member.then(|| self.fence_requests.begin(cx.now, from, self.shards)).flatten()
+        else {
             return cx.respond(from, Body::Refused(Refusal::NotServing));
         };
         for shard in 0..self.shards {
@@ -204,7 +205,12 @@ impl TombstoneGc {
         self.pending.insert(seq, PendingRequest { purpose, node: to.node, deadline });
     }
 
+    /// Sends the requests of a new stage, if any. Replies to earlier stages and runs are ignored from then on:
+    /// a late one would otherwise confirm a fence that its sender has not applied.
     fn send_all(&mut self, cx: &mut Context, requests: Requests) {
+        if !requests.is_empty() {
+            self.pending.retain(|_, request| !matches!(request.purpose, Purpose::Collect(_)));
+        }
         for (target, request) in requests {
             self.send(cx, target, request, Purpose::Collect(target));
         }

@@ -19,7 +19,8 @@ struct FenceRequest {
     /// The lowest of all shards, as is `ring_version`.
     floor: Hlc,
     ring_version: RingVersion,
-    /// A hash that changes when any shard restarts or loses data.
+    /// Changes when any shard restarts or loses data. It is a weighted sum, because the shards run on separate
+    /// threads and reply in any order.
     instance: u64,
 }
 
@@ -55,7 +56,7 @@ impl FenceRequests {
         request.floor = request.floor.min(floor);
         request.ring_version = request.ring_version.min(since);
         let term = generation.wrapping_mul(u64::from(shard) * 2 + 1);
-        request.instance = request.instance.wrapping_mul(31).wrapping_add(term);
+        request.instance = request.instance.wrapping_add(term);
         if request.awaited_shards.is_empty() {
             let FenceRequest { from, gc_generation, floor, ring_version: since, instance, .. } = *request;
             self.in_flight.remove(&id);

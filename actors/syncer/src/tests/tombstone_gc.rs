@@ -1,0 +1,72 @@
+//! Tests of the tombstone GC protocol under delayed and reordered replies.
+
+use super::*;
+use crate::Forgetting;
+use anser_model::{GcGeneration, Hlc};
+
+/// A syncer with `shards` shards and one live peer, before its first GC run.
+fn syncer(shards: u32) -> Syncer {
+    let forgetting = Some(Forgetting { every_ms: 1_000, after_ms: 0 });
+    let mut syncer = Syncer::new(SyncerConfig { me: ME, shards, forgetting }, 3);
+    step(&mut syncer, 0, Some(Event::Fact(Fact::RingAdopted(ring()))));
+    step(&mut syncer, 0, Some(peers(PeerState::Alive)));
+    syncer
+}
+
+fn fenced(request: &Envelope, gc_generation: u64, generation: u64) -> Option<Event> {
+    let (gc_generation, since) = (GcGeneration(gc_generation), RingVersion(1));
+    answer(request, Body::Synced(SyncReply::Fenced { gc_generation, floor: Hlc(0), generation, since }))
+}
+
+#[test]
+fn late_reply_to_an_earlier_fence_does_not_confirm_the_raise() {
+    const HIGH: u64 = 1 << 32;
+    let mut syncer = syncer(1);
+    let tombstones = Fact::RootsChanged { shard: 0, roots: Arc::default(), graves: 1 };
+    step(&mut syncer, 0, Some(Event::Fact(tombstones)));
+    let first = step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterSpeaks(Version::TWO))));
+    let mut deliver = |event| {
+        let mut sent = step(&mut syncer, 1, event);
+        sent.retain(|sent| !matches!(sent.body, Body::Sync(SyncRequest::CompareRoots { .. })));
+        sent
+    };
+
+    // This node is far ahead, so it levels the generations and immediately starts a second run.
+    let fence = first.iter().find(|sent| matches!(sent.body, Body::Sync(SyncRequest::Fence { .. })));
+    let own = deliver(fenced(fence.unwrap(), 0, 7)).remove(0);
+    let [_, levelling, second] = <[Envelope; 3]>::try_from(deliver(fenced(&own, HIGH, 8))).unwrap();
+    assert_eq!((levelling.to.node, second.to.node), (OTHER, OTHER));
+
+    let own = deliver(fenced(&second, HIGH, 7)).remove(0);
+    let hold = deliver(fenced(&own, HIGH, 8)).remove(0);
+    let held = SyncReply::Held { keys: 1, gc_generation: GcGeneration(HIGH) };
+    let raise = deliver(answer(&hold, Body::Synced(held)));
+    assert_eq!(deliver(fenced(&raise[0], HIGH + 1, 8)), []);
+
+    assert_eq!(deliver(fenced(&levelling, HIGH, 7)), [], "the peer still accepts older states");
+    let remove = deliver(fenced(&raise[1], HIGH + 1, 7)).remove(0);
+    assert_eq!(remove.body, Body::Sync(SyncRequest::Forget { gc_generation: GcGeneration(HIGH + 1) }));
+}
+
+/// The collector aborts its run if this number changes between two fences.
+#[test]
+fn fence_reply_is_independent_of_the_order_of_the_shards_replies() {
+    let mut syncer = syncer(3);
+    let mut fence = |order: [usize; 3], instances: [u64; 3]| {
+        let address = |node| Address { node, role: Role::Syncer, slot: 0 };
+        let request = Envelope {
+            from: address(OTHER),
+            to: address(ME),
+            op: OpId::default(),
+            step: RingVersion(1),
+            deadline: at(1_000).tick,
+            body: Body::Sync(SyncRequest::Fence { gc_generation: GcGeneration(0), floor: Hlc(0) }),
+        };
+        let to_shards = step(&mut syncer, 1, Some(Event::Message(request)));
+        let [.., mut last] = order.map(|n| step(&mut syncer, 1, fenced(&to_shards[n], 0, instances[n])));
+        last.remove(0).body
+    };
+    let in_order = fence([0, 1, 2], [5, 6, 7]);
+    assert_eq!(fence([2, 0, 1], [5, 6, 7]), in_order);
+    assert_ne!(fence([0, 1, 2], [5, 9, 7]), in_order, "a shard has restarted");
+}
