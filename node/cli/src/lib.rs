@@ -25,6 +25,8 @@ mod version;
 use clap::{CommandFactory, Parser};
 use client::ClientArgs;
 use cluster::{init, members, repair};
+#[cfg(feature = "fuzzing")]
+pub use data::load::fuzzing::read_csv_values;
 use data::{bench, keys, load};
 use failure::{Failure, exit_code};
 

@@ -5,6 +5,8 @@
 
 mod duplicates;
 mod float_keys;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod input;
 mod json;
 mod lines;

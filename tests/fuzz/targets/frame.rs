@@ -1,0 +1,26 @@
+//! Fuzzes the decoders of network frames, handshakes and ring records: any input is rejected or survives a
+//! round trip.
+#![no_main]
+
+use anser_model::NodeId;
+use anser_model::ring::Record;
+use anser_proto::hello::Hello;
+use anser_proto::{Tick, frame};
+use bytes::BytesMut;
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    let decode = |content: &[u8]| frame::decode(content, NodeId([1; 16]), NodeId([2; 16]), Tick(0));
+    let op = frame::peek_op(input);
+    if let Ok(envelope) = decode(input) {
+        assert_eq!(op, Some(envelope.op));
+        let mut encoded = BytesMut::new();
+        frame::encode(&envelope, Tick(0), &mut encoded).unwrap();
+        assert_eq!(decode(&encoded[frame::LENGTH_BYTES..]), Ok(envelope));
+    }
+    if let Ok(hello) = Hello::decode(input) {
+        assert_eq!(Hello::decode(&hello.encode().unwrap()), Ok(hello));
+    }
+    if let Ok(record) = Record::decode(input) {
+        assert_eq!(Record::decode(&record.encode()), Ok(record));
+    }
+});

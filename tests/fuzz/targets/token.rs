@@ -1,0 +1,33 @@
+//! Fuzzes the decoder of context tokens, both before and behind its MAC check.
+#![no_main]
+
+use anser_model::token::BadToken;
+use anser_model::{Key, KeyspaceId, Token};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+const SECRET: [u8; 32] = [7; 32];
+const KEYSPACE: KeyspaceId = KeyspaceId(1);
+const KEY: &str = "k";
+const MAC_BYTES: usize = 16;
+
+/// Seals arbitrary content as a node would. The fuzzer could never guess a valid MAC.
+fn seal(version: u8, content: &[u8]) -> String {
+    let mut hasher = blake3::Hasher::new_keyed(&SECRET);
+    let key_bytes = (KEY.len() as u32).to_le_bytes();
+    hasher.update(&[&[version][..], &KEYSPACE.0.to_le_bytes(), &key_bytes, KEY.as_bytes(), content].concat());
+    URL_SAFE_NO_PAD.encode([&[version], content, &hasher.finalize().as_bytes()[..MAC_BYTES]].concat())
+}
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    let key = Key::new(KEY).unwrap();
+    let open = |text: &str| Token::open(text, &[SECRET], KEYSPACE, &key);
+    assert!(open(&String::from_utf8_lossy(input)).is_err());
+    assert!(open(&URL_SAFE_NO_PAD.encode(input)).is_err());
+
+    let Some((version, content)) = input.split_first() else { return };
+    match open(&seal(*version, content)) {
+        Ok(token) => assert_eq!(open(&token.seal(&SECRET, KEYSPACE, &key)), Ok(token)),
+        Err(error) => assert_ne!(error, BadToken::Forged, "`seal` no longer matches the token format"),
+    }
+});
