@@ -23,34 +23,16 @@
 
 extern crate alloc;
 
-mod acks;
-mod admit;
-mod arrivals;
-mod catching_up;
 mod config;
-mod copies;
-mod doubts;
-mod fences;
-mod fetches;
-mod forgetting;
-mod gone;
-mod graves;
-mod hinted;
-mod holdings;
-mod merge;
-mod mint;
-mod operation;
-mod pages;
-mod pending;
-mod rebuild;
+mod ids;
+mod recovery;
 mod replica;
-mod reports;
-mod room;
+mod request;
 mod shard;
-mod tail;
 #[cfg(test)]
 mod tests;
-mod tickets;
+mod tombstone_gc;
+mod transfer;
 
 pub use anser_storage::Limits as EngineLimits;
 pub use config::{Limits, ReplicaConfig};

@@ -2,10 +2,10 @@
 
 use super::Replica;
 use super::exchange::address;
-use crate::arrivals::{Errand, READ_MS};
-use crate::catching_up::CatchUp;
-use crate::operation::Asker;
+use crate::request::operation::Asker;
 use crate::shard::Phase;
+use crate::transfer::arrivals::{Errand, READ_MS};
+use crate::transfer::merkle_diff::CatchUp;
 use alloc::collections::{BTreeMap, BTreeSet};
 use anser_machine::{ArrivalsSummary, Now, Outbox, Peers};
 use anser_model::ring::Progress;

@@ -2,11 +2,11 @@
 
 use super::Replica;
 use super::exchange::address;
-use crate::admit::admit_reader;
-use crate::arrivals::{self, Arrivals};
-use crate::catching_up::{CatchUp, Next, Question};
-use crate::operation::{Asker, Operation, Task};
+use crate::request::admission::admit_reader;
+use crate::request::operation::{Asker, Operation, Task};
 use crate::shard::Phase;
+use crate::transfer::arrivals::{self, Arrivals};
+use crate::transfer::merkle_diff::{CatchUp, Next, Question};
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::{Tree, TreeId, WAY, short};

@@ -1,6 +1,6 @@
 //! What a copy does about tables that can't be trusted: all of their group go, since losing only a newer one would uncover
 //! older versions, and its partitions are refilled from other replicas. The rest of the shard goes on. (Those that the disk refuses to
-//! read are in doubt first: [`crate::doubts`].)
+//! read are in doubt first: [`crate::recovery::suspects`].)
 //!
 //! Keeps: what was lost counts as lost, durably, before a table is dropped, and before anything merged without it is in the
 //! log; the shard mints under a new Life from then on, since it no longer holds all that it minted. The only copy of a
@@ -8,9 +8,9 @@
 //! not known what a table held, its shard stops, and an operator has the data.
 
 use super::Replica;
-use crate::operation::Asker;
+use crate::ids::BlockPlace;
+use crate::request::operation::Asker;
 use crate::shard::Phase;
-use crate::tickets::BlockPlace;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{CopiesSummary, DiskRequest, Group, Now, Outbox, TableId};

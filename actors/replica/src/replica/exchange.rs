@@ -3,11 +3,11 @@
 //! Keeps: only a copy that answers reads shows pages, and a page leaves once all that it shows is durable here.
 
 use super::Replica;
-use crate::admit::admit_reader;
-use crate::operation::{Asker, Operation, PagePart, PageRequest, Task};
-use crate::pages::{Bounds, Gathered, reply};
-use crate::rebuild::{Heard, Next, OwnOp};
+use crate::request::admission::admit_reader;
+use crate::request::operation::{Asker, Operation, PagePart, PageRequest, Task};
+use crate::request::scans::{Bounds, Gathered, reply};
 use crate::shard::Phase;
+use crate::transfer::rebuild::{Heard, Next, OwnOp};
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox, Ticket};
 use anser_model::merkle::TreeId;

@@ -1,13 +1,13 @@
-//! Forgetting deletes, as far as one shard has a part in it: see [`crate::forgetting`] for the run, and the syncer for what all members have
+//! Forgetting deletes, as far as one shard has a part in it: see [`crate::tombstone_gc::run`] for the run, and the syncer for what all members have
 //! to say.
 
 use super::Replica;
 use super::exchange::address;
-use crate::fences::Fence;
-use crate::forgetting::{Grave, Heard, RUN_KEYS_MAX, STEP_MS, Work};
-use crate::graves::is_dead;
-use crate::operation::Asker;
+use crate::request::operation::Asker;
 use crate::shard::Phase;
+use crate::shard::fence::Fence;
+use crate::shard::tombstones::is_dead;
+use crate::tombstone_gc::run::{Grave, Heard, RUN_KEYS_MAX, STEP_MS, Work};
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::TreeId;

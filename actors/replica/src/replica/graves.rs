@@ -1,12 +1,12 @@
-//! Finds deleted keys in the memtable and in tables, for runs of forgetting: see [`crate::graves`] for what is known of them. Pages are read as
+//! Finds deleted keys in the memtable and in tables, for runs of forgetting: see [`crate::shard::tombstones`] for what is known of them. Pages are read as
 //! other copies read them, one at a time, and only where tables say that something has ended.
 
 use super::Replica;
 use super::exchange::address;
-use crate::forgetting::STEP_MS;
-use crate::operation::{Asker, PagePart, PageRequest};
-use crate::pages::{Bounds, behind};
+use crate::request::operation::{Asker, PagePart, PageRequest};
+use crate::request::scans::{Bounds, behind};
 use crate::shard::Phase;
+use crate::tombstone_gc::run::STEP_MS;
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::ring::Within;

@@ -1,7 +1,7 @@
 //! What this shard holds for other nodes: told to the node's hint store, shown to those whom it is for, and dropped when they have it.
 
 use super::Replica;
-use crate::operation::Asker;
+use crate::request::operation::Asker;
 use crate::shard::Phase;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;

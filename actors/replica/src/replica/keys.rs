@@ -1,9 +1,9 @@
 //! Operations on keys: whether they are admitted, the look-up of the key's state, and what becomes of them.
 
 use super::Replica;
-use crate::admit::admit;
-use crate::holdings::Holdings;
-use crate::operation::{Operation, Task};
+use crate::request::admission::admit;
+use crate::request::operation::{Operation, Task};
+use crate::shard::assignment::Holdings;
 use crate::shard::{Broken, Loaded, Phase, Terms};
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox, TableId, Ticket};

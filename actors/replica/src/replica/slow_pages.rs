@@ -3,7 +3,7 @@
 //! Invariant: a page that makes progress is not requested again.
 
 use super::Replica;
-use crate::catching_up::CatchingUp;
+use crate::transfer::merkle_diff::CatchingUp;
 use anser_machine::{Now, Outbox};
 use anser_model::{GcGeneration, Hlc};
 use anser_proto::sync::{SyncReply, SyncRequest};

@@ -4,12 +4,12 @@
 
 use super::Replica;
 use crate::config::ReplicaConfig;
-use crate::copies::Copies;
-use crate::doubts::Doubts;
-use crate::holdings::Holdings;
-use crate::operation::Asker;
-use crate::room::Room;
+use crate::recovery::suspects::Doubts;
+use crate::request::operation::Asker;
 use crate::shard::Phase;
+use crate::shard::assignment::Holdings;
+use crate::shard::disk_space::Room;
+use crate::shard::status::Copies;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{DirectoryTrust, DiskRequest, Group, LogRecord, Lsn, Now, Outbox, StoredTable, TableId};

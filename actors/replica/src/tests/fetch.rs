@@ -57,7 +57,7 @@ fn operations_on_one_key_go_in_their_order_and_other_keys_go_on() {
 #[test]
 fn waiting_for_a_block_is_bounded_and_ends_with_the_deadline() {
     let mut bench = in_a_table();
-    bench.replica.shard.tail.budget = crate::pending::Budget::new(2, 1 << 20);
+    bench.replica.shard.tail.budget = crate::shard::pending::Budget::new(2, 1 << 20);
     let (first, _) = bench.read("k", Want::Full);
     let place = bench.place(&key("k"));
     let request = ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full };

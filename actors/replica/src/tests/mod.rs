@@ -1,22 +1,22 @@
 //! A shard beside a fake disk, driven one event at a time.
 
-mod catching_up;
 mod crash;
 mod disk;
-mod doubts;
+mod dropped_keyspaces;
 mod durability;
 mod fetch;
 mod interval;
-mod only_copies;
-mod pages;
 mod rebuild;
 mod refusals;
+mod repair;
+mod scans;
 mod slow_pages;
+mod sole_replicas;
 mod stopping;
+mod suspects;
 mod tombstone_gc;
-mod unlisted;
 
-use crate::fences::Fence;
+use crate::shard::fence::Fence;
 use crate::{Limits, Replica, ReplicaConfig};
 use anser_machine::{
     CopiesSummary, Count, DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Machine, Now, Outbox,

@@ -254,7 +254,7 @@ fn tables_that_are_given_up_go_whatever_keyspace_is_made_meanwhile() {
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     bench.own(Feedback::FetchFailed { ticket });
     // It has one replica, which is here for some partitions.
-    bench.ring = Arc::new(Record { step: RingVersion(2), ..only_copies::ring_with(&[KeyspaceId(2)]) });
+    bench.ring = Arc::new(Record { step: RingVersion(2), ..sole_replicas::ring_with(&[KeyspaceId(2)]) });
     bench.adopt_ring();
     bench.serve_disk();
     assert_eq!(bench.disk.tables(), 0);

@@ -1,7 +1,7 @@
 //! Pages that take longer than every timeout, while their source reports progress.
 
-use super::catching_up::{asked_beside, catch_up, range};
 use super::rebuild::{foreign_config, others_are_empty, page};
+use super::repair::{asked_beside, catch_up, range};
 use super::*;
 use anser_proto::sync::{SyncReply, SyncRequest};
 

@@ -1,7 +1,7 @@
 //! What the ring gives this shard: which partitions it takes writes of, and which it answers reads of.
 //!
 //! A node fills its seat by its id, whichever data folder it runs with: whether that one holds what was promised is another
-//! matter (see [`crate::copies`]). While a copy moves there are two rows: a copy of either takes writes, and shows keys to readers, who ask
+//! matter (see [`crate::shard::status`]). While a copy moves there are two rows: a copy of either takes writes, and shows keys to readers, who ask
 //! both; but only one of the row as it is mints, and shows itself to other copies, since the newcomer may still lack what was written before.
 
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 //! Keeps the rule "durable before said": an answer leaves by [`Pending::release`] only, once the log is synced through
 //! the position of what it says.
 
-use crate::operation::Asker;
+use crate::request::operation::Asker;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use anser_machine::{Lsn, charged_bytes};

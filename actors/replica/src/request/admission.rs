@@ -3,9 +3,9 @@
 //! Keeps I-14 (no copy acknowledges or shows data at another epoch) and, with the rounds, that nothing of a forgotten past comes
 //! back. A record that changed nothing for the data refuses nothing. A plain decision: nothing is done here.
 
-use crate::fences::Fence;
-use crate::holdings::Holdings;
-use crate::operation::{Asker, Operation, Task};
+use crate::request::operation::{Asker, Operation, Task};
+use crate::shard::assignment::Holdings;
+use crate::shard::fence::Fence;
 use anser_model::{GcGeneration, KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_proto::{Refusal, Role};
 use core::cmp::Ordering;

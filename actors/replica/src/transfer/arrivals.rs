@@ -3,9 +3,9 @@
 //!
 //! Keeps: a copy is filled once it has read the one that goes, or, if that one is dead or silent for long, so many others that it has met every
 //! majority of the row. What was read counts within one epoch. One that lost something meanwhile is not filled on: the move is given up, and
-//! begins anew. Deliberately absent: reading itself ([`crate::catching_up`]), and when a copy takes its place, which the ring's records say.
+//! begins anew. Deliberately absent: reading itself ([`crate::transfer::merkle_diff`]), and when a copy takes its place, which the ring's records say.
 
-use crate::holdings::Arriving;
+use crate::shard::assignment::Arriving;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::level::Site;

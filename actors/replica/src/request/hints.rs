@@ -5,7 +5,7 @@
 //! something is held, or its drop is not durable, and for the round in which that was so, the shard does not say that it holds nothing.
 //! Deliberately absent: whom it is for, and how it gets there.
 
-use crate::operation::Asker;
+use crate::request::operation::Asker;
 use alloc::collections::BTreeSet;
 use anser_machine::{HintedTrees, Lsn};
 use anser_model::GcGeneration;

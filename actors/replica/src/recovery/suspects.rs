@@ -5,7 +5,7 @@
 //! page by page as for a refill, the block is read again. If it is still refused, that is damage (see `replica/damage.rs`); else nothing
 //! was lost. Deliberately absent: a durable trace. After a start, doubts begin anew.
 
-use crate::tickets::{BlockPlace, Tickets};
+use crate::ids::{BlockPlace, Tickets};
 use alloc::collections::{BTreeMap, BTreeSet};
 use anser_machine::{DiskRequest, Group, Outbox, Ticket};
 use anser_model::PartitionId;

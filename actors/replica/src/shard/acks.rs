@@ -2,7 +2,7 @@
 //!
 //! A sync covers dozens of writes under load, and they are of few askers. A message apiece would cost more than the merging.
 
-use crate::operation::Asker;
+use crate::request::operation::Asker;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::Outbox;

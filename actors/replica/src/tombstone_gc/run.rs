@@ -4,7 +4,7 @@
 //! Keeps: a key is forgotten only if every replica has acknowledged its whole state in this run; here last of all, so that it is tried again
 //! where another did not answer. Deliberately absent: what all members say in between, which the syncer asks.
 
-use crate::operation::Asker;
+use crate::request::operation::Asker;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use anser_model::{GcGeneration, Hlc, Key, KeyState, KeyspaceId, NodeId, PartitionId};

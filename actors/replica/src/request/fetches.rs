@@ -2,9 +2,9 @@
 //!
 //! While a key is in here nothing else touches it, so that what the fetch gives is still its state when it comes.
 
-use crate::operation::Operation;
-use crate::pending::Budget;
-use crate::tickets::{BlockPlace, Tickets};
+use crate::ids::{BlockPlace, Tickets};
+use crate::request::operation::Operation;
+use crate::shard::pending::Budget;
 use alloc::collections::{BTreeMap, VecDeque};
 use anser_machine::{Outbox, Ticket};
 use anser_storage::{Search, StoreKey};

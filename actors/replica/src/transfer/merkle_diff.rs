@@ -4,7 +4,7 @@
 //! Keeps: whenever it ends, both copies are what they are, and what was merged stays. Deliberately absent: when, and with whom, which is
 //! the syncer's to say; and what the other copy lacks: that one catches up itself.
 
-use crate::operation::Asker;
+use crate::request::operation::Asker;
 use alloc::vec::Vec;
 use anser_model::merkle::{Tree, TreeId, WAY, short};
 use anser_model::{GcGeneration, Key, NodeId};

@@ -8,7 +8,7 @@
 mod sources;
 mod work;
 
-use crate::holdings::Holdings;
+use crate::shard::assignment::Holdings;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::level::Site;
@@ -114,7 +114,7 @@ impl Rebuild {
     /// The replicas that a partition is read from.
     fn sources(&self, partition: PartitionId, me: &NodeId, holdings: &Holdings) -> Vec<Vec<Site>> {
         let mut profiles = holdings.sites(partition);
-        // What nobody else has can't be had of anybody: see [`crate::gone`].
+        // What nobody else has can't be had of anybody: see [`crate::shard::status::sole_replicas`].
         profiles.retain(|sites| !is_alone(sites));
         if let Some(whole) = self.accepted.get(&partition) {
             for sites in &mut profiles {

@@ -1,6 +1,6 @@
 //! What a shard fences off of the past, for all of its copies.
 //!
-//! Keeps I-24 (rounds only grow). It is durable with the cell of copies ([`crate::copies`]).
+//! Keeps I-24 (rounds only grow). It is durable with the cell of copies ([`crate::shard::status`]).
 
 use anser_model::{GcGeneration, Hlc};
 use serde::{Deserialize, Serialize};

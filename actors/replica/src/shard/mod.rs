@@ -4,16 +4,26 @@
 //! synced through it. In keyspaces of durability `interval` alone both leave from memory, and acknowledgements are then called
 //! [`ReplicaReply::Held`]. Deliberately absent: who may ask what, finding a key's state, and what is done about damage.
 
+pub(crate) mod acks;
+pub(crate) mod assignment;
+pub(crate) mod disk_space;
+pub(crate) mod fence;
+pub(crate) mod log_tail;
+pub(crate) mod pending;
+pub(crate) mod reports;
+pub(crate) mod status;
+pub(crate) mod tombstones;
+
 use crate::config::{Limits, ReplicaConfig};
-use crate::copies::Copies;
-use crate::fences::Fence;
-use crate::graves::{Graves, is_dead};
-use crate::merge::{Stored, Unreadable, merge, only_deletes};
-use crate::mint::{Minting, Rules, mint};
-use crate::operation::Asker;
-use crate::pending::Budget;
-use crate::room::Room;
-use crate::tail::Tail;
+use crate::request::merge::{Stored, Unreadable, merge, only_deletes};
+use crate::request::mint::{Minting, Rules, mint};
+use crate::request::operation::Asker;
+use crate::shard::disk_space::Room;
+use crate::shard::fence::Fence;
+use crate::shard::log_tail::Tail;
+use crate::shard::pending::Budget;
+use crate::shard::status::Copies;
+use crate::shard::tombstones::{Graves, is_dead};
 use alloc::sync::Arc;
 use anser_machine::{Count, DiskRequest, Frozen, Group, Lsn, Now, Outbox, Voided};
 use anser_model::merkle::Fingerprint;

@@ -5,9 +5,11 @@
 //! that was merged without them is in the log (the cell is saved by the same queue); one that was refilled counts as such
 //! once that is durable. Deliberately absent: refilling itself.
 
-use crate::fences::Fence;
-use crate::gone::{self, Gone};
-use crate::holdings::Holdings;
+pub(crate) mod sole_replicas;
+
+use crate::shard::assignment::Holdings;
+use crate::shard::fence::Fence;
+use crate::shard::status::sole_replicas::{self as gone, Gone};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{CopiesSummary, DiskRequest, Group, Outbox, SlotName};

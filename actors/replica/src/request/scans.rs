@@ -2,8 +2,8 @@
 //!
 //! Keeps: few pages are gathered at once, and few scans are kept. Deliberately absent: who may see a page, and when it leaves.
 
-use crate::operation::{Asker, PagePart, PageRequest};
-use crate::tickets::{BlockPlace, Tickets};
+use crate::ids::{BlockPlace, Tickets};
+use crate::request::operation::{Asker, PagePart, PageRequest};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{Outbox, TableId, Ticket};

@@ -3,9 +3,9 @@
 //! Keeps "durable before said": what is answered by [`Tail::answer`] leaves once the log is synced through the position of what
 //! it says. Deliberately absent: what records say.
 
-use crate::acks::Acks;
-use crate::operation::Asker;
-use crate::pending::{Budget, Pending, Waiter};
+use crate::request::operation::Asker;
+use crate::shard::acks::Acks;
+use crate::shard::pending::{Budget, Pending, Waiter};
 use anser_machine::{DiskRequest, LogRecord, Lsn, Now, Outbox};
 use anser_model::RingVersion;
 use anser_proto::replicate::ReplicaReply;

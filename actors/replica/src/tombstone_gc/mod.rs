@@ -1,0 +1,3 @@
+//! Tombstone GC.
+
+pub(crate) mod run;
