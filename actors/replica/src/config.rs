@@ -1,61 +1,58 @@
-//! What a shard's machine is built with: who it is, and the bounds of all that it holds.
+//! The identity and resource limits of a shard.
 
-use anser_model::{InstanceId, Member};
+use anser_model::{InstanceId, Member, PartitionId};
 
-/// Most requests waiting for a sync or a block, unless configured.
-const PENDING_MAX: usize = 16 * 1024;
-/// Most bytes that waiting requests and their answers hold, unless configured.
-const PENDING_BYTES_MAX: usize = 64 << 20;
-/// How far a write's clock may be ahead of this node's.
-const MAX_DRIFT_MS: u64 = 1000;
-/// For how long a client may try a write again.
-const RETRY_WINDOW_MS: u64 = 5 * 60_000;
-/// Bytes of a page, unless configured.
-const PAGE_BYTES: usize = 128 << 10;
-
-/// What a [`crate::Replica`] is built with.
+/// The configuration of a [`crate::Replica`].
 #[derive(Clone, Debug)]
 pub struct ReplicaConfig {
-    /// The node and folder whose copies these are.
+    /// The node and its data directory.
     pub member: Member,
-    /// Which shard: it has the partitions p with `p % shards == shard`.
+    /// The shard number. It serves the partitions `p` with `p % shards == shard`.
     pub shard: u32,
-    /// How many shards the node has; at least 1.
+    /// The number of shards on the node, at least 1.
     pub shards: u32,
-    /// How often the machine was rebuilt: answers to a predecessor's fetches are told apart by it.
+    /// The actor generation, which increases with each restart of the actor. Replies to earlier ones are
+    /// ignored.
     pub generation: u32,
-    /// The copies' Life, drawn at random for each shard, at every process start *and* every rebuild: dots are unique because
-    /// no two machines ever share one.
+    /// The first replica instance ID. It must be drawn at random for each shard, at every process start *and*
+    /// every actor restart: dots are unique only because no two machines share an ID.
     pub instance_id: InstanceId,
-    /// The bounds.
+    /// Memory and time limits.
     pub limits: Limits,
 }
 
-/// The bounds of what one shard holds in memory.
+impl ReplicaConfig {
+    /// Whether a partition maps to this shard.
+    pub(crate) fn owns(&self, partition: PartitionId) -> bool {
+        u32::from(partition.0) % self.shards.max(1) == self.shard
+    }
+}
+
+/// The memory and time limits of one shard.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Most requests that wait for a sync or a block.
+    /// Maximum number of requests that wait for a log sync or a block read.
     pub pending_max: usize,
-    /// Most bytes that they and their answers hold.
+    /// Maximum total size of those requests and their replies.
     pub pending_bytes_max: usize,
-    /// How far a write's clock may be ahead of this node's, in milliseconds.
+    /// How far a write's timestamp may be ahead of this node's clock.
     pub max_drift_ms: u64,
-    /// For how long a client may try a write again, in milliseconds: what is younger is never forgotten.
+    /// How long a client may retry a write. Tombstone GC never erases younger writes.
     pub retry_window_ms: u64,
-    /// A page that is shown to a copy that is being refilled ends with so many bytes.
+    /// The size at which a page of a transfer ends.
     pub page_bytes: usize,
-    /// Memtables and block cache.
+    /// Limits of the memtables and the block cache.
     pub engine: anser_storage::Limits,
 }
 
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
-            pending_max: PENDING_MAX,
-            pending_bytes_max: PENDING_BYTES_MAX,
-            max_drift_ms: MAX_DRIFT_MS,
-            retry_window_ms: RETRY_WINDOW_MS,
-            page_bytes: PAGE_BYTES,
+            pending_max: 16 * 1024,
+            pending_bytes_max: 64 << 20,
+            max_drift_ms: 1000,
+            retry_window_ms: 5 * 60_000,
+            page_bytes: 128 << 10,
             engine: anser_storage::Limits::default(),
         }
     }

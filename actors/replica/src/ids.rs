@@ -1,28 +1,67 @@
-//! Tickets for what is fetched from tables: each answer is told apart by its own.
+//! IDs for the requests that a shard sends to replicas and to the disk.
+//!
+//! Invariant: every ID contains the actor generation, so a late reply to a previous generation matches
+//! nothing.
 
-use anser_machine::{TableId, Ticket};
+use anser_machine::Ticket;
+use anser_proto::OpId;
 
-/// A table, and the number of a block in it.
-pub(crate) type BlockPlace = (TableId, u32);
-
-/// Those of one machine.
-#[derive(Debug)]
-pub(crate) struct Tickets {
-    /// The host rebuilds the machine with another `life`: a predecessor's tickets are none of this one's.
-    generation: u32,
-    next: u32,
+/// The part of the replica that sent a request, and receives its replies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OpTag {
+    Transfer,
+    GcRun,
+    TombstoneScan,
 }
 
-impl Tickets {
-    /// Of the machine's so many-th life.
-    pub fn new(generation: u32) -> Tickets {
-        Tickets { generation, next: 0 }
+/// In declaration order. A tag is encoded as the remainder of the sequence number.
+const TAGS: [OpTag; 3] = [OpTag::Transfer, OpTag::GcRun, OpTag::TombstoneScan];
+
+/// Allocates operation IDs and block read tickets.
+#[derive(Debug)]
+pub(crate) struct Ids {
+    generation: u32,
+    ops: u64,
+    tickets: u32,
+}
+
+impl Ids {
+    pub fn new(generation: u32) -> Ids {
+        Ids { generation, ops: 0, tickets: 0 }
     }
 
-    /// The next one.
-    pub fn draw(&mut self) -> Ticket {
-        let ticket = Ticket(u64::from(self.generation) << 32 | u64::from(self.next));
-        self.next = self.next.wrapping_add(1);
+    /// A new operation ID whose replies are routed to `tag`.
+    pub fn op(&mut self, tag: OpTag) -> OpId {
+        self.ops += 1;
+        OpId { generation: self.generation, seq: self.ops * TAGS.len() as u64 + tag as u64 }
+    }
+
+    /// The tag of an operation ID, or `None` if the ID belongs to another actor generation.
+    pub fn tag_of(&self, op: OpId) -> Option<OpTag> {
+        let tag = TAGS.into_iter().find(|tag| op.seq % TAGS.len() as u64 == *tag as u64);
+        tag.filter(|_| op.generation == self.generation)
+    }
+
+    /// A new ticket for a block read.
+    pub fn ticket(&mut self) -> Ticket {
+        let ticket = Ticket(u64::from(self.generation) << 32 | u64::from(self.tickets));
+        self.tickets = self.tickets.wrapping_add(1);
         ticket
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operation_ids_keep_their_tag_within_one_actor_generation() {
+        let (mut ids, successor) = (Ids::new(1), Ids::new(2));
+        for tag in TAGS {
+            let (first, second) = (ids.op(tag), ids.op(tag));
+            assert_ne!(first, second);
+            assert_eq!([ids.tag_of(first), ids.tag_of(second)], [Some(tag); 2]);
+            assert_eq!(successor.tag_of(first), None);
+        }
     }
 }

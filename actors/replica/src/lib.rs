@@ -1,24 +1,27 @@
-//! One shard's copies: they mint versions, merge what other copies send, keep it in log, memtable and tables, and answer
-//! reads; those that have lost what they held are refilled from the others. A pure state machine; time, messages and the disk come in
-//! as events, and go out as effects.
+//! The replica actor: stores one shard's partitions and serves reads and writes of them.
 //!
-//! The machine, `replica`, gives its parts what they need of each other; none of them knows it. Arrows between modules point from left
-//! to right only, and all may name `operation`, and `pending` for the bound of what waits:
+//! A replica mints versions, merges the key states that other replicas send, and keeps them in the commit
+//! log, memtables and SSTables. It is a sans-I/O state machine: time, messages and disk results arrive as
+//! events, and leave as effects.
+//!
+//! [`Replica`] only dispatches events to four parts. Each part has private state and borrows the shard core.
+//! A module imports only modules below it:
 //!
 //! ```text
-//! replica -> shard -> mint, merge, room           what operations do to a key's state
-//!         |        -> tail -> pending, acks       the log's tail: who is answered when it is synced
-//!         |        -> copies -> holdings          which copies may be trusted
-//!         -> admit -> fences, holdings            whether a request may be handled
-//!         -> fetches, pages, doubts -> tickets    what waits for blocks of tables
-//!         -> refill -> holdings                   lost copies: from whom, page by page
-//!         -> catching_up                          what copies lack that answer, by hash trees
-//!         -> arrivals -> holdings                 copies that come to this node
-//!         -> hinted                               what is held for other nodes
-//!         -> reports                              what the node is told
+//! replica         dispatches events, replies (by `OpTag`) and the shard's notices
+//! transfer        rebuild, rebalancing, anti-entropy repair and hinted handoff: fetches data from peers
+//! tombstone_gc    finds tombstones and erases them from all replicas
+//! request         reads and writes of keys, page scans, Merkle tree queries, stored hints
+//! recovery        startup; corrupt and unreadable SSTables
+//! shard           the core: storage engine, commit log, ring assignment, replica status, GC fence
+//! config, ids, requester
 //! ```
 //!
-//! Deliberately absent: quorums (a coordinator's business), when copies are compared or hints handed over, and compaction.
+//! A lower module that must inform a higher one queues a `shard::Notice`, which the dispatcher delivers
+//! before the step ends.
+//!
+//! Deliberately absent: quorums (coordinator), the timing of anti-entropy and tombstone GC (syncer), the
+//! timing of hinted handoff (hints), and compaction (compactor).
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
@@ -28,6 +31,7 @@ mod ids;
 mod recovery;
 mod replica;
 mod request;
+mod requester;
 mod shard;
 #[cfg(test)]
 mod tests;

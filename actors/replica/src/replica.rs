@@ -1,220 +1,230 @@
-//! The machine: one shard's copies, from events to effects. It hands each event to the part that it is about, and to each part what
-//! that needs of the others.
-//!
-//! A disk that failed stops the whole shard, and so does a record of its log that can't be read, or its own Life met elsewhere.
-//! Deliberately absent: any quorum.
-
-mod arrive;
-mod catch_up;
-mod damage;
-mod exchange;
-mod forget;
-mod graves;
-mod hints;
-mod keys;
-mod slow_pages;
-mod stages;
-mod unlisted;
+//! The replica machine: routes each event to the part that handles it.
 
 use crate::config::ReplicaConfig;
-use crate::ids::Tickets;
-use crate::recovery::suspects::Doubts;
-use crate::request::fetches::Fetches;
-use crate::request::hints::Hinted;
-use crate::request::operation::{Asker, Request};
-use crate::request::scans::Pages;
-use crate::shard::assignment::Holdings;
-use crate::shard::reports::Reports;
-use crate::shard::{Phase, Shard};
-use crate::tombstone_gc::run::Forgetting;
-use crate::transfer::arrivals::Arrivals;
-use crate::transfer::merkle_diff::CatchingUp;
-use crate::transfer::rebuild::Rebuild;
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::ids::OpTag;
+use crate::recovery::{self, Recovery};
+use crate::request::{self, Requests};
+use crate::requester::Requester;
+use crate::shard::{Notice, Phase, Shard};
+use crate::tombstone_gc::{self, TombstoneGc};
+use crate::transfer::{RootsReport, Transfers};
 use alloc::vec::Vec;
-use anser_machine::{DiskRequest, Event, Fact, Feedback, Group, Lsn, Machine, Now, Outbox, SlotName};
+use anser_machine::{Event, Fact, Feedback, Lsn, Machine, Now, Outbox, SlotName, Ticket};
 use anser_model::merkle::{Tree, TreeId};
-use anser_model::{GcGeneration, InstanceId, KeyspaceId, PartitionId, RingVersion};
+use anser_model::{InstanceId, KeyspaceId, PartitionId};
 use anser_proto::sync::{SyncReply, SyncRequest};
-use anser_proto::{Body, Envelope, Refusal, Tick, Version};
+use anser_proto::{Body, Envelope, Refusal, Tick};
 use anser_storage::StoreKey;
 use bytes::Bytes;
 
-/// One shard's copies: those of all partitions p with `p % shards == shard`.
+/// The replicas of one shard: every partition `p` of this node with `p % shards == shard`.
 pub struct Replica {
-    config: ReplicaConfig,
-    /// What the ring gives the shard; none before there is one.
-    holdings: Option<Holdings>,
     pub(crate) shard: Shard,
-    fetches: Fetches,
-    pub(crate) pages: Pages,
-    rebuild: Rebuild,
-    catching_up: CatchingUp,
-    arrivals: Arrivals,
-    forgetting: Forgetting,
-    /// Who waits until what is fenced off is durable, and the round that they asked for.
-    fencing: Vec<(Asker, GcGeneration)>,
-    /// Until when a slow page keeps tombstone GC from starting a run.
-    gc_paused_until: Tick,
-    hinted: Hinted,
-    doubts: Doubts,
-    /// Groups whose tables were given up, and what of them others may not have.
-    given_up: BTreeMap<Group, BTreeSet<TreeId>>,
-    tickets: Tickets,
-    reports: Reports,
-    /// Whether the folder is known to be no old copy of itself.
-    is_sound: bool,
-    /// What all members speak.
-    cluster_speaks: Version,
+    pub(crate) requests: Requests,
+    recovery: Recovery,
+    transfers: Transfers,
+    roots: RootsReport,
+    gc: TombstoneGc,
 }
 
 impl Replica {
-    /// A shard's copies, before anything was read back.
+    /// Creates the machine. Its first timeout starts recovery from disk.
     pub fn new(config: ReplicaConfig) -> Replica {
         Replica {
-            holdings: None,
-            shard: Shard::new(&config),
-            fetches: Fetches::default(),
-            pages: Pages::default(),
-            rebuild: Rebuild::default(),
-            catching_up: CatchingUp::default(),
-            arrivals: Arrivals::default(),
-            forgetting: Forgetting::default(),
-            fencing: Vec::new(),
-            gc_paused_until: Tick(0),
-            hinted: Hinted::default(),
-            doubts: Doubts::default(),
-            given_up: BTreeMap::new(),
-            tickets: Tickets::new(config.generation),
-            reports: Reports::new(config.shard),
-            is_sound: false,
-            cluster_speaks: Version::ONE,
-            config,
+            shard: Shard::new(config),
+            requests: Requests::default(),
+            recovery: Recovery::default(),
+            transfers: Transfers::default(),
+            roots: RootsReport::default(),
+            gc: TombstoneGc::default(),
         }
     }
 
-    /// How many requests wait for a sync or a block.
+    /// The number of requests that wait for a log sync or a block read.
     pub fn waiting(&self) -> usize {
-        self.shard.tail.budget.count()
+        self.shard.log.budget.count()
     }
 
-    /// Bytes in memtables.
+    /// The total size of the memtables.
     pub fn memtable_bytes(&self) -> usize {
         self.shard.engine.memtable_bytes()
     }
 
-    /// The hash tree of a copy of a partition's keyspace; none if it never had a key.
+    /// The Merkle tree of a keyspace in a partition, or `None` if it never had a key.
     pub fn leaves(&self, partition: PartitionId, keyspace: KeyspaceId) -> Option<&Tree> {
-        self.shard.engine.leaves(partition, keyspace)
+        self.shard.merkle_tree(TreeId { partition, keyspace })
     }
 
-    /// How many hash trees it holds for other nodes.
+    /// The number of Merkle trees that the shard stores as hints.
     pub fn held_for_others(&self) -> usize {
-        self.hinted.len()
+        self.requests.hints.len()
     }
 
-    /// Under which Life it mints now.
+    /// The instance ID in the dots that the shard currently mints.
     pub fn instance_id(&self) -> InstanceId {
-        self.shard.actor().instance
+        self.shard.minter.author.instance
     }
 
-    /// A key's state and its log position, if it is in memory: what is left of it when tables are lost.
+    /// A key's state and log position, if it is in a memtable and would survive the loss of its SSTables.
     pub fn remembered(&self, key: &StoreKey) -> Option<(Bytes, Lsn)> {
         self.shard.engine.remembered(key)
     }
 
-    /// The step of this copy; 0 before there is a ring.
-    fn step(&self) -> RingVersion {
-        self.holdings.as_ref().map_or(RingVersion(0), Holdings::step)
-    }
-
-    fn on_request(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
+    fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
         let Envelope { from, to, op, step, deadline, body } = envelope;
-        let asker = |partition| Asker { from, to, op, step, deadline, partition };
-        if let Body::Refused(Refusal::StaleGcGeneration(gc_generation)) = body {
-            self.follow_round(&from.node, gc_generation, out);
-        }
-        let request = match body {
-            Body::Replicate(request) => request,
+        let requester = |partition| Requester { from, to, op, step, deadline, partition };
+        let addressed = PartitionId(u16::try_from(to.slot).unwrap_or(0));
+        let Replica { shard, requests, transfers, gc, .. } = self;
+        match body {
+            Body::Replicate(request) => {
+                requests.on_request(shard, now, requester(request.partition()), request, out);
+            }
             Body::Sync(SyncRequest::CatchUp { tree, with }) => {
-                return self.catch_up(now, asker(tree.partition), tree, with, out);
+                let tree = TreeId { partition: tree.partition, keyspace: tree.keyspace };
+                transfers.on_repair_request(shard, now, requester(tree.partition), tree, with, out);
             }
             Body::Sync(SyncRequest::DropHinted { trees }) => {
-                let partition = PartitionId(u16::try_from(to.slot).unwrap_or(0));
-                return self.drop_hinted(asker(partition), trees, out);
+                requests.hints.on_drop_request(shard, requester(addressed), &trees, out);
+            }
+            Body::Sync(request) if tombstone_gc::starts_run(&request) && transfers.delays_gc(now) => {
+                shard.refuse(&requester(addressed), Refusal::Busy, out);
             }
             Body::Sync(request) => {
-                let partition = PartitionId(u16::try_from(to.slot).unwrap_or(0));
-                if self.postpones_gc(now, &request) {
-                    return asker(partition).refuse(Refusal::Busy, self.step(), out);
-                }
-                return self.on_forgetting(now, asker(partition), request, out);
+                gc.on_request(shard, now, requester(addressed), request, out);
+                gc.acknowledge_fence(shard, &requests.hints, out);
             }
             Body::Synced(SyncReply::PageInTransit) => {
-                return self.on_page_in_transit(now, &Envelope { from, to, op, step, deadline, body }, out);
+                transfers.on_page_in_transit(shard, now, &requester(addressed), out);
             }
-            body if Forgetting::is_one(op.seq) => {
-                let answer = Envelope { from, to, op, step, deadline, body };
-                return self.on_forgetting_answer(now, answer, out);
-            }
-            body if Arrivals::is_one(op.seq) => {
-                return self.on_arrival_answer(now, &Envelope { from, to, op, step, deadline, body }, out);
-            }
-            // Copies ask only each other, to be refilled or to catch up.
-            body if CatchingUp::is_one(op.seq) => {
-                let answer = Envelope { from, to, op, step, deadline, body };
-                return self.on_catch_up_answer(now, answer, out);
-            }
-            body => {
-                let answer = Envelope { from, to, op, step, deadline, body };
-                return self.on_rebuild_answer(now, answer, out);
-            }
-        };
-        let request = Request::new(asker(request.partition()), request);
-        self.follow_round(&from.node, request.gc_generation(), out);
-        match request {
-            Request::Page(request) => self.on_read_page(now, request, out),
-            Request::Nodes { asker, tree, gc_generation, level, nodes } => {
-                self.read_nodes(&asker, tree, gc_generation, (level, &nodes), out);
-            }
-            Request::Key(operation) => {
-                if let Some(operation) = self.admitted(now, operation, out) {
-                    self.begin(now, operation, out);
+            reply => {
+                if let Body::Refused(Refusal::StaleGcGeneration(newer)) = reply {
+                    shard.follow_gc_generation(&from.node, newer, out);
+                }
+                match shard.ids.tag_of(op).filter(|_| shard.is_serving()) {
+                    Some(OpTag::Transfer) => {
+                        transfers.on_reply(shard, requests, now, (op, from.node), reply, out);
+                    }
+                    Some(OpTag::GcRun) => gc.on_reply(shard, now, (op, from.node), reply, out),
+                    Some(OpTag::TombstoneScan) => gc.scan.on_page(shard, now, op, addressed, reply),
+                    None => {}
                 }
             }
         }
     }
 
     fn on_feedback(&mut self, now: Now, feedback: Feedback, out: &mut Outbox) {
+        let Replica { shard, requests, recovery, gc, .. } = self;
         match feedback {
-            Feedback::Durable { through } => self.on_durable(now, through, out),
+            Feedback::Durable { through } => shard.on_durable(now, through, out),
+            Feedback::Flushed { tables, through } => shard.on_flushed(tables, through, out),
+            Feedback::TablesReplaced { removed, added } => shard.on_compacted(&removed, added, out),
+            Feedback::ReadOnly => shard.on_read_only(out),
+            Feedback::DiskFailed => shard.stop(Refusal::DiskFailed, out),
             Feedback::Fetched { ticket, blocks } => self.on_fetched(now, ticket, blocks, out),
+            Feedback::TableGone { ticket } => self.on_fetched(now, ticket, Vec::new(), out),
             Feedback::FetchFailed { ticket } => self.on_fetch_failed(now, ticket, true, out),
             Feedback::BlockUnreadable { ticket } => self.on_fetch_failed(now, ticket, false, out),
-            Feedback::RecoveredTables { tables, damaged } => {
-                self.on_recovered_tables(tables, damaged, out);
+            Feedback::Loaded { slot: SlotName::Copies, bytes } => {
+                recovery::on_status_loaded(shard, bytes.as_deref(), out);
             }
-            Feedback::RecoveredLog { records, next } => self.on_recovered_log(now, &records, next, out),
-            Feedback::TableGone { ticket } => self.on_fetched(now, ticket, Vec::new(), out),
-            Feedback::Flushed { tables, through } => self.on_flushed(tables, through, out),
-            Feedback::TablesReplaced { removed, added } => self.on_replaced(&removed, added, out),
-            Feedback::ReadOnly => self.on_read_only(out),
-            Feedback::DiskFailed => self.stop(Refusal::DiskFailed, out),
-            Feedback::Loaded { slot: SlotName::Copies, bytes } => self.on_copies_loaded(bytes.as_ref(), out),
-            Feedback::Saved { slot: SlotName::Copies } => self.on_copies_saved(now, out),
-            Feedback::GroupDamaged { group } => {
-                if self.shard.has_tables() {
-                    self.on_damaged_group(group, out);
-                }
+            Feedback::RecoveredTables { tables, damaged } => recovery.on_tables(shard, tables, &damaged, out),
+            Feedback::RecoveredLog { records, next } => recovery.on_log(shard, now, &records, next, out),
+            Feedback::GroupDamaged { group } => recovery::discard_group(shard, group, out),
+            Feedback::GroupUnreadable { group } => recovery.suspects.add(shard, now, group, None, out),
+            Feedback::Wiped { group } => recovery.wipes.on_wiped(shard, group, out),
+            Feedback::Saved { slot: SlotName::Copies } => {
+                shard.on_status_saved(out);
+                gc.acknowledge_fence(shard, &requests.hints, out);
             }
-            Feedback::GroupUnreadable { group } => self.on_unreadable_group(now, group, None, out),
-            Feedback::Wiped { group } => self.on_wiped(group, out),
-            Feedback::TreesDropped { trees } => self.on_trees_dropped(&trees, out),
-            // This machine has no other slots, and asks for no merges.
+            Feedback::TreesDropped { trees } => {
+                requests.hints.on_dropped(shard, &trees, out);
+                shard.on_trees_dropped(out);
+            }
+            // The replica uses no other slot, and requests no compaction.
             Feedback::Saved { slot: SlotName::Ring | SlotName::Incarnation | SlotName::Peers }
             | Feedback::Loaded { slot: SlotName::Ring | SlotName::Incarnation | SlotName::Peers, .. }
             | Feedback::LeftTo(_)
             | Feedback::Merged { .. } => {}
+        }
+    }
+
+    /// Delivers the result of a block read. `blocks` is empty if the SSTable no longer exists.
+    fn on_fetched(&mut self, now: Now, ticket: Ticket, blocks: Vec<Bytes>, out: &mut Outbox) {
+        self.recovery.suspects.on_fetched(ticket);
+        self.requests.on_fetched(&mut self.shard, now, ticket, blocks, out);
+    }
+
+    /// A block is corrupt or unreadable. The read continues without its SSTable if recovery discards that,
+    /// and is refused otherwise.
+    fn on_fetch_failed(&mut self, now: Now, ticket: Ticket, is_corrupt: bool, out: &mut Outbox) {
+        let Replica { shard, requests, recovery, .. } = self;
+        let Some(block) = requests.block_of(ticket).or(recovery.suspects.block_of(ticket)) else { return };
+        if recovery.on_bad_block(shard, now, block, is_corrupt, out) {
+            self.on_fetched(now, ticket, Vec::new(), out);
+        } else {
+            requests.on_fetch_failed(shard, ticket, out);
+        }
+    }
+
+    fn on_fact(&mut self, now: Now, fact: Fact, out: &mut Outbox) {
+        let Replica { shard, recovery, transfers, .. } = self;
+        match fact {
+            Fact::RingAdopted(record) if record.step > shard.ring_version() => {
+                shard.adopt_ring(record);
+                recovery.on_ring(shard, out);
+            }
+            Fact::RoomChanged(room) if !shard.log.is_closed() => shard.disk_space.set(now, room.level),
+            Fact::DirectoryJudged(trust) => recovery.on_directory_checked(shard, trust, out),
+            Fact::ClusterSpeaks(version) => shard.set_cluster_version(version, out),
+            Fact::LossAccepted(accepted) => transfers.on_loss_accepted(shard, now, &accepted),
+            Fact::PeersChanged(peers) => transfers.on_peers(shard, now, &peers, out),
+            Fact::RingAdopted(_)
+            | Fact::RoomChanged(_)
+            | Fact::PeerSeen { .. }
+            | Fact::ClocksCompared(_)
+            | Fact::PeerSpeaks { .. }
+            | Fact::ShardChanged { .. }
+            | Fact::CopiesChanged { .. }
+            | Fact::LogGrown { .. }
+            | Fact::TablesChanged { .. }
+            | Fact::RootsChanged { .. }
+            | Fact::HintsChanged { .. }
+            | Fact::ForgettingWaits(_) => {}
+        }
+    }
+
+    /// Delivers the notices that the parts have queued during this step.
+    fn deliver_notices(&mut self, now: Now, out: &mut Outbox) {
+        let Replica { shard, requests, recovery, transfers, roots, gc } = self;
+        while let Some(notice) = shard.next_notice() {
+            match notice {
+                Notice::KeyRepaired(op) => transfers.on_key_repaired(op),
+                Notice::PeersVerified(partition) => recovery.suspects.on_verified(shard, now, partition, out),
+                Notice::GroupLost(group) => {
+                    recovery.on_group_lost(shard, group);
+                    transfers.on_group_lost(group);
+                    roots.invalidate();
+                }
+                Notice::Reassigned => {
+                    requests.hints.refresh(shard);
+                    shard.drop_deleted_keyspaces(out);
+                }
+                Notice::StatusChanged => {
+                    recovery.wipes.start(shard, out);
+                    transfers.plan(shard, now, recovery.suspects.unverified());
+                    // The summary comes first: a shard must not appear ready before its losses are known.
+                    if transfers.summary(shard).is_some_and(|summary| shard.reports.status(summary, out)) {
+                        roots.invalidate();
+                    }
+                    shard.report_serving(out);
+                    transfers.schedule(shard, now, out);
+                }
+                Notice::Stopped(refusal) => {
+                    let aborted = requests.abort(shard).chain(transfers.abort()).chain(gc.abort());
+                    aborted.for_each(|requester| shard.refuse(&requester, refusal, out));
+                    shard.reports.serving(false, out);
+                }
+            }
         }
     }
 }
@@ -222,84 +232,48 @@ impl Replica {
 impl Machine for Replica {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         match event {
-            Event::Message(envelope) => self.on_request(now, envelope, out),
+            Event::Message(envelope) => self.on_message(now, envelope, out),
             Event::Own(feedback) => self.on_feedback(now, feedback, out),
-            Event::Fact(Fact::RingAdopted(record)) => self.on_ring(now, record, out),
-            Event::Fact(Fact::RoomChanged(room)) => {
-                if !self.shard.tail.is_over() {
-                    self.shard.room.change(now, room.level);
-                }
-            }
-            Event::Fact(Fact::DirectoryJudged(trust)) => self.on_directory_judged(now, trust, out),
-            Event::Fact(Fact::ClusterSpeaks(version)) => {
-                self.cluster_speaks = version;
-                if version >= Version::TWO {
-                    self.shard.engine.tell_dead();
-                }
-                self.drop_unlisted(out);
-            }
-            Event::Fact(Fact::LossAccepted(accepted)) => {
-                self.rebuild.accept(now.tick, &accepted.whole);
-                self.accept_gone(&accepted.gone);
-                self.go_on_rebuilding(now, out);
-            }
-            // A copy that is refilled asks the others whether they seem up or not.
-            Event::Fact(Fact::PeersChanged(peers)) => self.bury(now, &peers, out),
-            Event::Fact(
-                Fact::PeerSeen { .. }
-                | Fact::ClocksCompared(_)
-                | Fact::PeerSpeaks { .. }
-                | Fact::ShardChanged { .. }
-                | Fact::CopiesChanged { .. }
-                | Fact::LogGrown { .. }
-                | Fact::TablesChanged { .. }
-                | Fact::RootsChanged { .. }
-                | Fact::HintsChanged { .. }
-                | Fact::ForgettingWaits(_),
-            ) => {}
+            Event::Fact(fact) => self.on_fact(now, fact, out),
+        }
+        if self.shard.has_notices() {
+            self.deliver_notices(now, out);
         }
     }
 
     fn prefetch(&self, messages: &[Envelope]) {
-        self.prefetch_keys(messages);
+        request::prefetch(&self.shard, messages);
     }
 
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
-        match self.shard.phase {
-            Phase::New => Some((Tick(0), "recover")),
-            Phase::Serving => {
-                let rebuild = self.rebuild.wakes_at().filter(|_| self.can_rebuild()).map(|at| (at, "refill"));
-                let catch_up = self.catching_up.wakes_at().map(|at| (at, "late"));
-                let roots = self.roots_due().map(|at| (at, "roots"));
-                let room = self.shard.room.flushes_at().map(|at| (at, "room"));
-                let graves = self.looks_at().map(|at| (at, "graves"));
-                let late = self.forgetting.wakes_at().map(|at| (at, "forget"));
-                let hints = self.hints_due().map(|at| (at, "hints"));
-                let arrivals = self.arrivals.wakes_at().map(|at| (at, "arrive"));
-                let of_copies = rebuild.into_iter().chain(catch_up).chain(roots).chain(hints).chain(arrivals);
-                of_copies.chain(room).chain(graves).chain(late).min()
-            }
-            Phase::ReadingCopies
-            | Phase::ReadingTables
-            | Phase::ReadingLog
-            | Phase::ReadBack
-            | Phase::Stopped(_) => None,
+        let shard = &self.shard;
+        if !shard.is_serving() {
+            return (shard.phase == Phase::New).then_some((Tick(0), "recover"));
         }
+        let timers = [
+            (self.transfers.wakes_at(shard), "transfer"),
+            (self.roots.due_at(shard), "roots"),
+            (self.requests.hints.report_due_at(shard), "hints"),
+            (self.gc.wakes_at(shard), "tombstone gc"),
+            (shard.disk_space.flush_due_at(), "disk space"),
+        ];
+        timers.into_iter().filter_map(|(at, reason)| Some((at?, reason))).min()
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
-        if self.shard.phase == Phase::New {
-            self.shard.phase = Phase::ReadingCopies;
-            self.publish_serving(out);
-            out.disk(DiskRequest::Load { slot: SlotName::Copies });
+        recovery::start(&mut self.shard, out);
+        if self.shard.is_serving() {
+            self.transfers.on_timeout(&mut self.shard, now, out);
+            // A new status summary makes the roots report due.
+            self.deliver_notices(now, out);
         }
-        self.go_on_rebuilding(now, out);
-        self.end_late_catch_ups(now, out);
-        self.go_on_arriving(now, out);
-        self.tell_roots_if_due(now, out);
-        self.tell_hints_if_due(now, out);
-        self.look_for_graves(now, out);
-        self.leave_out_late(now, out);
-        self.shard.flush_for_room(now, out);
+        let Replica { shard, requests, roots, gc, .. } = self;
+        if shard.is_serving() {
+            roots.send_if_due(shard, now, out);
+            requests.hints.report_if_due(shard, now, out);
+            gc.on_timeout(shard, &mut requests.scans, now, out);
+            shard.flush_if_space_is_low(now, out);
+        }
+        self.deliver_notices(now, out);
     }
 }

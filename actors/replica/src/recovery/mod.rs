@@ -1,3 +1,164 @@
-//! Recovery.
+//! Startup recovery, and the response to corrupt or unreadable SSTables.
+//!
+//! At startup the shard loads its replica status, loads its SSTables and replays the commit log. It serves
+//! once the node has confirmed that the data directory is not stale. An unreadable log record stops the
+//! shard; an unreadable SSTable costs its partition group ([`corruption`]).
+//!
+//! Deliberately absent: rebuilding lost replicas, which is a transfer.
 
-pub(crate) mod suspects;
+mod corruption;
+mod suspects;
+
+use crate::shard::{BlockId, Notice, Phase, ReplicaStatus, Shard};
+use alloc::vec::Vec;
+use anser_machine::{DirectoryTrust, DiskRequest, Group, LogRecord, Lsn, Now, Outbox, SlotName, StoredTable};
+use anser_model::KeyState;
+use anser_proto::Refusal;
+use anser_storage::StoreKey;
+use bytes::Bytes;
+use corruption::Wipes;
+pub(crate) use corruption::{discard_group, discard_table};
+use suspects::Suspects;
+
+/// The recovery state of a shard.
+#[derive(Debug, Default)]
+pub(crate) struct Recovery {
+    pub wipes: Wipes,
+    pub suspects: Suspects,
+    /// Whether the node has confirmed that the data directory is not stale.
+    is_directory_trusted: bool,
+}
+
+/// Starts recovery, unless it has started already.
+pub(crate) fn start(shard: &mut Shard, out: &mut Outbox) {
+    if shard.phase == Phase::New {
+        shard.phase = Phase::LoadingStatus;
+        shard.report_serving(out);
+        out.disk(DiskRequest::Load { slot: SlotName::Copies });
+    }
+}
+
+/// Restores the replica status, and requests the SSTables and the log.
+pub(crate) fn on_status_loaded(shard: &mut Shard, slot: Option<&[u8]>, out: &mut Outbox) {
+    if shard.phase != Phase::LoadingStatus {
+        return;
+    }
+    let Some(status) = ReplicaStatus::decode(slot) else { return shard.stop(Refusal::DiskFailed, out) };
+    shard.status = status;
+    shard.phase = Phase::LoadingTables;
+    detect_lost_directory(shard);
+    out.disk(DiskRequest::Recover);
+}
+
+/// Marks replicas as lost if the ring record assigns them to another data directory of this node.
+fn detect_lost_directory(shard: &mut Shard) {
+    if shard.has_status()
+        && let Some(ring) = &shard.assignment
+        && let Some(directory) = ring.directory()
+    {
+        if ring.is_new_node() {
+            shard.status.mark_new_node();
+        }
+        shard.status.bind_directory(shard.config.member.directory, directory, ring.partitions());
+        shard.status.update_sole_replicas(ring);
+    }
+    shard.notify(Notice::StatusChanged);
+}
+
+impl Recovery {
+    /// Loads the SSTables, except those of groups that are corrupt or were discarded before the restart.
+    pub fn on_tables(
+        &mut self,
+        shard: &mut Shard,
+        tables: Vec<StoredTable>,
+        corrupt: &[Group],
+        out: &mut Outbox,
+    ) {
+        if shard.phase != Phase::LoadingTables {
+            return;
+        }
+        if shard.engine.recovered_tables(tables).is_err() {
+            return shard.stop(Refusal::DiskFailed, out);
+        }
+        shard.phase = Phase::ReplayingLog;
+        self.wipes.resume(shard, corrupt, out);
+        shard.reports.storage(&shard.engine, out);
+    }
+
+    /// Replays a batch of log records. The last batch has `next`, the position of the next append.
+    pub fn on_log(
+        &self,
+        shard: &mut Shard,
+        now: Now,
+        records: &[LogRecord],
+        next: Option<Lsn>,
+        out: &mut Outbox,
+    ) {
+        if shard.phase != Phase::ReplayingLog {
+            return;
+        }
+        let index = |key: &StoreKey, state: &Bytes| {
+            let dead_from = KeyState::encoded_dead_from_ms(state);
+            shard.tombstones.update(key, dead_from, dead_from.is_some_and(|from| from > now.wall_ms));
+        };
+        if shard.engine.recovered_log(records, index).is_err() {
+            return shard.stop(Refusal::DiskFailed, out);
+        }
+        let Some(next) = next else { return };
+        shard.log.resume_at(next);
+        shard.phase = Phase::Recovered;
+        shard.reports.storage(&shard.engine, out);
+        shard.reports.log_length(now, shard.log.synced_records(), out);
+        self.serve_if_trusted(shard, out);
+    }
+
+    /// The node has compared the data directory with its peers' records of it. The verdict may be revised.
+    pub fn on_directory_checked(&mut self, shard: &mut Shard, trust: DirectoryTrust, out: &mut Outbox) {
+        match trust {
+            DirectoryTrust::Sound => {
+                self.is_directory_trusted = true;
+                self.serve_if_trusted(shard, out);
+            }
+            DirectoryTrust::Old { .. } | DirectoryTrust::Removed => shard.stop(Refusal::NotServing, out),
+        }
+    }
+
+    fn serve_if_trusted(&self, shard: &mut Shard, out: &mut Outbox) {
+        if shard.phase == Phase::Recovered && self.is_directory_trusted {
+            shard.phase = Phase::Serving;
+            shard.flush_if_due(out);
+            shard.notify(Notice::Reassigned);
+            shard.notify(Notice::StatusChanged);
+        }
+    }
+
+    /// The shard has adopted a newer ring record.
+    pub fn on_ring(&mut self, shard: &mut Shard, out: &mut Outbox) {
+        self.suspects = Suspects::default();
+        detect_lost_directory(shard);
+        shard.status.save_if_due(out);
+    }
+
+    /// Handles a block that is corrupt or could not be read. Returns whether its SSTable is gone now.
+    #[must_use]
+    pub fn on_bad_block(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        block @ (table, _): BlockId,
+        is_corrupt: bool,
+        out: &mut Outbox,
+    ) -> bool {
+        match shard.engine.group_of_table(table) {
+            Some(group) if is_corrupt => discard_group(shard, group, out),
+            Some(group) => self.suspects.add(shard, now, group, Some(block), out),
+            None => {}
+        }
+        shard.engine.group_of_table(table).is_none()
+    }
+
+    pub fn on_group_lost(&mut self, shard: &Shard, group: Group) {
+        self.suspects.remove(group);
+        self.wipes.on_group_lost(shard, group);
+    }
+}

@@ -1,87 +1,96 @@
-//! Tables that the disk refuses to read, though it was tried for a while. A cable or a whole storage system may be back in a minute, and
-//! all replicas may lie on it: so no table is given up for that before the others have shown all that it may hold.
+//! Suspect SSTables: those that the disk fails to read, even after retries.
 //!
-//! Keeps: until then the copy answers for what it can read, and refuses the rest, like an only copy. Once the others were read whole,
-//! page by page as for a refill, the block is read again. If it is still refused, that is damage (see `replica/damage.rs`); else nothing
-//! was lost. Deliberately absent: a durable trace. After a start, doubts begin anew.
+//! An I/O error may be transient, and may affect all replicas if they share a storage system.
+//!
+//! Invariant: a suspect group is not discarded until the other replicas of all its partitions have been read
+//! in full. Until then the shard serves the keys that it can read, and refuses the rest. The block is then
+//! read again, and counts as corrupt only if that fails too.
+//!
+//! Deliberately absent: persistence. A restart clears all suspicions.
 
-use crate::ids::{BlockPlace, Tickets};
+use super::corruption::{discard_group, may_discard};
+use crate::shard::{BlockId, Notice, Shard};
 use alloc::collections::{BTreeMap, BTreeSet};
-use anser_machine::{DiskRequest, Group, Outbox, Ticket};
+use anser_machine::{DiskRequest, Group, Now, Outbox, Ticket};
 use anser_model::PartitionId;
 use anser_proto::Tick;
-use anser_storage::group_of;
+use anser_storage::{group_of, partitions_of};
 
-/// That the others could show everything counts for so long.
-const SHOWN_MS: u64 = 600_000;
+/// How long a full read of the other replicas remains valid as evidence.
+const VERIFIED_MS: u64 = 600_000;
 
-/// One group's tables.
-#[derive(Debug)]
-struct Doubt {
-    /// Partitions of which the other replicas were not read whole yet.
-    unread: BTreeSet<PartitionId>,
-    /// When the last of them was.
-    shown: Tick,
-    /// What was refused; none if a merge met it.
-    refused: Option<BlockPlace>,
-    /// The fetch by which it is read again.
-    again: Option<Ticket>,
+#[derive(Debug, Default)]
+struct Suspect {
+    /// The partitions whose other replicas have not been read in full yet.
+    unverified: BTreeSet<PartitionId>,
+    /// When the last partition was verified.
+    verified_at: Tick,
+    /// The unreadable block. `None` if compaction hit the error.
+    block: Option<BlockId>,
+    /// The ticket of the final attempt to read the block.
+    retry: Option<Ticket>,
 }
 
-/// All groups in doubt.
+/// The partition groups that have suspect SSTables.
 #[derive(Debug, Default)]
-pub(crate) struct Doubts(BTreeMap<Group, Doubt>);
+pub(crate) struct Suspects(BTreeMap<Group, Suspect>);
 
-impl Doubts {
-    /// Partitions whose other replicas are to be read.
-    pub fn unread(&self) -> impl Iterator<Item = &PartitionId> {
-        self.0.values().flat_map(|doubt| &doubt.unread)
+impl Suspects {
+    /// Records a read error in a group, and discards the group if its other replicas are verified.
+    pub fn add(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        group: Group,
+        block: Option<BlockId>,
+        out: &mut Outbox,
+    ) {
+        let Some(ring) = shard.serving().ok().filter(|_| may_discard(shard, group)) else { return };
+        let has_lapsed =
+            |old: &Suspect| old.unverified.is_empty() && now.tick > old.verified_at.plus_ms(VERIFIED_MS);
+        if self.0.get(&group).is_some_and(has_lapsed) {
+            self.remove(group);
+        }
+        // A replica that is being rebuilt is incomplete anyway.
+        let intact = partitions_of(group).filter(|at| ring.holds(*at) && shard.status.serves(*at));
+        let new = || Suspect { unverified: intact.collect(), verified_at: now.tick, ..Suspect::default() };
+        let suspect = self.0.entry(group).or_insert_with(new);
+        suspect.block = block.or(suspect.block);
+        if suspect.unverified.is_empty() {
+            discard_group(shard, group, out);
+        }
+        shard.notify(Notice::StatusChanged);
     }
 
-    /// What is read again by this fetch.
-    pub fn place_of(&self, ticket: Ticket) -> Option<BlockPlace> {
-        self.0.values().find(|doubt| doubt.again == Some(ticket))?.refused
-    }
-
-    /// A fetch was answered: if something was read again by it, there is no doubt any more.
-    pub fn answered(&mut self, ticket: Ticket) {
-        self.0.retain(|_, doubt| doubt.again != Some(ticket));
-    }
-
-    /// A group is given up.
-    pub fn settle(&mut self, group: Group) {
+    pub(super) fn remove(&mut self, group: Group) {
         self.0.remove(&group);
     }
 
-    /// The other replicas of a partition were read whole. If they were the last, what was refused is read again.
-    pub fn shown(&mut self, partition: PartitionId, now: Tick, tickets: &mut Tickets, out: &mut Outbox) {
-        let Some(doubt) = self.0.get_mut(&group_of(partition)) else { return };
-        if !doubt.unread.remove(&partition) || !doubt.unread.is_empty() {
+    /// The partitions whose other replicas must be read in full.
+    pub fn unverified(&self) -> impl Iterator<Item = PartitionId> {
+        self.0.values().flat_map(|suspect| &suspect.unverified).copied()
+    }
+
+    /// The other replicas of a partition were read in full. After the group's last one, retries the block.
+    pub fn on_verified(&mut self, shard: &mut Shard, now: Now, partition: PartitionId, out: &mut Outbox) {
+        let Some(suspect) = self.0.get_mut(&group_of(partition)) else { return };
+        if !suspect.unverified.remove(&partition) || !suspect.unverified.is_empty() {
             return;
         }
-        doubt.shown = now;
-        if let Some((table, block)) = doubt.refused {
-            let ticket = tickets.draw();
-            doubt.again = Some(ticket);
+        suspect.verified_at = now.tick;
+        if let Some((table, block)) = suspect.block {
+            let ticket = *suspect.retry.insert(shard.ids.ticket());
             out.disk(DiskRequest::Fetch { ticket, table, block, count: 1 });
         }
     }
 
-    /// Something of a group's tables, which are of these partitions, was refused. Whether the others have shown all of them.
-    pub fn meets(
-        &mut self,
-        group: Group,
-        partitions: impl Iterator<Item = PartitionId>,
-        refused: Option<BlockPlace>,
-        now: Tick,
-    ) -> bool {
-        let is_old = |doubt: &Doubt| doubt.unread.is_empty() && now > doubt.shown.plus_ms(SHOWN_MS);
-        if self.0.get(&group).is_some_and(is_old) {
-            self.settle(group);
-        }
-        let begun = || Doubt { unread: partitions.collect(), shown: now, refused: None, again: None };
-        let doubt = self.0.entry(group).or_insert_with(begun);
-        doubt.refused = refused.or(doubt.refused);
-        doubt.unread.is_empty()
+    /// The block that `ticket` reads, if it is a retry.
+    pub fn block_of(&self, ticket: Ticket) -> Option<BlockId> {
+        self.0.values().find(|suspect| suspect.retry == Some(ticket))?.block
+    }
+
+    /// A block read succeeded. If it was a retry, its group is no longer suspect.
+    pub fn on_fetched(&mut self, ticket: Ticket) {
+        self.0.retain(|_, suspect| suspect.retry != Some(ticket));
     }
 }

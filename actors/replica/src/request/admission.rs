@@ -1,91 +1,110 @@
-//! Whether a copy may handle a request: fences by epoch and round, placement, and who asks.
+//! Admission checks: a request's epoch, sender, placement and GC generation.
 //!
-//! Keeps I-14 (no copy acknowledges or shows data at another epoch) and, with the rounds, that nothing of a forgotten past comes
-//! back. A record that changed nothing for the data refuses nothing. A plain decision: nothing is done here.
+//! Invariant (I-14): no replica acknowledges or returns data at another epoch. The GC generation keeps a
+//! delayed message from resurrecting erased keys. A ring change that leaves a key's epoch unchanged causes no
+//! refusal.
 
-use crate::request::operation::{Asker, Operation, Task};
-use crate::shard::assignment::Holdings;
-use crate::shard::fence::Fence;
-use anser_model::{GcGeneration, KeyspaceId, NodeId, PartitionId, RingVersion};
+use super::hints::Hints;
+use super::operation::{Action, Operation};
+use crate::requester::Requester;
+use crate::shard::Shard;
+use crate::shard::assignment::Assignment;
+use anser_model::merkle::TreeId;
+use anser_model::{GcGeneration, KeyspaceId, RingVersion};
+use anser_proto::replicate::Place;
 use anser_proto::{Refusal, Role};
 use core::cmp::Ordering;
 
-/// Decides on one request at the copy of `me`, which serves or is being refilled; or, where it is none of the key's, takes something for
-/// those who are (`for_others`) or not.
-pub(crate) fn admit(
-    operation: &Operation,
-    me: &NodeId,
-    holdings: &Holdings,
-    (serves, for_others): (bool, bool),
-    fence: Option<Fence>,
-) -> Result<(), Refusal> {
-    let (asker, place) = (&operation.asker, &operation.place);
-    check_asker(asker, holdings.epoch(place.keyspace, place.partition), holdings)?;
-    let stands_in = || for_others && holdings.stands_in(place.keyspace, place.partition);
-    let held = match &operation.task {
-        Task::Mint(_) if asker.from.node != *me => return Err(Refusal::NotAllowed),
-        Task::Mint(_) => (serves && holdings.answers_reads(place.keyspace, place.partition)) || stands_in(),
-        Task::Read(_) => (serves && holdings.takes_writes(place.keyspace, place.partition)) || stands_in(),
-        Task::Store(_) => holdings.takes_writes(place.keyspace, place.partition) || stands_in(),
-        Task::Forget(_) => holdings.takes_writes(place.keyspace, place.partition),
-    };
-    // Another partition than the key's own: a bug, or worse. Such a copy would never be found again.
-    if !held || holdings.partition_of(place.keyspace, &operation.key) != place.partition {
+/// Checks an operation on a key. A lost replica accepts replicated writes only.
+pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operation) -> Result<(), Refusal> {
+    let ring = shard.serving()?;
+    let Place { partition, keyspace, gc_generation } = operation.place;
+    let tree = TreeId { partition, keyspace };
+    if hints.is_dropping(tree) {
+        // A write accepted now would be dropped too.
         return Err(Refusal::NotServing);
     }
-    check_round(place.gc_generation, fence)
+    check_sender(&operation.requester, ring.epoch(keyspace, partition), ring)?;
+    let is_intact = || shard.status.serves_tree(tree);
+    let is_fallback = || shard.cluster_supports_sync() && ring.accepts_hints(keyspace, partition);
+    let is_responsible = match &operation.action {
+        Action::Mint(_) if operation.requester.from.node != shard.node() => return Err(Refusal::NotAllowed),
+        Action::Mint(_) => (is_intact() && ring.is_current_replica(keyspace, partition)) || is_fallback(),
+        Action::Read(_) => (is_intact() && ring.accepts_writes(keyspace, partition)) || is_fallback(),
+        Action::Store(_) => ring.accepts_writes(keyspace, partition) || is_fallback(),
+        Action::Erase(_) => ring.accepts_writes(keyspace, partition),
+    };
+    // A key stored under the wrong partition would never be found again.
+    if !is_responsible || ring.partition_of(keyspace, &operation.key) != partition {
+        return Err(Refusal::NotServing);
+    }
+    check_gc_generation(shard, gc_generation)
 }
 
-/// Decides on what another copy of a partition wants to see, at one that serves: of one keyspace or, to be refilled, of all. What is held
-/// for others is theirs to see too (`for_others`, once all members know of that).
-pub(crate) fn admit_reader(
-    asker: &Asker,
-    (partition, keyspace, for_others): (PartitionId, Option<KeyspaceId>, bool),
-    gc_generation: GcGeneration,
-    holdings: &Holdings,
-    fence: Option<Fence>,
+/// Checks that the data a replica wants to read, of one keyspace or of all, is not lost. Hints never are.
+pub(super) fn check_intact(
+    shard: &Shard,
+    requester: &Requester,
+    keyspace: Option<KeyspaceId>,
 ) -> Result<(), Refusal> {
-    let epoch = match keyspace {
-        Some(keyspace) => holdings.epoch(keyspace, partition),
-        None => Some(holdings.epoch_of_rows(partition)),
+    let (ring, partition) = (shard.serving()?, requester.partition);
+    let is_intact = match keyspace {
+        Some(keyspace) => {
+            ring.is_hinted(keyspace, partition) || shard.status.serves_tree(TreeId { partition, keyspace })
+        }
+        // Lost sole replicas do not matter here: no other node rebuilds their keyspaces.
+        None => !ring.holds(partition) || shard.status.serves(partition),
     };
-    check_asker(asker, epoch, holdings)?;
-    if asker.from.role != Role::Replica {
+    if is_intact { Ok(()) } else { Err(Refusal::NotServing) }
+}
+
+/// Checks a replica's request to read one keyspace of a partition, or all. Hints can be read too, once every
+/// member supports them.
+pub(super) fn admit_transfer(
+    shard: &Shard,
+    requester: &Requester,
+    keyspace: Option<KeyspaceId>,
+    gc_generation: GcGeneration,
+) -> Result<(), Refusal> {
+    let (ring, partition) = (shard.serving()?, requester.partition);
+    let epoch = match keyspace {
+        Some(keyspace) => ring.epoch(keyspace, partition),
+        None => Some(ring.partition_epoch(partition)),
+    };
+    check_sender(requester, epoch, ring)?;
+    if requester.from.role != Role::Replica {
         return Err(Refusal::NotAllowed);
     }
-    let holds = match keyspace {
+    let is_source = match keyspace {
         Some(keyspace) => {
-            holdings.answers_reads(keyspace, partition)
-                || (for_others && holdings.is_for_others(keyspace, partition))
-                // One that comes here compares what it has with others'.
-                || (asker.from == asker.to && holdings.takes_writes(keyspace, partition))
+            ring.is_current_replica(keyspace, partition)
+                || (shard.cluster_supports_sync() && ring.is_hinted(keyspace, partition))
+                // A joining replica reads its own keys to compare them with a source's.
+                || (requester.from == requester.to && ring.accepts_writes(keyspace, partition))
         }
-        None => for_others || holdings.holds(partition),
+        None => shard.cluster_supports_sync() || ring.holds(partition),
     };
-    if !holds {
+    if !is_source {
         return Err(Refusal::NotServing);
     }
-    check_round(gc_generation, fence)
+    check_gc_generation(shard, gc_generation)
 }
 
-/// Whether somebody asks at the data's own epoch; none for a keyspace that this copy knows nothing of.
-fn check_asker(asker: &Asker, epoch: Option<RingVersion>, holdings: &Holdings) -> Result<(), Refusal> {
-    let own = holdings.step();
-    match epoch.map(|epoch| asker.step.cmp(&epoch)) {
+/// Checks that the sender is a member and uses the data's `epoch`, which is `None` for an unknown keyspace.
+fn check_sender(requester: &Requester, epoch: Option<RingVersion>, ring: &Assignment) -> Result<(), Refusal> {
+    let own = ring.ring_version();
+    match epoch.map(|epoch| requester.step.cmp(&epoch)) {
         Some(Ordering::Less) => Err(Refusal::StaleStep(own)),
         Some(Ordering::Greater) => Err(Refusal::FutureStep(own)),
-        None if asker.step > own => Err(Refusal::FutureStep(own)),
+        None if requester.step > own => Err(Refusal::FutureStep(own)),
         None => Err(Refusal::NotServing),
-        Some(Ordering::Equal) if holdings.is_member(&asker.from.node) => Ok(()),
+        Some(Ordering::Equal) if ring.is_member(&requester.from.node) => Ok(()),
         Some(Ordering::Equal) => Err(Refusal::NotAllowed),
     }
 }
 
-/// Whether somebody asks in this shard's round at least. (It has followed a later one by now.)
-fn check_round(asked: GcGeneration, fence: Option<Fence>) -> Result<(), Refusal> {
-    match fence {
-        None => Err(Refusal::NotServing),
-        Some(fence) if asked < fence.gc_generation => Err(Refusal::StaleGcGeneration(fence.gc_generation)),
-        Some(_) => Ok(()),
-    }
+/// Refuses an older GC generation. The shard has already adopted a newer one.
+fn check_gc_generation(shard: &Shard, requested: GcGeneration) -> Result<(), Refusal> {
+    let own = shard.status.fence().ok_or(Refusal::NotServing)?.gc_generation;
+    if requested < own { Err(Refusal::StaleGcGeneration(own)) } else { Ok(()) }
 }

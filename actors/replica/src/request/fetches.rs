@@ -1,66 +1,78 @@
-//! Keys whose state is being fetched from a table: the operations on each wait behind the fetch, in their order.
+//! Operations that wait while their key is read from an SSTable.
 //!
-//! While a key is in here nothing else touches it, so that what the fetch gives is still its state when it comes.
+//! Invariant: all operations on such a key queue behind the read, in order. The state that the read returns
+//! is therefore still current when it arrives.
 
-use crate::ids::{BlockPlace, Tickets};
-use crate::request::operation::Operation;
-use crate::shard::pending::Budget;
-use alloc::collections::{BTreeMap, VecDeque};
+use super::operation::Operation;
+use crate::requester::Requester;
+use crate::shard::{BlockId, Shard};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use anser_machine::{Outbox, Ticket};
+use anser_proto::Refusal;
 use anser_storage::{Search, StoreKey};
 
-/// All keys that wait.
+/// The lookups in flight, and the operations queued behind each.
 #[derive(Default)]
-pub(crate) struct Fetches {
-    tickets: BTreeMap<Ticket, Search>,
-    queues: BTreeMap<StoreKey, VecDeque<Operation>>,
+pub(super) struct Fetches {
+    searches: BTreeMap<Ticket, Search>,
+    queues: BTreeMap<StoreKey, Vec<Operation>>,
 }
 
 impl Fetches {
-    /// Whether operations on a key wait.
-    pub fn is_waiting(&self, key: &StoreKey) -> bool {
+    pub fn is_pending(&self, key: &StoreKey) -> bool {
         !self.queues.is_empty() && self.queues.contains_key(key)
     }
 
-    /// Puts an operation behind those that wait for the key. The budget has been asked.
-    pub fn queue(&mut self, key: StoreKey, operation: Operation, budget: &mut Budget) {
-        budget.take(operation.payload_bytes());
-        self.queues.entry(key).or_default().push_back(operation);
-    }
-
-    /// Asks for the block that a look-up needs to go on.
-    pub fn fetch(&mut self, search: Search, tickets: &mut Tickets, out: &mut Outbox) {
-        let ticket = tickets.draw();
-        out.disk(search.request(ticket));
-        self.tickets.insert(ticket, search);
-    }
-
-    /// The block that a fetch is of.
-    pub fn place_of(&self, ticket: Ticket) -> Option<BlockPlace> {
-        self.tickets.get(&ticket).map(Search::place)
-    }
-
-    /// The look-up that an answer is for; none if it was a predecessor's.
-    pub fn answered(&mut self, ticket: Ticket) -> Option<Search> {
-        self.tickets.remove(&ticket)
-    }
-
-    /// The look-up is done: the operations that waited for it, the first one first.
-    pub fn finish(&mut self, key: &StoreKey, budget: &mut Budget) -> VecDeque<Operation> {
-        let operations = self.queues.remove(key).unwrap_or_default();
-        for operation in &operations {
-            budget.give_back(operation.payload_bytes());
+    /// Queues an operation. Refuses it and returns `false` if too many requests are pending.
+    pub fn enqueue(
+        &mut self,
+        shard: &mut Shard,
+        key: StoreKey,
+        operation: Operation,
+        out: &mut Outbox,
+    ) -> bool {
+        if !shard.log.budget.admits(operation.payload_bytes()) {
+            shard.refuse(&operation.requester, Refusal::Busy, out);
+            return false;
         }
+        shard.log.budget.acquire(operation.payload_bytes());
+        self.queues.entry(key).or_default().push(operation);
+        true
+    }
+
+    /// Requests the next block that a lookup needs.
+    pub fn read_block(&mut self, shard: &mut Shard, search: Search, out: &mut Outbox) {
+        let ticket = shard.ids.ticket();
+        out.disk(search.request(ticket));
+        self.searches.insert(ticket, search);
+    }
+
+    pub fn block_of(&self, ticket: Ticket) -> Option<BlockId> {
+        self.searches.get(&ticket).map(Search::place)
+    }
+
+    pub fn take_search(&mut self, ticket: Ticket) -> Option<Search> {
+        self.searches.remove(&ticket)
+    }
+
+    /// Removes the operations queued for a key, oldest first.
+    pub fn dequeue(&mut self, shard: &mut Shard, key: &StoreKey) -> Vec<Operation> {
+        let operations = self.queues.remove(key).unwrap_or_default();
+        operations.iter().for_each(|operation| shard.log.budget.release(operation.payload_bytes()));
         operations
     }
 
-    /// Nothing is fetched any more: all operations that waited.
-    pub fn abandon(&mut self, budget: &mut Budget) -> impl Iterator<Item = Operation> + use<> {
-        self.tickets.clear();
-        let queues = core::mem::take(&mut self.queues);
-        for operation in queues.values().flatten() {
-            budget.give_back(operation.payload_bytes());
+    /// Refuses the operations queued for a key that cannot be read.
+    pub fn fail(&mut self, shard: &mut Shard, key: &StoreKey, out: &mut Outbox) {
+        for operation in self.dequeue(shard, key) {
+            shard.refuse(&operation.requester, Refusal::DiskFailed, out);
         }
-        queues.into_values().flatten()
+    }
+
+    pub fn abort(&mut self, shard: &mut Shard) -> impl Iterator<Item = Requester> + use<> {
+        let queues = core::mem::take(self).queues;
+        queues.values().flatten().for_each(|operation| shard.log.budget.release(operation.payload_bytes()));
+        queues.into_values().flatten().map(|operation| operation.requester)
     }
 }

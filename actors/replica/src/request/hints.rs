@@ -1,112 +1,132 @@
-//! What a shard holds for other nodes: hash trees of keyspaces in partitions of which this node is no replica. They are ordinary copies, in the
-//! same log and tables; here stands which they are, and how long each is as it is.
+//! Tracks hints: the trees that this shard stores although the node is not one of their replicas.
 //!
-//! Keeps I-18 with the hint store: a tree is dropped only if nothing was written to it since all replicas have read it. And I-19: as long as
-//! something is held, or its drop is not durable, and for the round in which that was so, the shard does not say that it holds nothing.
-//! Deliberately absent: whom it is for, and how it gets there.
+//! Hints are ordinary data in the same log and SSTables. This module reports them to the hints actor, which
+//! makes their replicas fetch them, and drops them at its request.
+//!
+//! Invariant (I-18): a tree is dropped only if it has not been written since all its replicas read it.
+//!
+//! Invariant (I-19): the shard does not claim to be free of hints while it stores any, while their drop is
+//! not durable, or for a GC generation in which either was the case.
 
-use crate::request::operation::Asker;
+use crate::requester::Requester;
+use crate::shard::Shard;
 use alloc::collections::BTreeSet;
-use anser_machine::{HintedTrees, Lsn};
+use alloc::sync::Arc;
+use anser_machine::{Fact, HintedTrees, Lsn, Now, Outbox};
 use anser_model::GcGeneration;
 use anser_model::merkle::TreeId;
-use anser_proto::Tick;
+use anser_proto::sync::{DROPS_MAX, SyncReply, TreeName};
+use anser_proto::{Body, Refusal, Role, Tick};
 
-/// Between two words on what is held.
-const TELL_GAP_MS: u64 = 200;
+/// Minimum interval between two reports to the hints actor.
+const REPORT_INTERVAL_MS: u64 = 200;
 
-/// See the module.
+/// The hinted trees of a shard.
 #[derive(Debug, Default)]
-pub(crate) struct Hinted {
+pub(crate) struct Hints {
+    /// Each tree with the log position of its last write.
     trees: HintedTrees,
-    /// What is being dropped, and who is to hear of its end.
+    /// The drop in progress, and its requester.
     dropping: BTreeSet<TreeId>,
-    asker: Option<Asker>,
-    /// Whether something was minted in one of them, under the shard's present Life.
-    minted: bool,
-    /// The round in which something was held last that is gone by now.
-    held_in: Option<GcGeneration>,
-    /// When it was told last what is held, and whether it has changed since. Nothing was told at first.
-    told_at: Option<Tick>,
-    is_told: bool,
+    requester: Option<Requester>,
+    /// Whether the current instance ID may have minted a version in a hinted tree.
+    has_minted: bool,
+    /// The GC generation in which the last drop completed.
+    last_drop: Option<GcGeneration>,
+    next_report_at: Tick,
+    is_reported: bool,
 }
 
-impl Hinted {
-    /// All that the shard holds for others, as the log's last position has it: at a start, and with another record. In what it held as a replica
-    /// before, it may have minted.
-    pub fn find(&mut self, trees: impl Iterator<Item = TreeId>, last: Lsn) {
+impl Hints {
+    /// Determines which stored trees are hints, after startup or a ring change.
+    pub fn refresh(&mut self, shard: &Shard) {
+        let Ok(ring) = shard.serving() else { return };
         let known = core::mem::take(&mut self.trees);
-        self.trees = trees.map(|tree| (tree, known.get(&tree).copied().unwrap_or(last))).collect();
-        self.minted |= self.trees.keys().any(|tree| !known.contains_key(tree));
-        // Also that it is so by another record.
-        self.is_told = false;
+        let hinted = shard.engine.trees().filter(|tree| ring.is_hinted(tree.keyspace, tree.partition));
+        self.trees =
+            hinted.map(|tree| (tree, known.get(&tree).copied().unwrap_or(shard.log.last()))).collect();
+        // The shard may have minted in a tree while it was still a replica.
+        self.has_minted |= self.trees.keys().any(|tree| !known.contains_key(tree));
+        // The report includes the ring version, so it changes even if the trees do not.
+        self.is_reported = false;
     }
 
-    /// The log has something new in one of them.
-    pub fn note(&mut self, tree: TreeId, lsn: Lsn, minted: bool) {
+    pub(super) fn on_write(&mut self, tree: TreeId, lsn: Lsn, is_mint: bool) {
         self.trees.insert(tree, lsn);
-        self.minted |= minted;
-        self.is_told = false;
+        self.has_minted |= is_mint;
+        self.is_reported = false;
     }
 
-    /// How many trees there are, with those that are being dropped.
+    /// The number of trees, including those being dropped.
     pub fn len(&self) -> usize {
         self.trees.len() + self.dropping.len()
     }
 
-    /// Whether a tree is being dropped: nothing is taken for it until that is done.
-    pub fn is_dropping(&self, tree: TreeId) -> bool {
+    pub(super) fn is_dropping(&self, tree: TreeId) -> bool {
         self.dropping.contains(&tree)
     }
 
-    /// Whether nothing was written to a tree since that position.
-    pub fn is_unchanged(&self, tree: TreeId, since: Lsn) -> bool {
-        self.trees.get(&tree) == Some(&since)
+    /// Whether the shard stored any hint in this GC generation or a later one.
+    pub fn existed_since(&self, gc_generation: GcGeneration) -> bool {
+        self.len() > 0 || self.last_drop >= Some(gc_generation)
     }
 
-    /// Whether another drop can begin.
-    pub fn can_drop(&self) -> bool {
-        self.asker.is_none() && self.dropping.is_empty()
-    }
-
-    /// These are being dropped. Whether something was minted in any tree: the shard goes on under another Life, since its contexts would
-    /// claim what it does not remember.
-    #[must_use]
-    pub fn drop_all(&mut self, asker: Asker, trees: &BTreeSet<TreeId>) -> bool {
-        self.trees.retain(|tree, _| !trees.contains(tree));
-        (self.asker, self.dropping, self.is_told) = (Some(asker), trees.clone(), false);
-        core::mem::take(&mut self.minted)
-    }
-
-    /// Trees are gone for good, in this round: who is to hear of it.
-    pub fn dropped(&mut self, trees: &BTreeSet<TreeId>, gc_generation: GcGeneration) -> Option<Asker> {
-        if self.dropping.is_empty() || self.dropping != *trees {
-            return None;
+    /// Drops the delivered trees that have not been written since the given log positions.
+    pub fn on_drop_request(
+        &mut self,
+        shard: &mut Shard,
+        requester: Requester,
+        delivered: &[(TreeName, u64)],
+        out: &mut Outbox,
+    ) {
+        if requester.from.node != shard.node() || requester.from.role != Role::Hints {
+            return shard.refuse(&requester, Refusal::NotAllowed, out);
         }
-        self.dropping.clear();
-        self.held_in = Some(gc_generation);
-        self.asker.take()
+        if !shard.is_serving() || shard.log.is_closed() {
+            return shard.refuse(&requester, Refusal::NotServing, out);
+        }
+        if !self.dropping.is_empty() {
+            return shard.refuse(&requester, Refusal::Busy, out);
+        }
+        let unchanged = delivered.iter().filter_map(|(name, lsn)| {
+            let tree = TreeId { partition: name.partition, keyspace: name.keyspace };
+            (self.trees.get(&tree) == Some(&Lsn(*lsn))).then_some(tree)
+        });
+        self.dropping = unchanged.take(DROPS_MAX).collect();
+        if self.dropping.is_empty() {
+            return requester.respond(Body::Synced(SyncReply::Dropped), out);
+        }
+        self.trees.retain(|tree, _| !self.dropping.contains(tree));
+        (self.requester, self.is_reported) = (Some(requester), false);
+        if core::mem::take(&mut self.has_minted) {
+            shard.minter.renew();
+        }
+        shard.drop_trees(self.dropping.clone(), out);
     }
 
-    /// Whether anything was held in a round or a later one.
-    pub fn held_since(&self, gc_generation: GcGeneration) -> bool {
-        !self.trees.is_empty() || !self.dropping.is_empty() || self.held_in >= Some(gc_generation)
+    /// A drop of trees is durable. Acknowledges it if the trees were hints.
+    pub fn on_dropped(&mut self, shard: &Shard, trees: &BTreeSet<TreeId>, out: &mut Outbox) {
+        if let Some(requester) = self.requester.take_if(|_| self.dropping == *trees) {
+            self.dropping.clear();
+            self.last_drop = Some(shard.gc_generation());
+            requester.respond(Body::Synced(SyncReply::Dropped), out);
+        }
     }
 
-    /// When it is to be told what is held.
-    pub fn tells_at(&self) -> Option<Tick> {
-        (!self.is_told).then(|| self.told_at.map_or(Tick(0), |at| at.plus_ms(TELL_GAP_MS)))
+    pub fn report_due_at(&self, shard: &Shard) -> Option<Tick> {
+        let is_due = !self.is_reported && shard.cluster_supports_sync() && shard.assignment.is_some();
+        is_due.then_some(self.next_report_at)
     }
 
-    /// What is held, if it is time to tell.
-    pub fn tell(&mut self, now: Tick) -> Option<HintedTrees> {
-        self.tells_at().filter(|at| *at <= now)?;
-        (self.told_at, self.is_told) = (Some(now), true);
-        Some(self.trees.clone())
+    pub fn report_if_due(&mut self, shard: &Shard, now: Now, out: &mut Outbox) {
+        if self.report_due_at(shard).is_some_and(|at| at <= now.tick) {
+            (self.next_report_at, self.is_reported) = (now.tick.plus_ms(REPORT_INTERVAL_MS), true);
+            let trees = Arc::new(self.trees.clone());
+            out.publish(Fact::HintsChanged { shard: shard.config.shard, trees, step: shard.ring_version() });
+        }
     }
 
-    /// The shard stops: who waits.
-    pub fn abandon(&mut self) -> Option<Asker> {
-        self.asker.take()
+    pub(super) fn abort(&mut self) -> Option<Requester> {
+        self.requester.take()
     }
 }

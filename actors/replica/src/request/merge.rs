@@ -1,66 +1,42 @@
-//! Merging: what another copy's state makes of this copy's. A plain decision: the caller appends what comes of it.
+//! Merges a key state from another replica into the stored state.
 
-use anser_model::state::BadState;
-use anser_model::{Body, DotAuthor, KeyState};
+use super::operation::OperationError;
+use crate::shard::Minter;
+use anser_machine::{Count, Outbox};
+use anser_model::{Body, KeyState};
+use anser_proto::Refusal;
 use bytes::Bytes;
 
-/// What became of a state that another copy sent.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Stored {
-    /// The state to be appended, and the same encoded.
-    Changed(KeyState, Bytes),
-    /// This copy knew it all.
-    Unchanged,
-    /// It knows a dot of this copy that it never minted: its Life runs elsewhere too. Nothing was done.
-    Clone,
-}
-
-/// Whose bytes could not be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unreadable {
-    /// Those of the copy itself: it is damaged.
-    Present(BadState),
-    /// Those that were sent.
-    Sent(BadState),
-}
-
-/// Merges `sent` into `present`. `counter` is the last one that `actor`, this copy, has used. The second value counts
-/// requests that came with two bodies.
-pub(crate) fn merge(
-    present: Option<&Bytes>,
-    sent: Bytes,
-    actor: DotAuthor,
-    counter: u64,
-) -> Result<(Stored, usize), Unreadable> {
-    // A state has one encoding.
-    if present == Some(&sent) {
-        return Ok((Stored::Unchanged, 0));
+/// Returns the merged state and its encoding, or `None` if `sent` adds nothing to `stored`.
+pub(super) fn merge(
+    stored: Option<&Bytes>,
+    sent: &Bytes,
+    minter: Minter,
+    out: &mut Outbox,
+) -> Result<Option<(KeyState, Bytes)>, OperationError> {
+    // The encoding is canonical.
+    if stored == Some(sent) {
+        return Ok(None);
     }
-    let other = KeyState::decode_shared(&sent).map_err(Unreadable::Sent)?;
-    if other.context().get(&actor) > counter {
-        return Ok((Stored::Clone, 0));
+    let other = KeyState::decode_shared(sent).map_err(|_| Refusal::NotAllowed)?;
+    if other.context().get(&minter.author) > minter.counter {
+        return Err(OperationError::DuplicateInstance);
     }
-    let Some(present) = present else {
-        let is_empty = other == KeyState::default();
-        let stored = if is_empty { Stored::Unchanged } else { Stored::Changed(other, sent) };
-        return Ok((stored, 0));
+    let Some(stored) = stored else {
+        return Ok((other != KeyState::default()).then(|| (other, sent.clone())));
     };
-    let mut state = KeyState::decode_shared(present).map_err(Unreadable::Present)?;
+    let mut state = KeyState::decode_shared(stored).map_err(|_| OperationError::CorruptState)?;
     let merged = state.merge(&other);
-    let stored = match merged.changed {
-        false => Stored::Unchanged,
-        // Nearly always: the sender had seen all that is here.
-        true if state == other => Stored::Changed(state, sent),
-        true => {
-            let encoded = state.encode();
-            Stored::Changed(state, encoded)
-        }
-    };
-    Ok((stored, merged.clashes))
+    (0..merged.clashes).for_each(|_| out.count(Count::BodyClash));
+    Ok(merged.changed.then(|| {
+        // Usually the sender had seen the whole stored state, and its encoding can be reused.
+        let encoded = if state == other { sent.clone() } else { state.encode() };
+        (state, encoded)
+    }))
 }
 
-/// Whether a state holds nothing but deletes.
-pub(crate) fn only_deletes(state: &[u8]) -> bool {
-    let deletes = |state: KeyState| state.live().iter().all(|(_, version)| version.body == Body::Tombstone);
-    KeyState::decode_without_values(state).is_ok_and(deletes)
+/// Whether an encoded state contains only tombstones.
+pub(super) fn is_delete(state: &[u8]) -> bool {
+    KeyState::decode_without_values(state)
+        .is_ok_and(|state| state.live().iter().all(|(_, version)| version.body == Body::Tombstone))
 }

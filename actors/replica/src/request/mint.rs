@@ -1,77 +1,60 @@
-//! Minting: what a write makes of a key's state at this copy.
+//! Mints a write: checks its timestamp and assigns it a dot.
 //!
-//! Keeps I-1: a counter is used once, under a Life that no other copy has, and a known request is never minted again.
-//! The caller appends the new state before anybody is told of it.
+//! Invariant (I-1): each counter value is used once, under an instance ID that no other shard has, and a
+//! known request ID is never minted again. The caller appends the new state before it sends any reply.
 
+use super::operation::OperationError;
+use crate::shard::{Minter, Shard};
+use anser_machine::Now;
 use anser_model::state::{MintError, Minted, Seen, Write};
-use anser_model::{DotAuthor, Hlc, KeyState};
+use anser_model::{Hlc, KeyState};
 use anser_proto::Refusal;
 
-/// What a copy goes by when it mints.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Rules {
-    /// Who mints.
-    pub actor: DotAuthor,
-    /// The last counter that it used.
-    pub counter: u64,
-    /// Writes first tried at or before it can no longer be told from their retries.
-    pub floor: Hlc,
-    /// The node's clock, in milliseconds since 1970.
-    pub wall_ms: u64,
-    /// How far clocks may be apart.
-    pub max_drift_ms: u64,
-}
-
-/// What became of a write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Minting {
-    /// A new version, of the next counter: the state is to be appended.
-    New,
-    /// A retry: the state is as it was, and to be replicated.
-    Known,
-    /// Nothing was done.
-    Refused(Refusal),
-    /// The write has seen a dot of this copy that it never minted: its Life runs elsewhere too. Nothing was done.
-    Clone,
-}
-
-/// Mints `write` into `state`.
-pub(crate) fn mint(state: &mut KeyState, write: &Write, rules: &Rules) -> Minting {
-    // A retry is answered however old it is: nothing is minted for it.
+/// Adds `write` to `state` as a new version, unless the state knows it already.
+pub(super) fn mint(
+    shard: &mut Shard,
+    now: Now,
+    state: &mut KeyState,
+    write: &Write,
+) -> Result<Minted, OperationError> {
+    let (Minter { author, counter }, max_drift_ms) = (shard.minter, shard.config.limits.max_drift_ms);
+    // A known retry succeeds at any age, since nothing is minted for it.
     if state.has_seen(&write.rid, write.issued) {
-        return if write.retry { Minting::Known } else { judge_known(state, write, rules) };
+        check_superseded(state, write, max_drift_ms)?;
+        return Ok(Minted::Known);
     }
-    if write.issued <= rules.floor {
-        return Minting::Refused(Refusal::TooOld);
+    if write.issued <= shard.status.fence().unwrap_or_default().floor {
+        return Err(Refusal::TooOld.into());
     }
-    let (seen, shown) = match &write.seen {
-        Seen::Token { context, ages, .. } => (context.get(&rules.actor), ages.newest),
+    let (token_counter, token_time) = match &write.seen {
+        Seen::Token { context, ages, .. } => (context.get(&author), ages.newest),
         Seen::Present | Seen::Nothing | Seen::Older => (0, Hlc::default()),
     };
-    // What was written while a clock ran ahead can be written to once it is right again: by a clock a little later than that.
-    let latest_ms = rules.wall_ms.max(state.newest().ms()).max(shown.ms());
-    if write.issued.ms() > latest_ms.saturating_add(rules.max_drift_ms) {
-        return Minting::Refused(Refusal::BadClock);
+    // A key that was written while a clock ran ahead must remain writable, with a slightly later timestamp.
+    let latest_ms = now.wall_ms.max(state.newest().ms()).max(token_time.ms());
+    if write.issued.ms() > latest_ms.saturating_add(max_drift_ms) {
+        return Err(Refusal::BadClock.into());
     }
-    if seen.max(state.context().get(&rules.actor)) > rules.counter {
-        return Minting::Clone;
+    if token_counter.max(state.context().get(&author)) > counter {
+        return Err(OperationError::DuplicateInstance);
     }
-    match state.mint(rules.actor, rules.counter.saturating_add(1), write) {
-        Ok(Minted::New(_)) => Minting::New,
-        Ok(Minted::Known) => Minting::Known,
-        Err(MintError::TooManySiblings) => Minting::Refused(Refusal::TooManySiblings),
+    let minted = state.mint(author, counter.saturating_add(1), write);
+    let minted = minted.map_err(|MintError::TooManySiblings| Refusal::TooManySiblings)?;
+    if matches!(minted, Minted::New(_)) {
+        shard.minter.counter += 1;
     }
+    Ok(minted)
 }
 
-/// A first attempt that is older than what superseded all that is older: it was under way when that came, and is done with it. But
-/// if it is much older, or the same client issued it later, that client's clock is wrong: the write shall be issued anew.
-fn judge_known(state: &KeyState, write: &Write, rules: &Rules) -> Minting {
-    let Some(swept) = state.swept().filter(|_| !state.knows(&write.rid)) else { return Minting::Known };
-    let much_older = write.issued.ms().saturating_add(rules.max_drift_ms) < swept.issued.ms();
-    let issued_later = write.rid.writer == swept.rid.writer && write.rid.seq > swept.rid.seq;
-    if much_older || issued_later {
-        Minting::Refused(Refusal::ClockBehind(swept.issued))
-    } else {
-        Minting::Known
-    }
+/// Checks a first attempt that is older than the key's latest blind write.
+///
+/// Normally the two were concurrent, and the attempt counts as superseded. If it is much older, or the same
+/// client issued it later, that client's clock is wrong and it must issue the write again.
+fn check_superseded(state: &KeyState, write: &Write, max_drift_ms: u64) -> Result<(), Refusal> {
+    let Some(blind) = state.swept().filter(|_| !write.retry && !state.knows(&write.rid)) else {
+        return Ok(());
+    };
+    let is_much_older = write.issued.ms().saturating_add(max_drift_ms) < blind.issued.ms();
+    let was_issued_later = write.rid.writer == blind.rid.writer && write.rid.seq > blind.rid.seq;
+    if is_much_older || was_issued_later { Err(Refusal::ClockBehind(blind.issued)) } else { Ok(()) }
 }

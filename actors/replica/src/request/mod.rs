@@ -1,9 +1,246 @@
-//! Requests to a replica.
+//! Serves requests from coordinators and other replicas.
+//!
+//! A request for a key passes [`admission`], has its key looked up (waiting in [`fetches`] if a block must be
+//! read), and is executed by [`operation`]. Other replicas also read pages of keys ([`scans`]) and Merkle
+//! tree nodes ([`merkle_nodes`]). Writes accepted as a fallback node are tracked in [`hints`].
 
-pub(crate) mod admission;
-pub(crate) mod fetches;
-pub(crate) mod hints;
-pub(crate) mod merge;
-pub(crate) mod mint;
-pub(crate) mod operation;
-pub(crate) mod scans;
+mod admission;
+mod fetches;
+mod hints;
+mod merge;
+mod merkle_nodes;
+mod mint;
+mod operation;
+mod scans;
+
+use crate::recovery::{discard_group, discard_table};
+use crate::requester::Requester;
+use crate::shard::{BlockId, Notice, Shard, StoredState};
+use alloc::vec::Vec;
+use anser_machine::{Now, Outbox, Ticket};
+use anser_model::merkle::TreeId;
+use anser_proto::replicate::ReplicaRequest;
+use anser_proto::{Body, Envelope, Refusal};
+use anser_storage::{Lookup, Search, StoreKey, group_of};
+use bytes::Bytes;
+use fetches::Fetches;
+pub(crate) use hints::Hints;
+use operation::OperationError;
+pub(crate) use operation::{Action, Operation};
+use scans::{PageFilter, PageRequest};
+pub(crate) use scans::{Scans, partition_end};
+
+/// The requests in progress.
+#[derive(Default)]
+pub(crate) struct Requests {
+    pub scans: Scans,
+    pub hints: Hints,
+    fetches: Fetches,
+}
+
+/// The outcome of one step of a key lookup.
+enum LookupStep {
+    Found(StoredState),
+    NeedsBlock(Search),
+    /// An SSTable was corrupt. If its group was discarded, a new lookup succeeds without it.
+    Corrupt {
+        is_discarded: bool,
+    },
+}
+
+impl LookupStep {
+    fn new(shard: &mut Shard, lookup: Lookup, out: &mut Outbox) -> LookupStep {
+        LookupStep::Found(match lookup {
+            Lookup::Memory { state, lsn, counts } => {
+                StoredState { encoded: Some(state), lsn: Some(lsn), fingerprint: Some(counts) }
+            }
+            Lookup::Table { state } => StoredState { encoded: Some(state), ..StoredState::default() },
+            Lookup::Absent => StoredState::default(),
+            Lookup::Fetch(search) => return LookupStep::NeedsBlock(search),
+            Lookup::Damaged { table, .. } => {
+                return LookupStep::Corrupt { is_discarded: discard_table(shard, table, out) };
+            }
+        })
+    }
+}
+
+/// Warms the CPU cache for the key lookups of a batch of messages.
+pub(crate) fn prefetch(shard: &Shard, messages: &[Envelope]) {
+    let Some(ring) = &shard.assignment else { return };
+    let mut words = Vec::with_capacity(messages.len());
+    for message in messages {
+        if let Body::Replicate(
+            ReplicaRequest::ReadState { place, key, .. }
+            | ReplicaRequest::StoreState { place, key, .. }
+            | ReplicaRequest::MintVersion { place, key, .. },
+        ) = &message.body
+        {
+            words.push(ring.first_word(place.keyspace, key));
+        }
+    }
+    shard.engine.prefetch(&words);
+}
+
+impl Requests {
+    pub fn on_request(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        requester: Requester,
+        request: ReplicaRequest,
+        out: &mut Outbox,
+    ) {
+        let (place, key, action) = match request {
+            ReplicaRequest::MintVersion { place, key, write } => (place, key, Action::Mint(write)),
+            ReplicaRequest::StoreState { place, key, state } => (place, key, Action::Store(state)),
+            ReplicaRequest::ReadState { place, key, want } => (place, key, Action::Read(want)),
+            ReplicaRequest::ForgetState { place, key, state } => (place, key, Action::Erase(state)),
+            ReplicaRequest::ReadPage { gc_generation, after, .. } => {
+                let request = PageRequest { requester, gc_generation, filter: PageFilter::After(after) };
+                return self.scans.on_request(shard, now, request, out);
+            }
+            ReplicaRequest::ReadRange { gc_generation, range, except, .. } => {
+                let filter = PageFilter::Range { range, except: except.into_iter().collect() };
+                return self.scans.on_request(
+                    shard,
+                    now,
+                    PageRequest { requester, gc_generation, filter },
+                    out,
+                );
+            }
+            ReplicaRequest::ReadNodes { gc_generation, keyspace, level, nodes, .. } => {
+                shard.follow_gc_generation(&requester.from.node, gc_generation, out);
+                return match merkle_nodes::read(shard, &requester, keyspace, gc_generation, level, &nodes) {
+                    Ok(reply) => requester.reply(reply, out),
+                    Err(refusal) => shard.refuse(&requester, refusal, out),
+                };
+            }
+        };
+        shard.follow_gc_generation(&requester.from.node, place.gc_generation, out);
+        self.submit(shard, now, Operation { requester, place, key, action }, out);
+    }
+
+    /// Admits an operation and executes it, immediately or once its key has been read from disk.
+    pub fn submit(&mut self, shard: &mut Shard, now: Now, operation: Operation, out: &mut Outbox) {
+        if !self.admit(shard, now, &operation, out) {
+            return;
+        }
+        let Some(ring) = &shard.assignment else { return };
+        let key = ring.store_key(operation.place.partition, operation.place.keyspace, &operation.key);
+        if self.fetches.is_pending(&key) {
+            self.fetches.enqueue(shard, key, operation, out);
+            return;
+        }
+        let lookup = shard.engine.lookup(&key, out);
+        match LookupStep::new(shard, lookup, out) {
+            LookupStep::Found(mut stored) => self.execute(shard, now, &operation, &key, &mut stored, out),
+            LookupStep::NeedsBlock(search) => {
+                if self.fetches.enqueue(shard, key, operation, out) {
+                    self.fetches.read_block(shard, search, out);
+                }
+            }
+            LookupStep::Corrupt { is_discarded: true } => self.submit(shard, now, operation, out),
+            LookupStep::Corrupt { is_discarded: false } => {
+                shard.refuse(&operation.requester, Refusal::DiskFailed, out);
+            }
+        }
+    }
+
+    /// Whether an operation may run now; refuses it if not. Repeated after a wait, since the ring may change.
+    fn admit(&self, shard: &Shard, now: Now, operation: &Operation, out: &mut Outbox) -> bool {
+        !operation.requester.has_expired(now)
+            && admission::admit_operation(shard, &self.hints, operation)
+                .inspect_err(|refusal| shard.refuse(&operation.requester, *refusal, out))
+                .is_ok()
+    }
+
+    /// Executes an admitted operation, and updates `stored` to the resulting state.
+    fn execute(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        operation: &Operation,
+        key: &StoreKey,
+        stored: &mut StoredState,
+        out: &mut Outbox,
+    ) {
+        let Operation { requester, place, action, .. } = operation;
+        let old_lsn = stored.lsn;
+        let result = operation.execute(shard, now, key, stored, out);
+        if let Some(lsn) = stored.lsn.filter(|_| stored.lsn != old_lsn) {
+            let tree = TreeId { partition: place.partition, keyspace: place.keyspace };
+            if shard.assignment.as_ref().is_some_and(|ring| ring.is_hinted(tree.keyspace, tree.partition)) {
+                self.hints.on_write(tree, lsn, matches!(action, Action::Mint(_)));
+            }
+            if requester.from == requester.to {
+                shard.notify(Notice::KeyRepaired(requester.op));
+            }
+        }
+        match result {
+            Ok(()) => {}
+            Err(OperationError::Refused(refusal)) => requester.refuse(refusal, requester.step, out),
+            Err(OperationError::CorruptState) => {
+                match stored.lsn {
+                    None => discard_group(shard, group_of(place.partition), out),
+                    Some(_) => shard.stop(Refusal::DiskFailed, out),
+                }
+                shard.refuse(requester, Refusal::DiskFailed, out);
+            }
+            Err(OperationError::DuplicateInstance) => {
+                shard.stop(Refusal::NotServing, out);
+                shard.refuse(requester, Refusal::NotServing, out);
+            }
+        }
+    }
+
+    /// The block that a lookup or scan reads with `ticket`.
+    pub fn block_of(&self, ticket: Ticket) -> Option<BlockId> {
+        self.fetches.block_of(ticket).or_else(|| self.scans.block_of(ticket))
+    }
+
+    /// Resumes the lookup or scan that waited for `blocks`, which is empty if the SSTable no longer exists.
+    pub fn on_fetched(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        ticket: Ticket,
+        blocks: Vec<Bytes>,
+        out: &mut Outbox,
+    ) {
+        let Some(search) = self.fetches.take_search(ticket) else {
+            return self.scans.on_fetched(shard, now, ticket, blocks, out);
+        };
+        let key = search.key().clone();
+        let mut lookup = match blocks.into_iter().next() {
+            Some(block) => shard.engine.resume(search, block, out),
+            None => shard.engine.again(&search, out),
+        };
+        let mut stored = loop {
+            lookup = match LookupStep::new(shard, lookup, out) {
+                LookupStep::Found(stored) => break stored,
+                LookupStep::NeedsBlock(search) => return self.fetches.read_block(shard, search, out),
+                // The key's group has no SSTables left, so the second lookup is the last.
+                LookupStep::Corrupt { is_discarded: true } => shard.engine.lookup(&key, out),
+                LookupStep::Corrupt { is_discarded: false } => return self.fetches.fail(shard, &key, out),
+            };
+        };
+        for operation in self.fetches.dequeue(shard, &key) {
+            if self.admit(shard, now, &operation, out) {
+                self.execute(shard, now, &operation, &key, &mut stored, out);
+            }
+        }
+    }
+
+    /// Refuses the requests that waited for a block that cannot be read.
+    pub fn on_fetch_failed(&mut self, shard: &mut Shard, ticket: Ticket, out: &mut Outbox) {
+        match self.fetches.take_search(ticket) {
+            Some(search) => self.fetches.fail(shard, search.key(), out),
+            None => self.scans.on_fetch_failed(shard, ticket, out),
+        }
+    }
+
+    /// Abandons all requests in progress, and returns their requesters.
+    pub fn abort(&mut self, shard: &mut Shard) -> impl Iterator<Item = Requester> + use<> {
+        self.fetches.abort(shard).chain(self.scans.abort()).chain(self.hints.abort())
+    }
+}

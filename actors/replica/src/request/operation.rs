@@ -1,168 +1,162 @@
-//! One request being worked on: whom to answer, and what it asks.
+//! Executes one admitted operation on a key whose stored state has been looked up.
+//!
+//! Invariant: acknowledgements and read results wait for the log sync that covers them. Only coordinators of
+//! keyspaces with durability `interval` are answered from memory, with [`ReplicaReply::Held`] for writes.
 
+use super::merge::{is_delete, merge};
+use super::mint::mint;
+use crate::requester::Requester;
+use crate::shard::tombstones::is_dead;
+use crate::shard::{Shard, StoredState};
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
-use alloc::vec::Vec;
-use anser_machine::{Now, Outbox};
-use anser_model::merkle::TreeId;
-use anser_model::state::Write;
-use anser_model::{GcGeneration, Key, PartitionId, RingVersion};
-use anser_proto::replicate::{PagePlace, Place, ReplicaReply, ReplicaRequest, Want};
-use anser_proto::sync::KeyRange;
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Tick};
+use anser_machine::{Count, Now, Outbox};
+use anser_model::state::{Minted, Write};
+use anser_model::{Body, Key, KeyState};
+use anser_proto::replicate::{Place, ReplicaReply, Want};
+use anser_proto::{Refusal, Role};
+use anser_storage::StoreKey;
 use bytes::Bytes;
 
-/// Whom to answer, and until when.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Asker {
-    /// Who asked.
-    pub from: Address,
-    /// As whom it is answered.
-    pub to: Address,
-    /// The asker's own operation.
-    pub op: OpId,
-    /// The step that the request was handled at, the copy's own then: what is done at a step is acknowledged at that step.
-    pub step: RingVersion,
-    /// When the asker stops waiting.
-    pub deadline: Tick,
-    /// The partition that it asks about.
-    pub partition: PartitionId,
-}
-
-/// What is asked of a key.
-#[derive(Debug)]
-pub(crate) enum Task {
-    /// Mint a version.
-    Mint(Box<Write>),
-    /// Merge a state in.
-    Store(Bytes),
-    /// Show the state.
-    Read(Want),
-    /// Forget the key, if there is nothing in it beside what this state has.
-    Forget(Bytes),
-}
-
-/// One request.
+/// A request for one key.
 #[derive(Debug)]
 pub(crate) struct Operation {
-    /// Whom to answer.
-    pub asker: Asker,
-    /// Where the key is, and in which round the operation began.
+    pub requester: Requester,
+    /// The key's keyspace and partition, and the requester's GC generation.
     pub place: Place,
-    /// Which key.
     pub key: Key,
-    /// What is asked of it.
-    pub task: Task,
+    pub action: Action,
 }
 
-impl Asker {
-    /// Answers.
-    pub fn reply(&self, reply: ReplicaReply, out: &mut Outbox) {
-        self.answer(Body::Replicated(reply), out);
-    }
-
-    /// The same, where no coordinator or copy asked.
-    pub fn answer(&self, body: Body, out: &mut Outbox) {
-        out.send(self.envelope(self.step, body));
-    }
-
-    /// Refuses, at the copy's own step.
-    pub fn refuse(&self, refusal: Refusal, own: RingVersion, out: &mut Outbox) {
-        out.send(self.envelope(own, Body::Refused(refusal)));
-    }
-
-    /// Whether nobody waits any more.
-    pub fn is_gone(&self, now: Now) -> bool {
-        self.deadline < now.tick
-    }
-
-    fn envelope(&self, step: RingVersion, body: Body) -> Envelope {
-        Envelope { from: self.to, to: self.from, op: self.op, step, deadline: self.deadline, body }
-    }
-}
-
-/// A request for a page of a partition.
+/// The effect of an operation on its key.
 #[derive(Debug)]
-pub(crate) struct PageRequest {
-    /// Whom to answer.
-    pub asker: Asker,
-    /// Of which partition.
-    pub partition: PartitionId,
-    /// In which round the operation began.
-    pub gc_generation: GcGeneration,
-    /// Which part of it.
-    pub part: PagePart,
+pub(crate) enum Action {
+    /// Mint a version, unless the write is a retry of a known one.
+    Mint(Box<Write>),
+    /// Merge an encoded state from another replica.
+    Store(Bytes),
+    /// Return the state or its digest.
+    Read(Want),
+    /// Erase the key, unless it has versions that this encoded state lacks.
+    Erase(Bytes),
 }
 
-/// Which part of a partition.
-#[derive(Debug)]
-pub(crate) enum PagePart {
-    /// What comes after the page that ended here; none for the first one.
-    After(Option<PagePlace>),
-    /// What a range has beside these states.
-    Range { range: KeyRange, except: BTreeSet<u64> },
+/// Why an operation failed. Nothing was written, and the requester has not been answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OperationError {
+    Refused(Refusal),
+    /// The key's stored state cannot be decoded.
+    CorruptState,
+    /// The operation contains a dot with this shard's instance ID that the shard never minted. Another
+    /// process uses the same ID, so the writes of either could hide those of the other.
+    DuplicateInstance,
 }
 
-/// What is asked of a copy.
-#[derive(Debug)]
-pub(crate) enum Request {
-    /// Something about one key.
-    Key(Operation),
-    /// A page of the partition.
-    Page(PageRequest),
-    /// The hashes below nodes of a tree.
-    Nodes { asker: Asker, tree: TreeId, gc_generation: GcGeneration, level: u8, nodes: Vec<u32> },
-}
-
-impl Request {
-    /// Takes a request apart.
-    pub fn new(asker: Asker, request: ReplicaRequest) -> Request {
-        match request {
-            ReplicaRequest::MintVersion { place, key, write } => {
-                Request::Key(Operation { asker, place, key, task: Task::Mint(write) })
-            }
-            ReplicaRequest::StoreState { place, key, state } => {
-                Request::Key(Operation { asker, place, key, task: Task::Store(state) })
-            }
-            ReplicaRequest::ReadState { place, key, want } => {
-                Request::Key(Operation { asker, place, key, task: Task::Read(want) })
-            }
-            ReplicaRequest::ForgetState { place, key, state } => {
-                Request::Key(Operation { asker, place, key, task: Task::Forget(state) })
-            }
-            ReplicaRequest::ReadPage { partition, gc_generation, after } => {
-                Request::Page(PageRequest { asker, partition, gc_generation, part: PagePart::After(after) })
-            }
-            ReplicaRequest::ReadRange { partition, gc_generation, range, except } => {
-                let part = PagePart::Range { range, except: except.into_iter().collect() };
-                Request::Page(PageRequest { asker, partition, gc_generation, part })
-            }
-            ReplicaRequest::ReadNodes { partition, gc_generation, keyspace, level, nodes } => {
-                Request::Nodes { asker, tree: TreeId { partition, keyspace }, gc_generation, level, nodes }
-            }
-        }
-    }
-}
-
-impl Request {
-    /// The round that the asker began in.
-    pub fn gc_generation(&self) -> GcGeneration {
-        match self {
-            Request::Key(operation) => operation.place.gc_generation,
-            Request::Page(request) => request.gc_generation,
-            Request::Nodes { gc_generation, .. } => *gc_generation,
-        }
+impl From<Refusal> for OperationError {
+    fn from(refusal: Refusal) -> OperationError {
+        OperationError::Refused(refusal)
     }
 }
 
 impl Operation {
-    /// About how many bytes it holds while it waits.
-    pub fn payload_bytes(&self) -> usize {
-        let task = match &self.task {
-            Task::Mint(write) => anser_proto::client::body_bytes(&write.body),
-            Task::Store(state) | Task::Forget(state) => state.len(),
-            Task::Read(_) => 0,
+    /// The approximate memory that the operation occupies while it waits.
+    pub(super) fn payload_bytes(&self) -> usize {
+        let action = match &self.action {
+            Action::Mint(write) => anser_proto::client::body_bytes(&write.body),
+            Action::Store(state) | Action::Erase(state) => state.len(),
+            Action::Read(_) => 0,
         };
-        self.key.as_bytes().len() + task
+        self.key.as_bytes().len() + action
     }
+
+    /// Applies the operation to `stored`, and replies.
+    pub(super) fn execute(
+        &self,
+        shard: &mut Shard,
+        now: Now,
+        key: &StoreKey,
+        stored: &mut StoredState,
+        out: &mut Outbox,
+    ) -> Result<(), OperationError> {
+        let gc_generation = shard.gc_generation();
+        match &self.action {
+            Action::Mint(write) => {
+                shard.check_capacity(|| write.body == Body::Tombstone)?;
+                let mut state = decode(stored)?;
+                match mint(shard, now, &mut state, write)? {
+                    Minted::New(_) => shard.append(key, &state, &state.encode(), stored, out),
+                    Minted::Known => out.count(Count::RetryKnown),
+                }
+                // Sent before the sync, so that replication runs in parallel with it.
+                self.requester
+                    .reply(ReplicaReply::Minted { state: encoded(shard, stored), gc_generation }, out);
+            }
+            Action::Store(sent) => {
+                shard.check_capacity(|| is_delete(sent))?;
+                if let Some((state, bytes)) = merge(stored.encoded.as_ref(), sent, shard.minter, out)? {
+                    shard.append(key, &state, &bytes, stored, out);
+                }
+            }
+            Action::Erase(dead) => erase(shard, now, dead, key, stored, out)?,
+            Action::Read(want) => {
+                let reply = match want {
+                    Want::Full => ReplicaReply::State { state: encoded(shard, stored), gc_generation },
+                    Want::Digest => ReplicaReply::Digest { digest: decode(stored)?.digest(), gc_generation },
+                };
+                match self.is_answered_from_memory(shard) {
+                    true => self.requester.reply(reply, out),
+                    false => shard.log.return_when_synced(&self.requester, reply, stored.lsn, out),
+                }
+                return Ok(());
+            }
+        }
+        if self.is_answered_from_memory(shard) && !shard.log.is_durable(stored.lsn) {
+            self.requester.reply(ReplicaReply::Held, out);
+        } else {
+            shard.log.reply_when_synced(&self.requester, ReplicaReply::Durable, stored.lsn, out);
+        }
+        Ok(())
+    }
+
+    /// Whether the reply may precede the sync. Never for transfers: a completed rebuild is permanent, so its
+    /// data must be durable at both ends.
+    ///
+    /// The write still joins the next sync, so a crash loses only milliseconds. Delaying it for a whole
+    /// interval would save at most a sixth of a put's CPU time, but needs a second kind of append and puts a
+    /// hundred times as much data at risk.
+    fn is_answered_from_memory(&self, shard: &Shard) -> bool {
+        self.requester.from.role == Role::Coordinator
+            && shard.assignment.as_ref().is_some_and(|ring| ring.acks_from_memory(self.place.keyspace))
+    }
+}
+
+/// Replaces a key with the empty state, once tombstone GC has made `dead` durable on all replicas and fenced
+/// off older states. A key that was written since keeps its whole state.
+fn erase(
+    shard: &mut Shard,
+    now: Now,
+    dead: &Bytes,
+    key: &StoreKey,
+    stored: &mut StoredState,
+    out: &mut Outbox,
+) -> Result<(), OperationError> {
+    let dead = KeyState::decode(dead).map_err(|_| Refusal::NotAllowed)?;
+    let state = decode(stored)?;
+    let is_covered = state.live().iter().all(|(rid, _)| dead.live().iter().any(|(other, _)| other == rid));
+    if state != KeyState::default() && is_covered {
+        if !is_dead(&state, now.wall_ms.saturating_sub(shard.config.limits.max_drift_ms)) {
+            // By this node's clock the value has not expired yet.
+            return Err(Refusal::BadClock.into());
+        }
+        shard.append(key, &KeyState::default(), &shard.empty_state.clone(), stored, out);
+    }
+    Ok(())
+}
+
+fn decode(stored: &StoredState) -> Result<KeyState, OperationError> {
+    let Some(bytes) = &stored.encoded else { return Ok(KeyState::default()) };
+    KeyState::decode_shared(bytes).map_err(|_| OperationError::CorruptState)
+}
+
+fn encoded(shard: &Shard, stored: &StoredState) -> Bytes {
+    stored.encoded.as_ref().unwrap_or(&shard.empty_state).clone()
 }

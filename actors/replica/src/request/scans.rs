@@ -1,237 +1,269 @@
-//! Scans of partitions or parts of them, each for a copy that is being refilled or catches up: a page at a time, as it asks for them.
+//! Serves pages of key states: the source side of every transfer.
 //!
-//! Keeps: few pages are gathered at once, and few scans are kept. Deliberately absent: who may see a page, and when it leaves.
+//! A scan stays open between pages and reads ahead, so consecutive pages read no block twice.
+//!
+//! Invariant: only an intact replica returns pages, and a page is sent only once all of it is durable. The
+//! numbers of active and idle scans are bounded.
 
-use crate::ids::{BlockPlace, Tickets};
-use crate::request::operation::{Asker, PagePart, PageRequest};
-use alloc::collections::BTreeMap;
+use super::admission::{admit_transfer, check_intact};
+use crate::recovery::discard_table;
+use crate::requester::Requester;
+use crate::shard::assignment::Assignment;
+use crate::shard::{BlockId, Shard};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{Outbox, TableId, Ticket};
+use anser_machine::{Now, Outbox, Ticket};
 use anser_model::merkle::{Fingerprint, short};
 use anser_model::ring::Within;
-use anser_model::{Key, KeyspaceId, PartitionId};
-use anser_proto::Tick;
+use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
 use anser_proto::replicate::{PageEntry, PagePlace, ReplicaReply};
 use anser_proto::sync::KeyRange;
-use anser_storage::{BlockRange, Engine, Page, Scan, Scanned, StoreKey, fingerprint_of};
+use anser_proto::{Refusal, Tick};
+use anser_storage::{BlockRange, Page, Scan, Scanned, StoreKey, fingerprint_of};
 use bytes::Bytes;
 
-/// Most pages that are gathered at once.
-const GATHERS_MAX: usize = 8;
-/// Most scans, with those whose next page is still to be asked for, and for how long they wait for that.
-const SCANS_MAX: usize = 12;
+/// Maximum number of pages assembled concurrently.
+const ACTIVE_MAX: usize = 8;
+/// Maximum number of open scans, including idle ones.
+const OPEN_MAX: usize = 12;
+/// How long an idle scan waits for the request for its next page.
 const IDLE_MS: u64 = 10_000;
-/// A page ends with so many keys, or the configured bytes.
+/// Maximum number of keys in a page. [`crate::Limits::page_bytes`] limits its size.
 const PAGE_ENTRIES_MAX: usize = 1024;
 
-/// A scan of a partition.
+/// A request for a page of the requester's partition.
 #[derive(Debug)]
-struct Line {
+pub(super) struct PageRequest {
+    pub requester: Requester,
+    pub gc_generation: GcGeneration,
+    pub filter: PageFilter,
+}
+
+/// Selects the keys of a page.
+#[derive(Debug)]
+pub(super) enum PageFilter {
+    /// All keys after the end of the previous page, or from the start of the partition.
+    After(Option<PagePlace>),
+    /// The keys of a range, except those with these fingerprints.
+    Range { range: KeyRange, except: BTreeSet<u64> },
+}
+
+/// An inclusive lower and an exclusive upper bound on stored keys.
+type Bounds = (Bytes, Option<Bytes>);
+
+#[derive(Debug)]
+struct OpenScan {
     scan: Scan,
-    /// Who waits for its next page. Nobody, while the one before is on its way: the disk reads on meanwhile.
+    /// The request for the page being assembled. `None` while the scan is idle.
     request: Option<PageRequest>,
-    /// When a page of it was asked for last.
-    used: Tick,
+    last_used: Tick,
 }
 
-/// All scans under way.
+/// The open scans of a shard.
 #[derive(Debug, Default)]
-pub(crate) struct Pages {
-    lines: BTreeMap<u64, Line>,
-    tickets: BTreeMap<Ticket, (u64, BlockRange)>,
-    next: u64,
+pub(crate) struct Scans {
+    open: BTreeMap<u64, OpenScan>,
+    /// The block reads in flight, each with the ID of its scan.
+    reads: BTreeMap<Ticket, (u64, BlockRange)>,
+    last_id: u64,
 }
 
-/// The bytes of keys from which a page is gathered, and those that are past it.
-#[derive(Debug)]
-pub(crate) struct Bounds {
-    from: Bytes,
-    to: Option<Bytes>,
+/// The first stored key after a partition, or `None` for the highest partition ID.
+pub(crate) fn partition_end(partition: PartitionId) -> Option<Bytes> {
+    partition.0.checked_add(1).map(|next| StoreKey::before(PartitionId(next), KeyspaceId(0), Within(0)))
 }
 
-impl Bounds {
-    /// Those of a request. `stored` tells how a key is stored.
-    pub fn of(request: &PageRequest, stored: impl Fn(KeyspaceId, &Key) -> StoreKey) -> Bounds {
-        let partition = request.partition;
-        let start = |partition| StoreKey::before(partition, KeyspaceId(0), Within(0));
-        let end = behind(partition);
-        match &request.part {
-            PagePart::After(after) => {
-                let after = after.as_ref().map(|place| stored(place.keyspace, &place.key).behind());
-                Bounds { from: after.unwrap_or_else(|| start(partition)), to: end }
-            }
-            PagePart::Range { range: KeyRange { keyspace, from, to, after, until }, .. } => {
-                let at = |within| StoreKey::before(partition, *keyspace, Within(within));
-                let behind = |key: &Option<Key>| key.as_ref().map(|key| stored(*keyspace, key).behind());
-                let next_keyspace = || keyspace.0.checked_add(1).map(KeyspaceId);
-                let past = || match (to.checked_add(1), next_keyspace()) {
-                    (Some(next), _) => Some(at(next)),
-                    (None, Some(next)) => Some(StoreKey::before(partition, next, Within(0))),
-                    (None, None) => end.clone(),
-                };
-                Bounds { from: behind(after).unwrap_or_else(|| at(*from)), to: behind(until).or_else(past) }
-            }
-        }
-    }
-}
-
-impl Bounds {
-    /// All of a partition from some bytes on.
-    pub fn from(from: Bytes, partition: PartitionId) -> Bounds {
-        Bounds { from, to: behind(partition) }
-    }
-}
-
-/// Where the next partition begins; none behind the last one.
-pub(crate) fn behind(partition: PartitionId) -> Option<Bytes> {
-    let next = partition.0.checked_add(1).map(PartitionId);
-    next.map(|next| StoreKey::before(next, KeyspaceId(0), Within(0)))
-}
-
-/// How it stands with a page.
-#[derive(Debug)]
-pub(crate) enum Gathered {
-    /// Some of its blocks are on their way.
-    Waits,
-    /// All of it, and which part of the partition was asked for.
-    Page(Page, PagePart),
-    /// It needs a table that can't be trusted: its scan ends.
-    Damaged(TableId),
-}
-
-impl Pages {
-    /// Whether no more pages are gathered for now.
+impl Scans {
+    /// Whether further page requests would be refused as busy.
     pub fn is_full(&self) -> bool {
-        self.lines.values().filter(|line| line.request.is_some()).count() >= GATHERS_MAX
+        self.open.values().filter(|open| open.request.is_some()).count() >= ACTIVE_MAX
     }
 
-    /// A page is asked for. It is gathered by the scan that goes on there, if nobody waits for that; or by a new one. The scan's number.
-    pub fn ask(&mut self, now: Tick, request: PageRequest, bounds: Bounds, bytes_max: usize) -> u64 {
-        let Bounds { from, to } = bounds;
-        let goes_on = |line: &Line| line.request.is_none() && line.scan.is_between(&from, to.as_ref());
-        let found = self.lines.iter_mut().find(|(_, line)| goes_on(line));
-        if let Some((number, line)) = found {
-            (line.request, line.used) = (Some(request), now);
-            return *number;
-        }
-        self.make_room(now);
-        let number = self.next;
-        self.next += 1;
-        let scan = Scan::between(from, to, PAGE_ENTRIES_MAX, bytes_max);
-        self.lines.insert(number, Line { scan, request: Some(request), used: now });
-        number
-    }
-
-    /// Lets go of scans that nobody goes on with: those that have waited for long, and the one that has waited longest if there
-    /// are many.
-    fn make_room(&mut self, now: Tick) {
-        self.lines.retain(|_, line| line.request.is_some() || now < line.used.plus_ms(IDLE_MS));
-        let idle = self.lines.iter().filter(|(_, line)| line.request.is_none());
-        let longest = idle.min_by_key(|(_, line)| line.used).map(|(number, _)| *number);
-        if let Some(longest) = longest.filter(|_| self.lines.len() >= SCANS_MAX) {
-            self.lines.remove(&longest);
+    pub(super) fn on_request(&mut self, shard: &mut Shard, now: Now, request: PageRequest, out: &mut Outbox) {
+        shard.follow_gc_generation(&request.requester.from.node, request.gc_generation, out);
+        match &shard.assignment {
+            _ if self.is_full() => shard.refuse(&request.requester, Refusal::Busy, out),
+            None => shard.refuse(&request.requester, Refusal::NotServing, out),
+            Some(ring) => {
+                let bounds = request.bounds(ring);
+                self.start(shard, now, request, bounds, out);
+            }
         }
     }
 
-    /// The first block that a fetch was of, if it was for a page.
-    pub fn place_of(&self, ticket: Ticket) -> Option<BlockPlace> {
-        self.tickets.get(&ticket).map(|(_, range)| range.place())
-    }
-
-    /// Who waits for a scan's page.
-    pub fn request(&self, number: u64) -> Option<&PageRequest> {
-        self.lines.get(&number)?.request.as_ref()
-    }
-
-    /// A scan ends.
-    pub fn end(&mut self, number: u64) {
-        self.lines.remove(&number);
-    }
-
-    /// Goes on with a scan's page, of what is in the engine now: asks for the blocks that it lacks.
-    pub fn gather(
+    /// Reads a page for the shard itself, starting at the stored key `from`.
+    pub fn read_from(
         &mut self,
-        number: u64,
-        engine: &mut Engine,
-        tickets: &mut Tickets,
+        shard: &mut Shard,
+        now: Now,
+        requester: Requester,
+        from: Bytes,
         out: &mut Outbox,
-    ) -> Gathered {
-        let Some(Line { scan, request, .. }) = self.lines.get_mut(&number) else { return Gathered::Waits };
-        loop {
-            match engine.scan(scan) {
+    ) {
+        let request =
+            PageRequest { requester, gc_generation: shard.gc_generation(), filter: PageFilter::After(None) };
+        self.start(shard, now, request, (from, partition_end(requester.partition)), out);
+    }
+
+    /// Continues an idle scan that stopped at these bounds, or opens a new one.
+    fn start(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        request: PageRequest,
+        (from, to): Bounds,
+        out: &mut Outbox,
+    ) {
+        let continues = |open: &OpenScan| open.request.is_none() && open.scan.is_between(&from, to.as_ref());
+        let id = self.open.iter().find(|(_, open)| continues(open)).map(|(id, _)| *id).unwrap_or_else(|| {
+            self.evict_idle(now.tick);
+            self.last_id += 1;
+            self.last_id
+        });
+        let new = || Scan::between(from, to, PAGE_ENTRIES_MAX, shard.config.limits.page_bytes);
+        let scan = self.open.remove(&id).map_or_else(new, |open| open.scan);
+        self.open.insert(id, OpenScan { scan, request: Some(request), last_used: now.tick });
+        self.advance(shard, now, id, out);
+    }
+
+    /// Closes the scans that have been idle too long, and the least recently used one if too many are open.
+    fn evict_idle(&mut self, now: Tick) {
+        self.open.retain(|_, open| open.request.is_some() || now < open.last_used.plus_ms(IDLE_MS));
+        let idle = self.open.iter().filter(|(_, open)| open.request.is_none());
+        let oldest = idle.min_by_key(|(_, open)| open.last_used).map(|(id, _)| *id);
+        if let Some(oldest) = oldest.filter(|_| self.open.len() >= OPEN_MAX) {
+            self.open.remove(&oldest);
+        }
+    }
+
+    /// Assembles a scan's page until it is complete or needs blocks. Admission is checked after every wait.
+    fn advance(&mut self, shard: &mut Shard, now: Now, id: u64, out: &mut Outbox) {
+        let Some(mut open) = self.open.remove(&id) else { return };
+        let Some(request) = open.request.take().filter(|request| !request.requester.has_expired(now)) else {
+            return;
+        };
+        let requester = request.requester;
+        if let Err(refusal) = request.admit(shard) {
+            return shard.refuse(&requester, refusal, out);
+        }
+        let stays_open = loop {
+            match shard.engine.scan(&mut open.scan) {
                 Scanned::Page(page) => {
-                    let Some(request) = request.take() else { return Gathered::Waits };
-                    if !page.more {
-                        self.end(number);
-                    }
-                    return Gathered::Page(page, request.part);
+                    let (lsn, more) = (page.lsn, page.more);
+                    shard.log.return_when_synced(&requester, request.filter.reply(page), lsn, out);
+                    break more;
                 }
                 Scanned::Fetch(ranges) => {
                     for range in ranges {
-                        let ticket = tickets.draw();
+                        let ticket = shard.ids.ticket();
                         out.disk(range.request(ticket));
-                        self.tickets.insert(ticket, (number, range));
+                        self.reads.insert(ticket, (id, range));
                     }
-                    if !scan.is_ready() {
-                        return Gathered::Waits;
+                    if !open.scan.is_ready() {
+                        open.request = Some(request);
+                        break true;
                     }
                 }
                 Scanned::Damaged { table, .. } => {
-                    self.end(number);
-                    return Gathered::Damaged(table);
+                    // The page fails whether or not the SSTable can be discarded.
+                    let _ = discard_table(shard, table, out);
+                    return shard.refuse(&requester, Refusal::NotServing, out);
                 }
             }
+        };
+        if stays_open {
+            self.open.insert(id, open);
         }
     }
 
-    /// A range of blocks came; none of them if its table is gone. The scan whose page can go on.
-    pub fn answered(&mut self, ticket: Ticket, contents: Vec<Bytes>) -> Option<u64> {
-        let (number, range) = self.tickets.remove(&ticket)?;
-        let line = self.lines.get_mut(&number)?;
-        line.scan.hold(&range, contents);
-        (line.request.is_some() && line.scan.is_ready()).then_some(number)
+    /// The first block that `ticket` reads, if it belongs to a scan.
+    pub(super) fn block_of(&self, ticket: Ticket) -> Option<BlockId> {
+        self.reads.get(&ticket).map(|(_, range)| range.place())
     }
 
-    /// A range of blocks can't be read: its scan ends. Who waited for it.
-    pub fn failed(&mut self, ticket: Ticket) -> Option<Asker> {
-        let (number, _) = self.tickets.remove(&ticket)?;
-        self.lines.remove(&number)?.request.map(|request| request.asker)
+    pub(super) fn on_fetched(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        ticket: Ticket,
+        blocks: Vec<Bytes>,
+        out: &mut Outbox,
+    ) {
+        let Some((id, range)) = self.reads.remove(&ticket) else { return };
+        let Some(open) = self.open.get_mut(&id) else { return };
+        open.scan.hold(&range, blocks);
+        if open.request.is_some() && open.scan.is_ready() {
+            self.advance(shard, now, id, out);
+        }
     }
 
-    /// Nothing is fetched any more: who waited.
-    pub fn abandon(&mut self) -> impl Iterator<Item = Asker> + use<> {
-        self.tickets.clear();
-        let lines = core::mem::take(&mut self.lines).into_values();
-        lines.filter_map(|line| line.request).map(|request| request.asker)
+    pub(super) fn on_fetch_failed(&mut self, shard: &Shard, ticket: Ticket, out: &mut Outbox) {
+        if let Some(request) = self.reads.remove(&ticket).and_then(|(id, _)| self.open.remove(&id)?.request) {
+            shard.refuse(&request.requester, Refusal::DiskFailed, out);
+        }
+    }
+
+    pub(super) fn abort(&mut self) -> impl Iterator<Item = Requester> + use<> {
+        core::mem::take(self).open.into_values().filter_map(|open| Some(open.request?.requester))
     }
 
     #[cfg(test)]
-    pub fn scans_kept(&self) -> usize {
-        self.lines.len()
+    pub fn open_count(&self) -> usize {
+        self.open.len()
     }
 }
 
-/// What is answered with a page.
-pub(crate) fn reply(page: Page, part: PagePart) -> ReplicaReply {
-    let entry = |(key, state): (StoreKey, Bytes)| {
-        let (_, keyspace, key) = key.parts()?;
-        Some(PageEntry { place: PagePlace { keyspace, key }, state })
-    };
-    match part {
-        PagePart::After(_) => {
-            let entries = page.entries.into_iter().filter_map(entry).collect();
-            ReplicaReply::Page { entries, more: page.more }
+impl PageRequest {
+    fn admit(&self, shard: &Shard) -> Result<(), Refusal> {
+        let keyspace = match &self.filter {
+            PageFilter::After(_) => None,
+            PageFilter::Range { range, .. } => Some(range.keyspace),
+        };
+        check_intact(shard, &self.requester, keyspace)?;
+        admit_transfer(shard, &self.requester, keyspace, self.gc_generation)
+    }
+
+    fn bounds(&self, ring: &Assignment) -> Bounds {
+        let partition = self.requester.partition;
+        let at = |keyspace, within| StoreKey::before(partition, keyspace, Within(within));
+        let behind = |keyspace, key: &Key| ring.store_key(partition, keyspace, key).behind();
+        match &self.filter {
+            PageFilter::After(None) => (at(KeyspaceId(0), 0), partition_end(partition)),
+            PageFilter::After(Some(last)) => (behind(last.keyspace, &last.key), partition_end(partition)),
+            PageFilter::Range { range: KeyRange { keyspace, from, to, after, until }, .. } => {
+                let start = after.as_ref().map_or_else(|| at(*keyspace, *from), |key| behind(*keyspace, key));
+                let end = (until.as_ref().map(|key| behind(*keyspace, key)))
+                    .or_else(|| to.checked_add(1).map(|next| at(*keyspace, next)))
+                    .or_else(|| keyspace.0.checked_add(1).map(|next| at(KeyspaceId(next), 0)))
+                    .or_else(|| partition_end(partition));
+                (start, end)
+            }
         }
-        PagePart::Range { except, .. } => {
-            let last = page.entries.last().filter(|_| page.more);
-            let more = last.and_then(|(key, _)| key.parts()).map(|(_, _, key)| key);
-            let is_missing = |(key, state): &(StoreKey, Bytes)| {
-                // What counts as nothing is shown to nobody, and so lacked by nobody.
-                let print = fingerprint_of(key.as_bytes(), state).unwrap_or_default();
-                print != Fingerprint::NONE && !except.contains(&short(print.0))
-            };
-            let entries = page.entries.into_iter().filter(is_missing).filter_map(entry).collect();
-            ReplicaReply::Range { entries, more }
+    }
+}
+
+impl PageFilter {
+    fn reply(self, page: Page) -> ReplicaReply {
+        let entry = |(key, state): (StoreKey, Bytes)| {
+            let (_, keyspace, key) = key.parts()?;
+            Some(PageEntry { place: PagePlace { keyspace, key }, state })
+        };
+        match self {
+            PageFilter::After(_) => {
+                let entries = page.entries.into_iter().filter_map(entry).collect();
+                ReplicaReply::Page { entries, more: page.more }
+            }
+            PageFilter::Range { except, .. } => {
+                let last = page.entries.last().filter(|_| page.more);
+                let more = last.and_then(|(key, _)| key.parts()).map(|(_, _, key)| key);
+                let is_missing = |(key, state): &(StoreKey, Bytes)| {
+                    // A key without live versions is not in the Merkle tree, so no replica lacks it.
+                    let fingerprint = fingerprint_of(key.as_bytes(), state).unwrap_or_default();
+                    fingerprint != Fingerprint::NONE && !except.contains(&short(fingerprint.0))
+                };
+                let entries = page.entries.into_iter().filter(is_missing).filter_map(entry).collect();
+                ReplicaReply::Range { entries, more }
+            }
         }
     }
 }

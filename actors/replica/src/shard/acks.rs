@@ -1,8 +1,9 @@
-//! The acknowledgements of one sync: each coordinator gets all of its own in one message.
+//! Batches the acknowledgements of one log sync into one message per coordinator.
 //!
-//! A sync covers dozens of writes under load, and they are of few askers. A message apiece would cost more than the merging.
+//! Under load a sync covers dozens of writes from a few coordinators, and batching is cheaper than a message
+//! for each.
 
-use crate::request::operation::Asker;
+use crate::requester::Requester;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::Outbox;
@@ -10,46 +11,45 @@ use anser_model::RingVersion;
 use anser_proto::Address;
 use anser_proto::replicate::{DURABLE_ALL_MAX, ReplicaReply};
 
-/// Those that were gathered and have not left.
+/// Acknowledgements that have not been sent yet.
 #[derive(Debug, Default)]
-pub(crate) struct Acks {
-    /// By asker, its life, and the step at which the writes were handled.
-    gathered: BTreeMap<(Address, u32, RingVersion), Gathered>,
+pub(crate) struct AckBatch {
+    /// Grouped by the requester's address, its actor generation and the epoch of the writes.
+    groups: BTreeMap<(Address, u32, RingVersion), AckGroup>,
 }
 
 #[derive(Debug)]
-struct Gathered {
-    /// Whoever waits longest.
-    asker: Asker,
+struct AckGroup {
+    /// The first requester, with the latest deadline in the group.
+    requester: Requester,
     seqs: Vec<u64>,
 }
 
-impl Acks {
-    /// One more write is durable.
-    pub fn add(&mut self, asker: Asker, out: &mut Outbox) {
-        let group = (asker.from, asker.op.generation, asker.step);
-        let gathered = self.gathered.entry(group).or_insert(Gathered { asker, seqs: Vec::new() });
-        gathered.seqs.push(asker.op.seq);
-        gathered.asker.deadline = gathered.asker.deadline.max(asker.deadline);
-        if gathered.seqs.len() >= DURABLE_ALL_MAX
-            && let Some(full) = self.gathered.remove(&group)
+impl AckBatch {
+    /// Adds an acknowledgement, and sends its group if that is full.
+    pub fn add(&mut self, requester: Requester, out: &mut Outbox) {
+        let key = (requester.from, requester.op.generation, requester.step);
+        let group = self.groups.entry(key).or_insert(AckGroup { requester, seqs: Vec::new() });
+        group.seqs.push(requester.op.seq);
+        group.requester.deadline = group.requester.deadline.max(requester.deadline);
+        if group.seqs.len() >= DURABLE_ALL_MAX
+            && let Some(full) = self.groups.remove(&key)
         {
-            full.leave(out);
+            full.send(out);
         }
     }
 
-    /// All leave.
-    pub fn leave(self, out: &mut Outbox) {
-        self.gathered.into_values().for_each(|gathered| gathered.leave(out));
+    pub fn send(self, out: &mut Outbox) {
+        self.groups.into_values().for_each(|group| group.send(out));
     }
 }
 
-impl Gathered {
-    fn leave(self, out: &mut Outbox) {
+impl AckGroup {
+    fn send(self, out: &mut Outbox) {
         let reply = match self.seqs.len() {
             1 => ReplicaReply::Durable,
             _ => ReplicaReply::DurableAll { seqs: self.seqs },
         };
-        self.asker.reply(reply, out);
+        self.requester.reply(reply, out);
     }
 }

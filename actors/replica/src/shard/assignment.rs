@@ -1,9 +1,13 @@
-//! What the ring gives this shard: which partitions it takes writes of, and which it answers reads of.
+//! The partitions that a ring record assigns to this shard, and its role in each.
 //!
-//! A node fills its seat by its id, whichever data folder it runs with: whether that one holds what was promised is another
-//! matter (see [`crate::shard::status`]). While a copy moves there are two rows: a copy of either takes writes, and shows keys to readers, who ask
-//! both; but only one of the row as it is mints, and shows itself to other copies, since the newcomer may still lack what was written before.
+//! Replicas are assigned by node ID. Whether the node's data directory still has their data is tracked in
+//! [`super::status`].
+//!
+//! During a move a partition has a current and a future replica set. Members of either accept writes and
+//! serve reads, since coordinators query both. Only current replicas mint and serve as transfer sources,
+//! because the joining one may still lack older writes.
 
+use crate::config::ReplicaConfig;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,96 +17,89 @@ use anser_model::ring::{DcName, Durability, Keyspace, MemberState, Move, QuorumK
 use anser_model::{DirectoryId, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_storage::StoreKey;
 
-/// A ring record, as one shard sees it. Computed once per record, so that a request costs a look-up.
+/// One shard's view of a ring record, precomputed so that admitting a request takes only lookups.
 #[derive(Debug)]
-pub(crate) struct Holdings {
+pub(crate) struct Assignment {
     record: Arc<Record>,
     nodes: BTreeSet<NodeId>,
-    keyspaces: BTreeMap<KeyspaceId, Held>,
+    keyspaces: BTreeMap<KeyspaceId, KeyspaceAssignment>,
     me: NodeId,
-    /// What it holds of any keyspace.
+    /// The partitions of which this shard is a replica in any keyspace.
     held: PartitionSet,
-    /// What of that no other node holds, of some keyspace.
-    alone: PartitionSet,
-    /// What of that another node holds too, of some keyspace.
-    shared: PartitionSet,
-    arriving: Vec<Arriving>,
-    /// Whether this node is not to leave.
-    is_member_for_good: bool,
+    /// The held partitions that have no other replica in some keyspace.
+    sole: PartitionSet,
+    /// The held partitions that have another replica in some keyspace.
+    replicated: PartitionSet,
+    incoming: Vec<IncomingMove>,
+    /// Whether the node is a member that is not being decommissioned.
+    is_staying: bool,
 }
 
-/// A partition in which a copy moves, and this node's must come to hold what others do.
+/// A move for which this shard must fetch data: its replica joins, or stays while another leaves unreplaced.
 #[derive(Clone, Debug)]
-pub(crate) struct Arriving {
+pub(crate) struct IncomingMove {
     pub partition: PartitionId,
     pub profile: Replicas,
-    /// That of all of its keys.
+    /// The epoch of all keys that move.
     pub epoch: RingVersion,
-    /// Its replicas, as long as the copy moves.
-    pub row: Vec<Site>,
-    /// Who gives a copy up.
-    pub leaves: Option<NodeId>,
-    /// Those of the replicas that are no members any more.
+    /// The current replica set.
+    pub replicas: Vec<Site>,
+    /// The replica that leaves, if any.
+    pub leaving: Option<NodeId>,
+    /// The replicas that are no longer members.
     pub removed: Vec<NodeId>,
-    /// Where the copy is that moves.
+    /// The data centre in which the move happens.
     pub dc: DcName,
-    /// One for each keyspace.
+    /// One tree for each keyspace with this replication setting.
     pub trees: Vec<TreeId>,
 }
 
-impl Arriving {
-    /// What it is known by.
-    pub fn name(&self) -> (PartitionId, Replicas) {
-        (self.partition, self.profile.clone())
-    }
-
-    /// Whether it is this node's copy that comes, and not one that stays.
-    pub fn comes_to(&self, me: &NodeId) -> bool {
-        !self.row.iter().any(|site| site.node == *me)
-    }
-
-    /// Those of a shard of `me`.
-    fn all(record: &Record, me: NodeId, of_shard: impl Fn(&u16) -> bool) -> Vec<Arriving> {
-        let arriving = |one: &Move| {
-            let row = record.placement.sites(&one.profile, one.partition);
-            let leaves = one.leaves.map(|member| member.node);
-            let stays = leaves != Some(me) && row.iter().any(|site| site.node == me);
-            let comes_here = one.joins.map_or(stays, |joins| joins.node == me);
-            let dc = record.placement.dc_of(&one.joins.or(one.leaves)?)?.clone();
-            let keyspaces = || record.keyspaces.iter().filter(|keyspace| keyspace.replicas == one.profile);
+impl IncomingMove {
+    /// The incoming moves of a shard.
+    fn all(record: &Record, config: &ReplicaConfig) -> Vec<IncomingMove> {
+        let me = config.member.node;
+        let incoming = |moving: &Move| {
+            let set = record.placement.sites(&moving.profile, moving.partition);
+            let leaving = moving.leaves.map(|member| member.node);
+            let stays = leaving != Some(me) && set.iter().any(|site| site.node == me);
+            let is_receiver = moving.joins.map_or(stays, |joins| joins.node == me);
+            let dc = record.placement.dc_of(&moving.joins.or(moving.leaves)?)?.clone();
+            let keyspaces = || record.keyspaces.iter().filter(|keyspace| keyspace.replicas == moving.profile);
             let is_removed = |node: &NodeId| record.entry(node).is_none();
-            let removed: Vec<NodeId> = row.iter().map(|site| site.node).filter(is_removed).collect();
-            let tree = |keyspace: &Keyspace| TreeId { partition: one.partition, keyspace: keyspace.id };
-            comes_here.then(|| Arriving {
-                partition: one.partition,
-                profile: one.profile.clone(),
-                epoch: record.epoch_of_row(&one.profile, one.partition),
+            let removed: Vec<NodeId> = set.iter().map(|site| site.node).filter(is_removed).collect();
+            let tree = |keyspace: &Keyspace| TreeId { partition: moving.partition, keyspace: keyspace.id };
+            is_receiver.then(|| IncomingMove {
+                partition: moving.partition,
+                profile: moving.profile.clone(),
+                epoch: record.epoch_of_row(&moving.profile, moving.partition),
                 removed,
-                row,
-                leaves,
+                replicas: set,
+                leaving,
                 dc,
                 trees: keyspaces().map(tree).collect(),
             })
         };
-        record.moves.iter().filter(|one| of_shard(&one.partition.0)).filter_map(arriving).collect()
+        record.moves.iter().filter(|moving| config.owns(moving.partition)).filter_map(incoming).collect()
     }
 }
 
-/// One keyspace: its partitions, and when what is written there is acknowledged.
+/// The shard's partitions in one keyspace, and the keyspace's settings.
 #[derive(Debug)]
-struct Held {
+struct KeyspaceAssignment {
     replicas: Replicas,
     since: RingVersion,
     durability: Durability,
-    /// Whether this node may stand in where it is no replica.
+    /// Whether the keyspace uses fallback nodes.
     is_sloppy: bool,
-    writes: PartitionSet,
-    reads: PartitionSet,
-    /// What of that no other node holds.
-    alone: PartitionSet,
+    /// The shard is in the current or the future replica set.
+    writable: PartitionSet,
+    /// The shard is in the current replica set.
+    current: PartitionSet,
+    /// The current replicas that are the only ones of their partitions.
+    sole: PartitionSet,
 }
 
-/// A bit for each partition.
+/// A bit set of partitions.
 #[derive(Debug)]
 struct PartitionSet(Vec<u64>);
 
@@ -122,76 +119,65 @@ impl PartitionSet {
     }
 }
 
-impl Holdings {
-    /// What `record` gives to shard `shard` of `shards` of node `me`.
-    pub fn new(record: Arc<Record>, me: NodeId, shard: u32, shards: u32) -> Holdings {
-        let of_shard = |partition: &u16| u32::from(*partition) % shards.max(1) == shard;
-        let held = |Keyspace { replicas, since, durability, quorum, .. }: &Keyspace| {
-            let (mut writes, mut reads) = (PartitionSet::none(&record), PartitionSet::none(&record));
-            let mut alone = PartitionSet::none(&record);
-            for partition in (0..record.partitions).filter(of_shard).map(PartitionId) {
-                for (nth, row) in record.rows(replicas, partition).enumerate() {
-                    if row.iter().any(|site| site.node == me) {
-                        writes.insert(partition);
-                        if nth == 0 {
-                            reads.insert(partition);
-                        }
-                    }
+impl Assignment {
+    pub fn new(record: Arc<Record>, config: &ReplicaConfig) -> Assignment {
+        let me = config.member.node;
+        let none = || PartitionSet::none(&record);
+        let (mut held, mut sole, mut replicated) = (none(), none(), none());
+        let mut keyspaces = BTreeMap::new();
+        for Keyspace { id, replicas, since, durability, quorum, .. } in &record.keyspaces {
+            let (mut writable, mut current, mut sole_here) = (none(), none(), none());
+            for partition in (0..record.partitions).map(PartitionId).filter(|at| config.owns(*at)) {
+                // The first set is the current one. A move adds the future one.
+                let mut sets = record.rows(replicas, partition);
+                let Some(nth) = sets.position(|set| set.iter().any(|site| site.node == me)) else { continue };
+                held.insert(partition);
+                writable.insert(partition);
+                if nth == 0 {
+                    current.insert(partition);
                 }
-                if reads.contains(partition)
-                    && record.placement.replicas(replicas, partition).nth(1).is_none()
-                {
-                    alone.insert(partition);
+                if nth == 0 && record.placement.replicas(replicas, partition).nth(1).is_none() {
+                    sole_here.insert(partition);
+                    sole.insert(partition);
+                } else {
+                    replicated.insert(partition);
                 }
             }
             let (replicas, since, durability) = (replicas.clone(), *since, *durability);
-            let is_sloppy = *quorum == QuorumKind::Sloppy;
-            Held { replicas, since, durability, is_sloppy, writes, reads, alone }
-        };
-        let keyspaces: BTreeMap<KeyspaceId, Held> =
-            record.keyspaces.iter().map(|keyspace| (keyspace.id, held(keyspace))).collect();
+            let (is_sloppy, sole) = (*quorum == QuorumKind::Sloppy, sole_here);
+            keyspaces.insert(
+                *id,
+                KeyspaceAssignment { replicas, since, durability, is_sloppy, writable, current, sole },
+            );
+        }
         let nodes = record.roster.iter().map(|entry| entry.member.node).collect();
-        let (mut held_at_all, mut alone) = (PartitionSet::none(&record), PartitionSet::none(&record));
-        let mut shared = PartitionSet::none(&record);
-        for held in keyspaces.values() {
-            for partition in (0..record.partitions).map(PartitionId).filter(|at| held.writes.contains(*at)) {
-                held_at_all.insert(partition);
-                let set = if held.alone.contains(partition) { &mut alone } else { &mut shared };
-                set.insert(partition);
-            }
-        }
-        let arriving = Arriving::all(&record, me, of_shard);
-        let is_member_for_good = record.entry(&me).is_some_and(|entry| entry.state != MemberState::Leaving);
-        Holdings {
-            record,
-            nodes,
-            keyspaces,
-            me,
-            held: held_at_all,
-            alone,
-            shared,
-            arriving,
-            is_member_for_good,
-        }
+        let incoming = IncomingMove::all(&record, config);
+        let is_staying = record.entry(&me).is_some_and(|entry| entry.state != MemberState::Leaving);
+        Assignment { record, nodes, keyspaces, me, held, sole, replicated, incoming, is_staying }
     }
 
-    /// Where a copy moves, and this shard's must come to hold what others do.
-    pub fn arriving(&self) -> &[Arriving] {
-        &self.arriving
+    pub fn incoming(&self) -> &[IncomingMove] {
+        &self.incoming
     }
 
-    /// Whether a copy of a partition comes to this node, that had none.
-    pub fn comes_here(&self, partition: PartitionId) -> bool {
-        self.arriving.iter().any(|one| one.partition == partition && one.comes_to(&self.me))
+    /// Whether this node joins one of the partition's replica sets.
+    pub fn is_joining(&self, partition: PartitionId) -> bool {
+        self.incoming.iter().any(|moving| moving.partition == partition && self.is_joiner(moving))
     }
 
-    /// The data folder that the record names for this node.
+    /// Whether this node joins the replica set of a move, rather than staying in it.
+    pub fn is_joiner(&self, incoming: &IncomingMove) -> bool {
+        !incoming.replicas.iter().any(|site| site.node == self.me)
+    }
+
+    /// The data directory that the record names for this node.
     pub fn directory(&self) -> Option<DirectoryId> {
         self.record.entry(&self.me).map(|entry| entry.member.directory)
     }
 
-    /// Whether there is data, and this node holds none of it, in any shard. (Where none has any, nothing was fenced off either.)
-    pub fn is_newcomer(&self) -> bool {
+    /// Whether the cluster has keyspaces, but no shard of this node has a replica. (Without keyspaces there
+    /// is no GC fence to learn.)
+    pub fn is_new_node(&self) -> bool {
         let holds = |keyspace: &Keyspace| {
             let mut partitions = (0..self.record.partitions).map(PartitionId);
             let replicas = |partition| self.record.placement.replicas(&keyspace.replicas, partition);
@@ -200,58 +186,60 @@ impl Holdings {
         !self.record.keyspaces.is_empty() && !self.record.keyspaces.iter().any(holds)
     }
 
-    /// The partitions that this shard holds.
-    pub fn held(&self) -> impl Iterator<Item = PartitionId> + '_ {
+    /// The partitions of which this shard is a replica in any keyspace.
+    pub fn partitions(&self) -> impl Iterator<Item = PartitionId> + '_ {
         (0..self.record.partitions).map(PartitionId).filter(|partition| self.held.contains(*partition))
     }
 
-    /// Whether this shard holds a partition.
+    /// Whether this shard is a replica of the partition in any keyspace.
     pub fn holds(&self, partition: PartitionId) -> bool {
         self.held.contains(partition)
     }
 
-    /// Whether no other node holds a partition, of some keyspace.
-    pub fn is_alone(&self, partition: PartitionId) -> bool {
-        self.alone.contains(partition)
+    /// Whether this shard is the only replica of the partition in some keyspace.
+    pub fn has_sole_replica(&self, partition: PartitionId) -> bool {
+        self.sole.contains(partition)
     }
 
-    /// Whether no other node holds a partition that is held here, of any keyspace: there is nobody to be refilled from.
-    pub fn is_only_here(&self, partition: PartitionId) -> bool {
-        self.holds(partition) && !self.shared.contains(partition)
+    /// Whether this shard is the only replica in every keyspace that it holds, so that a rebuild has no
+    /// source.
+    pub fn is_unreplicated(&self, partition: PartitionId) -> bool {
+        self.holds(partition) && !self.replicated.contains(partition)
     }
 
-    /// The hash trees that no other node holds.
-    pub fn only_copies(&self) -> impl Iterator<Item = TreeId> + '_ {
-        self.keyspaces.iter().flat_map(|(&keyspace, held)| {
-            let alone = self.held().filter(|partition| held.alone.contains(*partition));
-            alone.map(move |partition| TreeId { partition, keyspace })
+    /// The trees that have no other replica.
+    pub fn sole_replicas(&self) -> impl Iterator<Item = TreeId> + '_ {
+        self.keyspaces.iter().flat_map(|(&keyspace, entry)| {
+            let sole = self.partitions().filter(|partition| entry.sole.contains(*partition));
+            sole.map(move |partition| TreeId { partition, keyspace })
         })
     }
 
-    /// The replicas of a partition that is held here, for each way in which keyspaces are replicated.
-    pub fn sites(&self, partition: PartitionId) -> Vec<Vec<Site>> {
-        let held = |keyspace: &&Keyspace| self.takes_writes(keyspace.id, partition);
+    /// The current replica sets of a partition: one for each replication setting under which this shard
+    /// holds it.
+    pub fn replica_sets(&self, partition: PartitionId) -> Vec<Vec<Site>> {
+        let held = |keyspace: &&Keyspace| self.accepts_writes(keyspace.id, partition);
         let profiles: BTreeSet<&Replicas> =
             self.record.keyspaces.iter().filter(held).map(|keyspace| &keyspace.replicas).collect();
         profiles.into_iter().map(|profile| self.record.placement.sites(profile, partition)).collect()
     }
 
-    /// The epoch of a keyspace's keys in a partition; none for an unknown keyspace.
+    /// The epoch of a keyspace's keys in a partition, or `None` for an unknown keyspace.
     pub fn epoch(&self, keyspace: KeyspaceId, partition: PartitionId) -> Option<RingVersion> {
-        let held = self.keyspaces.get(&keyspace)?;
-        Some(self.record.placement.epoch(&held.replicas, partition)?.max(held.since))
+        let entry = self.keyspaces.get(&keyspace)?;
+        Some(self.record.placement.epoch(&entry.replicas, partition)?.max(entry.since))
     }
 
-    /// The epoch of a partition's rows, whatever the keyspace.
-    pub fn epoch_of_rows(&self, partition: PartitionId) -> RingVersion {
+    /// The last ring version that changed any replica set of the partition.
+    pub fn partition_epoch(&self, partition: PartitionId) -> RingVersion {
         self.record.epoch_of_rows(partition)
     }
 
-    /// The replicas of a keyspace's keys in a partition, in preference order, and behind them one that comes; none of an unknown keyspace.
+    /// The replicas in preference order, followed by a joining one. Empty for an unknown keyspace.
     pub fn replicas(&self, keyspace: KeyspaceId, partition: PartitionId) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = Vec::new();
-        let held = self.keyspaces.get(&keyspace).into_iter();
-        for site in held.flat_map(|held| self.record.rows(&held.replicas, partition)).flatten() {
+        let entry = self.keyspaces.get(&keyspace).into_iter();
+        for site in entry.flat_map(|entry| self.record.rows(&entry.replicas, partition)).flatten() {
             if !nodes.contains(&site.node) {
                 nodes.push(site.node);
             }
@@ -259,80 +247,73 @@ impl Holdings {
         nodes
     }
 
-    /// Whether the record has a keyspace.
-    pub fn lists(&self, keyspace: KeyspaceId) -> bool {
+    pub fn has_keyspace(&self, keyspace: KeyspaceId) -> bool {
         self.keyspaces.contains_key(&keyspace)
     }
 
-    /// The record's step.
-    pub fn step(&self) -> RingVersion {
+    pub fn ring_version(&self) -> RingVersion {
         self.record.step
     }
 
-    /// Whether a node is in the roster.
     pub fn is_member(&self, node: &NodeId) -> bool {
         self.nodes.contains(node)
     }
 
-    /// Whether this shard takes writes of a partition.
-    pub fn takes_writes(&self, keyspace: KeyspaceId, partition: PartitionId) -> bool {
-        self.keyspaces.get(&keyspace).is_some_and(|held| held.writes.contains(partition))
+    /// Whether this shard is in the current or the future replica set.
+    pub fn accepts_writes(&self, keyspace: KeyspaceId, partition: PartitionId) -> bool {
+        self.keyspaces.get(&keyspace).is_some_and(|entry| entry.writable.contains(partition))
     }
 
-    /// Whether this shard is one of a partition's replicas as they are: it mints there, and other copies may read its own.
-    pub fn answers_reads(&self, keyspace: KeyspaceId, partition: PartitionId) -> bool {
-        self.keyspaces.get(&keyspace).is_some_and(|held| held.reads.contains(partition))
+    /// Whether this shard is in the current replica set.
+    pub fn is_current_replica(&self, keyspace: KeyspaceId, partition: PartitionId) -> bool {
+        self.keyspaces.get(&keyspace).is_some_and(|entry| entry.current.contains(partition))
     }
 
-    /// Whether what this shard has of a keyspace in a partition is for other nodes.
-    pub fn is_for_others(&self, keyspace: KeyspaceId, partition: PartitionId) -> bool {
-        self.keyspaces.get(&keyspace).is_some_and(|held| !held.writes.contains(partition))
+    /// Whether this shard is not a replica, so that any data it has there is a hint.
+    pub fn is_hinted(&self, keyspace: KeyspaceId, partition: PartitionId) -> bool {
+        self.keyspaces.get(&keyspace).is_some_and(|entry| !entry.writable.contains(partition))
     }
 
-    /// Whether this shard may take something for them. Not on a node that is to hold nothing any more.
-    pub fn stands_in(&self, keyspace: KeyspaceId, partition: PartitionId) -> bool {
-        self.is_member_for_good
-            && self.is_for_others(keyspace, partition)
-            && self.keyspaces.get(&keyspace).is_some_and(|held| held.is_sloppy)
+    /// Whether this shard may act as a fallback. A node that is being decommissioned may not.
+    pub fn accepts_hints(&self, keyspace: KeyspaceId, partition: PartitionId) -> bool {
+        self.is_staying
+            && self.is_hinted(keyspace, partition)
+            && self.keyspaces.get(&keyspace).is_some_and(|entry| entry.is_sloppy)
     }
 
-    /// The nodes that may hold something for the replicas of a partition.
+    /// The nodes that may store hints for a partition.
     pub fn fallbacks(&self, partition: PartitionId) -> BTreeSet<NodeId> {
-        let sloppy = self.keyspaces.values().filter(|held| held.is_sloppy);
-        let profiles: BTreeSet<&Replicas> = sloppy.map(|held| &held.replicas).collect();
+        let sloppy = self.keyspaces.values().filter(|entry| entry.is_sloppy);
+        let profiles: BTreeSet<&Replicas> = sloppy.map(|entry| &entry.replicas).collect();
         let fallbacks = |profile| self.record.placement.fallbacks(profile, partition);
         profiles.into_iter().flat_map(fallbacks).map(|member| member.node).collect()
     }
 
-    /// The hash trees of what this shard answers reads of.
+    /// The trees of which this shard is a current replica.
     pub fn trees(&self) -> impl Iterator<Item = TreeId> + '_ {
-        self.keyspaces.iter().flat_map(|(&keyspace, held)| {
-            let read = self.held().filter(|partition| held.reads.contains(*partition));
-            read.map(move |partition| TreeId { partition, keyspace })
+        self.keyspaces.iter().flat_map(|(&keyspace, entry)| {
+            let current = self.partitions().filter(|partition| entry.current.contains(*partition));
+            current.map(move |partition| TreeId { partition, keyspace })
         })
     }
 
-    /// Whether a keyspace's writes are acknowledged, and shown, from memory.
-    pub fn answers_from_memory(&self, keyspace: KeyspaceId) -> bool {
-        self.keyspaces.get(&keyspace).is_some_and(|held| match held.durability {
-            Durability::Interval => true,
-            Durability::Fsync => false,
-        })
+    /// Whether a keyspace's reads and writes are answered before the log is synced.
+    pub fn acks_from_memory(&self, keyspace: KeyspaceId) -> bool {
+        self.keyspaces.get(&keyspace).is_some_and(|entry| entry.durability == Durability::Interval)
     }
 
-    /// A key of a partition, as it is stored.
+    /// The storage engine's form of a key.
     pub fn store_key(&self, partition: PartitionId, keyspace: KeyspaceId, key: &Key) -> StoreKey {
         let (_, within) = self.record.place_of(keyspace, key);
         StoreKey::new(partition, keyspace, within, key)
     }
 
-    /// How that begins.
+    /// The first word of a key's [`StoreKey`], for prefetching.
     pub fn first_word(&self, keyspace: KeyspaceId, key: &Key) -> u64 {
         let (partition, within) = self.record.place_of(keyspace, key);
         StoreKey::first_word(partition, keyspace, within)
     }
 
-    /// The partition of a key.
     pub fn partition_of(&self, keyspace: KeyspaceId, key: &Key) -> PartitionId {
         self.record.partition_of(keyspace, key)
     }
@@ -341,24 +322,25 @@ impl Holdings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{KEYSPACE, member, ring_of};
+    use crate::tests::{KEYSPACE, config, member, ring_of};
 
     #[test]
-    fn while_a_copy_moves_both_rows_take_writes_and_the_present_one_answers_reads() {
+    fn during_a_move_both_replica_sets_accept_writes_and_only_the_old_one_is_current() {
         let mut record = ring_of(4);
         let profile = record.keyspaces[0].replicas.clone();
         let partition = PartitionId(3);
-        let row: Vec<_> = record.placement.replicas(&profile, partition).collect();
-        let joins = (1..=4).map(member).find(|member| !row.contains(member)).unwrap();
-        record.moves.push(Move { partition, profile, leaves: Some(row[0]), joins: Some(joins) });
+        let set: Vec<_> = record.placement.replicas(&profile, partition).collect();
+        let joins = (1..=4).map(member).find(|member| !set.contains(member)).unwrap();
+        record.moves.push(Move { partition, profile, leaves: Some(set[0]), joins: Some(joins) });
         for (member, writes, reads) in
-            [(row[0], true, true), (row[1], true, true), (joins, true, false), (member(7), false, false)]
+            [(set[0], true, true), (set[1], true, true), (joins, true, false), (member(7), false, false)]
         {
-            let holdings = Holdings::new(Arc::new(record.clone()), member.node, 0, 1);
-            assert_eq!(holdings.takes_writes(KEYSPACE, partition), writes, "{member:?}");
-            assert_eq!(holdings.answers_reads(KEYSPACE, partition), reads, "{member:?}");
-            assert_eq!(holdings.arriving().len(), usize::from(member == joins), "{member:?}");
-            assert_eq!(holdings.is_for_others(KEYSPACE, partition), !writes, "{member:?}");
+            let assignment =
+                Assignment::new(Arc::new(record.clone()), &ReplicaConfig { member, ..config(1) });
+            assert_eq!(assignment.accepts_writes(KEYSPACE, partition), writes, "{member:?}");
+            assert_eq!(assignment.is_current_replica(KEYSPACE, partition), reads, "{member:?}");
+            assert_eq!(assignment.incoming().len(), usize::from(member == joins), "{member:?}");
+            assert_eq!(assignment.is_hinted(KEYSPACE, partition), !writes, "{member:?}");
         }
     }
 }

@@ -1,53 +1,51 @@
-//! What the disk has room for, and what is done where that is little.
+//! Restricts writes, and flushes early, when disk space is low.
 
 use anser_machine::{Now, RoomLevel};
 use anser_proto::Tick;
 
-/// Where room is short, the memtable is written so often.
-const FLUSH_GAP_MS: u64 = 5_000;
+/// Interval between memtable flushes while disk space is low.
+const FLUSH_INTERVAL_MS: u64 = 5_000;
 
-/// See the module.
+/// The level of free disk space.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct DiskSpace {
     level: RoomLevel,
-    /// When the memtable is written next, however little is in it. Where only deletes are taken, they are small, and would wait
-    /// there for long; merges make room of what they find in tables.
-    flushes_at: Option<Tick>,
+    /// The next early flush. Only deletes are accepted at a low level, and they would take long to fill a
+    /// memtable; compaction can reclaim space only once they are in SSTables.
+    flush_due_at: Option<Tick>,
 }
 
-impl Room {
-    /// As long as nothing else is known.
-    pub const ENOUGH: Room = Room { level: RoomLevel::Enough, flushes_at: None };
-    /// There will be none again.
-    pub const NONE: Room = Room { level: RoomLevel::Full, flushes_at: None };
+impl DiskSpace {
+    /// The initial assumption.
+    pub const ENOUGH: DiskSpace = DiskSpace { level: RoomLevel::Enough, flush_due_at: None };
+    /// For a disk that has become read-only.
+    pub const NONE: DiskSpace = DiskSpace { level: RoomLevel::Full, flush_due_at: None };
 
-    /// The disk has more or less room than before.
-    pub fn change(&mut self, now: Now, level: RoomLevel) {
+    pub fn set(&mut self, now: Now, level: RoomLevel) {
         if level != self.level {
-            let flushes_at = (level == RoomLevel::Low).then(|| now.tick.plus_ms(FLUSH_GAP_MS));
-            *self = Room { level, flushes_at };
+            let flush_due_at = (level == RoomLevel::Low).then(|| now.tick.plus_ms(FLUSH_INTERVAL_MS));
+            *self = DiskSpace { level, flush_due_at };
         }
     }
 
-    /// Whether there is room for a state: for one that only deletes, longer than for others.
-    pub fn takes(&self, only_deletes: impl FnOnce() -> bool) -> bool {
+    /// Whether a write is accepted. Deletes still are when space is low.
+    pub fn admits(&self, is_delete: impl FnOnce() -> bool) -> bool {
         match self.level {
             RoomLevel::Enough => true,
-            RoomLevel::Low => only_deletes(),
+            RoomLevel::Low => is_delete(),
             RoomLevel::Full => false,
         }
     }
 
-    /// When the memtable is written next for want of room.
-    pub fn flushes_at(&self) -> Option<Tick> {
-        self.flushes_at
+    pub fn flush_due_at(&self) -> Option<Tick> {
+        self.flush_due_at
     }
 
-    /// Whether the memtable is to be written now: asked once.
-    pub fn flushes(&mut self, now: Now) -> bool {
-        let is_due = self.flushes_at.is_some_and(|at| at <= now.tick);
+    /// Returns whether an early flush is due, and if so schedules the next.
+    pub fn take_due_flush(&mut self, now: Now) -> bool {
+        let is_due = self.flush_due_at.is_some_and(|at| at <= now.tick);
         if is_due {
-            self.flushes_at = Some(now.tick.plus_ms(FLUSH_GAP_MS));
+            self.flush_due_at = Some(now.tick.plus_ms(FLUSH_INTERVAL_MS));
         }
         is_due
     }

@@ -1,21 +1,23 @@
-//! What a shard fences off of the past, for all of its copies.
+//! The GC fence: the age limits below which a shard refuses messages.
 //!
-//! Keeps I-24 (rounds only grow). It is durable with the cell of copies ([`crate::shard::status`]).
+//! Invariant (I-24): the GC generation never decreases. The fence is persisted with the replica status.
 
 use anser_model::{GcGeneration, Hlc};
 use serde::{Deserialize, Serialize};
 
-/// Both only grow.
+/// The fence of all replicas in a shard. Both fields only grow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fence {
-    /// Operations begun in an earlier round are refused: what they carry may be older than what was forgotten since.
+    /// Requests of an older GC generation are refused, since they may carry versions whose tombstones have
+    /// been erased.
     pub gc_generation: GcGeneration,
-    /// Writes first tried at or before it are refused: their retries can't be told from new ones any more.
+    /// Writes first attempted at or before this time are refused, since their retries can no longer be
+    /// recognised.
     pub floor: Hlc,
 }
 
 impl Fence {
-    /// The higher one of each.
+    /// The field-wise maximum of two fences.
     #[must_use]
     pub fn raised(self, to: Fence) -> Fence {
         Fence { gc_generation: self.gc_generation.max(to.gc_generation), floor: self.floor.max(to.floor) }

@@ -1,45 +1,44 @@
-//! The log's tail: where the next record goes, how far the log is synced, and the answers that wait for that.
+//! The tail of a shard's commit log: the append and sync positions, and the replies that wait for a sync.
 //!
-//! Keeps "durable before said": what is answered by [`Tail::answer`] leaves once the log is synced through the position of what
-//! it says. Deliberately absent: what records say.
+//! Invariant: a reply passed to [`LogTail::reply_when_synced`] is sent only once the log is synced through
+//! the state that it reports.
 
-use crate::request::operation::Asker;
-use crate::shard::acks::Acks;
-use crate::shard::pending::{Budget, Pending, Waiter};
+use super::acks::AckBatch;
+use super::pending::{Budget, PendingReplies, PendingReply};
+use crate::requester::Requester;
 use anser_machine::{DiskRequest, LogRecord, Lsn, Now, Outbox};
 use anser_model::RingVersion;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Refusal, Role, Version};
 use bytes::Bytes;
 
-/// See the module.
+/// The unsynced end of the log. Records are opaque here.
 #[derive(Debug)]
-pub(crate) struct Tail {
+pub(crate) struct LogTail {
     /// The position of the next append.
     next: Lsn,
-    /// The last synced position; none is before every other.
+    /// The last synced position. `None` sorts before every position.
     durable: Option<Lsn>,
-    /// Whether the disk takes nothing any more, until the process starts again.
-    is_over: bool,
-    pending: Pending,
-    /// Of what waits for a sync here, and of operations that wait for a block elsewhere.
+    /// Whether the disk refuses writes until the process restarts.
+    is_closed: bool,
+    pending: PendingReplies,
+    /// Shared by the replies that wait for a sync and the operations that wait for a block.
     pub budget: Budget,
 }
 
-impl Tail {
-    /// Of an empty log.
-    pub fn new(budget: Budget) -> Tail {
-        Tail { next: Lsn(0), durable: None, is_over: false, pending: Pending::default(), budget }
+impl LogTail {
+    pub fn new(budget: Budget) -> LogTail {
+        LogTail { next: Lsn(0), durable: None, is_closed: false, pending: PendingReplies::default(), budget }
     }
 
-    /// The log was read back. The disk hands out only what is synced: whatever a predecessor had in its queue, and what a killed
-    /// process left to the system, is so by now.
-    pub fn read_back(&mut self, next: Lsn) {
+    /// Continues after log replay. All replayed records are durable: the disk first syncs any appends that a
+    /// previous actor generation or a killed process left behind.
+    pub fn resume_at(&mut self, next: Lsn) {
         self.next = next;
         self.durable = next.0.checked_sub(1).map(Lsn);
     }
 
-    /// Appends a record. Its position.
+    /// Appends a record and returns its position.
     pub fn append(&mut self, bytes: Bytes, out: &mut Outbox) -> Lsn {
         let lsn = self.next;
         self.next = Lsn(lsn.0.saturating_add(1));
@@ -47,89 +46,103 @@ impl Tail {
         lsn
     }
 
-    /// The position of the last record, or the first of all if there is none.
+    /// The position of the last record, or 0 if the log is empty.
     pub fn last(&self) -> Lsn {
         Lsn(self.next.0.saturating_sub(1))
     }
 
-    /// Whether the log is synced through a position, or there is nothing to sync.
+    /// Whether the log is synced through `lsn`. `None` needs no sync.
     pub fn is_durable(&self, lsn: Option<Lsn>) -> bool {
         lsn <= self.durable
     }
 
-    /// How many records are synced.
-    pub fn records(&self) -> u64 {
+    pub fn synced_records(&self) -> u64 {
         self.durable.map_or(0, |durable| durable.0.saturating_add(1))
     }
 
-    /// How many appends no sync has covered: most of them have an answer waiting for it, but those of keyspaces that are
-    /// acknowledged from memory.
+    /// The number of unsynced records. Those acknowledged from memory have no pending reply, so the budget
+    /// does not count them.
     pub fn unsynced(&self) -> usize {
-        usize::try_from(self.next.0.saturating_sub(self.records())).unwrap_or(usize::MAX)
+        usize::try_from(self.next.0.saturating_sub(self.synced_records())).unwrap_or(usize::MAX)
     }
 
-    /// Answers once the log is synced through `lsn`; at once if it is, or there is nothing to sync.
-    pub fn answer(&mut self, asker: &Asker, reply: ReplicaReply, lsn: Option<Lsn>, out: &mut Outbox) {
+    /// Sends a reply once the log is synced through `lsn`, which may be immediately.
+    pub fn reply_when_synced(
+        &mut self,
+        requester: &Requester,
+        reply: ReplicaReply,
+        lsn: Option<Lsn>,
+        out: &mut Outbox,
+    ) {
         match lsn.filter(|_| !self.is_durable(lsn)) {
-            Some(_) if self.is_over => asker.refuse(Refusal::DiskFailed, asker.step, out),
-            Some(lsn) => self.pending.hold(lsn, Waiter { asker: *asker, reply }, &mut self.budget),
-            None => asker.reply(reply, out),
+            Some(_) if self.is_closed => requester.refuse(Refusal::DiskFailed, requester.step, out),
+            Some(lsn) => {
+                self.pending.push(lsn, PendingReply { requester: *requester, reply }, &mut self.budget)
+            }
+            None => requester.reply(reply, out),
         }
     }
 
-    /// The same for what shows data, if there is room for it to wait.
-    pub fn show(&mut self, asker: &Asker, reply: ReplicaReply, lsn: Option<Lsn>, out: &mut Outbox) {
-        if self.is_durable(lsn) || self.budget.has_room(reply.payload_bytes()) {
-            self.answer(asker, reply, lsn, out);
+    /// Like [`LogTail::reply_when_synced`], for a reply with data: refuses the request if the reply must wait
+    /// and exceeds the budget.
+    pub fn return_when_synced(
+        &mut self,
+        requester: &Requester,
+        reply: ReplicaReply,
+        lsn: Option<Lsn>,
+        out: &mut Outbox,
+    ) {
+        if self.is_durable(lsn) || self.budget.admits(reply.payload_bytes()) {
+            self.reply_when_synced(requester, reply, lsn, out);
         } else {
-            asker.refuse(Refusal::Busy, asker.step, out);
+            requester.refuse(Refusal::Busy, requester.step, out);
         }
     }
 
-    /// The log is synced through a position.
-    pub fn synced(&mut self, through: Lsn) {
+    pub fn mark_synced(&mut self, through: Lsn) {
         self.durable = self.durable.max(Some(through));
     }
 
-    /// What waited for the last sync leaves: to coordinators in one message each, if all members understand that.
-    pub fn release(&mut self, now: Now, cluster_speaks: Version, out: &mut Outbox) {
+    /// Sends the replies that the last sync covers. Acknowledgements to coordinators are batched if every
+    /// member supports that.
+    pub fn release(&mut self, now: Now, cluster_version: Version, out: &mut Outbox) {
         let Some(through) = self.durable else { return };
-        let mut acks = Acks::default();
-        while let Some(Waiter { asker, reply }) = self.pending.release(through, &mut self.budget) {
-            if asker.is_gone(now) {
+        let mut acks = AckBatch::default();
+        while let Some(PendingReply { requester, reply }) = self.pending.pop_synced(through, &mut self.budget)
+        {
+            if requester.has_expired(now) {
                 continue;
             }
-            let gathers = cluster_speaks >= Version::TWO && asker.from.role == Role::Coordinator;
-            if gathers && reply == ReplicaReply::Durable {
-                acks.add(asker, out);
+            let may_batch = cluster_version >= Version::TWO && requester.from.role == Role::Coordinator;
+            if may_batch && reply == ReplicaReply::Durable {
+                acks.add(requester, out);
             } else {
-                asker.reply(reply, out);
+                requester.reply(reply, out);
             }
         }
-        acks.leave(out);
+        acks.send(out);
     }
 
-    /// Refuses some of those who wait for a sync, at the copy's own step.
+    /// Refuses the matching requests that wait for a sync, and reports `step` as the ring version.
     pub fn refuse(
         &mut self,
-        whose: impl Fn(&Asker) -> bool,
+        matches: impl Fn(&Requester) -> bool,
         refusal: Refusal,
-        own: RingVersion,
+        step: RingVersion,
         out: &mut Outbox,
     ) {
-        for waiter in self.pending.withdraw(whose, &mut self.budget) {
-            waiter.asker.refuse(refusal, own, out);
+        for pending in self.pending.remove_matching(matches, &mut self.budget) {
+            pending.requester.refuse(refusal, step, out);
         }
     }
 
-    /// The disk takes nothing any more: whoever waits for a sync hears that there is none.
-    pub fn end(&mut self, own: RingVersion, out: &mut Outbox) {
-        self.is_over = true;
-        self.refuse(|_| true, Refusal::DiskFailed, own, out);
+    /// Marks the log as unwritable, and refuses all requests that wait for a sync.
+    pub fn close(&mut self, step: RingVersion, out: &mut Outbox) {
+        self.is_closed = true;
+        self.refuse(|_| true, Refusal::DiskFailed, step, out);
     }
 
-    /// Whether the disk takes nothing any more.
-    pub fn is_over(&self) -> bool {
-        self.is_over
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
     }
 }

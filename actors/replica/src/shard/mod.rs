@@ -1,372 +1,439 @@
-//! What one shard keeps, and what operations on a key do to it: the state before is in hand, and whoever asks was admitted.
+//! The shard core: the state that all parts of the replica share.
 //!
-//! Keeps "durable before said": an acknowledgement, and what a read shows, leaves by the log's [`Tail`] only, once the log is
-//! synced through it. In keyspaces of durability `interval` alone both leave from memory, and acknowledgements are then called
-//! [`ReplicaReply::Held`]. Deliberately absent: who may ask what, finding a key's state, and what is done about damage.
+//! It owns the storage engine, the tail of the commit log, the shard's view of the ring and the durable
+//! status of its replicas.
+//!
+//! Invariant: every write passes [`Shard::append`], and its acknowledgement leaves through [`LogTail`] once
+//! the log is synced. Only keyspaces with durability `interval` are acknowledged from memory. A stopped shard
+//! never serves again: the actor must restart.
 
-pub(crate) mod acks;
+mod acks;
 pub(crate) mod assignment;
-pub(crate) mod disk_space;
+mod disk_space;
 pub(crate) mod fence;
-pub(crate) mod log_tail;
+mod log_tail;
 pub(crate) mod pending;
-pub(crate) mod reports;
-pub(crate) mod status;
+mod reports;
+mod status;
 pub(crate) mod tombstones;
 
-use crate::config::{Limits, ReplicaConfig};
-use crate::request::merge::{Stored, Unreadable, merge, only_deletes};
-use crate::request::mint::{Minting, Rules, mint};
-use crate::request::operation::Asker;
-use crate::shard::disk_space::Room;
-use crate::shard::fence::Fence;
-use crate::shard::log_tail::Tail;
-use crate::shard::pending::Budget;
-use crate::shard::status::Copies;
-use crate::shard::tombstones::{Graves, is_dead};
+use crate::config::ReplicaConfig;
+use crate::ids::Ids;
+use crate::requester::Requester;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
-use anser_machine::{Count, DiskRequest, Frozen, Group, Lsn, Now, Outbox, Voided};
-use anser_model::merkle::Fingerprint;
-use anser_model::state::Write;
-use anser_model::{Body, DotAuthor, KeyState, PartitionId, RingVersion};
-use anser_proto::Refusal;
-use anser_proto::replicate::{ReplicaReply, Want};
-use anser_storage::{Engine, StoreKey, fingerprint_of, group_of, record};
+use alloc::vec::Vec;
+use anser_machine::{DiskRequest, Frozen, Group, Lsn, Now, Outbox, StoredTable, TableId, Voided};
+use anser_model::merkle::{Fingerprint, Tree, TreeId};
+use anser_model::ring::Record;
+use anser_model::{DotAuthor, GcGeneration, KeyState, NodeId, PartitionId, RingVersion};
+use anser_proto::replicate::ReplicaRequest;
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use anser_storage::{Engine, StoreKey, fingerprint_of, record};
+use assignment::Assignment;
 use bytes::Bytes;
+use disk_space::DiskSpace;
+use fence::Fence;
+use log_tail::LogTail;
+use pending::Budget;
+use reports::Reports;
+pub(crate) use status::ReplicaStatus;
+use tombstones::TombstoneIndex;
 
-/// How far the shard is.
+/// Maximum number of trees of deleted keyspaces dropped in one step, during which no request is served.
+const DROP_BATCH_MAX: usize = 512;
+
+/// An SSTable and the number of one of its blocks.
+pub(crate) type BlockId = (TableId, u32);
+
+/// The life cycle of a shard, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Nothing was asked for yet.
     New,
-    /// Which copies may be trusted is being read back.
-    ReadingCopies,
-    /// The tables are being read back.
-    ReadingTables,
-    /// The log is being read back.
-    ReadingLog,
-    /// All is read back; whether the folder is an old copy of itself is not known yet.
-    ReadBack,
-    /// The copies answer, given a ring.
+    LoadingStatus,
+    LoadingTables,
+    ReplayingLog,
+    /// Recovery is complete, but the data directory may still turn out to be stale.
+    Recovered,
+    /// Requests are served, provided that there is a ring.
     Serving,
-    /// They don't any more, for this reason, until the machine is rebuilt.
+    /// Every request is refused for this reason.
     Stopped(Refusal),
 }
 
-/// A key's state at this copy.
-#[derive(Clone, Debug)]
-pub(crate) struct Loaded {
-    /// Encoded; none for a key never seen.
-    pub state: Option<Bytes>,
-    /// The log position that made it so; none if it is durable without (in a table, or never seen).
-    pub lsn: Option<Lsn>,
-    /// What it counts as in its hash tree, if that is known.
-    pub counts: Option<Fingerprint>,
-}
-
-impl Loaded {
-    /// What is known of it once another state takes its place.
-    fn voided(&self, key: &StoreKey) -> Voided {
-        Voided::of(self.state.as_deref().unwrap_or_default(), self.counts(key))
-    }
-
-    /// What it counts as in its hash tree.
-    fn counts(&self, key: &StoreKey) -> Fingerprint {
-        match (self.counts, &self.state) {
-            (Some(counts), _) => counts,
-            (None, None) => Fingerprint::NONE,
-            // Whoever puts another in its place has read it, so it can be.
-            (None, Some(state)) => fingerprint_of(key.as_bytes(), state).unwrap_or_default(),
-        }
-    }
-
-    fn decoded(&self) -> Result<KeyState, Broken> {
-        let Some(bytes) = &self.state else { return Ok(KeyState::default()) };
-        KeyState::decode_shared(bytes).map_err(|_| Broken::State)
-    }
-}
-
-/// Why nothing can be done with what is kept. Nobody was answered: the copy deals with it first.
+/// A change that other parts of the replica must react to before the step ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Broken {
-    /// The key's stored state can't be read.
-    State,
-    /// The copy's Life runs elsewhere too.
-    InstanceId,
+pub(crate) enum Notice {
+    /// A state that the shard submitted to itself under this operation ID changed a key.
+    KeyRepaired(OpId),
+    /// The other replicas of a partition with suspect SSTables were read in full.
+    PeersVerified(PartitionId),
+    /// The SSTables of a partition group were discarded.
+    GroupLost(Group),
+    /// The shard adopted a ring record or started to serve, so stored data may no longer be its own.
+    Reassigned,
+    /// The status summary, or the set of transfers that are needed, may have changed.
+    StatusChanged,
+    /// The shard stopped. Pending requests must be refused.
+    Stopped(Refusal),
 }
 
-/// An admitted operation: whom it is for, and how it is answered.
+/// The stored state of one key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StoredState {
+    /// `None` if the key does not exist.
+    pub encoded: Option<Bytes>,
+    /// The log position of the state. `None` if it is in an SSTable or absent, and so needs no sync.
+    pub lsn: Option<Lsn>,
+    /// The key's contribution to its Merkle tree, if already computed.
+    pub fingerprint: Option<Fingerprint>,
+}
+
+/// The source of this shard's dots.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Terms<'a> {
-    /// Whom to answer.
-    pub asker: &'a Asker,
-    /// What is fenced off in the key's partition.
-    pub fence: Fence,
-    /// Whether it is answered before the sync. Coordinators alone are, since a copy that is refilled says so for good: what
-    /// fills it is durable first, where it comes from and here.
-    ///
-    /// Its append goes to the same log and the same next sync as any other, so a crash takes back milliseconds. Holding it back for
-    /// an interval would save a sixth of a put's CPU at most, for a second kind of append and a hundred times as much to lose.
-    pub from_memory: bool,
+pub(crate) struct Minter {
+    pub author: DotAuthor,
+    /// The last counter used. All keys share it, since a context covers only the dots of its own key.
+    pub counter: u64,
 }
 
-/// See the module.
+impl Minter {
+    /// Switches to a new instance ID. Required whenever the shard loses or drops versions that it minted:
+    /// its contexts would otherwise cover dots that it no longer stores.
+    pub fn renew(&mut self) {
+        self.author.instance = self.author.instance.next();
+        self.counter = 0;
+    }
+}
+
+/// The shared state of one shard.
 pub(crate) struct Shard {
+    pub config: ReplicaConfig,
     pub phase: Phase,
+    /// `None` until the node has adopted a ring record.
+    pub assignment: Option<Assignment>,
+    pub status: ReplicaStatus,
     pub engine: Engine,
-    pub tail: Tail,
-    pub room: Room,
-    pub copies: Copies,
-    /// Keys that may be forgotten one day.
-    pub graves: Graves,
-    /// Who mints here.
-    actor: DotAuthor,
-    /// The last counter of its Life. One for all keys of the shard: a context claims dots of its own key only.
-    counter: u64,
-    limits: Limits,
-    /// The state of a key never seen, encoded.
-    empty: Bytes,
+    pub log: LogTail,
+    pub disk_space: DiskSpace,
+    pub tombstones: TombstoneIndex,
+    pub minter: Minter,
+    pub ids: Ids,
+    pub reports: Reports,
+    /// The encoded state of a key that does not exist.
+    pub empty_state: Bytes,
+    cluster_version: Version,
+    notices: VecDeque<Notice>,
 }
 
 impl Shard {
-    /// Before anything was read back.
-    pub fn new(config: &ReplicaConfig) -> Shard {
-        let limits = config.limits;
+    pub fn new(config: ReplicaConfig) -> Shard {
+        let author = DotAuthor { node: config.member.node, instance: config.instance_id };
         Shard {
             phase: Phase::New,
-            engine: Engine::new(limits.engine),
-            tail: Tail::new(Budget::new(limits.pending_max, limits.pending_bytes_max)),
-            room: Room::ENOUGH,
-            copies: Copies::default(),
-            graves: Graves::default(),
-            actor: DotAuthor { node: config.member.node, instance: config.instance_id },
-            counter: 0,
-            limits,
-            empty: KeyState::default().encode(),
+            assignment: None,
+            status: ReplicaStatus::intact(),
+            engine: Engine::new(config.limits.engine),
+            log: LogTail::new(Budget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
+            disk_space: DiskSpace::ENOUGH,
+            tombstones: TombstoneIndex::default(),
+            minter: Minter { author, counter: 0 },
+            ids: Ids::new(config.generation),
+            reports: Reports::new(config.shard),
+            empty_state: KeyState::default().encode(),
+            cluster_version: Version::ONE,
+            notices: VecDeque::new(),
+            config,
         }
     }
 
-    /// Who mints here now.
-    pub fn actor(&self) -> DotAuthor {
-        self.actor
+    pub fn node(&self) -> NodeId {
+        self.config.member.node
     }
 
-    /// Whether its tables were read back, and it has not stopped.
-    pub fn has_tables(&self) -> bool {
-        matches!(self.phase, Phase::ReadingLog | Phase::ReadBack | Phase::Serving)
+    pub fn is_serving(&self) -> bool {
+        self.phase == Phase::Serving
     }
 
-    /// Whether it has stopped.
     pub fn has_stopped(&self) -> bool {
         matches!(self.phase, Phase::Stopped(_))
     }
 
-    /// Mints a write, or finds it minted. Says so at once, and acknowledges it.
-    pub fn mint(
-        &mut self,
-        now: Now,
-        terms: Terms<'_>,
-        write: &Write,
-        key: &StoreKey,
-        loaded: &mut Loaded,
-        out: &mut Outbox,
-    ) -> Result<(), Broken> {
-        let Terms { asker, fence, .. } = terms;
-        if let Err(refusal) = self.takes(|| write.body == Body::Tombstone) {
-            asker.refuse(refusal, asker.step, out);
-            return Ok(());
-        }
-        let mut state = loaded.decoded()?;
-        let rules = Rules {
-            actor: self.actor,
-            counter: self.counter,
-            floor: fence.floor,
-            wall_ms: now.wall_ms,
-            max_drift_ms: self.limits.max_drift_ms,
-        };
-        match mint(&mut state, write, &rules) {
-            Minting::New => {
-                self.counter += 1;
-                self.append(key, &state, &state.encode(), loaded, out);
-            }
-            Minting::Known => out.count(Count::RetryKnown),
-            Minting::Refused(refusal) => {
-                asker.refuse(refusal, asker.step, out);
-                return Ok(());
-            }
-            Minting::Clone => return Err(Broken::InstanceId),
-        }
-        let state = loaded.state.clone().unwrap_or_else(|| self.empty.clone());
-        asker.reply(ReplicaReply::Minted { state, gc_generation: fence.gc_generation }, out);
-        self.acknowledge(terms, loaded.lsn, out);
-        Ok(())
+    /// Whether [`Shard::status`] has been read from disk, or never will be.
+    pub fn has_status(&self) -> bool {
+        !matches!(self.phase, Phase::New | Phase::LoadingStatus)
     }
 
-    /// Merges a state that another copy sent, and acknowledges all that it says.
-    pub fn store(
-        &mut self,
-        terms: Terms<'_>,
-        sent: Bytes,
-        key: &StoreKey,
-        loaded: &mut Loaded,
-        out: &mut Outbox,
-    ) -> Result<(), Broken> {
-        let asker = terms.asker;
-        if let Err(refusal) = self.takes(|| only_deletes(&sent)) {
-            asker.refuse(refusal, asker.step, out);
-            return Ok(());
-        }
-        let (stored, clashes) = match merge(loaded.state.as_ref(), sent, self.actor, self.counter) {
-            Ok(merged) => merged,
-            Err(Unreadable::Sent(_)) => {
-                asker.refuse(Refusal::NotAllowed, asker.step, out);
-                return Ok(());
-            }
-            Err(Unreadable::Present(_)) => return Err(Broken::State),
-        };
-        for _ in 0..clashes {
-            out.count(Count::BodyClash);
-        }
-        match stored {
-            Stored::Changed(state, encoded) => self.append(key, &state, &encoded, loaded, out),
-            Stored::Unchanged => {}
-            Stored::Clone => return Err(Broken::InstanceId),
-        }
-        self.acknowledge(terms, loaded.lsn, out);
-        Ok(())
+    /// Whether the SSTables are loaded and the shard has not stopped. Earlier disk results belong to a
+    /// previous actor generation, and recovery already reflects them.
+    pub fn has_tables(&self) -> bool {
+        matches!(self.phase, Phase::ReplayingLog | Phase::Recovered | Phase::Serving)
     }
 
-    /// Shows a key's state as it is now, once that is durable here; what is written meanwhile is the next reader's.
-    pub fn read(
-        &mut self,
-        terms: Terms<'_>,
-        want: Want,
-        loaded: &Loaded,
-        out: &mut Outbox,
-    ) -> Result<(), Broken> {
-        let gc_generation = terms.fence.gc_generation;
-        let reply = match want {
-            Want::Full => {
-                let state = loaded.state.clone().unwrap_or_else(|| self.empty.clone());
-                ReplicaReply::State { state, gc_generation }
-            }
-            Want::Digest => ReplicaReply::Digest { digest: loaded.decoded()?.digest(), gc_generation },
-        };
-        if terms.from_memory {
-            terms.asker.reply(reply, out);
-        } else {
-            self.tail.show(terms.asker, reply, loaded.lsn, out);
+    /// The assignment if the shard is serving, or else the refusal for all requests.
+    pub fn serving(&self) -> Result<&Assignment, Refusal> {
+        if let Phase::Stopped(refusal) = self.phase {
+            return Err(refusal);
         }
-        Ok(())
+        self.assignment.as_ref().filter(|_| self.is_serving()).ok_or(Refusal::NotServing)
     }
 
-    /// Forgets a key of which all replicas hold this state, and nobody will show or send anything older: an empty state takes its place. What
-    /// came since stays, with all that is known of the key.
-    pub fn forget(
-        &mut self,
-        now: Now,
-        terms: Terms<'_>,
-        dead: &Bytes,
-        key: &StoreKey,
-        loaded: &mut Loaded,
-        out: &mut Outbox,
-    ) -> Result<(), Broken> {
-        let asker = terms.asker;
-        let ended_ms = now.wall_ms.saturating_sub(self.limits.max_drift_ms);
-        let Ok(dead) = KeyState::decode(dead) else {
-            asker.refuse(Refusal::NotAllowed, asker.step, out);
-            return Ok(());
-        };
-        let state = loaded.decoded()?;
-        let is_known = state.live().iter().all(|(rid, _)| dead.live().iter().any(|(other, _)| other == rid));
-        if state != KeyState::default() && is_known {
-            if !is_dead(&state, ended_ms) {
-                // By this node's clock it is still shown.
-                asker.refuse(Refusal::BadClock, asker.step, out);
-                return Ok(());
-            }
-            let empty = self.empty.clone();
-            self.append(key, &KeyState::default(), &empty, loaded, out);
-        }
-        self.acknowledge(terms, loaded.lsn, out);
-        Ok(())
+    /// Whether every member supports anti-entropy, hints, tombstone GC and keyspace deletion.
+    pub fn cluster_supports_sync(&self) -> bool {
+        self.cluster_version >= Version::TWO
     }
 
-    /// Whether there is room for one more write, on the disk and in memory.
-    fn takes(&self, only_deletes: impl FnOnce() -> bool) -> Result<(), Refusal> {
-        if !self.room.takes(only_deletes) {
+    /// The adopted ring version, or 0 without a ring.
+    pub fn ring_version(&self) -> RingVersion {
+        self.assignment.as_ref().map_or(RingVersion(0), Assignment::ring_version)
+    }
+
+    /// The epoch of a tree's keys, or 0 for an unknown keyspace.
+    pub fn epoch(&self, tree: TreeId) -> RingVersion {
+        self.assignment
+            .as_ref()
+            .and_then(|ring| ring.epoch(tree.keyspace, tree.partition))
+            .unwrap_or_default()
+    }
+
+    pub fn gc_generation(&self) -> GcGeneration {
+        self.status.fence().unwrap_or_default().gc_generation
+    }
+
+    pub fn merkle_tree(&self, tree: TreeId) -> Option<&Tree> {
+        self.engine.leaves(tree.partition, tree.keyspace)
+    }
+
+    /// Queues a notice for the dispatcher. [`Notice::StatusChanged`] is delivered once, after all others.
+    pub fn notify(&mut self, notice: Notice) {
+        if self.notices.back() != Some(&Notice::StatusChanged) {
+            self.notices.push_back(notice);
+        } else if notice != Notice::StatusChanged {
+            self.notices.insert(self.notices.len() - 1, notice);
+        }
+    }
+
+    pub fn has_notices(&self) -> bool {
+        !self.notices.is_empty()
+    }
+
+    pub fn next_notice(&mut self) -> Option<Notice> {
+        self.notices.pop_front()
+    }
+
+    /// Refuses a request, and reports the shard's ring version.
+    pub fn refuse(&self, requester: &Requester, refusal: Refusal, out: &mut Outbox) {
+        requester.refuse(refusal, self.ring_version(), out);
+    }
+
+    /// The header of a request from this shard to its own replica of a partition.
+    pub fn requester(
+        &self,
+        partition: PartitionId,
+        op: OpId,
+        step: RingVersion,
+        deadline: Tick,
+    ) -> Requester {
+        let own = Address { node: self.node(), role: Role::Replica, slot: u32::from(partition.0) };
+        Requester { from: own, to: own, op, step, deadline, partition }
+    }
+
+    /// Sends a request with a header from [`Shard::requester`] to the replica on `node`.
+    pub fn send(header: Requester, node: NodeId, request: ReplicaRequest, out: &mut Outbox) {
+        let Requester { from, op, step, deadline, .. } = header;
+        let to = Address { node, ..from };
+        out.send(Envelope { from, to, op, step, deadline, body: Body::Replicate(request) });
+    }
+
+    /// Switches to a newer ring record.
+    pub fn adopt_ring(&mut self, record: Arc<Record>) {
+        self.engine.leave_plain(Arc::new(record.plain_keyspaces()));
+        let assignment = Assignment::new(record, &self.config);
+        self.status.cancel_rebuilds(|partition| !assignment.holds(partition));
+        self.assignment = Some(assignment);
+        self.notify(Notice::Reassigned);
+    }
+
+    pub fn set_cluster_version(&mut self, version: Version, out: &mut Outbox) {
+        self.cluster_version = version;
+        if self.cluster_supports_sync() {
+            self.engine.tell_dead();
+        }
+        self.drop_deleted_keyspaces(out);
+    }
+
+    /// Adopts a member's GC generation if it is newer. Not during recovery, which would overwrite it.
+    pub fn follow_gc_generation(&mut self, from: &NodeId, gc_generation: GcGeneration, out: &mut Outbox) {
+        if self.status.fence().is_some_and(|fence| gc_generation > fence.gc_generation)
+            && self.serving().is_ok_and(|ring| ring.is_member(from))
+        {
+            self.status.raise_fence(Fence { gc_generation, ..Fence::default() });
+            self.status.save_if_due(out);
+        }
+    }
+
+    /// Checks that there is disk space and memory for one more write.
+    pub fn check_capacity(&self, is_delete: impl FnOnce() -> bool) -> Result<(), Refusal> {
+        if !self.disk_space.admits(is_delete) {
             return Err(Refusal::DiskFull);
         }
-        let full = self.engine.is_full() || (self.copies.is_wiping() && self.engine.is_due());
-        let takes = !full && self.tail.budget.has_room(0) && self.tail.unsynced() < self.limits.pending_max;
-        if takes { Ok(()) } else { Err(Refusal::Busy) }
+        let is_full = self.engine.is_full() || (self.status.is_wiping() && self.engine.is_due());
+        let may_queue = self.log.budget.admits(0) && self.log.unsynced() < self.config.limits.pending_max;
+        if !is_full && may_queue { Ok(()) } else { Err(Refusal::Busy) }
     }
 
-    /// Appends a key's new state, also given as it is encoded, to the log and puts it into the memtable, in the place of the
-    /// one before.
-    fn append(
+    /// Writes a key's new state to the commit log and the memtable, and updates `stored` to match.
+    pub fn append(
         &mut self,
         key: &StoreKey,
         state: &KeyState,
         encoded: &[u8],
-        loaded: &mut Loaded,
+        stored: &mut StoredState,
         out: &mut Outbox,
     ) {
-        let has_value = |(_, version): &(_, anser_model::Version)| version.body != Body::Tombstone;
-        self.graves.note(key, state.dead_from_ms(), state.live().iter().any(has_value));
-        let replaces = loaded.voided(key);
-        let counts = Fingerprint::of(key.as_bytes(), state);
+        let has_value = state.live().iter().any(|(_, version)| version.body != anser_model::Body::Tombstone);
+        self.tombstones.update(key, state.dead_from_ms(), has_value);
+        // The caller has decoded the old state, so its fingerprint can be computed.
+        let compute = || fingerprint_of(key.as_bytes(), stored.encoded.as_ref()?).ok();
+        let old_fingerprint = stored.fingerprint.or_else(compute).unwrap_or(Fingerprint::NONE);
+        let replaces = Voided::of(stored.encoded.as_deref().unwrap_or_default(), old_fingerprint);
+        let fingerprint = Fingerprint::of(key.as_bytes(), state);
         let record::Encoded { bytes, state } = record::encode(key, encoded, replaces);
-        let lsn = self.tail.append(bytes, out);
-        self.engine.insert(key, state.clone(), counts, lsn, replaces);
+        let lsn = self.log.append(bytes, out);
+        self.engine.insert(key, state.clone(), fingerprint, lsn, replaces);
         self.flush_if_due(out);
-        *loaded = Loaded { state: Some(state), lsn: Some(lsn), counts: Some(counts) };
+        *stored = StoredState { encoded: Some(state), lsn: Some(lsn), fingerprint: Some(fingerprint) };
     }
 
-    /// Acknowledges what the log has at `lsn`.
-    fn acknowledge(&mut self, terms: Terms<'_>, lsn: Option<Lsn>, out: &mut Outbox) {
-        if terms.from_memory && !self.tail.is_durable(lsn) {
-            terms.asker.reply(ReplicaReply::Held, out);
-        } else {
-            self.tail.answer(terms.asker, ReplicaReply::Durable, lsn, out);
-        }
-    }
-
-    /// Has the memtable written when it is large enough. Not while tables are dropped: it might go with them. Nor while the
-    /// log is read back: see [`anser_storage::Engine::recovered_log`].
+    /// Flushes the memtable if it is full.
     pub fn flush_if_due(&mut self, out: &mut Outbox) {
         self.flush(Engine::freeze, out);
     }
 
-    /// The same where room is short, however little is in it.
-    pub fn flush_for_room(&mut self, now: Now, out: &mut Outbox) {
-        if self.room.flushes(now) {
+    /// Flushes the memtable periodically, whatever its size, while disk space is low.
+    pub fn flush_if_space_is_low(&mut self, now: Now, out: &mut Outbox) {
+        if self.disk_space.take_due_flush(now) {
             self.flush(Engine::freeze_early, out);
         }
     }
 
     fn flush(&mut self, freeze: impl FnOnce(&mut Engine) -> Option<(Arc<Frozen>, Lsn)>, out: &mut Outbox) {
-        if self.copies.is_wiping() || self.phase != Phase::Serving {
-            return;
-        }
-        if let Some((frozen, through)) = freeze(&mut self.engine) {
+        // A wipe could delete the new SSTables. For log replay, see `Engine::recovered_log`.
+        if !self.status.is_wiping()
+            && self.is_serving()
+            && let Some((frozen, through)) = freeze(&mut self.engine)
+        {
             out.disk(DiskRequest::Flush { frozen, through });
         }
     }
 
-    /// It does not hold all any more that it minted: from now on it mints under a new Life.
-    pub fn begin_life(&mut self) {
-        self.actor.instance = self.actor.instance.next();
-        self.counter = 0;
+    /// The log is synced through a position: sends the replies that waited for it.
+    pub fn on_durable(&mut self, now: Now, through: Lsn, out: &mut Outbox) {
+        // An earlier sync belongs to a previous actor generation.
+        if self.is_serving() {
+            self.log.mark_synced(through);
+            self.reports.log_length_if_due(now, self.log.synced_records(), out);
+            self.log.release(now, self.cluster_version, out);
+            self.reports.storage(&self.engine, out);
+        }
     }
 
-    /// A group's tables are lost, and with them what was promised of these partitions. It no longer holds all that it minted, so
-    /// it mints under a new Life.
-    pub fn lose(&mut self, group: Group, lost: &[PartitionId], own: RingVersion, out: &mut Outbox) {
-        self.copies.lose(group, lost.iter().copied());
-        self.engine.drop_group(group);
-        self.begin_life();
-        // What these acknowledge may be lost by now; whether it is, nobody can say.
-        self.tail.refuse(|asker| group_of(asker.partition) == group, Refusal::Crashed, own, out);
+    /// A frozen memtable was written to SSTables.
+    pub fn on_flushed(&mut self, mut tables: Vec<StoredTable>, through: Lsn, out: &mut Outbox) {
+        if !self.has_tables() {
+            return;
+        }
+        tables.retain(|table| !self.status.is_discarded(table.group));
+        if self.engine.flushed(tables, through).is_err() {
+            return self.stop(Refusal::DiskFailed, out);
+        }
+        self.flush_if_due(out);
+        self.reports.storage(&self.engine, out);
+    }
+
+    /// Compaction replaced some SSTables.
+    pub fn on_compacted(&mut self, removed: &[TableId], mut added: Vec<StoredTable>, out: &mut Outbox) {
+        if !self.has_tables() {
+            return;
+        }
+        added.retain(|table| !self.status.is_discarded(table.group));
+        if self.engine.replaced(removed, added).is_err() {
+            return self.stop(Refusal::DiskFailed, out);
+        }
+        self.reports.storage(&self.engine, out);
+    }
+
+    /// The oldest pending save of the replica status is durable.
+    pub fn on_status_saved(&mut self, out: &mut Outbox) {
+        if !self.has_stopped() {
+            self.status.saved();
+            self.status.save_if_due(out);
+            self.flush_if_due(out);
+            self.notify(Notice::StatusChanged);
+        }
+    }
+
+    /// Drops a batch of trees whose keyspaces are not in the ring record. Compaction reclaims the space.
+    ///
+    /// Keyspace IDs are never reused, so this also works on a node that was down during the deletion. No
+    /// request for such a keyspace is admitted. Nothing is dropped from a data directory that may be stale,
+    /// or before every member supports the data format that records drops.
+    pub fn drop_deleted_keyspaces(&mut self, out: &mut Outbox) {
+        let Ok(ring) = self.serving() else { return };
+        if self.cluster_supports_sync() && !self.log.is_closed() {
+            let deleted = self.engine.trees().filter(|tree| !ring.has_keyspace(tree.keyspace));
+            let trees: BTreeSet<TreeId> = deleted.take(DROP_BATCH_MAX).collect();
+            if !trees.is_empty() {
+                self.drop_trees(trees, out);
+            }
+        }
+    }
+
+    /// Deletes all keys of some trees. The caller must refuse writes to them until the drop is durable.
+    pub fn drop_trees(&mut self, trees: BTreeSet<TreeId>, out: &mut Outbox) {
+        self.tombstones.remove_trees(&trees);
+        out.disk(self.engine.drop_trees(Arc::new(trees), self.log.last()));
+        self.reports.storage(&self.engine, out);
+    }
+
+    /// A drop of trees is durable.
+    pub fn on_trees_dropped(&mut self, out: &mut Outbox) {
+        if self.has_tables() {
+            self.engine.trees_dropped();
+            self.flush_if_due(out);
+            self.drop_deleted_keyspaces(out);
+        }
+    }
+
+    /// The disk accepts no more writes. Durable data stays readable; requests that await a sync are refused.
+    pub fn on_read_only(&mut self, out: &mut Outbox) {
+        if !matches!(self.phase, Phase::Recovered | Phase::Serving) {
+            // Recovery cannot complete.
+            return self.stop(Refusal::DiskFailed, out);
+        }
+        self.disk_space = DiskSpace::NONE;
+        self.log.close(self.ring_version(), out);
+    }
+
+    /// Stops the shard permanently. Nothing more is acknowledged.
+    pub fn stop(&mut self, refusal: Refusal, out: &mut Outbox) {
+        if self.has_stopped() {
+            return;
+        }
+        if !matches!(self.phase, Phase::Recovered | Phase::Serving) {
+            self.reports.log_length_unknown(out);
+        }
+        self.phase = Phase::Stopped(refusal);
+        // Writes that await a sync have been applied, so their refusal must leave the outcome unknown.
+        let unknown = if refusal == Refusal::DiskFailed { refusal } else { Refusal::Crashed };
+        self.log.refuse(|_| true, unknown, self.ring_version(), out);
+        self.notify(Notice::Stopped(refusal));
+    }
+
+    /// Reports to the node whether the shard serves requests, once recovery has started.
+    pub fn report_serving(&mut self, out: &mut Outbox) {
+        if self.phase != Phase::New {
+            self.reports.serving(self.serving().is_ok(), out);
+        }
     }
 }

@@ -1,24 +1,19 @@
-//! What waits: answers for the sync that covers them, under one bound with the operations that wait for a block.
-//!
-//! Keeps the rule "durable before said": an answer leaves by [`Pending::release`] only, once the log is synced through
-//! the position of what it says.
+//! The queue of replies that wait for a log sync, and the memory budget for all pending requests.
 
-use crate::request::operation::Asker;
+use crate::requester::Requester;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use anser_machine::{Lsn, charged_bytes};
 use anser_proto::replicate::ReplicaReply;
 
-/// An answer that waits for a sync.
+/// A reply that waits for a sync.
 #[derive(Debug)]
-pub(crate) struct Waiter {
-    /// Whom to answer.
-    pub asker: Asker,
-    /// What to say.
+pub(crate) struct PendingReply {
+    pub requester: Requester,
     pub reply: ReplicaReply,
 }
 
-/// How much waits, and how much may.
+/// Limits the number and total size of pending requests.
 #[derive(Debug)]
 pub(crate) struct Budget {
     count: usize,
@@ -28,13 +23,12 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// So many requests, of so many bytes.
     pub fn new(count_max: usize, bytes_max: usize) -> Budget {
         Budget { count: 0, bytes: 0, count_max, bytes_max }
     }
 
-    /// Whether one more of so many bytes may wait. One alone always may, however large.
-    pub fn has_room(&self, bytes: usize) -> bool {
+    /// Whether another request of this size may wait. A single request always may, however large.
+    pub fn admits(&self, bytes: usize) -> bool {
         self.count == 0
             || (self.count < self.count_max
                 && self.bytes.saturating_add(self.charge(bytes)) <= self.bytes_max)
@@ -44,19 +38,16 @@ impl Budget {
         charged_bytes(bytes, self.bytes_max)
     }
 
-    /// How many wait.
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// One more waits.
-    pub fn take(&mut self, bytes: usize) {
+    pub fn acquire(&mut self, bytes: usize) {
         self.count += 1;
         self.bytes = self.bytes.saturating_add(self.charge(bytes));
     }
 
-    /// One less waits.
-    pub fn give_back(&mut self, bytes: usize) {
+    pub fn release(&mut self, bytes: usize) {
         self.count = self.count.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(self.charge(bytes));
     }
@@ -67,20 +58,20 @@ impl Budget {
     }
 }
 
-/// Answers that wait for syncs, by log position.
+/// Pending replies, ordered by log position.
 #[derive(Debug, Default)]
-pub(crate) struct Pending {
-    /// Nearly all: those that came in the order of their positions.
-    in_order: VecDeque<(Lsn, Waiter)>,
-    /// Those that wait for an earlier position than the last one, told apart by a count.
-    earlier: BTreeMap<(Lsn, u64), Waiter>,
+pub(crate) struct PendingReplies {
+    /// The common case: replies that arrived in log order.
+    in_order: VecDeque<(Lsn, PendingReply)>,
+    /// Replies that arrived out of order, keyed by position and arrival number.
+    earlier: BTreeMap<(Lsn, u64), PendingReply>,
     next: u64,
 }
 
-impl Pending {
-    /// Holds an answer until the log is synced through `lsn`. The budget has been asked.
-    pub fn hold(&mut self, lsn: Lsn, waiter: Waiter, budget: &mut Budget) {
-        budget.take(waiter.reply.payload_bytes());
+impl PendingReplies {
+    /// Queues a reply until the log is synced through `lsn`. The caller has checked the budget.
+    pub fn push(&mut self, lsn: Lsn, waiter: PendingReply, budget: &mut Budget) {
+        budget.acquire(waiter.reply.payload_bytes());
         if self.in_order.back().is_none_or(|(last, _)| *last <= lsn) {
             self.in_order.push_back((lsn, waiter));
         } else {
@@ -89,31 +80,35 @@ impl Pending {
         }
     }
 
-    /// Takes out the answers to some askers, whatever they wait for.
-    pub fn withdraw(&mut self, whose: impl Fn(&Asker) -> bool, budget: &mut Budget) -> Vec<Waiter> {
-        let mut withdrawn = Vec::new();
+    /// Removes the replies to the matching requesters, whether synced or not.
+    pub fn remove_matching(
+        &mut self,
+        matches: impl Fn(&Requester) -> bool,
+        budget: &mut Budget,
+    ) -> Vec<PendingReply> {
+        let mut removed = Vec::new();
         for (lsn, waiter) in core::mem::take(&mut self.in_order) {
-            if whose(&waiter.asker) {
-                withdrawn.push(waiter);
+            if matches(&waiter.requester) {
+                removed.push(waiter);
             } else {
                 self.in_order.push_back((lsn, waiter));
             }
         }
-        for (place, waiter) in core::mem::take(&mut self.earlier) {
-            if whose(&waiter.asker) {
-                withdrawn.push(waiter);
+        for (position, waiter) in core::mem::take(&mut self.earlier) {
+            if matches(&waiter.requester) {
+                removed.push(waiter);
             } else {
-                self.earlier.insert(place, waiter);
+                self.earlier.insert(position, waiter);
             }
         }
-        for waiter in &withdrawn {
-            budget.give_back(waiter.reply.payload_bytes());
+        for waiter in &removed {
+            budget.release(waiter.reply.payload_bytes());
         }
-        withdrawn
+        removed
     }
 
-    /// Takes out one answer that a sync through `lsn` covers.
-    pub fn release(&mut self, through: Lsn, budget: &mut Budget) -> Option<Waiter> {
+    /// Removes one reply whose position is at most `through`.
+    pub fn pop_synced(&mut self, through: Lsn, budget: &mut Budget) -> Option<PendingReply> {
         let waiter = match self.in_order.front() {
             Some((lsn, _)) if *lsn <= through => self.in_order.pop_front().map(|(_, waiter)| waiter),
             Some(_) | None => match self.earlier.first_key_value() {
@@ -121,7 +116,7 @@ impl Pending {
                 Some(_) | None => None,
             },
         }?;
-        budget.give_back(waiter.reply.payload_bytes());
+        budget.release(waiter.reply.payload_bytes());
         Some(waiter)
     }
 }
@@ -132,25 +127,25 @@ mod tests {
     use anser_model::{NodeId, PartitionId, RingVersion};
     use anser_proto::{Address, OpId, Role, Tick};
 
-    fn waiter(seq: u64) -> Waiter {
+    fn waiter(seq: u64) -> PendingReply {
         let address = Address { node: NodeId([1; 16]), role: Role::Coordinator, slot: 0 };
         let op = OpId { generation: 0, seq };
         let partition = PartitionId(u16::try_from(seq).unwrap());
-        let asker =
-            Asker { from: address, to: address, op, step: RingVersion(1), deadline: Tick(9), partition };
-        Waiter { asker, reply: ReplicaReply::Durable }
+        let requester =
+            Requester { from: address, to: address, op, step: RingVersion(1), deadline: Tick(9), partition };
+        PendingReply { requester, reply: ReplicaReply::Durable }
     }
 
     #[test]
-    fn each_leaves_with_the_sync_that_covers_it() {
-        let (mut pending, mut budget) = (Pending::default(), Budget::new(10, 10));
+    fn a_reply_is_released_by_the_sync_that_covers_it() {
+        let (mut pending, mut budget) = (PendingReplies::default(), Budget::new(10, 10));
         for (seq, lsn) in [(0, 5), (1, 7), (2, 6), (3, 7), (4, 6)] {
-            pending.hold(Lsn(lsn), waiter(seq), &mut budget);
+            pending.push(Lsn(lsn), waiter(seq), &mut budget);
         }
         let mut released = |through| {
             let mut seqs = alloc::vec::Vec::new();
-            while let Some(waiter) = pending.release(Lsn(through), &mut budget) {
-                seqs.push(waiter.asker.op.seq);
+            while let Some(waiter) = pending.pop_synced(Lsn(through), &mut budget) {
+                seqs.push(waiter.requester.op.seq);
             }
             seqs.sort_unstable();
             seqs
@@ -163,42 +158,42 @@ mod tests {
     }
 
     #[test]
-    fn some_are_withdrawn_and_the_others_keep_their_order() {
-        let (mut pending, mut budget) = (Pending::default(), Budget::new(10, 10));
+    fn removing_some_replies_keeps_the_order_of_the_rest() {
+        let (mut pending, mut budget) = (PendingReplies::default(), Budget::new(10, 10));
         for (seq, lsn) in [(0, 5), (1, 7), (2, 6), (3, 7), (4, 6)] {
-            pending.hold(Lsn(lsn), waiter(seq), &mut budget);
+            pending.push(Lsn(lsn), waiter(seq), &mut budget);
         }
-        let withdrawn = pending.withdraw(|asker| asker.partition.0 % 2 == 0, &mut budget);
-        assert_eq!(withdrawn.iter().map(|waiter| waiter.asker.op.seq).collect::<Vec<_>>(), [0, 2, 4]);
-        assert!(pending.release(Lsn(6), &mut budget).is_none());
+        let removed = pending.remove_matching(|requester| requester.partition.0 % 2 == 0, &mut budget);
+        assert_eq!(removed.iter().map(|waiter| waiter.requester.op.seq).collect::<Vec<_>>(), [0, 2, 4]);
+        assert!(pending.pop_synced(Lsn(6), &mut budget).is_none());
         for seq in [1, 3] {
-            assert_eq!(pending.release(Lsn(7), &mut budget).unwrap().asker.op.seq, seq);
+            assert_eq!(pending.pop_synced(Lsn(7), &mut budget).unwrap().requester.op.seq, seq);
         }
         assert!(budget.is_unused());
     }
 
     #[test]
-    fn the_budget_bounds_count_and_bytes_but_one_alone_may_wait() {
+    fn the_budget_limits_count_and_bytes_but_admits_a_single_request() {
         let mut budget = Budget::new(2, 10);
-        assert!(budget.has_room(1000));
-        budget.take(6);
-        assert!(budget.has_room(4) && !budget.has_room(5));
-        budget.take(1);
-        assert!(!budget.has_room(0));
-        budget.give_back(6);
-        assert!(budget.has_room(9));
+        assert!(budget.admits(1000));
+        budget.acquire(6);
+        assert!(budget.admits(4) && !budget.admits(5));
+        budget.acquire(1);
+        assert!(!budget.admits(0));
+        budget.release(6);
+        assert!(budget.admits(9));
     }
 
     #[test]
     fn one_oversized_state_waits_beside_small_operations() {
         let mut budget = Budget::new(10, 100);
-        budget.take(5);
-        assert!(budget.has_room(1000));
-        budget.take(1000);
-        assert!(budget.has_room(20) && !budget.has_room(21) && !budget.has_room(1000));
-        budget.give_back(1000);
+        budget.acquire(5);
+        assert!(budget.admits(1000));
+        budget.acquire(1000);
+        assert!(budget.admits(20) && !budget.admits(21) && !budget.admits(1000));
+        budget.release(1000);
         assert!(!budget.is_unused());
-        budget.give_back(5);
+        budget.release(5);
         assert!(budget.is_unused());
     }
 }

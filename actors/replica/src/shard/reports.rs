@@ -1,37 +1,32 @@
-//! What the node is told of a shard: each thing when it has changed.
+//! Publishes a shard's facts and gauges to the node when they change.
 
 use alloc::sync::Arc;
-use anser_machine::{CopiesSummary, Count, Fact, Now, Outbox, TreeRoots};
+use anser_machine::{CopiesSummary, Count, Fact, Now, Outbox};
 use anser_proto::Tick;
 use anser_storage::Engine;
 
-/// Between two words on how far the log is.
-const GROWTH_GAP_MS: u64 = 250;
-/// Between two words on the roots of hash trees.
-const ROOTS_GAP_MS: u64 = 1_000;
+/// Minimum interval between two reports of the log length.
+const LOG_LENGTH_INTERVAL_MS: u64 = 250;
 
-/// What was told last.
+/// The values reported last.
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     shard: u32,
     serving: Option<bool>,
-    copies: Option<CopiesSummary>,
-    /// How many records of the log, and when.
+    summary: Option<CopiesSummary>,
+    /// The log length in records, and the time of its report.
     records: (u64, Tick),
-    /// When the roots of hash trees were told, and how many records the log had; none if other copies answer since.
-    roots: (Tick, Option<u64>),
     memtable_bytes: usize,
-    /// The engine's generation of tables.
+    /// The engine's counter of changes to its set of SSTables.
     tables: Option<u64>,
 }
 
 impl Reports {
-    /// Nothing was told of this shard.
     pub fn new(shard: u32) -> Reports {
         Reports { shard, ..Reports::default() }
     }
 
-    /// Whether the shard answers.
+    /// Reports whether the shard serves requests.
     pub fn serving(&mut self, serving: bool, out: &mut Outbox) {
         if self.serving != Some(serving) {
             self.serving = Some(serving);
@@ -39,55 +34,45 @@ impl Reports {
         }
     }
 
-    /// Whether anything was said of that.
-    pub fn has_begun(&self) -> bool {
-        self.serving.is_some()
-    }
-
-    /// How the copies are.
-    pub fn copies(&mut self, summary: CopiesSummary, out: &mut Outbox) {
-        if self.copies.as_ref() != Some(&summary) {
-            self.copies = Some(summary.clone());
-            self.roots.1 = None;
+    /// Publishes the status summary if it has changed. Returns whether it has.
+    pub fn status(&mut self, summary: CopiesSummary, out: &mut Outbox) -> bool {
+        let has_changed = self.summary.as_ref() != Some(&summary);
+        if has_changed {
+            self.summary = Some(summary.clone());
             out.publish(Fact::CopiesChanged { shard: self.shard, copies: Arc::new(summary) });
         }
+        has_changed
     }
 
-    /// When the roots of hash trees are to be told, if they may have changed since; the log has so many records now.
-    pub fn roots_due(&self, records: u64) -> Option<Tick> {
-        let (told_at, told) = self.roots;
-        (told != Some(records)).then(|| told_at.plus_ms(ROOTS_GAP_MS))
+    /// Publishes a loss ahead of the step's later writes, which no longer build on the lost data. The
+    /// progress of transfers, which `summary` lacks, is carried over from the last report.
+    pub fn loss(&mut self, mut summary: CopiesSummary, out: &mut Outbox) {
+        let CopiesSummary { waiting, awaited, mut arrivals, .. } = self.summary.clone().unwrap_or_default();
+        arrivals.append(&mut summary.arrivals);
+        self.status(CopiesSummary { waiting, awaited, arrivals, ..summary }, out);
     }
 
-    /// The roots of the copies that answer.
-    pub fn roots(&mut self, now: Now, records: u64, roots: TreeRoots, graves: usize, out: &mut Outbox) {
-        self.roots = (now.tick, Some(records));
-        let (shard, graves) = (self.shard, u64::try_from(graves).unwrap_or(u64::MAX));
-        out.count(Count::Tombstones { shard, keys: graves });
-        out.publish(Fact::RootsChanged { shard, roots: Arc::new(roots), graves });
-    }
-
-    /// How far the log is: whoever remembers it knows an older copy of the folder by it.
-    pub fn growth(&mut self, now: Now, records: u64, out: &mut Outbox) {
+    /// Reports the log length. Peers remember it, in order to detect a stale data directory.
+    pub fn log_length(&mut self, now: Now, records: u64, out: &mut Outbox) {
         self.records = (records, now.tick);
         out.publish(Fact::LogGrown { shard: self.shard, records: Some(records) });
     }
 
-    /// The same, not for each sync.
-    pub fn growth_sometimes(&mut self, now: Now, records: u64, out: &mut Outbox) {
-        let (told, at) = self.records;
-        if records > told && now.tick.since_us(at) >= GROWTH_GAP_MS * 1000 {
-            self.growth(now, records, out);
+    /// Reports the log length if it has grown, with a rate limit.
+    pub fn log_length_if_due(&mut self, now: Now, records: u64, out: &mut Outbox) {
+        let (reported, at) = self.records;
+        if records > reported && now.tick.since_us(at) >= LOG_LENGTH_INTERVAL_MS * 1000 {
+            self.log_length(now, records, out);
         }
     }
 
-    /// How far the log is will never be known: other shards must not wait for it.
-    pub fn no_growth(&self, out: &mut Outbox) {
+    /// Reports that recovery failed, so that the other shards do not wait for this one's log length.
+    pub fn log_length_unknown(&self, out: &mut Outbox) {
         out.publish(Fact::LogGrown { shard: self.shard, records: None });
     }
 
-    /// Bytes and tables of the engine.
-    pub fn levels(&mut self, engine: &Engine, out: &mut Outbox) {
+    /// Reports the memtable size and the SSTables.
+    pub fn storage(&mut self, engine: &Engine, out: &mut Outbox) {
         let shard = self.shard;
         let wide = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         let bytes = engine.memtable_bytes();

@@ -1,4 +1,5 @@
-//! Random operations over crashes: what was acknowledged is there, and no dot is ever on two requests (I-1, I-3).
+//! Property test: across random operations and crashes, acknowledged writes survive (I-3) and no dot is
+//! assigned to two requests (I-1).
 
 use super::*;
 use anser_model::Dot;
@@ -7,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug)]
 enum Action {
-    /// A new write: key, and what it has seen.
-    Mint(u8, Sight),
-    /// The n-th write once more.
+    /// A new write, with its key and context.
+    Mint(u8, ContextChoice),
+    /// A retry of the n-th write.
     Retry(u8),
-    /// A version that another copy minted, merged with all that the model knows of the key, or not.
+    /// A version minted by another replica, optionally on top of the key's acknowledged state.
     Store(u8, bool),
     Read(u8, bool),
     Sync,
@@ -21,16 +22,20 @@ enum Action {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Sight {
+enum ContextChoice {
     Present,
     Nothing,
-    LastShown,
+    LastReturned,
 }
 
 fn action() -> impl Strategy<Value = Action> {
-    let sight = prop_oneof![Just(Sight::Present), Just(Sight::Nothing), Just(Sight::LastShown)];
+    let context = prop_oneof![
+        Just(ContextChoice::Present),
+        Just(ContextChoice::Nothing),
+        Just(ContextChoice::LastReturned)
+    ];
     prop_oneof![
-        6 => (0..4u8, sight).prop_map(|(key, sight)| Action::Mint(key, sight)),
+        6 => (0..4u8, context).prop_map(|(key, context)| Action::Mint(key, context)),
         2 => any::<u8>().prop_map(Action::Retry),
         2 => (0..4u8, any::<bool>()).prop_map(|(key, all)| Action::Store(key, all)),
         4 => (0..4u8, any::<bool>()).prop_map(|(key, full)| Action::Read(key, full)),
@@ -41,50 +46,52 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// What was asked, to judge the answer by.
-enum Asked {
+/// A request in flight, kept in order to check its reply.
+enum PendingRequest {
     Write { key: u8, rid: RequestId },
     Store { key: u8, state: KeyState },
     Read { key: u8 },
 }
 
-/// Who watches: it believes only what was said.
+/// The model, built only from the shard's replies.
 #[derive(Default)]
-struct Watcher {
-    asked: BTreeMap<u64, Asked>,
+struct Model {
+    asked: BTreeMap<u64, PendingRequest>,
     writes: Vec<(u8, Write)>,
-    /// All that was said of a key to be durable: a later read must know it.
-    promised: BTreeMap<u8, KeyState>,
-    /// The states that mints told of, until they are durable.
-    told: BTreeMap<u64, KeyState>,
+    /// The merge of all states reported as durable, which later reads must include.
+    acknowledged: BTreeMap<u8, KeyState>,
+    /// Minted states that are not durable yet.
+    minted: BTreeMap<u64, KeyState>,
     shown: BTreeMap<u8, Bytes>,
     owners: BTreeMap<Dot, RequestId>,
     elsewhere: u64,
 }
 
-impl Watcher {
-    fn hear(&mut self, answers: Vec<Answer>) {
+impl Model {
+    fn on_replies(&mut self, answers: Vec<Answer>) {
         for (seq, body) in answers {
             match body {
                 Body::Replicated(ReplicaReply::Minted { state, .. }) => {
                     let decoded = self.check(&state);
-                    let Some(Asked::Write { key, rid }) = self.asked.get(&seq) else { panic!() };
+                    let Some(PendingRequest::Write { key, rid }) = self.asked.get(&seq) else { panic!() };
                     assert!(decoded.knows(rid));
                     self.shown.insert(*key, state);
-                    self.told.insert(seq, decoded);
+                    self.minted.insert(seq, decoded);
                 }
                 Body::Replicated(ReplicaReply::Durable) => {
                     let (key, state) = match self.asked.remove(&seq).unwrap() {
-                        Asked::Write { key, .. } => (key, self.told.remove(&seq).unwrap()),
-                        Asked::Store { key, state } => (key, state),
-                        Asked::Read { .. } => panic!("a read is not answered so"),
+                        PendingRequest::Write { key, .. } => (key, self.minted.remove(&seq).unwrap()),
+                        PendingRequest::Store { key, state } => (key, state),
+                        PendingRequest::Read { .. } => {
+                            panic!("a read is not answered with an acknowledgement")
+                        }
                     };
-                    self.promised.entry(key).or_default().merge(&state);
+                    self.acknowledged.entry(key).or_default().merge(&state);
                 }
                 Body::Replicated(ReplicaReply::State { state, .. }) => {
                     let decoded = self.check(&state);
-                    let Some(Asked::Read { key }) = self.asked.remove(&seq) else { panic!() };
-                    self.promised.entry(key).or_default().merge(&decoded);
+                    let Some(PendingRequest::Read { key }) = self.asked.remove(&seq) else { panic!() };
+                    self.acknowledged.entry(key).or_default().merge(&decoded);
                     self.shown.insert(key, state);
                 }
                 Body::Replicated(ReplicaReply::Digest { .. }) => {
@@ -98,18 +105,18 @@ impl Watcher {
         }
     }
 
-    /// Reads a state, and that no dot in it was ever on another request.
+    /// Decodes a state, and checks that each of its dots belongs to one request only.
     fn check(&mut self, state: &[u8]) -> KeyState {
         let state = KeyState::decode(state).unwrap();
         for (rid, version) in state.live() {
             for dot in &version.dots {
-                assert_eq!(self.owners.entry(*dot).or_insert(*rid), rid, "{dot} is on two requests");
+                assert_eq!(self.owners.entry(*dot).or_insert(*rid), rid, "{dot} is assigned to two requests");
             }
         }
         state
     }
 
-    /// Everything promised is known to the copy: merging it in changes nothing but what could be forgotten.
+    /// Checks that the shard has every acknowledged state: merging one in changes no live version.
     fn audit(&mut self, bench: &mut Bench) {
         for key in 0..4 {
             let (seq, mut answers) = bench.read(&name(key), Want::Full);
@@ -120,13 +127,13 @@ impl Watcher {
                 panic!("{answers:?}")
             };
             let mut found = self.check(state);
-            if let Some(promised) = self.promised.get(&key) {
+            if let Some(acknowledged) = self.acknowledged.get(&key) {
                 let before = found.clone();
-                found.merge(promised);
+                found.merge(acknowledged);
                 let live =
                     |state: &KeyState| state.live().iter().map(|(rid, _)| *rid).collect::<BTreeSet<_>>();
                 assert_eq!(live(&found), live(&before), "an acknowledged version is lost, or was undone");
-                assert!(before.context().covers(promised.context()));
+                assert!(before.context().covers(acknowledged.context()));
             }
         }
     }
@@ -137,74 +144,74 @@ fn name(key: u8) -> String {
 }
 
 fn run(actions: Vec<Action>, memtable_bytes: usize) {
-    let mut lives = 1;
-    let start = |generation: u64, disk: FakeDisk| {
-        let mut config = config(generation);
+    let mut starts = 1;
+    let start = |instance: u64, disk: FakeDisk| {
+        let mut config = config(instance);
         config.limits.engine.memtable_bytes = memtable_bytes;
         config.limits.pending_max = 12;
         Bench::warm(config, disk)
     };
-    let mut bench = start(lives, FakeDisk::default());
-    let mut watcher = Watcher::default();
+    let mut bench = start(starts, FakeDisk::default());
+    let mut model = Model::default();
     for action in actions {
         let (seq, answers) = match action {
-            Action::Mint(key, sight) => {
-                let seen = match (sight, watcher.shown.get(&key)) {
-                    (Sight::Present, _) => Seen::Present,
-                    (Sight::LastShown, Some(shown)) => seen(shown),
-                    (Sight::Nothing | Sight::LastShown, _) => Seen::Nothing,
+            Action::Mint(key, context) => {
+                let seen = match (context, model.shown.get(&key)) {
+                    (ContextChoice::Present, _) => Seen::Present,
+                    (ContextChoice::LastReturned, Some(shown)) => seen(shown),
+                    (ContextChoice::Nothing | ContextChoice::LastReturned, _) => Seen::Nothing,
                 };
-                let number = u64::try_from(watcher.writes.len()).unwrap();
+                let number = u64::try_from(model.writes.len()).unwrap();
                 let write = write(number, &format!("value {number}"), seen);
-                watcher.writes.push((key, write.clone()));
-                mint(&mut watcher, &mut bench, key, write)
+                model.writes.push((key, write.clone()));
+                mint(&mut model, &mut bench, key, write)
             }
             Action::Retry(nth) => {
-                let Some(at) = usize::from(nth).checked_rem(watcher.writes.len()) else { continue };
-                let (key, write) = watcher.writes[at].clone();
-                mint(&mut watcher, &mut bench, key, write)
+                let Some(at) = usize::from(nth).checked_rem(model.writes.len()) else { continue };
+                let (key, write) = model.writes[at].clone();
+                mint(&mut model, &mut bench, key, write)
             }
             Action::Store(key, all) => {
-                watcher.elsewhere += 1;
-                let number = 1000 + watcher.elsewhere;
+                model.elsewhere += 1;
+                let number = 1000 + model.elsewhere;
                 let mut state =
-                    if all { watcher.promised.get(&key).cloned() } else { None }.unwrap_or_default();
+                    if all { model.acknowledged.get(&key).cloned() } else { None }.unwrap_or_default();
                 state.mint(actor(2, number), 1, &write(number, "elsewhere", Seen::Present)).unwrap();
-                watcher.asked.insert(bench.seq + 1, Asked::Store { key, state: state.clone() });
+                model.asked.insert(bench.seq + 1, PendingRequest::Store { key, state: state.clone() });
                 bench.store(&name(key), &state)
             }
             Action::Read(key, full) => {
-                watcher.asked.insert(bench.seq + 1, Asked::Read { key });
+                model.asked.insert(bench.seq + 1, PendingRequest::Read { key });
                 bench.read(&name(key), if full { Want::Full } else { Want::Digest })
             }
             Action::Sync => (0, bench.sync()),
             Action::ServeDisk => (0, bench.serve_disk()),
             Action::ServeOne => (0, bench.disk.serve_one().map_or(vec![], |feedback| bench.own(feedback))),
             Action::Crash => {
-                lives += 1;
+                starts += 1;
                 bench.disk.crash();
                 let seq = bench.seq;
-                bench = start(lives, bench.disk);
+                bench = start(starts, bench.disk);
                 bench.seq = seq;
-                watcher.asked.clear();
-                watcher.told.clear();
+                model.asked.clear();
+                model.minted.clear();
                 (0, vec![])
             }
         };
         let _ = seq;
-        watcher.hear(answers);
+        model.on_replies(answers);
     }
-    // What is still to be said may be said now; then the power goes.
-    watcher.hear(bench.serve_disk());
+    // Collect the outstanding replies, then cut the power.
+    model.on_replies(bench.serve_disk());
     let synced = bench.sync();
-    watcher.hear(synced);
-    assert!(bench.replica.shard.tail.budget.is_unused());
+    model.on_replies(synced);
+    assert!(bench.replica.shard.log.budget.is_unused());
     bench.disk.crash();
-    watcher.audit(&mut start(lives + 1, bench.disk));
+    model.audit(&mut start(starts + 1, bench.disk));
 }
 
-fn mint(watcher: &mut Watcher, bench: &mut Bench, key: u8, write: Write) -> (u64, Vec<Answer>) {
-    watcher.asked.insert(bench.seq + 1, Asked::Write { key, rid: write.rid });
+fn mint(model: &mut Model, bench: &mut Bench, key: u8, write: Write) -> (u64, Vec<Answer>) {
+    model.asked.insert(bench.seq + 1, PendingRequest::Write { key, rid: write.rid });
     bench.mint(&name(key), write)
 }
 

@@ -1,11 +1,11 @@
-//! A disk in memory: what was not synced is gone after a crash.
+//! An in-memory disk that loses unsynced data in a crash.
 
 use anser_machine::{DiskRequest, Feedback, GroupTrees, LogRecord, Lsn, SlotName, StoredTable, TableId};
 use anser_storage::table::{self, block, chunk};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// A table: its metadata and chunks.
+/// An SSTable's metadata and chunks.
 #[derive(Clone)]
 struct Table {
     listed: StoredTable,
@@ -14,23 +14,23 @@ struct Table {
 
 #[derive(Clone, Default)]
 pub struct FakeDisk {
-    /// Synced log records that no table holds.
+    /// Synced log records that are in no SSTable.
     pub synced: Vec<LogRecord>,
-    /// Records a crash loses.
+    /// Log records that a crash loses.
     pub unsynced: Vec<LogRecord>,
-    /// Everything else that was asked and not answered.
+    /// All other pending requests.
     pub asked: VecDeque<DiskRequest>,
     tables: Vec<Table>,
     tables_ever: u64,
-    /// The cell of copies.
-    pub copies: Option<Bytes>,
-    /// Tables whose metadata can't be read.
+    /// The slot with the replica status.
+    pub status_slot: Option<Bytes>,
+    /// Makes SSTable metadata corrupt.
     pub unreadable: bool,
-    /// Blocks that can't be.
+    /// Makes blocks corrupt.
     pub bad_blocks: bool,
-    /// The disk refuses to read blocks.
+    /// Makes block reads fail with an I/O error.
     pub refuses_blocks: bool,
-    /// The log through here was dropped.
+    /// The log is truncated through this position.
     dropped: Option<Lsn>,
 }
 
@@ -39,7 +39,7 @@ impl FakeDisk {
         match request {
             DiskRequest::Append(record) => {
                 let last = self.unsynced.last().or(self.synced.last()).map(|record| record.lsn);
-                assert!(last.max(self.dropped) < Some(record.lsn), "positions grow");
+                assert!(last.max(self.dropped) < Some(record.lsn), "log positions increase");
                 self.unsynced.push(record);
             }
             other => self.asked.push_back(other),
@@ -50,7 +50,7 @@ impl FakeDisk {
         self.unsynced.is_empty() && self.asked.is_empty()
     }
 
-    /// Answers everything that was asked for before, by forgetting it, then reads back in two pieces.
+    /// Consumes the `Recover` request, and returns the SSTables and the log in two batches.
     pub fn recover(&mut self) -> Vec<Feedback> {
         let asked = self.asked.pop_back();
         assert!(matches!(asked, None | Some(DiskRequest::Recover)), "{asked:?}");
@@ -67,14 +67,14 @@ impl FakeDisk {
         ]
     }
 
-    /// One group.
+    /// Syncs all appended records as one group.
     pub fn sync(&mut self) -> Option<Feedback> {
         let through = self.unsynced.last()?.lsn;
         self.synced.append(&mut self.unsynced);
         Some(Feedback::Durable { through })
     }
 
-    /// Carries out what was asked for first.
+    /// Executes the oldest pending request.
     pub fn serve_one(&mut self) -> Option<Feedback> {
         Some(match self.asked.pop_front()? {
             DiskRequest::Flush { frozen, through } => {
@@ -87,7 +87,7 @@ impl FakeDisk {
                     .map(|(key, stored)| (key.as_bytes().as_ref(), stored.state.as_ref()));
                 let finished = table::write(id, entries);
                 let chunks = finished.chunks.into_iter().map(Bytes::from).collect();
-                // The test's ring is so small that all partitions are of one group.
+                // The test ring is so small that all partitions are in one group.
                 let (age, meta) = (id.0, finished.meta);
                 let dropped = GroupTrees::new();
                 let listed = StoredTable {
@@ -114,11 +114,11 @@ impl FakeDisk {
                 Feedback::TableGone { ticket }
             }
             DiskRequest::Save { slot: SlotName::Copies, bytes } => {
-                self.copies = Some(bytes);
+                self.status_slot = Some(bytes);
                 Feedback::Saved { slot: SlotName::Copies }
             }
             DiskRequest::Load { slot: SlotName::Copies } => {
-                Feedback::Loaded { slot: SlotName::Copies, bytes: self.copies.clone() }
+                Feedback::Loaded { slot: SlotName::Copies, bytes: self.status_slot.clone() }
             }
             DiskRequest::Wipe { group } => {
                 self.tables.retain(|held| held.listed.group != group);
@@ -141,7 +141,7 @@ impl FakeDisk {
         })
     }
 
-    /// What a power cut leaves.
+    /// Simulates a power cut.
     pub fn crash(&mut self) {
         self.unsynced.clear();
         self.asked.clear();

@@ -1,5 +1,5 @@
-//! Keyspaces that the ring's record lacks: nothing of them is left in log, memtable and tables, and their room comes back. The disk here
-//! is the store's own logic over trees in memory.
+//! A deleted keyspace is dropped from log, memtables and SSTables, and its space is reclaimed. These tests
+//! use the real storage logic over in-memory trees.
 
 use super::*;
 use crate::EngineLimits;
@@ -36,7 +36,7 @@ impl TreeStore for Trees {
     }
 
     fn walk(&self, _: TreeName, _: &mut Visit<'_>) -> Result<(), StoreError> {
-        unreachable!("nobody reads a log or a cell here")
+        unreachable!("these tests read no log or slot from the store")
     }
 
     fn names(&self) -> Result<Vec<TreeName>, StoreError> {
@@ -59,7 +59,7 @@ struct Store {
     manifest: Manifest,
     log: Vec<LogRecord>,
     next: u64,
-    /// How many hash trees it was asked to drop.
+    /// The number of trees that the shard has asked to drop.
     dropped: usize,
 }
 
@@ -112,7 +112,7 @@ impl Store {
         }
     }
 
-    /// Answers all that a shard asks for.
+    /// Executes all disk requests of a shard.
     fn serve(&mut self, bench: &mut Bench) {
         loop {
             let appended = core::mem::take(&mut bench.disk.unsynced);
@@ -127,7 +127,7 @@ impl Store {
         }
     }
 
-    /// Merges what is worth it.
+    /// Runs every worthwhile compaction.
     fn merge(&mut self, bench: &mut Bench) {
         loop {
             let groups = runs(&bench.replica.shard.engine.tables());
@@ -157,7 +157,7 @@ impl Store {
     }
 }
 
-/// Two keyspaces, or, a step later, the first one alone.
+/// Ring version 1 has two keyspaces; later versions have only the first.
 fn record(step: u64) -> Arc<Record> {
     let mut record = ring();
     record.step = RingVersion(step);
@@ -167,7 +167,7 @@ fn record(step: u64) -> Arc<Record> {
     Arc::new(record)
 }
 
-/// A shard that is read back from its disk.
+/// A shard recovered from `store`.
 fn started(store: &mut Store, instance_id: u64, step: u64, speaks: Version) -> Bench {
     let mut config = config(instance_id);
     config.limits.engine = EngineLimits { memtable_bytes: 30_000, frozen_max: 2, cache_bytes: 1 << 20 };
@@ -176,7 +176,7 @@ fn started(store: &mut Store, instance_id: u64, step: u64, speaks: Version) -> B
     bench.step(Event::Fact(Fact::RingAdopted(record(step))));
     bench.timeout();
     store.serve(&mut bench);
-    bench.judge_directory(DirectoryTrust::Sound);
+    bench.check_directory(DirectoryTrust::Sound);
     store.serve(&mut bench);
     assert_eq!(bench.facts.last(), Some(&true));
     bench
@@ -190,7 +190,7 @@ fn place(keyspace: KeyspaceId, name: &str) -> Place {
     }
 }
 
-/// Text that hardly compresses.
+/// Poorly compressible text.
 fn noise(seed: u64) -> String {
     let mut word = seed | 1 << 40;
     let letter = |_| {
@@ -202,7 +202,7 @@ fn noise(seed: u64) -> String {
     (0..900).map(letter).collect()
 }
 
-/// A store in which both keyspaces have the same keys, some in tables and some in the log.
+/// Writes the same keys to both keyspaces, so that some are in SSTables and some in the log.
 fn filled(store: &mut Store) -> Bench {
     let mut bench = started(store, 1, 1, Version::TWO);
     for number in 0..KEYS {
@@ -215,7 +215,7 @@ fn filled(store: &mut Store) -> Bench {
                 key: key(&name),
                 write: Box::new(write),
             };
-            bench.ask(Ask::default(), request);
+            bench.ask(Header::default(), request);
             store.serve(&mut bench);
         }
     }
@@ -225,7 +225,7 @@ fn filled(store: &mut Store) -> Bench {
     bench
 }
 
-/// How many keys of a keyspace are there.
+/// Counts the stored keys of a keyspace.
 fn held(store: &mut Store, bench: &mut Bench, keyspace: KeyspaceId) -> usize {
     let is_there = |number: &u64| {
         let key = key(&number.to_string());
@@ -244,44 +244,44 @@ fn held(store: &mut Store, bench: &mut Bench, keyspace: KeyspaceId) -> usize {
     (0..KEYS).filter(is_there).count()
 }
 
-/// Nothing of the second keyspace is left, and all of the first.
+/// Checks that the second keyspace is gone and the first is complete.
 fn check(store: &mut Store, bench: &mut Bench, before: u64) {
     assert!(store.dropped > 0);
     assert_eq!([KEYSPACE, SECOND].map(|keyspace| held(store, bench, keyspace)), [KEYS as usize, 0]);
     assert!(bench.replica.leaves(place(SECOND, "1").partition, SECOND).is_none());
     store.merge(bench);
     let after = store.table_bytes();
-    assert!(after * 10 < before * 6, "half of the room comes back: {after} of {before} bytes are left");
+    assert!(after * 10 < before * 6, "half of the space is reclaimed: {after} of {before} bytes are left");
     assert_eq!(held(store, bench, KEYSPACE), KEYS as usize);
-    println!("tables had {before} bytes, and have {after}");
+    println!("SSTables shrank from {before} to {after} bytes");
 }
 
 #[test]
-fn a_keyspace_that_a_new_record_lacks_is_dropped_and_its_room_comes_back() {
+fn a_deleted_keyspace_is_dropped_and_its_space_is_reclaimed() {
     let mut store = Store::default();
     let mut bench = filled(&mut store);
     let before = store.table_bytes();
     assert_eq!((store.dropped, held(&mut store, &mut bench, SECOND)), (0, KEYS as usize));
     bench.step(Event::Fact(Fact::RingAdopted(record(2))));
-    assert_eq!(held(&mut store, &mut bench, SECOND), 0, "at once");
-    let ask = Ask { step: RingVersion(2), ..Ask::default() };
+    assert_eq!(held(&mut store, &mut bench, SECOND), 0, "the keys vanish immediately");
+    let ask = Header { step: RingVersion(2), ..Header::default() };
     let request = ReplicaRequest::MintVersion {
         place: place(SECOND, "1"),
         key: key("1"),
         write: Box::new(write(1000, "late", Seen::Nothing)),
     };
     let (seq, answers) = bench.ask(ask, request);
-    assert_eq!(answers, [(seq, refused(Refusal::NotServing))], "nobody writes to it any more");
+    assert_eq!(answers, [(seq, refused(Refusal::NotServing))], "writes are refused");
     store.serve(&mut bench);
     check(&mut store, &mut bench, before);
     let dropped = store.dropped;
     let mut bench = started(&mut store, 2, 2, Version::TWO);
     check(&mut store, &mut bench, before);
-    assert_eq!(store.dropped, dropped, "once is enough");
+    assert_eq!(store.dropped, dropped, "a restart drops nothing again");
 }
 
 #[test]
-fn a_node_that_slept_through_the_change_drops_the_keyspace_when_it_is_back() {
+fn a_node_that_was_down_drops_the_keyspace_at_startup() {
     let mut store = Store::default();
     drop(filled(&mut store));
     let before = store.table_bytes();
@@ -290,7 +290,7 @@ fn a_node_that_slept_through_the_change_drops_the_keyspace_when_it_is_back() {
 }
 
 #[test]
-fn nothing_is_dropped_before_the_directory_is_left_to_builds_that_know_of_it() {
+fn nothing_is_dropped_before_every_member_supports_it() {
     let mut store = Store::default();
     drop(filled(&mut store));
     let before = store.table_bytes();

@@ -1,9 +1,9 @@
-//! Nothing is acknowledged or shown before the sync that covers it.
+//! No write is acknowledged, and no state returned, before the sync that covers it.
 
 use super::*;
 
 #[test]
-fn a_mint_is_said_at_once_and_durable_after_its_sync() {
+fn a_minted_state_is_returned_immediately_and_acknowledged_after_its_sync() {
     let mut bench = Bench::new();
     let (first, answers) = bench.mint("k", write(1, "a", Seen::Present));
     assert_eq!(values(&minted_state(&answers)), ["a"]);
@@ -12,11 +12,11 @@ fn a_mint_is_said_at_once_and_durable_after_its_sync() {
     assert_eq!(values(&state), ["b"]);
     assert_eq!(bench.sync(), [(first, DURABLE), (second, DURABLE)]);
     assert_eq!(bench.sync(), []);
-    assert!(bench.replica.shard.tail.budget.is_unused());
+    assert!(bench.replica.shard.log.budget.is_unused());
 }
 
 #[test]
-fn each_coordinator_is_told_of_a_sync_in_one_message_once_all_members_read_it() {
+fn acknowledgements_are_batched_once_every_member_supports_it() {
     let all = |seqs: &[u64]| Body::Replicated(ReplicaReply::DurableAll { seqs: seqs.to_vec() });
     let mut bench = Bench::new();
     bench.step(Event::Fact(Fact::ClusterSpeaks(Version::TWO)));
@@ -28,19 +28,19 @@ fn each_coordinator_is_told_of_a_sync_in_one_message_once_all_members_read_it() 
     let (alone, _) = bench.mint("k", write(3, "c", Seen::Present));
     assert_eq!(bench.sync(), [(alone, DURABLE)]);
 
-    // Whoever hears it handles so many in one step.
+    // A batch is bounded, since its receiver handles it in one step.
     let many = u64::try_from(DURABLE_ALL_MAX).unwrap() + 2;
     (0..many).for_each(|n| drop(bench.mint("k", write(10 + n, "d", Seen::Present))));
-    let said = bench.sync().into_iter().map(|(_, body)| match body {
+    let sent = bench.sync().into_iter().map(|(_, body)| match body {
         Body::Replicated(ReplicaReply::DurableAll { seqs }) => seqs.len(),
         other => panic!("{other:?}"),
     });
-    assert_eq!(said.collect::<Vec<_>>(), [DURABLE_ALL_MAX, 2]);
-    assert!(bench.replica.shard.tail.budget.is_unused());
+    assert_eq!(sent.collect::<Vec<_>>(), [DURABLE_ALL_MAX, 2]);
+    assert!(bench.replica.shard.log.budget.is_unused());
 }
 
 #[test]
-fn a_group_that_covers_only_the_first_releases_only_the_first() {
+fn a_sync_acknowledges_only_the_writes_that_it_covers() {
     let mut bench = Bench::new();
     let (first, _) = bench.mint("k", write(1, "a", Seen::Present));
     let through = bench.disk.sync().unwrap();
@@ -50,7 +50,7 @@ fn a_group_that_covers_only_the_first_releases_only_the_first() {
 }
 
 #[test]
-fn a_read_waits_for_what_it_shows_and_only_for_that() {
+fn a_read_waits_only_for_the_state_that_it_returns() {
     let mut bench = Bench::new();
     let (_, state) = bench.minted("k", write(1, "a", Seen::Present));
     let state = KeyState::decode(&state).unwrap();
@@ -65,7 +65,7 @@ fn a_read_waits_for_what_it_shows_and_only_for_that() {
         Body::Replicated(ReplicaReply::Digest { digest: state.digest(), gc_generation: GcGeneration(0) });
     assert_eq!(answers[1..], [(full, state_reply(&state)), (digest, digest_reply)]);
 
-    // The other key's unsynced write is none of this read's business.
+    // An unsynced write to another key does not delay a read.
     let (unseen, answers) = bench.read("never", Want::Full);
     assert_eq!(answers, [(unseen, state_reply(&KeyState::default()))]);
 }
@@ -79,7 +79,7 @@ fn a_retry_mints_nothing_and_waits_for_the_same_sync() {
     assert_eq!(bench.counts.iter().filter(|count| **count == Count::RetryKnown).count(), 1);
     assert_eq!(bench.sync(), [(first, DURABLE), (retry, DURABLE)]);
 
-    // Durable already: both answers at once, though the request has been settled since.
+    // A retry of a durable write gets both replies immediately, even if it has been superseded.
     bench.mint("k", write(2, "b", Seen::Present));
     bench.sync();
     let (late, answers) = bench.mint("k", write(1, "a", Seen::Present));
@@ -89,7 +89,7 @@ fn a_retry_mints_nothing_and_waits_for_the_same_sync() {
 }
 
 #[test]
-fn a_retry_is_known_however_wrong_its_clock_has_become() {
+fn a_known_retry_succeeds_whatever_the_clock() {
     let mut bench = Bench::new();
     bench.mint("k", write(1, "a", Seen::Present));
     bench.now.wall_ms = 0;
@@ -97,14 +97,14 @@ fn a_retry_is_known_however_wrong_its_clock_has_become() {
 }
 
 #[test]
-fn a_sent_state_is_durable_after_its_sync_and_known_ones_at_once() {
+fn a_new_state_is_acknowledged_after_its_sync_and_a_durable_one_immediately() {
     let mut bench = Bench::new();
     let sent = foreign(1, "a");
     let (first, answers) = bench.store("k", &sent);
     assert_eq!(answers, []);
     let (again, answers) = bench.store("k", &sent);
     assert_eq!(answers, []);
-    assert_eq!(bench.disk.unsynced.len(), 1, "what is known is not appended again");
+    assert_eq!(bench.disk.unsynced.len(), 1, "a known state is not appended again");
     assert_eq!(bench.sync(), [(first, DURABLE), (again, DURABLE)]);
     let (known, answers) = bench.store("k", &sent);
     assert_eq!(answers, [(known, DURABLE)]);
@@ -113,7 +113,7 @@ fn a_sent_state_is_durable_after_its_sync_and_known_ones_at_once() {
 }
 
 #[test]
-fn two_writers_with_one_context_make_siblings_and_a_stale_one_hides_nothing_newer() {
+fn writes_with_one_context_become_siblings_and_a_stale_context_supersedes_nothing_newer() {
     let mut bench = Bench::new();
     let base = bench.minted("k", write(1, "base", Seen::Present)).1;
     bench.mint("k", write(2, "x", seen(&base)));
@@ -126,7 +126,7 @@ fn two_writers_with_one_context_make_siblings_and_a_stale_one_hides_nothing_newe
 }
 
 #[test]
-fn what_two_copies_wrote_at_once_is_merged() {
+fn concurrent_writes_of_two_replicas_become_siblings() {
     let mut bench = Bench::new();
     bench.mint("k", write(1, "here", Seen::Present));
     bench.store("k", &foreign(2, "there"));
@@ -139,7 +139,7 @@ fn what_two_copies_wrote_at_once_is_merged() {
 }
 
 #[test]
-fn two_bodies_under_one_request_are_counted() {
+fn two_bodies_with_one_request_id_are_counted() {
     let mut bench = Bench::new();
     bench.mint("k", write(1, "one", Seen::Present));
     bench.store("k", &foreign(1, "two"));
@@ -147,7 +147,7 @@ fn two_bodies_under_one_request_are_counted() {
 }
 
 #[test]
-fn answers_to_those_who_wait_no_more_are_dropped_but_the_write_stays() {
+fn a_write_stays_although_its_expired_reply_is_dropped() {
     let mut bench = Bench::new();
     let place = bench.place(&key("k"));
     let request = |seq| ReplicaRequest::MintVersion {
@@ -155,12 +155,12 @@ fn answers_to_those_who_wait_no_more_are_dropped_but_the_write_stays() {
         key: key("k"),
         write: Box::new(write(seq, "late", Seen::Present)),
     };
-    let soon = || Ask { deadline: Tick(20), ..Ask::default() };
+    let soon = || Header { deadline: Tick(20), ..Header::default() };
     assert_eq!(bench.ask(soon(), request(1)).1.len(), 1);
     bench.now.tick = Tick(21);
     assert_eq!(bench.ask(soon(), request(2)), (2, vec![]));
     assert_eq!(bench.sync(), []);
-    assert!(bench.replica.shard.tail.budget.is_unused());
+    assert!(bench.replica.shard.log.budget.is_unused());
     let (_, answers) = bench.read("k", Want::Full);
     let [(_, Body::Replicated(ReplicaReply::State { state, .. }))] = &answers[..] else {
         panic!("{answers:?}")

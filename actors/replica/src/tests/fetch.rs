@@ -1,8 +1,8 @@
-//! Keys in tables: operations on one key wait for its block and go on in their order.
+//! Operations on a key in an SSTable wait for its block, and then run in order.
 
 use super::*;
 
-/// A shard whose key "k" lies in a table, and whose memory was lost since.
+/// A restarted shard with key "k" in an SSTable.
 fn in_a_table() -> Bench {
     let mut config = config(1);
     config.limits.engine.memtable_bytes = 1;
@@ -17,7 +17,7 @@ fn in_a_table() -> Bench {
 }
 
 #[test]
-fn a_read_of_a_table_is_answered_with_its_block() {
+fn a_read_is_answered_once_its_block_arrives() {
     let mut bench = in_a_table();
     let (read, answers) = bench.read("k", Want::Full);
     assert_eq!(answers, []);
@@ -27,22 +27,22 @@ fn a_read_of_a_table_is_answered_with_its_block() {
         panic!("{answers:?}")
     };
     assert_eq!((*seq, values(state)), (read, vec!["a".to_string()]));
-    assert!(bench.replica.shard.tail.budget.is_unused());
-    // From the cache now.
+    assert!(bench.replica.shard.log.budget.is_unused());
+    // The block is cached now.
     assert_eq!(bench.read("k", Want::Full).1.len(), 1);
     assert!(bench.counts.contains(&Count::Cache { hit: true }));
     assert!(bench.counts.contains(&Count::Cache { hit: false }));
 }
 
 #[test]
-fn operations_on_one_key_go_in_their_order_and_other_keys_go_on() {
+fn operations_on_a_key_run_in_order_and_do_not_block_other_keys() {
     let mut bench = in_a_table();
     let (before, _) = bench.read("k", Want::Full);
     let (mint, answers) = bench.mint("k", write(2, "b", Seen::Present));
     assert_eq!(answers, []);
     let (after, _) = bench.read("k", Want::Full);
     let (retry, _) = bench.mint("k", write(2, "b", Seen::Present));
-    assert_eq!(bench.disk.asked.len(), 1, "one fetch for all of them");
+    assert_eq!(bench.disk.asked.len(), 1, "one block read serves all");
     assert_eq!(bench.mint("other", write(3, "c", Seen::Present)).1.len(), 1);
 
     let answers = bench.serve_disk();
@@ -51,27 +51,27 @@ fn operations_on_one_key_go_in_their_order_and_other_keys_go_on() {
     assert_eq!(values(&minted_state(&answers[1..])), ["b"]);
     let durable: Vec<u64> = bench.sync().iter().map(|(seq, _)| *seq).collect();
     assert_eq!(durable[1..], [mint, after, retry]);
-    assert!(bench.replica.shard.tail.budget.is_unused());
+    assert!(bench.replica.shard.log.budget.is_unused());
 }
 
 #[test]
 fn waiting_for_a_block_is_bounded_and_ends_with_the_deadline() {
     let mut bench = in_a_table();
-    bench.replica.shard.tail.budget = crate::shard::pending::Budget::new(2, 1 << 20);
+    bench.replica.shard.log.budget = crate::shard::pending::Budget::new(2, 1 << 20);
     let (first, _) = bench.read("k", Want::Full);
     let place = bench.place(&key("k"));
     let request = ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full };
-    bench.ask(Ask { deadline: Tick(20), ..Ask::default() }, request);
+    bench.ask(Header { deadline: Tick(20), ..Header::default() }, request);
     let (third, answers) = bench.read("k", Want::Full);
     assert_eq!(answers, [(third, refused(Refusal::Busy))]);
     bench.now.tick = Tick(21);
     let answered: Vec<u64> = bench.serve_disk().iter().map(|(seq, _)| *seq).collect();
     assert_eq!(answered, [first]);
-    assert!(bench.replica.shard.tail.budget.is_unused());
+    assert!(bench.replica.shard.log.budget.is_unused());
 }
 
 #[test]
-fn what_waits_is_checked_again_when_the_ring_has_moved_on() {
+fn a_queued_operation_is_admitted_again_after_a_ring_change() {
     let mut bench = in_a_table();
     let (mint, _) = bench.mint("k", write(2, "b", Seen::Present));
     let mut newer = ring();
@@ -81,22 +81,22 @@ fn what_waits_is_checked_again_when_the_ring_has_moved_on() {
 }
 
 #[test]
-fn a_block_that_cannot_be_trusted_is_the_loss_of_its_group() {
+fn a_corrupt_block_loses_its_group() {
     let mut bench = in_a_table();
     let (read, _) = bench.read("k", Want::Full);
     let (other, _) = bench.mint("j", write(2, "b", Seen::Present));
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     let stray = anser_machine::Ticket(ticket.0 + 1);
-    assert_eq!(bench.own(Feedback::FetchFailed { ticket: stray }), [], "a predecessor's");
-    // What was minted may be lost, what was to be read is.
+    assert_eq!(bench.own(Feedback::FetchFailed { ticket: stray }), [], "an unknown ticket");
+    // The write's outcome is unknown, and the read's key is lost.
     let answers = [(other, refused(Refusal::Crashed)), (read, refused(Refusal::NotServing))];
     assert_eq!(bench.own(Feedback::FetchFailed { ticket }), answers);
-    assert_eq!(bench.facts.last(), Some(&true), "the shard goes on");
-    assert!(bench.replica.shard.tail.budget.is_unused());
+    assert_eq!(bench.facts.last(), Some(&true), "the shard keeps serving");
+    assert!(bench.replica.shard.log.budget.is_unused());
 }
 
 #[test]
-fn a_memtable_too_large_is_written_and_writes_wait_for_it_while_reads_go_on() {
+fn full_memtables_refuse_writes_but_not_reads_until_they_are_flushed() {
     let mut config = config(1);
     config.limits.engine.memtable_bytes = 1;
     let mut bench = Bench::warm(config, FakeDisk::default());

@@ -1,4 +1,4 @@
-//! Durability `interval`: acknowledged and shown from memory, and never called durable before it is.
+//! Durability `interval`: requests are answered from memory, and never reported as durable too early.
 
 use super::*;
 use crate::Limits;
@@ -13,7 +13,7 @@ fn dots(state: &[u8]) -> Vec<DotAuthor> {
 }
 
 #[test]
-fn what_is_in_memory_is_held_and_what_is_synced_is_durable() {
+fn an_unsynced_write_is_acknowledged_as_held_and_a_synced_one_as_durable() {
     let mut bench = bench();
     let (mint, answers) = bench.mint("k", write(1, "a", Seen::Present));
     assert_eq!(values(&minted_state(&answers)), ["a"]);
@@ -23,17 +23,17 @@ fn what_is_in_memory_is_held_and_what_is_synced_is_durable() {
     assert_eq!(answers, [(store, HELD)]);
     let (again, answers) = bench.store("j", &sent);
     assert_eq!(answers, [(again, HELD)]);
-    assert_eq!(bench.disk.unsynced.len(), 2, "to be synced, though nobody waits");
-    assert_eq!(bench.sync(), [], "and nobody is answered twice");
+    assert_eq!(bench.disk.unsynced.len(), 2, "the records are still appended");
+    assert_eq!(bench.sync(), [], "no second acknowledgement");
     let (retry, answers) = bench.mint("k", write(1, "a", Seen::Present));
     assert_eq!(answers[1..], [(retry, DURABLE)]);
     let (known, answers) = bench.store("j", &sent);
     assert_eq!(answers, [(known, DURABLE)]);
-    assert!(bench.replica.shard.tail.budget.is_unused());
+    assert!(bench.replica.shard.log.budget.is_unused());
 }
 
 #[test]
-fn a_read_shows_what_is_in_memory() {
+fn a_read_returns_unsynced_state() {
     let mut bench = bench();
     let (_, state) = bench.minted("k", write(1, "a", Seen::Present));
     let state = KeyState::decode(&state).unwrap();
@@ -45,7 +45,7 @@ fn a_read_shows_what_is_in_memory() {
 }
 
 #[test]
-fn a_copy_that_is_rebuilt_is_shown_and_told_only_what_is_durable() {
+fn transfers_read_and_acknowledge_only_durable_data() {
     let mut bench = bench();
     bench.mint("k", write(1, "a", Seen::Present));
     let (page, answers) = bench.ask_page("k", None);
@@ -56,17 +56,17 @@ fn a_copy_that_is_rebuilt_is_shown_and_told_only_what_is_durable() {
         "{synced:?}"
     );
 
-    // A page is merged by the copy itself, through requests to itself.
+    // A replica merges a page by sending requests to itself.
     let place = bench.place(&key("j"));
     let state = foreign(2, "b").encode();
     let request = ReplicaRequest::StoreState { place, key: key("j"), state };
-    let (merge, answers) = bench.ask(Ask { role: Role::Replica, ..Ask::default() }, request);
+    let (merge, answers) = bench.ask(Header { role: Role::Replica, ..Header::default() }, request);
     assert_eq!(answers, []);
     assert_eq!(bench.sync(), [(merge, DURABLE)]);
 }
 
 #[test]
-fn writes_that_nobody_waits_for_are_bounded_too() {
+fn unsynced_writes_are_bounded_too() {
     let limits = Limits { pending_max: 2, ..Limits::default() };
     let mut bench = Bench::interval(ReplicaConfig { limits, ..config(1) }, FakeDisk::default());
     for seq in 1..=2 {
@@ -80,7 +80,7 @@ fn writes_that_nobody_waits_for_are_bounded_too() {
 }
 
 #[test]
-fn a_crash_takes_back_what_was_told_and_never_its_dots() {
+fn a_crash_loses_unsynced_writes_but_never_reuses_their_dots() {
     let mut first = bench();
     let (_, kept) = first.minted("k", write(1, "kept", Seen::Present));
     first.sync();
@@ -90,16 +90,16 @@ fn a_crash_takes_back_what_was_told_and_never_its_dots() {
 
     let mut second = Bench::interval(config(2), first.disk);
     let (_, answers) = second.read("k", Want::Full);
-    assert_eq!(answers[0].1, state_reply(&KeyState::decode(&kept).unwrap()), "whole, as it was synced");
-    // The lost write was told to others, and comes back from one of them beside what was written since.
-    let (_, anew) = second.minted("k", write(3, "anew", Seen::Present));
-    assert_eq!((dots(&lost), dots(&anew)), (vec![actor(1, 1)], vec![actor(1, 2)]));
+    assert_eq!(answers[0].1, state_reply(&KeyState::decode(&kept).unwrap()), "the synced state is intact");
+    // The lost write had been replicated. It returns from a peer as a sibling of the new write.
+    let (_, newer_write) = second.minted("k", write(3, "newer", Seen::Present));
+    assert_eq!((dots(&lost), dots(&newer_write)), (vec![actor(1, 1)], vec![actor(1, 2)]));
     assert_eq!(second.store("k", &KeyState::decode(&lost).unwrap()).1.len(), 1);
     let (_, answers) = second.read("k", Want::Full);
     let Body::Replicated(ReplicaReply::State { state, .. }) = &answers[0].1 else { panic!("{answers:?}") };
-    assert_eq!(values(state), ["lost", "anew"]);
-    // A retry of it is known, and a write that saw both leaves one.
+    assert_eq!(values(state), ["lost", "newer"]);
+    // Its retry is recognised, and a write that has seen both supersedes them.
     second.minted("k", write(2, "lost", Seen::Nothing));
-    let (_, settled) = second.minted("k", write(4, "settled", seen(state)));
-    assert_eq!(values(&settled), ["settled"]);
+    let (_, superseding) = second.minted("k", write(4, "merged", seen(state)));
+    assert_eq!(values(&superseding), ["merged"]);
 }

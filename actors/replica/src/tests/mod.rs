@@ -1,11 +1,13 @@
-//! A shard beside a fake disk, driven one event at a time.
+//! The test harness: drives one shard and a fake disk, one event at a time.
 
+mod corruption;
 mod crash;
 mod disk;
 mod dropped_keyspaces;
 mod durability;
 mod fetch;
 mod interval;
+mod rebalancing;
 mod rebuild;
 mod refusals;
 mod repair;
@@ -40,25 +42,25 @@ use std::sync::Arc;
 
 pub const KEYSPACE: KeyspaceId = KeyspaceId(1);
 pub const WALL_MS: u64 = 1_000_000;
-/// Far enough for all but the tests of deadlines.
-pub const PATIENCE: Tick = Tick(1_000_000);
-/// More timeouts at one moment than any test has.
-const TIMEOUTS_AT_ONCE: u32 = 1000;
+/// A deadline that only the tests of deadlines reach.
+pub const FAR_DEADLINE: Tick = Tick(1_000_000);
+/// More timeouts at one instant than this indicate a busy loop.
+const TIMEOUTS_PER_INSTANT_MAX: u32 = 1000;
 
 pub fn member(node: u8) -> Member {
     Member { node: NodeId([node; 16]), directory: DirectoryId([node; 16]) }
 }
 
-pub fn actor(node: u8, generation: u64) -> DotAuthor {
-    DotAuthor { node: member(node).node, instance: InstanceId(generation) }
+pub fn actor(node: u8, instance: u64) -> DotAuthor {
+    DotAuthor { node: member(node).node, instance: InstanceId(instance) }
 }
 
-/// Nodes 1 to 3, which all hold all 8 partitions.
+/// Nodes 1 to 3, each a replica of all 8 partitions.
 pub fn ring() -> Record {
     ring_of(3)
 }
 
-/// So many nodes, of which three hold each of 8 partitions.
+/// A ring of `nodes` nodes with 8 partitions and 3 replicas.
 pub fn ring_of(nodes: u8) -> Record {
     let entry = |node: u8| RosterEntry {
         member: member(node),
@@ -110,7 +112,7 @@ pub fn write(seq: u64, value: &str, seen: Seen) -> Write {
     }
 }
 
-/// What another node's copy would have minted.
+/// A state minted by node 2.
 pub fn foreign(seq: u64, value: &str) -> KeyState {
     let mut state = KeyState::default();
     state.mint(actor(2, 77), 1, &write(seq, value, Seen::Nothing)).unwrap();
@@ -130,8 +132,8 @@ pub fn seen(state: &[u8]) -> Seen {
     Token::of(&KeyState::decode(state).unwrap()).into_seen()
 }
 
-/// What a request is made of, to be altered.
-pub struct Ask {
+/// The header fields of a test request.
+pub struct Header {
     pub from: u8,
     pub role: Role,
     pub step: RingVersion,
@@ -140,37 +142,37 @@ pub struct Ask {
     pub place: Option<Place>,
 }
 
-impl Default for Ask {
-    fn default() -> Ask {
-        Ask {
+impl Default for Header {
+    fn default() -> Header {
+        Header {
             from: 1,
             role: Role::Coordinator,
             step: RingVersion(1),
             gc_generation: GcGeneration(0),
-            deadline: PATIENCE,
+            deadline: FAR_DEADLINE,
             place: None,
         }
     }
 }
 
-/// A shard, its disk, and what came out of it.
+/// A shard, its disk, and the effects it has produced.
 pub struct Bench {
     pub replica: Replica,
     pub disk: FakeDisk,
     pub now: Now,
     pub counts: Vec<Count>,
     pub facts: Vec<bool>,
-    /// How far it said that its log is.
+    /// The reported log lengths.
     pub grown: Vec<u64>,
-    /// How its copies are.
-    pub copies: Arc<CopiesSummary>,
-    /// What it asked of other copies, and said to itself.
+    /// The latest status summary.
+    pub summary: Arc<CopiesSummary>,
+    /// The undelivered messages of the shard's own operations, to peers and to itself.
     pub sent: Vec<Envelope>,
     ring: Arc<Record>,
     seq: u64,
 }
 
-/// An answer: to which request, and what.
+/// A reply, with the sequence number of its request.
 pub type Answer = (u64, Body);
 
 pub const DURABLE: Body = Body::Replicated(ReplicaReply::Durable);
@@ -181,7 +183,7 @@ pub fn refused(refusal: Refusal) -> Body {
 }
 
 impl Bench {
-    /// Before its first timeout, with a ring or without.
+    /// A shard that has no ring and has not started recovery.
     pub fn cold(config: ReplicaConfig, disk: FakeDisk) -> Bench {
         let now = Now { tick: Tick(10), wall_ms: WALL_MS };
         Bench {
@@ -191,14 +193,14 @@ impl Bench {
             counts: Vec::new(),
             facts: Vec::new(),
             grown: Vec::new(),
-            copies: Arc::default(),
+            summary: Arc::default(),
             sent: Vec::new(),
             ring: Arc::new(ring()),
             seq: 0,
         }
     }
 
-    /// Recovered, with a ring.
+    /// A recovered shard with a ring.
     pub fn warm(config: ReplicaConfig, disk: FakeDisk) -> Bench {
         let mut bench = Bench::cold(config, disk);
         bench.adopt_ring();
@@ -208,7 +210,7 @@ impl Bench {
         bench
     }
 
-    /// The same, and its keyspace is acknowledged from memory.
+    /// A recovered shard whose keyspace has durability `interval`.
     pub fn interval(config: ReplicaConfig, disk: FakeDisk) -> Bench {
         let mut bench = Bench::cold(config, disk);
         Arc::make_mut(&mut bench.ring).keyspaces[0].durability = Durability::Interval;
@@ -218,7 +220,7 @@ impl Bench {
         bench
     }
 
-    /// Recovered from an empty disk.
+    /// A shard recovered from an empty disk.
     pub fn new() -> Bench {
         Bench::warm(config(1), FakeDisk::default())
     }
@@ -253,7 +255,7 @@ impl Bench {
                 Effect::Publish(
                     Fact::TablesChanged { shard: 0, .. } | Fact::RootsChanged { shard: 0, .. },
                 ) => {}
-                Effect::Publish(Fact::CopiesChanged { shard: 0, copies }) => self.copies = copies,
+                Effect::Publish(Fact::CopiesChanged { shard: 0, copies }) => self.summary = copies,
                 Effect::Publish(Fact::LogGrown { shard: 0, records }) => {
                     self.grown.push(records.unwrap_or(u64::MAX))
                 }
@@ -275,10 +277,10 @@ impl Bench {
         answers
     }
 
-    /// In the place of a lost folder: a member has told that nothing is fenced off.
+    /// Sets an empty GC fence if the shard lacks one, as a member's report would.
     fn fence(&mut self) {
-        if self.replica.shard.copies.fence().is_none() {
-            self.replica.shard.copies.raise(Fence::default());
+        if self.replica.shard.status.fence().is_none() {
+            self.replica.shard.status.raise_fence(Fence::default());
         }
     }
 
@@ -286,22 +288,22 @@ impl Bench {
     pub fn read_back(&mut self) {
         let load = self.disk.asked.pop_back();
         assert!(matches!(load, None | Some(DiskRequest::Load { slot: SlotName::Copies })), "{load:?}");
-        let bytes = self.disk.copies.clone();
+        let bytes = self.disk.status_slot.clone();
         assert_eq!(self.own(Feedback::Loaded { slot: SlotName::Copies, bytes }), []);
         for feedback in self.disk.recover() {
             assert_eq!(self.own(feedback), []);
         }
     }
 
-    /// The same, and its folder is known to be no old copy.
+    /// Completes recovery, and confirms that the data directory is not stale.
     pub fn recover(&mut self) {
         self.read_back();
         self.fence();
-        assert_eq!(self.judge_directory(DirectoryTrust::Sound), []);
+        assert_eq!(self.check_directory(DirectoryTrust::Sound), []);
     }
 
-    /// The node knows what its folder is worth.
-    pub fn judge_directory(&mut self, trust: DirectoryTrust) -> Vec<Answer> {
+    /// Delivers the node's verdict on its data directory.
+    pub fn check_directory(&mut self, trust: DirectoryTrust) -> Vec<Answer> {
         self.step(Event::Fact(Fact::DirectoryJudged(trust)))
     }
 
@@ -310,7 +312,7 @@ impl Bench {
         self.disk.sync().map_or(Vec::new(), |feedback| self.own(feedback))
     }
 
-    /// Serves flushes and fetches until none is left.
+    /// Executes disk requests until none is left.
     pub fn serve_disk(&mut self) -> Vec<Answer> {
         let mut answers = Vec::new();
         while let Some(feedback) = self.disk.serve_one() {
@@ -319,23 +321,23 @@ impl Bench {
         answers
     }
 
-    /// A state that another copy shows in a page.
+    /// A page entry as a peer would send it.
     pub fn entry(&self, name: &str, state: &KeyState) -> PageEntry {
         PageEntry { place: PagePlace { keyspace: KEYSPACE, key: key(name) }, state: state.encode() }
     }
 
-    /// What it asked of other copies since last time: partition, whom, what.
+    /// Takes the messages sent to peers since the last call.
     pub fn asked(&mut self) -> Vec<Envelope> {
         let me = member(1).node;
         self.sent.extract_if(.., |envelope| envelope.to.node != me).collect()
     }
 
-    /// Hands it what it said to itself, and syncs, until there is no more.
-    pub fn settle(&mut self) {
+    /// Delivers the shard's messages to itself, and serves the disk, until both are idle.
+    pub fn run_until_idle(&mut self) {
         loop {
-            let said = core::mem::take(&mut self.sent);
+            let sent = core::mem::take(&mut self.sent);
             let (own, others): (Vec<_>, Vec<_>) =
-                said.into_iter().partition(|envelope| envelope.to.node == member(1).node);
+                sent.into_iter().partition(|envelope| envelope.to.node == member(1).node);
             self.sent = others;
             if own.is_empty() && self.disk.is_idle() {
                 return;
@@ -348,22 +350,22 @@ impl Bench {
         }
     }
 
-    /// Another copy answers.
+    /// Delivers a peer's reply to a request.
     pub fn answer(&mut self, asked: &Envelope, body: Body) -> Vec<Answer> {
         let envelope = Envelope { from: asked.to, to: asked.from, body, ..asked.clone() };
         self.step(Event::Message(envelope))
     }
 
-    /// Lets time pass, with its timeouts.
+    /// Advances time and fires the timeouts that fall due.
     pub fn pass_ms(&mut self, ms: u64) {
         let until = self.now.tick.plus_ms(ms);
         let mut at_once = 0;
         while let Some((at, _)) = self.replica.next_timeout().filter(|(at, _)| *at <= until) {
             at_once = if at > self.now.tick { 0 } else { at_once + 1 };
-            assert!(at_once < TIMEOUTS_AT_ONCE, "it is due for ever");
+            assert!(at_once < TIMEOUTS_PER_INSTANT_MAX, "a timeout is due for ever");
             self.now.tick = self.now.tick.max(at);
             assert_eq!(self.timeout(), []);
-            self.settle();
+            self.run_until_idle();
         }
         self.now.tick = until;
     }
@@ -376,8 +378,8 @@ impl Bench {
         }
     }
 
-    /// Sends a request as `ask` says. The answers that came at once, and the request's number.
-    pub fn ask(&mut self, ask: Ask, request: ReplicaRequest) -> (u64, Vec<Answer>) {
+    /// Sends a request. Returns its sequence number and the immediate replies.
+    pub fn ask(&mut self, ask: Header, request: ReplicaRequest) -> (u64, Vec<Answer>) {
         self.seq += 1;
         let partition = request.partition();
         let envelope = Envelope {
@@ -391,7 +393,7 @@ impl Bench {
         (self.seq, self.step(Event::Message(envelope)))
     }
 
-    /// Asks for a page of a key's partition, as another copy does.
+    /// Requests a page of a key's partition, as node 2's replica.
     pub fn ask_page(&mut self, name: &str, after: Option<PagePlace>) -> (u64, Vec<Answer>) {
         self.seq += 1;
         let partition = self.place(&key(name)).partition;
@@ -415,7 +417,7 @@ impl Bench {
     pub fn mint(&mut self, name: &str, write: Write) -> (u64, Vec<Answer>) {
         let place = self.place(&key(name));
         self.ask(
-            Ask::default(),
+            Header::default(),
             ReplicaRequest::MintVersion { place, key: key(name), write: Box::new(write) },
         )
     }
@@ -424,17 +426,20 @@ impl Bench {
         let place = self.place(&key(name));
         let state = state.encode();
         self.ask(
-            Ask { from: 2, ..Ask::default() },
+            Header { from: 2, ..Header::default() },
             ReplicaRequest::StoreState { place, key: key(name), state },
         )
     }
 
     pub fn read(&mut self, name: &str, want: Want) -> (u64, Vec<Answer>) {
         let place = self.place(&key(name));
-        self.ask(Ask { from: 2, ..Ask::default() }, ReplicaRequest::ReadState { place, key: key(name), want })
+        self.ask(
+            Header { from: 2, ..Header::default() },
+            ReplicaRequest::ReadState { place, key: key(name), want },
+        )
     }
 
-    /// Mints, and takes the state out of the answer.
+    /// Mints a write, and returns the sequence number and the new state.
     pub fn minted(&mut self, name: &str, write: Write) -> (u64, Bytes) {
         let (seq, answers) = self.mint(name, write);
         (seq, minted_state(&answers))

@@ -1,9 +1,9 @@
-//! What a copy refuses, with which word, and that nothing happened then.
+//! Requests that a replica refuses, the reasons it gives, and that they change nothing.
 
 use super::*;
 
-/// Asks all three things of a copy, as `ask` says; all must be refused so.
-fn all_refused(bench: &mut Bench, ask: impl Fn() -> Ask, refusal: Refusal) {
+/// Checks that a mint, a store and a read with this header are all refused for the given reason.
+fn all_refused(bench: &mut Bench, ask: impl Fn() -> Header, refusal: Refusal) {
     let mut place = ask().place.unwrap_or(bench.place(&key("k")));
     place.gc_generation = ask().gc_generation;
     let requests = [
@@ -22,18 +22,18 @@ fn all_refused(bench: &mut Bench, ask: impl Fn() -> Ask, refusal: Refusal) {
 fn nothing_is_served_before_recovery_and_a_ring() {
     let mut bench = Bench::cold(config(1), FakeDisk::default());
     assert_eq!(bench.replica.next_timeout(), Some((Tick(0), "recover")));
-    all_refused(&mut bench, Ask::default, Refusal::NotServing);
+    all_refused(&mut bench, Header::default, Refusal::NotServing);
     bench.timeout();
     assert_eq!(bench.facts, [false]);
     assert!(matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Load { slot: SlotName::Copies }]));
     bench.disk.asked.clear();
     assert_eq!(bench.replica.next_timeout(), None);
     bench.timeout();
-    assert!(bench.disk.is_idle(), "a second timeout asks nothing");
-    all_refused(&mut bench, Ask::default, Refusal::NotServing);
+    assert!(bench.disk.is_idle(), "a second timeout requests nothing");
+    all_refused(&mut bench, Header::default, Refusal::NotServing);
     bench.recover();
     assert_eq!(bench.facts, [false], "there is no ring yet");
-    all_refused(&mut bench, Ask::default, Refusal::NotServing);
+    all_refused(&mut bench, Header::default, Refusal::NotServing);
     bench.adopt_ring();
     bench.adopt_ring();
     assert_eq!(bench.facts, [false, true]);
@@ -41,15 +41,15 @@ fn nothing_is_served_before_recovery_and_a_ring() {
 }
 
 #[test]
-fn another_epoch_or_round_or_place_is_refused() {
+fn a_wrong_epoch_gc_generation_or_partition_is_refused() {
     let mut bench = Bench::new();
     let mut newer = ring();
     newer.step = RingVersion(5);
-    // The last step changed nothing for it.
+    // Ring version 5 does not change the keyspace's epoch.
     newer.keyspaces[0].since = RingVersion(4);
     bench.step(Event::Fact(Fact::RingAdopted(Arc::new(newer))));
-    bench.adopt_ring(); // An older one changes nothing.
-    let at = |step| move || Ask { step: RingVersion(step), ..Ask::default() };
+    bench.adopt_ring(); // An older record is ignored.
+    let at = |step| move || Header { step: RingVersion(step), ..Header::default() };
     all_refused(&mut bench, at(3), Refusal::StaleStep(RingVersion(5)));
     all_refused(&mut bench, at(6), Refusal::FutureStep(RingVersion(5)));
 
@@ -57,38 +57,42 @@ fn another_epoch_or_round_or_place_is_refused() {
     let elsewhere = Place { partition: anser_model::PartitionId((place.partition.0 + 1) % 8), ..place };
     let unknown = Place { keyspace: KeyspaceId(99), ..place };
     for place in [elsewhere, unknown] {
-        let ask = move || Ask { step: RingVersion(4), place: Some(place), ..Ask::default() };
+        let ask = move || Header { step: RingVersion(4), place: Some(place), ..Header::default() };
         all_refused(&mut bench, ask, Refusal::NotServing);
     }
 
     let fence = Fence { gc_generation: GcGeneration(3), floor: Hlc(0) };
-    bench.replica.shard.copies.raise(fence);
-    let in_round = |gc_generation| {
-        move || Ask { step: RingVersion(4), gc_generation: GcGeneration(gc_generation), ..Ask::default() }
+    bench.replica.shard.status.raise_fence(fence);
+    let in_gc_generation = |gc_generation| {
+        move || Header {
+            step: RingVersion(4),
+            gc_generation: GcGeneration(gc_generation),
+            ..Header::default()
+        }
     };
-    all_refused(&mut bench, in_round(2), Refusal::StaleGcGeneration(GcGeneration(3)));
-    // Who asks in a later round takes the shard along.
+    all_refused(&mut bench, in_gc_generation(2), Refusal::StaleGcGeneration(GcGeneration(3)));
+    // The shard adopts a requester's newer GC generation.
     let place = Place { gc_generation: GcGeneration(4), ..place };
     let read = ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full };
-    let (seq, answers) = bench.ask(in_round(4)(), read);
+    let (seq, answers) = bench.ask(in_gc_generation(4)(), read);
     assert!(matches!(&answers[..], [(of, Body::Replicated(_))] if *of == seq));
     bench.serve_disk();
-    all_refused(&mut bench, in_round(3), Refusal::StaleGcGeneration(GcGeneration(4)));
+    all_refused(&mut bench, in_gc_generation(3), Refusal::StaleGcGeneration(GcGeneration(4)));
 }
 
 #[test]
-fn strangers_are_refused_and_only_the_own_node_mints() {
+fn non_members_are_refused_and_only_the_local_node_may_mint() {
     let mut bench = Bench::new();
-    all_refused(&mut bench, || Ask { from: 8, ..Ask::default() }, Refusal::NotAllowed);
+    all_refused(&mut bench, || Header { from: 8, ..Header::default() }, Refusal::NotAllowed);
     let place = bench.place(&key("k"));
     let mint =
         ReplicaRequest::MintVersion { place, key: key("k"), write: Box::new(write(1, "a", Seen::Present)) };
-    let (seq, answers) = bench.ask(Ask { from: 2, ..Ask::default() }, mint);
+    let (seq, answers) = bench.ask(Header { from: 2, ..Header::default() }, mint);
     assert_eq!(answers, [(seq, refused(Refusal::NotAllowed))]);
 }
 
 #[test]
-fn a_shard_answers_for_its_own_partitions_only() {
+fn a_shard_serves_only_its_own_partitions() {
     let config = ReplicaConfig { shard: 0, shards: 2, ..config(1) };
     let mut bench = Bench::warm(config, FakeDisk::default());
     for name in ["a", "b", "c", "d", "e", "f", "g", "h"] {
@@ -100,7 +104,7 @@ fn a_shard_answers_for_its_own_partitions_only() {
 }
 
 #[test]
-fn clocks_are_bounded_on_both_sides() {
+fn write_timestamps_are_bounded_on_both_sides() {
     let mut bench = Bench::new();
     let mut ahead = write(1, "a", Seen::Present);
     ahead.issued = Hlc::from_ms(WALL_MS + 1001);
@@ -110,7 +114,7 @@ fn clocks_are_bounded_on_both_sides() {
     assert_eq!(bench.mint("k", ahead).1.len(), 1);
 
     let floor = Hlc::from_ms(WALL_MS - 500);
-    bench.replica.shard.copies.raise(Fence { gc_generation: GcGeneration(0), floor });
+    bench.replica.shard.status.raise_fence(Fence { gc_generation: GcGeneration(0), floor });
     let mut old = write(2, "b", Seen::Present);
     old.issued = floor;
     let (seq, answers) = bench.mint("j", old.clone());
@@ -120,9 +124,9 @@ fn clocks_are_bounded_on_both_sides() {
 }
 
 #[test]
-fn a_key_that_was_stamped_ahead_can_be_written_to_again() {
+fn a_key_with_a_future_timestamp_stays_writable() {
     let mut bench = Bench::new();
-    // Its node's clock was an hour ahead.
+    // The writer's clock was an hour ahead.
     let mut ahead = write(1, "a", Seen::Older);
     ahead.issued = Hlc::from_ms(WALL_MS + 3_600_000);
     let mut state = KeyState::default();
@@ -130,13 +134,13 @@ fn a_key_that_was_stamped_ahead_can_be_written_to_again() {
     bench.store("k", &state);
     let (seq, answers) = bench.mint("k", write(2, "b", Seen::Older));
     assert_eq!(answers, [(seq, refused(Refusal::ClockBehind(ahead.issued)))]);
-    // A retry may have been minted before that came: it is done.
+    // A retry may have been minted before that write, so it counts as superseded.
     let (_, answers) = bench.mint("k", Write { retry: true, ..write(2, "b", Seen::Older) });
     assert_eq!(answers.len(), 1);
     assert_eq!(values(&bench.minted("k", Write { retry: true, ..write(2, "b", Seen::Older) }).1), ["a"]);
-    let mut anew = write(3, "b", Seen::Older);
-    anew.issued = Hlc::from_ms(ahead.issued.ms() + 1);
-    assert_eq!(values(&bench.minted("k", anew).1), ["b"]);
+    let mut newer_write = write(3, "b", Seen::Older);
+    newer_write.issued = Hlc::from_ms(ahead.issued.ms() + 1);
+    assert_eq!(values(&bench.minted("k", newer_write).1), ["b"]);
 }
 
 #[test]
@@ -156,13 +160,13 @@ fn a_malformed_state_is_refused() {
     let place = bench.place(&key("k"));
     let state = Bytes::from_static(&[1, 2, 3]);
     let (seq, answers) =
-        bench.ask(Ask::default(), ReplicaRequest::StoreState { place, key: key("k"), state });
+        bench.ask(Header::default(), ReplicaRequest::StoreState { place, key: key("k"), state });
     assert_eq!(answers, [(seq, refused(Refusal::NotAllowed))]);
     assert!(bench.disk.is_idle());
 }
 
 #[test]
-fn a_disk_without_room_takes_deletes_and_a_full_one_nothing() {
+fn low_disk_space_admits_only_deletes_and_a_full_disk_nothing() {
     let table =
         [(RoomLevel::Enough, true, true), (RoomLevel::Low, false, true), (RoomLevel::Full, false, false)];
     for (level, puts, deletes) in table {
@@ -183,7 +187,7 @@ fn a_disk_without_room_takes_deletes_and_a_full_one_nothing() {
 }
 
 #[test]
-fn while_room_is_short_what_little_is_written_goes_into_tables() {
+fn low_disk_space_flushes_small_memtables_periodically() {
     let mut bench = Bench::new();
     let tell = |bench: &mut Bench, level| {
         bench.step(Event::Fact(Fact::RoomChanged(Room { level, free_bytes: 0 })));
@@ -199,20 +203,20 @@ fn while_room_is_short_what_little_is_written_goes_into_tables() {
         bench.disk.asked.drain(..).collect::<Vec<_>>()
     };
     bench.mint("k", write(1, "a", Seen::Nothing));
-    assert_eq!(tell(&mut bench, RoomLevel::Enough), None, "else memtables are written when they are full");
+    assert_eq!(tell(&mut bench, RoomLevel::Enough), None, "normally only full memtables are flushed");
     assert!(tell(&mut bench, RoomLevel::Low).is_some());
     let asked = later(&mut bench);
     assert!(matches!(&asked[..], [DiskRequest::Flush { frozen, .. }] if frozen.entries.len() == 1));
     assert!(later(&mut bench).is_empty(), "nothing was written since");
-    let (place, ask) = (bench.place(&key("k")), Ask { deadline: Tick(u64::MAX), ..Ask::default() });
+    let (place, ask) = (bench.place(&key("k")), Header { deadline: Tick(u64::MAX), ..Header::default() });
     let write = Write { body: Value::Tombstone, ..write(2, "", Seen::Present) };
     bench.ask(ask, ReplicaRequest::MintVersion { place, key: key("k"), write: Box::new(write) });
     assert!(matches!(later(&mut bench)[..], [DiskRequest::Flush { .. }]));
-    assert_eq!(tell(&mut bench, RoomLevel::Full), None, "that would take the last room");
+    assert_eq!(tell(&mut bench, RoomLevel::Full), None, "a flush would use the last free space");
 }
 
 #[test]
-fn past_the_bound_requests_are_refused_until_a_sync_makes_room() {
+fn requests_over_the_pending_limit_are_refused_until_the_next_sync() {
     let mut config = config(1);
     config.limits.pending_max = 2;
     let mut bench = Bench::warm(config, FakeDisk::default());
@@ -225,7 +229,7 @@ fn past_the_bound_requests_are_refused_until_a_sync_makes_room() {
     let (seq, answers) = bench.read("k", Want::Full);
     assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
     let (seq, answers) = bench.read("i", Want::Full);
-    assert_eq!(answers, [(seq, state_reply(&KeyState::default()))], "what need not wait goes on");
+    assert_eq!(answers, [(seq, state_reply(&KeyState::default()))], "a read that need not wait succeeds");
     assert_eq!((bench.disk.unsynced.len(), bench.replica.waiting()), (2, 2));
     assert_eq!(bench.sync().len(), 2);
     assert_eq!(bench.replica.waiting(), 0);

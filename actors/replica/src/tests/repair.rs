@@ -1,10 +1,10 @@
-//! Catching up with another copy, whose answers are told here.
+//! Anti-entropy repair against a scripted peer.
 
 use super::*;
 use anser_proto::sync::{SyncReply, SyncRequest, TreeName};
 
-/// The node's syncer has a key's partition catch up with node 2's copy.
-pub fn catch_up(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
+/// As the syncer of node `from`, requests a repair of a key's tree from node 2.
+pub fn request_repair(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
     let partition = bench.place(&key(name)).partition;
     let tree = TreeName { partition, keyspace: KEYSPACE };
     bench.step(Event::Message(Envelope {
@@ -12,7 +12,7 @@ pub fn catch_up(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
         to: Address { node: member(1).node, role: Role::Replica, slot: u32::from(partition.0) },
         op: OpId { generation: 4, seq: 99 },
         step: RingVersion(1),
-        deadline: PATIENCE,
+        deadline: FAR_DEADLINE,
         body: Body::Sync(SyncRequest::CatchUp { tree, with: member(2).node }),
     }))
 }
@@ -21,9 +21,9 @@ pub fn range(entries: Vec<PageEntry>, more: Option<Key>) -> Body {
     Body::Replicated(ReplicaReply::Range { entries, more })
 }
 
-/// What it asks node 2 beside, once it has read its own keys: for how many of them.
-pub fn asked_beside(bench: &mut Bench) -> (Envelope, usize) {
-    bench.settle();
+/// Returns the shard's next range request to node 2, and the number of fingerprints that it excludes.
+pub fn next_range_request(bench: &mut Bench) -> (Envelope, usize) {
+    bench.run_until_idle();
     let asked = bench.asked().remove(0);
     assert_eq!(asked.to.node, member(2).node);
     match &asked.body {
@@ -33,63 +33,63 @@ pub fn asked_beside(bench: &mut Bench) -> (Envelope, usize) {
 }
 
 #[test]
-fn a_copy_merges_what_it_lacks_part_by_part_and_counts_it() {
+fn repair_merges_missing_keys_page_by_page_and_counts_them() {
     let mut bench = Bench::new();
     bench.store("k", &foreign(1, "old"));
     bench.sync();
-    assert_eq!(catch_up(&mut bench, "k", 1), []);
-    let (asked, beside) = asked_beside(&mut bench);
-    assert_eq!(beside, 1);
+    assert_eq!(request_repair(&mut bench, "k", 1), []);
+    let (asked, excluded) = next_range_request(&mut bench);
+    assert_eq!(excluded, 1);
     let newer = foreign(2, "new");
     let page = range(vec![bench.entry("k", &newer)], Some(key("k")));
-    assert_eq!(bench.answer(&asked, page), [], "it is not durable yet");
-    let (asked, _) = asked_beside(&mut bench);
+    assert_eq!(bench.answer(&asked, page), [], "the page is not durable yet");
+    let (asked, _) = next_range_request(&mut bench);
     let op = OpId { generation: asked.op.generation + 1, ..asked.op };
     assert_eq!(
         bench.answer(&Envelope { op, ..asked.clone() }, range(Vec::new(), None)),
         [],
-        "a predecessor's"
+        "a reply to another actor generation"
     );
     let bytes = u64::try_from(1 + newer.encode().len()).unwrap();
     let done = Body::Synced(SyncReply::CaughtUp { keys: 1, bytes });
     assert_eq!(bench.answer(&asked, range(Vec::new(), None)), [(99, done)]);
-    assert_eq!(bench.answer(&asked, range(Vec::new(), None)), [], "a late answer");
+    assert_eq!(bench.answer(&asked, range(Vec::new(), None)), [], "a late reply");
 }
 
 #[test]
-fn it_ends_early_where_the_other_is_silent_or_refuses() {
+fn repair_fails_if_the_source_refuses_or_times_out() {
     let mut bench = Bench::new();
-    assert_eq!(catch_up(&mut bench, "k", 1), []);
-    let (asked, _) = asked_beside(&mut bench);
+    assert_eq!(request_repair(&mut bench, "k", 1), []);
+    let (asked, _) = next_range_request(&mut bench);
     assert_eq!(bench.answer(&asked, refused(Refusal::NotServing)), [(99, refused(Refusal::NotServing))]);
-    assert_eq!(catch_up(&mut bench, "k", 1), []);
-    asked_beside(&mut bench);
+    assert_eq!(request_repair(&mut bench, "k", 1), []);
+    next_range_request(&mut bench);
     bench.now.tick = bench.now.tick.plus_ms(10_000);
     assert_eq!(bench.timeout(), [(99, refused(Refusal::NotServing))]);
     assert_eq!(
-        catch_up(&mut bench, "k", 2),
+        request_repair(&mut bench, "k", 2),
         [(99, refused(Refusal::NotAllowed))],
-        "only its own node's syncer"
+        "only the local syncer may request a repair"
     );
 }
 
 #[test]
-fn it_ends_with_the_patience_of_its_syncer() {
+fn repair_ends_at_the_syncers_deadline() {
     let mut bench = Bench::new();
-    assert_eq!(catch_up(&mut bench, "k", 1), []);
-    // The other shows parts without end.
+    assert_eq!(request_repair(&mut bench, "k", 1), []);
+    // The source returns an endless series of pages.
     for _ in 0..5 {
-        let (asked, _) = asked_beside(&mut bench);
+        let (asked, _) = next_range_request(&mut bench);
         assert_eq!(bench.answer(&asked, range(Vec::new(), Some(key("k")))), []);
     }
-    let (asked, _) = asked_beside(&mut bench);
-    bench.now.tick = PATIENCE.plus_ms(1);
+    let (asked, _) = next_range_request(&mut bench);
+    bench.now.tick = FAR_DEADLINE.plus_ms(1);
     let answers = bench.answer(&asked, range(Vec::new(), Some(key("k"))));
     assert_eq!((answers, bench.asked()), (vec![(99, refused(Refusal::NotServing))], vec![]));
 }
 
 #[test]
-fn before_there_is_a_ring_no_roots_are_due() {
+fn roots_are_not_reported_without_a_ring() {
     let mut bench = Bench::cold(config(1), FakeDisk::default());
     bench.timeout();
     bench.recover();
@@ -98,7 +98,7 @@ fn before_there_is_a_ring_no_roots_are_due() {
 }
 
 #[test]
-fn nodes_that_no_tree_has_are_refused() {
+fn invalid_merkle_node_queries_are_refused() {
     let mut bench = Bench::new();
     let partition = bench.place(&key("k")).partition;
     let mut ask = |level, nodes: Vec<u32>| {
@@ -109,7 +109,7 @@ fn nodes_that_no_tree_has_are_refused() {
             level,
             nodes,
         };
-        bench.ask(Ask { from: 2, role: Role::Replica, ..Ask::default() }, request).1.remove(0).1
+        bench.ask(Header { from: 2, role: Role::Replica, ..Header::default() }, request).1.remove(0).1
     };
     let nothing = |nodes: usize| Body::Replicated(ReplicaReply::Nodes { children: vec![0; 16 * nodes] });
     assert_eq!(ask(1, vec![0, 15]), nothing(2));
@@ -120,7 +120,7 @@ fn nodes_that_no_tree_has_are_refused() {
 }
 
 #[test]
-fn others_are_shown_what_they_lack_and_nothing_else() {
+fn a_range_read_omits_keys_with_excluded_fingerprints() {
     let mut bench = Bench::new();
     for name in ["a", "k"] {
         bench.store(name, &foreign(1, name));
@@ -136,7 +136,7 @@ fn others_are_shown_what_they_lack_and_nothing_else() {
             until: None,
         };
         let request = ReplicaRequest::ReadRange { partition, gc_generation: GcGeneration(0), range, except };
-        let (_, answers) = bench.ask(Ask { from: 2, role: Role::Replica, ..Ask::default() }, request);
+        let (_, answers) = bench.ask(Header { from: 2, role: Role::Replica, ..Header::default() }, request);
         match answers.into_iter().next() {
             Some((_, Body::Replicated(ReplicaReply::Range { entries, more: None }))) => entries,
             other => panic!("{other:?}"),

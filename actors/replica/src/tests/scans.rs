@@ -1,4 +1,4 @@
-//! Pages of what is in tables: read ahead of, and no block twice.
+//! Page scans of SSTables: read-ahead, block reuse and eviction.
 
 use super::*;
 use anser_machine::TableId;
@@ -6,7 +6,7 @@ use anser_proto::replicate::PageEntry;
 
 const KEYS: usize = 60;
 
-/// A table with keys of one partition, of several pages; and their names.
+/// A shard with several pages of keys of one partition in an SSTable, and the keys' names.
 fn with_pages() -> (Bench, Vec<String>) {
     let mut config = config(1);
     config.limits.engine = anser_storage::Limits { memtable_bytes: 100_000, frozen_max: 2, cache_bytes: 0 };
@@ -17,7 +17,7 @@ fn with_pages() -> (Bench, Vec<String>) {
     let of_it = names.filter(|name| bench.place(&key(name)).partition == partition);
     let names: Vec<String> = of_it.take(KEYS).collect();
     for (seq, name) in (1..).zip(&names) {
-        // Little of it can be compressed away: pages have several blocks.
+        // Poorly compressible values make each page span several blocks.
         let value: String =
             (0..2000_u32).map(|place| char::from(33 + (place * seq as u32 % 89) as u8)).collect();
         bench.mint(name, write(seq, &value, Seen::Present));
@@ -28,7 +28,7 @@ fn with_pages() -> (Bench, Vec<String>) {
     (bench, names)
 }
 
-/// Carries all fetches out, and notes which blocks were asked for.
+/// Executes all block reads, and records their blocks.
 fn serve(bench: &mut Bench, fetched: &mut Vec<(TableId, u32)>) -> Vec<Answer> {
     let mut answers = Vec::new();
     while let Some(asked) = bench.disk.asked.front() {
@@ -50,7 +50,7 @@ fn entries(answers: &[Answer], asked: u64) -> (Vec<PageEntry>, bool) {
 }
 
 #[test]
-fn a_partition_is_shown_page_by_page_and_no_block_is_read_twice() {
+fn a_partition_is_scanned_page_by_page_without_reading_a_block_twice() {
     let (mut bench, names) = with_pages();
     let (mut after, mut shown, mut fetched) = (None, Vec::new(), Vec::new());
     for page in 0.. {
@@ -71,22 +71,22 @@ fn a_partition_is_shown_page_by_page_and_no_block_is_read_twice() {
     let asked = fetched.len();
     fetched.sort();
     fetched.dedup();
-    assert_eq!(fetched.len(), asked, "a block was asked for twice");
+    assert_eq!(fetched.len(), asked, "a block was read twice");
 }
 
 #[test]
-fn a_page_waits_for_blocks_that_were_asked_for_ahead() {
+fn a_page_waits_for_its_read_ahead() {
     let (mut bench, _) = with_pages();
     let (first, answers) = bench.ask_page("k", None);
     assert_eq!((answers, bench.disk.asked.len()), (vec![], 1));
     let feedback = bench.disk.serve_one().unwrap();
-    // With the answer it reads ahead.
+    // Completing a page starts the read-ahead.
     let (shown, more) = entries(&bench.own(feedback), first);
     let ahead = bench.disk.asked.pop_front().unwrap();
     assert!(more && bench.disk.asked.is_empty());
     let after = shown.last().map(|entry| entry.place.clone());
     let (second, answers) = bench.ask_page("k", after);
-    assert_eq!((answers, bench.disk.asked.len()), (vec![], 0), "it has asked for them");
+    assert_eq!((answers, bench.disk.asked.len()), (vec![], 0), "the blocks are already requested");
     bench.disk.asked.push_back(ahead);
     let feedback = bench.disk.serve_one().unwrap();
     let (next, _) = entries(&bench.own(feedback), second);
@@ -94,7 +94,7 @@ fn a_page_waits_for_blocks_that_were_asked_for_ahead() {
 }
 
 #[test]
-fn scans_that_nobody_goes_on_with_give_way_and_a_late_answer_for_one_is_no_harm() {
+fn idle_scans_are_evicted_and_their_late_blocks_ignored() {
     let (mut bench, _) = with_pages();
     let mut late = Vec::new();
     for _ in 0..40 {
@@ -103,16 +103,16 @@ fn scans_that_nobody_goes_on_with_give_way_and_a_late_answer_for_one_is_no_harm(
         entries(&bench.own(feedback), asked);
         late.extend(bench.disk.asked.drain(..));
     }
-    assert_eq!(late.len(), 40, "each read ahead");
+    assert_eq!(late.len(), 40, "each scan has read ahead");
     for request in late {
         bench.disk.asked.push_back(request);
         let feedback = bench.disk.serve_one().unwrap();
         assert_eq!(bench.own(feedback), []);
     }
-    assert!(bench.replica.pages.scans_kept() <= 12);
+    assert!(bench.replica.requests.scans.open_count() <= 12);
     bench.pass_ms(11_000);
     let (asked, _) = bench.ask_page("k", None);
     let feedback = bench.disk.serve_one().unwrap();
     entries(&bench.own(feedback), asked);
-    assert_eq!(bench.replica.pages.scans_kept(), 1, "the others have waited for long");
+    assert_eq!(bench.replica.requests.scans.open_count(), 1, "the idle scans have expired");
 }

@@ -1,7 +1,7 @@
 //! Pages that take longer than every timeout, while their source reports progress.
 
-use super::rebuild::{foreign_config, others_are_empty, page};
-use super::repair::{asked_beside, catch_up, range};
+use super::rebuild::{answer_with_empty_pages, page, replacement_config};
+use super::repair::{next_range_request, range, request_repair};
 use super::*;
 use anser_proto::sync::{SyncReply, SyncRequest};
 
@@ -10,8 +10,8 @@ const IN_TRANSIT: Body = Body::Synced(SyncReply::PageInTransit);
 /// A shard that repairs the tree of key "k", and its page request.
 fn repairing() -> (Bench, Envelope) {
     let mut bench = Bench::new();
-    assert_eq!(catch_up(&mut bench, "k", 1), []);
-    let (request, _) = asked_beside(&mut bench);
+    assert_eq!(request_repair(&mut bench, "k", 1), []);
+    let (request, _) = next_range_request(&mut bench);
     (bench, request)
 }
 
@@ -30,7 +30,7 @@ fn assert_notice_is_cancelled(bench: &mut Bench, request: &Envelope) {
 
 fn stored_values(bench: &mut Bench) -> Vec<String> {
     let read = ReplicaRequest::ReadState { place: bench.place(&key("k")), key: key("k"), want: Want::Full };
-    match bench.ask(Ask { deadline: Tick(u64::MAX), ..Ask::default() }, read).1.as_slice() {
+    match bench.ask(Header { deadline: Tick(u64::MAX), ..Header::default() }, read).1.as_slice() {
         [(_, Body::Replicated(ReplicaReply::State { state, .. }))] => values(state),
         other => panic!("{other:?}"),
     }
@@ -66,14 +66,14 @@ fn repair_merges_a_page_that_arrives_after_the_requesters_deadline() {
 
 #[test]
 fn rebuild_waits_for_a_page_in_transit() {
-    let mut bench = Bench::warm(foreign_config(1), FakeDisk::default());
+    let mut bench = Bench::warm(replacement_config(1), FakeDisk::default());
     bench.pass_ms(0);
     let slot = u32::from(bench.place(&key("k")).partition.0);
-    let request = others_are_empty(&mut bench, |request| request.to.slot == slot).remove(0);
+    let request = answer_with_empty_pages(&mut bench, |request| request.to.slot == slot).remove(0);
     report_progress(&mut bench, &request, 300);
     bench.answer(&request, page(vec![bench.entry("k", &foreign(1, "slow"))], false));
-    bench.settle();
-    others_are_empty(&mut bench, |_| false);
+    bench.run_until_idle();
+    answer_with_empty_pages(&mut bench, |_| false);
     assert_eq!(stored_values(&mut bench), ["slow"]);
 }
 
@@ -102,7 +102,7 @@ fn notices_of_another_node_or_actor_generation_extend_nothing() {
 fn tree_with_a_page_in_transit_is_not_repaired_twice() {
     let (mut bench, request) = repairing();
     bench.answer(&request, IN_TRANSIT);
-    assert_eq!(catch_up(&mut bench, "k", 1), [(99, refused(Refusal::Busy))]);
+    assert_eq!(request_repair(&mut bench, "k", 1), [(99, refused(Refusal::Busy))]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! A lost folder held the only copies of a keyspace beside copies that others have too.
+//! A lost data directory held both sole replicas and replicated data.
 
-use super::rebuild::others_are_empty;
+use super::rebuild::{answer_with_empty_pages, replacement_config};
 use super::*;
 use anser_machine::AcceptedLoss;
 use anser_model::PartitionId;
@@ -8,16 +8,11 @@ use anser_model::merkle::TreeId;
 use anser_model::ring::{Keyspace, Placement, Replicas};
 use std::collections::BTreeSet;
 
-/// A keyspace with one replica; its successor was made later.
+/// Two keyspaces with one replica. `LATER` is created after the loss.
 const ONE: KeyspaceId = KeyspaceId(2);
 const LATER: KeyspaceId = KeyspaceId(3);
 
-fn foreign_config(instance_id: u64) -> ReplicaConfig {
-    let other = Member { directory: DirectoryId([99; 16]), ..member(1) };
-    ReplicaConfig { member: other, ..config(instance_id) }
-}
-
-/// Three nodes hold the first keyspace, and one of them each partition of these.
+/// A ring with the default keyspace on three nodes, and these keyspaces with one replica.
 pub fn ring_with(keyspaces: &[KeyspaceId]) -> Record {
     let mut ring = ring();
     let step = RingVersion(u64::try_from(keyspaces.len()).unwrap());
@@ -29,16 +24,16 @@ pub fn ring_with(keyspaces: &[KeyspaceId]) -> Record {
     Record { step, ..ring }
 }
 
-/// The partitions of which node 1 has the only copy.
+/// The sole replicas of node 1.
 fn own_trees(ring: &Record) -> BTreeSet<TreeId> {
     let is_own =
         |at: &u16| ring.placement.replicas(&Replicas::PerDc(1), PartitionId(*at)).next() == Some(member(1));
     (0..8).filter(is_own).map(|at| TreeId { partition: PartitionId(at), keyspace: ONE }).collect()
 }
 
-/// Started with what is on the disk.
+/// A replacement directory, recovered from `disk`.
 fn started(instance_id: u64, disk: FakeDisk, ring: &Record) -> Bench {
-    let mut bench = Bench::cold(foreign_config(instance_id), disk);
+    let mut bench = Bench::cold(replacement_config(instance_id), disk);
     bench.ring = Arc::new(ring.clone());
     bench.adopt_ring();
     bench.timeout();
@@ -46,14 +41,14 @@ fn started(instance_id: u64, disk: FakeDisk, ring: &Record) -> Bench {
     bench
 }
 
-/// What a read of some key in a tree gets.
+/// The reply to a read of some key in a tree.
 fn read_in(bench: &mut Bench, tree: TreeId) -> Body {
     let ring = bench.ring.clone();
     let mut keys = (0..1000).map(|number| key(&format!("k{number}")));
     let key = keys.find(|key| ring.partition_of(tree.keyspace, key) == tree.partition).unwrap();
     let place = Place { keyspace: tree.keyspace, partition: tree.partition, gc_generation: GcGeneration(0) };
     let request = ReplicaRequest::ReadState { place, key, want: Want::Full };
-    let (_, answers) = bench.ask(Ask::default(), request);
+    let (_, answers) = bench.ask(Header::default(), request);
     answers[0].1.clone()
 }
 
@@ -66,58 +61,58 @@ fn answers(bench: &mut Bench, tree: TreeId) -> bool {
 }
 
 #[test]
-fn all_others_are_rebuilt_and_only_copies_stay_silent_until_their_loss_is_accepted() {
+fn sole_replicas_stay_unavailable_after_a_rebuild_until_their_loss_is_accepted() {
     let ring = ring_with(&[ONE]);
     let lost = own_trees(&ring);
     assert!((1..8).contains(&lost.len()));
     let mut bench = started(1, FakeDisk::default(), &ring);
     bench.pass_ms(0);
-    others_are_empty(&mut bench, |_| false);
-    assert_eq!((bench.copies.serving, bench.copies.joining.len()), (8, 0));
-    assert_eq!(bench.copies.gone, lost);
+    answer_with_empty_pages(&mut bench, |_| false);
+    assert_eq!((bench.summary.serving, bench.summary.joining.len()), (8, 0));
+    assert_eq!(bench.summary.gone, lost);
     let tree = *lost.first().unwrap();
     assert!(answers(&mut bench, TreeId { keyspace: KEYSPACE, ..tree }));
     assert!(!answers(&mut bench, tree));
 
-    // What was made since then has lost nothing, after a start too.
+    // A keyspace created after the loss is intact, even after a restart.
     bench.ring = Arc::new(ring_with(&[ONE, LATER]));
     bench.adopt_ring();
     assert!(answers(&mut bench, TreeId { keyspace: LATER, ..tree }));
     let later = ring_with(&[ONE, LATER]);
     let mut bench = started(2, bench.disk, &later);
-    assert_eq!(bench.copies.gone, lost);
+    assert_eq!(bench.summary.gone, lost);
     assert!(answers(&mut bench, TreeId { keyspace: LATER, ..tree }) && !answers(&mut bench, tree));
 
     let accepted = AcceptedLoss { gone: [tree].into(), ..AcceptedLoss::default() };
     bench.step(Event::Fact(Fact::LossAccepted(Arc::new(accepted))));
-    assert!(!answers(&mut bench, tree), "that is not durable yet");
-    bench.settle();
+    assert!(!answers(&mut bench, tree), "the acceptance is not durable yet");
+    bench.run_until_idle();
     assert!(answers(&mut bench, tree));
     let left: BTreeSet<TreeId> = lost.iter().copied().filter(|lost| *lost != tree).collect();
-    assert_eq!(bench.copies.gone, left, "only what was named");
+    assert_eq!(bench.summary.gone, left, "only the named tree is accepted");
     let mut bench = started(3, bench.disk, &later);
-    assert!(bench.copies.gone == left && answers(&mut bench, tree));
+    assert!(bench.summary.gone == left && answers(&mut bench, tree));
 
-    // Without the keyspace there is nothing to accept.
+    // Deleting the keyspace clears its losses.
     bench.ring = Arc::new(Record { step: RingVersion(9), ..super::ring() });
     bench.adopt_ring();
-    assert!(bench.copies.gone.is_empty());
+    assert!(bench.summary.gone.is_empty());
 }
 
 #[test]
-fn where_nobody_else_has_anything_copies_are_silent_until_all_of_it_is_accepted() {
+fn unreplicated_partitions_serve_again_once_all_losses_are_accepted() {
     let mut ring = ring_with(&[ONE]);
     ring.keyspaces.remove(0);
     let lost = own_trees(&ring);
     let mut bench = started(1, FakeDisk::default(), &ring);
     bench.pass_ms(200_000);
     let count = u32::try_from(lost.len()).unwrap();
-    assert_eq!((bench.asked(), bench.copies.serving, bench.copies.alone), (vec![], 0, count));
-    assert_eq!(bench.copies.gone, lost);
+    assert_eq!((bench.asked(), bench.summary.serving, bench.summary.alone), (vec![], 0, count));
+    assert_eq!(bench.summary.gone, lost);
     let accepted = AcceptedLoss { gone: lost, ..AcceptedLoss::default() };
     bench.step(Event::Fact(Fact::LossAccepted(Arc::new(accepted))));
-    bench.settle();
-    assert_eq!((bench.copies.serving, bench.copies.alone, bench.copies.gone.len()), (count, 0, 0));
+    bench.run_until_idle();
+    assert_eq!((bench.summary.serving, bench.summary.alone, bench.summary.gone.len()), (count, 0, 0));
 }
 
 /// Adopts these ring records before any member has reported the GC fence, then receives the fence.
@@ -128,7 +123,7 @@ fn adopt_before_the_fence(config: ReplicaConfig, records: [Record; 2]) -> Bench 
     for record in records {
         bench.ring = Arc::new(record);
         bench.step(Event::Fact(Fact::RingAdopted(bench.ring.clone())));
-        assert!(bench.copies.is_unfenced);
+        assert!(bench.summary.is_unfenced);
     }
     bench.fence();
     bench
@@ -142,7 +137,7 @@ fn a_new_node_does_not_report_a_new_one_replica_keyspace_as_lost() {
     let created = Record { step: RingVersion(2), ..ring_with(&[ONE]) };
     let tree = *own_trees(&created).first().unwrap();
     let mut bench = adopt_before_the_fence(config(1), [joined, created]);
-    assert_eq!(bench.copies.gone, BTreeSet::new());
+    assert_eq!(bench.summary.gone, BTreeSet::new());
     assert!(answers(&mut bench, tree));
 }
 
@@ -150,6 +145,6 @@ fn a_new_node_does_not_report_a_new_one_replica_keyspace_as_lost() {
 fn a_replacement_directory_reports_a_keyspace_missing_from_its_first_record_as_lost() {
     let current = Record { step: RingVersion(2), ..ring_with(&[ONE]) };
     let lost = own_trees(&current);
-    let bench = adopt_before_the_fence(foreign_config(1), [ring(), current]);
-    assert_eq!(bench.copies.gone, lost);
+    let bench = adopt_before_the_fence(replacement_config(1), [ring(), current]);
+    assert_eq!(bench.summary.gone, lost);
 }

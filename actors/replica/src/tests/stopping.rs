@@ -1,9 +1,9 @@
-//! What ends a shard's service: a failed disk, damage, and its own Life met elsewhere.
+//! Conditions that stop a shard: disk failure, a corrupt log, a duplicate instance ID, a stale directory.
 
 use super::*;
 
 #[test]
-fn a_failed_disk_refuses_all_that_waits_and_all_that_comes() {
+fn a_failed_disk_refuses_pending_and_new_requests() {
     let mut bench = Bench::new();
     let (mint, _) = bench.mint("k", write(1, "a", Seen::Present));
     let (read, _) = bench.read("k", Want::Full);
@@ -14,11 +14,11 @@ fn a_failed_disk_refuses_all_that_waits_and_all_that_comes() {
     let (seq, answers) = bench.read("k", Want::Full);
     assert_eq!(answers, [(seq, gone)]);
     assert_eq!(bench.sync(), [], "a sync that is reported late acknowledges nothing");
-    assert!(bench.replica.shard.tail.budget.is_unused());
+    assert!(bench.replica.shard.log.budget.is_unused());
 }
 
 #[test]
-fn a_disk_that_takes_no_writes_leaves_what_was_durable_to_readers() {
+fn a_read_only_disk_still_serves_durable_data() {
     let mut bench = Bench::new();
     bench.mint("old", write(1, "a", Seen::Nothing));
     bench.sync();
@@ -32,13 +32,13 @@ fn a_disk_that_takes_no_writes_leaves_what_was_durable_to_readers() {
     let (_, answers) = bench.read("old", Want::Full);
     assert!(matches!(answers[0].1, Body::Replicated(ReplicaReply::State { .. })), "{answers:?}");
     let (read, answers) = bench.read("new", Want::Full);
-    assert_eq!(answers, [(read, gone)], "what may be lost is not shown");
+    assert_eq!(answers, [(read, gone)], "unsynced state is not returned");
 
-    // Whatever the room is like: the store is not opened anew yet.
+    // Free space does not help until the store is reopened.
     bench.step(Event::Fact(Fact::RoomChanged(Room { level: RoomLevel::Enough, free_bytes: 9 })));
     let (mint, answers) = bench.mint("old", write(3, "c", Seen::Nothing));
     assert_eq!(answers, [(mint, refused(Refusal::DiskFull))]);
-    assert!(bench.replica.shard.tail.budget.is_unused());
+    assert!(bench.replica.shard.log.budget.is_unused());
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn a_disk_that_fails_in_recovery_leaves_the_shard_stopped() {
 }
 
 #[test]
-fn a_log_record_that_cannot_be_read_stops_the_shard() {
+fn a_corrupt_log_record_stops_the_shard() {
     let mut bench = Bench::new();
     bench.mint("k", write(1, "a", Seen::Present));
     bench.sync();
@@ -69,7 +69,7 @@ fn a_log_record_that_cannot_be_read_stops_the_shard() {
 }
 
 #[test]
-fn a_copy_that_meets_its_own_life_ahead_of_itself_stops() {
+fn an_unknown_dot_with_the_own_instance_id_stops_the_shard() {
     let mut ahead = KeyState::default();
     ahead.mint(actor(1, 1), 2, &write(9, "clone's", Seen::Nothing)).unwrap();
     let not_serving = refused(Refusal::NotServing);
@@ -77,7 +77,7 @@ fn a_copy_that_meets_its_own_life_ahead_of_itself_stops() {
     let mut bench = Bench::new();
     let (mint, _) = bench.mint("j", write(1, "a", Seen::Present));
     let (store, answers) = bench.store("k", &ahead);
-    // The mint was done: it must not hear that nothing happened.
+    // The mint was applied, so its refusal must leave the outcome unknown.
     assert_eq!(answers, [(mint, refused(Refusal::Crashed)), (store, not_serving.clone())]);
     assert_eq!(bench.facts.last(), Some(&false));
 
@@ -85,7 +85,7 @@ fn a_copy_that_meets_its_own_life_ahead_of_itself_stops() {
     let (mint, answers) = bench.mint("k", write(1, "a", seen(&ahead.encode())));
     assert_eq!(answers, [(mint, not_serving)]);
 
-    // Its own words coming back are no clone's.
+    // A state that the shard minted itself is accepted.
     let mut bench = Bench::new();
     let state = bench.minted("k", write(1, "a", Seen::Present)).1;
     let (_, answers) = bench.store("k", &KeyState::decode(&state).unwrap());
@@ -94,7 +94,7 @@ fn a_copy_that_meets_its_own_life_ahead_of_itself_stops() {
 }
 
 #[test]
-fn answers_to_a_predecessor_change_nothing() {
+fn disk_results_for_a_previous_generation_are_ignored() {
     let mut bench = Bench::cold(config(2), FakeDisk::default());
     bench.adopt_ring();
     bench.timeout();
@@ -128,7 +128,7 @@ fn answers_to_a_predecessor_change_nothing() {
 }
 
 #[test]
-fn nothing_is_answered_before_the_directory_is_known_to_be_no_old_copy() {
+fn nothing_is_served_until_the_directory_is_known_not_to_be_stale() {
     let mut bench = Bench::warm(config(1), FakeDisk::default());
     bench.mint("k", write(1, "a", Seen::Present));
     bench.sync();
@@ -141,18 +141,18 @@ fn nothing_is_answered_before_the_directory_is_known_to_be_no_old_copy() {
     assert_eq!(answers, [(read, refused(Refusal::NotServing))]);
     let (asked, answers) = bench.ask_page("k", None);
     assert_eq!(answers, [(asked, refused(Refusal::NotServing))]);
-    assert_eq!(bench.judge_directory(DirectoryTrust::Sound), []);
+    assert_eq!(bench.check_directory(DirectoryTrust::Sound), []);
     assert_eq!(bench.facts, [false, true]);
     let (_, answers) = bench.read("k", Want::Full);
     assert!(matches!(answers[0].1, Body::Replicated(ReplicaReply::State { .. })), "{answers:?}");
-    // From an old one nothing is told any more.
-    bench.judge_directory(DirectoryTrust::Old { replaceable: false });
+    // A directory that turns out to be stale stops serving.
+    bench.check_directory(DirectoryTrust::Old { replaceable: false });
     let (read, answers) = bench.read("k", Want::Full);
     assert_eq!((answers, bench.facts.last()), (vec![(read, refused(Refusal::NotServing))], Some(&false)));
 }
 
 #[test]
-fn how_far_the_log_is_is_told_now_and_then() {
+fn log_length_reports_are_rate_limited() {
     let mut bench = Bench::warm(config(1), FakeDisk::default());
     bench.grown.clear();
     for number in 0..10 {

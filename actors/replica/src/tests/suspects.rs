@@ -1,23 +1,24 @@
-//! Tables that the disk refuses to read: kept until the others have shown all, and still refused then.
+//! Unreadable SSTables are kept until the peers have been read in full and a retry has failed.
 
-use super::rebuild::{others_are_empty, page, with_a_table};
+use super::corruption::with_a_table;
+use super::rebuild::{answer_with_empty_pages, page};
 use super::*;
 
-/// A look-up meets a block that the disk refuses.
+/// A shard in which a lookup has hit an unreadable block.
 fn refused_once() -> Bench {
     let mut bench = with_a_table();
     bench.disk.refuses_blocks = true;
     let (read, _) = bench.read("k", Want::Full);
     let answers: Vec<Answer> = bench.serve_disk();
     assert_eq!(answers, [(read, refused(Refusal::DiskFailed))]);
-    assert!(bench.copies.joining.is_empty() && bench.disk.tables() == 1, "nothing is given up");
+    assert!(bench.summary.joining.is_empty() && bench.disk.tables() == 1, "nothing is discarded");
     bench
 }
 
-/// Reads the key, however late it is.
+/// Reads the key without a deadline.
 fn read(bench: &mut Bench) -> Vec<Answer> {
     let place = bench.place(&key("k"));
-    let ask = Ask { deadline: Tick(u64::MAX), ..Ask::default() };
+    let ask = Header { deadline: Tick(u64::MAX), ..Header::default() };
     let (_, mut answers) =
         bench.ask(ask, ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full });
     answers.extend(bench.serve_disk());
@@ -31,44 +32,44 @@ fn reads_its_table(bench: &mut Bench) {
 }
 
 #[test]
-fn what_can_be_read_again_was_never_lost() {
+fn a_block_that_becomes_readable_again_causes_no_loss() {
     let mut bench = refused_once();
-    let generation = bench.replica.instance_id();
-    let asked = others_are_empty(&mut bench, |asked| asked.to.slot == 0);
+    let instance = bench.replica.instance_id();
+    let asked = answer_with_empty_pages(&mut bench, |asked| asked.to.slot == 0);
     bench.disk.refuses_blocks = false;
     reads_its_table(&mut bench);
-    // The last of the others shows what it has: that is not merged, and the block is read again.
+    // Verification merges nothing, and ends with a retry of the block.
     bench.answer(&asked[0], page(vec![bench.entry("other", &foreign(2, "shown"))], false));
-    bench.settle();
-    assert_eq!(others_are_empty(&mut bench, |_| false), []);
-    assert!(bench.copies.joining.is_empty() && bench.disk.tables() == 1);
-    assert_eq!(bench.replica.instance_id(), generation);
+    bench.run_until_idle();
+    assert_eq!(answer_with_empty_pages(&mut bench, |_| false), []);
+    assert!(bench.summary.joining.is_empty() && bench.disk.tables() == 1);
+    assert_eq!(bench.replica.instance_id(), instance);
     reads_its_table(&mut bench);
-    // The next refusal is a new one.
+    // The next error starts a new verification.
     bench.own(Feedback::GroupUnreadable { group: 0 });
-    assert!(bench.copies.joining.is_empty());
+    assert!(bench.summary.joining.is_empty());
 }
 
 #[test]
-fn what_is_refused_for_good_is_given_up_once_the_others_were_read_whole() {
+fn a_permanently_unreadable_group_is_discarded_once_its_peers_are_verified() {
     let mut bench = refused_once();
-    let silent = others_are_empty(&mut bench, |asked| asked.to.slot == 0);
+    let silent = answer_with_empty_pages(&mut bench, |asked| asked.to.slot == 0);
     for _ in 0..3 {
         read(&mut bench);
         bench.own(Feedback::GroupUnreadable { group: 0 });
     }
-    assert!(bench.copies.joining.is_empty() && bench.disk.tables() == 1, "one partition was not shown yet");
+    assert!(bench.summary.joining.is_empty() && bench.disk.tables() == 1, "one partition is unverified");
     bench.answer(&silent[0], page(vec![], false));
     let second = bench.asked().remove(0);
     bench.answer(&second, page(vec![], false));
-    bench.settle();
-    assert_eq!((bench.copies.joining.len(), bench.disk.tables()), (8, 0));
-    others_are_empty(&mut bench, |_| false);
-    assert!(bench.copies.joining.is_empty(), "refilled");
+    bench.run_until_idle();
+    assert_eq!((bench.summary.joining.len(), bench.disk.tables()), (8, 0));
+    answer_with_empty_pages(&mut bench, |_| false);
+    assert!(bench.summary.joining.is_empty(), "the group is rebuilt");
 }
 
 #[test]
-fn replicas_on_one_disk_that_fails_keep_what_they_hold() {
+fn replicas_on_a_shared_failing_disk_keep_their_data() {
     let mut bench = refused_once();
     for _ in 0..20 {
         for asked in bench.asked() {
@@ -77,7 +78,18 @@ fn replicas_on_one_disk_that_fails_keep_what_they_hold() {
         bench.pass_ms(10_000);
         read(&mut bench);
     }
-    assert!(bench.copies.joining.is_empty() && bench.disk.tables() == 1);
+    assert!(bench.summary.joining.is_empty() && bench.disk.tables() == 1);
     bench.disk.refuses_blocks = false;
     reads_its_table(&mut bench);
+}
+
+#[test]
+fn a_ring_change_cancels_running_and_queued_verifications() {
+    let mut bench = refused_once();
+    let running = bench.asked();
+    assert_eq!(running.len(), 4, "the other four partitions are queued");
+    Arc::make_mut(&mut bench.ring).step = RingVersion(2);
+    bench.adopt_ring();
+    running.iter().for_each(|request| assert_eq!(bench.answer(request, page(vec![], false)), []));
+    assert_eq!((bench.asked(), bench.replica.next_timeout()), (vec![], None));
 }

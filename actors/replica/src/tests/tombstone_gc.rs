@@ -15,8 +15,8 @@ fn a_value_written_after_gc_selected_the_tombstone_survives() {
         }
         bench.now.wall_ms += 60_000;
         let place = bench.place(&key("k"));
-        let (gc, _) =
-            bench.ask(Ask::default(), ReplicaRequest::ForgetState { place, key: key("k"), state: tombstone });
+        let (gc, _) = bench
+            .ask(Header::default(), ReplicaRequest::ForgetState { place, key: key("k"), state: tombstone });
         assert!(bench.sync().contains(&(gc, DURABLE)));
         let (_, answers) = bench.read("k", Want::Full);
         let Body::Replicated(ReplicaReply::State { state, .. }) = &answers[0].1 else {

@@ -1,3 +1,245 @@
-//! Tombstone GC.
+//! The shard's part in tombstone GC. The syncer drives each run across the cluster.
+//!
+//! | request | the shard's action |
+//! |---|---|
+//! | `Fence` | durably refuses writes up to a timestamp, and messages of older GC generations |
+//! | `Hold` | selects dead keys, and makes their states durable on all replicas |
+//! | `Forget` | after a second fence on every member, erases those keys from all replicas |
+//! | `BeginAnew` | sets the first fence of an empty data directory |
+//!
+//! [`run`] tracks the keys of the current run, and [`scan`] finds candidates that are not indexed.
 
-pub(crate) mod run;
+mod run;
+mod scan;
+
+use crate::ids::OpTag;
+use crate::request::{Hints, Scans};
+use crate::requester::Requester;
+use crate::shard::fence::Fence;
+use crate::shard::tombstones::is_dead;
+use crate::shard::{Notice, Shard};
+use alloc::vec::Vec;
+use anser_machine::{Now, Outbox};
+use anser_model::merkle::TreeId;
+use anser_model::{GcGeneration, Hlc, KeyState, NodeId};
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest, Want};
+use anser_proto::sync::{SyncReply, SyncRequest};
+use anser_proto::{Body, OpId, Refusal, Role, Tick};
+use anser_storage::StoreKey;
+use bytes::Bytes;
+use run::{Candidate, REPLY_TIMEOUT_MS, Run, Stage};
+use scan::TombstoneScan;
+
+/// Maximum number of keys in one run.
+const RUN_KEYS_MAX: usize = 4096;
+
+/// The tombstone GC state of a shard.
+#[derive(Debug, Default)]
+pub(crate) struct TombstoneGc {
+    pub scan: TombstoneScan,
+    run: Run,
+    /// Requesters that wait for the fence to become durable, each with the GC generation it asked for.
+    fence_waiters: Vec<(Requester, GcGeneration)>,
+}
+
+/// Whether a request is the first of a run. Without a floor, it only asks for the current fence.
+pub(crate) fn starts_run(request: &SyncRequest) -> bool {
+    matches!(request, SyncRequest::Fence { gc_generation: GcGeneration(0), floor } if *floor > Hlc(0))
+}
+
+impl TombstoneGc {
+    /// Handles a request from the node's syncer. [`TombstoneGc::acknowledge_fence`] must follow.
+    pub fn on_request(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        requester: Requester,
+        request: SyncRequest,
+        out: &mut Outbox,
+    ) {
+        if requester.from.node != shard.node() || requester.from.role != Role::Syncer {
+            return shard.refuse(&requester, Refusal::NotAllowed, out);
+        }
+        // A shard that does not know its predecessor's fence cannot raise it.
+        let lacks_fence = matches!(request, SyncRequest::Fence { .. }) && shard.status.fence().is_none();
+        if lacks_fence || shard.serving().is_err() {
+            return shard.refuse(&requester, Refusal::NotServing, out);
+        }
+        let preempted = match request {
+            SyncRequest::BeginAnew { gc_generation, floor } => {
+                shard.status.raise_fence(Fence { gc_generation, floor });
+                shard.status.save(out);
+                shard.notify(Notice::StatusChanged);
+                return self.fence_waiters.push((requester, GcGeneration(0)));
+            }
+            SyncRequest::Fence { gc_generation, floor } => {
+                let latest = Hlc::from_ms(now.wall_ms.saturating_sub(shard.config.limits.retry_window_ms));
+                shard.status.raise_fence(Fence { gc_generation, floor: floor.min(latest) });
+                shard.status.save_if_due(out);
+                return self.fence_waiters.push((requester, gc_generation));
+            }
+            SyncRequest::Hold { floor } => self.run.start(requester, floor, select_candidates(shard, floor)),
+            SyncRequest::Forget { gc_generation } => self.run.start_erasing(requester, gc_generation),
+            SyncRequest::CompareRoots { .. }
+            | SyncRequest::CatchUp { .. }
+            | SyncRequest::DropHinted { .. } => {
+                return shard.refuse(&requester, Refusal::NotAllowed, out);
+            }
+        };
+        if let Some(preempted) = preempted {
+            shard.refuse(&preempted, Refusal::Busy, out);
+        }
+        self.advance(shard, now, out);
+    }
+
+    /// Answers the pending fence requests if the fence is durable.
+    ///
+    /// A request for a new GC generation is refused if the shard has stored hints in that generation, since
+    /// a hint may contain a state of any age.
+    pub fn acknowledge_fence(&mut self, shard: &Shard, hints: &Hints, out: &mut Outbox) {
+        let Some(Fence { gc_generation, floor }) = shard.status.durable_fence() else { return };
+        let (generation, since) = (shard.minter.author.instance.0, shard.ring_version());
+        for (requester, requested) in self.fence_waiters.drain(..) {
+            if requested > GcGeneration(0) && hints.existed_since(requested) {
+                shard.refuse(&requester, Refusal::NotServing, out);
+            } else {
+                requester.respond(
+                    Body::Synced(SyncReply::Fenced { gc_generation, floor, generation, since }),
+                    out,
+                );
+            }
+        }
+    }
+
+    /// Starts on queued keys, and answers the syncer once the stage is complete.
+    fn advance(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) {
+        let me = shard.node();
+        while let Some(stage) = self.run.stage()
+            && let Some((op, key, state)) = self.run.next_key(now.tick, || shard.ids.op(OpTag::GcRun))
+        {
+            match stage {
+                Stage::Replicate(_) => {
+                    let place = key.place(shard.gc_generation());
+                    let read = ReplicaRequest::ReadState { place, key: key.key.clone(), want: Want::Full };
+                    send(shard, now, op, key.tree, [me], &read, out);
+                }
+                Stage::Erase(gc_generation) => {
+                    // The local replica erases last, unless it is the only one.
+                    let first =
+                        key.replicas.iter().copied().filter(|node| *node != me || key.replicas.len() == 1);
+                    send(shard, now, op, key.tree, first, &key.erase(state.clone(), gc_generation), out);
+                    self.run.await_replicas(op, state);
+                }
+            }
+        }
+        if let Some((requester, stage, keys)) = self.run.take_result() {
+            let reply = match stage {
+                Stage::Replicate(_) => SyncReply::Held { keys, gc_generation: shard.gc_generation() },
+                Stage::Erase(_) => SyncReply::Forgotten { keys },
+            };
+            requester.respond(Body::Synced(reply), out);
+        }
+    }
+
+    /// Handles a replica's reply to a request of the current run.
+    pub fn on_reply(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        (op, from): (OpId, NodeId),
+        reply: Body,
+        out: &mut Outbox,
+    ) {
+        match (reply, self.run.stage()) {
+            (
+                Body::Replicated(ReplicaReply::State { state, gc_generation }),
+                Some(Stage::Replicate(floor)),
+            ) => {
+                let Some(key) = self.run.key_being_read(op) else { return };
+                if is_collectable(shard, now, &state, floor) {
+                    let place = key.place(gc_generation);
+                    let store =
+                        ReplicaRequest::StoreState { place, key: key.key.clone(), state: state.clone() };
+                    send(shard, now, op, key.tree, key.replicas.iter().copied(), &store, out);
+                    self.run.await_replicas(op, state);
+                } else {
+                    if KeyState::encoded_dead_from_ms(&state).is_none() {
+                        shard.tombstones.remove_revision(&key.store_key, key.revision);
+                    }
+                    self.run.skip(op);
+                }
+            }
+            (Body::Replicated(ReplicaReply::Durable), stage) => {
+                if let Some((key, state)) = self.run.on_ack(op, from, shard.node())
+                    && let Some(Stage::Erase(gc_generation)) = stage
+                {
+                    send(shard, now, op, key.tree, [shard.node()], &key.erase(state, gc_generation), out);
+                }
+            }
+            // A later run tries the key again.
+            _ => self.run.skip(op),
+        }
+        self.advance(shard, now, out);
+    }
+
+    pub fn wakes_at(&self, shard: &Shard) -> Option<Tick> {
+        self.run.wakes_at().into_iter().chain(self.scan.wakes_at(shard)).min()
+    }
+
+    pub fn on_timeout(&mut self, shard: &mut Shard, scans: &mut Scans, now: Now, out: &mut Outbox) {
+        self.scan.on_timeout(shard, scans, now, out);
+        self.run.skip_overdue(now.tick);
+        self.advance(shard, now, out);
+    }
+
+    /// Abandons all requests in progress, and returns their requesters.
+    pub fn abort(&mut self) -> impl Iterator<Item = Requester> + use<> {
+        let waiters = core::mem::take(&mut self.fence_waiters);
+        waiters.into_iter().map(|(requester, _)| requester).chain(self.run.abort())
+    }
+}
+
+/// Selects the next keys that were dead at `floor` and that this shard is responsible for.
+fn select_candidates(shard: &mut Shard, floor: Hlc) -> Vec<Candidate> {
+    let dead = shard.tombstones.dead_keys(floor.ms());
+    let selected: Vec<Candidate> =
+        dead.filter_map(|key| candidate(shard, key, floor)).take(RUN_KEYS_MAX).collect();
+    if let Some(last) = selected.last() {
+        shard.tombstones.set_cursor(&last.store_key);
+    }
+    selected
+}
+
+/// A key is collected by its first replica. Any other replica collects it if it is long overdue, since that
+/// replica may have missed the erasure. A fallback node never collects.
+fn candidate(shard: &Shard, store_key: StoreKey, floor: Hlc) -> Option<Candidate> {
+    let entry = shard.tombstones.get(&store_key)?;
+    let (partition, keyspace, key) = store_key.parts()?;
+    let tree = TreeId { partition, keyspace };
+    let replicas = shard.assignment.as_ref()?.replicas(keyspace, partition);
+    let rank = replicas.iter().position(|node| *node == shard.node())?;
+    let is_overdue = entry.dead_from_ms.saturating_add(2 * shard.config.limits.retry_window_ms) <= floor.ms();
+    let is_responsible = (rank == 0 || is_overdue) && shard.status.serves_tree(tree);
+    is_responsible.then_some(Candidate { tree, key, store_key, revision: entry.revision, replicas })
+}
+
+/// Whether a state has no visible value on any node's clock, and none of its writes can still be retried.
+fn is_collectable(shard: &Shard, now: Now, state: &Bytes, floor: Hlc) -> bool {
+    let slowest_clock_ms = now.wall_ms.saturating_sub(shard.config.limits.max_drift_ms);
+    KeyState::decode_without_values(state).is_ok_and(|state| {
+        !state.live().is_empty() && state.newest() <= floor && is_dead(&state, slowest_clock_ms)
+    })
+}
+
+fn send(
+    shard: &Shard,
+    now: Now,
+    op: OpId,
+    tree: TreeId,
+    nodes: impl IntoIterator<Item = NodeId>,
+    request: &ReplicaRequest,
+    out: &mut Outbox,
+) {
+    let header = shard.requester(tree.partition, op, shard.epoch(tree), now.tick.plus_ms(REPLY_TIMEOUT_MS));
+    nodes.into_iter().for_each(|node| Shard::send(header, node, request.clone(), out));
+}

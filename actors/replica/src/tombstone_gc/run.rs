@@ -1,218 +1,169 @@
-//! One run of forgetting at this shard: of some deleted keys it is made sure that every replica holds the delete; later, once every member
-//! has closed the door to what was read before, all replicas are told to forget them.
+//! Tracks the keys of one tombstone GC run through its two stages: replicate, then erase.
 //!
-//! Keeps: a key is forgotten only if every replica has acknowledged its whole state in this run; here last of all, so that it is tried again
-//! where another did not answer. Deliberately absent: what all members say in between, which the syncer asks.
+//! Invariant: a key is erased only if every replica acknowledged its complete state in the same run. The
+//! local replica erases it last, so the key stays indexed and is retried if another replica does not reply.
 
-use crate::request::operation::Asker;
+use crate::requester::Requester;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
-use anser_model::{GcGeneration, Hlc, Key, KeyState, KeyspaceId, NodeId, PartitionId};
+use anser_model::merkle::TreeId;
+use anser_model::{GcGeneration, Hlc, Key, KeyState, NodeId};
+use anser_proto::replicate::{Place, ReplicaRequest};
 use anser_proto::{OpId, Tick};
+use anser_storage::StoreKey;
 use bytes::Bytes;
 
-/// Most keys of one run.
-pub(crate) const RUN_KEYS_MAX: usize = 4096;
-/// With states of so many bytes no more keys are begun in a run: values that have ended may be large, and are kept until all is done.
+/// A run starts no more keys after replicating this many bytes. Expired values may be large.
 const RUN_BYTES_MAX: usize = 4 << 20;
-/// Most keys that are worked on at once.
+/// Maximum number of keys in flight.
 const ACTIVE_MAX: usize = 64;
-/// How long an answer of a replica is waited for.
-pub(crate) const STEP_MS: u64 = 2_000;
-/// Marks the numbers of these operations among this copy's own.
-const MARK: u64 = 1 << 62;
+/// Timeout for one reply from a replica. A key needs two in each stage.
+pub(super) const REPLY_TIMEOUT_MS: u64 = 2_000;
 
-/// A key that may be forgotten.
+/// A key selected for a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Grave {
-    pub partition: PartitionId,
-    pub keyspace: KeyspaceId,
+pub(super) struct Candidate {
+    pub tree: TreeId,
     pub key: Key,
-    /// What was noted of it, by number.
-    pub noted: u64,
-    /// Its replicas.
+    pub store_key: StoreKey,
+    /// The revision of the key's index entry when it was selected.
+    pub revision: u64,
     pub replicas: Vec<NodeId>,
 }
 
-/// How far a key is.
-#[derive(Debug)]
-enum Stage {
-    /// This copy's state of it is being read.
-    Reading,
-    /// All replicas are sent that state, or told to forget it: those that have not answered.
-    Sent { state: Bytes, left: BTreeSet<NodeId> },
+impl Candidate {
+    pub fn place(&self, gc_generation: GcGeneration) -> Place {
+        Place { keyspace: self.tree.keyspace, partition: self.tree.partition, gc_generation }
+    }
+
+    /// The request that erases the key if it is still in `state`.
+    pub fn erase(&self, state: Bytes, gc_generation: GcGeneration) -> ReplicaRequest {
+        ReplicaRequest::ForgetState { place: self.place(gc_generation), key: self.key.clone(), state }
+    }
 }
 
-#[derive(Debug)]
-struct Active {
-    grave: Grave,
-    stage: Stage,
-    /// How long answers are waited for.
-    until: Tick,
-}
-
-/// What comes of an answer.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Heard {
-    /// Others are waited for.
-    Nothing,
-    /// This copy's state of a key was read, in a round.
-    Read { seq: u64, grave: Grave, state: Bytes, gc_generation: GcGeneration },
-}
-
-/// What is done in a run.
+/// The stage of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Work {
-    /// All replicas are to hold what was deleted by then.
-    Hold(Hlc),
-    /// They are to forget it.
-    Forget(GcGeneration),
+pub(super) enum Stage {
+    /// Sends the states of keys that were dead at this time to all replicas.
+    Replicate(Hlc),
+    /// Erases the replicated keys in this GC generation.
+    Erase(GcGeneration),
 }
 
-/// See the module.
+#[derive(Debug)]
+struct ActiveKey {
+    key: Candidate,
+    /// The state that was sent, and the replicas that have not acknowledged it. `None` during the local read.
+    sent: Option<(Bytes, BTreeSet<NodeId>)>,
+    deadline: Tick,
+}
+
+/// The current run of a shard.
 #[derive(Debug, Default)]
-pub(crate) struct Forgetting {
-    last: u64,
-    /// Who waits for the end of what is being done.
-    asker: Option<(Asker, Work)>,
-    waiting: VecDeque<(Grave, Bytes)>,
-    active: BTreeMap<u64, Active>,
-    /// Those that every replica holds, with the state that it holds, but for its values.
-    held: Vec<(Grave, Bytes)>,
-    /// Bytes of the states that were sent to be held.
-    bytes: usize,
-    /// How many were done.
-    done: u64,
+pub(super) struct Run {
+    /// The stage in progress and its requester.
+    request: Option<(Requester, Stage)>,
+    /// Keys not started in this stage. In the erase stage, each has its replicated state.
+    queue: VecDeque<(Candidate, Bytes)>,
+    active: BTreeMap<OpId, ActiveKey>,
+    /// The keys that every replica has acknowledged, and their states without values.
+    replicated: VecDeque<(Candidate, Bytes)>,
+    sent_bytes: usize,
+    completed_keys: u64,
 }
 
-impl Forgetting {
-    /// Whether an operation of this copy's own is one of these.
-    pub fn is_one(seq: u64) -> bool {
-        seq & MARK != 0 && seq >> 63 == 0
-    }
-
-    /// Begins a run: nothing of an earlier one counts any more, and who waited for it is given.
+impl Run {
+    /// Starts a new run, and returns the requester of the stage that it interrupts.
     #[must_use]
-    pub fn hold(&mut self, asker: Asker, floor: Hlc, graves: Vec<Grave>) -> Option<Asker> {
-        let before = self.abandon();
-        let graves = graves.into_iter().map(|grave| (grave, Bytes::new())).collect();
-        *self = Forgetting {
-            last: self.last,
-            asker: Some((asker, Work::Hold(floor))),
-            waiting: graves,
-            ..Forgetting::default()
-        };
-        before
+    pub fn start(&mut self, requester: Requester, floor: Hlc, keys: Vec<Candidate>) -> Option<Requester> {
+        let preempted = self.abort();
+        self.request = Some((requester, Stage::Replicate(floor)));
+        self.queue = keys.into_iter().map(|key| (key, Bytes::new())).collect();
+        preempted
     }
 
-    /// Goes on to forget what is held. Who waited for something else is given.
+    /// Starts to erase the replicated keys, and returns the requester of the stage that it interrupts.
     #[must_use]
-    pub fn forget(&mut self, asker: Asker, gc_generation: GcGeneration) -> Option<Asker> {
-        let before = self.asker.take().map(|(asker, _)| asker);
-        self.waiting = core::mem::take(&mut self.held).into();
-        (self.asker, self.done) = (Some((asker, Work::Forget(gc_generation))), 0);
-        self.active.clear();
-        before
+    pub fn start_erasing(&mut self, requester: Requester, gc_generation: GcGeneration) -> Option<Requester> {
+        let replicated = core::mem::take(&mut self.replicated);
+        let preempted = self.abort();
+        (self.request, self.queue) = (Some((requester, Stage::Erase(gc_generation))), replicated);
+        preempted
     }
 
-    /// What is being done.
-    pub fn work(&self) -> Option<Work> {
-        self.asker.map(|(_, work)| work)
+    pub fn stage(&self) -> Option<Stage> {
+        self.request.map(|(_, stage)| stage)
     }
 
-    /// A number for an operation of its own.
-    pub fn draw(&mut self) -> u64 {
-        self.last += 1;
-        MARK | self.last
-    }
-
-    /// The next key to begin with, if there is a place for one: its operation, and the state that all hold, if it is known.
-    pub fn next(&mut self, now: Tick) -> Option<(u64, Grave, Bytes)> {
-        if self.bytes >= RUN_BYTES_MAX && matches!(self.work(), Some(Work::Hold(_))) {
-            // The others come in a later run.
-            self.waiting.clear();
+    /// Activates the next queued key under a new operation ID, unless too many are in flight.
+    pub fn next_key(&mut self, now: Tick, new_op: impl FnOnce() -> OpId) -> Option<(OpId, Candidate, Bytes)> {
+        if self.sent_bytes >= RUN_BYTES_MAX && matches!(self.stage(), Some(Stage::Replicate(_))) {
+            // A later run collects the remaining keys.
+            self.queue.clear();
         }
         if self.active.len() >= ACTIVE_MAX {
             return None;
         }
-        let (grave, state) = self.waiting.pop_front()?;
-        let seq = self.draw();
-        self.active.insert(
-            seq,
-            Active { grave: grave.clone(), stage: Stage::Reading, until: now.plus_ms(2 * STEP_MS) },
-        );
-        Some((seq, grave, state))
+        let (key, state) = self.queue.pop_front()?;
+        let (op, deadline) = (new_op(), now.plus_ms(2 * REPLY_TIMEOUT_MS));
+        self.active.insert(op, ActiveKey { key: key.clone(), sent: None, deadline });
+        Some((op, key, state))
     }
 
-    /// A key's replicas were sent something about this state.
-    pub fn sent(&mut self, seq: u64, state: Bytes) {
-        if let Some(active) = self.active.get_mut(&seq) {
-            self.bytes = self.bytes.saturating_add(state.len());
-            let left = active.grave.replicas.iter().copied().collect();
-            active.stage = Stage::Sent { state, left };
+    /// The key whose local state `op` reads.
+    pub fn key_being_read(&self, op: OpId) -> Option<&Candidate> {
+        self.active.get(&op).filter(|active| active.sent.is_none()).map(|active| &active.key)
+    }
+
+    /// Records that every replica of a key must acknowledge a request with `state`.
+    pub fn await_replicas(&mut self, op: OpId, state: Bytes) {
+        if let Some(active) = self.active.get_mut(&op) {
+            self.sent_bytes = self.sent_bytes.saturating_add(state.len());
+            active.sent = Some((state, active.key.replicas.iter().copied().collect()));
         }
     }
 
-    /// This copy's state of a key came.
-    pub fn read(&mut self, op: OpId, state: Bytes, gc_generation: GcGeneration) -> Heard {
-        match self.active.get(&op.seq) {
-            Some(Active { grave, stage: Stage::Reading, .. }) => {
-                Heard::Read { seq: op.seq, grave: grave.clone(), state, gc_generation }
+    /// Records an acknowledgement. Returns the key and its state when only `me` has yet to erase it.
+    pub fn on_ack(&mut self, op: OpId, from: NodeId, me: NodeId) -> Option<(Candidate, Bytes)> {
+        let is_erasing = matches!(self.stage()?, Stage::Erase(_));
+        let active = self.active.get_mut(&op)?;
+        let (state, missing) = active.sent.as_mut()?;
+        if missing.remove(&from) && is_erasing && missing.iter().eq([&me]) {
+            return Some((active.key.clone(), state.clone()));
+        }
+        if missing.is_empty() {
+            self.completed_keys += 1;
+            if !is_erasing && let Ok(state) = KeyState::decode(state) {
+                self.replicated.push_back((active.key.clone(), state.without_values().encode()));
             }
-            Some(_) | None => Heard::Nothing,
-        }
-    }
-
-    /// A replica did what it was asked for. Gives a key that all others have forgotten: this copy, of `me`, is to do so too.
-    pub fn answered(&mut self, seq: u64, node: NodeId, me: NodeId) -> Option<(Grave, Bytes)> {
-        let forgets = matches!(self.work(), Some(Work::Forget(_)));
-        let Active { stage: Stage::Sent { left, state }, grave, .. } = self.active.get_mut(&seq)? else {
-            return None;
-        };
-        if left.remove(&node) && forgets && left.iter().eq([&me]) {
-            return Some((grave.clone(), state.clone()));
-        }
-        if left.is_empty()
-            && let Some(Active { grave, stage: Stage::Sent { state, .. }, .. }) = self.active.remove(&seq)
-        {
-            self.done += 1;
-            if let Some(Work::Hold(_)) = self.work()
-                && let Ok(state) = KeyState::decode(&state)
-            {
-                self.held.push((grave, state.without_values().encode()));
-            }
+            self.active.remove(&op);
         }
         None
     }
 
-    /// When a key is left out that somebody has not answered for.
+    /// Leaves a key to a later run.
+    pub fn skip(&mut self, op: OpId) {
+        self.active.remove(&op);
+    }
+
     pub fn wakes_at(&self) -> Option<Tick> {
-        self.active.values().map(|active| active.until).min()
+        self.active.values().map(|active| active.deadline).min()
     }
 
-    /// Leaves such keys out.
-    pub fn leave_out_late(&mut self, now: Tick) {
-        self.active.retain(|_, active| active.until > now);
+    /// Skips the keys for which a replica has not replied in time.
+    pub fn skip_overdue(&mut self, now: Tick) {
+        self.active.retain(|_, active| active.deadline > now);
     }
 
-    /// A key can't be forgotten in this run.
-    pub fn leave_out(&mut self, seq: u64) {
-        self.active.remove(&seq);
+    /// If the stage has just finished, returns its requester, the stage and the number of completed keys.
+    pub fn take_result(&mut self) -> Option<(Requester, Stage, u64)> {
+        let (requester, stage) = self.request.take_if(|_| self.queue.is_empty() && self.active.is_empty())?;
+        Some((requester, stage, self.completed_keys))
     }
 
-    /// Who is to hear that all is done, and of how many keys.
-    pub fn take_end(&mut self) -> Option<(Asker, Work, u64)> {
-        if !self.waiting.is_empty() || !self.active.is_empty() {
-            return None;
-        }
-        self.asker.take().map(|(asker, work)| (asker, work, self.done))
-    }
-
-    /// All ends; who waits for it.
-    pub fn abandon(&mut self) -> Option<Asker> {
-        let asker = self.asker.take().map(|(asker, _)| asker);
-        *self = Forgetting { last: self.last, ..Forgetting::default() };
-        asker
+    pub fn abort(&mut self) -> Option<Requester> {
+        core::mem::take(self).request.map(|(requester, _)| requester)
     }
 }
 
@@ -220,67 +171,78 @@ impl Forgetting {
 mod tests {
     use super::*;
     use crate::tests::{KEYSPACE, key, member};
-    use alloc::vec;
     use anser_model::state::{Body, Seen, Write};
-    use anser_model::{DotAuthor, InstanceId, RequestId, RingVersion};
+    use anser_model::{DotAuthor, InstanceId, PartitionId, RequestId, RingVersion};
     use anser_proto::{Address, Role};
 
-    fn asker() -> Asker {
+    const OP: OpId = OpId { generation: 1, seq: 1 };
+
+    fn syncer() -> Requester {
         let own = Address { node: member(1).node, role: Role::Replica, slot: 0 };
-        let op = OpId { generation: 1, seq: 1 };
-        Asker { from: own, to: own, op, step: RingVersion(1), deadline: Tick(0), partition: PartitionId(0) }
+        Requester {
+            from: own,
+            to: own,
+            op: OP,
+            step: RingVersion(1),
+            deadline: Tick(0),
+            partition: PartitionId(0),
+        }
     }
 
-    fn grave(name: &str, replicas: &[u8]) -> Grave {
+    fn candidate(name: &str, replicas: &[u8]) -> Candidate {
+        let tree = TreeId { partition: PartitionId(0), keyspace: KEYSPACE };
+        let store_key = StoreKey::new(tree.partition, KEYSPACE, Default::default(), &key(name));
         let replicas = replicas.iter().map(|n| member(*n).node).collect();
-        Grave { partition: PartitionId(0), keyspace: KEYSPACE, key: key(name), noted: 0, replicas }
+        Candidate { tree, key: key(name), store_key, revision: 0, replicas }
+    }
+
+    fn next_state(run: &mut Run) -> Option<Bytes> {
+        run.next_key(Tick(0), || OP).map(|(_, _, state)| state)
     }
 
     #[test]
-    fn this_copy_forgets_once_all_others_have() {
+    fn the_local_replica_erases_a_key_last() {
         let (me, second, third) = (member(1).node, member(2).node, member(3).node);
-        let mut run = Forgetting::default();
-        assert!(run.hold(asker(), Hlc(1), vec![grave("a", &[1, 2, 3])]).is_none());
-        let (seq, ..) = run.next(Tick(0)).unwrap();
+        let mut run = Run::default();
+        assert!(run.start(syncer(), Hlc(1), vec![candidate("a", &[1, 2, 3])]).is_none());
+        next_state(&mut run).unwrap();
         let state = KeyState::default().encode();
-        run.sent(seq, state.clone());
-        assert!([third, second, me].into_iter().all(|node| run.answered(seq, node, me).is_none()));
-        assert_eq!(run.take_end().map(|(_, _, keys)| keys), Some(1));
+        run.await_replicas(OP, state.clone());
+        assert!([third, second, me].into_iter().all(|node| run.on_ack(OP, node, me).is_none()));
+        assert_eq!(run.take_result().map(|(_, _, keys)| keys), Some(1));
 
-        assert!(run.forget(asker(), GcGeneration(1)).is_none());
-        let (seq, _, held) = run.next(Tick(0)).unwrap();
-        run.sent(seq, held);
-        assert_eq!(run.answered(seq, second, me), None);
-        assert_eq!(run.answered(seq, third, me), Some((grave("a", &[1, 2, 3]), state)));
-        assert_eq!(run.answered(seq, third, me), None, "once");
-        assert!(run.take_end().is_none());
-        assert_eq!(run.answered(seq, me, me), None);
-        assert_eq!(run.take_end().map(|(_, _, keys)| keys), Some(1));
+        assert!(run.start_erasing(syncer(), GcGeneration(1)).is_none());
+        let replicated = next_state(&mut run).unwrap();
+        run.await_replicas(OP, replicated);
+        assert_eq!(run.on_ack(OP, second, me), None);
+        assert_eq!(run.on_ack(OP, third, me), Some((candidate("a", &[1, 2, 3]), state)));
+        assert_eq!(run.on_ack(OP, third, me), None, "a duplicate is ignored");
+        assert!(run.take_result().is_none());
+        assert_eq!(run.on_ack(OP, me, me), None);
+        assert_eq!(run.take_result().map(|(_, _, keys)| keys), Some(1));
     }
 
     #[test]
-    fn large_states_end_a_run_early_and_are_forgotten_all_the_same() {
-        let mut run = Forgetting::default();
+    fn large_states_end_a_run_early_and_are_still_erased() {
+        let mut run = Run::default();
         assert!(
-            run.hold(asker(), Hlc(1), vec![grave("a", &[1]), grave("b", &[1]), grave("c", &[1])]).is_none()
+            run.start(syncer(), Hlc(1), ["a", "b", "c"].map(|name| candidate(name, &[1])).into()).is_none()
         );
         let rid = RequestId { writer: 1, seq: 1 };
-        let value = Body::Value(vec![0; RUN_BYTES_MAX / 2].into());
-        let write =
-            Write { rid, issued: Hlc(1), expires: Some(1), body: value, seen: Seen::Nothing, retry: false };
+        let body = Body::Value(vec![0; RUN_BYTES_MAX / 2].into());
+        let write = Write { rid, issued: Hlc(1), expires: Some(1), body, seen: Seen::Nothing, retry: false };
         let mut state = KeyState::default();
         state.mint(DotAuthor { node: member(1).node, instance: InstanceId(1) }, 1, &write).unwrap();
         for _ in 0..2 {
-            let (seq, ..) = run.next(Tick(0)).unwrap();
-            run.sent(seq, state.encode());
-            assert_eq!(run.answered(seq, member(1).node, member(1).node), None);
+            next_state(&mut run).unwrap();
+            run.await_replicas(OP, state.encode());
+            assert_eq!(run.on_ack(OP, member(1).node, member(1).node), None);
         }
-        assert!(run.next(Tick(0)).is_none(), "the third one waits for a later run");
-        assert_eq!(run.take_end().map(|(_, _, keys)| keys), Some(2));
-        assert!(run.forget(asker(), GcGeneration(1)).is_none());
-        let (_, _, left) = run.next(Tick(0)).unwrap();
-        let left = KeyState::decode(&left).unwrap();
-        assert_eq!(left, state.without_values(), "which versions they are is enough");
-        assert!(run.next(Tick(0)).is_some() && run.next(Tick(0)).is_none());
+        assert!(next_state(&mut run).is_none(), "the third key waits for a later run");
+        assert_eq!(run.take_result().map(|(_, _, keys)| keys), Some(2));
+        assert!(run.start_erasing(syncer(), GcGeneration(1)).is_none());
+        let kept = KeyState::decode(&next_state(&mut run).unwrap()).unwrap();
+        assert_eq!(kept, state.without_values(), "erasing needs only the version IDs");
+        assert!(next_state(&mut run).is_some() && next_state(&mut run).is_none());
     }
 }

@@ -1,5 +1,274 @@
-//! Transfers between replicas.
+//! Fetches data from other replicas: rebuild, rebalancing, anti-entropy repair and hinted handoff.
+//!
+//! Every transfer is pulled by its receiver, in a [`session`] that reads from one source. The syncer and the
+//! hints actor request single sessions. Rebuild and rebalancing are [`jobs`], which run sessions until they
+//! have read enough [`sources`]. All sessions share one [`budget`].
+//!
+//! | purpose | started by | reads | priority |
+//! |---|---|---|---|
+//! | rebuild a lost replica | a job | the whole partition | `Rebuild` |
+//! | verify the peers of suspect SSTables | a job | the whole partition, without merging | `Rebuild` |
+//! | rebalancing, bootstrap | a job | Merkle tree differences | `Rebalance` |
+//! | anti-entropy, hinted handoff | a `CatchUp` request | Merkle tree differences | `Repair` |
+//!
+//! Deliberately absent: the source's side, which is an ordinary page scan in [`crate::request`].
 
-pub(crate) mod arrivals;
-pub(crate) mod merkle_diff;
-pub(crate) mod rebuild;
+mod budget;
+mod job;
+mod jobs;
+mod merkle_diff;
+mod roots;
+mod session;
+mod sources;
+
+use crate::request::Requests;
+use crate::requester::Requester;
+use crate::shard::{Notice, Shard};
+use alloc::vec::Vec;
+use anser_machine::{AcceptedLoss, CopiesSummary, Group, Now, Outbox, Peers};
+use anser_model::merkle::TreeId;
+use anser_model::{NodeId, PartitionId};
+use anser_proto::sync::SyncReply;
+use anser_proto::{Body, OpId, Refusal, Role, Tick};
+use budget::{Budget, Priority};
+use jobs::{JobId, Jobs};
+pub(crate) use roots::RootsReport;
+use session::{Outcome, Scope, Session};
+
+/// How long a page is awaited after the source last reported it in transit.
+const STALL_MS: u64 = 10_000;
+
+/// The receiver of a session's outcome.
+#[derive(Debug)]
+enum Owner {
+    Job(JobId),
+    /// The node's syncer, or the hints actor of the source.
+    Requester(Requester),
+}
+
+impl Owner {
+    fn priority(&self) -> Priority {
+        match self {
+            Owner::Job(id) => id.priority(),
+            Owner::Requester(_) => Priority::Repair,
+        }
+    }
+}
+
+/// The transfer scheduler of a shard.
+#[derive(Debug, Default)]
+pub(crate) struct Transfers {
+    sessions: Vec<(Owner, Session)>,
+    jobs: Jobs,
+    budget: Budget,
+    /// A slow page keeps tombstone GC from starting a run until this time.
+    gc_delayed_until: Tick,
+}
+
+/// Whether jobs may run. Without a GC fence, the shard could not refuse obsolete states.
+fn may_run_jobs(shard: &Shard) -> bool {
+    shard.serving().is_ok() && shard.status.fence().is_some()
+}
+
+impl Transfers {
+    /// Starts a repair of `tree` from `source`, for the node's syncer or for the source's hints actor.
+    pub fn on_repair_request(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        requester: Requester,
+        tree: TreeId,
+        source: NodeId,
+        out: &mut Outbox,
+    ) {
+        let is_peer =
+            source != shard.node() && shard.assignment.as_ref().is_some_and(|ring| ring.is_member(&source));
+        let is_from = |role, node| (requester.from.role, requester.from.node) == (role, node);
+        if !(is_from(Role::Syncer, shard.node()) || (is_from(Role::Hints, source) && is_peer)) {
+            return shard.refuse(&requester, Refusal::NotAllowed, out);
+        }
+        // A second session would fetch the keys of a slow page again.
+        let is_duplicate =
+            self.sessions.iter().any(|(_, session)| session.awaits_slow_page(Scope::Tree(tree)));
+        if is_duplicate || self.opens_at(Priority::Repair).is_none_or(|at| at > now.tick) {
+            return shard.refuse(&requester, Refusal::Busy, out);
+        }
+        let session = Session::merkle_diff(source, tree, Priority::Repair, now.tick, requester.deadline);
+        self.start(shard, now, Owner::Requester(requester), session, out);
+    }
+
+    /// Updates the jobs to match the ring and the replica status, and cancels the sessions of obsolete ones.
+    pub fn plan(&mut self, shard: &Shard, now: Now, unverified: impl Iterator<Item = PartitionId>) {
+        self.jobs.plan(shard, now.tick, unverified);
+        self.cancel_orphans();
+    }
+
+    fn cancel_orphans(&mut self) {
+        self.sessions.retain(|(owner, _)| !matches!(owner, Owner::Job(id) if !self.jobs.is_running(id)));
+    }
+
+    /// Starts sessions for ready jobs, in order of priority, as far as the budget allows.
+    pub fn schedule(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) {
+        if !may_run_jobs(shard) {
+            return;
+        }
+        for priority in Priority::OF_JOBS {
+            while let Some((_, id)) = self.next_job(priority).filter(|(at, _)| *at <= now.tick) {
+                let id = id.clone();
+                if let Some(session) = self.jobs.advance(shard, now.tick, &id) {
+                    self.start(shard, now, Owner::Job(id), session, out);
+                }
+            }
+        }
+        shard.status.save_if_due(out);
+    }
+
+    /// The next job of a priority, and when both the job and the budget are ready.
+    fn next_job(&self, priority: Priority) -> Option<(Tick, &JobId)> {
+        let opens_at = self.opens_at(priority)?;
+        self.jobs.first_ready(priority).map(|(ready_at, id)| (ready_at.max(opens_at), id))
+    }
+
+    fn opens_at(&self, priority: Priority) -> Option<Tick> {
+        let running = self.sessions.iter().filter(|(owner, _)| owner.priority() == priority).count();
+        self.budget.opens_at(priority, running, self.sessions.len())
+    }
+
+    fn start(&mut self, shard: &mut Shard, now: Now, owner: Owner, mut session: Session, out: &mut Outbox) {
+        let outcome = session.advance(shard, now, out);
+        self.keep_or_finish(shard, now, (owner, session), outcome, out);
+    }
+
+    /// Keeps a session that is still running, or reports its outcome to its owner.
+    fn keep_or_finish(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        (owner, mut session): (Owner, Session),
+        outcome: Option<Outcome>,
+        out: &mut Outbox,
+    ) {
+        if let (Owner::Job(id), Some(cursor)) = (&owner, session.take_checkpoint()) {
+            self.jobs.on_checkpoint(id, session.source, cursor);
+        }
+        let Some(outcome) = outcome else { return self.sessions.push((owner, session)) };
+        if outcome.is_ok() {
+            self.budget.on_session_complete(owner.priority(), now.tick, session.started_at);
+        }
+        match (owner, outcome) {
+            (Owner::Job(id), outcome) => self.jobs.on_session_end(shard, now.tick, &id, &session, outcome),
+            (Owner::Requester(requester), Ok(())) => {
+                let reply = SyncReply::CaughtUp { keys: session.repaired_keys, bytes: session.fetched_bytes };
+                requester.respond(Body::Synced(reply), out);
+            }
+            (Owner::Requester(requester), Err(failure)) => shard.refuse(&requester, failure.refusal(), out),
+        }
+    }
+
+    /// Handles a reply from a source, or from the local replica.
+    pub fn on_reply(
+        &mut self,
+        shard: &mut Shard,
+        requests: &mut Requests,
+        now: Now,
+        (op, from): (OpId, NodeId),
+        reply: Body,
+        out: &mut Outbox,
+    ) {
+        let Some(index) = self.sessions.iter().position(|(_, session)| session.awaits(op)) else { return };
+        let (owner, mut session) = self.sessions.remove(index);
+        let outcome = session.on_reply(shard, requests, now, from, reply, out);
+        self.keep_or_finish(shard, now, (owner, session), outcome, out);
+        if outcome.is_some() {
+            self.schedule(shard, now, out);
+        }
+    }
+
+    /// Counts a key that a session's merge has changed.
+    pub fn on_key_repaired(&mut self, op: OpId) {
+        if let Some((_, session)) = self.sessions.iter_mut().find(|(_, session)| session.awaits(op)) {
+            session.repaired_keys += 1;
+        }
+    }
+
+    /// A source reports that a page is still crossing a slow link: extends the wait, or cancels the page.
+    ///
+    /// Invariant: a page that makes progress is not requested again.
+    pub fn on_page_in_transit(&mut self, shard: &Shard, now: Now, notice: &Requester, out: &mut Outbox) {
+        let is_awaited = |session: &Session| session.awaits(notice.op) && session.source == notice.from.node;
+        if let Some((_, session)) = self.sessions.iter_mut().find(|(_, session)| is_awaited(session)) {
+            self.gc_delayed_until = now.tick.plus_ms(STALL_MS);
+            if session.extend_timeout(shard, now.tick, self.gc_delayed_until) {
+                return;
+            }
+        }
+        notice.respond(Body::Synced(SyncReply::PageCancelled), out);
+    }
+
+    /// Whether a new tombstone GC run must wait for a slow page.
+    ///
+    /// Each run invalidates all pages in transit, so a page that takes longer than the interval between runs
+    /// would never be merged. Refusing a later stage of the run would not help: the other members would
+    /// advance their GC generation, and this shard follows them.
+    pub fn delays_gc(&self, now: Now) -> bool {
+        now.tick < self.gc_delayed_until
+    }
+
+    pub fn on_peers(&mut self, shard: &mut Shard, now: Now, peers: &Peers, out: &mut Outbox) {
+        self.jobs.on_peers(now.tick, peers);
+        self.schedule(shard, now, out);
+    }
+
+    /// An operator has accepted the loss of some replicas, so rebuilds stop waiting for them.
+    pub fn on_loss_accepted(&mut self, shard: &mut Shard, now: Now, accepted: &AcceptedLoss) {
+        self.jobs.restrict_sources(now.tick, &accepted.whole);
+        if shard.is_serving()
+            && let Some(ring) = &shard.assignment
+        {
+            shard.status.accept_loss(&accepted.gone, ring);
+            shard.notify(Notice::StatusChanged);
+        }
+    }
+
+    /// A group's data is gone, including everything that its rebuilds have fetched so far.
+    pub fn on_group_lost(&mut self, group: Group) {
+        self.jobs.on_group_lost(group);
+        self.cancel_orphans();
+    }
+
+    /// The status of the shard's replicas and jobs. `None` until both the ring and the status are known.
+    pub fn summary(&self, shard: &Shard) -> Option<CopiesSummary> {
+        let ring = shard.assignment.as_ref().filter(|_| shard.has_status())?;
+        let (waiting, awaited) = self.jobs.stalled_rebuilds();
+        let mut summary = CopiesSummary { waiting, awaited, ..shard.status.summary(ring) };
+        summary.arrivals.extend(self.jobs.move_progress(shard, ring));
+        Some(summary)
+    }
+
+    pub fn wakes_at(&self, shard: &Shard) -> Option<Tick> {
+        let sessions = self.sessions.iter().map(|(_, session)| session.due_at).min();
+        if self.jobs.is_empty() || !may_run_jobs(shard) {
+            return sessions;
+        }
+        let jobs = Priority::OF_JOBS.into_iter().filter_map(|priority| Some(self.next_job(priority)?.0));
+        jobs.chain(sessions).chain(self.jobs.stall_check_at()).min()
+    }
+
+    pub fn on_timeout(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) {
+        let due: Vec<_> = self.sessions.extract_if(.., |(_, session)| session.due_at <= now.tick).collect();
+        for (owner, mut session) in due {
+            let outcome = session.on_timeout(shard, now, out);
+            self.keep_or_finish(shard, now, (owner, session), outcome, out);
+        }
+        self.schedule(shard, now, out);
+        self.jobs.check_stalls_if_due(shard, now.tick);
+    }
+
+    /// Abandons all sessions, and returns their requesters.
+    pub fn abort(&mut self) -> impl Iterator<Item = Requester> + use<> {
+        core::mem::take(&mut self.sessions).into_iter().filter_map(|(owner, _)| match owner {
+            Owner::Job(_) => None,
+            Owner::Requester(requester) => Some(requester),
+        })
+    }
+}

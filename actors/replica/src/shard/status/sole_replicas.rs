@@ -1,77 +1,71 @@
-//! What was lost with a data folder and nobody else has: the hash trees of keyspaces without another replica.
+//! Sole replicas that were lost with a data directory, and so cannot be rebuilt.
 //!
-//! Keeps: such a tree answers nothing until an operator has accepted that it is lost, and that is durable; from then on it is an empty one.
-//! Deliberately absent: what others have too, which is refilled from them.
+//! Invariant: such a tree serves nothing until an operator has accepted the loss and that is durable. It then
+//! starts empty.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use anser_model::merkle::TreeId;
 use anser_model::{KeyspaceId, PartitionId};
 
-/// The same, as a cell has them.
-pub(crate) type Stored = BTreeSet<(PartitionId, KeyspaceId)>;
+/// The lost trees, as stored in the slot.
+pub(crate) type StoredTrees = BTreeSet<(PartitionId, KeyspaceId)>;
 
-/// How it stands with one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
-    /// Nobody has accepted it.
+enum LossState {
     Lost,
-    /// It was accepted, which is to be saved.
+    /// An operator has accepted the loss. No save has started yet.
     Accepted,
-    /// That is being saved, by the save of this number.
+    /// The acceptance is being written by the save with this number.
     Saving(u64),
 }
 
-/// See the module.
+/// The lost trees of keyspaces with one replica.
 #[derive(Debug, Default)]
-pub(crate) struct Gone(BTreeMap<TreeId, Standing>);
+pub(crate) struct LostSoleReplicas(BTreeMap<TreeId, LossState>);
 
-impl Gone {
-    /// From the cell, at a start.
-    pub fn restored(stored: Stored) -> Gone {
-        let lost = |(partition, keyspace)| (TreeId { partition, keyspace }, Standing::Lost);
-        Gone(stored.into_iter().map(lost).collect())
+impl LostSoleReplicas {
+    pub fn restored(stored: StoredTrees) -> LostSoleReplicas {
+        let lost = |(partition, keyspace)| (TreeId { partition, keyspace }, LossState::Lost);
+        LostSoleReplicas(stored.into_iter().map(lost).collect())
     }
 
-    /// These are lost.
     pub fn lose(&mut self, trees: impl Iterator<Item = TreeId>) {
-        self.0.extend(trees.map(|tree| (tree, Standing::Lost)));
+        self.0.extend(trees.map(|tree| (tree, LossState::Lost)));
     }
 
-    /// An operator accepts that these are, as far as they are among them.
+    /// Accepts the loss of those of `trees` that are lost.
     pub fn accept(&mut self, trees: &BTreeSet<TreeId>) {
-        for (_, standing) in self.0.iter_mut().filter(|(tree, _)| trees.contains(tree)) {
-            if *standing == Standing::Lost {
-                *standing = Standing::Accepted;
+        for (_, state) in self.0.iter_mut().filter(|(tree, _)| trees.contains(tree)) {
+            if *state == LossState::Lost {
+                *state = LossState::Accepted;
             }
         }
     }
 
-    /// Keyspaces that there are no more have lost nothing.
+    /// Removes the trees of deleted keyspaces.
     pub fn retain(&mut self, is_listed: impl Fn(KeyspaceId) -> bool) {
         self.0.retain(|tree, _| is_listed(tree.keyspace));
     }
 
-    /// Whether a tree answers nothing.
     pub fn contains(&self, tree: TreeId) -> bool {
         self.0.contains_key(&tree)
     }
 
-    /// Whether something was accepted that no save says yet.
     pub fn is_save_due(&self) -> bool {
-        self.0.values().any(|standing| *standing == Standing::Accepted)
+        self.0.values().any(|state| *state == LossState::Accepted)
     }
 
-    /// A save begins: what the cell is to say.
-    pub fn begin_save(&mut self, number: u64) -> Stored {
-        for standing in self.0.values_mut().filter(|standing| **standing == Standing::Accepted) {
-            *standing = Standing::Saving(number);
+    /// Starts the save with this number, and returns the trees that it must store as lost.
+    pub fn begin_save(&mut self, number: u64) -> StoredTrees {
+        for state in self.0.values_mut().filter(|state| **state == LossState::Accepted) {
+            *state = LossState::Saving(number);
         }
-        let lost = self.0.iter().filter(|(_, standing)| **standing == Standing::Lost);
+        let lost = self.0.iter().filter(|(_, state)| **state == LossState::Lost);
         lost.map(|(tree, _)| (tree.partition, tree.keyspace)).collect()
     }
 
-    /// All saves up to this one are done.
+    /// All saves up to number `done` are durable.
     pub fn saved(&mut self, done: u64) {
-        self.0.retain(|_, standing| !matches!(*standing, Standing::Saving(save) if save <= done));
+        self.0.retain(|_, state| !matches!(*state, LossState::Saving(save) if save <= done));
     }
 }

@@ -1,4 +1,4 @@
-//! The cell of copies: what it holds, byte by byte, and when.
+//! Tests of the replica status: its stored bytes, and when each change takes effect.
 
 use super::*;
 use anser_model::{GcGeneration, Hlc};
@@ -10,136 +10,132 @@ fn partitions(numbers: &[u16]) -> impl Iterator<Item = PartitionId> {
     numbers.iter().copied().map(PartitionId)
 }
 
-fn joining(copies: &Copies) -> Vec<u16> {
-    copies.joining().iter().map(|partition| partition.0).collect()
+fn lost(status: &ReplicaStatus) -> Vec<u16> {
+    status.lost.iter().map(|partition| partition.0).collect()
 }
 
 #[test]
-fn copies_are_rebuilt_once_for_whichever_former_directory_the_ring_names() {
-    let filled = |seats: &[DirectoryId]| {
-        let mut copies = Copies::default();
-        seats.iter().for_each(|ring| copies.fill(OWN, *ring, partitions(&[3])));
-        joining(&copies) == [3]
+fn replicas_are_rebuilt_once_whichever_former_directory_the_ring_names() {
+    let is_lost_after = |named: &[DirectoryId]| {
+        let mut status = ReplicaStatus::intact();
+        named.iter().for_each(|ring| status.bind_directory(OWN, *ring, partitions(&[3])));
+        lost(&status) == [3]
     };
     let another = DirectoryId([3; 16]);
-    assert!(!filled(&[OWN]) && filled(&[FORMER]));
-    assert!(filled(&[OWN, FORMER]), "another process took its name");
-    let mut copies = Copies::default();
-    copies.fill(OWN, FORMER, partitions(&[3]));
-    copies.finish(PartitionId(3));
-    copies.begin_save();
-    copies.saved();
+    assert!(!is_lost_after(&[OWN]) && is_lost_after(&[FORMER]));
+    assert!(is_lost_after(&[OWN, FORMER]), "another process used this node's identity");
+    let mut status = ReplicaStatus::intact();
+    status.bind_directory(OWN, FORMER, partitions(&[3]));
+    status.finish_rebuild(PartitionId(3));
+    status.begin_save();
+    status.saved();
     for ring in [another, FORMER, OWN, OWN] {
-        copies.fill(OWN, ring, partitions(&[3]));
-        assert_eq!(joining(&copies), [], "it was refilled when that one was gone");
+        status.bind_directory(OWN, ring, partitions(&[3]));
+        assert_eq!(lost(&status), [], "the rebuild happened after that directory was lost");
     }
 }
 
 #[test]
-fn one_that_joins_asks_once_what_is_fenced_off() {
-    let mut copies = Copies::default();
-    copies.arrive();
-    copies.fill(OWN, OWN, partitions(&[]));
-    assert_eq!(copies.fence(), None);
-    copies.raise(Fence::default());
-    copies.arrive();
-    assert_eq!(copies.fence(), Some(Fence::default()), "it has a seat");
+fn a_new_node_lacks_a_fence_only_until_it_has_learned_one() {
+    let mut status = ReplicaStatus::intact();
+    status.mark_new_node();
+    status.bind_directory(OWN, OWN, partitions(&[]));
+    assert_eq!(status.fence(), None);
+    status.raise_fence(Fence::default());
+    status.mark_new_node();
+    assert_eq!(status.fence(), Some(Fence::default()), "the directory is bound to the ring");
 }
 
 #[test]
-fn the_cell_has_its_golden_bytes_and_comes_back() {
-    let mut copies = Copies::default();
-    copies.fill(OWN, FORMER, partitions(&[3, 300]));
-    copies.lose(1, partitions(&[17]));
-    let cell = copies.begin_save();
+fn the_slot_matches_its_golden_bytes_and_round_trips() {
+    let mut status = ReplicaStatus::intact();
+    status.bind_directory(OWN, FORMER, partitions(&[3, 300]));
+    status.lose_group(1, partitions(&[17]));
+    let slot = status.begin_save();
     let content = [&[1][..], &[2; 16], &[3, 3, 17, 0xac, 2, 1, 1]].concat();
-    assert_eq!(cell, [&[2][..], &content, &[0, 0]].concat(), "nobody has told what is fenced off");
-    copies.raise(Fence::default());
-    assert_eq!(copies.begin_save(), [&[1][..], &content].concat(), "as version 1 reads it");
-    copies.raise(Fence { gc_generation: GcGeneration(300), floor: Hlc(5) });
-    assert!(!copies.is_fence_durable());
-    let cell = copies.begin_save();
-    assert_eq!(cell, [&[2][..], &content, &[1, 0xac, 2, 5, 0]].concat());
-    (0..3).for_each(|_| _ = copies.saved());
-    assert!(copies.is_fence_durable());
-    let mut restored = Copies::restored(Some(&cell)).unwrap();
-    assert_eq!((joining(&restored), restored.begin_drops()), (vec![3, 17, 300], vec![1]));
-    assert!(restored.begin_drops().is_empty(), "once");
+    assert_eq!(slot, [&[2][..], &content, &[0, 0]].concat(), "the fence is unknown");
+    status.raise_fence(Fence::default());
+    assert_eq!(status.begin_save(), [&[1][..], &content].concat(), "format 1");
+    status.raise_fence(Fence { gc_generation: GcGeneration(300), floor: Hlc(5) });
+    assert!(status.durable_fence().is_none());
+    let slot = status.begin_save();
+    assert_eq!(slot, [&[2][..], &content, &[1, 0xac, 2, 5, 0]].concat());
+    (0..3).for_each(|_| _ = status.saved());
+    assert!(status.durable_fence().is_some());
+    let mut restored = ReplicaStatus::decode(Some(&slot)).unwrap();
+    assert_eq!((lost(&restored), restored.begin_wipes()), (vec![3, 17, 300], vec![1]));
+    assert!(restored.begin_wipes().is_empty(), "a wipe starts only once");
     assert_eq!(restored.fence(), Some(Fence { gc_generation: GcGeneration(300), floor: Hlc(5) }));
-    assert!(restored.is_fence_durable());
+    assert!(restored.durable_fence().is_some());
     for bad in [&b""[..], b"\x03\x00\x00\x00", b"\x01\x00\x00", b"\x01\x00\x00\x00\x00"] {
-        assert!(Copies::restored(Some(bad)).is_err(), "{bad:?}");
+        assert!(ReplicaStatus::decode(Some(bad)).is_none(), "{bad:?}");
     }
-    assert_eq!(joining(&Copies::restored(None).unwrap()), []);
+    assert_eq!(lost(&ReplicaStatus::decode(None).unwrap()), []);
 }
 
 #[test]
-fn a_directory_that_is_not_the_rings_holds_nothing_that_was_promised() {
+fn a_directory_that_the_ring_does_not_name_has_lost_its_replicas() {
     let held = || partitions(&[0, 2]);
-    let mut copies = Copies::default();
-    copies.fill(OWN, OWN, held());
-    assert!(copies.serves(PartitionId(0)));
-    copies.fill(OWN, FORMER, held());
-    assert_eq!(joining(&copies), [0, 2]);
-    copies.finish(PartitionId(0));
-    assert_eq!(joining(&copies), [0, 2], "not durable yet");
-    let cell = copies.begin_save();
-    assert!(copies.saved());
-    assert_eq!(joining(&copies), [2]);
-    let mut restored = Copies::restored(Some(&cell)).unwrap();
-    restored.fill(OWN, FORMER, held());
-    assert_eq!(joining(&restored), [2]);
+    let mut status = ReplicaStatus::intact();
+    status.bind_directory(OWN, OWN, held());
+    assert!(status.serves(PartitionId(0)));
+    status.bind_directory(OWN, FORMER, held());
+    assert_eq!(lost(&status), [0, 2]);
+    status.finish_rebuild(PartitionId(0));
+    assert_eq!(lost(&status), [0, 2], "not durable yet");
+    let slot = status.begin_save();
+    assert!(status.saved());
+    assert_eq!(lost(&status), [2]);
+    let mut restored = ReplicaStatus::decode(Some(&slot)).unwrap();
+    restored.bind_directory(OWN, FORMER, held());
+    assert_eq!(lost(&restored), [2]);
 }
 
 #[test]
-fn what_is_rebuilt_while_another_is_saved_waits_for_its_own_save() {
-    let mut copies = Copies::default();
-    copies.fill(OWN, FORMER, partitions(&[0, 1]));
-    copies.finish(PartitionId(0));
-    copies.begin_save();
-    copies.finish(PartitionId(1));
-    assert!(copies.saved() && copies.is_save_due());
-    assert_eq!(joining(&copies), [1]);
-    copies.begin_save();
-    assert!(copies.saved() && !copies.is_save_due());
-    assert_eq!(joining(&copies), []);
+fn a_rebuild_that_finishes_during_a_save_waits_for_the_next_save() {
+    let mut status = ReplicaStatus::intact();
+    status.bind_directory(OWN, FORMER, partitions(&[0, 1]));
+    status.finish_rebuild(PartitionId(0));
+    status.begin_save();
+    status.finish_rebuild(PartitionId(1));
+    assert!(status.saved() && status.is_save_due());
+    assert_eq!(lost(&status), [1]);
+    status.begin_save();
+    assert!(status.saved() && !status.is_save_due());
+    assert_eq!(lost(&status), []);
 }
 
 #[test]
-fn what_is_lost_while_it_is_saved_as_rebuilt_is_lost() {
-    let mut copies = Copies::default();
-    copies.fill(OWN, FORMER, partitions(&[0, 1]));
-    copies.finish(PartitionId(0));
-    assert!(copies.is_save_due());
-    copies.begin_save();
-    assert!(!copies.is_save_due());
-    copies.lose(0, partitions(&[0]));
-    let cell = copies.begin_save();
-    copies.finish(PartitionId(1));
-    assert!(!copies.saved());
-    assert_eq!(
-        (joining(&copies), copies.begin_drops()),
-        (vec![0, 1], vec![]),
-        "that it is lost is not durable"
-    );
-    copies.saved();
-    assert_eq!((copies.begin_drops(), joining(&copies)), (vec![0], vec![0, 1]));
-    assert_eq!(joining(&Copies::restored(Some(&cell)).unwrap()), [0, 1]);
+fn a_loss_overrides_a_rebuild_that_is_being_saved() {
+    let mut status = ReplicaStatus::intact();
+    status.bind_directory(OWN, FORMER, partitions(&[0, 1]));
+    status.finish_rebuild(PartitionId(0));
+    assert!(status.is_save_due());
+    status.begin_save();
+    assert!(!status.is_save_due());
+    status.lose_group(0, partitions(&[0]));
+    let slot = status.begin_save();
+    status.finish_rebuild(PartitionId(1));
+    assert!(!status.saved());
+    assert_eq!((lost(&status), status.begin_wipes()), (vec![0, 1], vec![]), "the loss is not durable yet");
+    status.saved();
+    assert_eq!((status.begin_wipes(), lost(&status)), (vec![0], vec![0, 1]));
+    assert_eq!(lost(&ReplicaStatus::decode(Some(&slot)).unwrap()), [0, 1]);
 }
 
 #[test]
-fn tables_are_dropped_between_two_saves() {
-    let mut copies = Copies::default();
-    copies.lose(4, partitions(&[64]));
-    assert!(copies.is_void(4) && copies.begin_drops().is_empty());
-    copies.begin_save();
-    copies.saved();
-    assert_eq!(copies.begin_drops(), [4]);
-    assert!(copies.is_void(4) && copies.is_wiping());
-    copies.dropped(4);
-    assert!(!copies.is_void(4) && copies.is_wiping(), "a crash now would drop what is written now");
-    copies.begin_save();
-    copies.saved();
-    assert!(!copies.is_wiping());
-    assert_eq!(joining(&copies), [64]);
+fn a_group_is_wiped_between_two_saves() {
+    let mut status = ReplicaStatus::intact();
+    status.lose_group(4, partitions(&[64]));
+    assert!(status.is_discarded(4) && status.begin_wipes().is_empty());
+    status.begin_save();
+    status.saved();
+    assert_eq!(status.begin_wipes(), [4]);
+    assert!(status.is_discarded(4) && status.is_wiping());
+    status.wiped(4);
+    assert!(!status.is_discarded(4) && status.is_wiping(), "a crash now would wipe newly flushed SSTables");
+    status.begin_save();
+    status.saved();
+    assert!(!status.is_wiping());
+    assert_eq!(lost(&status), [64]);
 }

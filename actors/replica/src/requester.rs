@@ -1,0 +1,44 @@
+//! The return address of a request.
+
+use anser_machine::{Now, Outbox};
+use anser_model::{PartitionId, RingVersion};
+use anser_proto::replicate::ReplicaReply;
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Tick};
+
+/// The header of a request, kept until the request is answered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requester {
+    pub from: Address,
+    pub to: Address,
+    pub op: OpId,
+    /// The epoch of the request. The reply carries the same epoch, even if the ring has changed since.
+    pub step: RingVersion,
+    /// When the requester stops waiting.
+    pub deadline: Tick,
+    pub partition: PartitionId,
+}
+
+impl Requester {
+    /// Replies to a [`anser_proto::replicate::ReplicaRequest`].
+    pub fn reply(&self, reply: ReplicaReply, out: &mut Outbox) {
+        self.respond(Body::Replicated(reply), out);
+    }
+
+    /// Replies with any message.
+    pub fn respond(&self, body: Body, out: &mut Outbox) {
+        out.send(self.envelope(self.step, body));
+    }
+
+    /// Refuses the request, and reports `step` as the replica's ring version.
+    pub fn refuse(&self, refusal: Refusal, step: RingVersion, out: &mut Outbox) {
+        out.send(self.envelope(step, Body::Refused(refusal)));
+    }
+
+    pub fn has_expired(&self, now: Now) -> bool {
+        self.deadline < now.tick
+    }
+
+    fn envelope(&self, step: RingVersion, body: Body) -> Envelope {
+        Envelope { from: self.to, to: self.from, op: self.op, step, deadline: self.deadline, body }
+    }
+}

@@ -1,0 +1,225 @@
+//! A corrupt SSTable costs its partition group, unless that contains a sole replica.
+
+use super::rebuild::answer_with_empty_pages;
+use super::*;
+use anser_machine::TableId;
+
+/// A shard with key "k" in an SSTable.
+pub fn with_a_table() -> Bench {
+    let mut config = config(1);
+    config.limits.engine.memtable_bytes = 1;
+    let mut bench = Bench::warm(config, FakeDisk::default());
+    bench.mint("k", write(1, "lost", Seen::Present));
+    bench.sync();
+    bench.serve_disk();
+    assert_eq!(bench.disk.tables(), 1);
+    bench
+}
+
+#[test]
+fn on_a_read_only_disk_a_corrupt_block_fails_only_its_lookup() {
+    let mut bench = with_a_table();
+    bench.own(Feedback::ReadOnly);
+    bench.disk.bad_blocks = true;
+    let (read, _) = bench.read("k", Want::Full);
+    assert_eq!(bench.serve_disk(), [(read, refused(Refusal::DiskFailed))]);
+    assert!(bench.summary.joining.is_empty());
+    bench.disk.bad_blocks = false;
+    bench.read("k", Want::Full);
+    assert!(matches!(bench.serve_disk()[0].1, Body::Replicated(ReplicaReply::State { .. })));
+}
+
+#[test]
+fn corrupt_sstable_wipes_partition_group_and_changes_instance_id() {
+    let mut bench = with_a_table();
+    let instance = bench.replica.instance_id();
+    bench.disk.bad_blocks = true;
+    let (read, _) = bench.read("k", Want::Full);
+    let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
+    assert_eq!(bench.own(Feedback::FetchFailed { ticket }), [(read, refused(Refusal::NotServing))]);
+    assert_eq!((bench.summary.joining.len(), bench.summary.losses.get(&0)), (8, Some(&1)));
+    assert_eq!(bench.replica.instance_id(), instance.next());
+    // The loss is saved before the wipe, and before later writes are logged.
+    assert!(matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Save { slot: SlotName::Copies, .. }]));
+    let (store, answers) = bench.store("k", &foreign(2, "stored"));
+    assert_eq!(answers, []);
+    assert_eq!(bench.sync(), [(store, DURABLE)]);
+    let save = bench.disk.serve_one().unwrap();
+    bench.own(save);
+    assert!(
+        matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Wipe { group: 0 }]),
+        "no flush precedes the wipe"
+    );
+    assert_eq!(bench.disk.tables(), 1);
+    bench.serve_disk();
+    assert_eq!(bench.disk.tables(), 1, "later writes are in a new SSTable");
+    bench.pass_ms(0);
+    answer_with_empty_pages(&mut bench, |_| false);
+    assert!(bench.summary.joining.is_empty());
+    bench.disk.bad_blocks = false;
+    let (_, mut answers) = bench.read("k", Want::Full);
+    answers.extend(bench.serve_disk());
+    let Body::Replicated(ReplicaReply::State { state, .. }) = &answers[0].1 else { panic!("{answers:?}") };
+    assert_eq!(values(state), ["stored"]);
+    // The new instance ID starts a new counter.
+    let minted = bench.minted("new", write(9, "b", Seen::Present)).1;
+    let minted = KeyState::decode(&minted).unwrap();
+    assert_eq!(minted.context().get(&DotAuthor { node: member(1).node, instance: instance.next() }), 1);
+}
+
+#[test]
+fn a_loss_is_published_before_a_write_that_continues_without_the_group() {
+    let mut bench = with_a_table();
+    bench.store("k", &foreign(2, "stored"));
+    let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
+    let mut out = Outbox::new();
+    bench.replica.handle(bench.now, Event::Own(Feedback::FetchFailed { ticket }), &mut out);
+    let order = out.drain().filter_map(|effect| match effect {
+        Effect::Disk(DiskRequest::Save { .. }) => Some("save"),
+        Effect::Publish(Fact::CopiesChanged { .. }) => Some("publish"),
+        Effect::Disk(DiskRequest::Append(_)) => Some("append"),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(order), ["save", "publish", "append"]);
+}
+
+#[test]
+fn a_wipe_proceeds_although_a_one_replica_keyspace_is_created_meanwhile() {
+    let mut bench = with_a_table();
+    bench.disk.bad_blocks = true;
+    bench.read("k", Want::Full);
+    let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
+    bench.own(Feedback::FetchFailed { ticket });
+    // The new keyspace has sole replicas on this node.
+    bench.ring = Arc::new(Record { step: RingVersion(2), ..sole_replicas::ring_with(&[KeyspaceId(2)]) });
+    bench.adopt_ring();
+    bench.serve_disk();
+    assert_eq!(bench.disk.tables(), 0);
+    let (store, _) = bench.store("k", &foreign(2, "stored"));
+    assert_eq!(bench.sync(), [(store, DURABLE)], "the shard keeps serving");
+}
+
+#[test]
+fn sstables_found_corrupt_at_startup_stay_lost_across_crashes() {
+    let mut bench = with_a_table();
+    bench.disk.unreadable = true;
+    let mut disk = bench.disk;
+    for _ in 0..4 {
+        let mut bench = Bench::warm(config(2), disk);
+        assert_eq!(bench.summary.joining.len(), 8);
+        if let Some(feedback) = bench.disk.serve_one() {
+            bench.own(feedback);
+        }
+        disk = bench.disk;
+        disk.crash();
+    }
+    disk.unreadable = false;
+    let mut bench = Bench::warm(config(3), disk);
+    bench.serve_disk();
+    assert_eq!((bench.summary.joining.len(), bench.disk.tables()), (8, 0));
+    bench.pass_ms(0);
+    answer_with_empty_pages(&mut bench, |_| false);
+    assert!(bench.summary.joining.is_empty());
+}
+
+#[test]
+fn a_sole_replica_is_not_wiped() {
+    let mut bench = Bench::cold(config(1), with_a_table().disk);
+    bench.ring = Arc::new(ring_of_one());
+    bench.adopt_ring();
+    bench.timeout();
+    bench.disk.unreadable = true;
+    bench.recover();
+    assert_eq!(bench.facts.last(), Some(&false));
+    assert_eq!((bench.disk.tables(), bench.disk.is_idle()), (1, true));
+
+    let lost = Member { directory: DirectoryId([99; 16]), ..member(1) };
+    let mut bench = Bench::cold(ReplicaConfig { member: lost, ..config(1) }, FakeDisk::default());
+    bench.ring = Arc::new(ring_of_one());
+    bench.adopt_ring();
+    bench.timeout();
+    bench.recover();
+    assert_eq!((bench.summary.serving, bench.summary.alone), (0, 8));
+    bench.pass_ms(200_000);
+    assert_eq!(
+        (bench.asked(), bench.summary.serving),
+        (vec![], 0),
+        "a lost sole replica never serves as empty"
+    );
+}
+
+#[test]
+fn a_sole_replica_refuses_corrupt_keys_and_serves_the_rest() {
+    let mut bench = Bench::cold(config(1), with_a_table().disk);
+    bench.ring = Arc::new(ring_of_one());
+    bench.adopt_ring();
+    bench.timeout();
+    bench.recover();
+    bench.disk.bad_blocks = true;
+    let place = bench.place(&key("k"));
+    let read = ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full };
+    let page =
+        ReplicaRequest::ReadPage { partition: place.partition, gc_generation: GcGeneration(0), after: None };
+    for (role, request) in [(Role::Coordinator, read), (Role::Replica, page)] {
+        let (seq, _) = bench.ask(Header { role, ..Header::default() }, request);
+        assert_eq!(bench.serve_disk(), [(seq, refused(Refusal::DiskFailed))]);
+    }
+    let (overwrite, _) = bench.mint("k", write(2, "its past is not known", Seen::Present));
+    assert_eq!(bench.serve_disk(), [(overwrite, refused(Refusal::DiskFailed))]);
+    bench.own(Feedback::GroupDamaged { group: 0 });
+    bench.minted("other", write(3, "taken", Seen::Present));
+    assert_eq!(bench.sync().len(), 1);
+    assert_eq!((bench.facts.last(), bench.disk.tables(), bench.summary.serving), (Some(&true), 1, 8));
+    bench.disk.bad_blocks = false;
+    let (read, _) =
+        bench.ask(Header::default(), ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full });
+    assert!(
+        matches!(&bench.serve_disk()[..], [(seq, Body::Replicated(_))] if *seq == read),
+        "the fault was transient"
+    );
+    assert!(bench.replica.shard.log.budget.is_unused());
+}
+
+fn ring_of_one() -> Record {
+    let mut alone = ring();
+    alone.roster.retain(|entry| entry.member == member(1));
+    let profiles = [alone.keyspaces[0].replicas.clone()];
+    alone.placement =
+        anser_model::ring::Placement::compute(RingVersion(1), 8, &profiles, &alone.roster, None).unwrap();
+    alone
+}
+
+#[test]
+fn corruption_found_by_compaction_loses_the_group_once() {
+    let mut bench = with_a_table();
+    bench.own(Feedback::GroupDamaged { group: 0 });
+    bench.own(Feedback::GroupDamaged { group: 0 });
+    assert_eq!(bench.summary.losses.get(&0), Some(&1));
+    // The result of a compaction that was in progress is ignored.
+    bench.own(Feedback::TablesReplaced { removed: vec![TableId(1)], added: vec![] });
+    bench.serve_disk();
+    assert_eq!(bench.disk.tables(), 0);
+}
+
+#[test]
+fn repeated_losses_delay_the_rebuild_exponentially() {
+    let mut bench = with_a_table();
+    let lose = |bench: &mut Bench, pauses_ms: u64| {
+        bench.own(Feedback::GroupDamaged { group: 0 });
+        bench.serve_disk();
+        if pauses_ms > 0 {
+            bench.pass_ms(pauses_ms - 1);
+            assert!(bench.asked().is_empty(), "before {pauses_ms} ms");
+        }
+        bench.pass_ms(1);
+        assert!(!bench.asked().is_empty(), "after {pauses_ms} ms");
+    };
+    for pauses_ms in [0, 100, 200, 400] {
+        lose(&mut bench, pauses_ms);
+    }
+    for _ in 4..=70 {
+        bench.own(Feedback::GroupDamaged { group: 0 });
+        bench.serve_disk();
+    }
+    lose(&mut bench, 20_000);
+}

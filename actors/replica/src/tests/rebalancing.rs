@@ -1,0 +1,82 @@
+//! A replica that joins a replica set fetches the data of the one that leaves.
+
+use super::repair::{range, request_repair};
+use super::*;
+use anser_model::ring::{Keyspace, Move, Progress};
+use anser_model::{KeyspaceId, PartitionId};
+
+/// A shard to which up to `count` partitions move, each from its first replica.
+fn joining(count: usize) -> Bench {
+    let mut ring = ring_of(8);
+    let profile = ring.keyspaces[0].replicas.clone();
+    let incoming = |partition| {
+        let replicas: Vec<Member> = ring.placement.replicas(&profile, partition).collect();
+        let (leaves, joins) = (Some(replicas[0]), Some(member(1)));
+        (!replicas.contains(&member(1))).then(|| Move { partition, profile: profile.clone(), leaves, joins })
+    };
+    ring.moves = (0..8).map(PartitionId).filter_map(incoming).take(count).collect();
+    let mut bench = Bench::cold(config(1), FakeDisk::default());
+    bench.ring = Arc::new(ring);
+    bench.adopt_ring();
+    bench.timeout();
+    bench.recover();
+    bench.run_until_idle();
+    bench
+}
+
+fn progress(bench: &Bench) -> Vec<Progress> {
+    bench.summary.arrivals.values().map(|(_, progress)| *progress).collect()
+}
+
+/// Adopts the next ring version. A new keyspace changes the epoch of the move.
+fn advance_ring(bench: &mut Bench, changes_epoch: bool) {
+    let ring = Arc::make_mut(&mut bench.ring);
+    ring.step = RingVersion(ring.step.0 + 1);
+    if changes_epoch {
+        let id = KeyspaceId(ring.keyspaces.last().unwrap().id.0 + 1);
+        ring.keyspaces = vec![Keyspace { id, since: ring.step, ..ring.keyspaces[0].clone() }];
+    }
+    bench.adopt_ring();
+    bench.run_until_idle();
+}
+
+#[test]
+fn data_read_in_another_epoch_does_not_count() {
+    let mut bench = joining(1);
+    let request = bench.asked().remove(0);
+    assert_eq!(Some(request.to.node), bench.ring.moves[0].leaves.map(|member| member.node));
+    bench.answer(&request, range(vec![], None));
+    assert_eq!(progress(&bench), [Progress::Filled]);
+    advance_ring(&mut bench, false);
+    assert_eq!((progress(&bench), bench.asked()), (vec![Progress::Filled], vec![]));
+    advance_ring(&mut bench, true);
+    assert_eq!(progress(&bench), [Progress::UnderWay]);
+
+    let outdated = bench.asked().remove(0);
+    advance_ring(&mut bench, true);
+    bench.answer(&outdated, range(vec![], None));
+    assert_eq!(progress(&bench), [Progress::UnderWay], "the session of the old epoch is cancelled");
+    let request = bench.asked().remove(0);
+    bench.answer(&request, range(vec![], None));
+    assert_eq!(progress(&bench), [Progress::Filled]);
+}
+
+#[test]
+fn moves_keep_to_their_share_and_pause_in_proportion_to_their_duration() {
+    let mut bench = joining(3);
+    let requests = bench.asked();
+    assert_eq!((progress(&bench).len(), requests.len()), (3, 2));
+    bench.pass_ms(10);
+    bench.answer(&requests[0], range(vec![], None));
+    bench.pass_ms(29);
+    assert_eq!(bench.asked(), []);
+    bench.pass_ms(1);
+    assert_eq!(bench.asked().len(), 1);
+}
+
+#[test]
+fn repairs_over_their_share_are_refused() {
+    let mut bench = Bench::new();
+    assert!((0..8).all(|_| request_repair(&mut bench, "k", 1).is_empty()));
+    assert_eq!(request_repair(&mut bench, "k", 1), [(99, refused(Refusal::Busy))]);
+}

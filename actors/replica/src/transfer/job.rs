@@ -1,0 +1,247 @@
+//! The progress of one job: the sources it has read, and its backoff from those that failed.
+//!
+//! Invariant: progress counts only within one epoch. It is not persisted: after a restart the job starts
+//! over, although the merged data stays.
+
+use super::budget::Priority;
+use super::session::{Failure, Outcome, Scope, Session};
+use super::sources::{GRACE_MS, Sources};
+use alloc::collections::{BTreeMap, BTreeSet};
+use anser_model::{NodeId, RingVersion, backoff};
+use anser_proto::Tick;
+use anser_proto::replicate::PagePlace;
+
+/// Backoff from a source after a failed session.
+const RETRY_MS: u64 = 50;
+const RETRY_MS_MAX: u64 = 2_000;
+/// Page timeout of a full read. It doubles with each timeout, since a large value on a slow link needs
+/// longer.
+const PAGE_TIMEOUT_MS: u64 = 3_000;
+const PAGE_TIMEOUT_MS_MAX: u64 = 48_000;
+/// Maximum duration of a session of a move.
+const MOVE_SESSION_MS: u64 = 60_000;
+/// A source is reported once it has failed for this long, which is longer than a restart takes.
+const STALLED_MS: u64 = 10_000;
+
+/// A job's history with one source.
+#[derive(Debug, Default)]
+struct SourceState {
+    /// Failed sessions since the last progress.
+    failures: u32,
+    retry_at: Tick,
+    /// Since when the source itself has caused the failures.
+    failing_since: Option<Tick>,
+    timeouts: u32,
+    /// Where a full read resumes.
+    cursor: Option<PagePlace>,
+}
+
+/// A job's next step.
+#[derive(Debug)]
+pub(super) enum Choice {
+    Read(NodeId, Scope),
+    /// Every candidate is in backoff until this time.
+    Wait(Tick),
+    Complete,
+}
+
+/// Brings one local replica up to date from enough sources, one session at a time.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub epoch: RingVersion,
+    /// The start of the grace period.
+    pub created_at: Tick,
+    /// When the job can next start a session. `None` for a completed move.
+    pub ready_at: Option<Tick>,
+    pub is_running: bool,
+    /// Fallback nodes that may store hints for a lost replica and have not been read. They are read first.
+    /// `None` until a rebuild starts.
+    pub fallbacks: Option<BTreeSet<NodeId>>,
+    read: BTreeSet<(NodeId, Scope)>,
+    history: BTreeMap<NodeId, SourceState>,
+}
+
+impl Job {
+    pub fn new(epoch: RingVersion, created_at: Tick, ready_at: Tick) -> Job {
+        let (read, history) = Default::default();
+        Job { epoch, created_at, ready_at: Some(ready_at), is_running: false, fallbacks: None, read, history }
+    }
+
+    fn unread_scope(&self, sources: &Sources, node: NodeId) -> Option<Scope> {
+        sources.scopes.iter().copied().find(|scope| !self.read.contains(&(node, *scope)))
+    }
+
+    pub fn has_read_enough(&self, sources: &Sources, is_grace_over: bool) -> bool {
+        sources.are_covered(|node| self.unread_scope(sources, *node).is_none(), is_grace_over)
+    }
+
+    /// Chooses the candidate with the fewest failures that is not in backoff.
+    pub fn choose(&self, now: Tick, sources: &Sources, dead: &BTreeSet<NodeId>) -> Choice {
+        let is_grace_over = now.since_us(self.created_at) >= GRACE_MS * 1000;
+        let candidates = match self.fallbacks.iter().flatten().next() {
+            Some(fallback) => [*fallback].into(),
+            None if self.has_read_enough(sources, is_grace_over) => return Choice::Complete,
+            None => {
+                sources.candidates(|node| self.unread_scope(sources, *node).is_none(), dead, is_grace_over)
+            }
+        };
+        let rank = |node: &NodeId| {
+            self.history.get(node).map_or((now, 0), |past| (past.retry_at.max(now), past.failures))
+        };
+        let best = candidates.into_iter().min_by_key(rank);
+        match best.and_then(|node| Some((node, self.unread_scope(sources, node)?, rank(&node).0))) {
+            Some((_, _, retry_at)) if retry_at > now => Choice::Wait(retry_at),
+            Some((node, scope, _)) => Choice::Read(node, scope),
+            None => Choice::Wait(now.plus_ms(RETRY_MS_MAX)),
+        }
+    }
+
+    pub fn start_session(&mut self, now: Tick, source: NodeId, scope: Scope) -> Session {
+        self.is_running = true;
+        match scope {
+            Scope::Tree(tree) => {
+                Session::merkle_diff(source, tree, Priority::Rebalance, now, now.plus_ms(MOVE_SESSION_MS))
+            }
+            Scope::Partition(partition) => {
+                let cursor = self.history.entry(source).or_default().cursor.clone();
+                Session::full_read(source, partition, cursor, self.page_timeout_ms(source), now)
+            }
+        }
+    }
+
+    fn page_timeout_ms(&self, source: NodeId) -> u64 {
+        backoff(
+            PAGE_TIMEOUT_MS,
+            PAGE_TIMEOUT_MS_MAX,
+            self.history.get(&source).map_or(0, |past| past.timeouts),
+        )
+    }
+
+    /// Data from `source` has become durable, up to `cursor` if there is more: ends its backoff.
+    pub fn on_progress(&mut self, source: NodeId, cursor: Option<PagePlace>) {
+        let past = self.history.entry(source).or_default();
+        *past = SourceState { timeouts: past.timeouts, cursor, ..SourceState::default() };
+    }
+
+    /// Records the outcome of a session. Returns `true` if the source is a fallback node that is unavailable.
+    pub fn on_session_end(&mut self, now: Tick, source: NodeId, scope: Scope, outcome: Outcome) -> bool {
+        self.is_running = false;
+        let is_local_failure = matches!(outcome, Err(Failure::Local(_)));
+        let was_fallback =
+            !is_local_failure && self.fallbacks.as_mut().is_some_and(|nodes| nodes.remove(&source));
+        match outcome {
+            Ok(()) => {
+                self.on_progress(source, None);
+                self.read.extend((!was_fallback).then_some((source, scope)));
+            }
+            Err(_) if was_fallback => return true,
+            Err(failure) => {
+                let past = self.history.entry(source).or_default();
+                past.retry_at = now.plus_ms(backoff(RETRY_MS, RETRY_MS_MAX, past.failures));
+                past.failures = past.failures.saturating_add(1);
+                past.timeouts = past.timeouts.saturating_add(u32::from(failure == Failure::SourceTimeout));
+                past.failing_since = past.failing_since.or(Some(now)).filter(|_| !is_local_failure);
+            }
+        }
+        false
+    }
+
+    /// The sources that have been failing for a long time.
+    pub fn stalled_sources(&self, now: Tick) -> impl Iterator<Item = NodeId> {
+        let is_long_ago = move |since| now.since_us(since) >= STALLED_MS * 1000;
+        self.history
+            .iter()
+            .filter(move |(_, past)| past.failing_since.is_some_and(is_long_ago))
+            .map(|(node, _)| *node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::assignment::IncomingMove;
+    use anser_model::level::Site;
+    use anser_model::merkle::TreeId;
+    use anser_model::ring::{DcName, Replicas};
+    use anser_model::{KeyspaceId, PartitionId};
+
+    const THREE: [(u8, &str); 3] = [(1, "a"), (2, "a"), (3, "a")];
+
+    fn node(n: u8) -> NodeId {
+        NodeId([n; 16])
+    }
+
+    /// A move in data centre "a" of a partition with these replicas and two keyspaces.
+    fn incoming(replicas: &[(u8, &str)], leaving: Option<u8>) -> IncomingMove {
+        let partition = PartitionId(0);
+        let dc = |name: &str| DcName::new(name).unwrap();
+        IncomingMove {
+            partition,
+            profile: Replicas::PerDc(3),
+            epoch: RingVersion(1),
+            replicas: replicas.iter().map(|(n, name)| Site { node: node(*n), dc: dc(name) }).collect(),
+            leaving: leaving.map(node),
+            removed: Vec::new(),
+            dc: dc("a"),
+            trees: [1, 2].map(|id| TreeId { partition, keyspace: KeyspaceId(id) }).to_vec(),
+        }
+    }
+
+    /// The sources that node `me` tries if the `silent` ones time out, and whether the job completes.
+    fn run(incoming: &IncomingMove, me: u8, silent: &[u8], mut now: Tick) -> (Vec<u8>, bool) {
+        let (mut job, sources) =
+            (Job::new(incoming.epoch, Tick(0), now), Sources::of_move(incoming, node(me)));
+        let mut order = Vec::new();
+        for _ in 0..20 {
+            match job.choose(now, &sources, &BTreeSet::new()) {
+                Choice::Read(source, scope) => {
+                    let outcome =
+                        if silent.contains(&source.0[0]) { Err(Failure::SourceTimeout) } else { Ok(()) };
+                    job.on_session_end(now, source, scope, outcome);
+                    order.push(source.0[0]);
+                    // Longer than any backoff, like a real timeout.
+                    now = now.plus_ms(RETRY_MS_MAX);
+                }
+                Choice::Wait(until) => now = until,
+                Choice::Complete => break,
+            }
+        }
+        order.dedup();
+        (order, job.has_read_enough(&sources, false))
+    }
+
+    #[test]
+    fn a_move_reads_the_leaving_replica_or_intersects_every_majority() {
+        let (early, late) = (Tick(0), Tick(0).plus_ms(GRACE_MS));
+        let replace = incoming(&THREE, Some(3));
+        assert_eq!(run(&replace, 9, &[], early), (vec![3], true));
+        assert_eq!(run(&replace, 9, &[3], early), (vec![3], false), "the leaving replica may still reply");
+        assert_eq!(run(&replace, 9, &[3], late), (vec![1, 2], true));
+        assert_eq!(run(&replace, 1, &[3], late), (vec![2], true), "a replica that stays counts itself");
+        assert_eq!(run(&incoming(&THREE, None), 9, &[], early), (vec![1, 2], true), "an additional replica");
+        let two_dcs = incoming(&[(1, "a"), (2, "b"), (3, "b"), (4, "b")], None);
+        assert_eq!(run(&two_dcs, 9, &[], early), (vec![1, 2], true), "the local replicas, and half of all");
+        assert!(!run(&two_dcs, 9, &[1], early).1, "no local replica was read");
+    }
+
+    #[test]
+    fn a_failed_source_is_retried_rather_than_a_removed_one() {
+        let incoming = IncomingMove { removed: vec![node(3)], ..incoming(&THREE, Some(3)) };
+        assert_eq!(run(&incoming, 1, &[2], Tick(0)), (vec![2], false));
+    }
+
+    #[test]
+    fn silent_sources_do_not_starve_the_others() {
+        let five = incoming(&[1, 2, 3, 4, 5].map(|n| (n, "a")), None);
+        assert_eq!(run(&five, 9, &[1, 2], Tick(0)), (vec![1, 2, 3, 4, 5], true));
+    }
+
+    #[test]
+    fn the_page_timeout_doubles_after_each_timeout() {
+        let (mut job, scope) = (Job::new(RingVersion(1), Tick(0), Tick(0)), Scope::Partition(PartitionId(0)));
+        for timeout_ms in [3_000, 6_000, 12_000, 24_000, 48_000, 48_000] {
+            assert_eq!(job.page_timeout_ms(node(1)), timeout_ms);
+            job.on_session_end(Tick(0), node(1), scope, Err(Failure::SourceTimeout));
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! The job queue: derives the rebuilds and moves that a shard needs from the ring and the replica status.
+//!
+//! Invariant: a replica serves again, or is reported as filled, only when its job has read enough
+//! [`Sources`] within the current epoch. A joining replica that loses data is not rebuilt: the ring must
+//! abandon the move and start it again.
+//!
+//! Deliberately absent: completing a move, which takes a ring change.
+
+use super::budget::Priority;
+use super::job::{Choice, Job};
+use super::may_run_jobs;
+use super::session::{Outcome, Session};
+use super::sources::Sources;
+use crate::shard::assignment::{Assignment, IncomingMove};
+use crate::shard::{Notice, Shard};
+use alloc::collections::{BTreeMap, BTreeSet};
+use anser_machine::{ArrivalsSummary, Group, Peers};
+use anser_model::ring::{Progress, Replicas};
+use anser_model::{NodeId, PartitionId, backoff};
+use anser_proto::Tick;
+use anser_proto::gossip::PeerState;
+use anser_proto::replicate::PagePlace;
+use anser_storage::group_of;
+
+/// Backoff before the rebuild of a group that was lost more than once. On a bad disk, the group would
+/// otherwise be fetched and lost again without pause.
+const REPEATED_LOSS_MS: u64 = 100;
+const REPEATED_LOSS_MS_MAX: u64 = 20_000;
+/// Interval between checks for stalled rebuilds.
+const STALL_CHECK_MS: u64 = 1_000;
+
+/// Identifies a job by its purpose and partition.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum JobId {
+    /// Restore a lost replica.
+    Rebuild(PartitionId),
+    /// Check that a replica with suspect SSTables could be rebuilt.
+    Verify(PartitionId),
+    /// Fetch the data of a move, for the keyspaces with this replication setting.
+    Move(PartitionId, Replicas),
+}
+
+impl JobId {
+    fn of_move(incoming: &IncomingMove) -> JobId {
+        JobId::Move(incoming.partition, incoming.profile.clone())
+    }
+
+    pub fn priority(&self) -> Priority {
+        if self.rebuilt_partition().is_some() { Priority::Rebuild } else { Priority::Rebalance }
+    }
+
+    /// The partition of a job that reads its sources as a rebuild does.
+    fn rebuilt_partition(&self) -> Option<PartitionId> {
+        match self {
+            JobId::Rebuild(partition) | JobId::Verify(partition) => Some(*partition),
+            JobId::Move(..) => None,
+        }
+    }
+}
+
+/// All jobs of a shard.
+#[derive(Debug, Default)]
+pub(super) struct Jobs {
+    jobs: BTreeMap<JobId, Job>,
+    dead: BTreeSet<NodeId>,
+    /// For partitions whose loss an operator has accepted, the replicas that are still intact.
+    intact: BTreeMap<PartitionId, BTreeSet<NodeId>>,
+    /// Fallback nodes that failed to return their hints. All rebuilds skip them, until none is left.
+    unavailable_fallbacks: BTreeSet<NodeId>,
+    stalls_checked_at: Tick,
+}
+
+impl Jobs {
+    /// Adds the jobs that are needed now, restarts those whose epoch has changed, and removes the rest.
+    pub fn plan(&mut self, shard: &Shard, now: Tick, unverified: impl Iterator<Item = PartitionId>) {
+        let Some(ring) = &shard.assignment else { return };
+        if self.rebuilds().next().is_none() {
+            self.unavailable_fallbacks.clear();
+        }
+        let mut old = core::mem::take(&mut self.jobs);
+        for incoming in ring.incoming() {
+            let id = JobId::of_move(incoming);
+            let kept = old.remove(&id).filter(|job| job.epoch == incoming.epoch);
+            let job =
+                self.jobs.entry(id).or_insert(kept.unwrap_or_else(|| Job::new(incoming.epoch, now, now)));
+            // Even a completed move is checked again, since its sources may have changed.
+            job.ready_at.get_or_insert(now);
+        }
+        let lost =
+            shard.status.needing_rebuild().filter(|at| !ring.is_unreplicated(*at) && !ring.is_joining(*at));
+        // SSTables that contain a sole replica are never discarded, so verifying them is pointless.
+        let unverified = unverified.filter(|at| !ring.has_sole_replica(*at));
+        let wanted =
+            lost.map(|at| (at, JobId::Rebuild(at))).chain(unverified.map(|at| (at, JobId::Verify(at))));
+        for (partition, id) in wanted {
+            let (group, epoch) = (group_of(partition), ring.partition_epoch(partition));
+            if !may_run_jobs(shard) || !ring.holds(partition) || shard.status.is_wiping_group(group) {
+                continue;
+            }
+            let job = match old.remove(&id) {
+                Some(job) if job.epoch == epoch => job,
+                Some(job) => Job::new(epoch, job.created_at, now),
+                None => {
+                    let retries = shard.status.losses(group).checked_sub(2);
+                    let delay_ms =
+                        retries.map_or(0, |retries| backoff(REPEATED_LOSS_MS, REPEATED_LOSS_MS_MAX, retries));
+                    Job::new(epoch, now, now.plus_ms(delay_ms))
+                }
+            };
+            self.jobs.insert(id, job);
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.jobs.is_empty()
+    }
+
+    pub fn is_running(&self, id: &JobId) -> bool {
+        self.jobs.get(id).is_some_and(|job| job.is_running)
+    }
+
+    fn rebuilds(&self) -> impl Iterator<Item = &Job> {
+        self.jobs.iter().filter(|(id, _)| id.priority() == Priority::Rebuild).map(|(_, job)| job)
+    }
+
+    /// The idle job of a priority with the earliest ready time. A job keeps that time while it makes
+    /// progress, so started jobs finish first; one whose sources all fail goes to the back.
+    pub fn first_ready(&self, priority: Priority) -> Option<(Tick, &JobId)> {
+        let idle = self.jobs.iter().filter(|(id, job)| id.priority() == priority && !job.is_running);
+        idle.filter_map(|(id, job)| Some((job.ready_at?, id))).min()
+    }
+
+    /// Returns the next session of a ready job. Otherwise postpones or completes the job.
+    pub fn advance(&mut self, shard: &mut Shard, now: Tick, id: &JobId) -> Option<Session> {
+        let (job, ring) = (self.jobs.get_mut(id)?, shard.assignment.as_ref()?);
+        let sources = match id.rebuilt_partition() {
+            Some(partition) => {
+                let fallbacks = job.fallbacks.get_or_insert_with(|| ring.fallbacks(partition));
+                fallbacks.retain(|node| !self.unavailable_fallbacks.contains(node));
+                Some(Sources::of_rebuild(ring, shard.node(), partition, self.intact.get(&partition)))
+            }
+            None => {
+                let incoming = ring.incoming().iter().find(|incoming| JobId::of_move(incoming) == *id);
+                incoming.map(|incoming| Sources::of_move(incoming, shard.node()))
+            }
+        };
+        match (sources.map_or(Choice::Complete, |sources| job.choose(now, &sources, &self.dead)), id) {
+            (Choice::Read(source, scope), _) => return Some(job.start_session(now, source, scope)),
+            (Choice::Wait(until), _) => job.ready_at = Some(until),
+            (Choice::Complete, JobId::Move(..)) => job.ready_at = None,
+            (Choice::Complete, JobId::Rebuild(partition) | JobId::Verify(partition)) => {
+                match matches!(id, JobId::Verify(_)) {
+                    true => shard.notify(Notice::PeersVerified(*partition)),
+                    false => shard.status.finish_rebuild(*partition),
+                }
+                self.intact.remove(partition);
+                self.jobs.remove(id);
+            }
+        }
+        None
+    }
+
+    pub fn on_checkpoint(&mut self, id: &JobId, source: NodeId, cursor: PagePlace) {
+        if let Some(job) = self.jobs.get_mut(id) {
+            job.on_progress(source, Some(cursor));
+        }
+    }
+
+    pub fn on_session_end(
+        &mut self,
+        shard: &mut Shard,
+        now: Tick,
+        id: &JobId,
+        session: &Session,
+        outcome: Outcome,
+    ) {
+        let Some(job) = self.jobs.get_mut(id) else { return };
+        if job.on_session_end(now, session.source, session.scope, outcome) {
+            self.unavailable_fallbacks.insert(session.source);
+        }
+        if outcome.is_ok() && id.priority() == Priority::Rebalance {
+            shard.notify(Notice::StatusChanged);
+        }
+    }
+
+    /// Updates the set of dead nodes. Moves that back off from one of them choose again immediately.
+    pub fn on_peers(&mut self, now: Tick, peers: &Peers) {
+        self.dead =
+            peers.iter().filter(|(_, peer)| peer.state == PeerState::Dead).map(|(node, _)| *node).collect();
+        for (_, job) in self.jobs.iter_mut().filter(|(id, _)| id.priority() == Priority::Rebalance) {
+            job.ready_at = job.ready_at.map(|at| at.min(now));
+        }
+    }
+
+    /// Limits the current rebuilds of some partitions to the given sources, and restarts those that wait.
+    pub fn restrict_sources(&mut self, now: Tick, intact: &BTreeMap<PartitionId, BTreeSet<NodeId>>) {
+        for (id, job) in &mut self.jobs {
+            if let Some((partition, nodes)) = id.rebuilt_partition().and_then(|at| intact.get_key_value(&at))
+            {
+                self.intact.insert(*partition, nodes.clone());
+                if !job.is_running {
+                    *job = Job::new(job.epoch, job.created_at, now);
+                }
+            }
+        }
+    }
+
+    pub fn on_group_lost(&mut self, group: Group) {
+        self.jobs.retain(|id, _| id.rebuilt_partition().is_none_or(|at| group_of(at) != group));
+        self.intact.retain(|partition, _| group_of(*partition) != group);
+    }
+
+    pub fn stall_check_at(&self) -> Option<Tick> {
+        self.rebuilds().next().map(|_| self.stalls_checked_at.plus_ms(STALL_CHECK_MS))
+    }
+
+    pub fn check_stalls_if_due(&mut self, shard: &mut Shard, now: Tick) {
+        if self.stall_check_at().is_some_and(|at| at <= now) {
+            self.stalls_checked_at = now;
+            shard.notify(Notice::StatusChanged);
+        }
+    }
+
+    /// The number of rebuilds that wait for a long-failing source, in total and by source.
+    pub fn stalled_rebuilds(&self) -> (u32, BTreeMap<NodeId, u32>) {
+        let (mut total, mut by_source) = (0, BTreeMap::new());
+        for job in self.rebuilds() {
+            let mut stalled = job.stalled_sources(self.stalls_checked_at).peekable();
+            total += u32::from(stalled.peek().is_some());
+            stalled.for_each(|source| *by_source.entry(source).or_default() += 1);
+        }
+        (total, by_source)
+    }
+
+    /// The progress of the incoming moves of intact partitions.
+    pub fn move_progress(&self, shard: &Shard, ring: &Assignment) -> ArrivalsSummary {
+        let progress = |incoming: &IncomingMove| {
+            let job = self.jobs.get(&JobId::of_move(incoming));
+            let is_filled =
+                job.is_some_and(|job| job.has_read_enough(&Sources::of_move(incoming, shard.node()), false));
+            let progress = if is_filled { Progress::Filled } else { Progress::UnderWay };
+            ((incoming.partition, incoming.profile.clone()), (incoming.epoch, progress))
+        };
+        ring.incoming()
+            .iter()
+            .filter(|incoming| shard.status.serves(incoming.partition))
+            .map(progress)
+            .collect()
+    }
+}

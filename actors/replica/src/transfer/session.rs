@@ -1,0 +1,333 @@
+//! A transfer session: reads one tree or partition from one source, and merges it page by page.
+//!
+//! A session either compares Merkle trees and fetches the differences ([`MerkleDiff`]), or reads every key
+//! with `ReadPage`. The full read works with peers of protocol version 1, covers all keyspaces, and proves
+//! that the source can read all its data.
+//!
+//! Invariant: fetched states pass the same admission as a coordinator's writes, under the GC generation in
+//! which they were requested. A page is durable before the next is requested. Merged pages stay, however the
+//! session ends.
+
+use super::budget::Priority;
+use super::merkle_diff::{MerkleDiff, Side};
+use crate::ids::OpTag;
+use crate::request::{Action, Operation, Requests};
+use crate::shard::Shard;
+use alloc::vec::Vec;
+use anser_machine::{Now, Outbox};
+use anser_model::merkle::TreeId;
+use anser_model::{GcGeneration, NodeId, PartitionId, RingVersion};
+use anser_proto::replicate::{PageEntry, PagePlace, Place, ReplicaReply, ReplicaRequest};
+use anser_proto::{Body, OpId, Refusal, Tick};
+
+/// Timeout for each reply and each merge of a Merkle diff. Progress notices extend the wait for a page.
+const DIFF_TIMEOUT_MS: u64 = 10_000;
+
+/// The data that a session reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Scope {
+    /// One keyspace of a partition, by Merkle diff.
+    Tree(TreeId),
+    /// All keyspaces of a partition, in full.
+    Partition(PartitionId),
+}
+
+impl Scope {
+    fn partition(self) -> PartitionId {
+        match self {
+            Scope::Tree(TreeId { partition, .. }) | Scope::Partition(partition) => partition,
+        }
+    }
+
+    fn epoch(self, shard: &Shard) -> RingVersion {
+        match self {
+            Scope::Tree(tree) => shard.epoch(tree),
+            Scope::Partition(at) => {
+                shard.assignment.as_ref().map_or(RingVersion(0), |ring| ring.partition_epoch(at))
+            }
+        }
+    }
+}
+
+/// `Ok` if the whole scope was read and is durable.
+pub(super) type Outcome = Result<(), Failure>;
+
+/// Why a session ended early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// The source did not reply in time.
+    SourceTimeout,
+    /// The source refused, or sent an invalid reply.
+    Source(Refusal),
+    /// The local replica could not continue.
+    Local(Refusal),
+}
+
+impl Failure {
+    const ABORTED: Failure = Failure::Local(Refusal::NotServing);
+
+    pub fn refusal(self) -> Refusal {
+        match self {
+            Failure::SourceTimeout => Refusal::NotServing,
+            Failure::Source(refusal) | Failure::Local(refusal) => refusal,
+        }
+    }
+
+    fn of(side: Side, refusal: Refusal) -> Failure {
+        match side {
+            Side::Source => Failure::Source(refusal),
+            Side::Local => Failure::Local(refusal),
+        }
+    }
+}
+
+/// Decides which requests a session sends.
+#[derive(Debug)]
+enum Reader {
+    Diff(MerkleDiff),
+    /// `cursor` is the last key received.
+    Full {
+        cursor: Option<PagePlace>,
+        is_done: bool,
+    },
+}
+
+#[derive(Debug)]
+enum State {
+    /// Throttled, or not started yet.
+    Paused,
+    /// Awaits the reply to a request that was sent in `gc_generation`.
+    Reading { op: OpId, side: Side, gc_generation: GcGeneration, is_slow: bool },
+    /// Awaits the acknowledgements of a page's keys.
+    Merging { op: OpId, remaining: usize },
+}
+
+/// One transfer from one source. Its event handlers return the outcome when the session has ended.
+#[derive(Debug)]
+pub(super) struct Session {
+    pub source: NodeId,
+    pub scope: Scope,
+    pub started_at: Tick,
+    /// When the current pause or wait ends.
+    pub due_at: Tick,
+    /// The number of keys that were missing or stale locally.
+    pub repaired_keys: u64,
+    /// The size of all keys and states fetched.
+    pub fetched_bytes: u64,
+    reader: Reader,
+    state: State,
+    priority: Priority,
+    timeout_ms: u64,
+    /// No request is sent after this time. A page that arrives later is still merged, so that every attempt
+    /// makes progress.
+    deadline: Tick,
+    /// When the source was last asked, unless the pause after that request has begun.
+    last_request_at: Option<Tick>,
+    /// The end of the last durable page of a full read, until the owner takes it.
+    checkpoint: Option<PagePlace>,
+}
+
+impl Session {
+    /// A session that fetches the keys of `tree` that are missing or stale locally.
+    pub fn merkle_diff(
+        source: NodeId,
+        tree: TreeId,
+        priority: Priority,
+        now: Tick,
+        deadline: Tick,
+    ) -> Session {
+        let reader = Reader::Diff(MerkleDiff::new(tree));
+        let base = Session::full_read(source, tree.partition, None, DIFF_TIMEOUT_MS, now);
+        Session { scope: Scope::Tree(tree), reader, priority, deadline, ..base }
+    }
+
+    /// A session that reads all keys of `partition` after `cursor`.
+    pub fn full_read(
+        source: NodeId,
+        partition: PartitionId,
+        cursor: Option<PagePlace>,
+        timeout_ms: u64,
+        now: Tick,
+    ) -> Session {
+        Session {
+            source,
+            scope: Scope::Partition(partition),
+            started_at: now,
+            due_at: now,
+            repaired_keys: 0,
+            fetched_bytes: 0,
+            reader: Reader::Full { cursor, is_done: false },
+            state: State::Paused,
+            priority: Priority::Rebuild,
+            timeout_ms,
+            deadline: Tick(u64::MAX),
+            last_request_at: None,
+            checkpoint: None,
+        }
+    }
+
+    pub fn awaits(&self, id: OpId) -> bool {
+        matches!(self.state, State::Reading { op, .. } | State::Merging { op, .. } if op == id)
+    }
+
+    /// Whether the source has reported a page of `scope` as in transit.
+    pub fn awaits_slow_page(&self, scope: Scope) -> bool {
+        self.scope == scope && matches!(self.state, State::Reading { is_slow: true, .. })
+    }
+
+    /// Waits for a page in transit `until` a later time. Returns `false`, and times out immediately, if the
+    /// page would be refused on arrival because the GC generation has advanced.
+    pub fn extend_timeout(&mut self, shard: &Shard, now: Tick, until: Tick) -> bool {
+        let State::Reading { gc_generation, is_slow, .. } = &mut self.state else { return false };
+        let is_current = *gc_generation >= shard.gc_generation();
+        (*is_slow, self.due_at) = (true, if is_current { until } else { now });
+        is_current
+    }
+
+    /// The cursor from which a later session can resume, if it has advanced since the last call.
+    pub fn take_checkpoint(&mut self) -> Option<PagePlace> {
+        self.checkpoint.take()
+    }
+
+    /// Sends the next request, pauses, or ends the session.
+    pub fn advance(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
+        if !self.has_target(shard) {
+            return Some(Err(Failure::ABORTED));
+        }
+        let (partition, gc_generation) = (self.scope.partition(), shard.gc_generation());
+        let next = match &mut self.reader {
+            Reader::Diff(diff) => diff.next_request(shard),
+            Reader::Full { is_done: true, .. } => None,
+            Reader::Full { cursor, .. } => Some((
+                Side::Source,
+                ReplicaRequest::ReadPage { partition, gc_generation, after: cursor.clone() },
+            )),
+        };
+        let Some((side, request)) = next else { return Some(Ok(())) };
+        if self.deadline < now.tick {
+            return Some(Err(Failure::ABORTED));
+        }
+        if side == Side::Source {
+            let resumes_at = self.last_request_at.take().map(|at| self.priority.pause_until(now.tick, at));
+            if let Some(resumes_at) = resumes_at.filter(|at| *at > now.tick) {
+                (self.state, self.due_at) = (State::Paused, resumes_at);
+                return None;
+            }
+            self.last_request_at = Some(now.tick);
+        }
+        let op = shard.ids.op(OpTag::Transfer);
+        self.state = State::Reading { op, side, gc_generation, is_slow: false };
+        self.due_at = now.tick.plus_ms(self.timeout_ms);
+        let header = shard.requester(partition, op, self.scope.epoch(shard), self.due_at);
+        Shard::send(header, self.node(shard, side), request, out);
+        None
+    }
+
+    /// Whether the local replica can still receive the data. A diff needs an intact one to compare with.
+    fn has_target(&self, shard: &Shard) -> bool {
+        let Scope::Tree(tree) = self.scope else { return true };
+        shard.serving().is_ok_and(|ring| ring.accepts_writes(tree.keyspace, tree.partition))
+            && shard.status.serves_tree(tree)
+    }
+
+    fn node(&self, shard: &Shard, side: Side) -> NodeId {
+        if side == Side::Source { self.source } else { shard.node() }
+    }
+
+    /// Handles a reply to the operation that the session [awaits](Session::awaits).
+    pub fn on_reply(
+        &mut self,
+        shard: &mut Shard,
+        requests: &mut Requests,
+        now: Now,
+        from: NodeId,
+        reply: Body,
+        out: &mut Outbox,
+    ) -> Option<Outcome> {
+        match (&mut self.state, reply) {
+            (&mut State::Reading { side, gc_generation, .. }, Body::Replicated(reply)) => {
+                if from != self.node(shard, side) {
+                    return None;
+                }
+                match self.read(shard, reply) {
+                    None => Some(Err(Failure::of(side, Refusal::NotServing))),
+                    Some(entries) if entries.is_empty() => self.on_page_durable(shard, now, out),
+                    Some(entries) => {
+                        self.merge(shard, requests, now, entries, gc_generation, out);
+                        None
+                    }
+                }
+            }
+            (State::Merging { remaining, .. }, Body::Replicated(ReplicaReply::Durable)) => {
+                *remaining = remaining.saturating_sub(1);
+                if *remaining == 0 { self.on_page_durable(shard, now, out) } else { None }
+            }
+            (State::Reading { side, .. }, Body::Refused(refusal)) => Some(Err(Failure::of(*side, refusal))),
+            (State::Merging { .. }, Body::Refused(refusal)) => Some(Err(Failure::Local(refusal))),
+            (State::Paused | State::Reading { .. } | State::Merging { .. }, _) => None,
+        }
+    }
+
+    /// Passes a reply to the reader. Returns the entries to merge, or `None` if the reply is invalid.
+    fn read(&mut self, shard: &Shard, reply: ReplicaReply) -> Option<Vec<PageEntry>> {
+        let (cursor, is_done) = match &mut self.reader {
+            Reader::Diff(diff) => return diff.on_reply(shard, reply),
+            Reader::Full { cursor, is_done } => (cursor, is_done),
+        };
+        let ReplicaReply::Page { mut entries, more } = reply else { return None };
+        *cursor = if more { Some(entries.last()?.place.clone()) } else { None };
+        *is_done = !more;
+        // An intact replica only verifies that the source is readable. A source may also store keyspaces
+        // that this node does not.
+        let (ring, partition) = (shard.assignment.as_ref()?, self.scope.partition());
+        entries.retain(|PageEntry { place: PagePlace { keyspace, key }, .. }| {
+            !shard.status.serves(partition)
+                && ring.accepts_writes(*keyspace, partition)
+                && ring.partition_of(*keyspace, key) == partition
+        });
+        Some(entries)
+    }
+
+    /// Submits the entries of a page as writes from the shard to itself.
+    fn merge(
+        &mut self,
+        shard: &mut Shard,
+        requests: &mut Requests,
+        now: Now,
+        entries: Vec<PageEntry>,
+        gc_generation: GcGeneration,
+        out: &mut Outbox,
+    ) {
+        let (partition, op) = (self.scope.partition(), shard.ids.op(OpTag::Transfer));
+        self.state = State::Merging { op, remaining: entries.len() };
+        self.due_at = now.tick.plus_ms(self.timeout_ms);
+        for PageEntry { place: PagePlace { keyspace, key }, state } in entries {
+            self.fetched_bytes += (key.as_bytes().len() + state.len()) as u64;
+            let requester =
+                shard.requester(partition, op, shard.epoch(TreeId { partition, keyspace }), self.due_at);
+            let place = Place { keyspace, partition, gc_generation };
+            requests.submit(
+                shard,
+                now,
+                Operation { requester, place, key, action: Action::Store(state) },
+                out,
+            );
+        }
+    }
+
+    fn on_page_durable(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
+        if let Reader::Full { cursor, .. } = &self.reader {
+            self.checkpoint.clone_from(cursor);
+        }
+        self.advance(shard, now, out)
+    }
+
+    /// Handles the arrival of [`Session::due_at`].
+    pub fn on_timeout(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
+        match self.state {
+            State::Paused => self.advance(shard, now, out),
+            State::Reading { side: Side::Source, .. } => Some(Err(Failure::SourceTimeout)),
+            State::Reading { side: Side::Local, .. } | State::Merging { .. } => Some(Err(Failure::ABORTED)),
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! The source rule: which replicas a job reads, in which order, and when it has read enough.
+//!
+//! Invariant: a complete job has read at least one replica of every write that a majority acknowledged, be
+//! it a majority of all replicas or of those in the data centre. There is no guarantee for writes with fewer
+//! acknowledgements.
+//!
+//! Each kind of job has preferred sources, which suffice on their own. After [`GRACE_MS`], it also settles
+//! for any sources that intersect every majority.
+//!
+//! | job | preferred sources | does the local replica count? |
+//! |---|---|---|
+//! | rebuild | all other replicas | no |
+//! | move | the leaving replica, unless there is none or it is dead | yes, if it is in the replica set |
+
+use super::session::Scope;
+use crate::shard::assignment::{Assignment, IncomingMove};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use anser_model::level::Site;
+use anser_model::ring::{DcName, intersects_majorities};
+use anser_model::{NodeId, PartitionId};
+
+/// How long a job insists on its preferred sources. It exceeds the duration of any request: a write in flight
+/// may have counted the lost replica, and not yet have reached the sources that were read.
+pub(super) const GRACE_MS: u64 = 90_000;
+
+/// The sources of one job under the current ring.
+#[derive(Debug)]
+pub(super) struct Sources {
+    me: NodeId,
+    partition: PartitionId,
+    /// The replica sets to cover, each with the data centre whose majorities count too.
+    sets: Vec<(Vec<Site>, DcName)>,
+    /// Whether the local replica is being rebuilt.
+    is_lost: bool,
+    leaving: Option<NodeId>,
+    /// Replicas that are no longer members. No majority waits for them.
+    removed: Vec<NodeId>,
+    /// The sessions that make up a complete read of one source.
+    pub scopes: Vec<Scope>,
+}
+
+impl Sources {
+    /// The sources of a rebuild. After an accepted loss, only the `intact` replicas count.
+    pub fn of_rebuild(
+        ring: &Assignment,
+        me: NodeId,
+        partition: PartitionId,
+        intact: Option<&BTreeSet<NodeId>>,
+    ) -> Sources {
+        let sets = ring.replica_sets(partition).into_iter().filter_map(|mut set| {
+            set.retain(|site| site.node == me || intact.is_none_or(|intact| intact.contains(&site.node)));
+            let dc = set.iter().find(|site| site.node == me)?.dc.clone();
+            // A sole replica has no source. Its loss is tracked in the replica status.
+            (set.len() > 1).then_some((set, dc))
+        });
+        let (sets, scopes) = (sets.collect(), [Scope::Partition(partition)].into());
+        Sources { me, partition, sets, is_lost: true, leaving: None, removed: Vec::new(), scopes }
+    }
+
+    /// The sources of a replica that joins a replica set, or stays while another leaves.
+    pub fn of_move(incoming: &IncomingMove, me: NodeId) -> Sources {
+        let IncomingMove { partition, replicas, dc, leaving, removed, trees, .. } = incoming.clone();
+        let scopes = trees.into_iter().map(Scope::Tree).collect();
+        Sources { me, partition, sets: [(replicas, dc)].into(), is_lost: false, leaving, removed, scopes }
+    }
+
+    /// Whether the sources for which `is_read` holds are enough.
+    pub fn are_covered(&self, is_read: impl Fn(&NodeId) -> bool, is_grace_over: bool) -> bool {
+        let is_me = |node: &NodeId| *node == self.me;
+        self.sets.iter().all(|(set, dc)| {
+            if self.is_lost {
+                // With no other replica in the data centre, writes acknowledged only there are lost.
+                let has_majorities = is_grace_over && intersects_majorities(set, dc, is_me, &is_read);
+                set.len() > 1
+                    && (has_majorities || set.iter().all(|site| is_me(&site.node) || is_read(&site.node)))
+            } else {
+                let is_removed = |node: &NodeId| self.removed.contains(node);
+                self.leaving.as_ref().is_some_and(&is_read)
+                    || intersects_majorities(set, dc, is_removed, |node| is_me(node) || is_read(node))
+            }
+        })
+    }
+
+    /// The unread sources that the job may use now, best first.
+    pub fn candidates(
+        &self,
+        is_read: impl Fn(&NodeId) -> bool,
+        dead: &BTreeSet<NodeId>,
+        is_grace_over: bool,
+    ) -> Vec<NodeId> {
+        // A rebuild prefers to read every replica, so it also tries those that seem dead.
+        let is_alive = |node: &NodeId| self.is_lost || !(dead.contains(node) || self.removed.contains(node));
+        if let Some(leaving) = self.leaving.filter(|leaving| !is_grace_over && is_alive(leaving)) {
+            return [leaving].into();
+        }
+        let sites =
+            self.sets.iter().flat_map(|(set, dc)| set.iter().map(move |site| (site.node, site.dc != *dc)));
+        let mut peers: Vec<(NodeId, bool)> = sites.filter(|(node, _)| *node != self.me).collect();
+        // Partitions start with different sources, and each with those in its own data centre.
+        let first = usize::from(self.partition.0).checked_rem(peers.len()).unwrap_or(0);
+        peers.rotate_left(first);
+        peers.sort_by_key(|(_, is_remote)| *is_remote);
+        let unread = peers.into_iter().map(|(node, _)| node).filter(|node| !is_read(node));
+        let (alive, dead): (Vec<NodeId>, Vec<NodeId>) = unread.partition(is_alive);
+        if alive.is_empty() { dead } else { alive }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(number: usize) -> NodeId {
+        NodeId([u8::try_from(number).unwrap(); 16])
+    }
+
+    /// A rebuild of the first of some replicas, which are given by their data centres.
+    fn rebuild(dcs: &[u8]) -> Sources {
+        let site = |(number, dc)| Site { node: node(number), dc: DcName::new(format!("dc{dc}")).unwrap() };
+        let set: Vec<Site> = dcs.iter().enumerate().map(site).collect();
+        let sets = vec![(set.clone(), set[0].dc.clone())];
+        let partition = PartitionId(0);
+        Sources {
+            me: node(0),
+            partition,
+            sets,
+            is_lost: true,
+            leaving: None,
+            removed: vec![],
+            scopes: vec![],
+        }
+    }
+
+    /// Whether a rebuild is complete during the grace period, and after it.
+    fn coverage(dcs: &[u8], read: &[usize]) -> [bool; 2] {
+        let is_read = |id: &NodeId| read.iter().any(|number| node(*number) == *id);
+        [false, true].map(|is_grace_over| rebuild(dcs).are_covered(is_read, is_grace_over))
+    }
+
+    #[test]
+    fn a_rebuild_reads_all_peers_or_after_the_grace_period_every_majority() {
+        let (never, after_grace, always) = ([false, false], [false, true], [true, true]);
+        let table: [(&[u8], &[usize], [bool; 2]); 14] = [
+            (&[1], &[], never),
+            (&[1, 1], &[], never),
+            (&[1, 1], &[1], always),
+            (&[1, 1, 1], &[1], never),
+            (&[1, 1, 1], &[1, 2], always),
+            (&[1, 1, 1, 1], &[3], never),
+            (&[1, 1, 1, 1], &[3, 1], after_grace),
+            (&[1; 5], &[1, 2], never),
+            (&[1; 5], &[1, 2, 4], after_grace),
+            (&[1; 5], &[1, 2, 3, 4], always),
+            (&[1, 1, 1, 2, 2, 2], &[3, 4, 5], never),
+            (&[1, 1, 1, 2, 2, 2], &[1, 4, 5], never),
+            (&[1, 1, 1, 2, 2, 2], &[1, 2, 5], after_grace),
+            (&[1, 2, 2], &[1, 2], always),
+        ];
+        for (dcs, read, expected) in table {
+            assert_eq!(coverage(dcs, read), expected, "{dcs:?} {read:?}");
+        }
+    }
+
+    #[test]
+    fn a_rebuild_intersects_every_majority_that_included_the_lost_replica() {
+        for replicas in 2..=9 {
+            let (peers, acked) = (replicas - 1, replicas / 2);
+            for count in 0..=peers {
+                // In the worst case, the write is on the peers that were not read.
+                let [_, is_covered] = coverage(&vec![1; replicas], &Vec::from_iter(1..=count));
+                assert_eq!(is_covered, acked + count > peers, "{count} of {replicas}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_rebuild_tries_local_sources_first_even_if_they_seem_dead() {
+        let candidates = rebuild(&[1, 2, 1, 2]).candidates(|_| false, &[node(2)].into(), false);
+        assert_eq!(candidates, [2, 1, 3].map(node));
+    }
+}
