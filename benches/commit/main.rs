@@ -164,6 +164,6 @@ fn put(n: u64) -> Bytes {
         seen: anser_model::state::Seen::Present,
         retry: false,
     };
-    state.mint(anser_model::DotAuthor { node: NODE, instance: InstanceId(1) }, n + 1, &write).unwrap();
+    state.mint(anser_model::DotAuthor { node: NODE, life: InstanceId(1) }, n + 1, &write).unwrap();
     record::encode(&key, &state.encode(), Voided::NOTHING).bytes
 }

@@ -39,7 +39,7 @@ pub fn state(number: u64, version: u64, length: usize) -> Bytes {
         retry: false,
     };
     let mut state = KeyState::default();
-    state.mint(DotAuthor { node: NodeId([7; 16]), instance: InstanceId(1) }, version + 1, &write).unwrap();
+    state.mint(DotAuthor { node: NodeId([7; 16]), life: InstanceId(1) }, version + 1, &write).unwrap();
     state.encode()
 }
 

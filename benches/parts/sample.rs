@@ -34,12 +34,12 @@ pub fn node(n: u16) -> NodeId {
 
 /// The `n`-th node as a ring member.
 pub fn member(n: u16) -> Member {
-    Member { node: node(n), directory: DirectoryId(node(n).0) }
+    Member { node: node(n), folder: DirectoryId(node(n).0) }
 }
 
 /// The dot author of the `n`-th node's replica.
 pub fn author(n: u16) -> DotAuthor {
-    DotAuthor { node: node(n), instance: InstanceId(u64::from(n) + 1) }
+    DotAuthor { node: node(n), life: InstanceId(u64::from(n) + 1) }
 }
 
 /// The ID of the `n`-th request.

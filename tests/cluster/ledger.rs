@@ -381,7 +381,7 @@ mod tests {
     use anser_model::{Dot, DotAuthor, InstanceId, NodeId, RingVersion};
 
     fn found(values: &[Vec<u8>]) -> Found {
-        let dot = Dot { actor: DotAuthor { node: NodeId([1; 16]), instance: InstanceId(1) }, counter: 1 };
+        let dot = Dot { actor: DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, counter: 1 };
         let version = |value: &Vec<u8>| ShownVersion {
             value: value.clone().into(),
             dot,

@@ -45,7 +45,7 @@ async fn forward_put(cluster: &TestCluster, credentials: Credentials, to: NodeId
         credentials,
         quic: loopback,
         bulk: loopback,
-        member: Member { node: from, directory: DirectoryId([1; 16]) },
+        member: Member { node: from, folder: DirectoryId([1; 16]) },
         cluster: Arc::default(),
         boot: 1,
         clock: Arc::new(|| Tick(0)),

@@ -53,7 +53,7 @@ fn rings() -> impl Strategy<Value = Record> {
     (prop::collection::btree_map(any::<[u8; 16]>(), member, 1..8), any::<u64>(), any::<[u8; 32]>()).prop_map(
         |(members, seed, mac_key)| {
             let entry = |(number, (node, (directory, dc, zone, weight)))| RosterEntry {
-                member: Member { node: NodeId(node), directory: DirectoryId(directory) },
+                member: Member { node: NodeId(node), folder: DirectoryId(directory) },
                 name: NodeName::new(format!("n{number}")).unwrap(),
                 dc: DcName::new(format!("dc{dc}")).unwrap(),
                 zone: ZoneName::new(format!("z{zone}")).unwrap(),

@@ -34,7 +34,7 @@ const WALL_MS: u64 = 1_700_000_000_000;
 const NODES: u8 = 4;
 
 fn member(n: u8) -> Member {
-    Member { node: NodeId([n; 16]), directory: DirectoryId([n; 16]) }
+    Member { node: NodeId([n; 16]), folder: DirectoryId([n; 16]) }
 }
 
 fn address(n: u8, role: Role, slot: u32) -> Address {
@@ -276,7 +276,7 @@ fn state<M: Machine + 'static>(pair: &mut Pair<M>) -> KeyState {
     for counter in 1..=pair.random.below(3) {
         let n = pair.node();
         let write = write(u64::from(n) * 10 + counter);
-        state.mint(DotAuthor { node: member(n).node, instance: InstanceId(1) }, counter, &write).unwrap();
+        state.mint(DotAuthor { node: member(n).node, life: InstanceId(1) }, counter, &write).unwrap();
     }
     state
 }

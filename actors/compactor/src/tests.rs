@@ -242,7 +242,7 @@ fn continuous_scrubbing_does_not_starve_compaction() {
 #[test]
 fn compaction_request_lists_uncompressed_keyspaces() {
     let member = RosterEntry {
-        member: Member { node: NodeId([1; 16]), directory: DirectoryId([1; 16]) },
+        member: Member { node: NodeId([1; 16]), folder: DirectoryId([1; 16]) },
         name: NodeName::new("n1").unwrap(),
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z").unwrap(),

@@ -315,7 +315,7 @@ mod tests {
     fn ring_of(members: u8) -> Ring {
         let dc = DcName::new("dc1").unwrap();
         let entry = |n: u8| RosterEntry {
-            member: Member { node: NodeId([n; 16]), directory: DirectoryId([n; 16]) },
+            member: Member { node: NodeId([n; 16]), folder: DirectoryId([n; 16]) },
             name: NodeName::new(format!("n{n}")).unwrap(),
             dc: dc.clone(),
             zone: ZoneName::new("z1").unwrap(),

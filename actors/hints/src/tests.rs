@@ -15,7 +15,7 @@ fn at(ms: u64) -> Now {
 
 fn ring() -> Arc<Record> {
     let entry = |n: u8| RosterEntry {
-        member: Member { node: node(n), directory: DirectoryId([n; 16]) },
+        member: Member { node: node(n), folder: DirectoryId([n; 16]) },
         name: NodeName::new(format!("n{n}")).unwrap(),
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z").unwrap(),

@@ -72,7 +72,7 @@ impl Membership {
             consensus: Consensus::default(),
             topology: Topology::default(),
             shards: LocalShards::default(),
-            own_directory: OwnDirectory::new(config.member.directory, config.shards),
+            own_directory: OwnDirectory::new(config.member.folder, config.shards),
             peer_directories: PeerDirectories::default(),
             peer_store: PeerStore::default(),
             versions: ProtocolVersions::new(config.cluster_speaks),

@@ -62,7 +62,7 @@ impl Replica {
 
     /// The instance ID in the dots that the shard currently mints.
     pub fn instance_id(&self) -> InstanceId {
-        self.shard.minter.author.instance
+        self.shard.minter.author.life
     }
 
     /// A key's state and log position, if it is in a memtable and would survive the loss of its SSTables.

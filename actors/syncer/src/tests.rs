@@ -34,7 +34,7 @@ fn ring() -> Arc<Record> {
 
 fn ring_of(partitions: u16) -> Arc<Record> {
     let entry = |node: NodeId| RosterEntry {
-        member: Member { node, directory: DirectoryId(node.0) },
+        member: Member { node, folder: DirectoryId(node.0) },
         name: NodeName::new(format!("n{}", node.0[0])).unwrap(),
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z").unwrap(),

@@ -32,7 +32,7 @@ fn entry(rng: &mut Dice, number: usize, dcs: usize) -> RosterEntry {
     node[..8].copy_from_slice(&rng.u64().to_be_bytes());
     node[15] = u8::try_from(number).expect("few nodes");
     RosterEntry {
-        member: Member { node: NodeId(node), directory: DirectoryId(rng.u128().to_le_bytes()) },
+        member: Member { node: NodeId(node), folder: DirectoryId(rng.u128().to_le_bytes()) },
         name: NodeName::new(format!("n{number}")).expect("a valid name"),
         dc: DcName::new(format!("dc{}", 1 + number % dcs)).expect("a valid name"),
         zone: ZoneName::new(format!("z{}", number / dcs % 3)).expect("a valid name"),

@@ -102,7 +102,7 @@ impl Context {
         put_length(out, self.len());
         for (author, counter) in &self.0 {
             out.extend_from_slice(&author.node.0);
-            out.extend_from_slice(&author.instance.0.to_le_bytes());
+            out.extend_from_slice(&author.life.0.to_le_bytes());
             put_varint(out, *counter);
         }
     }
@@ -112,7 +112,7 @@ impl Context {
         let count = reader.count(ENTRY_BYTES_MIN)?;
         let mut entries = Vec::with_capacity(count);
         for _ in 0..count {
-            let author = DotAuthor { node: NodeId(reader.array()?), instance: InstanceId(reader.u64()?) };
+            let author = DotAuthor { node: NodeId(reader.array()?), life: InstanceId(reader.u64()?) };
             entries.push((author, reader.canonical_varint()?));
         }
         Context::try_from(entries).ok()

@@ -85,7 +85,7 @@ pub struct Member {
     /// The node's ID.
     pub node: NodeId,
     /// The ID of its data directory.
-    pub directory: DirectoryId,
+    pub folder: DirectoryId,
 }
 
 /// Identifies one instance of a replica, which lasts until its shard restarts or loses data.
@@ -120,7 +120,7 @@ pub struct DotAuthor {
     /// The node that minted the dot.
     pub node: NodeId,
     /// The replica instance on that node.
-    pub instance: InstanceId,
+    pub life: InstanceId,
 }
 
 /// The unique ID of a version: its author and that author's write counter.
@@ -134,7 +134,7 @@ pub struct Dot {
 
 impl fmt::Display for Dot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{:016x}.{}", self.actor.node.short(), self.actor.instance.0, self.counter)
+        write!(f, "{}.{:016x}.{}", self.actor.node.short(), self.actor.life.0, self.counter)
     }
 }
 

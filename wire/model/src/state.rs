@@ -229,7 +229,7 @@ impl KeyState {
         bytes.push(hash_version);
         for (dot, tombstone) in dots {
             bytes.extend_from_slice(&dot.actor.node.0);
-            bytes.extend_from_slice(&dot.actor.instance.0.to_le_bytes());
+            bytes.extend_from_slice(&dot.actor.life.0.to_le_bytes());
             bytes.extend_from_slice(&dot.counter.to_le_bytes());
             bytes.push(u8::from(tombstone));
         }

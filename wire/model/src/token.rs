@@ -243,7 +243,7 @@ mod tests {
                 retry: false,
             };
             state
-                .mint(DotAuthor { node: NodeId([3; 16]), instance: InstanceId(5) }, counter, &write)
+                .mint(DotAuthor { node: NodeId([3; 16]), life: InstanceId(5) }, counter, &write)
                 .unwrap();
         }
         state
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn write_token_supersedes_its_write_but_no_unseen_sibling() {
-        let actor = |node| DotAuthor { node: NodeId([node; 16]), instance: InstanceId(5) };
+        let actor = |node| DotAuthor { node: NodeId([node; 16]), life: InstanceId(5) };
         let write = |seq, seen| Write {
             rid: RequestId { writer: 9, seq },
             issued: Hlc(seq),

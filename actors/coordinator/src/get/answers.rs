@@ -164,7 +164,7 @@ pub(super) mod tests {
             seen: Seen::Present,
             retry: false,
         };
-        state.mint(DotAuthor { node: node(writer), instance: InstanceId(1) }, 1, &write).unwrap();
+        state.mint(DotAuthor { node: node(writer), life: InstanceId(1) }, 1, &write).unwrap();
         state
     }
 

@@ -220,7 +220,7 @@ impl World {
             ReplicaRequest::MintVersion { key, write, .. } => {
                 let state = replica.memory.entry(key.clone()).or_default();
                 let before: Vec<RequestId> = state.live().iter().map(|(rid, _)| *rid).collect();
-                let actor = DotAuthor { node: node(n), instance: InstanceId(replica.instance) };
+                let actor = DotAuthor { node: node(n), life: InstanceId(replica.instance) };
                 match state.mint(actor, replica.counter + 1, write) {
                     Ok(Minted::New(_)) => {
                         replica.counter += 1;

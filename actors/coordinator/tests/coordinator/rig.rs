@@ -34,7 +34,7 @@ pub fn dc() -> DcName {
 /// `quick` (acknowledges from memory).
 pub fn record(members: u8) -> Record {
     let entry = |n: u8| RosterEntry {
-        member: Member { node: node(n), directory: DirectoryId([n; 16]) },
+        member: Member { node: node(n), folder: DirectoryId([n; 16]) },
         name: NodeName::new(format!("n{n}")).unwrap(),
         dc: dc(),
         zone: ZoneName::new("z1").unwrap(),
@@ -104,7 +104,7 @@ pub fn state(writes: &[(u8, &'static str)]) -> KeyState {
             seen: Seen::Nothing,
             retry: false,
         };
-        state.mint(DotAuthor { node: node(*n), instance: InstanceId(1) }, 1, &write).unwrap();
+        state.mint(DotAuthor { node: node(*n), life: InstanceId(1) }, 1, &write).unwrap();
     }
     state
 }
@@ -120,7 +120,7 @@ pub fn minted(request: &PutRequest) -> KeyState {
         seen: Seen::Present,
         retry: false,
     };
-    state.mint(DotAuthor { node: node(1), instance: InstanceId(1) }, 1, &write).unwrap();
+    state.mint(DotAuthor { node: node(1), life: InstanceId(1) }, 1, &write).unwrap();
     state
 }
 

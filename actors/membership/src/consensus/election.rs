@@ -45,7 +45,7 @@ impl<'a> Eligibility<'a> {
     /// Whether a majority of the voters still has the data directories that hold their votes.
     pub fn is_majority_intact(&self, record: &Record) -> bool {
         let is_intact = |voter: &&Member| {
-            **voter == self.me || self.directories.last_directory(&voter.node) == Some(voter.directory)
+            **voter == self.me || self.directories.last_directory(&voter.node) == Some(voter.folder)
         };
         record.voters.iter().filter(is_intact).count() > record.voters.len() / 2
     }

@@ -62,7 +62,7 @@ impl PeerDirectories {
 
     /// Whether a member runs with the directory that the ring record names, and can vote with it.
     pub fn franchise(&self, member: &Member) -> Franchise {
-        if self.last_directory(&member.node).is_some_and(|directory| directory != member.directory) {
+        if self.last_directory(&member.node).is_some_and(|directory| directory != member.folder) {
             Franchise::Lost
         } else if self.reports.get(&member.node).is_some_and(|report| report.can_vote) {
             Franchise::Has

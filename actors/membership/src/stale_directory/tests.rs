@@ -181,7 +181,7 @@ fn unreadable_log_does_not_block_other_shards() {
 
 #[test]
 fn a_directory_without_a_ring_record_supersedes_nothing_and_cannot_vote() {
-    let member = |directory| Member { node: node(1), directory };
+    let member = |directory| Member { node: node(1), folder: directory };
     let mut directories = PeerDirectories::default();
     directories.observe(node(1), &mark(DIRECTORY, 5));
     assert_eq!(directories.observe_without_record(node(1), &mark(OTHER, 0)), Heard::Nothing);

@@ -26,7 +26,7 @@ pub fn member(n: usize) -> Member {
     let mut node = [0; 16];
     node[..8].copy_from_slice(&(n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes());
     node[8..].copy_from_slice(&(n as u64).to_be_bytes());
-    Member { node: NodeId(node), directory: DirectoryId([7; 16]) }
+    Member { node: NodeId(node), folder: DirectoryId([7; 16]) }
 }
 
 pub fn address(n: usize) -> SocketAddr {

@@ -159,7 +159,7 @@ fn lose_directory(cluster: &mut Cluster, n: usize, directory: DirectoryId) {
     cluster.hosts.get_mut(&node).unwrap().slots.clear();
     cluster.restart(n);
     let mut fresh = config(n, 77);
-    fresh.member.directory = directory;
+    fresh.member.folder = directory;
     fresh.cluster_speaks = cluster.hosts[&node].speaks;
     let host = cluster.hosts.get_mut(&node).unwrap();
     (host.machine, host.ring, host.records) = (Membership::new(fresh), None, 0);
@@ -175,7 +175,7 @@ fn votes_that_were_lost_with_their_directories_are_restored_by_all_members() {
     lose_directory(&mut cluster, 1, directory);
     lose_directory(&mut cluster, 2, directory);
     cluster.run_ms(5000);
-    let seats = [member(0), Member { directory, ..member(1) }, Member { directory, ..member(2) }];
+    let seats = [member(0), Member { folder: directory, ..member(1) }, Member { folder: directory, ..member(2) }];
     let restore = Change::RestoreVotes { members: seats.to_vec() };
     cluster.request_change(0, 8, create("vain"));
     cluster.run_ms(5000);

@@ -64,7 +64,7 @@ fn startup_loads_the_slots_and_is_silent_until_the_incarnation_is_durable() {
     assert!(alone.receive(1, probe(vec![])).is_empty());
     alone.own(INCARNATION);
     let effects = alone.receive(1, probe(vec![]));
-    let mark = Mark { directory: member(0).directory, records: 0, trust: Trust::Unsure };
+    let mark = Mark { directory: member(0).folder, records: 0, trust: Trust::Unsure };
     let rumours = vec![rumour(0, 42, PeerState::Alive)];
     let ack = Gossip::ProbeAck { rumours, mark, heard: Heard::Nothing };
     assert_eq!(sent_gossip(&effects), [(member(1).node, OpId { generation: 5, seq: 77 }, ack)]);
@@ -257,7 +257,7 @@ fn only_newer_records_of_the_own_cluster_are_adopted() {
     let fork = Record { prev: [9; 32], ..next.clone() };
     let other = genesis_of(ClusterId([2; 16]), "tests", 3);
     let named_otherwise = genesis_of(ClusterId([1; 16]), "others", 3);
-    let other_directory = Member { directory: DirectoryId([8; 16]), ..me };
+    let other_directory = Member { folder: DirectoryId([8; 16]), ..me };
     let table = [
         (None, &own, me, Verdict::Adopt),
         (None, &named_otherwise, me, Verdict::Refuse),

@@ -59,7 +59,7 @@ fn detect_lost_directory(shard: &mut Shard) {
         if ring.is_new_node() {
             shard.status.mark_new_node();
         }
-        shard.status.bind_directory(shard.config.member.directory, directory, ring.partitions());
+        shard.status.bind_directory(shard.config.member.folder, directory, ring.partitions());
         shard.status.update_sole_replicas(ring);
     }
     shard.notify(Notice::StatusChanged);

@@ -172,7 +172,7 @@ impl Assignment {
 
     /// The data directory that the record names for this node.
     pub fn directory(&self) -> Option<DirectoryId> {
-        self.record.entry(&self.me).map(|entry| entry.member.directory)
+        self.record.entry(&self.me).map(|entry| entry.member.folder)
     }
 
     /// Whether the cluster has keyspaces, but no shard of this node has a replica. (Without keyspaces there

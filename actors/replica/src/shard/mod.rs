@@ -101,7 +101,7 @@ impl Minter {
     /// Switches to a new instance ID. Required whenever the shard loses or drops versions that it minted:
     /// its contexts would otherwise cover dots that it no longer stores.
     pub fn renew(&mut self) {
-        self.author.instance = self.author.instance.next();
+        self.author.life = self.author.life.next();
         self.counter = 0;
     }
 }
@@ -128,7 +128,7 @@ pub(crate) struct Shard {
 
 impl Shard {
     pub fn new(config: ReplicaConfig) -> Shard {
-        let author = DotAuthor { node: config.member.node, instance: config.instance_id };
+        let author = DotAuthor { node: config.member.node, life: config.instance_id };
         Shard {
             phase: Phase::New,
             assignment: None,

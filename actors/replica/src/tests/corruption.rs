@@ -64,7 +64,7 @@ fn corrupt_sstable_wipes_partition_group_and_changes_instance_id() {
     // The new instance ID starts a new counter.
     let minted = bench.minted("new", write(9, "b", Seen::Present)).1;
     let minted = KeyState::decode(&minted).unwrap();
-    assert_eq!(minted.context().get(&DotAuthor { node: member(1).node, instance: instance.next() }), 1);
+    assert_eq!(minted.context().get(&DotAuthor { node: member(1).node, life: instance.next() }), 1);
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_sole_replica_is_not_wiped() {
     assert_eq!(bench.facts.last(), Some(&false));
     assert_eq!((bench.disk.tables(), bench.disk.is_idle()), (1, true));
 
-    let lost = Member { directory: DirectoryId([99; 16]), ..member(1) };
+    let lost = Member { folder: DirectoryId([99; 16]), ..member(1) };
     let mut bench = Bench::cold(ReplicaConfig { member: lost, ..config(1) }, FakeDisk::default());
     bench.ring = Arc::new(ring_of_one());
     bench.adopt_ring();

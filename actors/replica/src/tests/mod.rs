@@ -48,11 +48,11 @@ pub const FAR_DEADLINE: Tick = Tick(1_000_000);
 const TIMEOUTS_PER_INSTANT_MAX: u32 = 1000;
 
 pub fn member(node: u8) -> Member {
-    Member { node: NodeId([node; 16]), directory: DirectoryId([node; 16]) }
+    Member { node: NodeId([node; 16]), folder: DirectoryId([node; 16]) }
 }
 
 pub fn actor(node: u8, instance: u64) -> DotAuthor {
-    DotAuthor { node: member(node).node, instance: InstanceId(instance) }
+    DotAuthor { node: member(node).node, life: InstanceId(instance) }
 }
 
 /// Nodes 1 to 3, each a replica of all 8 partitions.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The configuration of a shard whose data directory is not the one that the ring names.
 pub fn replacement_config(instance_id: u64) -> ReplicaConfig {
-    let other = Member { directory: DirectoryId([99; 16]), ..member(1) };
+    let other = Member { folder: DirectoryId([99; 16]), ..member(1) };
     ReplicaConfig { member: other, ..config(instance_id) }
 }
 

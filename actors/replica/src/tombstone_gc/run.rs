@@ -232,7 +232,7 @@ mod tests {
         let body = Body::Value(vec![0; RUN_BYTES_MAX / 2].into());
         let write = Write { rid, issued: Hlc(1), expires: Some(1), body, seen: Seen::Nothing, retry: false };
         let mut state = KeyState::default();
-        state.mint(DotAuthor { node: member(1).node, instance: InstanceId(1) }, 1, &write).unwrap();
+        state.mint(DotAuthor { node: member(1).node, life: InstanceId(1) }, 1, &write).unwrap();
         for _ in 0..2 {
             next_state(&mut run).unwrap();
             run.await_replicas(OP, state.encode());

@@ -81,7 +81,7 @@ pub fn whole_state(seed: u64, value: Bytes) -> Bytes {
         seen: Seen::Present,
         retry: false,
     };
-    state.mint(DotAuthor { node: NodeId([7; 16]), instance: InstanceId(1) }, seed + 1, &write).unwrap();
+    state.mint(DotAuthor { node: NodeId([7; 16]), life: InstanceId(1) }, seed + 1, &write).unwrap();
     state.encode()
 }
 

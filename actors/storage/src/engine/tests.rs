@@ -124,7 +124,7 @@ fn state(number: u16, length: usize) -> Bytes {
         retry: false,
     };
     let mut state = KeyState::default();
-    state.mint(DotAuthor { node: NodeId([7; 16]), instance: InstanceId(1) }, counter, &write).unwrap();
+    state.mint(DotAuthor { node: NodeId([7; 16]), life: InstanceId(1) }, counter, &write).unwrap();
     state.encode()
 }
 

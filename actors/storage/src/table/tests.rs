@@ -110,7 +110,7 @@ fn tombstone_index_finds_blocks_from_the_earliest_deletion_time() {
         let body = if number % 100 == 50 { Body::Tombstone } else { Body::Value(vec![7; 900].into()) };
         let write = Write { rid, issued, expires: None, body, seen: Seen::Nothing, retry: false };
         let mut state = KeyState::default();
-        state.mint(DotAuthor { node: NodeId([1; 16]), instance: InstanceId(1) }, 1, &write).unwrap();
+        state.mint(DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, 1, &write).unwrap();
         state.encode().to_vec()
     };
     let key = |number: u32| number.to_be_bytes();

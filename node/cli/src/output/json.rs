@@ -207,7 +207,7 @@ mod tests {
     use bytes::Bytes;
 
     fn version(value: &'static [u8]) -> ShownVersion {
-        let dot = Dot { actor: DotAuthor { node: NodeId([0xab; 16]), instance: InstanceId(7) }, counter: 3 };
+        let dot = Dot { actor: DotAuthor { node: NodeId([0xab; 16]), life: InstanceId(7) }, counter: 3 };
         ShownVersion { value: Bytes::from_static(value), dot, written_at_ms: 5, expires_at_ms: None }
     }
 

@@ -59,7 +59,7 @@ impl Node {
         let clock = Clock::new();
         let switchboard = Arc::new(Switchboard::new(identity.node, clock.clone()));
         let opened = data_directory::open(&config, identity.node, &switchboard)?;
-        let (disk, member) = (opened.disk, Member { node: identity.node, directory: opened.directory });
+        let (disk, member) = (opened.disk, Member { node: identity.node, folder: opened.directory });
         switchboard.meter().set_shards(opened.shards);
         switchboard.set_disk(disk.handle());
         disk_hang::watch(disk.handle()).context("cannot start the disk watchdog thread")?;
@@ -87,7 +87,7 @@ impl Node {
         let samples = tokio::spawn(metrics::run_upkeep(page.clone(), metrics::UPKEEP_INTERVAL));
         let pages = tokio::spawn(http::serve(listener, view.clone(), page));
         tracing::info!(
-            node = identity.name, id = %identity.node, directory = %member.directory, quic = %config.quic,
+            node = identity.name, id = %identity.node, directory = %member.folder, quic = %config.quic,
             http = %config.http, "node started"
         );
         udp_buffers::warn_if_capped();

@@ -39,7 +39,7 @@ mod tests {
                 let rid = RequestId { writer: 1, seq };
                 let write = Write { rid, issued: Hlc(1), expires, body, seen: Seen::Nothing, retry: false };
                 state
-                    .mint(DotAuthor { node: NodeId([1; 16]), instance: InstanceId(1) }, seq, &write)
+                    .mint(DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, seq, &write)
                     .unwrap();
             }
             assert_eq!(check(0, &state, 100).is_ok(), may_erase, "{state:?}");

@@ -104,7 +104,7 @@ impl Names {
     }
 
     fn dot(&mut self, dot: &Dot) -> String {
-        format!("{}:{}", self.actor(&dot.actor.node, dot.actor.instance), dot.counter)
+        format!("{}:{}", self.actor(&dot.actor.node, dot.actor.life), dot.counter)
     }
 
     /// Formats an encoded key state.

@@ -33,7 +33,7 @@ impl World {
         self.oracle.directories[n] = DirectoryState::Intact;
         let seed = self.nodes[n].rng.u64();
         let node = &mut self.nodes[n];
-        node.entry.member.directory = DirectoryId(node.rng.u128().to_le_bytes());
+        node.entry.member.folder = DirectoryId(node.rng.u128().to_le_bytes());
         node.disk = Disk::create(Dice::new(seed, "disk"), node.disk.health);
         node.is_stale = false;
         (node.step_sent, node.step, node.announced) =

@@ -290,7 +290,7 @@ impl Node {
 
     /// Whether a shard's current replica instance minted a dot.
     pub fn minted(&self, shard: usize, dot: &Dot) -> bool {
-        dot.actor == DotAuthor { node: self.id(), instance: self.instances[shard] }
+        dot.actor == DotAuthor { node: self.id(), life: self.instances[shard] }
     }
 }
 

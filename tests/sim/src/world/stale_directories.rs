@@ -54,7 +54,7 @@ impl World {
     }
 
     fn all_remember_more(&self, n: usize, records: u64) -> bool {
-        let (id, directory) = (self.nodes[n].id(), self.nodes[n].entry.member.directory);
+        let (id, directory) = (self.nodes[n].id(), self.nodes[n].entry.member.folder);
         let remembers = |node: &Node| match node.hosts.get(MEMBERSHIP).and_then(|host| host.actor.as_ref()) {
             Some(Actor::Membership(machine)) => {
                 machine.remembers(&id).is_some_and(|(of, held)| of == directory && held > records)

@@ -77,7 +77,7 @@ impl Nodes {
             credentials,
             quic: SocketAddr::from(([127, 0, 0, 1], 0)),
             bulk: SocketAddr::from(([127, 0, 0, 1], 0)),
-            member: Member { node, directory: DirectoryId([1; 16]) },
+            member: Member { node, folder: DirectoryId([1; 16]) },
             cluster: Arc::new(ClusterCell::new(Some(ClusterId([7; 16])))),
             boot: 1,
             clock: Arc::new(move || Tick(u64::try_from(born.elapsed().as_micros()).unwrap())),
@@ -93,7 +93,7 @@ impl Nodes {
 
     fn ring(&self) -> RingReply {
         let entry = |(node, at): (&NodeId, usize)| RosterEntry {
-            member: Member { node: *node, directory: DirectoryId([1; 16]) },
+            member: Member { node: *node, folder: DirectoryId([1; 16]) },
             name: NodeName::new(format!("n{at}")).unwrap(),
             dc: DcName::new("dc1").unwrap(),
             zone: ZoneName::new(format!("z{at}")).unwrap(),

@@ -8,7 +8,7 @@ use crate::state::{Seen, Write};
 use crate::{Hlc, state};
 use bytes::Bytes;
 
-const ACTOR: DotAuthor = DotAuthor { node: NodeId([7; 16]), instance: InstanceId(3) };
+const ACTOR: DotAuthor = DotAuthor { node: NodeId([7; 16]), life: InstanceId(3) };
 
 fn minted(bodies: &[Body]) -> KeyState {
     let mut state = KeyState::default();

@@ -302,6 +302,6 @@ fn previous_rows(
 
 /// A per-member seed for breaking ties.
 fn seed(member: &Member) -> u64 {
-    let directory = member.directory.0.first_chunk().copied().map_or(0, u64::from_le_bytes);
+    let directory = member.folder.0.first_chunk().copied().map_or(0, u64::from_le_bytes);
     xxhash_rust::xxh3::xxh3_64_with_seed(&member.node.0, directory)
 }

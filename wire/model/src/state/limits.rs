@@ -42,7 +42,7 @@ mod tests {
     fn mint(state: &mut KeyState, node: u8, seq: u64, body: Body, seen: Seen) -> Result<Minted, MintError> {
         let rid = RequestId { writer: node.into(), seq };
         let write = Write { rid, issued: Hlc::from_ms(seq), expires: None, body, seen, retry: false };
-        state.mint(DotAuthor { node: NodeId([node; 16]), instance: InstanceId(1) }, seq, &write)
+        state.mint(DotAuthor { node: NodeId([node; 16]), life: InstanceId(1) }, seq, &write)
     }
 
     /// The merged state of `nodes` replicas that each accepted `count` siblings in isolation.

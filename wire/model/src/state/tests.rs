@@ -6,7 +6,7 @@ use alloc::vec;
 use std::format;
 
 fn actor(node: u8) -> DotAuthor {
-    DotAuthor { node: NodeId([node; 16]), instance: InstanceId(u64::from(node) << 32) }
+    DotAuthor { node: NodeId([node; 16]), life: InstanceId(u64::from(node) << 32) }
 }
 
 fn rid(seq: u64) -> RequestId {

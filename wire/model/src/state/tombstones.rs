@@ -96,7 +96,7 @@ mod tests {
                 let (rid, issued) = (RequestId { writer: 1, seq }, Hlc::from_ms(100));
                 let write = Write { rid, issued, expires, body, seen: Seen::Nothing, retry: false };
                 state
-                    .mint(DotAuthor { node: NodeId([1; 16]), instance: InstanceId(1) }, seq, &write)
+                    .mint(DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, seq, &write)
                     .unwrap();
             }
             assert_eq!(state.dead_from_ms(), dead_from, "{state:?}");

@@ -73,7 +73,7 @@ proptest! {
     fn context_merge_is_a_join(entries in prop::collection::vec((0..6_u8, 1..9_u64), 0..20), split in 0..20_usize) {
         use anser_model::{DotAuthor, Dot, InstanceId, NodeId};
         let dot = |(node, counter): &(u8, u64)| {
-            Dot { actor: DotAuthor { node: NodeId([*node; 16]), instance: InstanceId(1) }, counter: *counter }
+            Dot { actor: DotAuthor { node: NodeId([*node; 16]), life: InstanceId(1) }, counter: *counter }
         };
         let of = |entries: &[(u8, u64)]| {
             let mut context = Context::default();

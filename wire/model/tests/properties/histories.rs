@@ -180,7 +180,7 @@ impl History {
 
     fn actor(&mut self, replica: usize) -> DotAuthor {
         self.instances += 1;
-        DotAuthor { node: NodeId([u8::try_from(replica).unwrap(); 16]), instance: InstanceId(self.instances) }
+        DotAuthor { node: NodeId([u8::try_from(replica).unwrap(); 16]), life: InstanceId(self.instances) }
     }
 
     fn step(&mut self, op: &Op) {

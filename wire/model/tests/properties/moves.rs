@@ -16,7 +16,7 @@ pub const STEPS_MAX: usize = 2_000;
 
 pub fn cluster(members: &[(u8, u8)]) -> Record {
     let entry = |(id, (dc, zone)): (u8, &(u8, u8))| RosterEntry {
-        member: Member { node: NodeId([id; 16]), directory: DirectoryId([1; 16]) },
+        member: Member { node: NodeId([id; 16]), folder: DirectoryId([1; 16]) },
         name: NodeName::new(format!("n{id}")).unwrap(),
         dc: DcName::new(format!("dc{dc}")).unwrap(),
         zone: ZoneName::new(format!("z{zone}")).unwrap(),

@@ -196,7 +196,7 @@ fn second_of_two_removals_warns_if_rebalancing_has_not_finished() {
 }
 
 fn join(id: u8, dc_id: u8) -> MemberChange {
-    let member = Member { node: node(id), directory: DirectoryId([1; 16]) };
+    let member = Member { node: node(id), folder: DirectoryId([1; 16]) };
     MemberChange::Join {
         member,
         dc: dc(dc_id),

@@ -14,7 +14,7 @@ fn entry(id: u16, dc: u8, zone: u8, weight: u16) -> RosterEntry {
     node[..8].copy_from_slice(&u64::from(id).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes());
     node[8..10].copy_from_slice(&id.to_be_bytes());
     RosterEntry {
-        member: Member { node: NodeId(node), directory: DirectoryId([1; 16]) },
+        member: Member { node: NodeId(node), folder: DirectoryId([1; 16]) },
         name: NodeName::new(format!("n{id}")).unwrap(),
         dc: DcName::new(format!("dc{dc}")).unwrap(),
         zone: ZoneName::new(format!("z{zone}")).unwrap(),
@@ -215,7 +215,7 @@ fn known_changes_move_the_minimum_number_of_replicas() {
     assert_eq!(moves(&five, &heavier), 102);
     assert_eq!(moves(&five, &even(6, 1)), 128);
     let mut new_directory = five.clone();
-    new_directory[1].member.directory = DirectoryId([2; 16]);
+    new_directory[1].member.folder = DirectoryId([2; 16]);
     let before = compute(256, 3, &five, None);
     let after = compute(256, 3, &new_directory, Some(&before));
     let nodes = |placement: &Placement, partition| {

@@ -158,7 +158,7 @@ pub(super) fn change(name: &str, action: AccessAction) -> Change {
 /// The record that gives [`identities`] their meaning.
 pub(super) fn record() -> Record {
     let entry = RosterEntry {
-        member: anser_model::Member { node: node(1), directory: DirectoryId([1; 16]) },
+        member: anser_model::Member { node: node(1), folder: DirectoryId([1; 16]) },
         name: NodeName::new("n1").unwrap(),
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z1").unwrap(),

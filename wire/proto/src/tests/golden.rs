@@ -25,7 +25,7 @@ fn hellos() -> Vec<(String, Hello)> {
     let node = Hello {
         cluster_name: "prod".into(),
         cluster: Some(ClusterId([9; 16])),
-        member: Some(Member { node: node(1), directory: DirectoryId([2; 16]) }),
+        member: Some(Member { node: node(1), folder: DirectoryId([2; 16]) }),
         boot: 77,
         purpose: Purpose::Control,
         bulk_port: Some(7401),

@@ -95,7 +95,7 @@ fn hello_with_the_longest_fields_fits_the_limit() {
     let hello = Hello {
         cluster_name: "x".repeat(63),
         cluster: Some(anser_model::ClusterId([255; 16])),
-        member: Some(anser_model::Member { node: node(1), directory: anser_model::DirectoryId([255; 16]) }),
+        member: Some(anser_model::Member { node: node(1), folder: anser_model::DirectoryId([255; 16]) }),
         boot: u64::MAX,
         purpose: Purpose::Session,
         bulk_port: Some(u16::MAX),

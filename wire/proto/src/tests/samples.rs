@@ -62,7 +62,7 @@ fn rid() -> RequestId {
 }
 
 fn dot() -> Dot {
-    Dot { actor: DotAuthor { node: node(3), instance: InstanceId(u64::MAX) }, counter: 5 }
+    Dot { actor: DotAuthor { node: node(3), life: InstanceId(u64::MAX) }, counter: 5 }
 }
 
 fn value() -> anser_model::Body {
@@ -380,7 +380,7 @@ fn admin() -> Vec<Body> {
 }
 
 fn member() -> Member {
-    Member { node: node(1), directory: DirectoryId([2; 16]) }
+    Member { node: node(1), folder: DirectoryId([2; 16]) }
 }
 
 fn changes() -> Vec<Change> {

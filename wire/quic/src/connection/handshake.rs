@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn hello_must_match_the_certificate_and_the_cluster() {
         let identity = |kind| Identity { cluster: "prod".into(), kind, name: "n2".into(), node: node(2) };
-        let member = |id| Some(Member { node: node(id), directory: DirectoryId([7; 16]) });
+        let member = |id| Some(Member { node: node(id), folder: DirectoryId([7; 16]) });
         let hello = |purpose, member| Hello {
             cluster_name: "prod".into(),
             cluster: None,

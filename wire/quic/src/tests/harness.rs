@@ -230,7 +230,7 @@ impl Node {
             credentials: settings.credentials,
             quic: settings.quic,
             bulk: settings.bulk,
-            member: Member { node: id, directory: DirectoryId([1; 16]) },
+            member: Member { node: id, folder: DirectoryId([1; 16]) },
             cluster: Arc::new(settings.cluster),
             boot: settings.boot,
             clock,
@@ -312,7 +312,7 @@ fn mark(request: &Envelope) -> u64 {
 
 fn reply_with(value: Bytes) -> ClientReply {
     let dot = anser_model::Dot {
-        actor: anser_model::DotAuthor { node: NodeId([0; 16]), instance: anser_model::InstanceId(1) },
+        actor: anser_model::DotAuthor { node: NodeId([0; 16]), life: anser_model::InstanceId(1) },
         counter: 1,
     };
     let receipt =

@@ -176,7 +176,7 @@ async fn start_fails_with_a_foreign_certificate_or_a_port_in_use() {
             credentials,
             quic,
             bulk: LOOPBACK,
-            member: Member { node, directory: DirectoryId([1; 16]) },
+            member: Member { node, folder: DirectoryId([1; 16]) },
             cluster: Arc::default(),
             boot: 1,
             clock: Arc::new(super::harness::now),

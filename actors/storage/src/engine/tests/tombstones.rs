@@ -16,7 +16,7 @@ fn memtable_tombstones_are_found_incrementally() {
             retry: false,
         };
         let mut state = KeyState::default();
-        state.mint(DotAuthor { node: NodeId([7; 16]), instance: InstanceId(1) }, counter, &write).unwrap();
+        state.mint(DotAuthor { node: NodeId([7; 16]), life: InstanceId(1) }, counter, &write).unwrap();
         state.encode()
     };
     let keys = u16::try_from(TOMBSTONE_SEARCH_MAX).unwrap() * 3 + 30;

@@ -36,7 +36,7 @@ fn state(number: u32, length: usize) -> Bytes {
         seen: Seen::Present,
         retry: false,
     };
-    state.mint(DotAuthor { node: NodeId([7; 16]), instance: InstanceId(1) }, 1, &write).unwrap();
+    state.mint(DotAuthor { node: NodeId([7; 16]), life: InstanceId(1) }, 1, &write).unwrap();
     state.encode()
 }
 

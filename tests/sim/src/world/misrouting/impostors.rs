@@ -14,7 +14,7 @@ use anser_proto::{Address, Body, Envelope, OpId, Role};
 /// An actor generation that no actor has, so that a member ignores the replies to its clone.
 const IMPOSTOR_GENERATION: u32 = u32::MAX - 2;
 /// Its ID sorts last in a roster.
-const OUTSIDER: Member = Member { node: NodeId([0xff; 16]), directory: DirectoryId([0xff; 16]) };
+const OUTSIDER: Member = Member { node: NodeId([0xff; 16]), folder: DirectoryId([0xff; 16]) };
 
 impl World {
     /// Sends node `n` a forged ring record, or the probe of a clone.

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 fn entry(node: u8) -> RosterEntry {
     RosterEntry {
-        member: Member { node: NodeId([node; 16]), directory: DirectoryId([node; 16]) },
+        member: Member { node: NodeId([node; 16]), folder: DirectoryId([node; 16]) },
         name: NodeName::new(format!("n{node}")).unwrap(),
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("a").unwrap(),

@@ -7,7 +7,7 @@ use std::format;
 
 fn entry(node: u8, dc: &str) -> RosterEntry {
     RosterEntry {
-        member: Member { node: NodeId([node; 16]), directory: DirectoryId([node; 16]) },
+        member: Member { node: NodeId([node; 16]), folder: DirectoryId([node; 16]) },
         name: NodeName::new(format!("n{node}")).unwrap(),
         dc: DcName::new(dc).unwrap(),
         zone: ZoneName::new("a").unwrap(),
@@ -169,7 +169,7 @@ fn invalid_changes_are_refused() {
 #[test]
 fn rejoin_with_a_new_directory_keeps_replicas_and_vote() {
     let record = cluster("aaa");
-    let member = Member { node: NodeId([2; 16]), directory: DirectoryId([77; 16]) };
+    let member = Member { node: NodeId([2; 16]), folder: DirectoryId([77; 16]) };
     let next = made(&record, &Change::TakeSeat { member });
     assert_eq!(next.entry(&member.node).unwrap().member, member);
     assert!(next.voters.contains(&member) && next.placement.members().contains(&member));

@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_majority_of_the_elected_voters_can_vote() {
-        let member = |id: u8| Member { node: NodeId([id; 16]), directory: DirectoryId([1; 16]) };
+        let member = |id: u8| Member { node: NodeId([id; 16]), folder: DirectoryId([1; 16]) };
         let elected = |states: &[MemberState], lost: &[u8]| -> Vec<u8> {
             let entry = |(id, state): (u8, &MemberState)| RosterEntry {
                 member: member(id),

@@ -10,7 +10,7 @@ use std::string::ToString;
 
 fn entry(node: u8) -> RosterEntry {
     RosterEntry {
-        member: Member { node: NodeId([node; 16]), directory: DirectoryId([node + 100; 16]) },
+        member: Member { node: NodeId([node; 16]), folder: DirectoryId([node + 100; 16]) },
         name: NodeName::new(format!("n{node}")).unwrap(),
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("a").unwrap(),
@@ -142,8 +142,8 @@ type Violation = Box<dyn Fn(&mut Record)>;
 
 #[test]
 fn each_rule_is_enforced() {
-    let unknown = Member { node: NodeId([8; 16]), directory: DirectoryId([8; 16]) };
-    let other_directory = |record: &mut Record| record.roster[0].member.directory = DirectoryId([0; 16]);
+    let unknown = Member { node: NodeId([8; 16]), folder: DirectoryId([8; 16]) };
+    let other_directory = |record: &mut Record| record.roster[0].member.folder = DirectoryId([0; 16]);
     let breaks: Vec<(&str, Violation)> = vec![
         ("previous hash", Box::new(|r| r.step = RingVersion(2))),
         (

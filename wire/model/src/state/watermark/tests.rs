@@ -10,7 +10,7 @@ use std::format;
 use std::string::String;
 
 fn actor(node: u8) -> DotAuthor {
-    DotAuthor { node: NodeId([node; 16]), instance: InstanceId(1) }
+    DotAuthor { node: NodeId([node; 16]), life: InstanceId(1) }
 }
 
 /// A write whose timestamp equals its sequence number.
