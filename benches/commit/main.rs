@@ -11,8 +11,8 @@ mod commit_log;
 #[path = "../mode/mod.rs"]
 mod mode;
 
-use anser_machine::{Asker, DiskRequest, Feedback, LogRecord, Lsn, Version, Voided};
-use anser_model::ring::Within;
+use anser_machine::{DiskClient, DiskRequest, Feedback, LogRecord, Lsn, Superseded, Version};
+use anser_model::ring::KeyPosition;
 use anser_model::{Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId};
 use anser_node::disk::{Disk, DiskConfig, DiskHandle, FeedbackSink};
 use anser_storage::{StoreKey, record};
@@ -33,7 +33,7 @@ const WARM_UP: usize = 10;
 const PAUSE: Duration = Duration::from_millis(6);
 /// Timeout for committing one group.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(30);
-const SHARD: Asker = Asker::Shard(0);
+const SHARD: DiskClient = DiskClient::Shard(0);
 const NODE: NodeId = NodeId([7; 16]);
 
 fn main() {
@@ -90,7 +90,7 @@ fn quartile_us(mut times: Vec<Duration>) -> f64 {
 struct Sink(Mutex<Sender<Feedback>>);
 
 impl FeedbackSink for Sink {
-    fn feed(&self, _asker: Asker, _generation: u32, feedback: Vec<Feedback>) {
+    fn feed(&self, _asker: DiskClient, _generation: u32, feedback: Vec<Feedback>) {
         let answers = self.0.lock().unwrap();
         // The receiver may be gone during shutdown.
         feedback.into_iter().for_each(|feedback| drop(answers.send(feedback)));
@@ -113,11 +113,11 @@ impl Store {
         let disk = Disk::open(dir, &config, sink).unwrap().disk;
         let handle = disk.handle();
         // Enable the newest format, as a node does after cluster initialisation.
-        handle.submit(SHARD, 1, vec![DiskRequest::LeaveTo(Version::NEWEST), DiskRequest::Recover]);
+        handle.submit(SHARD, 1, vec![DiskRequest::UpgradeFormat(Version::NEWEST), DiskRequest::Recover]);
         let next = loop {
             match answers.recv_timeout(GROUP_TIMEOUT).unwrap() {
                 Feedback::RecoveredLog { next: Some(next), .. } => break next.0,
-                Feedback::LeftTo(Version::NEWEST)
+                Feedback::FormatUpgraded(Version::NEWEST)
                 | Feedback::RecoveredTables { .. }
                 | Feedback::RecoveredLog { .. } => {}
                 other => panic!("unexpected feedback from an empty data directory: {other:?}"),
@@ -152,7 +152,7 @@ fn put(n: u64) -> Bytes {
     let key = StoreKey::new(
         PartitionId(200),
         KeyspaceId(1),
-        Within(u32::try_from(n).unwrap().wrapping_mul(0x9e37_79b9)),
+        KeyPosition(u32::try_from(n).unwrap().wrapping_mul(0x9e37_79b9)),
         &Key::new(format!("user:{n:011}").into_bytes()).unwrap(),
     );
     let mut state = KeyState::default();
@@ -161,9 +161,9 @@ fn put(n: u64) -> Bytes {
         issued: Hlc(n),
         expires: None,
         body: anser_model::Body::Value(Bytes::from(vec![b'v'; 100])),
-        seen: anser_model::state::Seen::Present,
+        seen: anser_model::state::Supersedes::Present,
         retry: false,
     };
     state.mint(anser_model::DotAuthor { node: NODE, life: InstanceId(1) }, n + 1, &write).unwrap();
-    record::encode(&key, &state.encode(), Voided::NOTHING).bytes
+    record::encode(&key, &state.encode(), Superseded::NOTHING).bytes
 }

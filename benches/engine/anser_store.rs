@@ -6,14 +6,14 @@
 use crate::store::Store;
 use anser_compactor::Compactor;
 use anser_machine::{
-    Asker, Count, DiskRequest, Effect, Event, Fact, Feedback, LogRecord, Lsn, Machine, Now, Outbox, Ticket,
-    Voided,
+    Count, DiskClient, DiskRequest, Effect, Event, Fact, Feedback, LogRecord, Lsn, Machine, Now, Outbox,
+    Superseded, Ticket,
 };
 use anser_model::{NodeId, PartitionId};
 use anser_node::disk::{Disk, DiskConfig, DiskHandle, FeedbackSink};
 use anser_proto::{Tick, Version};
 use anser_storage::{
-    Batch, Batched, BlockRange, Engine, Limits, Lookup, Scan, Scanned, Search, StoreKey, fingerprint_of,
+    Batch, BatchStep, BlockRange, Engine, Limits, Lookup, Scan, ScanStep, Search, StoreKey, fingerprint_of,
     record,
 };
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-const SHARD: Asker = Asker::Shard(0);
+const SHARD: DiskClient = DiskClient::Shard(0);
 const GENERATION: u32 = 1;
 /// Timeout for one reply from the disk.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -40,7 +40,7 @@ const SOON_MS: u64 = 600;
 struct Sink(Mutex<Sender<Vec<Feedback>>>);
 
 impl FeedbackSink for Sink {
-    fn feed(&self, _asker: Asker, _generation: u32, feedback: Vec<Feedback>) {
+    fn feed(&self, _asker: DiskClient, _generation: u32, feedback: Vec<Feedback>) {
         // The receiver may be gone during shutdown.
         drop(self.0.lock().unwrap().send(feedback));
     }
@@ -101,7 +101,7 @@ impl AnserStore {
             filters: (0, 0),
         };
         // Enable the newest format, as a node does after cluster initialisation.
-        store.ask(vec![DiskRequest::LeaveTo(Version::NEWEST), DiskRequest::Recover]);
+        store.ask(vec![DiskRequest::UpgradeFormat(Version::NEWEST), DiskRequest::Recover]);
         while store.next == 0 {
             store.wait();
         }
@@ -147,14 +147,14 @@ impl AnserStore {
                 self.engine.replaced(&removed, added).unwrap();
                 self.tables_changed();
             }
-            Feedback::Merged { .. } => {
+            Feedback::Compacted { .. } => {
                 self.merging = false;
                 self.compact(Event::Own(answer));
             }
             Feedback::Fetched { ticket, blocks } => drop(self.fetched.insert(ticket.0, Some(blocks))),
             Feedback::TableGone { ticket } => drop(self.fetched.insert(ticket.0, None)),
             Feedback::RecoveredTables { tables, .. } => self.engine.recovered_tables(tables).unwrap(),
-            Feedback::LeftTo(version) => assert_eq!(version, Version::NEWEST),
+            Feedback::FormatUpgraded(version) => assert_eq!(version, Version::NEWEST),
             Feedback::RecoveredLog { next, .. } => self.next = next.map_or(0, |next| next.0),
             other => panic!("unexpected disk feedback: {other:?}"),
         }
@@ -186,8 +186,8 @@ impl AnserStore {
     fn carry_out(&mut self, mut out: Outbox) {
         for effect in out.drain() {
             if let Effect::Disk(request) = effect {
-                self.merging |= matches!(request, DiskRequest::Merge { .. });
-                self.handle.submit(Asker::Compactor, GENERATION, vec![request]);
+                self.merging |= matches!(request, DiskRequest::Compaction { .. });
+                self.handle.submit(DiskClient::Compactor, GENERATION, vec![request]);
             }
         }
     }
@@ -212,7 +212,7 @@ impl AnserStore {
                 Ok(Some(state))
             }
             Lookup::Absent => Ok(None),
-            Lookup::Damaged { table, block } => panic!("{table:?}, block {block} is corrupt"),
+            Lookup::Corrupt { table, block } => panic!("{table:?}, block {block} is corrupt"),
             Lookup::Fetch(search) => {
                 self.ticket += 1;
                 self.queued.push(search.request(Ticket(self.ticket)));
@@ -261,9 +261,9 @@ impl AnserStore {
     fn page(&mut self, scan: &mut Scan, in_flight: &mut BTreeMap<u64, BlockRange>) -> anser_storage::Page {
         loop {
             match self.engine.scan(scan) {
-                Scanned::Page(page) => return page,
-                Scanned::Damaged { table, block } => panic!("{table:?}, block {block} is corrupt"),
-                Scanned::Fetch(ranges) => {
+                ScanStep::Page(page) => return page,
+                ScanStep::Corrupt { table, block } => panic!("{table:?}, block {block} is corrupt"),
+                ScanStep::Fetch(ranges) => {
                     for range in ranges {
                         self.ticket += 1;
                         self.queued.push(range.request(Ticket(self.ticket)));
@@ -312,7 +312,7 @@ impl Store for AnserStore {
             let counts = fingerprint_of(key.as_bytes(), state).unwrap();
             // A replica reads a key before writing it, so it knows which record becomes obsolete.
             let is_next = lsn.0 > super::records() as u64;
-            let replaces = if is_next { Voided::of(state, counts) } else { Voided::NOTHING };
+            let replaces = if is_next { Superseded::of(state, counts) } else { Superseded::NOTHING };
             let encoded = record::encode(key, state, replaces);
             requests.push(DiskRequest::Append(LogRecord { lsn, bytes: encoded.bytes }));
             self.engine.insert(key, encoded.state, counts, lsn, replaces);
@@ -375,9 +375,9 @@ impl Store for AnserStore {
             let mut out = Outbox::new();
             let batched = self.engine.batch(&mut batch, &mut out);
             let ranges = match batched {
-                Batched::Done(found) => return found.iter().filter(|found| found.state.is_some()).count(),
-                Batched::Damaged { table, block } => panic!("{table:?}, block {block} is corrupt"),
-                Batched::Fetch(ranges) => ranges,
+                BatchStep::Done(found) => return found.iter().filter(|found| found.state.is_some()).count(),
+                BatchStep::Corrupt { table, block } => panic!("{table:?}, block {block} is corrupt"),
+                BatchStep::Fetch(ranges) => ranges,
             };
             self.fetch_ranges(ranges, &mut |range, contents| batch.hold(range, contents));
         }

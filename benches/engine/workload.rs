@@ -1,7 +1,7 @@
 //! The deterministic workload that all stores run: keys, states and key distributions.
 
-use anser_model::ring::place_of;
-use anser_model::state::{Seen, Write};
+use anser_model::ring::position_of;
+use anser_model::state::{Supersedes, Write};
 use anser_model::{Body, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, RequestId};
 use anser_storage::StoreKey;
 use bytes::Bytes;
@@ -24,7 +24,7 @@ pub fn spread(number: u64) -> u64 {
 /// The store key for `number`, with the partition that the ring would assign.
 pub fn key(number: u64) -> StoreKey {
     let key = Key::new(format!("user:{number:011}").into_bytes()).unwrap();
-    let (partition, within) = place_of(SEED, PARTITIONS, KeyspaceId(1), &key);
+    let (partition, within) = position_of(SEED, PARTITIONS, KeyspaceId(1), &key);
     StoreKey::new(partition, KeyspaceId(1), within, &key)
 }
 
@@ -35,7 +35,7 @@ pub fn state(number: u64, version: u64, length: usize) -> Bytes {
         issued: Hlc(1),
         expires: None,
         body: Body::Value(value(number, version, length)),
-        seen: Seen::Present,
+        seen: Supersedes::Present,
         retry: false,
     };
     let mut state = KeyState::default();

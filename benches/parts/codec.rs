@@ -5,7 +5,7 @@ use crate::sample::{self, KEYSPACE};
 use anser_model::{GcGeneration, KeyState, KeyspaceName, PartitionId, RingVersion};
 use anser_proto::client::{ClientRequest, ContextArg, PutRequest};
 use anser_proto::frame::{self, LENGTH_BYTES};
-use anser_proto::replicate::{Place, ReplicaRequest};
+use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use bytes::BytesMut;
 use criterion::{Criterion, Throughput};
@@ -56,7 +56,11 @@ fn put() -> Envelope {
 
 fn replicate() -> Envelope {
     let request = ReplicaRequest::StoreState {
-        place: Place { keyspace: KEYSPACE, partition: PartitionId(200), gc_generation: GcGeneration(0) },
+        place: KeyLocation {
+            keyspace: KEYSPACE,
+            partition: PartitionId(200),
+            gc_generation: GcGeneration(0),
+        },
         key: sample::key(1),
         state: sample::state(0).encode(),
     };

@@ -1,10 +1,10 @@
 //! Benchmarks a memtable of 100,000 keys, directly and through the storage engine.
 
 use crate::sample::{self, KEYSPACE};
-use anser_machine::{Lsn, Outbox, Voided};
+use anser_machine::{Lsn, Outbox, Superseded};
 use anser_model::PartitionId;
 use anser_model::merkle::Fingerprint;
-use anser_model::ring::{Within, place_of};
+use anser_model::ring::{KeyPosition, position_of};
 use anser_storage::{Engine, Limits, Lookup, Memtable, StoreKey, record};
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput};
@@ -23,9 +23,9 @@ pub fn bench(criterion: &mut Criterion) {
     group.throughput(Throughput::Elements(1));
     let mut table = Memtable::new();
     keys[..KEYS].iter().for_each(|key| {
-        table.insert(key, state.clone(), Fingerprint(1), Lsn(1), Voided::NOTHING);
+        table.insert(key, state.clone(), Fingerprint(1), Lsn(1), Superseded::NOTHING);
     });
-    let replaces = Voided::of(&state, Fingerprint(1));
+    let replaces = Superseded::of(&state, Fingerprint(1));
     let mut at = 0;
     let mut next = || {
         at = (at + STRIDE) % KEYS;
@@ -45,7 +45,7 @@ pub fn bench(criterion: &mut Criterion) {
         });
     });
     group.bench_function("engine lookup of an absent key", |bencher| {
-        let absent = StoreKey::new(PartitionId(3), KEYSPACE, Within(7), &sample::key(u64::MAX));
+        let absent = StoreKey::new(PartitionId(3), KEYSPACE, KeyPosition(7), &sample::key(u64::MAX));
         bencher.iter(|| matches!(engine.lookup(black_box(&absent), &mut out), Lookup::Absent));
     });
     group.bench_function("fingerprint", |bencher| {
@@ -61,7 +61,7 @@ pub fn bench(criterion: &mut Criterion) {
             || self::engine(&keys[..KEYS], &state),
             |engine| {
                 for (key, lsn) in keys[KEYS..].iter().zip(2..) {
-                    engine.insert(key, state.clone(), Fingerprint(2), Lsn(lsn), Voided::NOTHING);
+                    engine.insert(key, state.clone(), Fingerprint(2), Lsn(lsn), Superseded::NOTHING);
                 }
             },
             BatchSize::PerIteration,
@@ -74,7 +74,7 @@ pub fn bench(criterion: &mut Criterion) {
 fn store_key(n: usize) -> StoreKey {
     let n = u64::try_from(n).unwrap();
     let key = sample::key(n);
-    let (partition, within) = place_of(1, 256, KEYSPACE, &key);
+    let (partition, within) = position_of(1, 256, KEYSPACE, &key);
     StoreKey::new(partition, KEYSPACE, within, &key)
 }
 
@@ -82,7 +82,7 @@ fn store_key(n: usize) -> StoreKey {
 fn engine(keys: &[StoreKey], state: &Bytes) -> Engine {
     let mut engine = Engine::new(Limits { memtable_bytes: usize::MAX, ..Limits::default() });
     keys.iter().for_each(|key| {
-        engine.insert(key, state.clone(), Fingerprint(1), Lsn(1), Voided::NOTHING);
+        engine.insert(key, state.clone(), Fingerprint(1), Lsn(1), Superseded::NOTHING);
     });
     engine
 }

@@ -39,7 +39,7 @@ pub fn bench(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("placement at 1,000 nodes");
     let key = sample::key(1);
     group.bench_function("partition of a key", |bencher| {
-        bencher.iter(|| black_box(&record).place_of(KEYSPACE, black_box(&key)));
+        bencher.iter(|| black_box(&record).position_of(KEYSPACE, black_box(&key)));
     });
     let mut partition = 0;
     let mut next = move || {

@@ -108,7 +108,7 @@ impl Cluster {
         for role in [Role::Coordinator, Role::Replica] {
             self.todo.push_back((at, role, Event::Fact(Fact::RingAdopted(record.clone()))));
         }
-        self.todo.push_back((at, Role::Replica, Event::Fact(Fact::DirectoryJudged(DirectoryTrust::Sound))));
+        self.todo.push_back((at, Role::Replica, Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Sound))));
         self.todo.push_back((at, Role::Coordinator, Event::Fact(Fact::PeersChanged(Arc::new(peers)))));
         self.run();
         self.nodes[at].replica.handle_timeout(now(0), &mut self.out);
@@ -233,7 +233,7 @@ fn disk(request: DiskRequest) -> Vec<Feedback> {
     match request {
         DiskRequest::Append(record) => vec![Feedback::Durable { through: record.lsn }],
         DiskRequest::Recover => vec![
-            Feedback::RecoveredTables { tables: Vec::new(), damaged: Vec::new() },
+            Feedback::RecoveredTables { tables: Vec::new(), corrupt: Vec::new() },
             Feedback::RecoveredLog { records: Vec::new(), next: Some(Lsn(0)) },
         ],
         DiskRequest::Load { slot } => vec![Feedback::Loaded { slot, bytes: None }],

@@ -1,7 +1,7 @@
 //! Sample data for the microbenchmarks, with 16-byte keys and 100-byte values.
 
-use anser_model::ring::{DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
-use anser_model::state::{Body, Seen, Write};
+use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
+use anser_model::state::{Body, Supersedes, Write};
 use anser_model::{
     ClusterId, DirectoryId, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, Member, NodeId, RequestId,
 };
@@ -59,7 +59,7 @@ pub fn write(n: u64) -> Write {
         issued: issued(n),
         expires: None,
         body: Body::Value(value()),
-        seen: Seen::Present,
+        seen: Supersedes::Present,
         retry: false,
     }
 }
@@ -80,14 +80,14 @@ pub fn roster(nodes: u16, dcs: u16) -> Vec<RosterEntry> {
             dc: DcName::new(format!("dc{}", n % dcs)).unwrap(),
             zone: ZoneName::new(format!("z{}", n / dcs % 10)).unwrap(),
             weight: Weight::default(),
-            state: MemberState::Member,
+            state: MemberState::Serving,
         })
         .collect()
 }
 
 /// The first ring record of a cluster.
 pub fn genesis(roster: Vec<RosterEntry>, partitions: u16) -> Record {
-    Record::genesis(Founding {
+    Record::genesis(ClusterSpec {
         cluster: ClusterId([1; 16]),
         cluster_name: "bench".into(),
         roster,

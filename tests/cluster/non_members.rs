@@ -27,7 +27,7 @@ impl InboundSink for Replies {
 
     fn peer_up(&self, _node: NodeId, _rtt: Duration) {}
     fn peer_down(&self, _node: NodeId) {}
-    fn learned(&self, _node: NodeId, _address: SocketAddr, _version: Version, _hello: &Hello) {}
+    fn peer_discovered(&self, _node: NodeId, _address: SocketAddr, _version: Version, _hello: &Hello) {}
     fn session_opened(&self, _session: u32, _identity: &Identity) {}
     fn session_closed(&self, _session: u32) {}
     fn rejected(&self, _why: &'static str) {}

@@ -1,8 +1,8 @@
 //! A memtable behaves like a map, and accounts for its size exactly.
 
-use anser_machine::{Depths, Lsn, Voided};
+use anser_machine::{Depths, Lsn, Superseded};
 use anser_model::merkle::Fingerprint;
-use anser_model::ring::Within;
+use anser_model::ring::KeyPosition;
 use anser_model::{Key, KeyspaceId, PartitionId};
 use anser_storage::{Memtable, StoreKey};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ fn keys() -> impl Strategy<Value = StoreKey> {
     (0..3_u16, 0..2_u32, 0..2_u32, text).prop_map(|(partition, keyspace, within, (long, rest))| {
         let key = [vec![b'k'; 1 + 13 * long], rest].concat();
         let (partition, keyspace) = (PartitionId(partition), KeyspaceId(keyspace));
-        StoreKey::new(partition, keyspace, Within(within), &Key::new(key).unwrap())
+        StoreKey::new(partition, keyspace, KeyPosition(within), &Key::new(key).unwrap())
     })
 }
 
@@ -25,9 +25,9 @@ fn states() -> impl Strategy<Value = Bytes> {
 
 /// The bytes charged per entry in addition to its state and twice its key.
 fn overhead() -> usize {
-    let key = StoreKey::new(PartitionId(0), KeyspaceId(0), Within(0), &Key::new("k").unwrap());
+    let key = StoreKey::new(PartitionId(0), KeyspaceId(0), KeyPosition(0), &Key::new("k").unwrap());
     let mut memtable = Memtable::new();
-    memtable.insert(&key, Bytes::new(), Fingerprint::NONE, Lsn(1), Voided::NOTHING);
+    memtable.insert(&key, Bytes::new(), Fingerprint::NONE, Lsn(1), Superseded::NOTHING);
     memtable.bytes() - 2 * key.as_bytes().len()
 }
 
@@ -37,10 +37,10 @@ proptest! {
     #[test]
     fn a_memtable_is_a_map(inserts in prop::collection::vec((keys(), states()), 0..60), others in prop::collection::vec(keys(), 20)) {
         let (mut memtable, mut map) = (Memtable::new(), BTreeMap::new());
-        let replaces = Voided { counts: Fingerprint(7), bytes: 8 };
+        let replaces = Superseded { fingerprint: Fingerprint(7), bytes: 8 };
         for ((key, state), lsn) in inserts.iter().zip(1..) {
-            let counts = Fingerprint(u128::from(lsn));
-            let old = memtable.insert(key, state.clone(), counts, Lsn(lsn), replaces);
+            let fingerprint = Fingerprint(u128::from(lsn));
+            let old = memtable.insert(key, state.clone(), fingerprint, Lsn(lsn), replaces);
             let before = map.get(key.as_bytes()).map(|(_, Lsn(lsn))| u128::from(*lsn));
             prop_assert_eq!(old, Fingerprint(before.unwrap_or(7)));
             map.insert(key.as_bytes().clone(), (state.clone(), Lsn(lsn)));
@@ -55,7 +55,7 @@ proptest! {
         // Freezing yields the same entries in key order, and leaves the memtable empty.
         let frozen = memtable.freeze(Depths::new(), false, Default::default());
         prop_assert!(frozen.entries.iter().all(|(_, stored)| stored.replaces == replaces));
-        prop_assert!(frozen.entries.iter().all(|(_, stored)| stored.counts.0 == u128::from(stored.lsn.0)));
+        prop_assert!(frozen.entries.iter().all(|(_, stored)| stored.fingerprint.0 == u128::from(stored.lsn.0)));
         let frozen = frozen.entries.iter().map(|(key, stored)| (key.as_bytes().clone(), (stored.state.clone(), stored.lsn)));
         prop_assert_eq!(frozen.collect::<Vec<_>>(), map.into_iter().collect::<Vec<_>>());
         prop_assert!(memtable.is_empty() && memtable.bytes() == 0);

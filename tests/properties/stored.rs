@@ -1,10 +1,10 @@
 //! Stored formats round-trip. Modified bytes decode to an error or to a different value, even with a valid
 //! checksum.
 
-use anser_machine::Voided;
+use anser_machine::Superseded;
 use anser_model::merkle::Fingerprint;
 use anser_model::ring::{
-    DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, Within, ZoneName,
+    ClusterSpec, DcName, KeyPosition, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
 };
 use anser_model::{ClusterId, DirectoryId, Key, KeyspaceId, Member, NodeId, PartitionId};
 use anser_storage::store::{Drops, Manifest, TableEntry};
@@ -19,18 +19,20 @@ fn sealed(content: &[u8]) -> Vec<u8> {
 
 fn manifests() -> impl Strategy<Value = Manifest> {
     let table = any::<(u64, u32, u16, [u64; 6], u32, u32)>().prop_map(
-        |(id, shard, group, [age, held, voids, pruned, lacks, bytes], meta_at, chunks)| TableEntry {
-            id,
-            shard,
-            group,
-            age,
-            held,
-            voids,
-            pruned,
-            lacks,
-            meta_at,
-            chunks,
-            bytes,
+        |(id, shard, group, [age, data_bytes, obsoletes, pruned, may_lack, bytes], meta_at, chunks)| {
+            TableEntry {
+                id,
+                shard,
+                group,
+                age,
+                data_bytes,
+                obsoletes,
+                pruned,
+                may_lack,
+                meta_at,
+                chunks,
+                bytes,
+            }
         },
     );
     let flushed = prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..5);
@@ -58,12 +60,13 @@ fn rings() -> impl Strategy<Value = Record> {
                 dc: DcName::new(format!("dc{dc}")).unwrap(),
                 zone: ZoneName::new(format!("z{zone}")).unwrap(),
                 weight: Weight::new(weight).unwrap(),
-                state: MemberState::Member,
+                state: MemberState::Serving,
             };
             let roster = (0..).zip(members).map(|member: (u32, _)| entry(member)).collect();
             let cluster = ClusterId(seed.to_le_bytes().repeat(2).try_into().unwrap());
             let cluster_name = "laws".to_owned();
-            Record::genesis(Founding { cluster, cluster_name, roster, partitions: 8, seed, mac_key }).unwrap()
+            Record::genesis(ClusterSpec { cluster, cluster_name, roster, partitions: 8, seed, mac_key })
+                .unwrap()
         },
     )
 }
@@ -89,8 +92,8 @@ proptest! {
         place in any::<(u16, u32, u32)>(), replaces in prop_oneof![Just((0, 0)), (1_u128.., any::<u32>())], at in any::<prop::sample::Index>(), flip in 1..=255_u8,
     ) {
         let (partition, keyspace, within) = place;
-        let key = StoreKey::new(PartitionId(partition), KeyspaceId(keyspace), Within(within), &Key::new(key).unwrap());
-        let replaces = Voided { counts: Fingerprint(replaces.0), bytes: replaces.1 };
+        let key = StoreKey::new(PartitionId(partition), KeyspaceId(keyspace), KeyPosition(within), &Key::new(key).unwrap());
+        let replaces = Superseded { fingerprint: Fingerprint(replaces.0), bytes: replaces.1 };
         let encoded = record::encode(&key, &state, replaces);
         let decoded = record::decode(&encoded.bytes).unwrap();
         prop_assert_eq!((&decoded.key, &decoded.state[..]), (&key, &state[..]));

@@ -11,15 +11,15 @@ use anser_machine::{
     Random, SlotName,
 };
 use anser_membership::{Membership, Probing};
-use anser_model::ring::{DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
+use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::state::Write;
 use anser_model::{
     Body as Value, ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState,
     KeyspaceId, KeyspaceName, Level, Member, NodeId, RequestId, RingVersion,
 };
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, PutRequest};
-use anser_proto::gossip::{Gossip, Heard, Mark, PeerState, Rumour};
-use anser_proto::replicate::{Place, ReplicaReply, ReplicaRequest, Want};
+use anser_proto::gossip::{DirectoryMark, Gossip, PeerState, RememberedMark, Rumour};
+use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_replica::{Limits, Replica, ReplicaConfig};
 use anser_sim::twin::Twin;
@@ -52,9 +52,9 @@ fn ring() -> Arc<Record> {
         dc: dc(),
         zone: ZoneName::new(format!("z{n}")).unwrap(),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     };
-    let founding = Founding {
+    let founding = ClusterSpec {
         cluster: ClusterId([1; 16]),
         cluster_name: "laws".into(),
         roster: (1..=NODES).map(entry).collect(),
@@ -196,7 +196,7 @@ fn config(random_seed: u64) -> anser_membership::Config {
         random_seed,
         replace_after_ms: None,
         speaks: Version::NEWEST,
-        cluster_speaks: Version::ONE,
+        cluster_version: Version::ONE,
     }
 }
 
@@ -207,7 +207,7 @@ fn membership(seed: u64) -> u32 {
         match pair.random.below(8) {
             7 => {
                 let (node, version) = (member(pair.node()).node, pair.pick(&Version::ALL));
-                pair.step(Some(Event::Fact(Fact::PeerSpeaks { node, version })));
+                pair.step(Some(Event::Fact(Fact::PeerProtocol { node, version })));
             }
             6 => {
                 let records = Some(pair.random.below(100));
@@ -219,8 +219,8 @@ fn membership(seed: u64) -> u32 {
                         Feedback::Loaded { slot, bytes: slots.get(&slot).cloned() }
                     }
                     Some(DiskRequest::Save { slot, .. }) => Feedback::Saved { slot },
-                    Some(DiskRequest::LeaveTo(version)) => {
-                        Feedback::LeftTo(pair.pick(&[Version::ONE, version]))
+                    Some(DiskRequest::UpgradeFormat(version)) => {
+                        Feedback::FormatUpgraded(pair.pick(&[Version::ONE, version]))
                     }
                     _ => continue,
                 };
@@ -233,12 +233,12 @@ fn membership(seed: u64) -> u32 {
                 );
                 let (rumours, target) = (rumours(&mut pair), member(pair.node()).node);
                 let gossip = pair.pick(&[
-                    Gossip::Probe { rumours: rumours.clone(), mark: Mark::default() },
-                    Gossip::ProbeFor { target, rumours: rumours.clone() },
+                    Gossip::Probe { rumours: rumours.clone(), mark: DirectoryMark::default() },
+                    Gossip::IndirectProbe { target, rumours: rumours.clone() },
                     Gossip::PushPull { rumours },
                     Gossip::PullRing { have: RingVersion(0) },
-                    Gossip::Compare,
-                    Gossip::Compared { wall_ms: 5, cluster: Version::TWO },
+                    Gossip::QueryClock,
+                    Gossip::QueryClockReply { wall_ms: 5, cluster: Version::TWO },
                 ]);
                 pair.message(from, address(1, Role::Membership, 0), op, Body::Gossip(gossip));
             }
@@ -247,11 +247,17 @@ fn membership(seed: u64) -> u32 {
                 let rumours = rumours(&mut pair);
                 let answer = match asked.body {
                     Body::Gossip(Gossip::Probe { .. }) => {
-                        let heard =
-                            pair.pick(&[Heard::Nothing, Heard::Nothing, Heard::Records(50), Heard::Replaced]);
-                        Gossip::ProbeAck { rumours, mark: Mark::default(), heard }
+                        let heard = pair.pick(&[
+                            RememberedMark::Nothing,
+                            RememberedMark::Nothing,
+                            RememberedMark::Records(50),
+                            RememberedMark::Replaced,
+                        ]);
+                        Gossip::ProbeAck { rumours, mark: DirectoryMark::default(), heard }
                     }
-                    Body::Gossip(Gossip::ProbeFor { target, .. }) => Gossip::ProbeForAck { target, rumours },
+                    Body::Gossip(Gossip::IndirectProbe { target, .. }) => {
+                        Gossip::IndirectProbeAck { target, rumours }
+                    }
                     Body::Gossip(Gossip::PushPull { .. }) => Gossip::PushPullReply { rumours },
                     _ => continue,
                 };
@@ -287,7 +293,7 @@ fn write(seq: u64) -> Write {
         issued: Hlc::from_ms(WALL_MS),
         expires: None,
         body: Value::Value(Bytes::from_static(b"v")),
-        seen: anser_model::state::Seen::Nothing,
+        seen: anser_model::state::Supersedes::Nothing,
         retry: false,
     }
 }
@@ -346,10 +352,10 @@ fn coordinator(seed: u64) -> u32 {
                     Body::Replicate(ReplicaRequest::StoreState { .. }) => {
                         Body::Replicated(ReplicaReply::Durable)
                     }
-                    Body::Replicate(ReplicaRequest::ReadState { want: Want::Full, .. }) => {
+                    Body::Replicate(ReplicaRequest::ReadState { want: ReadMode::Full, .. }) => {
                         Body::Replicated(ReplicaReply::State { state: state.encode(), gc_generation })
                     }
-                    Body::Replicate(ReplicaRequest::ReadState { want: Want::Digest, .. }) => {
+                    Body::Replicate(ReplicaRequest::ReadState { want: ReadMode::Digest, .. }) => {
                         Body::Replicated(ReplicaReply::Digest { digest: state.digest(), gc_generation })
                     }
                     _ => continue,
@@ -383,8 +389,8 @@ fn replica(seed: u64) -> u32 {
     };
     let (mut pair, ring) = (Pair::new(seed, || Replica::new(config())), ring());
     pair.step(Some(Event::Fact(Fact::RingAdopted(ring.clone()))));
-    pair.step(Some(Event::Fact(Fact::DirectoryJudged(DirectoryTrust::Sound))));
-    let place = Place {
+    pair.step(Some(Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Sound))));
+    let place = KeyLocation {
         keyspace: KeyspaceId(1),
         partition: ring.partition_of(KeyspaceId(1), &key()),
         gc_generation: GcGeneration(0),
@@ -394,8 +400,8 @@ fn replica(seed: u64) -> u32 {
             0 => {
                 let feedback = match pair.take(|pair| &mut pair.requests) {
                     Some(DiskRequest::Recover) => {
-                        let (tables, damaged) = (Vec::new(), Vec::new());
-                        pair.step(Some(Event::Own(Feedback::RecoveredTables { tables, damaged })));
+                        let (tables, corrupt) = (Vec::new(), Vec::new());
+                        pair.step(Some(Event::Own(Feedback::RecoveredTables { tables, corrupt })));
                         Feedback::RecoveredLog { records: Vec::new(), next: Some(anser_machine::Lsn(1)) }
                     }
                     Some(DiskRequest::Load { slot }) => Feedback::Loaded { slot, bytes: None },
@@ -410,7 +416,7 @@ fn replica(seed: u64) -> u32 {
                 let request = pair.pick(&[
                     ReplicaRequest::MintVersion { place, key: key(), write: Box::new(write(seq)) },
                     ReplicaRequest::StoreState { place, key: key(), state },
-                    ReplicaRequest::ReadState { place, key: key(), want: Want::Full },
+                    ReplicaRequest::ReadState { place, key: key(), want: ReadMode::Full },
                 ]);
                 let (from, to) = (
                     address(1, Role::Coordinator, 0),

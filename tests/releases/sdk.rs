@@ -1,6 +1,8 @@
 //! Programs written for each released SDK still compile and run unchanged.
 
 use crate::harness::{TestCluster, block_on};
+use anser_client::ShownVersion;
+use anser_client::ring::MemberChange;
 
 #[path = "0.1.0/sdk.rs"]
 mod release_0_1_0;
@@ -15,3 +17,12 @@ fn programs_for_released_sdks_build_and_run() {
     block_on(release_0_1_0::run(addresses.clone(), cluster.certs()));
     block_on(release_0_2_0::run(addresses, cluster.certs()));
 }
+
+/// Programs can reach these fields without naming their types, so the field names are released too.
+const _: () = {
+    let _ = |version: ShownVersion| (version.dot.actor.node.0, version.dot.actor.life.0, version.dot.counter);
+    let _ = |change: MemberChange| match change {
+        MemberChange::Join { member, .. } => Some((member.node.0, member.folder.0)),
+        _ => None,
+    };
+};

@@ -17,13 +17,13 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    Count, DiskRequest, Event, Fact, Feedback, Group, Inputs, Machine, Now, Outbox, PlainKeyspaces, Room,
-    RoomLevel, TableSummary,
+    CompactionInputs, Count, DiskRequest, DiskSpace, Event, Fact, Feedback, Group, Machine, Now, Outbox,
+    SpaceLevel, TableSummary, UncompressedKeyspaces,
 };
 use anser_model::backoff;
 use anser_proto::Tick;
 use anser_storage::compaction::choice::runs;
-use anser_storage::compaction::{Choice, Occasion, SortedRun, choose};
+use anser_storage::compaction::{Choice, Conditions, SortedRun, choose};
 use core::cmp::Reverse;
 use scrub::Scrub;
 
@@ -67,7 +67,7 @@ struct Backoff {
 /// A compaction that could be started.
 struct Candidate {
     group_id: GroupId,
-    inputs: Inputs,
+    inputs: CompactionInputs,
     urgent: bool,
     /// Priority: urgent first, then most runs merged, then fewest bytes.
     rank: (bool, usize, Reverse<u64>),
@@ -77,9 +77,9 @@ struct Candidate {
 #[derive(Debug, Default)]
 pub struct Compactor {
     shards: BTreeMap<u32, Shard>,
-    space: Room,
+    space: DiskSpace,
     /// Keyspaces whose SSTables are not compressed.
-    plain: PlainKeyspaces,
+    plain: UncompressedKeyspaces,
     /// The group that is being compacted.
     busy: Option<GroupId>,
     backoffs: BTreeMap<GroupId, Backoff>,
@@ -129,9 +129,9 @@ impl Compactor {
     }
 
     /// Records the free space, and looks for work if the change may allow other compactions.
-    fn on_disk_space(&mut self, now: Now, space: Room) {
+    fn on_disk_space(&mut self, now: Now, space: DiskSpace) {
         let level_changed = space.level != self.space.level;
-        let has_more = space.level == RoomLevel::Low && space.free_bytes > self.space.free_bytes;
+        let has_more = space.level == SpaceLevel::Low && space.free_bytes > self.space.free_bytes;
         if has_more {
             // A compaction that was too large may fit once the free space has grown by a quarter.
             let threshold = |backoff: &Backoff| backoff.free_bytes.saturating_add(backoff.free_bytes / 4);
@@ -176,7 +176,7 @@ impl Compactor {
         if let Some((group_id, inputs)) = scrubbed.or(best) {
             self.busy = Some(group_id);
             let duty = if urgent { DUTY_URGENT } else { DUTY };
-            out.disk(DiskRequest::Merge { shard: group_id.0, inputs, plain: self.plain.clone(), duty });
+            out.disk(DiskRequest::Compaction { shard: group_id.0, inputs, plain: self.plain.clone(), duty });
         } else if !self.shards.is_empty() {
             let next_check = now.tick.plus_ms(CHECK_INTERVAL_MS);
             let scrubs = self.scrub.due().filter(|due| *due > now.tick);
@@ -185,26 +185,26 @@ impl Compactor {
     }
 
     /// Selects the SSTable to scrub, if a scrub is due.
-    fn scrub(&mut self, now: Now) -> Option<(GroupId, Inputs)> {
+    fn scrub(&mut self, now: Now) -> Option<(GroupId, CompactionInputs)> {
         let all = self.shards.iter().flat_map(with_groups);
         let backoffs = &self.backoffs;
         let ready = all.clone().filter(|(group_id, _)| !is_backing_off(backoffs, *group_id, now));
         let (group_id, table) = self.scrub.choose(now.tick, ready)?;
         self.scrub.on_started(now.tick, table, all.map(|(_, table)| table));
-        Some((group_id, Inputs::Alone(table.id)))
+        Some((group_id, CompactionInputs::Single(table.id)))
     }
 
     /// Whether writes are refused for lack of disk space that compaction could reclaim.
     fn is_space_low(&self) -> bool {
-        self.space.level == RoomLevel::Low
+        self.space.level == SpaceLevel::Low
     }
 
     /// The conditions under which to choose for a group with this many consecutive failures.
-    fn conditions(&self, idle: bool, failures: usize) -> Occasion {
-        let short = self.is_space_low();
+    fn conditions(&self, idle: bool, failures: usize) -> Conditions {
+        let low_space = self.is_space_low();
         // When space is low, each failure shrinks the space that the next attempt may use.
-        let share = if short { u64::try_from(failures).unwrap_or(u64::MAX).saturating_add(1) } else { 1 };
-        Occasion { idle, short, free_bytes: self.space.free_bytes / share }
+        let share = if low_space { u64::try_from(failures).unwrap_or(u64::MAX).saturating_add(1) } else { 1 };
+        Conditions { idle, low_space, free_bytes: self.space.free_bytes / share }
     }
 
     /// The highest-ranked compaction among all groups.
@@ -218,11 +218,11 @@ impl Compactor {
                 let newer = runs.get(..runs.len() - failures % runs.len().max(1)).unwrap_or_default();
                 let choice = match choose(newer, conditions) {
                     Choice::Nothing => choose(&runs, conditions),
-                    worth @ Choice::Merge { .. } => worth,
+                    worth @ Choice::Compaction { .. } => worth,
                 };
                 match choice {
                     Choice::Nothing => None,
-                    Choice::Merge { inputs, bytes, runs, urgent } => {
+                    Choice::Compaction { inputs, bytes, runs, urgent } => {
                         Some(Candidate { group_id, inputs, urgent, rank: (urgent, runs, Reverse(bytes)) })
                     }
                 }
@@ -241,9 +241,9 @@ impl Machine for Compactor {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         match event {
             Event::Fact(Fact::TablesChanged { shard, tables }) => self.learn(now, shard, tables),
-            Event::Fact(Fact::RoomChanged(space)) => self.on_disk_space(now, space),
-            Event::Fact(Fact::RingAdopted(record)) => self.plain = Arc::new(record.plain_keyspaces()),
-            Event::Own(Feedback::Merged { bytes, .. }) => self.on_finished(now, bytes, out),
+            Event::Fact(Fact::DiskSpaceChanged(space)) => self.on_disk_space(now, space),
+            Event::Fact(Fact::RingAdopted(record)) => self.plain = Arc::new(record.uncompressed_keyspaces()),
+            Event::Own(Feedback::Compacted { bytes, .. }) => self.on_finished(now, bytes, out),
             // The compactor receives no messages, makes no other disk requests, and needs no other facts.
             Event::Message(_) | Event::Own(_) | Event::Fact(_) => {}
         }

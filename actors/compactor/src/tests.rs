@@ -3,7 +3,7 @@
 use super::*;
 use anser_machine::{Effect, TableId};
 use anser_model::ring::{
-    Compression, DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
+    ClusterSpec, Compression, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
 };
 use anser_model::{ClusterId, DirectoryId, KeyspaceId, Member, NodeId};
 
@@ -13,14 +13,14 @@ fn at(ms: u64) -> Now {
     Now { tick: Tick(ms * 1000), wall_ms: 0 }
 }
 
-fn tables(ids: core::ops::Range<u64>, voids: u64) -> Arc<[TableSummary]> {
+fn tables(ids: core::ops::Range<u64>, obsoletes: u64) -> Arc<[TableSummary]> {
     ids.map(|id| TableSummary {
         id: TableId(id),
         group: 0,
         age: id,
         bytes: SMALL,
-        held: 10,
-        voids,
+        data_bytes: 10,
+        obsoletes,
         pruned: id,
         dropped: 0,
         coarse: false,
@@ -32,7 +32,7 @@ fn tables(ids: core::ops::Range<u64>, voids: u64) -> Arc<[TableSummary]> {
 fn requested(out: &mut Outbox) -> Vec<(u32, usize, u8)> {
     out.drain()
         .map(|effect| match effect {
-            Effect::Disk(DiskRequest::Merge { shard, inputs, duty, .. }) => {
+            Effect::Disk(DiskRequest::Compaction { shard, inputs, duty, .. }) => {
                 (shard, inputs.tables().len(), duty)
             }
             other => panic!("{other:?}"),
@@ -71,7 +71,7 @@ fn one_compaction_runs_at_a_time_most_useful_first() {
     learn(&mut compactor, 2, 0, tables(0..30, 0));
     assert_eq!(wait(&mut compactor), (2, vec![]));
     let mut out = Outbox::new();
-    compactor.handle(at(3), Event::Own(Feedback::Merged { shard: 1, bytes: Some(5) }), &mut out);
+    compactor.handle(at(3), Event::Own(Feedback::Compacted { shard: 1, bytes: Some(5) }), &mut out);
     let effects: Vec<Effect> = out.drain().collect();
     assert!(matches!(effects[..], [Effect::Count(Count::Compacted { bytes: 5 })]), "{effects:?}");
     learn(&mut compactor, 3, 1, tables(8..9, 0));
@@ -85,7 +85,7 @@ fn failed_compaction_backs_off_without_blocking_other_groups() {
     assert_eq!(wait(&mut compactor), (1, vec![(0, 24, DUTY)]));
     let fail = |compactor: &mut Compactor, ms: u64| {
         let mut out = Outbox::new();
-        compactor.handle(at(ms), Event::Own(Feedback::Merged { shard: 0, bytes: None }), &mut out);
+        compactor.handle(at(ms), Event::Own(Feedback::Compacted { shard: 0, bytes: None }), &mut out);
         assert!(out.is_empty(), "a failed compaction is not counted");
     };
     let next = |compactor: &mut Compactor| loop {
@@ -97,7 +97,11 @@ fn failed_compaction_backs_off_without_blocking_other_groups() {
     fail(&mut compactor, 2);
     learn(&mut compactor, 3, 1, tables(0..8, 0));
     assert_eq!(next(&mut compactor), (2 + PAUSE_MS, 1, 8), "another shard does not wait");
-    compactor.handle(at(30), Event::Own(Feedback::Merged { shard: 1, bytes: Some(5) }), &mut Outbox::new());
+    compactor.handle(
+        at(30),
+        Event::Own(Feedback::Compacted { shard: 1, bytes: Some(5) }),
+        &mut Outbox::new(),
+    );
     learn(&mut compactor, 30, 1, tables(8..9, 0));
     let (mut now, _, inputs) = next(&mut compactor);
     assert_eq!(inputs, 23, "the oldest run is excluded, since it may be unreadable");
@@ -119,7 +123,7 @@ fn group_with_few_runs_is_retried_in_full() {
     let mut compactor = Compactor::new(None);
     learn(&mut compactor, 1, 0, tables(0..2, 9));
     assert_eq!(wait(&mut compactor), (1, vec![(0, 2, DUTY)]));
-    compactor.handle(at(2), Event::Own(Feedback::Merged { shard: 0, bytes: None }), &mut Outbox::new());
+    compactor.handle(at(2), Event::Own(Feedback::Compacted { shard: 0, bytes: None }), &mut Outbox::new());
     assert_eq!(wait(&mut compactor), (2 + PAUSE_MS, vec![]));
     assert_eq!(
         wait(&mut compactor).1,
@@ -133,24 +137,24 @@ fn low_space_lowers_the_threshold_and_falls_back_to_pruning() {
     let report_space = |compactor: &mut Compactor, level, free_bytes| {
         compactor.handle(
             at(6000),
-            Event::Fact(Fact::RoomChanged(Room { level, free_bytes })),
+            Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes })),
             &mut Outbox::new(),
         );
     };
     let mut compactor = Compactor::new(None);
-    report_space(&mut compactor, RoomLevel::Low, 10 * SMALL);
+    report_space(&mut compactor, SpaceLevel::Low, 10 * SMALL);
     assert_eq!(compactor.next_timeout(), None, "there are no SSTables");
-    report_space(&mut compactor, RoomLevel::Enough, 10 * SMALL);
+    report_space(&mut compactor, SpaceLevel::Enough, 10 * SMALL);
     // One byte in 20 is obsolete.
     let mut some = tables(0..2, 0).to_vec();
-    some[1].voids = 1;
+    some[1].obsoletes = 1;
     learn(&mut compactor, 1, 0, some.into());
     assert_eq!(wait(&mut compactor), (1, vec![]));
-    report_space(&mut compactor, RoomLevel::Low, 10 * SMALL);
+    report_space(&mut compactor, SpaceLevel::Low, 10 * SMALL);
     assert_eq!(wait(&mut compactor), (6000, vec![(0, 2, DUTY_URGENT)]), "starts immediately");
-    compactor.handle(at(6001), Event::Own(Feedback::Merged { shard: 0, bytes: None }), &mut Outbox::new());
-    report_space(&mut compactor, RoomLevel::Low, 7 * SMALL / 2);
-    compactor.handle(at(8000), Event::Own(Feedback::Merged { shard: 0, bytes: None }), &mut Outbox::new());
+    compactor.handle(at(6001), Event::Own(Feedback::Compacted { shard: 0, bytes: None }), &mut Outbox::new());
+    report_space(&mut compactor, SpaceLevel::Low, 7 * SMALL / 2);
+    compactor.handle(at(8000), Event::Own(Feedback::Compacted { shard: 0, bytes: None }), &mut Outbox::new());
     let pruned = std::iter::repeat_with(|| wait(&mut compactor).1).find(|requested| !requested.is_empty());
     assert_eq!(pruned.unwrap(), [(0, 1, DUTY_URGENT)]);
 }
@@ -196,7 +200,10 @@ fn scrubs(period_ms: u64, sizes: &[u64], unreadable: &[u64], count: usize) -> Ve
         let (now, mut out) = (Now { tick, wall_ms: 0 }, Outbox::new());
         compactor.handle_timeout(now, &mut out);
         for effect in out.drain() {
-            let Effect::Disk(DiskRequest::Merge { inputs: Inputs::Alone(id), .. }) = effect else { panic!() };
+            let Effect::Disk(DiskRequest::Compaction { inputs: CompactionInputs::Single(id), .. }) = effect
+            else {
+                panic!()
+            };
             scrubs.push((tick.0 / 1000, id.0));
             let next = tables.iter().map(|table| table.id.0).max().unwrap() + 1;
             let table = tables.iter_mut().find(|table| table.id == id).unwrap();
@@ -205,7 +212,7 @@ fn scrubs(period_ms: u64, sizes: &[u64], unreadable: &[u64], count: usize) -> Ve
                 table.id = TableId(next);
                 learn(&mut compactor, tick.0 / 1000, 0, tables.clone().into());
             }
-            let merged = Feedback::Merged { shard: 0, bytes: read.then_some(1) };
+            let merged = Feedback::Compacted { shard: 0, bytes: read.then_some(1) };
             compactor.handle(now, Event::Own(merged), &mut Outbox::new());
         }
     }
@@ -234,7 +241,11 @@ fn continuous_scrubbing_does_not_starve_compaction() {
     assert_eq!(wait(&mut compactor).1, [(0, 1, DUTY)]);
     for inputs in [8, 1, 8, 1] {
         let now = Now { tick: compactor.not_before.plus_ms(10), wall_ms: 0 };
-        compactor.handle(now, Event::Own(Feedback::Merged { shard: 0, bytes: Some(5) }), &mut Outbox::new());
+        compactor.handle(
+            now,
+            Event::Own(Feedback::Compacted { shard: 0, bytes: Some(5) }),
+            &mut Outbox::new(),
+        );
         assert_eq!(wait(&mut compactor).1, [(0, inputs, DUTY)]);
     }
 }
@@ -247,9 +258,9 @@ fn compaction_request_lists_uncompressed_keyspaces() {
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z").unwrap(),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     };
-    let mut record = Record::genesis(Founding {
+    let mut record = Record::genesis(ClusterSpec {
         cluster: ClusterId([7; 16]),
         cluster_name: "test".into(),
         roster: vec![member],
@@ -264,6 +275,6 @@ fn compaction_request_lists_uncompressed_keyspaces() {
     learn(&mut compactor, 1, 0, tables(0..8, 0));
     compactor.handle_timeout(at(1), &mut out);
     let effects: Vec<Effect> = out.drain().collect();
-    let [Effect::Disk(DiskRequest::Merge { plain, .. })] = &effects[..] else { panic!("{effects:?}") };
+    let [Effect::Disk(DiskRequest::Compaction { plain, .. })] = &effects[..] else { panic!("{effects:?}") };
     assert_eq!(**plain, [KeyspaceId(1)].into());
 }

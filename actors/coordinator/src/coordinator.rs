@@ -17,7 +17,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{CopiesSummary, Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox, Peers};
+use anser_machine::{Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox, Peers, ReplicaSummary};
 use anser_model::KeyspaceId;
 use anser_model::ring::Record;
 use anser_model::state::Body as ValueBody;
@@ -33,7 +33,7 @@ pub struct Coordinator {
     timers: Timers,
     last: OpNumber,
     /// The state of the local replicas, by shard.
-    summaries: BTreeMap<u32, Arc<CopiesSummary>>,
+    summaries: BTreeMap<u32, Arc<ReplicaSummary>>,
 }
 
 /// The client or forwarding coordinator that awaits an operation, and the labels for its metrics.
@@ -67,23 +67,23 @@ impl Machine for Coordinator {
         self.view.advance_clock(now.wall_ms);
         match event {
             Event::Message(envelope) => self.on_message(now, envelope, out),
-            Event::Fact(Fact::ClusterSpeaks(version)) => self.view.learn_version(version),
+            Event::Fact(Fact::ClusterProtocol(version)) => self.view.learn_version(version),
             Event::Fact(Fact::RingAdopted(record)) => self.on_ring(now, record, out),
             Event::Fact(Fact::PeersChanged(peers)) => self.on_peers(now, peers, out),
-            Event::Fact(Fact::DirectoryJudged(DirectoryTrust::Removed)) => self.view.ring = None,
-            Event::Fact(Fact::CopiesChanged { shard, copies }) => self.on_summary(now, shard, copies, out),
+            Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Removed)) => self.view.ring = None,
+            Event::Fact(Fact::ReplicasChanged { shard, copies }) => self.on_summary(now, shard, copies, out),
             Event::Fact(
                 Fact::ShardChanged { .. }
                 | Fact::TablesChanged { .. }
                 | Fact::RootsChanged { .. }
                 | Fact::HintsChanged { .. }
-                | Fact::ForgettingWaits(_)
+                | Fact::TombstoneGcBlocked(_)
                 | Fact::LossAccepted(_)
-                | Fact::RoomChanged(_)
+                | Fact::DiskSpaceChanged(_)
                 | Fact::LogGrown { .. }
-                | Fact::DirectoryJudged(_)
+                | Fact::DirectoryChecked(_)
                 | Fact::ClocksCompared(_)
-                | Fact::PeerSpeaks { .. }
+                | Fact::PeerProtocol { .. }
                 | Fact::PeerSeen { .. },
             )
             | Event::Own(_) => {}
@@ -202,7 +202,7 @@ impl Coordinator {
         }
     }
 
-    fn on_summary(&mut self, now: Now, shard: u32, summary: Arc<CopiesSummary>, out: &mut Outbox) {
+    fn on_summary(&mut self, now: Now, shard: u32, summary: Arc<ReplicaSummary>, out: &mut Outbox) {
         let before = self.summaries.insert(shard, summary.clone());
         if before.map_or(!summary.losses.is_empty(), |before| before.losses != summary.losses) {
             self.for_each_operation(now, out, |work, cx| work.on_loss(&summary.joining, cx));

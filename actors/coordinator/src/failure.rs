@@ -5,7 +5,7 @@
 
 use anser_machine::OutcomeKind;
 use anser_model::Hlc;
-use anser_model::level::Unmeetable;
+use anser_model::level::UnsatisfiableLevel;
 use anser_proto::Refusal;
 use anser_proto::client::{Failure, Outcome};
 
@@ -116,10 +116,10 @@ pub(crate) fn classify_refusal(refusal: Refusal) -> ReplicaRefusal {
 }
 
 /// The failure for a consistency level that the replica set is too small for.
-pub(crate) fn unmeetable(why: Unmeetable) -> Failure {
+pub(crate) fn unmeetable(why: UnsatisfiableLevel) -> Failure {
     let (asked, there) = match why {
-        Unmeetable::Count { asked, there } => (asked, there),
-        Unmeetable::NoneLocal => (1, 0),
+        UnsatisfiableLevel::Count { asked, there } => (asked, there),
+        UnsatisfiableLevel::NoneLocal => (1, 0),
     };
     Failure::UnmeetableLevel { asked: count_u32(asked), there: count_u32(there) }
 }

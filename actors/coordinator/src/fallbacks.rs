@@ -5,7 +5,7 @@
 
 use crate::route::Plan;
 use alloc::vec::Vec;
-use anser_model::{Need, NodeId};
+use anser_model::{NodeId, Requirement};
 
 /// A fallback node and the replica that it substitutes for.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +20,7 @@ pub(crate) struct Fallbacks(Vec<Fallback>);
 
 impl Fallbacks {
     /// Whether the nodes that answered meet `need`.
-    pub fn meet(&self, need: &Need, answered: impl Fn(&NodeId) -> bool) -> bool {
+    pub fn meet(&self, need: &Requirement, answered: impl Fn(&NodeId) -> bool) -> bool {
         need.met_if(|replica| self.counts(replica, &answered))
     }
 
@@ -38,7 +38,7 @@ impl Fallbacks {
     /// still may. Returns the new fallback nodes, and whether they suffice.
     pub fn assign(
         &mut self,
-        need: &Need,
+        need: &Requirement,
         plan: &Plan,
         expected: impl Fn(&NodeId) -> bool,
         is_up: impl Fn(&NodeId) -> bool,
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
     use crate::route::FallbackNode;
     use anser_model::Level;
-    use anser_model::level::Site;
+    use anser_model::level::ReplicaSite;
     use anser_model::ring::DcName;
 
     fn node(n: u8) -> NodeId {
@@ -88,12 +88,12 @@ mod tests {
     }
 
     /// Replicas 1 to 3 are in dc1, with fallback nodes 5 and 6. Replica 4 is in dc2, with fallback node 7.
-    fn plan() -> (Plan, Vec<Site>) {
+    fn plan() -> (Plan, Vec<ReplicaSite>) {
         let near: Vec<NodeId> = (1..=3).map(node).collect();
         let fallback = |n, near: &[NodeId]| FallbackNode { node: node(n), replicas: near.to_vec() };
         let fallbacks = vec![fallback(5, &near), fallback(6, &near), fallback(7, &[node(4)])];
         let dc = |name| DcName::new(name).unwrap();
-        let sites = (1..=4).map(|n| Site { node: node(n), dc: dc(if n < 4 { "dc1" } else { "dc2" }) });
+        let sites = (1..=4).map(|n| ReplicaSite { node: node(n), dc: dc(if n < 4 { "dc1" } else { "dc2" }) });
         (Plan::of_replicas(Level::Quorum, Vec::new(), fallbacks), sites.collect())
     }
 

@@ -22,9 +22,9 @@ use crate::view::{Attempt, RequestHeader, View};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::Count;
-use anser_model::{Need, NodeId, PartitionId};
+use anser_model::{NodeId, PartitionId, Requirement};
 use anser_proto::client::{Failure, GetRequest};
-use anser_proto::replicate::{ReplicaReply, ReplicaRequest, Want};
+use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Refusal, Role, Tick};
 use answers::{Answers, ReadChoice};
 use repair::Repair;
@@ -193,12 +193,12 @@ impl Get {
         let mut count = arrange(need, &self.fallbacks, &mut self.candidates);
         if self.is_strict() {
             // A strict read needs these replicas in any case, so asking them now saves a round trip.
-            count = count.max(plan.durable.as_ref().map_or(0, Need::total)).min(self.candidates.len());
+            count = count.max(plan.durable.as_ref().map_or(0, Requirement::total)).min(self.candidates.len());
         }
         self.next = count;
         for at in 0..count {
             let Some(node) = self.candidates.get(at) else { break };
-            self.ask(*node, if at == 0 { Want::Full } else { Want::Digest }, cx);
+            self.ask(*node, if at == 0 { ReadMode::Full } else { ReadMode::Digest }, cx);
         }
         if let Some(node) = probe_target(count, &self.candidates, cx.now.tick, cx.view) {
             self.probe(node, cx);
@@ -223,7 +223,7 @@ impl Get {
         self.ask_first(cx)
     }
 
-    fn ask(&mut self, node: NodeId, want: Want, cx: &mut Cx<'_>) {
+    fn ask(&mut self, node: NodeId, want: ReadMode, cx: &mut Cx<'_>) {
         self.requests.asked(node, want, cx.now.tick);
         let place = cx.view.place(self.served.id, &self.plan);
         let request = ReplicaRequest::ReadState { place, key: self.request.key.clone(), want };
@@ -236,7 +236,8 @@ impl Get {
             cx.view.latency.sample(node, us);
         }
         let place = cx.view.place(self.served.id, &self.plan);
-        let request = ReplicaRequest::ReadState { place, key: self.request.key.clone(), want: Want::Digest };
+        let request =
+            ReplicaRequest::ReadState { place, key: self.request.key.clone(), want: ReadMode::Digest };
         cx.view.ask(node, RequestHeader { attempt: Attempt::PROBE, ..self.header() }, request, cx.out);
         cx.out.count(Count::ExtraRequest { hedge: false });
     }
@@ -244,11 +245,11 @@ impl Get {
     fn on_reply(&mut self, node: NodeId, reply: ReplicaReply, cx: &mut Cx<'_>) -> Progress {
         let now = cx.now.tick;
         let (want, gc_generation) = match &reply {
-            ReplicaReply::State { gc_generation, .. } => (Want::Full, *gc_generation),
-            ReplicaReply::Digest { gc_generation, .. } => (Want::Digest, *gc_generation),
+            ReplicaReply::State { gc_generation, .. } => (ReadMode::Full, *gc_generation),
+            ReplicaReply::Digest { gc_generation, .. } => (ReadMode::Digest, *gc_generation),
             ReplicaReply::Durable => return self.on_durable(node, cx),
             // Only strict keyspaces await read repair, and they never acknowledge from memory.
-            ReplicaReply::Held
+            ReplicaReply::InMemory
             | ReplicaReply::DurableAll { .. }
             | ReplicaReply::Minted { .. }
             | ReplicaReply::Page { .. }
@@ -272,7 +273,7 @@ impl Get {
             ReplicaReply::Digest { digest, .. } => self.answers.add_digest(node, digest, gc_generation),
             ReplicaReply::Durable
             | ReplicaReply::DurableAll { .. }
-            | ReplicaReply::Held
+            | ReplicaReply::InMemory
             | ReplicaReply::Minted { .. }
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
@@ -292,7 +293,7 @@ impl Get {
             ReadChoice::FetchFull(mut nodes) => {
                 nodes.retain(|node| !self.requests.wants_full(node));
                 for node in &nodes {
-                    self.ask(*node, Want::Full, cx);
+                    self.ask(*node, ReadMode::Full, cx);
                 }
                 if !nodes.is_empty() {
                     self.expect(cx);
@@ -347,7 +348,7 @@ impl Get {
         let late =
             |node: &NodeId, sent: Tick| now.since_us(sent) >= cx.view.latency.p95_us(node).max(HEDGE_US_MIN);
         let full = self.answers.has_full() || self.requests.expects_full(late);
-        self.ask(node, if full { Want::Digest } else { Want::Full }, cx);
+        self.ask(node, if full { ReadMode::Digest } else { ReadMode::Full }, cx);
         self.expect(cx);
     }
 

@@ -19,10 +19,10 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_model::ring::Durability;
-use anser_model::state::{Seen, Write};
+use anser_model::state::{Supersedes, Write};
 use anser_model::{GcGeneration, KeyState, KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_proto::client::{ClientReply, Failure, Outcome, PutRequest};
-use anser_proto::replicate::{Place, ReplicaReply, ReplicaRequest, Want};
+use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Refusal, Role, Tick};
 use bytes::Bytes;
 use mint::{Minting, Next, seen_now};
@@ -45,7 +45,7 @@ pub(crate) struct Put {
     keyspace: KeyspaceId,
     durability: Durability,
     request: PutRequest,
-    seen: Seen,
+    seen: Supersedes,
     plan: Plan,
     epoch: RingVersion,
     minters: Minters,
@@ -69,7 +69,7 @@ pub(crate) struct ValidatedPut {
     pub answer_by: Tick,
     pub served: KeyspaceInfo,
     pub request: PutRequest,
-    pub seen: Seen,
+    pub seen: Supersedes,
     pub plan: Plan,
     pub minters: Minters,
 }
@@ -237,7 +237,7 @@ impl Put {
                 self.judge(cx)
             }
             ReplicaReply::Durable => self.on_ack(from.node, attempt, true, cx),
-            ReplicaReply::Held => match self.durability {
+            ReplicaReply::InMemory => match self.durability {
                 Durability::Interval => self.on_ack(from.node, attempt, false, cx),
                 Durability::Fsync => Progress::Wait,
             },
@@ -412,8 +412,10 @@ impl Put {
 
     fn store(&self, node: NodeId, cx: &mut Cx<'_>) {
         let Some(replication) = &self.replication else { return };
-        let place =
-            Place { gc_generation: replication.gc_generation(), ..cx.view.place(self.keyspace, &self.plan) };
+        let place = KeyLocation {
+            gc_generation: replication.gc_generation(),
+            ..cx.view.place(self.keyspace, &self.plan)
+        };
         let state = replication.state().clone();
         let request = ReplicaRequest::StoreState { place, key: self.request.key.clone(), state };
         cx.view.ask(node, self.header(), request, cx.out);
@@ -427,7 +429,8 @@ impl Put {
         replication.reloading(header.attempt);
         cx.view.learn_gc_generation(gc_generation);
         let place = cx.view.place(self.keyspace, &self.plan);
-        let request = ReplicaRequest::ReadState { place, key: self.request.key.clone(), want: Want::Full };
+        let request =
+            ReplicaRequest::ReadState { place, key: self.request.key.clone(), want: ReadMode::Full };
         cx.view.ask(cx.view.config.me, header, request, cx.out);
     }
 

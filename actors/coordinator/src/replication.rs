@@ -8,7 +8,7 @@ use crate::failure::{ReplicaRefusal, classify_refusal};
 use crate::fallbacks::Fallbacks;
 use crate::view::Attempt;
 use alloc::vec::Vec;
-use anser_model::{GcGeneration, Need, NodeId};
+use anser_model::{GcGeneration, NodeId, Requirement};
 use anser_proto::{Refusal, Tick};
 use bytes::Bytes;
 
@@ -63,7 +63,7 @@ impl Acks {
     }
 
     /// Whether the acknowledgements meet `need`, counting fallback nodes for their replicas.
-    pub fn meet(&self, need: &Need, fallbacks: &Fallbacks) -> bool {
+    pub fn meet(&self, need: &Requirement, fallbacks: &Fallbacks) -> bool {
         fallbacks.meet(need, |node| self.has(node))
     }
 
@@ -268,7 +268,7 @@ impl Replication {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::level::Site;
+    use anser_model::level::ReplicaSite;
     use anser_model::ring::DcName;
     use anser_model::{Level, RingVersion};
 
@@ -276,10 +276,10 @@ mod tests {
     const B: NodeId = NodeId([2; 16]);
     const C: NodeId = NodeId([3; 16]);
 
-    fn need(rows: &[&[NodeId]]) -> Need {
+    fn need(rows: &[&[NodeId]]) -> Requirement {
         let dc = DcName::new("dc1").unwrap();
-        let site = |node: &NodeId| Site { node: *node, dc: dc.clone() };
-        let rows: Vec<Vec<Site>> = rows.iter().map(|nodes| nodes.iter().map(site).collect()).collect();
+        let site = |node: &NodeId| ReplicaSite { node: *node, dc: dc.clone() };
+        let rows: Vec<Vec<ReplicaSite>> = rows.iter().map(|nodes| nodes.iter().map(site).collect()).collect();
         Level::Quorum.need_in_rows(&rows, &dc).unwrap()
     }
 

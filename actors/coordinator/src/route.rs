@@ -8,9 +8,9 @@ use crate::failure::count_u32;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_model::level::{Site, Unmeetable};
+use anser_model::level::{ReplicaSite, UnsatisfiableLevel};
 use anser_model::ring::{Blind, Conflicts, DcName, Durability, QuorumKind, Record, Replicas};
-use anser_model::{Key, KeyspaceId, KeyspaceName, Level, Need, NodeId, PartitionId, RingVersion};
+use anser_model::{Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId, Requirement, RingVersion};
 
 /// Most distinct quorums that partitions share. Small clusters have few, which then stay in the CPU cache.
 const SHARED_QUORUMS_MAX: usize = 128;
@@ -77,10 +77,10 @@ pub(crate) struct Quorum {
     /// The current replicas in preference order, followed by the incoming one.
     pub replicas: Vec<Replica>,
     /// The replies that the consistency level requires.
-    pub need: Result<Need, Unmeetable>,
+    pub need: Result<Requirement, UnsatisfiableLevel>,
     /// The replicas on which a strict read's result must be durable, so that every later read at this level
     /// sees it.
-    pub durable: Option<Need>,
+    pub durable: Option<Requirement>,
     /// The fallback nodes, in preference order.
     pub fallbacks: Vec<FallbackNode>,
 }
@@ -108,7 +108,7 @@ impl Plan {
 
     /// The number of replies that the consistency level requires.
     pub fn needed(&self) -> u32 {
-        count_u32(self.need.as_ref().map_or(0, Need::total))
+        count_u32(self.need.as_ref().map_or(0, Requirement::total))
     }
 
     /// Whether a node is in the current replica set.
@@ -238,7 +238,7 @@ impl Quorum {
         partition: PartitionId,
         level: Level,
     ) -> Quorum {
-        let rows: Vec<Vec<Site>> = record.rows(profile, partition).collect();
+        let rows: Vec<Vec<ReplicaSite>> = record.replica_sets(profile, partition).collect();
         let mut replicas: Vec<Replica> = Vec::new();
         for (nth, site) in
             rows.iter().enumerate().flat_map(|(nth, row)| row.iter().map(move |site| (nth, site)))
@@ -247,16 +247,16 @@ impl Quorum {
                 replicas.push(Replica { node: site.node, local: site.dc == *dc, is_incoming: nth > 0 });
             }
         }
-        let durable = |row: &Vec<Site>| {
+        let durable = |row: &Vec<ReplicaSite>| {
             let read = level.need(row, dc).ok()?.total();
-            Some(Need::of_row(row, strict_replicas(row.len(), read)))
+            Some(Requirement::of_row(row, strict_replicas(row.len(), read)))
         };
         Quorum {
             step: record.step,
             epoch: record.placement.epoch(profile, partition).unwrap_or_default(),
             level,
             need: level.need_in_rows(&rows, dc),
-            durable: rows.iter().map(durable).collect::<Option<Vec<Need>>>().map(Need::of_all),
+            durable: rows.iter().map(durable).collect::<Option<Vec<Requirement>>>().map(Requirement::of_all),
             fallbacks: fallbacks(record, profile, partition, &rows, &replicas),
             replicas,
         }
@@ -264,7 +264,7 @@ impl Quorum {
 
     /// The quorum of a partition without replicas.
     fn nowhere(step: RingVersion, level: Level) -> Quorum {
-        let none = Unmeetable::Count { asked: 1, there: 0 };
+        let none = UnsatisfiableLevel::Count { asked: 1, there: 0 };
         Quorum {
             step,
             epoch: step,
@@ -287,7 +287,7 @@ fn fallbacks(
     record: &Record,
     profile: &Replicas,
     partition: PartitionId,
-    rows: &[Vec<Site>],
+    rows: &[Vec<ReplicaSite>],
     replicas: &[Replica],
 ) -> Vec<FallbackNode> {
     let fallback = |node: NodeId| {
@@ -309,7 +309,7 @@ fn fallbacks(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::ring::{Founding, MemberState, NodeName, RosterEntry, Weight, ZoneName};
+    use anser_model::ring::{ClusterSpec, MemberState, NodeName, RosterEntry, Weight, ZoneName};
     use anser_model::{ClusterId, DirectoryId, Member};
 
     fn ring_of(members: u8) -> Ring {
@@ -320,10 +320,10 @@ mod tests {
             dc: dc.clone(),
             zone: ZoneName::new("z1").unwrap(),
             weight: Weight::default(),
-            state: MemberState::Member,
+            state: MemberState::Serving,
         };
         let (cluster, roster) = (ClusterId([1; 16]), (1..=members).map(entry).collect());
-        let founding = Founding {
+        let founding = ClusterSpec {
             cluster,
             cluster_name: "test".into(),
             roster,

@@ -7,14 +7,14 @@ use alloc::string::ToString;
 use anser_model::Body;
 use anser_model::Token;
 use anser_model::ring::{Blind, Conflicts};
-use anser_model::state::Seen;
+use anser_model::state::Supersedes;
 use anser_proto::client::{ContextArg, Failure, GetRequest, PutRequest, body_bytes};
 
 /// Validates a put, and returns its route and the versions that it supersedes.
 pub(crate) fn validate_put(
     view: &mut View,
     request: &PutRequest,
-) -> Result<(KeyspaceInfo, Plan, Seen), Failure> {
+) -> Result<(KeyspaceInfo, Plan, Supersedes), Failure> {
     let limit = view.config.value_bytes_max;
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let served = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
@@ -52,21 +52,24 @@ pub(crate) fn validate_get(view: &mut View, request: &GetRequest) -> Result<(Key
 }
 
 /// The versions that a write supersedes, from its context or the keyspace's rule for blind writes.
-fn seen(ring: &Ring, served: &KeyspaceInfo, request: &PutRequest) -> Result<Seen, Failure> {
+fn seen(ring: &Ring, served: &KeyspaceInfo, request: &PutRequest) -> Result<Supersedes, Failure> {
     match &request.context {
         // The context is irrelevant: the later write wins.
-        _ if served.conflicts == Conflicts::LastWriteWins => Ok(Seen::Present),
-        ContextArg::Sibling => Ok(Seen::Nothing),
+        _ if served.conflicts == Conflicts::LastWriteWins => Ok(Supersedes::Present),
+        ContextArg::Sibling => Ok(Supersedes::Nothing),
         ContextArg::Blind => match served.blind {
-            Blind::Supersede => Ok(Seen::Present),
-            Blind::Sibling => Ok(Seen::Nothing),
+            Blind::Supersede => Ok(Supersedes::Present),
+            Blind::Sibling => Ok(Supersedes::Nothing),
             Blind::Reject => Err(Failure::ContextNeeded),
         },
         ContextArg::Token(text) => {
             let token = Token::open(text, &ring.record().mac_keys, served.id, &request.key);
-            let seen = token.map(Token::into_seen).map_err(|why| Failure::BadContext(why.to_string()))?;
+            let seen =
+                token.map(Token::into_supersedes).map_err(|why| Failure::BadContext(why.to_string()))?;
             match seen {
-                Seen::Token { ages, .. } if request.issued <= ages.newest => Err(behind(ages.newest)),
+                Supersedes::Token { clocks, .. } if request.issued <= clocks.newest => {
+                    Err(behind(clocks.newest))
+                }
                 seen => Ok(seen),
             }
         }

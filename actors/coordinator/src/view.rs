@@ -11,7 +11,7 @@ use anser_machine::{Outbox, Peers, Random};
 use anser_model::{GcGeneration, Hlc, KeyspaceId, NodeId, RingVersion, Token};
 use anser_proto::client::Failure;
 use anser_proto::gossip::PeerState;
-use anser_proto::replicate::{Place, ReplicaRequest};
+use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, Version};
 
 /// The low bits of a request's sequence number, which hold its attempt.
@@ -90,8 +90,8 @@ impl View {
     }
 
     /// Addresses a partition in the highest known GC generation.
-    pub fn place(&self, keyspace: KeyspaceId, plan: &Plan) -> Place {
-        Place { keyspace, partition: plan.partition, gc_generation: self.gc_generation }
+    pub fn place(&self, keyspace: KeyspaceId, plan: &Plan) -> KeyLocation {
+        KeyLocation { keyspace, partition: plan.partition, gc_generation: self.gc_generation }
     }
 
     pub fn learn_gc_generation(&mut self, gc_generation: GcGeneration) {
@@ -142,7 +142,7 @@ impl View {
 
     /// Converts a token to the format that all members can read.
     pub fn token(&self, token: Token) -> Token {
-        if self.version >= Version::TWO { token } else { token.of_version_1() }
+        if self.version >= Version::TWO { token } else { token.into_version_1() }
     }
 
     /// Sends a request to a node's replica actor.

@@ -91,7 +91,8 @@ impl HintStore {
     fn replicas(&self, tree: TreeId) -> BTreeSet<NodeId> {
         let Some(record) = &self.record else { return BTreeSet::new() };
         let keyspace = record.keyspace_by_id(tree.keyspace);
-        let rows = keyspace.into_iter().flat_map(|known| record.rows(&known.replicas, tree.partition));
+        let rows =
+            keyspace.into_iter().flat_map(|known| record.replica_sets(&known.replicas, tree.partition));
         rows.flatten().map(|site| site.node).collect()
     }
 
@@ -134,7 +135,7 @@ impl HintStore {
         match pending {
             Pending::CatchUp { tree, replica, mark } if replica == from.node => {
                 self.pending.remove(&op.seq);
-                if let Body::Synced(SyncReply::CaughtUp { keys, .. }) = body {
+                if let Body::Synced(SyncReply::TreeRepaired { keys, .. }) = body {
                     if let Some(handoff) = self.handoffs.get_mut(&tree) {
                         handoff.read_by(replica, mark);
                     }
@@ -196,7 +197,7 @@ impl HintStore {
         let (mark, times) = (handoff.mark(), handoff.timeouts(&replica));
         let ms = backoff(HANDOFF_MS, HANDOFF_MS_MAX, times);
         let to = Address { node: replica, role: Role::Replica, slot: u32::from(tree.partition.0) };
-        let request = SyncRequest::CatchUp { tree: name_of(tree), with: self.me };
+        let request = SyncRequest::RepairTree { tree: name_of(tree), with: self.me };
         self.ask(now, to, ms, (request, Pending::CatchUp { tree, replica, mark }), out);
     }
 
@@ -212,7 +213,7 @@ impl HintStore {
             if !trees.is_empty() {
                 // Slots are partition numbers, and partition `n` belongs to shard `n`.
                 let to = Address { node: self.me, role: Role::Replica, slot: shard };
-                self.ask(now, to, DROP_MS, (SyncRequest::DropHinted { trees }, Pending::Drop), out);
+                self.ask(now, to, DROP_MS, (SyncRequest::DropHints { trees }, Pending::Drop), out);
             }
         }
     }
@@ -265,7 +266,7 @@ impl Machine for HintStore {
             Event::Message(envelope) => return self.on_message(now, envelope, out),
             Event::Fact(Fact::RingAdopted(record)) => self.record = Some(record),
             Event::Fact(Fact::PeersChanged(peers)) => self.on_peers(now, &peers),
-            Event::Fact(Fact::ClusterSpeaks(version)) => self.protocol = version,
+            Event::Fact(Fact::ClusterProtocol(version)) => self.protocol = version,
             Event::Fact(Fact::HintsChanged { shard, trees, .. }) => {
                 self.shards.insert(shard, trees);
                 self.sync_handoffs();

@@ -2,7 +2,7 @@
 
 use super::*;
 use anser_machine::{Effect, Lsn, PeerView};
-use anser_model::ring::{DcName, Founding, MemberState, NodeName, RosterEntry, Weight, ZoneName};
+use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, RosterEntry, Weight, ZoneName};
 use anser_model::{ClusterId, DirectoryId, KeyspaceId, Member, PartitionId};
 
 fn node(n: u8) -> NodeId {
@@ -20,9 +20,9 @@ fn ring() -> Arc<Record> {
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z").unwrap(),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     };
-    let founding = Founding {
+    let founding = ClusterSpec {
         cluster: ClusterId([7; 16]),
         cluster_name: "test".into(),
         roster: (1..=4).map(entry).collect(),
@@ -51,7 +51,7 @@ impl Rig {
         let partition = PartitionId((0..8).find(held).unwrap());
         let tree = TreeId { partition, keyspace: KeyspaceId(1) };
         let mut rig = Rig { store: HintStore::new(node(1), 3), ms: 0, tree, counts: Vec::new() };
-        assert_eq!(rig.step(Some(Event::Fact(Fact::ClusterSpeaks(Version::TWO)))), []);
+        assert_eq!(rig.step(Some(Event::Fact(Fact::ClusterProtocol(Version::TWO)))), []);
         assert_eq!(rig.step(Some(Event::Fact(Fact::RingAdopted(ring.clone())))), []);
         assert_eq!(rig.holds(Some(5)), []);
         rig
@@ -107,7 +107,7 @@ impl Rig {
 
     /// Completes the given handoffs, and returns the resulting messages.
     fn all_read(&mut self, asked: &[Envelope]) -> Vec<Envelope> {
-        let read = Body::Synced(SyncReply::CaughtUp { keys: 2, bytes: 9 });
+        let read = Body::Synced(SyncReply::TreeRepaired { keys: 2, bytes: 9 });
         asked.iter().flat_map(|asked| self.answer(asked, read.clone())).collect()
     }
 }
@@ -124,7 +124,7 @@ fn hint_is_dropped_once_every_replica_has_fetched_it() {
     assert_eq!(rig.pass(600), []);
     let asked = rig.alive(&[2, 3]);
     assert_eq!(recipients(&asked), [2, 3]);
-    let catch_up = SyncRequest::CatchUp { tree: name_of(rig.tree), with: node(1) };
+    let catch_up = SyncRequest::RepairTree { tree: name_of(rig.tree), with: node(1) };
     assert_eq!(asked[0].body, Body::Sync(catch_up));
     assert_eq!(rig.all_read(&asked), [], "one replica is still down");
     assert_eq!(rig.pass(600), []);
@@ -132,7 +132,7 @@ fn hint_is_dropped_once_every_replica_has_fetched_it() {
     assert_eq!(recipients(&asked), [4]);
     assert_eq!(rig.all_read(&asked), []);
     let dropped = rig.pass(600);
-    let drop = SyncRequest::DropHinted { trees: vec![(name_of(rig.tree), 5)] };
+    let drop = SyncRequest::DropHints { trees: vec![(name_of(rig.tree), 5)] };
     assert_eq!(dropped.iter().map(|sent| &sent.body).collect::<Vec<_>>(), [&Body::Sync(drop)]);
     assert_eq!(rig.answer(&dropped[0], Body::Synced(SyncReply::Dropped)), []);
     assert_eq!(rig.holds(None), []);

@@ -10,7 +10,7 @@ use anser_host::{EffectSink, Factory, Handle, HostConfig, spawn};
 use anser_machine::{Count, DiskRequest, Event, Fact, Machine, Now, Outbox};
 use anser_model::{GcGeneration, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest};
-use anser_proto::replicate::{Place, ReplicaReply, ReplicaRequest};
+use anser_proto::replicate::{KeyLocation, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -46,7 +46,7 @@ impl Machine for Coordinator {
             let deadline = now.tick.plus_ms(1000);
             self.deadline = self.deadline.or(Some(deadline));
             for slot in 0..3 {
-                let place = Place {
+                let place = KeyLocation {
                     keyspace: KeyspaceId(1),
                     partition: PartitionId(1),
                     gc_generation: GcGeneration(0),
@@ -59,7 +59,7 @@ impl Machine for Coordinator {
             *acks += 1;
             if *acks == 3 {
                 self.pending.remove(&seq);
-                let answer = Body::AdminReply(AdminReply::Founded);
+                let answer = Body::AdminReply(AdminReply::Initialized);
                 out.send(envelope(asked.to, at(Role::Session, 0), seq, asked.deadline, answer));
             }
         }
@@ -103,7 +103,7 @@ fn coordinator() -> Coordinator {
 /// Routes messages by role and slot, in one batch per actor. Issues a new request for each reply.
 struct Switchboard {
     outstanding: u64,
-    begun: Instant,
+    started: Instant,
     actors: OnceLock<Vec<Handle>>,
     answered: AtomicU64,
     sends: AtomicU64,
@@ -118,7 +118,7 @@ impl EffectSink for Switchboard {
             let target = match envelope.to.role {
                 Role::Replica => 1 + envelope.to.slot as usize,
                 Role::Session => {
-                    assert!(envelope.body == Body::AdminReply(AdminReply::Founded));
+                    assert!(envelope.body == Body::AdminReply(AdminReply::Initialized));
                     let answered = self.answered.fetch_add(1, Relaxed) + 1;
                     if answered + self.outstanding <= PUTS {
                         boxes[0].push(ask(answered + self.outstanding, now));
@@ -142,7 +142,7 @@ impl EffectSink for Switchboard {
     fn count(&self, _: Role, _: Count) {}
 
     fn now(&self) -> Now {
-        let us = self.begun.elapsed().as_micros() as u64;
+        let us = self.started.elapsed().as_micros() as u64;
         let wall = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         Now { tick: Tick(us), wall_ms: wall.as_millis() as u64 }
     }
@@ -188,7 +188,7 @@ fn hosted(outstanding: u64) -> (u64, u64) {
     System::new().block_on(async {
         let board = Arc::new(Switchboard {
             outstanding,
-            begun: Instant::now(),
+            started: Instant::now(),
             actors: OnceLock::new(),
             answered: AtomicU64::new(0),
             sends: AtomicU64::new(0),

@@ -75,7 +75,7 @@ pub fn spawn(
     let host = Host {
         factory,
         machine: None,
-        generation: shared.config.life_first,
+        generation: shared.config.first_generation,
         batch: Batch::empty(),
         taken: 0,
         budget: shared.config.yield_every.max(1),

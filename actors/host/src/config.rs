@@ -22,7 +22,7 @@ pub struct HostConfig {
     pub slot: u32,
     /// The first actor generation. Nodes choose it at random, so that late replies to a previous process are
     /// recognized too.
-    pub life_first: u32,
+    pub first_generation: u32,
     /// Most requests that are queued or unanswered. Further requests are refused as `Busy`.
     pub requests_max: usize,
     /// Most bytes of such requests.
@@ -55,7 +55,7 @@ impl HostConfig {
             role,
             name: role.name().to_owned(),
             slot,
-            life_first: 0,
+            first_generation: 0,
             requests_max: REQUESTS_MAX,
             request_bytes_max: REQUEST_BYTES_MAX,
             yield_every: YIELD_EVERY,

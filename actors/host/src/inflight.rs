@@ -60,7 +60,7 @@ impl Inflight {
 
     /// Inspects an outgoing message. The last reply to a request frees its capacity.
     pub(crate) fn sent(&mut self, answer: &Envelope, freed: &mut Freed) {
-        if self.is_empty() || !answer.body.is_last_answer() {
+        if self.is_empty() || !answer.body.is_final_reply() {
             return;
         }
         match &answer.body {

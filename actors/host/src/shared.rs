@@ -40,7 +40,7 @@ impl Shared {
         Shared {
             admission: Admission::new(config.requests_max, config.request_bytes_max),
             depth: AtomicU64::new(0),
-            generation: AtomicU32::new(config.life_first),
+            generation: AtomicU32::new(config.first_generation),
             restarts: AtomicU64::new(0),
             running: AtomicBool::new(false),
             stopped: AtomicBool::new(false),

@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Timeout for a condition that a test waits for. In most tests this is virtual time.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A message from a coordinator to the actor under test.
 pub(crate) fn message(seq: u64, body: Body) -> Envelope {
@@ -45,17 +45,17 @@ pub(crate) fn ask(seq: u64, key: &'static str) -> Envelope {
 
 /// A log of the events that the test machines handled.
 #[derive(Default)]
-struct Diary {
+struct EventLog {
     /// The generation, description and time of each event.
     lines: Mutex<Vec<(u32, String, Tick)>>,
 }
 
-impl Diary {
+impl EventLog {
     fn note(&self, generation: u32, what: impl Into<String>, now: Now) {
         self.lines.lock().expect("an unpoisoned lock").push((generation, what.into(), now.tick));
     }
 
-    fn of_life(&self, generation: u32) -> Vec<String> {
+    fn of_generation(&self, generation: u32) -> Vec<String> {
         let lines = self.lines.lock().expect("an unpoisoned lock");
         lines.iter().filter(|line| line.0 == generation).map(|line| line.1.clone()).collect()
     }
@@ -76,24 +76,24 @@ impl Diary {
 /// A test machine that executes the key of each request as a command.
 struct Toy {
     generation: u32,
-    diary: Arc<Diary>,
+    log: Arc<EventLog>,
     timeout: Option<Tick>,
     every_ms: Option<u64>,
-    sick: bool,
+    faulty: bool,
 }
 
 impl Machine for Toy {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         match event {
-            Event::Own(_) => self.diary.note(self.generation, "feedback", now),
-            Event::Fact(fact) => self.diary.note(self.generation, format!("{fact:?}"), now),
+            Event::Own(_) => self.log.note(self.generation, "feedback", now),
+            Event::Fact(fact) => self.log.note(self.generation, format!("{fact:?}"), now),
             Event::Message(envelope) => {
                 let Body::Client(ClientRequest::Get(get)) = &envelope.body else {
-                    return self.diary.note(self.generation, envelope.body.name(), now);
+                    return self.log.note(self.generation, envelope.body.name(), now);
                 };
                 let key = String::from_utf8(get.key.as_bytes().to_vec()).expect("text");
-                self.diary.note(self.generation, key.clone(), now);
-                self.obey(&key, now, &envelope, out);
+                self.log.note(self.generation, key.clone(), now);
+                self.execute(&key, now, &envelope, out);
             }
         }
     }
@@ -111,14 +111,14 @@ impl Machine for Toy {
     }
 
     fn handle_timeout(&mut self, now: Now, _: &mut Outbox) {
-        self.diary.note(self.generation, "timeout", now);
-        assert!(!self.sick, "scripted panic in a timeout");
+        self.log.note(self.generation, "timeout", now);
+        assert!(!self.faulty, "scripted panic in a timeout");
         self.timeout = self.every_ms.map(|every_ms| now.tick.plus_ms(every_ms));
     }
 }
 
 impl Toy {
-    fn obey(&mut self, key: &str, now: Now, asked: &Envelope, out: &mut Outbox) {
+    fn execute(&mut self, key: &str, now: Now, asked: &Envelope, out: &mut Outbox) {
         let mut answer = |body| {
             out.send(Envelope { from: asked.to, to: asked.from, body, ..asked.clone() });
         };
@@ -129,51 +129,51 @@ impl Toy {
                 answer(Body::Replicated(ReplicaReply::Minted { state, gc_generation: GcGeneration(0) }));
             }
             ("poison", _) => {
-                answer(Body::AdminReply(AdminReply::Founded));
+                answer(Body::AdminReply(AdminReply::Initialized));
                 panic!("poison");
             }
             ("spin", us) => {
-                let begun = std::time::Instant::now();
+                let started = std::time::Instant::now();
                 let long = Duration::from_micros(us.parse().expect("microseconds"));
-                while begun.elapsed() < long {
+                while started.elapsed() < long {
                     std::hint::spin_loop();
                 }
-                answer(Body::AdminReply(AdminReply::Founded));
+                answer(Body::AdminReply(AdminReply::Initialized));
             }
             ("block", _) => {
-                let begun = std::time::Instant::now();
-                while self.diary.ticks_of("unblock").is_empty() && begun.elapsed() < PATIENCE {
+                let started = std::time::Instant::now();
+                while self.log.ticks_of("unblock").is_empty() && started.elapsed() < WAIT_TIMEOUT {
                     std::thread::sleep(Duration::from_millis(1));
                 }
-                answer(Body::AdminReply(AdminReply::Founded));
+                answer(Body::AdminReply(AdminReply::Initialized));
             }
             ("wake", ms) => {
                 self.timeout = Some(now.tick.plus_ms(ms.parse().expect("milliseconds")));
-                answer(Body::AdminReply(AdminReply::Founded));
+                answer(Body::AdminReply(AdminReply::Initialized));
             }
             ("save", _) => {
                 out.disk(DiskRequest::Load { slot: SlotName::Ring });
                 out.publish(Fact::ShardChanged { shard: 3, serving: true });
                 out.count(Count::ReadRepair);
             }
-            _ => answer(Body::AdminReply(AdminReply::Founded)),
+            _ => answer(Body::AdminReply(AdminReply::Initialized)),
         }
     }
 }
 
 /// An effect sink that records messages and counts the other effects.
-struct Desk {
-    begun: Instant,
+struct RecordingSink {
+    started: Instant,
     sent: Mutex<Vec<Envelope>>,
     send_calls: AtomicUsize,
     disk_calls: AtomicUsize,
-    others: AtomicUsize,
-    breaks: AtomicBool,
+    other_effects: AtomicUsize,
+    panic_next_send: AtomicBool,
 }
 
-impl EffectSink for Desk {
+impl EffectSink for RecordingSink {
     fn send(&self, batch: Vec<Envelope>) {
-        assert!(!self.breaks.swap(false, SeqCst), "scripted panic in the sink");
+        assert!(!self.panic_next_send.swap(false, SeqCst), "scripted panic in the sink");
         self.send_calls.fetch_add(1, SeqCst);
         self.sent.lock().expect("an unpoisoned lock").extend(batch);
     }
@@ -184,28 +184,28 @@ impl EffectSink for Desk {
     }
 
     fn publish(&self, _: Fact) {
-        self.others.fetch_add(1, SeqCst);
+        self.other_effects.fetch_add(1, SeqCst);
     }
 
     fn count(&self, _: Role, _: Count) {
-        self.others.fetch_add(1, SeqCst);
+        self.other_effects.fetch_add(1, SeqCst);
     }
 
     fn now(&self) -> Now {
-        let us = u64::try_from(self.begun.elapsed().as_micros()).expect("a short test");
+        let us = u64::try_from(self.started.elapsed().as_micros()).expect("a short test");
         Now { tick: Tick(us), wall_ms: us / 1000 }
     }
 }
 
-impl Desk {
-    fn new() -> Arc<Desk> {
-        Arc::new(Desk {
-            begun: Instant::now(),
+impl RecordingSink {
+    fn new() -> Arc<RecordingSink> {
+        Arc::new(RecordingSink {
+            started: Instant::now(),
             sent: Mutex::default(),
             send_calls: AtomicUsize::new(0),
             disk_calls: AtomicUsize::new(0),
-            others: AtomicUsize::new(0),
-            breaks: AtomicBool::new(false),
+            other_effects: AtomicUsize::new(0),
+            panic_next_send: AtomicBool::new(false),
         })
     }
 
@@ -233,48 +233,48 @@ impl Desk {
 }
 
 /// A hosted [`Toy`] with its sink and event log.
-struct Scene {
-    desk: Arc<Desk>,
-    diary: Arc<Diary>,
+struct Fixture {
+    recorder: Arc<RecordingSink>,
+    log: Arc<EventLog>,
     actor: Handle,
 }
 
-impl Scene {
-    fn new(config: HostConfig) -> Scene {
-        Scene::with(config, None, |_| false)
+impl Fixture {
+    fn new(config: HostConfig) -> Fixture {
+        Fixture::with(config, None, |_| false)
     }
 
     /// Spawns a machine with a timeout every `every_ms`. The generations that `faulty` selects panic in their
     /// first timeout.
-    fn with(config: HostConfig, every_ms: Option<u64>, sick: fn(u32) -> bool) -> Scene {
-        let (desk, diary) = (Desk::new(), Arc::new(Diary::default()));
-        let actor = Scene::cast(config, &desk, &diary, every_ms, sick);
-        Scene { desk, diary, actor }
+    fn with(config: HostConfig, every_ms: Option<u64>, faulty: fn(u32) -> bool) -> Fixture {
+        let (recorder, log) = (RecordingSink::new(), Arc::new(EventLog::default()));
+        let actor = Fixture::spawn_toy(config, &recorder, &log, every_ms, faulty);
+        Fixture { recorder, log, actor }
     }
 
     /// Spawns another actor on the same arbiter, with the same sink and event log.
-    fn beside(&self, config: HostConfig, every_ms: Option<u64>, sick: fn(u32) -> bool) -> Handle {
-        Scene::cast(config, &self.desk, &self.diary, every_ms, sick)
+    fn spawn_neighbour(&self, config: HostConfig, every_ms: Option<u64>, faulty: fn(u32) -> bool) -> Handle {
+        Fixture::spawn_toy(config, &self.recorder, &self.log, every_ms, faulty)
     }
 
-    fn cast(
+    fn spawn_toy(
         config: HostConfig,
-        desk: &Arc<Desk>,
-        diary: &Arc<Diary>,
+        recorder: &Arc<RecordingSink>,
+        log: &Arc<EventLog>,
         every_ms: Option<u64>,
-        sick: fn(u32) -> bool,
+        faulty: fn(u32) -> bool,
     ) -> Handle {
-        let diary = Arc::clone(diary);
+        let log = Arc::clone(log);
         let factory: Factory = Arc::new(move |generation| {
-            let diary = Arc::clone(&diary);
-            Box::new(Toy { generation, diary, timeout: Some(Tick(0)), every_ms, sick: sick(generation) })
+            let log = Arc::clone(&log);
+            Box::new(Toy { generation, log, timeout: Some(Tick(0)), every_ms, faulty: faulty(generation) })
         });
-        spawn(&Arbiter::current(), config, factory, Arc::clone(desk) as Arc<dyn EffectSink>)
+        spawn(&Arbiter::current(), config, factory, Arc::clone(recorder) as Arc<dyn EffectSink>)
     }
 
     /// Waits until at least `count` messages have been sent.
     async fn sent(&self, count: usize) {
-        until(|| self.desk.sent.lock().expect("an unpoisoned lock").len() >= count).await;
+        until(|| self.recorder.sent.lock().expect("an unpoisoned lock").len() >= count).await;
     }
 }
 
@@ -287,7 +287,7 @@ fn answers(of: &[(u64, &str)]) -> BTreeMap<u64, Vec<String>> {
 }
 
 /// Runs a test in virtual time.
-fn virtually(test: impl Future<Output = ()>) {
+fn in_virtual_time(test: impl Future<Output = ()>) {
     System::with_tokio_rt(|| {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder.enable_all().start_paused(true).build().expect("a runtime")
@@ -297,14 +297,14 @@ fn virtually(test: impl Future<Output = ()>) {
 
 /// Waits for a condition.
 async fn until(condition: impl Fn() -> bool) {
-    let begun = Instant::now();
+    let started = Instant::now();
     while !condition() {
-        assert!(begun.elapsed() < PATIENCE, "timed out waiting for a condition");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for a condition");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
 /// Advances virtual time.
-async fn pass_ms(ms: u64) {
+async fn advance_ms(ms: u64) {
     tokio::time::sleep(Duration::from_millis(ms)).await;
 }

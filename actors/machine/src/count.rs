@@ -124,7 +124,7 @@ pub enum Count {
         bytes: u64,
     },
     /// Anti-entropy compared all replicas that this node shares with a peer.
-    CopiesCompared {
+    ReplicasCompared {
         /// The peer.
         with: NodeId,
     },
@@ -136,7 +136,7 @@ pub enum Count {
         ms: u64,
     },
     /// A replica was repaired from a peer.
-    CopyCaughtUp {
+    ReplicaRepaired {
         /// The number of keys that were missing or stale.
         keys: u64,
         /// Bytes read for those keys.

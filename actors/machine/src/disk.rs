@@ -1,8 +1,8 @@
 //! Disk requests and their replies. A request is an effect and its reply a later event, so no machine blocks
 //! on the disk.
 
-use crate::memtable::{Frozen, PlainKeyspaces};
-use crate::table::{Group, Inputs, StoredTable, TableId};
+use crate::memtable::{FrozenMemtable, UncompressedKeyspaces};
+use crate::table::{CompactionInputs, Group, StoredTable, TableId};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -24,7 +24,7 @@ pub struct Ticket(pub u64);
 
 /// The actor that makes a disk request and receives the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Asker {
+pub enum DiskClient {
     /// The replica actor of a shard.
     Shard(u32),
     /// The node's control actors, which use only slots.
@@ -43,7 +43,7 @@ pub enum SlotName {
     /// Known peers and their addresses.
     Peers,
     /// The status of a shard's replicas, such as which are being rebuilt. Each shard has its own slot.
-    Copies,
+    ReplicaStatus,
 }
 
 /// One record of a shard's commit log.
@@ -79,19 +79,19 @@ pub enum DiskRequest {
     /// to `through` is then obsolete. Reply: `Flushed`.
     Flush {
         /// The memtable; never empty.
-        frozen: Arc<Frozen>,
+        frozen: Arc<FrozenMemtable>,
         /// The last LSN whose data is in these or older SSTables.
         through: Lsn,
     },
-    /// Compact SSTables of a shard, and atomically replace them with the output. Reply: `Merged`; the shard
+    /// Compact SSTables of a shard, and atomically replace them with the output. Reply: `Compacted`; the shard
     /// receives `TablesReplaced`.
-    Merge {
+    Compaction {
         /// The shard that owns the SSTables.
         shard: u32,
         /// The input SSTables. If any of them no longer exists, nothing is done.
-        inputs: Inputs,
+        inputs: CompactionInputs,
         /// Keyspaces whose blocks are not compressed.
-        plain: PlainKeyspaces,
+        plain: UncompressedKeyspaces,
         /// Duty cycle: the percentage of time that the disk may spend on the compaction.
         duty: u8,
     },
@@ -109,7 +109,7 @@ pub enum DiskRequest {
     /// The shard loses the versions that it minted in these trees. It must take a new instance ID before
     /// minting there again, or its contexts would cover versions that it no longer has.
     ///
-    /// Requires a data directory upgraded to protocol 2 ([`DiskRequest::LeaveTo`]), because older releases
+    /// Requires a data directory upgraded to protocol 2 ([`DiskRequest::UpgradeFormat`]), because older releases
     /// cannot read drop markers.
     DropTrees {
         /// The trees. The set may be large, since drop markers are compact.
@@ -131,8 +131,8 @@ pub enum DiskRequest {
         /// The slot.
         slot: SlotName,
     },
-    /// Irreversibly upgrade the data directory to the format of this protocol version. Reply: `LeftTo`.
-    LeaveTo(Version),
+    /// Irreversibly upgrade the data directory to the format of this protocol version. Reply: `FormatUpgraded`.
+    UpgradeFormat(Version),
 }
 
 /// A reply or notification from the disk.
@@ -148,7 +148,7 @@ pub enum Feedback {
         /// The readable SSTables, in any order.
         tables: Vec<StoredTable>,
         /// The partition groups that have an unreadable SSTable.
-        damaged: Vec<Group>,
+        corrupt: Vec<Group>,
     },
     /// Unflushed log records, in order. They may repeat states that an SSTable also contains.
     RecoveredLog {
@@ -195,7 +195,7 @@ pub enum Feedback {
         added: Vec<StoredTable>,
     },
     /// Notifies a shard that a compaction found a corrupt SSTable.
-    GroupDamaged {
+    GroupCorrupt {
         /// The SSTable's partition group.
         group: Group,
     },
@@ -215,7 +215,7 @@ pub enum Feedback {
         trees: Arc<BTreeSet<TreeId>>,
     },
     /// A compaction has finished or was abandoned.
-    Merged {
+    Compacted {
         /// The shard that owns the SSTables.
         shard: u32,
         /// Bytes written; `None` if the compaction was abandoned.
@@ -235,7 +235,7 @@ pub enum Feedback {
     },
     /// The data directory durably has the format of this protocol version. If the upgrade could not be
     /// written, the version is lower than requested, nothing has changed, and the request can be retried.
-    LeftTo(Version),
+    FormatUpgraded(Version),
     /// The disk accepts no more writes, because it is read-only or completely full. This holds until the
     /// process restarts. Durable data remains readable, but nothing else will become durable.
     ReadOnly,

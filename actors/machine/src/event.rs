@@ -5,7 +5,7 @@ use crate::table::{Group, TableSummary};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use anser_model::merkle::TreeId;
-use anser_model::ring::{Progress, Record, Replicas};
+use anser_model::ring::{MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::gossip::PeerState;
 use anser_proto::{Envelope, Version};
@@ -44,11 +44,11 @@ pub enum Fact {
         serving: bool,
     },
     /// The status of a shard's replicas changed, for example because a rebuild started or finished.
-    CopiesChanged {
+    ReplicasChanged {
         /// The shard.
         shard: u32,
         /// The new status.
-        copies: Arc<CopiesSummary>,
+        copies: Arc<ReplicaSummary>,
     },
     /// An operator has accepted a data loss.
     LossAccepted(Arc<AcceptedLoss>),
@@ -66,7 +66,7 @@ pub enum Fact {
         /// The roots of the serving replicas.
         roots: Arc<TreeRoots>,
         /// The number of known tombstones and expired values.
-        graves: u64,
+        tombstones: u64,
     },
     /// The hints that a shard stores changed. Changes are coalesced.
     HintsChanged {
@@ -78,9 +78,9 @@ pub enum Fact {
         step: RingVersion,
     },
     /// Tombstone GC is waiting for these members.
-    ForgettingWaits(Arc<BTreeSet<NodeId>>),
+    TombstoneGcBlocked(Arc<BTreeSet<NodeId>>),
     /// The node's free disk space changed.
-    RoomChanged(Room),
+    DiskSpaceChanged(DiskSpace),
     /// The number of records that a shard has durably logged since its data directory was created. Changes
     /// are coalesced.
     LogGrown {
@@ -91,18 +91,18 @@ pub enum Fact {
     },
     /// The verdict on the node's data directory, from comparing it with the progress that other members
     /// remember.
-    DirectoryJudged(DirectoryTrust),
+    DirectoryChecked(DirectoryTrust),
     /// The cluster protocol version: every member, dead ones included, supports it, so its messages and
     /// formats may be used.
     ///
     /// The version is durable and never decreases. At startup it is published before the ring record. Until
     /// it is published, version 1 applies.
-    ClusterSpeaks(Version),
+    ClusterProtocol(Version),
     /// The skew between the members' wall clocks. The node's machines now receive the majority's time: the
     /// correction takes effect before this fact is delivered.
-    ClocksCompared(Arc<Clocks>),
+    ClocksCompared(Arc<ClockOffsets>),
     /// The newest protocol version that both this node and a peer support, as of the peer's last hello.
-    PeerSpeaks {
+    PeerProtocol {
         /// The peer.
         node: NodeId,
         /// The version.
@@ -145,7 +145,7 @@ pub enum DirectoryTrust {
 
 /// The skew between the members' wall clocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Clocks {
+pub struct ClockOffsets {
     /// Milliseconds added to this node's wall clock to match the majority.
     pub correction_ms: i64,
     /// The members whose clocks are off by more than a second, and how far each is ahead, in milliseconds.
@@ -157,9 +157,9 @@ pub struct Clocks {
 
 /// The free space on a node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct DiskSpace {
     /// Determines which writes are accepted.
-    pub level: RoomLevel,
+    pub level: SpaceLevel,
     /// Bytes that compaction may use: the space beyond the reserve or, while writes are refused, all but the
     /// last part of the reserve.
     pub free_bytes: u64,
@@ -167,7 +167,7 @@ pub struct Room {
 
 /// Which writes the free disk space allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RoomLevel {
+pub enum SpaceLevel {
     /// No writes: even deletes would exhaust the reserve, or the disk is not writable.
     Full,
     /// Only deletes, so that space can be reclaimed.
@@ -176,16 +176,16 @@ pub enum RoomLevel {
     Enough,
 }
 
-impl Default for Room {
+impl Default for DiskSpace {
     /// Assumes enough space until the disk has been measured.
-    fn default() -> Room {
-        Room { level: RoomLevel::Enough, free_bytes: u64::MAX }
+    fn default() -> DiskSpace {
+        DiskSpace { level: SpaceLevel::Enough, free_bytes: u64::MAX }
     }
 }
 
 /// The status of a shard's replicas under the node's current ring record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CopiesSummary {
+pub struct ReplicaSummary {
     /// The number of partitions that serve requests.
     pub serving: u32,
     /// The partitions being rebuilt. They accept writes but serve no reads, and their earlier data is
@@ -209,11 +209,11 @@ pub struct CopiesSummary {
     pub is_unfenced: bool,
     /// Incoming transfers: replicas that are moving to this node, or that must receive the data of a
     /// departing replica.
-    pub arrivals: ArrivalsSummary,
+    pub arrivals: IncomingTransfers,
 }
 
 /// The epoch and progress of each incoming transfer, by partition and replication factor.
-pub type ArrivalsSummary = BTreeMap<(PartitionId, Replicas), (RingVersion, Progress)>;
+pub type IncomingTransfers = BTreeMap<(PartitionId, Replicas), (RingVersion, MoveProgress)>;
 
 /// The Merkle trees that a shard stores as hints, each with the LSN of its last change.
 pub type HintedTrees = BTreeMap<TreeId, Lsn>;

@@ -40,20 +40,20 @@ enum Topic {
 impl Topic {
     fn of(fact: &Fact) -> Topic {
         match *fact {
-            Fact::ClusterSpeaks(_) => Topic::ClusterProtocol,
+            Fact::ClusterProtocol(_) => Topic::ClusterProtocol,
             Fact::ClocksCompared(_) => Topic::ClockSkew,
-            Fact::PeerSpeaks { node, .. } => Topic::PeerProtocol(node),
+            Fact::PeerProtocol { node, .. } => Topic::PeerProtocol(node),
             Fact::RingAdopted(_) => Topic::Ring,
             Fact::PeersChanged(_) => Topic::Peers,
-            Fact::RoomChanged(_) => Topic::DiskSpace,
-            Fact::DirectoryJudged(_) => Topic::Directory,
+            Fact::DiskSpaceChanged(_) => Topic::DiskSpace,
+            Fact::DirectoryChecked(_) => Topic::Directory,
             Fact::ShardChanged { shard, .. } => Topic::Serving(shard),
-            Fact::CopiesChanged { shard, .. } => Topic::Replicas(shard),
+            Fact::ReplicasChanged { shard, .. } => Topic::Replicas(shard),
             Fact::TablesChanged { shard, .. } => Topic::Tables(shard),
             Fact::RootsChanged { shard, .. } => Topic::Roots(shard),
             Fact::HintsChanged { shard, .. } => Topic::Hints(shard),
             Fact::LogGrown { shard, .. } => Topic::Log(shard),
-            Fact::ForgettingWaits(_) => Topic::TombstoneGc,
+            Fact::TombstoneGcBlocked(_) => Topic::TombstoneGc,
             Fact::LossAccepted(_) => Topic::AcceptedLoss,
             Fact::PeerSeen { address, .. } => Topic::Address(address),
         }

@@ -19,18 +19,21 @@ mod table;
 
 pub use byte_budget::charged_bytes;
 pub use count::{Count, Op, OutcomeKind};
-pub use disk::{Asker, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, Lsn, SlotName, Ticket};
+pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, Lsn, SlotName, Ticket};
 pub use event::{
-    AcceptedLoss, ArrivalsSummary, Clocks, CopiesSummary, DirectoryTrust, Event, Fact, HintedTrees, PeerView,
-    Peers, Room, RoomLevel, TreeRoots,
+    AcceptedLoss, ClockOffsets, DirectoryTrust, DiskSpace, Event, Fact, HintedTrees, IncomingTransfers,
+    PeerView, Peers, ReplicaSummary, SpaceLevel, TreeRoots,
 };
 pub use facts::Facts;
-pub use memtable::{Depths, Frozen, MemtableIter, MemtableKey, MemtableMap, PlainKeyspaces, Stored, Voided};
+pub use memtable::{
+    Depths, FrozenMemtable, MemtableEntry, MemtableIter, MemtableKey, MemtableMap, Superseded,
+    UncompressedKeyspaces,
+};
 pub use outbox::{Effect, Outbox};
 pub use random::Random;
-pub use table::{Group, GroupTrees, Inputs, StoredTable, TableId, TableSummary};
+pub use table::{CompactionInputs, Group, GroupTrees, StoredTable, TableId, TableSummary};
 
-/// Re-exported for [`DiskRequest::LeaveTo`], so that a disk need not depend on `anser-proto`.
+/// Re-exported for [`DiskRequest::UpgradeFormat`], so that a disk need not depend on `anser-proto`.
 pub use anser_proto::Version;
 use anser_proto::{Envelope, Tick};
 

@@ -79,21 +79,24 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::Room;
+    use crate::event::DiskSpace;
 
     #[test]
     fn truncate_discards_only_the_effects_of_the_last_step() {
         let mut out = Outbox::new();
         assert!(out.is_empty());
         out.count(Count::ReadRepair);
-        out.publish(Fact::RoomChanged(Room::default()));
+        out.publish(Fact::DiskSpaceChanged(DiskSpace::default()));
         let before = out.len();
-        out.publish(Fact::RoomChanged(Room::default()));
+        out.publish(Fact::DiskSpaceChanged(DiskSpace::default()));
         out.truncate(before);
         assert!(!out.is_empty());
         let effects: Vec<Effect> = out.drain().collect();
         assert!(
-            matches!(effects[..], [Effect::Count(Count::ReadRepair), Effect::Publish(Fact::RoomChanged(_))]),
+            matches!(
+                effects[..],
+                [Effect::Count(Count::ReadRepair), Effect::Publish(Fact::DiskSpaceChanged(_))]
+            ),
             "{effects:?}"
         );
         assert!(out.is_empty());

@@ -31,9 +31,9 @@ pub struct StoredTable {
     /// Size on disk, in bytes.
     pub bytes: u64,
     /// Uncompressed size of its keys and states, in bytes.
-    pub held: u64,
+    pub data_bytes: u64,
     /// Estimated uncompressed bytes that it makes obsolete in older SSTables of its group.
-    pub voids: u64,
+    pub obsoletes: u64,
     /// It contains no entry made obsolete by an SSTable of this age or less.
     pub pruned: u64,
     /// Trees dropped since it was written. Their entries and Merkle deltas in this SSTable are obsolete.
@@ -44,19 +44,19 @@ pub struct StoredTable {
 
 /// The input of a compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Inputs {
+pub enum CompactionInputs {
     /// SSTables of one group that are adjacent in age, to be merged.
-    Neighbours(Vec<TableId>),
+    Adjacent(Vec<TableId>),
     /// One SSTable, to be rewritten without dropped entries and those superseded by newer SSTables.
-    Alone(TableId),
+    Single(TableId),
 }
 
-impl Inputs {
+impl CompactionInputs {
     /// The input SSTables.
     pub fn tables(&self) -> &[TableId] {
         match self {
-            Inputs::Neighbours(tables) => tables,
-            Inputs::Alone(table) => core::slice::from_ref(table),
+            CompactionInputs::Adjacent(tables) => tables,
+            CompactionInputs::Single(table) => core::slice::from_ref(table),
         }
     }
 }
@@ -73,9 +73,9 @@ pub struct TableSummary {
     /// Size on disk, in bytes.
     pub bytes: u64,
     /// Uncompressed size of its keys and states, in bytes.
-    pub held: u64,
+    pub data_bytes: u64,
     /// Estimated uncompressed bytes that it makes obsolete in older SSTables of its group.
-    pub voids: u64,
+    pub obsoletes: u64,
     /// It contains no entry made obsolete by an SSTable of this age or less.
     pub pruned: u64,
     /// Estimated bytes on disk that belong to dropped trees.

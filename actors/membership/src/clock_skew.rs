@@ -11,7 +11,7 @@ use crate::context::{Context, Sender};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{Clocks, Fact};
+use anser_machine::{ClockOffsets, Fact};
 use anser_model::NodeId;
 use anser_proto::gossip::Gossip;
 use anser_proto::{OpId, Tick, Version};
@@ -55,7 +55,7 @@ pub(crate) struct ClockSkew {
     /// This node's uncorrected wall clock minus its monotonic clock.
     base_ms: Option<i64>,
     /// The assessment whose correction is in effect.
-    current: Arc<Clocks>,
+    current: Arc<ClockOffsets>,
     /// A new correction is published but has not come back as a fact. Until it does, this actor cannot know
     /// which correction the wall clock includes.
     is_correction_pending: bool,
@@ -64,12 +64,12 @@ pub(crate) struct ClockSkew {
 }
 
 impl ClockSkew {
-    pub fn current(&self) -> &Clocks {
+    pub fn current(&self) -> &ClockOffsets {
         &self.current
     }
 
     /// Notes that the host now applies the correction in `clocks`.
-    pub fn on_corrected(&mut self, clocks: Arc<Clocks>) {
+    pub fn on_corrected(&mut self, clocks: Arc<ClockOffsets>) {
         self.current = clocks;
         self.is_correction_pending = false;
     }
@@ -79,14 +79,14 @@ impl ClockSkew {
         for node in nodes {
             let op = cx.next_op();
             self.requests.insert(node, (op, cx.now));
-            cx.send_op(node, op, Gossip::Compare);
+            cx.send_op(node, op, Gossip::QueryClock);
         }
     }
 
     /// Answers a poll, unless a correction is pending. The peer will poll again.
     pub fn on_poll(&self, cx: &mut Context, from: Sender, cluster: Version) {
         if let Some(wall_ms) = self.uncorrected_ms(cx) {
-            cx.reply(from, Gossip::Compared { wall_ms, cluster });
+            cx.reply(from, Gossip::QueryClockReply { wall_ms, cluster });
         }
     }
 
@@ -102,7 +102,7 @@ impl ClockSkew {
         if self.base_ms.replace(base_ms).is_some_and(|old| (old - base_ms).abs() > JUMP_MS) {
             self.samples.clear();
             self.poll(cx, peers);
-            return self.publish(cx, Clocks { correction_ms: 0, ..self.current().clone() });
+            return self.publish(cx, ClockOffsets { correction_ms: 0, ..self.current().clone() });
         }
         let Some(record) = cx.record() else { return };
         let clocks = assess(cx.me(), &self.offsets(cx, base_ms), record.roster.len(), &self.current);
@@ -140,7 +140,7 @@ impl ClockSkew {
         self.samples.iter().filter_map(offset).collect()
     }
 
-    fn publish(&mut self, cx: &mut Context, clocks: Clocks) {
+    fn publish(&mut self, cx: &mut Context, clocks: ClockOffsets) {
         if clocks != *self.current {
             let clocks = Arc::new(clocks);
             if clocks.correction_ms == self.current.correction_ms {
@@ -180,7 +180,7 @@ fn majority(offsets: &[Offset], members: usize, tolerance_ms: i64) -> Option<i64
 }
 
 /// Computes the local correction and the skewed members, with hysteresis against the `previous` result.
-fn assess(me: NodeId, offsets: &[Offset], members: usize, previous: &Clocks) -> Clocks {
+fn assess(me: NodeId, offsets: &[Offset], members: usize, previous: &ClockOffsets) -> ClockOffsets {
     let tolerance_ms = if previous.correction_ms == 0 { SKEW_MS } else { RECOVERED_MS };
     let agreed = majority(offsets, members, tolerance_ms);
     if agreed.is_none() && previous.correction_ms != 0 {
@@ -198,7 +198,7 @@ fn assess(me: NodeId, offsets: &[Offset], members: usize, previous: &Clocks) -> 
         Some(ms) if ms == 0 || (ms - previous.correction_ms).abs() > HYSTERESIS_MS => ms,
         Some(_) | None => previous.correction_ms,
     };
-    Clocks { correction_ms, ahead_ms: ahead.collect(), agreed: agreed.is_some() }
+    ClockOffsets { correction_ms, ahead_ms: ahead.collect(), agreed: agreed.is_some() }
 }
 
 #[cfg(test)]
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn assessment_has_hysteresis() {
         let me = NodeId([0; 16]);
-        let skewed = assess(me, &offsets(&[-HOUR_MS, -HOUR_MS + 40]), 3, &Clocks::default());
+        let skewed = assess(me, &offsets(&[-HOUR_MS, -HOUR_MS + 40]), 3, &ClockOffsets::default());
         assert_eq!((skewed.correction_ms, skewed.ahead_ms.get(&me)), (-HOUR_MS + 20, Some(&(HOUR_MS - 20))));
         assert_eq!(skewed.ahead_ms.len(), 1, "only the local clock is skewed");
         assert_eq!(assess(me, &offsets(&[-HOUR_MS + 90, -HOUR_MS + 70]), 3, &skewed), skewed);
@@ -248,13 +248,13 @@ mod tests {
         assert_eq!(nearly.correction_ms, -800, "still beyond the recovery threshold");
         assert_eq!(
             assess(me, &offsets(&[-400, -410]), 3, &nearly),
-            Clocks { agreed: true, ..Clocks::default() }
+            ClockOffsets { agreed: true, ..ClockOffsets::default() }
         );
     }
 
     #[test]
     fn two_disagreeing_members_keep_their_clocks_and_report_the_skew() {
-        let clocks = assess(NodeId([0; 16]), &offsets(&[HOUR_MS]), 2, &Clocks::default());
+        let clocks = assess(NodeId([0; 16]), &offsets(&[HOUR_MS]), 2, &ClockOffsets::default());
         assert_eq!((clocks.correction_ms, clocks.agreed), (0, false));
         assert_eq!(clocks.ahead_ms, BTreeMap::from([(NodeId([1; 16]), HOUR_MS)]));
     }

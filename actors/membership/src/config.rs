@@ -36,7 +36,7 @@ pub struct Config {
     /// The newest protocol version that this node supports.
     pub speaks: Version,
     /// The cluster protocol version that is recorded in the data directory.
-    pub cluster_speaks: Version,
+    pub cluster_version: Version,
 }
 
 /// The timing of probes and gossip. With the defaults, a stopped node in a cluster of three is suspected by

@@ -98,7 +98,7 @@ impl Consensus {
                 return Some(Adoption { is_first, source });
             }
             AfterSave::Vote { to, vote } => cx.reply(to, vote),
-            AfterSave::Leave => cx.out.publish(Fact::DirectoryJudged(DirectoryTrust::Removed)),
+            AfterSave::Leave => cx.out.publish(Fact::DirectoryChecked(DirectoryTrust::Removed)),
         }
         None
     }

@@ -6,7 +6,7 @@ use anser_machine::{DiskRequest, Fact, Now, Outbox, Random, SlotName};
 use anser_model::ring::Record;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::AdminReply;
-use anser_proto::gossip::{Gossip, Mark};
+use anser_proto::gossip::{DirectoryMark, Gossip};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use bytes::Bytes;
 
@@ -66,13 +66,13 @@ pub(crate) struct Context<'a> {
     pub now: Tick,
     pub wall_ms: u64,
     /// The state of the local data directory, which every probe and acknowledgement carries.
-    pub mark: Mark,
+    pub mark: DirectoryMark,
     pub local: &'a mut LocalNode,
     pub out: &'a mut Outbox,
 }
 
 impl<'a> Context<'a> {
-    pub fn new(now: Now, mark: Mark, local: &'a mut LocalNode, out: &'a mut Outbox) -> Context<'a> {
+    pub fn new(now: Now, mark: DirectoryMark, local: &'a mut LocalNode, out: &'a mut Outbox) -> Context<'a> {
         Context { now: now.tick, wall_ms: now.wall_ms, mark, local, out }
     }
 

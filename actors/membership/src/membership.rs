@@ -75,7 +75,7 @@ impl Membership {
             own_directory: OwnDirectory::new(config.member.folder, config.shards),
             peer_directories: PeerDirectories::default(),
             peer_store: PeerStore::default(),
-            versions: ProtocolVersions::new(config.cluster_speaks),
+            versions: ProtocolVersions::new(config.cluster_version),
             clock_skew: ClockSkew::default(),
             genesis_addresses: Vec::new(),
         };
@@ -83,7 +83,7 @@ impl Membership {
     }
 
     /// The data directory and log record count that this node has durably recorded for a peer.
-    pub fn remembers(&self, node: &NodeId) -> Option<(DirectoryId, u64)> {
+    pub fn durable_mark(&self, node: &NodeId) -> Option<(DirectoryId, u64)> {
         self.components.peer_directories.durable(node).map(|history| (history.directory, history.records))
     }
 }
@@ -154,33 +154,33 @@ impl Components {
         match fact {
             Fact::PeerSeen { node, address } if node == cx.me() => self.swim.set_address(cx, address),
             Fact::PeerSeen { node, address } => self.on_peer_address(cx, node, address),
-            Fact::PeerSpeaks { node, version } => {
+            Fact::PeerProtocol { node, version } => {
                 let can_poll = self.versions.on_handshake(cx, self.swim.peers(), node, version);
                 if self.is_active() {
                     self.clock_skew.poll(cx, can_poll.then_some(node));
                     Consensus::notify_if_removed(cx, node, version);
                 }
             }
-            Fact::ClusterSpeaks(version) => self.versions.restore(version),
+            Fact::ClusterProtocol(version) => self.versions.restore(version),
             Fact::ClocksCompared(clocks) => self.clock_skew.on_corrected(clocks),
             Fact::LogGrown { shard, records } => self.own_directory.on_log_length(shard, records),
             Fact::TablesChanged { shard, tables } => {
-                self.shards.on_stored_bytes(shard, tables.iter().map(|table| table.held).sum());
+                self.shards.on_stored_bytes(shard, tables.iter().map(|table| table.data_bytes).sum());
             }
             Fact::HintsChanged { shard, trees, step } => self.shards.on_hints(shard, !trees.is_empty(), step),
-            Fact::CopiesChanged { shard, copies } => {
+            Fact::ReplicasChanged { shard, copies } => {
                 self.own_directory.on_rebuilding(shard, copies.joining.len());
                 self.shards.on_replicas(shard, copies);
             }
             // Published by this actor, or irrelevant to it.
             Fact::RingAdopted(_)
-            | Fact::DirectoryJudged(_)
+            | Fact::DirectoryChecked(_)
             | Fact::PeersChanged(_)
             | Fact::ShardChanged { .. }
             | Fact::RootsChanged { .. }
-            | Fact::ForgettingWaits(_)
+            | Fact::TombstoneGcBlocked(_)
             | Fact::LossAccepted(_)
-            | Fact::RoomChanged(_) => {}
+            | Fact::DiskSpaceChanged(_) => {}
         }
     }
 
@@ -198,13 +198,13 @@ impl Components {
                 self.peer_store.on_saved(&mut self.peer_directories);
                 self.confirm_genesis(cx);
             }
-            Feedback::LeftTo(version) => self.versions.on_saved(cx, version),
+            Feedback::FormatUpgraded(version) => self.versions.on_saved(cx, version),
             Feedback::DiskFailed => {
                 cx.local.disk_failed = true;
                 self.consensus.on_disk_failed(cx);
             }
             // Only shards receive these.
-            Feedback::Saved { slot: SlotName::Copies }
+            Feedback::Saved { slot: SlotName::ReplicaStatus }
             | Feedback::ReadOnly
             | Feedback::Durable { .. }
             | Feedback::RecoveredTables { .. }
@@ -215,11 +215,11 @@ impl Components {
             | Feedback::TableGone { .. }
             | Feedback::Flushed { .. }
             | Feedback::TablesReplaced { .. }
-            | Feedback::GroupDamaged { .. }
+            | Feedback::GroupCorrupt { .. }
             | Feedback::GroupUnreadable { .. }
             | Feedback::Wiped { .. }
             | Feedback::TreesDropped { .. }
-            | Feedback::Merged { .. } => {}
+            | Feedback::Compacted { .. } => {}
         }
     }
 
@@ -237,13 +237,13 @@ impl Components {
         };
         self.startup = Startup::Loaded;
         if self.versions.cluster() > Version::ONE {
-            cx.out.publish(Fact::ClusterSpeaks(self.versions.cluster()));
+            cx.out.publish(Fact::ClusterProtocol(self.versions.cluster()));
         }
         if let Some(record) = record {
             cx.adopt(record);
         }
         if self.consensus.is_removed() {
-            cx.out.publish(Fact::DirectoryJudged(DirectoryTrust::Removed));
+            cx.out.publish(Fact::DirectoryChecked(DirectoryTrust::Removed));
         }
         // Corruption of the other slots is tolerable. Rumours of a higher incarnation are refuted, addresses
         // are learnt again, and other members can still recognize a peer's stale directory.

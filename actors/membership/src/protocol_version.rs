@@ -6,7 +6,7 @@
 //! Invariants: the version never decreases. It is durable before it is published, so an older build never
 //! opens a data directory that may contain newer formats.
 //!
-//! Deliberately absent: the new formats themselves. Each actor enables its own on `Fact::ClusterSpeaks`.
+//! Deliberately absent: the new formats themselves. Each actor enables its own on `Fact::ClusterProtocol`.
 
 use crate::context::{Context, Timer, earliest};
 use crate::swim::{PeerTable, is_up};
@@ -126,7 +126,7 @@ impl ProtocolVersions {
         let version = common.max(reported).max(implied).unwrap_or(Version::ONE).min(own);
         if version > self.cluster {
             self.is_saving = true;
-            cx.out.disk(DiskRequest::LeaveTo(version));
+            cx.out.disk(DiskRequest::UpgradeFormat(version));
         }
     }
 
@@ -135,7 +135,7 @@ impl ProtocolVersions {
         self.is_saving = false;
         if version > self.cluster {
             self.cluster = version;
-            cx.out.publish(Fact::ClusterSpeaks(version));
+            cx.out.publish(Fact::ClusterProtocol(version));
         } else {
             self.retry_save_at = Some(cx.now.plus_ms(SAVE_RETRY_MS));
         }

@@ -17,7 +17,7 @@ use crate::context::{Context, Timer, earliest};
 use crate::swim::PeerTable;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use anser_model::ring::{MemberState, Move, Progress, Record};
+use anser_model::ring::{MemberState, Move, MoveProgress, Record};
 use anser_model::{Member, NodeId, RingVersion};
 use anser_proto::Tick;
 use anser_proto::gossip::Gossip;
@@ -88,13 +88,16 @@ impl Topology {
             self.report_at = Some(cx.now.plus_ms(REPORT_INTERVAL_MS));
             match shards.is_drained(cx, &record) {
                 true if is_driver => self.on_drained(driver, version),
-                true => cx.send(driver, Gossip::HoldsNothing { step: version }),
+                true => cx.send(driver, Gossip::ReadyToLeave { step: version }),
                 false => {}
             }
             if is_driver {
                 self.on_report(driver, version, complete, failed);
             } else if !complete.is_empty() || !failed.is_empty() {
-                cx.send(driver, Gossip::Moving { step: version, filled: complete, hopeless: failed });
+                cx.send(
+                    driver,
+                    Gossip::MoveReport { step: version, complete_moves: complete, failed_moves: failed },
+                );
             }
         }
         self.propose_at.take_if(|_| !is_driver);
@@ -117,17 +120,22 @@ impl Topology {
             peers.is_alive(&member.node) && self.cooldowns.get(&member.node).is_none_or(|end| *end <= cx.now)
         };
         let is_drained = |member: &Member| self.drained.get(&member.node) == Some(&base.step);
-        base.turned(&self.downtime.state_changes(cx, peers, base))
+        base.with_transitions(&self.downtime.state_changes(cx, peers, base))
             .or_else(|| {
-                base.moved(|one| self.progress(peers, base, one), can_receive, |node| peers.is_up(node))
+                base.advance_moves(
+                    |one| self.progress(peers, base, one),
+                    can_receive,
+                    |node| peers.is_up(node),
+                )
             })
-            .or_else(|| base.without_leavers(is_drained))
+            .or_else(|| base.without_decommissioned(is_drained))
     }
 
     /// Starts a cooldown for the target of each failed move. Called when the successor of `base` is proposed.
     pub fn start_cooldowns(&mut self, now: Tick, peers: &PeerTable, base: &Record) {
         for one in &base.moves {
-            if let Some(target) = one.joins.filter(|_| self.progress(peers, base, one) == Progress::Hopeless)
+            if let Some(target) =
+                one.joins.filter(|_| self.progress(peers, base, one) == MoveProgress::Failed)
             {
                 self.cooldowns.insert(target.node, now.plus_ms(COOLDOWN_MS));
             }
@@ -139,29 +147,29 @@ impl Topology {
     }
 
     fn is_changing(&self, cx: &Context, peers: &PeerTable, record: &Record) -> bool {
-        record.goal.is_some()
+        record.target.is_some()
             || record.roster.iter().any(|entry| entry.state == MemberState::Leaving)
             || !self.downtime.state_changes(cx, peers, record).is_empty()
     }
 
     /// The progress of one of the record's moves, according to the members' reports.
-    fn progress(&self, peers: &PeerTable, record: &Record, one: &Move) -> Progress {
+    fn progress(&self, peers: &PeerTable, record: &Record, one: &Move) -> MoveProgress {
         let Some(index) = record.moves.iter().position(|known| known == one) else {
-            return Progress::UnderWay;
+            return MoveProgress::InFlight;
         };
         let reported = |node: &NodeId| {
             let report = self.reports.get(node).filter(|report| report.version == record.step);
-            report.map_or(Progress::UnderWay, |report| report.progress(index))
+            report.map_or(MoveProgress::InFlight, |report| report.progress(index))
         };
         match one.joins {
             Some(target) if peers.is_up(&target.node) => reported(&target.node),
-            Some(_) => Progress::Hopeless,
+            Some(_) => MoveProgress::Failed,
             // The move only removes a replica. A majority of the remaining replicas must hold its data, both
             // overall and in its data centre.
-            None if record.is_majority_after(one, |node| reported(node) == Progress::Filled) => {
-                Progress::Filled
+            None if record.is_majority_after(one, |node| reported(node) == MoveProgress::Complete) => {
+                MoveProgress::Complete
             }
-            None => Progress::UnderWay,
+            None => MoveProgress::InFlight,
         }
     }
 }

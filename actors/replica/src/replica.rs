@@ -56,7 +56,7 @@ impl Replica {
     }
 
     /// The number of Merkle trees that the shard stores as hints.
-    pub fn held_for_others(&self) -> usize {
+    pub fn hinted_trees(&self) -> usize {
         self.requests.hints.len()
     }
 
@@ -79,11 +79,11 @@ impl Replica {
             Body::Replicate(request) => {
                 requests.on_request(shard, now, requester(request.partition()), request, out);
             }
-            Body::Sync(SyncRequest::CatchUp { tree, with }) => {
+            Body::Sync(SyncRequest::RepairTree { tree, with }) => {
                 let tree = TreeId { partition: tree.partition, keyspace: tree.keyspace };
                 transfers.on_repair_request(shard, now, requester(tree.partition), tree, with, out);
             }
-            Body::Sync(SyncRequest::DropHinted { trees }) => {
+            Body::Sync(SyncRequest::DropHints { trees }) => {
                 requests.hints.on_drop_request(shard, requester(addressed), &trees, out);
             }
             Body::Sync(request) if tombstone_gc::starts_run(&request) && transfers.delays_gc(now) => {
@@ -124,15 +124,15 @@ impl Replica {
             Feedback::TableGone { ticket } => self.on_fetched(now, ticket, Vec::new(), out),
             Feedback::FetchFailed { ticket } => self.on_fetch_failed(now, ticket, true, out),
             Feedback::BlockUnreadable { ticket } => self.on_fetch_failed(now, ticket, false, out),
-            Feedback::Loaded { slot: SlotName::Copies, bytes } => {
+            Feedback::Loaded { slot: SlotName::ReplicaStatus, bytes } => {
                 recovery::on_status_loaded(shard, bytes.as_deref(), out);
             }
-            Feedback::RecoveredTables { tables, damaged } => recovery.on_tables(shard, tables, &damaged, out),
+            Feedback::RecoveredTables { tables, corrupt } => recovery.on_tables(shard, tables, &corrupt, out),
             Feedback::RecoveredLog { records, next } => recovery.on_log(shard, now, &records, next, out),
-            Feedback::GroupDamaged { group } => recovery::discard_group(shard, group, out),
+            Feedback::GroupCorrupt { group } => recovery::discard_group(shard, group, out),
             Feedback::GroupUnreadable { group } => recovery.suspects.add(shard, now, group, None, out),
             Feedback::Wiped { group } => recovery.wipes.on_wiped(shard, group, out),
-            Feedback::Saved { slot: SlotName::Copies } => {
+            Feedback::Saved { slot: SlotName::ReplicaStatus } => {
                 shard.on_status_saved(out);
                 gc.acknowledge_fence(shard, &requests.hints, out);
             }
@@ -143,8 +143,8 @@ impl Replica {
             // The replica uses no other slot, and requests no compaction.
             Feedback::Saved { slot: SlotName::Ring | SlotName::Incarnation | SlotName::Peers }
             | Feedback::Loaded { slot: SlotName::Ring | SlotName::Incarnation | SlotName::Peers, .. }
-            | Feedback::LeftTo(_)
-            | Feedback::Merged { .. } => {}
+            | Feedback::FormatUpgraded(_)
+            | Feedback::Compacted { .. } => {}
         }
     }
 
@@ -173,23 +173,23 @@ impl Replica {
                 shard.adopt_ring(record);
                 recovery.on_ring(shard, out);
             }
-            Fact::RoomChanged(room) if !shard.log.is_closed() => shard.disk_space.set(now, room.level),
-            Fact::DirectoryJudged(trust) => recovery.on_directory_checked(shard, trust, out),
-            Fact::ClusterSpeaks(version) => shard.set_cluster_version(version, out),
+            Fact::DiskSpaceChanged(room) if !shard.log.is_closed() => shard.disk_space.set(now, room.level),
+            Fact::DirectoryChecked(trust) => recovery.on_directory_checked(shard, trust, out),
+            Fact::ClusterProtocol(version) => shard.set_cluster_version(version, out),
             Fact::LossAccepted(accepted) => transfers.on_loss_accepted(shard, now, &accepted),
             Fact::PeersChanged(peers) => transfers.on_peers(shard, now, &peers, out),
             Fact::RingAdopted(_)
-            | Fact::RoomChanged(_)
+            | Fact::DiskSpaceChanged(_)
             | Fact::PeerSeen { .. }
             | Fact::ClocksCompared(_)
-            | Fact::PeerSpeaks { .. }
+            | Fact::PeerProtocol { .. }
             | Fact::ShardChanged { .. }
-            | Fact::CopiesChanged { .. }
+            | Fact::ReplicasChanged { .. }
             | Fact::LogGrown { .. }
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
             | Fact::HintsChanged { .. }
-            | Fact::ForgettingWaits(_) => {}
+            | Fact::TombstoneGcBlocked(_) => {}
         }
     }
 

@@ -29,17 +29,17 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    Count, DiskRequest, Frozen, Group, LogRecord, Lsn, MemtableKey, Outbox, PlainKeyspaces, Stored,
-    StoredTable, TableId, TableSummary, Ticket, Voided,
+    Count, DiskRequest, FrozenMemtable, Group, LogRecord, Lsn, MemtableEntry, MemtableKey, Outbox,
+    StoredTable, Superseded, TableId, TableSummary, Ticket, UncompressedKeyspaces,
 };
 use anser_model::KeyState;
 use anser_model::merkle::{Fingerprint, TreeId};
-pub use batch::{BATCH_KEYS_MAX, Batch, Batched, Found};
+pub use batch::{BATCH_KEYS_MAX, Batch, BatchStep, Found};
 pub use block_range::BlockRange;
 use bytes::Bytes;
 use dropping::{DROPS_MAX, is_dropped, trees_in};
 use merkle::MerkleTrees;
-pub use scan::{Page, Scan, Scanned};
+pub use scan::{Page, Scan, ScanStep};
 use tables::Tables;
 
 /// A memtable is frozen once it pins this multiple of its size limit in the commit log. Overwrites grow the
@@ -88,7 +88,7 @@ pub enum Lookup {
         /// The LSN of the state's log record.
         lsn: Lsn,
         /// The state's fingerprint in its Merkle tree.
-        counts: Fingerprint,
+        fingerprint: Fingerprint,
     },
     /// Found in an SSTable, and therefore durable.
     Table {
@@ -100,7 +100,7 @@ pub enum Lookup {
     /// A block is needed: submit [`Search::request`], then call [`Engine::resume`].
     Fetch(Search),
     /// A block is malformed, so the replica is corrupt.
-    Damaged {
+    Corrupt {
         /// The SSTable.
         table: TableId,
         /// The block number.
@@ -143,7 +143,7 @@ impl Search {
 /// A frozen memtable that awaits its flush.
 #[derive(Debug)]
 struct PendingFlush {
-    frozen: Arc<Frozen>,
+    frozen: Arc<FrozenMemtable>,
     bytes: usize,
     through: Lsn,
     /// Groups wiped since the freeze. Their entries are obsolete, as their SSTables will be.
@@ -156,7 +156,7 @@ struct PendingFlush {
 type DropSet = Arc<BTreeSet<TreeId>>;
 
 impl PendingFlush {
-    fn get(&self, key: &StoreKey) -> Option<&Stored> {
+    fn get(&self, key: &StoreKey) -> Option<&MemtableEntry> {
         let is_wiped = group_of_key(key.as_bytes()).is_some_and(|group| self.wiped.contains(&group));
         if is_wiped || is_dropped(&self.dropped, key.as_bytes()) {
             return None;
@@ -178,7 +178,7 @@ pub struct Engine {
     dropping: VecDeque<DropSet>,
     /// Whether new SSTables get a tombstone index.
     indexes_tombstones: bool,
-    plain: PlainKeyspaces,
+    plain: UncompressedKeyspaces,
     /// Incremented when `tables` changes, which invalidates the position of a suspended lookup.
     generation: u64,
     cache: Cache,
@@ -195,7 +195,7 @@ impl Engine {
             trees: MerkleTrees::default(),
             dropping: VecDeque::new(),
             indexes_tombstones: false,
-            plain: PlainKeyspaces::default(),
+            plain: UncompressedKeyspaces::default(),
             generation: 0,
             cache: Cache::new(limits.cache_bytes),
         }
@@ -221,18 +221,26 @@ impl Engine {
         for log_record in records {
             let record = record::decode(&log_record.bytes)?;
             see(&record.key, &record.state);
-            let counts = fingerprint_of(record.key.as_bytes(), &record.state).map_err(BadRecord::State)?;
+            let fingerprint =
+                fingerprint_of(record.key.as_bytes(), &record.state).map_err(BadRecord::State)?;
             let replaces = self.superseded(&record.key, record.replaces);
-            self.insert(&record.key, record.state, counts, log_record.lsn, replaces);
+            self.insert(&record.key, record.state, fingerprint, log_record.lsn, replaces);
         }
         Ok(())
     }
 
     /// Inserts a key's new complete state, logged at `lsn`, with its fingerprint and the state that it
     /// replaces. LSNs must ascend.
-    pub fn insert(&mut self, key: &StoreKey, state: Bytes, counts: Fingerprint, lsn: Lsn, replaces: Voided) {
-        let old = self.active.insert(key, state, counts, lsn, replaces);
-        self.update_tree(key, old, counts);
+    pub fn insert(
+        &mut self,
+        key: &StoreKey,
+        state: Bytes,
+        fingerprint: Fingerprint,
+        lsn: Lsn,
+        replaces: Superseded,
+    ) {
+        let old = self.active.insert(key, state, fingerprint, lsn, replaces);
+        self.update_tree(key, old, fingerprint);
     }
 
     /// Whether writes must be refused as busy until a flush completes.
@@ -241,12 +249,12 @@ impl Engine {
     }
 
     /// Gives new SSTables a tombstone index. Releases of protocol 1 cannot open such SSTables.
-    pub fn tell_dead(&mut self) {
+    pub fn index_tombstones(&mut self) {
         self.indexes_tombstones = true;
     }
 
     /// Sets the keyspaces that new SSTables store uncompressed.
-    pub fn leave_plain(&mut self, plain: PlainKeyspaces) {
+    pub fn set_uncompressed(&mut self, plain: UncompressedKeyspaces) {
         self.plain = plain;
     }
 
@@ -259,9 +267,9 @@ impl Engine {
     /// Searches part of the active memtable, starting at `from`, for tombstones and expiring values. Returns
     /// each such key with the time from which it has no live version (milliseconds since 1970), and the key
     /// at which to continue.
-    pub fn dead_in_memory(&self, from: &Bytes) -> (Vec<(StoreKey, u64)>, Option<Bytes>) {
+    pub fn memtable_tombstones(&self, from: &Bytes) -> (Vec<(StoreKey, u64)>, Option<Bytes>) {
         let mut entries = self.active.entries().range(&MemtableKey::from(from.clone()));
-        let dead = |(key, stored): (&MemtableKey, &Stored)| {
+        let dead = |(key, stored): (&MemtableKey, &MemtableEntry)| {
             Some((StoreKey::parse(key.as_bytes().clone())?, KeyState::encoded_dead_from_ms(&stored.state)?))
         };
         let found = entries.by_ref().take(TOMBSTONE_SEARCH_MAX).filter_map(dead).collect();
@@ -278,12 +286,12 @@ impl Engine {
 
     /// Freezes the active memtable if it is due and the flush queue has capacity. Returns the memtable to
     /// flush and its last LSN. Call this after inserts and after [`Engine::flushed`].
-    pub fn freeze(&mut self) -> Option<(Arc<Frozen>, Lsn)> {
+    pub fn freeze(&mut self) -> Option<(Arc<FrozenMemtable>, Lsn)> {
         if self.is_due() { self.freeze_early() } else { None }
     }
 
     /// Like [`Engine::freeze`], but for a non-empty memtable of any size.
-    pub fn freeze_early(&mut self) -> Option<(Arc<Frozen>, Lsn)> {
+    pub fn freeze_early(&mut self) -> Option<(Arc<FrozenMemtable>, Lsn)> {
         if self.active.is_empty() || self.flushing.len() >= self.limits.frozen_max {
             return None;
         }
@@ -363,7 +371,7 @@ impl Engine {
         match block::search(&content, key.as_bytes()) {
             Ok(Some(state)) => Lookup::Table { state },
             Ok(None) => self.in_tables(&key, position + 1, out),
-            Err(block::BadBlock) => Lookup::Damaged { table, block },
+            Err(block::BadBlock) => Lookup::Corrupt { table, block },
         }
     }
 
@@ -398,8 +406,8 @@ impl Engine {
     }
 
     fn in_memory(&self, key: &StoreKey) -> Option<Lookup> {
-        let Stored { state, lsn, counts, .. } = self.stored(key)?;
-        Some(Lookup::Memory { state: state.clone(), lsn: *lsn, counts: *counts })
+        let MemtableEntry { state, lsn, fingerprint, .. } = self.stored(key)?;
+        Some(Lookup::Memory { state: state.clone(), lsn: *lsn, fingerprint: *fingerprint })
     }
 
     /// Searches the key's SSTables from newest to oldest, skipping the first `from`.
@@ -422,7 +430,7 @@ impl Engine {
             match block::search(&content, key.as_bytes()) {
                 Ok(Some(state)) => return Lookup::Table { state },
                 Ok(None) => {}
-                Err(block::BadBlock) => return Lookup::Damaged { table, block },
+                Err(block::BadBlock) => return Lookup::Corrupt { table, block },
             }
         }
         Lookup::Absent

@@ -25,8 +25,8 @@ mod store_key;
 pub mod table;
 
 pub use engine::{
-    BATCH_KEYS_MAX, Batch, Batched, BlockRange, Engine, Found, LOG_PER_MEMTABLE, Limits, Lookup, Page, Scan,
-    Scanned, Search,
+    BATCH_KEYS_MAX, Batch, BatchStep, BlockRange, Engine, Found, LOG_PER_MEMTABLE, Limits, Lookup, Page,
+    Scan, ScanStep, Search,
 };
 pub use memtable::Memtable;
 pub use merkle_deltas::{MerkleDeltas, fingerprint_of};

@@ -6,7 +6,9 @@ use crate::merkle_deltas::{end_of_tree, prefix_of};
 use crate::store_key::StoreKey;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
-use anser_machine::{Depths, Frozen, Lsn, MemtableKey, MemtableMap, PlainKeyspaces, Stored, Voided};
+use anser_machine::{
+    Depths, FrozenMemtable, Lsn, MemtableEntry, MemtableKey, MemtableMap, Superseded, UncompressedKeyspaces,
+};
 use anser_model::merkle::{Fingerprint, TreeId};
 use bytes::Bytes;
 
@@ -38,29 +40,33 @@ impl Memtable {
         &mut self,
         key: &StoreKey,
         state: Bytes,
-        counts: Fingerprint,
+        fingerprint: Fingerprint,
         lsn: Lsn,
-        replaces: Voided,
+        replaces: Superseded,
     ) -> Fingerprint {
         self.through = self.through.max(lsn);
         let added = state.len();
         self.logged = self.logged.saturating_add(key.as_bytes().len() + added);
-        let entry = Stored { state, lsn, counts, replaces };
+        let entry = MemtableEntry { state, lsn, fingerprint, replaces };
         match self.entries.insert(key.memtable_key().clone(), entry) {
             Some(old) => {
                 self.bytes = (self.bytes + added).saturating_sub(old.state.len());
-                old.counts
+                old.fingerprint
             }
             None => {
                 self.bytes += 2 * key.as_bytes().len() + added + ENTRY_OVERHEAD_BYTES;
-                replaces.counts
+                replaces.fingerprint
             }
         }
     }
 
     /// Records that no older state exists for the keys from `from` onwards that are `within`, after a wipe.
     pub fn clear_replaced(&mut self, from: MemtableKey, within: impl Fn(&[u8]) -> bool) {
-        self.entries.change(&from, |key| within(key.as_bytes()), |stored| stored.replaces = Voided::NOTHING);
+        self.entries.change(
+            &from,
+            |key| within(key.as_bytes()),
+            |stored| stored.replaces = Superseded::NOTHING,
+        );
     }
 
     /// Removes all keys of the given trees.
@@ -87,7 +93,7 @@ impl Memtable {
     }
 
     /// The entry of a key.
-    pub fn get(&self, key: &StoreKey) -> Option<&Stored> {
+    pub fn get(&self, key: &StoreKey) -> Option<&MemtableEntry> {
         self.entries.get(key.memtable_key())
     }
 
@@ -123,9 +129,19 @@ impl Memtable {
     }
 
     /// Moves all entries into an immutable memtable, leaving this one empty. The arguments become the
-    /// corresponding fields of [`Frozen`].
-    pub fn freeze(&mut self, depths: Depths, indexes_tombstones: bool, plain: PlainKeyspaces) -> Arc<Frozen> {
+    /// corresponding fields of [`FrozenMemtable`].
+    pub fn freeze(
+        &mut self,
+        depths: Depths,
+        indexes_tombstones: bool,
+        plain: UncompressedKeyspaces,
+    ) -> Arc<FrozenMemtable> {
         (self.bytes, self.logged, self.drops) = (0, 0, 0);
-        Arc::new(Frozen { entries: core::mem::take(&mut self.entries), depths, indexes_tombstones, plain })
+        Arc::new(FrozenMemtable {
+            entries: core::mem::take(&mut self.entries),
+            depths,
+            indexes_tombstones,
+            plain,
+        })
     }
 }

@@ -14,8 +14,8 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::encoding::{ByteReader, put_length, put_varint};
-use anser_model::merkle::{Delta, Fingerprint, LEAF_KEYS_MAX, Tally, TreeId, depth_for};
-use anser_model::ring::Within;
+use anser_model::merkle::{Delta, Fingerprint, HashSum, LEAF_KEYS_MAX, TreeId, depth_for};
+use anser_model::ring::KeyPosition;
 use anser_model::state::BadState;
 use anser_model::{KeyState, KeyspaceId, PartitionId};
 
@@ -28,11 +28,11 @@ const LEAF_BYTES_MIN: usize = 1 + 16 + 1;
 
 /// The Merkle tree of an encoded store key, and the key's hash position in it. `None` if the key is too
 /// short.
-pub(crate) fn tree_of(key: &[u8]) -> Option<(TreeId, Within)> {
+pub(crate) fn tree_of(key: &[u8]) -> Option<(TreeId, KeyPosition)> {
     let mut reader = ByteReader::new(key);
     let partition = PartitionId(reader.array().map(u16::from_be_bytes)?);
     let keyspace = KeyspaceId(reader.array().map(u32::from_be_bytes)?);
-    let within = Within(reader.array().map(u32::from_be_bytes)?);
+    let within = KeyPosition(reader.array().map(u32::from_be_bytes)?);
     Some((TreeId { partition, keyspace }, within))
 }
 
@@ -75,7 +75,7 @@ pub struct MerkleDeltas(BTreeMap<TreeId, Delta>);
 
 impl MerkleDeltas {
     /// Adds the change of one key. Keys must be in order; `depth` applies only to a tree's first key.
-    pub fn push(&mut self, tree: TreeId, depth: u8, within: Within, by: Tally) {
+    pub fn push(&mut self, tree: TreeId, depth: u8, within: KeyPosition, by: HashSum) {
         self.0.entry(tree).or_insert_with(|| Delta::new(depth)).push(within, by);
     }
 
@@ -166,7 +166,7 @@ fn decode_delta(reader: &mut ByteReader<'_>) -> Option<Delta> {
     for _ in 0..count {
         leaf = leaf.checked_add(u32::try_from(reader.varint()?).ok()?)?;
         let hash = u128::from_le_bytes(reader.array()?);
-        leaves.push((leaf, Tally { hash, keys: unzigzag(reader.varint()?) }));
+        leaves.push((leaf, HashSum { hash, keys: unzigzag(reader.varint()?) }));
     }
     Delta::from_parts(depth, leaves)
 }
@@ -192,10 +192,10 @@ mod tests {
     #[test]
     fn deltas_match_golden_bytes() {
         let mut leaves = MerkleDeltas::default();
-        leaves.push(tree(1, 2), 1, Within(0x3000_0000), Tally { hash: 5, keys: 1 });
-        leaves.push(tree(1, 2), 1, Within(0xf000_0000), Tally { hash: 6, keys: -2 });
-        leaves.push(tree(1, 300), 0, Within(9), Tally { hash: 7, keys: 0 });
-        leaves.push(tree(2, 1), 0, Within(9), Tally::default());
+        leaves.push(tree(1, 2), 1, KeyPosition(0x3000_0000), HashSum { hash: 5, keys: 1 });
+        leaves.push(tree(1, 2), 1, KeyPosition(0xf000_0000), HashSum { hash: 6, keys: -2 });
+        leaves.push(tree(1, 300), 0, KeyPosition(9), HashSum { hash: 7, keys: 0 });
+        leaves.push(tree(2, 1), 0, KeyPosition(9), HashSum::default());
         let mut expected = b"\x02\x01\x02\x01\x02\x03\x05".to_vec();
         expected.extend([0; 15]);
         expected.extend(b"\x02\x0c\x06");
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn tree_is_a_key_range() {
         let key = b"\x00\x01\x00\x00\x00\x02\x03\x04\x05\x06k";
-        assert_eq!(tree_of(key), Some((tree(1, 2), Within(0x0304_0506))));
+        assert_eq!(tree_of(key), Some((tree(1, 2), KeyPosition(0x0304_0506))));
         assert_eq!(prefix_of(tree(1, 2)), key[..6]);
         assert_eq!(tree_of(&key[..9]), None);
     }
@@ -225,7 +225,7 @@ mod tests {
     fn take_before_splits_at_a_tree() {
         let mut leaves = MerkleDeltas::default();
         for keyspace in 0..4 {
-            leaves.push(tree(1, keyspace), 0, Within(0), Tally { hash: 1, keys: 1 });
+            leaves.push(tree(1, keyspace), 0, KeyPosition(0), HashSum { hash: 1, keys: 1 });
         }
         let trees =
             |leaves: &MerkleDeltas| leaves.iter().map(|(tree, _)| tree.keyspace.0).collect::<Vec<_>>();
@@ -239,7 +239,7 @@ mod tests {
         let bytes = |trees: u32, leaves: u32| {
             let mut all = MerkleDeltas::default();
             for (keyspace, leaf) in (0..trees).flat_map(|tree| (0..leaves).map(move |leaf| (tree, leaf))) {
-                all.push(tree(1, keyspace), 2, Within(leaf << 24), Tally { hash: 1, keys: 1 });
+                all.push(tree(1, keyspace), 2, KeyPosition(leaf << 24), HashSum { hash: 1, keys: 1 });
             }
             all.bytes()
         };
@@ -257,7 +257,12 @@ mod tests {
             let mut leaves = MerkleDeltas::default();
             for ((partition, keyspace), (depth, changes)) in trees {
                 for (within, (_, hash, keys)) in changes {
-                    leaves.push(tree(partition, keyspace), depth, Within(within), Tally { hash, keys });
+                    leaves.push(
+                        tree(partition, keyspace),
+                        depth,
+                        KeyPosition(within),
+                        HashSum { hash, keys },
+                    );
                 }
             }
             leaves

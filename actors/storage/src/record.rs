@@ -8,7 +8,7 @@ use crate::checksum::{checked, put_checksum};
 use crate::merkle_deltas::tree_of;
 use crate::store_key::StoreKey;
 use alloc::vec::Vec;
-use anser_machine::Voided;
+use anser_machine::Superseded;
 use anser_model::encoding::{ByteReader, put_length_prefixed, put_varint};
 use anser_model::merkle::{Fingerprint, TreeId};
 use anser_model::state::BadState;
@@ -38,7 +38,7 @@ pub struct Record {
     /// The key's complete encoded state, sharing the input's allocation.
     pub state: Bytes,
     /// The state that the write superseded.
-    pub replaces: Voided,
+    pub replaces: Superseded,
 }
 
 /// Why a log record could not be decoded.
@@ -59,14 +59,14 @@ pub enum BadRecord {
 }
 
 /// Encodes a record. `replaces` describes the key's previous state.
-pub fn encode(key: &StoreKey, state: &[u8], replaces: Voided) -> Encoded {
+pub fn encode(key: &StoreKey, state: &[u8], replaces: Superseded) -> Encoded {
     let key = key.as_bytes();
     let mut out = Vec::with_capacity(key.len() + state.len() + RECORD_OVERHEAD_BYTES);
-    let first = replaces.counts == Fingerprint::NONE;
+    let first = replaces.fingerprint == Fingerprint::NONE;
     out.push(if first { KIND_FIRST } else { KIND_NEXT });
     put_length_prefixed(&mut out, key);
     if !first {
-        out.extend_from_slice(&replaces.counts.0.to_le_bytes());
+        out.extend_from_slice(&replaces.fingerprint.0.to_le_bytes());
         put_varint(&mut out, u64::from(replaces.bytes));
     }
     let from = out.len();
@@ -90,10 +90,10 @@ pub fn decode(bytes: &Bytes) -> Result<Record, BadRecord> {
     let key = reader.length_prefixed().map(Bytes::copy_from_slice).ok_or(BadRecord::Malformed)?;
     let key = StoreKey::parse(key).ok_or(BadRecord::Malformed)?;
     let replaces = match first {
-        true => Voided::NOTHING,
+        true => Superseded::NOTHING,
         false => superseded(&mut reader).ok_or(BadRecord::Malformed)?,
     };
-    if !first && replaces.counts == Fingerprint::NONE {
+    if !first && replaces.fingerprint == Fingerprint::NONE {
         return Err(BadRecord::Malformed);
     }
     Ok(Record { key, state: bytes.slice_ref(reader.rest()), replaces })
@@ -106,29 +106,29 @@ pub(crate) fn tree_in(bytes: &[u8]) -> Option<TreeId> {
     tree_of(reader.length_prefixed()?).map(|(tree, _)| tree)
 }
 
-fn superseded(reader: &mut ByteReader<'_>) -> Option<Voided> {
-    let counts = Fingerprint(reader.array().map(u128::from_le_bytes)?);
-    Some(Voided { counts, bytes: u32::try_from(reader.varint()?).ok()? })
+fn superseded(reader: &mut ByteReader<'_>) -> Option<Superseded> {
+    let fingerprint = Fingerprint(reader.array().map(u128::from_le_bytes)?);
+    Some(Superseded { fingerprint, bytes: u32::try_from(reader.varint()?).ok()? })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::ring::Within;
+    use anser_model::ring::KeyPosition;
     use anser_model::{Key, KeyspaceId, PartitionId};
 
     fn key() -> StoreKey {
         StoreKey::new(
             PartitionId(0x0102),
             KeyspaceId(3),
-            Within(0x0405_0607),
+            KeyPosition(0x0405_0607),
             &Key::new("key".as_bytes()).unwrap(),
         )
     }
 
     #[test]
     fn record_matches_golden_bytes() {
-        let encoded = encode(&key(), b"state", Voided::NOTHING);
+        let encoded = encode(&key(), b"state", Superseded::NOTHING);
         assert_eq!(encoded.state.as_ref(), b"state");
         assert_eq!(
             encoded.bytes.as_ref(),
@@ -136,7 +136,8 @@ mod tests {
             "{}",
             encoded.bytes.escape_ascii()
         );
-        let next = encode(&key(), b"state", Voided { counts: Fingerprint(0x0807), bytes: 300 }).bytes;
+        let next =
+            encode(&key(), b"state", Superseded { fingerprint: Fingerprint(0x0807), bytes: 300 }).bytes;
         assert_eq!(
             next.as_ref(),
             b"\x03\x0d\x01\x02\x00\x00\x00\x03\x04\x05\x06\x07key\x07\x08\0\0\0\0\0\0\0\0\0\0\0\0\0\0\xac\x02state\xee\x9d\x28\x98",
@@ -147,7 +148,7 @@ mod tests {
 
     #[test]
     fn record_round_trips_and_corruption_is_detected() {
-        let replaces = Voided { counts: Fingerprint(5), bytes: 6 };
+        let replaces = Superseded { fingerprint: Fingerprint(5), bytes: 6 };
         let bytes = encode(&key(), b"state", replaces).bytes;
         assert_eq!(decode(&bytes), Ok(Record { key: key(), state: Bytes::from_static(b"state"), replaces }));
         for at in 0..bytes.len() {

@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 use anser_machine::{Group, MemtableKey};
-use anser_model::ring::{Record, Within};
+use anser_model::ring::{KeyPosition, Record};
 use anser_model::{Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
 
@@ -41,7 +41,7 @@ pub struct StoreKey(MemtableKey);
 
 impl StoreKey {
     /// Builds a store key in a new allocation.
-    pub fn new(partition: PartitionId, keyspace: KeyspaceId, within: Within, key: &Key) -> StoreKey {
+    pub fn new(partition: PartitionId, keyspace: KeyspaceId, within: KeyPosition, key: &Key) -> StoreKey {
         let mut bytes = Vec::with_capacity(PREFIX_BYTES + key.as_bytes().len());
         bytes.extend_from_slice(&partition.0.to_be_bytes());
         bytes.extend_from_slice(&keyspace.0.to_be_bytes());
@@ -52,17 +52,17 @@ impl StoreKey {
 
     /// The store key of a user's key under a ring record.
     pub fn of(ring: &Record, keyspace: KeyspaceId, key: &Key) -> StoreKey {
-        let (partition, within) = ring.place_of(keyspace, key);
+        let (partition, within) = ring.position_of(keyspace, key);
         StoreKey::new(partition, keyspace, within, key)
     }
 
     /// The first eight bytes, big endian, of all keys at a hash position.
-    pub fn first_word(partition: PartitionId, keyspace: KeyspaceId, within: Within) -> u64 {
+    pub fn first_word(partition: PartitionId, keyspace: KeyspaceId, within: KeyPosition) -> u64 {
         u64::from(partition.0) << 48 | u64::from(keyspace.0) << 16 | u64::from(within.0 >> 16)
     }
 
     /// The lower bound of all keys at a hash position, which sorts after all keys at earlier positions.
-    pub fn before(partition: PartitionId, keyspace: KeyspaceId, within: Within) -> Bytes {
+    pub fn before(partition: PartitionId, keyspace: KeyspaceId, within: KeyPosition) -> Bytes {
         let parts = [&partition.0.to_be_bytes()[..], &keyspace.0.to_be_bytes(), &within.0.to_be_bytes()];
         Bytes::from(parts.concat())
     }
@@ -106,12 +106,12 @@ mod tests {
     fn store_key_round_trips_and_sorts_by_its_parts() {
         let key = |text: &'static str| Key::new(text.as_bytes()).unwrap();
         let of = |partition, keyspace, within, text| {
-            StoreKey::new(PartitionId(partition), KeyspaceId(keyspace), Within(within), &key(text))
+            StoreKey::new(PartitionId(partition), KeyspaceId(keyspace), KeyPosition(within), &key(text))
         };
         let a = of(1, 2, 0x0304_0506, "k");
         assert_eq!(a.as_bytes().as_ref(), b"\x00\x01\x00\x00\x00\x02\x03\x04\x05\x06k");
         assert_eq!(a.parts(), Some((PartitionId(1), KeyspaceId(2), key("k"))));
-        let word = StoreKey::first_word(PartitionId(1), KeyspaceId(2), Within(0x0304_0506));
+        let word = StoreKey::first_word(PartitionId(1), KeyspaceId(2), KeyPosition(0x0304_0506));
         assert!(a.as_bytes().starts_with(&word.to_be_bytes()));
         assert!(a < of(256, 0, 0, "a"));
         assert!(a < of(1, 256, 0, "a"));

@@ -96,20 +96,20 @@ impl AntiEntropy {
         let own_root = |tree| self.roots.values().find_map(|roots| roots.get(&id_of(tree)));
         let differs = |(tree, root): &(TreeName, u64)| own_root(*tree).is_some_and(|own| own != root);
         let trees = roots.into_iter().filter(differs).map(|(tree, _)| tree).collect();
-        cx.respond(from, Body::Synced(SyncReply::Differ { trees }));
+        cx.respond(from, Body::Synced(SyncReply::DifferingTrees { trees }));
     }
 
     pub fn on_reply(&mut self, cx: &mut Context, from: Sender, reply: SyncReply) {
         let (node, seq) = (from.address.node, from.op.seq);
-        if let SyncReply::Differ { trees } = reply {
+        if let SyncReply::DifferingTrees { trees } = reply {
             let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.awaits(seq)) else { return };
             for tree in peer.batch() {
                 self.totals.entry(tree.keyspace).or_default().trees_compared += 1;
             }
             if peer.on_compared(cx.now, trees.into_iter().map(id_of).collect()) {
-                cx.out.count(Count::CopiesCompared { with: node });
+                cx.out.count(Count::ReplicasCompared { with: node });
             }
-        } else if let SyncReply::CaughtUp { keys, bytes } = reply
+        } else if let SyncReply::TreeRepaired { keys, bytes } = reply
             && node == cx.local.id
             && let Some(Repair { tree, source, .. }) = self.repairs.remove(&seq)
         {
@@ -121,7 +121,7 @@ impl AntiEntropy {
             totals.bytes += bytes;
             match keys {
                 0 => self.repair_not_before = cx.now.plus_ms(FRUITLESS_PAUSE_MS),
-                _ => cx.out.count(Count::CopyCaughtUp { keys, bytes }),
+                _ => cx.out.count(Count::ReplicaRepaired { keys, bytes }),
             }
         }
     }
@@ -203,7 +203,7 @@ impl AntiEntropy {
             }
             let to = cx.local_replica(tree.partition.0.into());
             let deadline = cx.now.plus_ms(REPAIR_TIMEOUT_MS);
-            let seq = cx.request(to, deadline, SyncRequest::CatchUp { tree: name_of(tree), with: source });
+            let seq = cx.request(to, deadline, SyncRequest::RepairTree { tree: name_of(tree), with: source });
             self.repairs.insert(seq, Repair { tree, source, deadline });
         }
     }

@@ -22,7 +22,7 @@ mod syncer;
 mod tombstone_gc;
 
 pub use syncer::{Syncer, SyncerConfig};
-pub use tombstone_gc::Forgetting;
+pub use tombstone_gc::GcSchedule;
 
 #[cfg(test)]
 mod tests;

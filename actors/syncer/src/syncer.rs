@@ -2,8 +2,8 @@
 
 use crate::anti_entropy::AntiEntropy;
 use crate::context::{Context, LocalNode, Sender};
-use crate::tombstone_gc::{Forgetting, TombstoneGc};
-use anser_machine::{Event, Fact, Machine, Now, Outbox, RoomLevel};
+use crate::tombstone_gc::{GcSchedule, TombstoneGc};
+use anser_machine::{Event, Fact, Machine, Now, Outbox, SpaceLevel};
 use anser_model::{Hlc, NodeId};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
 use anser_proto::sync::SyncRequest;
@@ -17,7 +17,7 @@ pub struct SyncerConfig {
     /// The number of shards on this node.
     pub shards: u32,
     /// The schedule of tombstone GC; `None` disables it.
-    pub forgetting: Option<Forgetting>,
+    pub gc_schedule: Option<GcSchedule>,
 }
 
 /// The state machine of a node's syncer actor: anti-entropy and tombstone GC.
@@ -38,7 +38,7 @@ impl Syncer {
         Syncer {
             local: LocalNode { id: config.me, last_op: OpId { generation, seq: 0 }, record: None },
             anti_entropy: AntiEntropy::default(),
-            gc: TombstoneGc::new(config.shards.max(1), config.forgetting),
+            gc: TombstoneGc::new(config.shards.max(1), config.gc_schedule),
             is_supported: false,
             is_disk_full: false,
         }
@@ -109,16 +109,18 @@ impl Machine for Syncer {
                 self.anti_entropy.on_peers(now.tick, &peers);
                 self.gc.on_peers(peers);
             }
-            Event::Fact(Fact::RootsChanged { shard, roots, graves }) => {
+            Event::Fact(Fact::RootsChanged { shard, roots, tombstones }) => {
                 self.anti_entropy.on_roots(now.tick, shard, roots);
-                self.gc.on_tombstones(shard, graves);
+                self.gc.on_tombstones(shard, tombstones);
             }
-            Event::Fact(Fact::CopiesChanged { shard, copies }) => {
+            Event::Fact(Fact::ReplicasChanged { shard, copies }) => {
                 self.gc.on_shard(cx, shard, copies.is_unfenced);
             }
-            Event::Fact(Fact::PeerSpeaks { node, version }) => self.gc.on_handshake(cx, node, version),
-            Event::Fact(Fact::ClusterSpeaks(version)) => self.is_supported = version >= Version::TWO,
-            Event::Fact(Fact::RoomChanged(space)) => self.is_disk_full = space.level != RoomLevel::Enough,
+            Event::Fact(Fact::PeerProtocol { node, version }) => self.gc.on_handshake(cx, node, version),
+            Event::Fact(Fact::ClusterProtocol(version)) => self.is_supported = version >= Version::TWO,
+            Event::Fact(Fact::DiskSpaceChanged(space)) => {
+                self.is_disk_full = space.level != SpaceLevel::Enough
+            }
             // The syncer makes no disk requests, and needs no other facts.
             Event::Fact(_) | Event::Own(_) => {}
         }

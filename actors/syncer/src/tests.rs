@@ -6,9 +6,9 @@ mod tombstone_gc;
 use crate::anti_entropy::inspect::COMPARE_INTERVAL_MS;
 use crate::anti_entropy::name_of;
 use crate::{Syncer, SyncerConfig};
-use anser_machine::{Count, Effect, Event, Fact, Machine, Now, Outbox, PeerView, RoomLevel};
+use anser_machine::{Count, Effect, Event, Fact, Machine, Now, Outbox, PeerView, SpaceLevel};
 use anser_model::merkle::TreeId;
-use anser_model::ring::{DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
+use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::{ClusterId, DirectoryId, KeyspaceId, Member, NodeId, PartitionId, RingVersion};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome, RepairReply};
 use anser_proto::gossip::PeerState;
@@ -39,9 +39,9 @@ fn ring_of(partitions: u16) -> Arc<Record> {
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z").unwrap(),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     };
-    let founding = Founding {
+    let founding = ClusterSpec {
         cluster: ClusterId([7; 16]),
         cluster_name: "test".into(),
         roster: vec![entry(ME), entry(OTHER)],
@@ -75,7 +75,7 @@ fn peers(state: PeerState) -> Event {
 
 fn roots(of: &[(u16, u64)]) -> Event {
     let roots = of.iter().map(|(partition, root)| (tree(*partition), *root)).collect();
-    Event::Fact(Fact::RootsChanged { shard: 0, roots: Arc::new(roots), graves: 0 })
+    Event::Fact(Fact::RootsChanged { shard: 0, roots: Arc::new(roots), tombstones: 0 })
 }
 
 /// A syncer that shares two trees with a live peer, and the comparison that it has just sent.
@@ -85,11 +85,11 @@ fn comparing() -> (Syncer, Envelope) {
 
 /// Like `comparing`, with the given record and roots.
 fn comparing_in(ring: Arc<Record>, of: &[(u16, u64)]) -> (Syncer, Envelope) {
-    let mut syncer = Syncer::new(SyncerConfig { me: ME, shards: 1, forgetting: None }, 3);
+    let mut syncer = Syncer::new(SyncerConfig { me: ME, shards: 1, gc_schedule: None }, 3);
     assert!(step(&mut syncer, 0, Some(Event::Fact(Fact::RingAdopted(ring)))).is_empty());
     assert!(step(&mut syncer, 0, Some(peers(PeerState::Alive))).is_empty());
     assert!(step(&mut syncer, 0, Some(roots(of))).is_empty(), "not before all members support anti-entropy");
-    let sent = step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterSpeaks(Version::TWO))));
+    let sent = step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterProtocol(Version::TWO))));
     let [request] = <[Envelope; 1]>::try_from(sent).unwrap();
     (syncer, request)
 }
@@ -101,7 +101,7 @@ fn answer(request: &Envelope, body: Body) -> Option<Event> {
 
 fn differ(request: &Envelope, partitions: &[u16]) -> Option<Event> {
     let trees = partitions.iter().map(|partition| name_of(tree(*partition))).collect();
-    answer(request, Body::Synced(SyncReply::Differ { trees }))
+    answer(request, Body::Synced(SyncReply::DifferingTrees { trees }))
 }
 
 #[test]
@@ -112,10 +112,10 @@ fn tree_is_repaired_after_differing_twice_and_equal_trees_cost_one_message() {
     assert!(step(&mut syncer, 1, differ(&request, &[1])).is_empty(), "a write may be in flight");
     let again = step(&mut syncer, 2000, None).remove(0);
     let sent = step(&mut syncer, 2001, differ(&again, &[1]));
-    let repair_request = SyncRequest::CatchUp { tree: name_of(tree(1)), with: OTHER };
+    let repair_request = SyncRequest::RepairTree { tree: name_of(tree(1)), with: OTHER };
     assert_eq!(sent.iter().map(|sent| &sent.body).collect::<Vec<_>>(), [&Body::Sync(repair_request)]);
     assert_eq!(sent[0].to, Address { node: ME, role: Role::Replica, slot: 1 });
-    let done = Body::Synced(SyncReply::CaughtUp { keys: 4, bytes: 100 });
+    let done = Body::Synced(SyncReply::TreeRepaired { keys: 4, bytes: 100 });
     assert!(step(&mut syncer, 2100, answer(&sent[0], done)).is_empty());
     let again = step(&mut syncer, 4000, None).remove(0);
     assert!(step(&mut syncer, 4001, differ(&again, &[])).is_empty());
@@ -143,11 +143,11 @@ fn repairs_from_a_returning_peer_are_throttled_until_one_fetches_keys() {
     let request = step(&mut syncer, 2_200, None).remove(0);
     let started = step(&mut syncer, 2_201, differ(&request, &all));
     assert_eq!(started.len(), 1, "throttled while the peer repairs its own replicas");
-    let fruitless = Body::Synced(SyncReply::CaughtUp { keys: 0, bytes: 0 });
+    let fruitless = Body::Synced(SyncReply::TreeRepaired { keys: 0, bytes: 0 });
     assert!(step(&mut syncer, 2_210, answer(&started[0], fruitless)).is_empty());
     let started = step(&mut syncer, 3_300, None);
     assert_eq!(started.len(), 1);
-    let some = Body::Synced(SyncReply::CaughtUp { keys: 1, bytes: 9 });
+    let some = Body::Synced(SyncReply::TreeRepaired { keys: 1, bytes: 9 });
     assert_eq!(
         step(&mut syncer, 3_310, answer(&started[0], some)).len(),
         2,
@@ -162,7 +162,7 @@ fn fruitless_repairs_back_off_exponentially() {
     for _ in 0..40 {
         for sent in step(&mut syncer, ms, differ(&request, &[1])) {
             repairs += 1;
-            let fruitless = Body::Synced(SyncReply::CaughtUp { keys: 0, bytes: 0 });
+            let fruitless = Body::Synced(SyncReply::TreeRepaired { keys: 0, bytes: 0 });
             assert!(step(&mut syncer, ms, answer(&sent, fruitless)).is_empty());
         }
         ms += 1500;
@@ -187,7 +187,7 @@ fn comparison_reply_lists_the_differing_trees_of_serving_replicas() {
         }))
     };
     let sent = step(&mut syncer, 1, ask(OTHER, &[(0, 5), (1, 7), (2, 8)]));
-    assert_eq!(sent[0].body, Body::Synced(SyncReply::Differ { trees: vec![name_of(tree(1))] }));
+    assert_eq!(sent[0].body, Body::Synced(SyncReply::DifferingTrees { trees: vec![name_of(tree(1))] }));
     let sent = step(&mut syncer, 1, ask(NodeId([9; 16]), &[(1, 7)]));
     assert_eq!(sent[0].body, Body::Refused(Refusal::NotServing), "the sender is not a member");
 }
@@ -230,10 +230,10 @@ fn manual_repair_reports_progress() {
 
 #[test]
 fn manual_repair_ends_when_a_peer_shares_no_tree() {
-    let mut syncer = Syncer::new(SyncerConfig { me: ME, shards: 1, forgetting: None }, 3);
+    let mut syncer = Syncer::new(SyncerConfig { me: ME, shards: 1, gc_schedule: None }, 3);
     step(&mut syncer, 0, Some(Event::Fact(Fact::RingAdopted(ring()))));
     step(&mut syncer, 0, Some(peers(PeerState::Alive)));
-    step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterSpeaks(Version::TWO))));
+    step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterProtocol(Version::TWO))));
     assert_eq!(repair(&mut syncer, 10, true, None).1.left, [OTHER]);
     assert_eq!(repair(&mut syncer, 2000, false, None).1.left, [OTHER], "no shard has reported its roots yet");
     step(&mut syncer, 2000, Some(roots(&[])));
@@ -262,7 +262,7 @@ fn repeated_manual_repairs_do_not_starve_anti_entropy() {
         sent.extend(repair(&mut syncer, ms, true, None).0);
         for request in core::mem::take(&mut sent) {
             match request.body {
-                Body::Sync(SyncRequest::CatchUp { .. }) => repairs += 1,
+                Body::Sync(SyncRequest::RepairTree { .. }) => repairs += 1,
                 _ => sent.extend(step(&mut syncer, ms, differ(&request, &[1]))),
             }
         }
@@ -285,13 +285,13 @@ fn manual_repair_waits_for_a_busy_replica() {
         }
         for request in core::mem::take(&mut sent) {
             let answer = match request.body {
-                Body::Sync(SyncRequest::CatchUp { .. }) if refused < 3 => {
+                Body::Sync(SyncRequest::RepairTree { .. }) if refused < 3 => {
                     refused += 1;
                     answer(&request, Body::Refused(Refusal::Busy))
                 }
-                Body::Sync(SyncRequest::CatchUp { .. }) => {
+                Body::Sync(SyncRequest::RepairTree { .. }) => {
                     refused += 1;
-                    answer(&request, Body::Synced(SyncReply::CaughtUp { keys: 1, bytes: 9 }))
+                    answer(&request, Body::Synced(SyncReply::TreeRepaired { keys: 1, bytes: 9 }))
                 }
                 _ => differ(&request, if refused > 3 { &[] } else { &[1] }),
             };
@@ -307,7 +307,7 @@ fn repair_completion_from_another_node_is_ignored() {
     step(&mut syncer, 1, differ(&request, &[1]));
     let again = step(&mut syncer, 2000, None).remove(0);
     let repair_request = step(&mut syncer, 2001, differ(&again, &[1])).remove(0);
-    let done = Body::Synced(SyncReply::CaughtUp { keys: u64::MAX, bytes: u64::MAX });
+    let done = Body::Synced(SyncReply::TreeRepaired { keys: u64::MAX, bytes: u64::MAX });
     let from_other = Envelope { to: request.to, ..repair_request };
     step(&mut syncer, 2002, answer(&from_other, done));
     assert!(!syncer.anti_entropy().has_repaired_keys());
@@ -334,8 +334,8 @@ fn batch_is_compared_again_after_a_lost_reply() {
 #[test]
 fn repair_status_reports_a_full_disk_until_it_has_space() {
     let (mut syncer, _) = comparing();
-    for (level, is_full) in [(RoomLevel::Low, true), (RoomLevel::Full, true), (RoomLevel::Enough, false)] {
-        let room = Event::Fact(Fact::RoomChanged(anser_machine::Room { level, free_bytes: 0 }));
+    for (level, is_full) in [(SpaceLevel::Low, true), (SpaceLevel::Full, true), (SpaceLevel::Enough, false)] {
+        let room = Event::Fact(Fact::DiskSpaceChanged(anser_machine::DiskSpace { level, free_bytes: 0 }));
         assert_eq!(repair(&mut syncer, 1, false, Some(room)).1.is_full, is_full);
     }
 }

@@ -12,7 +12,7 @@
 mod collector;
 mod fencing;
 
-pub use collector::Forgetting;
+pub use collector::GcSchedule;
 
 use crate::context::{Context, Sender, syncer_of};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -71,7 +71,7 @@ pub(crate) struct TombstoneGc {
 }
 
 impl TombstoneGc {
-    pub fn new(shards: u32, schedule: Option<Forgetting>) -> TombstoneGc {
+    pub fn new(shards: u32, schedule: Option<GcSchedule>) -> TombstoneGc {
         TombstoneGc { shards, collector: Collector::new(schedule), ..TombstoneGc::default() }
     }
 
@@ -186,7 +186,7 @@ impl TombstoneGc {
 
     fn set_fence(&mut self, cx: &mut Context, gc_generation: GcGeneration, floor: Hlc) {
         for shard in self.unfenced.clone() {
-            let request = SyncRequest::BeginAnew { gc_generation, floor };
+            let request = SyncRequest::InitFence { gc_generation, floor };
             self.send(cx, Target::Shard(shard), request, Purpose::RestoreFence);
         }
     }
@@ -219,7 +219,7 @@ impl TombstoneGc {
     fn publish_blockers(&mut self, cx: &mut Context) {
         if self.published_blockers != *self.collector.blockers() {
             self.published_blockers = self.collector.blockers().clone();
-            cx.out.publish(Fact::ForgettingWaits(Arc::new(self.published_blockers.clone())));
+            cx.out.publish(Fact::TombstoneGcBlocked(Arc::new(self.published_blockers.clone())));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::files::{replace, write_pair};
 use crate::{output, parse};
-use anser_quic::{Kind, LEAF_DAYS, PemPair, cluster_of_authority, create_ca, issue, renew};
+use anser_quic::{Kind, LEAF_DAYS, PemPair, cluster_of_ca, create_ca, issue, renew};
 use anyhow::{Context, Result};
 use std::path::{Path, PathBuf};
 
@@ -77,7 +77,7 @@ pub fn run(command: CertsCommand) -> Result<()> {
 fn run_leaf(kind: Kind, leaf: &LeafArgs) -> Result<()> {
     anser_model::ring::NodeName::new(leaf.name.clone())?;
     let ca = leaf.read_ca()?;
-    let cluster = cluster_of_authority(&ca.certificate)?;
+    let cluster = cluster_of_ca(&ca.certificate)?;
     std::fs::create_dir_all(&leaf.dir)?;
     let (cert, key) = leaf.paths();
     let pair = issue(&ca.certificate, &ca.key, &cluster, kind, &leaf.name, leaf.days)?;

@@ -62,7 +62,7 @@ pub fn context(text: Option<&str>) -> ContextArg {
 
 /// Parses a path and expands a leading `~`, which shells leave unexpanded in `--dir=~/anser`.
 pub fn path() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(anser_node::config::locate_typed)
+    PathBufValueParser::new().try_map(anser_node::config::locate_argument)
 }
 
 /// Parses a keyspace name.

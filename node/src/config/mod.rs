@@ -10,7 +10,7 @@ mod paths;
 mod raw;
 mod size;
 
-pub use paths::{locate, locate_typed};
+pub use paths::{locate, locate_argument};
 pub use size::ByteSize;
 
 use crate::disk::CommitLog;

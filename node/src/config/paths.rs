@@ -20,7 +20,7 @@ pub fn locate(directory: &Path, path: &Path) -> Result<PathBuf, String> {
 }
 
 /// Resolves a command-line path, in which the shell has already expanded all other variables.
-pub fn locate_typed(path: PathBuf) -> Result<PathBuf, String> {
+pub fn locate_argument(path: PathBuf) -> Result<PathBuf, String> {
     resolve(Path::new(""), &path, std::env::home_dir())
 }
 
@@ -89,7 +89,7 @@ mod tests {
             assert!(error.contains(path) && error.contains("write the full path"), "{error}");
         }
         assert_eq!(locate(directory, Path::new("a~b/c$/5$")), Ok(directory.join("a~b/c$/5$")));
-        assert_eq!(locate_typed("a$b".into()), Ok("a$b".into()), "the shell has already expanded it");
+        assert_eq!(locate_argument("a$b".into()), Ok("a$b".into()), "the shell has already expanded it");
     }
 
     #[test]

@@ -70,7 +70,7 @@ pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Directory, OpenErr
         TryLockError::Error(error) => io(error),
     })?;
     let store = dir.join(STORE);
-    let damaged = |reason: &str| OpenError::Damaged { dir: dir.to_path_buf(), reason: reason.into() };
+    let damaged = |reason: &str| OpenError::Corrupt { dir: dir.to_path_buf(), reason: reason.into() };
     let (identity, created) = match fs::read_to_string(dir.join(IDENTITY)) {
         Ok(text) => {
             let identity = Identity::parse(dir, &text)?;

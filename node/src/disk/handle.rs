@@ -3,7 +3,7 @@
 
 use super::jobs::{CommitJob, FetchJob, TableJob};
 use super::port::Port;
-use anser_machine::{Asker, DiskRequest, Feedback};
+use anser_machine::{DiskClient, DiskRequest, Feedback};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -62,7 +62,7 @@ impl DiskHandle {
 
     /// Submits requests without blocking. An actor's appends and saves are executed in order, and a recovery
     /// runs after them.
-    pub fn submit(&self, asker: Asker, generation: u32, requests: Vec<DiskRequest>) {
+    pub fn submit(&self, asker: DiskClient, generation: u32, requests: Vec<DiskRequest>) {
         let origin = (asker, generation);
         self.port.generations.lock().unwrap_or_else(PoisonError::into_inner).insert(asker, generation);
         let appends = requests.iter().filter(|request| matches!(request, DiskRequest::Append(_))).count();
@@ -75,13 +75,13 @@ impl DiskHandle {
                 | DiskRequest::Save { .. }
                 | DiskRequest::Load { .. }
                 | DiskRequest::DropTrees { .. }
-                | DiskRequest::LeaveTo(_) => commits.push(CommitJob::Request(origin, request)),
+                | DiskRequest::UpgradeFormat(_) => commits.push(CommitJob::Request(origin, request)),
                 DiskRequest::Flush { frozen, through } => {
                     flushes.push(TableJob::Flush { origin, frozen, through });
                 }
                 DiskRequest::Wipe { group } => flushes.push(TableJob::Wipe { origin, group }),
-                DiskRequest::Merge { shard, inputs, plain, duty } => {
-                    flushes.push(TableJob::Merge { origin, shard, inputs, plain, duty });
+                DiskRequest::Compaction { shard, inputs, plain, duty } => {
+                    flushes.push(TableJob::Compaction { origin, shard, inputs, plain, duty });
                 }
                 DiskRequest::Fetch { ticket, table, block, count } => {
                     let job = FetchJob { origin, ticket, table, block, count };

@@ -1,6 +1,9 @@
 //! Job types for the disk threads.
 
-use anser_machine::{Asker, DiskRequest, Frozen, Group, Inputs, Lsn, PlainKeyspaces, TableId, Ticket};
+use anser_machine::{
+    CompactionInputs, DiskClient, DiskRequest, FrozenMemtable, Group, Lsn, TableId, Ticket,
+    UncompressedKeyspaces,
+};
 use anser_model::merkle::TreeId;
 use anser_storage::store::StoreError;
 use anser_storage::store::log::Entry;
@@ -8,11 +11,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The actor that made a request, and its generation.
-pub(super) type Origin = (Asker, u32);
+pub(super) type Origin = (DiskClient, u32);
 
 /// The shard that made a request. Fails for other actors, which have no log or SSTables.
 pub(super) fn shard_of((asker, _): Origin) -> Result<u32, StoreError> {
-    let Asker::Shard(shard) = asker else {
+    let DiskClient::Shard(shard) = asker else {
         return Err(StoreError::Failed("only shards have a commit log and SSTables".into()));
     };
     Ok(shard)
@@ -35,17 +38,17 @@ pub(super) enum CommitJob {
 pub(super) enum TableJob {
     Flush {
         origin: Origin,
-        frozen: Arc<Frozen>,
+        frozen: Arc<FrozenMemtable>,
         through: Lsn,
     },
     Recover {
         origin: Origin,
     },
-    Merge {
+    Compaction {
         origin: Origin,
         shard: u32,
-        inputs: Inputs,
-        plain: PlainKeyspaces,
+        inputs: CompactionInputs,
+        plain: UncompressedKeyspaces,
         duty: u8,
     },
     Wipe {

@@ -125,7 +125,7 @@ impl Disk {
         sink: &Arc<dyn FeedbackSink>,
     ) -> Result<OpenedDirectory, OpenError> {
         match Disk::open(dir, config, sink.clone()) {
-            Err(error @ OpenError::Damaged { .. }) => {
+            Err(error @ OpenError::Corrupt { .. }) => {
                 let quarantined = directory::quarantine(dir)?;
                 tracing::error!(
                     "{error}; quarantined it as {} and starting with an empty directory",

@@ -6,7 +6,7 @@ use super::jobs::{CommitJob, FetchJob, Origin, TableJob};
 use super::probes::Probes;
 use super::queue::Queue;
 use super::sled_trees::block_reader::{BlockReader, Wait};
-use anser_machine::{Asker, Feedback};
+use anser_machine::{DiskClient, Feedback};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 /// `submit`, so it must neither block nor submit.
 pub trait FeedbackSink: Send + Sync {
     /// Delivers replies. `generation` is the one given with the requests.
-    fn feed(&self, asker: Asker, generation: u32, feedback: Vec<Feedback>);
+    fn feed(&self, asker: DiskClient, generation: u32, feedback: Vec<Feedback>);
 }
 
 /// The job queues and the disk's status.
@@ -41,7 +41,7 @@ pub(super) struct Port {
     /// Notified when the store fails.
     pub failure: Notify,
     /// The latest generation of each actor.
-    pub generations: Mutex<BTreeMap<Asker, u32>>,
+    pub generations: Mutex<BTreeMap<DiskClient, u32>>,
 }
 
 impl Port {
@@ -65,7 +65,7 @@ impl Port {
 
     /// Sends unsolicited feedback to a shard, unless it has not submitted anything yet.
     pub fn notify_shard(&self, shard: u32, feedback: Feedback) {
-        let asker = Asker::Shard(shard);
+        let asker = DiskClient::Shard(shard);
         let generation = self.generations.lock().unwrap_or_else(PoisonError::into_inner).get(&asker).copied();
         if let Some(generation) = generation {
             self.feed((asker, generation), vec![feedback]);
@@ -130,7 +130,7 @@ impl Port {
 
     /// Tells an actor that its writes will not be executed, and whether it can still read.
     pub fn refuse(&self, origin: Origin) {
-        let can_read = matches!(origin.0, Asker::Shard(_)) && self.is_read_only() && !self.has_failed();
+        let can_read = matches!(origin.0, DiskClient::Shard(_)) && self.is_read_only() && !self.has_failed();
         self.feed(origin, vec![if can_read { Feedback::ReadOnly } else { Feedback::DiskFailed }]);
     }
 }

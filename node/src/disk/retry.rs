@@ -49,7 +49,7 @@ mod tests {
         let reason = || "injected error".to_owned();
         assert_eq!(attempts(2, StoreError::Unreadable(reason())), (3, true));
         assert_eq!(attempts(9, StoreError::Unreadable(reason())), (RETRIES_MAX + 1, false));
-        assert_eq!(attempts(2, StoreError::Damaged(reason())), (1, false));
+        assert_eq!(attempts(2, StoreError::Corrupt(reason())), (1, false));
         assert_eq!(attempts(2, StoreError::Failed(reason())), (1, false));
     }
 }

@@ -14,8 +14,8 @@ mod reclaim;
 use super::store_trees::StoreTrees;
 use super::*;
 use anser_machine::{
-    Asker, DiskRequest, Feedback, Frozen, Group, LogRecord, Lsn, SlotName, Stored, StoredTable, TableId,
-    Ticket, Voided,
+    DiskClient, DiskRequest, Feedback, FrozenMemtable, Group, LogRecord, Lsn, MemtableEntry, SlotName,
+    StoredTable, Superseded, TableId, Ticket,
 };
 use anser_model::NodeId;
 use anser_model::merkle::Fingerprint;
@@ -35,12 +35,12 @@ const WAIT: Duration = Duration::from_secs(120);
 /// Collects all replies, so that a test can wait for a specific one.
 #[derive(Default)]
 struct Replies {
-    all: Mutex<Vec<(Asker, u32, Feedback)>>,
+    all: Mutex<Vec<(DiskClient, u32, Feedback)>>,
     more: Condvar,
 }
 
 impl FeedbackSink for Replies {
-    fn feed(&self, asker: Asker, generation: u32, feedback: Vec<Feedback>) {
+    fn feed(&self, asker: DiskClient, generation: u32, feedback: Vec<Feedback>) {
         let mut all = self.all.lock().unwrap();
         all.extend(feedback.into_iter().map(|feedback| (asker, generation, feedback)));
         self.more.notify_all();
@@ -49,7 +49,7 @@ impl FeedbackSink for Replies {
 
 impl Replies {
     /// Removes and maps the first reply to `asker` that `pick` accepts.
-    fn wait<T>(&self, asker: Asker, mut pick: impl FnMut(&Feedback) -> Option<T>) -> T {
+    fn wait<T>(&self, asker: DiskClient, mut pick: impl FnMut(&Feedback) -> Option<T>) -> T {
         let mut picked = None;
         let all = self.all.lock().unwrap();
         let (mut all, timeout) = self
@@ -70,7 +70,7 @@ impl Replies {
     }
 
     fn durable(&self, shard: u32, through: u64) {
-        self.wait(Asker::Shard(shard), |feedback| match feedback {
+        self.wait(DiskClient::Shard(shard), |feedback| match feedback {
             Feedback::Durable { through: lsn } if lsn.0 >= through => Some(()),
             _ => None,
         });
@@ -105,35 +105,35 @@ fn open(dir: &Path) -> Node {
 /// Opens a directory and raises it to the newest format, in which `commit_log` takes effect.
 fn open_with_log(dir: &Path, commit_log: CommitLog) -> Node {
     let node = open_with(dir, &config_for(commit_log)).unwrap();
-    assert_eq!(formats::leave_to(&node, Version::NEWEST), Version::NEWEST);
+    assert_eq!(formats::upgrade_format(&node, Version::NEWEST), Version::NEWEST);
     node
 }
 
 impl Node {
     fn append(&self, shard: u32, lsn: u64, bytes: Bytes) {
         let record = LogRecord { lsn: Lsn(lsn), bytes };
-        self.handle.submit(Asker::Shard(shard), 1, vec![DiskRequest::Append(record)]);
+        self.handle.submit(DiskClient::Shard(shard), 1, vec![DiskRequest::Append(record)]);
     }
 
     fn flush(&self, shard: u32, entries: &[(String, Bytes)], through: u64) -> StoredTable {
-        let stored = |state: &Bytes| Stored {
+        let stored = |state: &Bytes| MemtableEntry {
             state: state.clone(),
             lsn: Lsn(through),
-            counts: Fingerprint::NONE,
-            replaces: Voided::NOTHING,
+            fingerprint: Fingerprint::NONE,
+            replaces: Superseded::NOTHING,
         };
-        let frozen: Frozen =
+        let frozen: FrozenMemtable =
             entries.iter().map(|(key, state)| (Bytes::from(key.clone()).into(), stored(state))).collect();
         let request = DiskRequest::Flush { frozen: Arc::new(frozen), through: Lsn(through) };
-        self.handle.submit(Asker::Shard(shard), 1, vec![request]);
-        self.answers.wait(Asker::Shard(shard), |feedback| match feedback {
+        self.handle.submit(DiskClient::Shard(shard), 1, vec![request]);
+        self.answers.wait(DiskClient::Shard(shard), |feedback| match feedback {
             Feedback::Flushed { tables, through: at } if at.0 == through => Some(tables[0].clone()),
             _ => None,
         })
     }
 
     fn recover(&self, shard: u32) -> (Vec<StoredTable>, Vec<LogRecord>, Lsn) {
-        let asker = Asker::Shard(shard);
+        let asker = DiskClient::Shard(shard);
         self.handle.submit(asker, 2, vec![DiskRequest::Recover]);
         let tables = self.answers.wait(asker, |feedback| match feedback {
             Feedback::RecoveredTables { tables, .. } => Some(tables.clone()),
@@ -154,7 +154,7 @@ impl Node {
 
     /// Wipes a partition group of shard 0. Panics if the store has stopped.
     fn wipe(&self, group: Group) {
-        let asker = Asker::Shard(0);
+        let asker = DiskClient::Shard(0);
         self.handle.submit(asker, 2, vec![DiskRequest::Wipe { group }]);
         self.answers.wait(asker, |feedback| match feedback {
             Feedback::DiskFailed => panic!("the store has stopped"),
@@ -165,8 +165,8 @@ impl Node {
 
     fn fetch(&self, table: TableId, number: u32) -> Option<Bytes> {
         let request = DiskRequest::Fetch { ticket: Ticket(9), table, block: number, count: 1 };
-        self.handle.submit(Asker::Shard(0), 2, vec![request]);
-        self.answers.wait(Asker::Shard(0), |feedback| match feedback {
+        self.handle.submit(DiskClient::Shard(0), 2, vec![request]);
+        self.answers.wait(DiskClient::Shard(0), |feedback| match feedback {
             Feedback::Fetched { blocks, .. } => Some(blocks.first().cloned()),
             Feedback::FetchFailed { .. } | Feedback::TableGone { .. } => Some(None),
             _ => None,
@@ -179,14 +179,14 @@ impl Node {
     }
 
     fn save(&self, slot: SlotName, bytes: Bytes) {
-        self.handle.submit(Asker::Control, 1, vec![DiskRequest::Save { slot, bytes }]);
+        self.handle.submit(DiskClient::Control, 1, vec![DiskRequest::Save { slot, bytes }]);
         self.answers
-            .wait(Asker::Control, |feedback| matches!(feedback, Feedback::Saved { .. }).then_some(()));
+            .wait(DiskClient::Control, |feedback| matches!(feedback, Feedback::Saved { .. }).then_some(()));
     }
 
     fn load(&self, slot: SlotName) -> Option<Bytes> {
-        self.handle.submit(Asker::Control, 1, vec![DiskRequest::Load { slot }]);
-        self.answers.wait(Asker::Control, |feedback| match feedback {
+        self.handle.submit(DiskClient::Control, 1, vec![DiskRequest::Load { slot }]);
+        self.answers.wait(DiskClient::Control, |feedback| match feedback {
             Feedback::Loaded { bytes, .. } => Some(bytes.clone()),
             _ => None,
         })

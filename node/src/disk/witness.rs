@@ -11,7 +11,7 @@
 
 use anser_machine::SlotName;
 use anser_storage::store::StoreError;
-use anser_storage::store::cell::Cell;
+use anser_storage::store::cell::DurableCell;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -20,7 +20,7 @@ use std::path::Path;
 /// The file name within the data directory.
 pub(super) const NAME: &str = "witness";
 const VERSION: u8 = 3;
-/// The covered slots: these node-wide ones, and `Copies` for each of the at most `SHARDS` shards.
+/// The covered slots: these node-wide ones, and `ReplicaStatus` for each of the at most `SHARDS` shards.
 const NODE_SLOTS: [SlotName; 3] = [SlotName::Ring, SlotName::Incarnation, SlotName::Peers];
 const SHARDS: u32 = 16;
 pub(super) const SLOTS: usize = NODE_SLOTS.len() + SHARDS as usize;
@@ -42,12 +42,12 @@ pub(super) struct SyncedPositions {
 
 impl SyncedPositions {
     /// Each slot with its write count.
-    pub fn slots(&self) -> impl Iterator<Item = (Cell, u64)> {
+    pub fn slots(&self) -> impl Iterator<Item = (DurableCell, u64)> {
         slots_covered().zip(self.saves)
     }
 
     /// Records a slot's new write count.
-    pub fn saved(&mut self, (cell, generation): (Cell, u64)) {
+    pub fn saved(&mut self, (cell, generation): (DurableCell, u64)) {
         if let Some((_, saves)) = slots_covered().zip(&mut self.saves).find(|(slot, _)| *slot == cell) {
             *saves = generation;
         }
@@ -55,9 +55,9 @@ impl SyncedPositions {
 }
 
 /// The covered slots, in file order.
-fn slots_covered() -> impl Iterator<Item = Cell> {
-    let copies = (0..SHARDS).map(|shard| Cell::of(SlotName::Copies, shard));
-    NODE_SLOTS.into_iter().map(|slot| Cell::of(slot, 0)).chain(copies)
+fn slots_covered() -> impl Iterator<Item = DurableCell> {
+    let copies = (0..SHARDS).map(|shard| DurableCell::of(SlotName::ReplicaStatus, shard));
+    NODE_SLOTS.into_iter().map(|slot| DurableCell::of(slot, 0)).chain(copies)
 }
 
 /// The open witness file and its current content.

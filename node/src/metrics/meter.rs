@@ -158,11 +158,11 @@ impl Meter {
             Count::IndexBytes { shard, bytes } => {
                 self.set_shard_gauge(shard, |shards| &shards.index_bytes, bytes)
             }
-            Count::CopiesCompared { with } => {
+            Count::ReplicasCompared { with } => {
                 self.sync_rounds.increment(1);
                 self.cluster().compared.insert(with, Instant::now());
             }
-            Count::CopyCaughtUp { keys, bytes } => {
+            Count::ReplicaRepaired { keys, bytes } => {
                 self.sync_keys.increment(keys);
                 self.sync_bytes.increment(bytes);
             }
@@ -249,15 +249,15 @@ impl Meter {
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
             | Fact::HintsChanged { .. }
-            | Fact::ForgettingWaits(_)
+            | Fact::TombstoneGcBlocked(_)
             | Fact::LossAccepted(_)
-            | Fact::CopiesChanged { .. }
-            | Fact::RoomChanged(_)
+            | Fact::ReplicasChanged { .. }
+            | Fact::DiskSpaceChanged(_)
             | Fact::LogGrown { .. }
-            | Fact::DirectoryJudged(_)
-            | Fact::ClusterSpeaks(_)
+            | Fact::DirectoryChecked(_)
+            | Fact::ClusterProtocol(_)
             | Fact::ClocksCompared(_)
-            | Fact::PeerSpeaks { .. }
+            | Fact::PeerProtocol { .. }
             | Fact::PeerSeen { .. } => {}
         }
     }
@@ -267,7 +267,7 @@ impl Meter {
     fn count_moves(&self, before: &Record, record: &Record) {
         let is_own = |one: &&Move| one.joins.or(one.leaves).is_some_and(|member| member.node == self.me);
         for one in before.moves.iter().filter(is_own) {
-            if record.moving(&one.profile, one.partition) == Some(one) {
+            if record.move_in_flight(&one.profile, one.partition) == Some(one) {
                 continue;
             }
             let mut row = record.placement.replicas(&one.profile, one.partition);

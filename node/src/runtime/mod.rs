@@ -13,4 +13,4 @@ mod status;
 mod switchboard;
 
 pub use lifecycle::boot::run;
-pub use status::messages::{MOST, REMOVED, clock_words};
+pub use status::messages::{MAJORITY_CLOCK, REMOVED_REASON, describe_clock_skew};

@@ -16,7 +16,7 @@ use super::network::peers::PeerTracker;
 use crate::disk::{DiskHandle, FeedbackSink};
 use crate::metrics::Meter;
 use anser_host::EffectSink;
-use anser_machine::{Asker, Count, DiskRequest, Fact, Feedback, Now};
+use anser_machine::{Count, DiskClient, DiskRequest, Fact, Feedback, Now};
 use anser_model::NodeId;
 use anser_proto::access::Denial;
 use anser_proto::admin::AdminRequest;
@@ -148,10 +148,10 @@ impl EffectSink for Switchboard {
 
     fn disk(&self, role: Role, slot: u32, generation: u32, batch: Vec<DiskRequest>) {
         let asker = match role {
-            Role::Replica => Asker::Shard(slot),
-            Role::Compactor => Asker::Compactor,
+            Role::Replica => DiskClient::Shard(slot),
+            Role::Compactor => DiskClient::Compactor,
             Role::Membership | Role::Coordinator | Role::Hints | Role::Syncer | Role::Session => {
-                Asker::Control
+                DiskClient::Control
             }
         };
         self.disk.wait().submit(asker, generation, batch);
@@ -180,12 +180,14 @@ impl EffectSink for Switchboard {
 }
 
 impl FeedbackSink for Switchboard {
-    fn feed(&self, asker: Asker, generation: u32, batch: Vec<Feedback>) {
+    fn feed(&self, asker: DiskClient, generation: u32, batch: Vec<Feedback>) {
         let actors = self.actors.wait();
         let handle = match asker {
-            Asker::Shard(shard) => usize::try_from(shard).ok().and_then(|shard| actors.replicas.get(shard)),
-            Asker::Control => Some(&actors.membership),
-            Asker::Compactor => Some(&actors.compactor),
+            DiskClient::Shard(shard) => {
+                usize::try_from(shard).ok().and_then(|shard| actors.replicas.get(shard))
+            }
+            DiskClient::Control => Some(&actors.membership),
+            DiskClient::Compactor => Some(&actors.compactor),
         };
         if let Some(handle) = handle {
             handle.feed(generation, batch);
@@ -235,12 +237,12 @@ impl InboundSink for Switchboard {
         tracing::info!(peer = self.peers.facts().name_of(&node), "lost the connection to a peer");
     }
 
-    fn met(&self, identity: &Identity, address: SocketAddr, hello: &Hello) {
+    fn peer_authenticated(&self, identity: &Identity, address: SocketAddr, hello: &Hello) {
         self.peers.meet(identity, address, hello.cluster.is_some());
     }
 
-    fn learned(&self, node: NodeId, address: SocketAddr, version: Version, _hello: &Hello) {
-        self.publish(Fact::PeerSpeaks { node, version });
+    fn peer_discovered(&self, node: NodeId, address: SocketAddr, version: Version, _hello: &Hello) {
+        self.publish(Fact::PeerProtocol { node, version });
         self.publish(Fact::PeerSeen { node, address });
     }
 

@@ -8,14 +8,14 @@ mod kind;
 use crate::coverage::{Injected, Situation};
 use crate::disk::{FIRST_SHARD, FreeSpace};
 use crate::oracle::DirectoryState;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use crate::schedule::{MS, SECOND};
 use crate::world::host::Mail;
 use crate::world::node::SHARDS;
 use crate::world::stale_directories::StaleDirectory;
 use crate::world::targeted_loss::TargetedLoss;
 use crate::world::{Job, SYNC_US, World};
-use anser_machine::{Fact, Feedback, Group, RoomLevel};
+use anser_machine::{Fact, Feedback, Group, SpaceLevel};
 use anser_proto::Version;
 pub(crate) use kind::Kind;
 use std::collections::BTreeMap;
@@ -70,7 +70,8 @@ impl World {
     /// Schedules the first occurrence of each fault in the profile.
     pub fn plan_faults(&mut self) {
         for which in 0..self.profile.faults.len() {
-            let us = Dice::new(self.seed, &format!("first-{which}")).wait(self.profile.faults[which].1 * MS);
+            let us =
+                SimRng::new(self.seed, &format!("first-{which}")).wait(self.profile.faults[which].1 * MS);
             self.schedule.after(us, Job::Fault(which));
         }
     }
@@ -82,7 +83,7 @@ impl World {
         }
         let number = self.faults.occurred;
         self.faults.occurred += 1;
-        let mut rng = Dice::new(self.seed, &format!("fault-{number}"));
+        let mut rng = SimRng::new(self.seed, &format!("fault-{number}"));
         let (kind, mean_ms) = self.profile.faults[which];
         self.schedule.after(rng.wait(mean_ms * MS), Job::Fault(which));
         let at = self.now();
@@ -94,7 +95,7 @@ impl World {
         }
     }
 
-    fn inject(&mut self, kind: Kind, rng: &mut Dice) {
+    fn inject(&mut self, kind: Kind, rng: &mut SimRng) {
         let n = rng.index(self.nodes.len());
         match kind {
             Kind::Crash => {
@@ -165,7 +166,7 @@ impl World {
         }
     }
 
-    fn inject_disk_fault(&mut self, kind: Kind, n: usize, rng: &mut Dice) {
+    fn inject_disk_fault(&mut self, kind: Kind, n: usize, rng: &mut SimRng) {
         match kind {
             Kind::SlowDisk => {
                 self.coverage.inject(Injected::SlowDisk);
@@ -196,13 +197,13 @@ impl World {
             Kind::LowDiskSpace => {
                 self.coverage.inject(Injected::LowDiskSpace);
                 let level = match rng.below(10) {
-                    0..7 => RoomLevel::Low,
-                    7..9 => RoomLevel::Full,
-                    _ => RoomLevel::Enough,
+                    0..7 => SpaceLevel::Low,
+                    7..9 => SpaceLevel::Full,
+                    _ => SpaceLevel::Enough,
                 };
                 self.publish_disk_space(
                     n,
-                    anser_machine::Room { level, free_bytes: rng.below(LOW_SPACE_BYTES) },
+                    anser_machine::DiskSpace { level, free_bytes: rng.below(LOW_SPACE_BYTES) },
                 );
                 self.undo_after(rng.wait(8 * SECOND), Undo::LowDiskSpace(n));
             }
@@ -211,7 +212,7 @@ impl World {
     }
 
     /// Stops most or all replicas of a key for long enough that their peers mark them dead.
-    fn crash_replicas(&mut self, rng: &mut Dice) {
+    fn crash_replicas(&mut self, rng: &mut SimRng) {
         self.coverage.inject(Injected::ReplicasDown);
         let slot = rng.index(self.oracle.slots.len());
         let mut nodes = self.oracle.slots[slot].nodes.clone();
@@ -225,7 +226,7 @@ impl World {
 
     /// Stops one replica of a key for a long time, usually while a second loses its directory and needs it
     /// for the rebuild. A third replica, the alternative source, is cut off until then and so is stale.
-    fn long_crash(&mut self, rng: &mut Dice) {
+    fn long_crash(&mut self, rng: &mut SimRng) {
         self.coverage.inject(Injected::LongCrash);
         // Prefer the hot key, if there is one.
         let slot = self.clients[0].hot.unwrap_or_else(|| rng.index(self.oracle.slots.len()));
@@ -254,13 +255,13 @@ impl World {
         self.start_after(n, us);
         if let Some(lost) = lost {
             self.faults.spared_until = self.now() + us;
-            let mut rng = Dice::new(self.seed ^ self.now(), "away");
+            let mut rng = SimRng::new(self.seed ^ self.now(), "away");
             self.destroy_data(Kind::LostDirectory, lost, &mut rng);
         }
     }
 
     /// Reports a corrupt SSTable in a random partition group to its shard.
-    fn find_bad_table(&mut self, n: usize, rng: &mut Dice) {
+    fn find_bad_table(&mut self, n: usize, rng: &mut SimRng) {
         self.refresh_directories();
         let shard = u32::try_from(rng.below(u64::from(SHARDS))).expect("few shards");
         let groups = self.nodes[n].disk.groups(shard);
@@ -279,18 +280,18 @@ impl World {
     pub(crate) fn report_corrupt_group(&mut self, n: usize, shard: u32, group: Group) {
         let actor = FIRST_SHARD + shard as usize;
         let generation = self.nodes[n].hosts[actor].generation;
-        self.post(n, actor, Mail::Feedback(generation, Box::new(Feedback::GroupDamaged { group })));
+        self.post(n, actor, Mail::Feedback(generation, Box::new(Feedback::GroupCorrupt { group })));
     }
 
     /// Publishes a disk space level on node `n`.
-    fn publish_disk_space(&mut self, n: usize, space: anser_machine::Room) {
+    fn publish_disk_space(&mut self, n: usize, space: anser_machine::DiskSpace) {
         if self.nodes[n].up {
-            self.publish(n, &Fact::RoomChanged(space));
+            self.publish(n, &Fact::DiskSpaceChanged(space));
         }
     }
 
     /// Fills a disk: it accepts only a few more puts, or fails its syncs.
-    fn fill_disk(&mut self, n: usize, rng: &mut Dice) {
+    fn fill_disk(&mut self, n: usize, rng: &mut SimRng) {
         self.coverage.inject(Injected::FullDisk);
         let few = u32::try_from(rng.below(4)).unwrap_or(0);
         let space = if rng.chance(500_000) { FreeSpace::Keys(few) } else { FreeSpace::NoSync };
@@ -299,7 +300,7 @@ impl World {
     }
 
     /// Destroys some or all of a node's data. Only one node at a time is affected, until it has been rebuilt.
-    fn destroy_data(&mut self, kind: Kind, n: usize, rng: &mut Dice) {
+    fn destroy_data(&mut self, kind: Kind, n: usize, rng: &mut SimRng) {
         self.refresh_directories();
         if !self.oracle.may_lose_data() || !self.oracle.is_member(n) {
             return;
@@ -338,7 +339,7 @@ impl World {
     }
 
     /// Stops a random set of nodes one by one, and restarts them in another order.
-    fn swizzle(&mut self, rng: &mut Dice) {
+    fn swizzle(&mut self, rng: &mut SimRng) {
         self.coverage.inject(Injected::Swizzle);
         let mut nodes: Vec<usize> = (0..self.nodes.len()).filter(|_| rng.chance(600_000)).collect();
         rng.shuffle(&mut nodes);
@@ -354,7 +355,7 @@ impl World {
     }
 
     /// Restarts one node that runs an older protocol version with the newest.
-    fn upgrade(&mut self, rng: &mut Dice) {
+    fn upgrade(&mut self, rng: &mut SimRng) {
         let old: Vec<usize> = (0..self.nodes.len()).filter(|n| self.nodes[*n].is_old()).collect();
         if !old.is_empty() {
             self.coverage.inject(Injected::Upgrade);
@@ -404,7 +405,7 @@ impl World {
                 }
                 self.restart_if_stopped(n);
             }
-            Undo::LowDiskSpace(n) => self.publish_disk_space(n, anser_machine::Room::default()),
+            Undo::LowDiskSpace(n) => self.publish_disk_space(n, anser_machine::DiskSpace::default()),
             Undo::Clock(n) => self.nodes[n].wall_offset_ms = 0,
             Undo::LossBurst => {
                 (self.network.loss, self.network.late) = (self.profile.loss, self.profile.late)

@@ -28,10 +28,10 @@ pub mod twin;
 mod world;
 
 pub use checks::Violation;
-pub use disk::{Disk, FIRST_SHARD, Health, Origin, Outcome, Stays, Turn};
+pub use disk::{CrashKeeps, Disk, DiskTask, FIRST_SHARD, Health, Origin, Outcome};
 pub use phases::{run, situations};
 pub use profile::{PROFILES, Profile, profile};
-pub use rng::Dice;
+pub use rng::SimRng;
 pub use setup::{genesis, roster};
 use std::collections::BTreeSet;
 

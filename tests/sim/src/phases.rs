@@ -10,7 +10,7 @@ use crate::invariants::{
 };
 use crate::oracle::DirectoryState;
 use crate::profile::Profile;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use crate::schedule::{MS, SECOND};
 use crate::world::World;
 use crate::world::host::{Actor, ActorHost};
@@ -169,7 +169,7 @@ impl World {
 
     fn hints_are_delivered(&self) -> Result<(), String> {
         let held = |host: &ActorHost| match &host.actor {
-            Some(Actor::Replica(machine)) => machine.held_for_others(),
+            Some(Actor::Replica(machine)) => machine.hinted_trees(),
             _ => 0,
         };
         let members = self.members().into_iter().map(|n| &self.nodes[n]);
@@ -190,7 +190,7 @@ impl World {
     /// Skews one node's clock by an hour, and checks that the node corrects it.
     fn skew_clock(&mut self) {
         let members = self.members();
-        let n = Dice::new(self.seed, "clock").index(members.len());
+        let n = SimRng::new(self.seed, "clock").index(members.len());
         // Two members have no majority, so each keeps its own time.
         let leaving = self.oracle.newest.roster.iter().filter(|entry| entry.state == MemberState::Leaving);
         if members.len() >= CLOCKS_MIN + leaving.count() {
@@ -226,7 +226,7 @@ impl World {
     }
 
     fn await_moved(&mut self) {
-        let have_moved = |world: &World| world.oracle.newest.goal.is_none() && world.ring_versions_agree();
+        let have_moved = |world: &World| world.oracle.newest.target.is_none() && world.ring_versions_agree();
         let end = self.now() + MOVES_US;
         let mut moved = self.wait_for(ACCEPTANCE_US, have_moved);
         while moved.is_err() && self.now() < end && self.checks.violation().is_none() {
@@ -358,7 +358,7 @@ impl World {
         let serves = |n: &usize| {
             self.nodes[*n].step > RingVersion(0) && self.nodes[*n].serving.values().any(|serving| *serving)
         };
-        let removed = |n: &usize| self.oracle.newest.forgotten.contains(&self.nodes[*n].id());
+        let removed = |n: &usize| self.oracle.newest.removed.contains(&self.nodes[*n].id());
         (0..self.nodes.len()).filter(removed).filter(serves).collect()
     }
 

@@ -3,12 +3,12 @@
 
 /// A deterministic random number generator.
 #[derive(Clone, Debug)]
-pub struct Dice(fastrand::Rng);
+pub struct SimRng(fastrand::Rng);
 
-impl Dice {
+impl SimRng {
     /// Creates the generator of the component named `part`. Changing a name changes the runs.
-    pub fn new(seed: u64, part: &str) -> Dice {
-        Dice(fastrand::Rng::with_seed(xxhash_rust::xxh3::xxh3_64_with_seed(part.as_bytes(), seed)))
+    pub fn new(seed: u64, part: &str) -> SimRng {
+        SimRng(fastrand::Rng::with_seed(xxhash_rust::xxh3::xxh3_64_with_seed(part.as_bytes(), seed)))
     }
 
     /// A uniformly random `u64`.

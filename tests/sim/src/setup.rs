@@ -1,21 +1,21 @@
 //! The initial configuration of a simulated cluster: members, first ring record, keyspaces and actor limits.
 
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use crate::world::node::Bounds;
 use anser_model::ring::{
-    Blind, DcName, Durability, Founding, Keyspace, MemberState, NodeName, QuorumKind, Record, RosterEntry,
+    Blind, ClusterSpec, DcName, Durability, Keyspace, MemberState, NodeName, QuorumKind, Record, RosterEntry,
     Weight, ZoneName,
 };
 use anser_model::{ClusterId, DirectoryId, KeyspaceId, KeyspaceName, Member, NodeId};
 use anser_replica::{EngineLimits, Limits};
-use anser_syncer::Forgetting;
+use anser_syncer::GcSchedule;
 use std::sync::Arc;
 
 /// The retry window in profiles with tombstone GC.
 pub(crate) const RETRY_WINDOW_MS: u64 = 1_000;
 
 /// Generates `per_dc` members in each of `dcs` data centres, sorted by ID.
-pub fn roster(rng: &mut Dice, dcs: usize, per_dc: usize) -> Vec<RosterEntry> {
+pub fn roster(rng: &mut SimRng, dcs: usize, per_dc: usize) -> Vec<RosterEntry> {
     let mut roster: Vec<RosterEntry> = (0..dcs * per_dc).map(|number| entry(rng, number, dcs)).collect();
     roster.sort_by_key(|entry| entry.member);
     roster
@@ -23,11 +23,11 @@ pub fn roster(rng: &mut Dice, dcs: usize, per_dc: usize) -> Vec<RosterEntry> {
 
 /// Generates `count` spare nodes that may join later, numbered from `first`.
 pub(crate) fn spares(seed: u64, first: usize, count: u64) -> impl Iterator<Item = RosterEntry> {
-    let mut rng = Dice::new(seed, "spare nodes");
+    let mut rng = SimRng::new(seed, "spare nodes");
     (first..).take(usize::try_from(count).unwrap_or(0)).map(move |number| entry(&mut rng, number, 1))
 }
 
-fn entry(rng: &mut Dice, number: usize, dcs: usize) -> RosterEntry {
+fn entry(rng: &mut SimRng, number: usize, dcs: usize) -> RosterEntry {
     let mut node = [0; 16];
     node[..8].copy_from_slice(&rng.u64().to_be_bytes());
     node[15] = u8::try_from(number).expect("few nodes");
@@ -37,16 +37,16 @@ fn entry(rng: &mut Dice, number: usize, dcs: usize) -> RosterEntry {
         dc: DcName::new(format!("dc{}", 1 + number % dcs)).expect("a valid name"),
         zone: ZoneName::new(format!("z{}", number / dcs % 3)).expect("a valid name"),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     }
 }
 
 /// Creates the first ring record, with four keyspaces: `default` (sloppy quorum), `strict`, `forks` (blind
 /// writes become siblings) and `quick` (acknowledged from memory).
-pub fn genesis(rng: &mut Dice, roster: &[RosterEntry], partitions: u16) -> Arc<Record> {
+pub fn genesis(rng: &mut SimRng, roster: &[RosterEntry], partitions: u16) -> Arc<Record> {
     let mut mac_key = [0; 32];
     mac_key[..16].copy_from_slice(&rng.u128().to_le_bytes());
-    let founding = Founding {
+    let founding = ClusterSpec {
         cluster: ClusterId(rng.u128().to_le_bytes()),
         cluster_name: "sim".to_owned(),
         roster: roster.to_vec(),
@@ -77,7 +77,7 @@ pub fn genesis(rng: &mut Dice, roster: &[RosterEntry], partitions: u16) -> Arc<R
 }
 
 /// Draws the actors' limits: usually generous, sometimes so tight that requests are refused.
-pub(crate) fn bounds(rng: &mut Dice, has_gc: bool) -> Bounds {
+pub(crate) fn bounds(rng: &mut SimRng, has_gc: bool) -> Bounds {
     let narrow = rng.chance(300_000);
     let usual = Limits::default();
     Bounds {
@@ -95,7 +95,7 @@ pub(crate) fn bounds(rng: &mut Dice, has_gc: bool) -> Bounds {
             ..usual
         },
         replace_after_ms: None,
-        forgetting: has_gc.then_some(Forgetting { every_ms: 300, after_ms: RETRY_WINDOW_MS + 200 }),
+        gc_schedule: has_gc.then_some(GcSchedule { every_ms: 300, after_ms: RETRY_WINDOW_MS + 200 }),
         inflight: if narrow { 3 } else { 4096 },
         requests: if narrow { 8 } else { 16 * 1024 },
     }

@@ -20,11 +20,11 @@ pub(crate) fn spawn(shared: &Arc<Shared>, mut files: CredentialFiles) {
             if shared.strong_count() == 0 {
                 return;
             }
-            let look = tokio::task::spawn_blocking(move || {
-                let found = files.look();
+            let poll = tokio::task::spawn_blocking(move || {
+                let found = files.poll();
                 (files, found)
             });
-            let Ok((looked, found)) = look.await else { return };
+            let Ok((looked, found)) = poll.await else { return };
             files = looked;
             if let (Some(shared), Some(Ok(credentials))) = (shared.upgrade(), found) {
                 shared.endpoint.renew(credentials.clone());

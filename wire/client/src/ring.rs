@@ -96,9 +96,9 @@ impl Ring {
             weight: entry.weight.get(),
             copies: held.iter().filter(|node| **node == entry.member.node).count(),
             replicas: replicas.get(&entry.member.node).copied().unwrap_or(0),
-            is_drained: entry.state != MemberState::Member,
+            is_drained: entry.state != MemberState::Serving,
             is_leaving: entry.state == MemberState::Leaving,
-            is_away: entry.state == MemberState::Away,
+            is_away: entry.state == MemberState::Replaced,
         });
         let mut members: Vec<RingMember> = member.collect();
         members.sort_by(|a, b| a.name.cmp(&b.name));

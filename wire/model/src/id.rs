@@ -84,7 +84,7 @@ impl NodeId {
 pub struct Member {
     /// The node's ID.
     pub node: NodeId,
-    /// The ID of its data directory.
+    /// The ID of its data directory. The SDK exposes this field, so its name is fixed.
     pub folder: DirectoryId,
 }
 
@@ -119,7 +119,7 @@ pub(crate) fn mix64(number: u64) -> u64 {
 pub struct DotAuthor {
     /// The node that minted the dot.
     pub node: NodeId,
-    /// The replica instance on that node.
+    /// The replica instance on that node. The SDK exposes this field, so its name is fixed.
     pub life: InstanceId,
 }
 

@@ -36,7 +36,7 @@ pub struct BadLevel;
 
 /// The replica set cannot meet the level even with all replicas up. No replica was contacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unmeetable {
+pub enum UnsatisfiableLevel {
     /// The level requires more replicas than the key has, or zero.
     #[error("the consistency level requires {asked} replicas, but the keyspace has {there}")]
     Count {
@@ -52,7 +52,7 @@ pub enum Unmeetable {
 
 /// A replica's node and data centre: all that quorum arithmetic needs to know about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Site {
+pub struct ReplicaSite {
     /// The replica's node.
     pub node: NodeId,
     /// The node's data centre.
@@ -62,20 +62,20 @@ pub struct Site {
 /// The responses that a consistency level requires: a minimum from each of several groups of nodes. A node
 /// that is in two groups counts in both.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Need {
+pub struct Requirement {
     groups: Vec<(Vec<NodeId>, usize)>,
     total: usize,
 }
 
 impl Level {
     /// The responses that the level requires from `replicas`, for a coordinator in data centre `local`.
-    pub fn need(self, replicas: &[Site], local: &DcName) -> Result<Need, Unmeetable> {
+    pub fn need(self, replicas: &[ReplicaSite], local: &DcName) -> Result<Requirement, UnsatisfiableLevel> {
         let all = || nodes(replicas.iter());
         let group = match self {
             Level::Count(count) => {
                 let (all, asked) = (all(), usize::from(count));
                 if asked == 0 || asked > all.len() {
-                    return Err(Unmeetable::Count { asked, there: all.len() });
+                    return Err(UnsatisfiableLevel::Count { asked, there: all.len() });
                 }
                 (all, asked)
             }
@@ -90,39 +90,43 @@ impl Level {
             Level::EachQuorum => return each_quorum(replicas),
         };
         match (self, group.0.is_empty()) {
-            (_, false) => Ok(Need::of(alloc::vec![group])),
-            (Level::LocalOne | Level::LocalQuorum, true) => Err(Unmeetable::NoneLocal),
+            (_, false) => Ok(Requirement::of(alloc::vec![group])),
+            (Level::LocalOne | Level::LocalQuorum, true) => Err(UnsatisfiableLevel::NoneLocal),
             (Level::Count(_) | Level::Quorum | Level::All | Level::EachQuorum, true) => Err(NO_REPLICAS),
         }
     }
 
     /// The responses that meet the level in each replica set separately. While a replica moves, `rows` has
     /// the current and the next replica set.
-    pub fn need_in_rows(self, rows: &[Vec<Site>], local: &DcName) -> Result<Need, Unmeetable> {
+    pub fn need_in_rows(
+        self,
+        rows: &[Vec<ReplicaSite>],
+        local: &DcName,
+    ) -> Result<Requirement, UnsatisfiableLevel> {
         let needs = rows.iter().map(|row| self.need(row, local));
-        Ok(Need::of_all(needs.collect::<Result<Vec<Need>, Unmeetable>>()?))
+        Ok(Requirement::of_all(needs.collect::<Result<Vec<Requirement>, UnsatisfiableLevel>>()?))
     }
 }
 
 /// The error for a named level on an empty replica set.
-const NO_REPLICAS: Unmeetable = Unmeetable::Count { asked: 1, there: 0 };
+const NO_REPLICAS: UnsatisfiableLevel = UnsatisfiableLevel::Count { asked: 1, there: 0 };
 
-fn each_quorum(replicas: &[Site]) -> Result<Need, Unmeetable> {
+fn each_quorum(replicas: &[ReplicaSite]) -> Result<Requirement, UnsatisfiableLevel> {
     let mut dcs: Vec<&DcName> = replicas.iter().map(|site| &site.dc).collect();
     dcs.sort_unstable();
     dcs.dedup();
     match dcs.is_empty() {
         true => Err(NO_REPLICAS),
-        false => Ok(Need::of(dcs.into_iter().map(|dc| majority(of_dc(replicas, dc))).collect())),
+        false => Ok(Requirement::of(dcs.into_iter().map(|dc| majority(of_dc(replicas, dc))).collect())),
     }
 }
 
-fn of_dc(replicas: &[Site], dc: &DcName) -> Vec<NodeId> {
+fn of_dc(replicas: &[ReplicaSite], dc: &DcName) -> Vec<NodeId> {
     nodes(replicas.iter().filter(|site| site.dc == *dc))
 }
 
 /// The distinct nodes of `sites`, sorted.
-fn nodes<'a>(sites: impl Iterator<Item = &'a Site>) -> Vec<NodeId> {
+fn nodes<'a>(sites: impl Iterator<Item = &'a ReplicaSite>) -> Vec<NodeId> {
     let mut nodes: Vec<NodeId> = sites.map(|site| site.node).collect();
     nodes.sort_unstable();
     nodes.dedup();
@@ -134,21 +138,21 @@ fn majority(group: Vec<NodeId>) -> (Vec<NodeId>, usize) {
     (group, count)
 }
 
-impl Need {
-    fn of(groups: Vec<(Vec<NodeId>, usize)>) -> Need {
+impl Requirement {
+    fn of(groups: Vec<(Vec<NodeId>, usize)>) -> Requirement {
         let total = groups.iter().map(|(_, count)| count).sum();
-        Need { groups, total }
+        Requirement { groups, total }
     }
 
     /// Requires `count` responses from a replica set.
-    pub fn of_row(row: &[Site], count: usize) -> Need {
-        Need::of(alloc::vec![(nodes(row.iter()), count)])
+    pub fn of_row(row: &[ReplicaSite], count: usize) -> Requirement {
+        Requirement::of(alloc::vec![(nodes(row.iter()), count)])
     }
 
     /// Requires all of `needs`. One response may count towards several of them.
-    pub fn of_all(needs: Vec<Need>) -> Need {
-        let total = needs.iter().map(Need::total).max().unwrap_or(0);
-        Need { groups: needs.into_iter().flat_map(|need| need.groups).collect(), total }
+    pub fn of_all(needs: Vec<Requirement>) -> Requirement {
+        let total = needs.iter().map(Requirement::total).max().unwrap_or(0);
+        Requirement { groups: needs.into_iter().flat_map(|need| need.groups).collect(), total }
     }
 
     /// Whether responses from these nodes suffice. Duplicates and nodes that are not replicas are ignored.
@@ -228,8 +232,9 @@ mod tests {
     }
 
     /// Nodes 1, 2, …, with one letter per node naming its data centre.
-    fn sites(dcs: &str) -> Vec<Site> {
-        let site = |(node, name): (u8, char)| Site { node: NodeId([node; 16]), dc: dc(&name.to_string()) };
+    fn sites(dcs: &str) -> Vec<ReplicaSite> {
+        let site =
+            |(node, name): (u8, char)| ReplicaSite { node: NodeId([node; 16]), dc: dc(&name.to_string()) };
         (1..).zip(dcs.chars()).map(site).collect()
     }
 
@@ -283,10 +288,10 @@ mod tests {
     #[test]
     fn unsatisfiable_levels_are_rejected() {
         let refused = |level: Level, dcs, local| level.need(&sites(dcs), &dc(local)).unwrap_err();
-        assert_eq!(refused(Level::Count(4), "aab", "a"), Unmeetable::Count { asked: 4, there: 3 });
-        assert_eq!(refused(Level::Count(0), "aab", "a"), Unmeetable::Count { asked: 0, there: 3 });
-        assert_eq!(refused(Level::LocalOne, "aab", "c"), Unmeetable::NoneLocal);
-        assert_eq!(refused(Level::LocalQuorum, "", "a"), Unmeetable::NoneLocal);
+        assert_eq!(refused(Level::Count(4), "aab", "a"), UnsatisfiableLevel::Count { asked: 4, there: 3 });
+        assert_eq!(refused(Level::Count(0), "aab", "a"), UnsatisfiableLevel::Count { asked: 0, there: 3 });
+        assert_eq!(refused(Level::LocalOne, "aab", "c"), UnsatisfiableLevel::NoneLocal);
+        assert_eq!(refused(Level::LocalQuorum, "", "a"), UnsatisfiableLevel::NoneLocal);
         for level in [Level::Count(1), Level::Quorum, Level::All, Level::EachQuorum] {
             assert_eq!(refused(level, "", "a"), NO_REPLICAS);
         }

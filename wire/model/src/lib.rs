@@ -29,7 +29,7 @@ pub use id::{
     PartitionId, RequestId, RingVersion,
 };
 pub use key::{Key, KeyspaceName};
-pub use level::{Level, Need};
+pub use level::{Level, Requirement};
 pub use minter::{minter_order, minter_rank};
 pub use state::{Body, KeyState, Version};
 pub use token::Token;

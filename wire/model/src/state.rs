@@ -34,7 +34,7 @@ pub const SIBLINGS_MAX: usize = 64;
 /// A merge is never refused, since both sides may have been acknowledged. It can exceed this limit and
 /// [`SIBLINGS_MAX`] by a factor of the number of nodes that minted without seeing each other's writes.
 pub const SIBLING_BYTES_MAX: usize = 63 << 20;
-pub use superseded::SETTLED_MAX;
+pub use superseded::SUPERSEDED_MAX;
 pub use watermark::Stamp;
 /// The format version of a digest's input, hashed with it.
 const DIGEST_VERSION: u8 = 1;
@@ -76,13 +76,13 @@ pub struct Version {
 pub struct KeyState {
     context: Context,
     live: Vec<(RequestId, Version)>,
-    settled: SupersededSet,
-    swept: Option<Stamp>,
+    superseded: SupersededSet,
+    watermark: Option<Stamp>,
 }
 
 /// The versions that a write supersedes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Seen {
+pub enum Supersedes {
     /// The versions that a context token covers.
     Token {
         /// The token's causal context.
@@ -91,7 +91,7 @@ pub enum Seen {
         rids: Vec<u64>,
         /// The token's timestamps. Not serialized: mint requests never leave the coordinator's node.
         #[serde(skip)]
-        ages: TokenClocks,
+        clocks: TokenClocks,
     },
     /// The older versions that the minting replica holds at that moment. Used for superseding blind writes
     /// while any member runs protocol 1. (A protocol 1 node also supersedes newer versions.)
@@ -114,7 +114,7 @@ pub struct Write {
     /// The value or tombstone.
     pub body: Body,
     /// The versions that the write supersedes.
-    pub seen: Seen,
+    pub seen: Supersedes,
     /// Whether an earlier attempt may have been minted. Not serialized: mint requests never leave the node.
     #[serde(skip)]
     pub retry: bool,
@@ -140,7 +140,7 @@ pub enum MintError {
 
 /// The result of [`KeyState::merge`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Merged {
+pub struct MergeOutcome {
     /// Whether the state changed.
     pub changed: bool,
     /// The number of request IDs that had different content on the two sides, which indicates a client bug.
@@ -175,36 +175,39 @@ impl KeyState {
     ///
     /// These are hashes because tokens carry hashes: a replica must supersede every request in a token, even
     /// one that it has never received.
-    pub fn settled(&self) -> &[(u64, Hlc)] {
-        self.settled.entries()
+    pub fn superseded(&self) -> &[(u64, Hlc)] {
+        self.superseded.entries()
     }
 
     /// The blind-write watermark: the newest known blind write that supersedes all older versions. Every
     /// merge drops the versions below it.
-    pub fn swept(&self) -> Option<&Stamp> {
-        self.swept.as_ref()
+    pub fn watermark(&self) -> Option<&Stamp> {
+        self.watermark.as_ref()
     }
 
     /// Whether minting a write would change nothing: it is live, superseded, or not above the blind-write
     /// watermark.
     pub fn has_seen(&self, rid: &RequestId, issued: Hlc) -> bool {
-        self.knows(rid) || self.swept.is_some_and(|swept| Stamp { issued, rid: *rid } <= swept)
+        self.knows(rid) || self.watermark.is_some_and(|watermark| Stamp { issued, rid: *rid } <= watermark)
     }
 
     /// The greatest timestamp in the state, or 0 if the state is empty.
     pub fn newest(&self) -> Hlc {
         let live = self.live.iter().map(|(_, version)| version.issued);
-        let settled = self.settled.entries().iter().map(|(_, issued)| *issued);
-        live.chain(settled).chain(self.swept.map(|swept| swept.issued)).max().unwrap_or_default()
+        let superseded = self.superseded.entries().iter().map(|(_, issued)| *issued);
+        live.chain(superseded)
+            .chain(self.watermark.map(|watermark| watermark.issued))
+            .max()
+            .unwrap_or_default()
     }
 
     /// Whether a request is live or recorded as superseded, so that receiving it again is a retry.
     pub fn knows(&self, rid: &RequestId) -> bool {
-        self.find(rid).is_ok() || (!self.settled.is_empty() && self.settled.contains(rid.hash64()))
+        self.find(rid).is_ok() || (!self.superseded.is_empty() && self.superseded.contains(rid.hash64()))
     }
 
     /// The versions that a read returns: the values that have not expired at `now_ms`.
-    pub fn shown(&self, now_ms: u64) -> impl Iterator<Item = &(RequestId, Version)> {
+    pub fn visible(&self, now_ms: u64) -> impl Iterator<Item = &(RequestId, Version)> {
         self.live.iter().filter(move |(_, version)| {
             version.body != Body::Tombstone && version.expires.is_none_or(|expires_ms| now_ms < expires_ms)
         })

@@ -20,7 +20,7 @@ use crate::encoding::{ByteReader, put_length, put_varint};
 use crate::hlc::Hlc;
 use crate::id::{KeyspaceId, RequestId};
 use crate::key::Key;
-use crate::state::{KeyState, SETTLED_MAX, Seen};
+use crate::state::{KeyState, SUPERSEDED_MAX, Supersedes};
 use alloc::string::String;
 use alloc::vec::Vec;
 use base64::Engine;
@@ -42,7 +42,7 @@ pub struct Token {
     context: Context,
     rids: Vec<u64>,
     /// `None` in a version 1 token.
-    ages: Option<TokenClocks>,
+    clocks: Option<TokenClocks>,
 }
 
 /// The timestamps of the key state from which a token was made.
@@ -51,7 +51,7 @@ pub struct TokenClocks {
     /// The greatest timestamp in the state; 0 if unknown.
     pub newest: Hlc,
     /// The timestamp of the blind-write watermark; 0 if there is none.
-    pub swept: Hlc,
+    pub watermark: Hlc,
 }
 
 /// Why a context token was rejected. Nothing was stored.
@@ -72,21 +72,21 @@ impl Token {
     /// The token for a read of `state`: its whole context, and all its live and superseded request IDs.
     pub fn of(state: &KeyState) -> Token {
         let live = state.live().iter().map(|(rid, _)| rid.hash64());
-        let settled = state.settled().iter().map(|(hash, _)| *hash);
-        let mut rids: Vec<u64> = live.chain(settled).collect();
+        let superseded = state.superseded().iter().map(|(hash, _)| *hash);
+        let mut rids: Vec<u64> = live.chain(superseded).collect();
         rids.sort_unstable();
         rids.dedup();
-        let swept = state.swept().map_or(Hlc::default(), |swept| swept.issued);
+        let watermark = state.watermark().map_or(Hlc::default(), |watermark| watermark.issued);
         Token {
             context: state.context().clone(),
             rids,
-            ages: Some(TokenClocks { newest: state.newest(), swept }),
+            clocks: Some(TokenClocks { newest: state.newest(), watermark }),
         }
     }
 
     /// Downgrades the token to version 1, which every release can read.
-    pub fn of_version_1(self) -> Token {
-        Token { ages: None, ..self }
+    pub fn into_version_1(self) -> Token {
+        Token { clocks: None, ..self }
     }
 
     /// The token for the writer of `rid`, given the state after its write.
@@ -101,10 +101,10 @@ impl Token {
             // This also removes the write's own dot if it is a later one by the same author. The request ID
             // covers it.
             version.dots.iter().for_each(|dot| token.context.remove_from(dot));
-            if state.swept().is_some_and(|swept| swept.rid == *unseen)
-                && let Some(ages) = &mut token.ages
+            if state.watermark().is_some_and(|watermark| watermark.rid == *unseen)
+                && let Some(clocks) = &mut token.clocks
             {
-                ages.swept = Hlc::default();
+                clocks.watermark = Hlc::default();
             }
         }
         token.limit_request_ids(state, rid);
@@ -114,15 +114,15 @@ impl Token {
     /// Limits the request IDs to the size of a replica's superseded set, so that the receiving replica cannot
     /// evict the writer's own ID, which may be the only evidence of its write.
     fn limit_request_ids(&mut self, state: &KeyState, own: &RequestId) {
-        if self.rids.len() <= SETTLED_MAX {
+        if self.rids.len() <= SUPERSEDED_MAX {
             return;
         }
         let mut latest: Vec<(Hlc, u64)> =
-            state.settled().iter().map(|(hash, issued)| (*issued, *hash)).collect();
+            state.superseded().iter().map(|(hash, issued)| (*issued, *hash)).collect();
         latest.sort_unstable_by(|a, b| b.cmp(a));
         let own = own.hash64();
-        let settled = latest.into_iter().map(|(_, hash)| hash).filter(|hash| *hash != own);
-        self.rids = core::iter::once(own).chain(settled.take(SETTLED_MAX - 1)).collect();
+        let superseded = latest.into_iter().map(|(_, hash)| hash).filter(|hash| *hash != own);
+        self.rids = core::iter::once(own).chain(superseded.take(SUPERSEDED_MAX - 1)).collect();
         self.rids.sort_unstable();
     }
 
@@ -131,16 +131,16 @@ impl Token {
         let mut bytes = Vec::with_capacity(
             1 + 3 + 34 * self.context.len() + 3 + HASH_BYTES * self.rids.len() + 18 + MAC_BYTES,
         );
-        let version = if self.ages.is_some() { VERSION_WITH_CLOCKS } else { VERSION };
+        let version = if self.clocks.is_some() { VERSION_WITH_CLOCKS } else { VERSION };
         bytes.push(version);
         self.context.encode_into(&mut bytes);
         put_length(&mut bytes, self.rids.len());
         for hash in &self.rids {
             bytes.extend_from_slice(&hash.to_le_bytes());
         }
-        if let Some(TokenClocks { newest, swept }) = self.ages {
+        if let Some(TokenClocks { newest, watermark }) = self.clocks {
             bytes.extend_from_slice(&newest.0.to_le_bytes());
-            put_varint(&mut bytes, newest.0.saturating_sub(swept.0));
+            put_varint(&mut bytes, newest.0.saturating_sub(watermark.0));
         }
         let content = bytes.get(1..).unwrap_or_default();
         let mac = mac(mac_key, version, keyspace, key, content);
@@ -172,8 +172,8 @@ impl Token {
     }
 
     /// The versions that a write with this token supersedes.
-    pub fn into_seen(self) -> Seen {
-        Seen::Token { context: self.context, rids: self.rids, ages: self.ages.unwrap_or_default() }
+    pub fn into_supersedes(self) -> Supersedes {
+        Supersedes::Token { context: self.context, rids: self.rids, clocks: self.clocks.unwrap_or_default() }
     }
 }
 
@@ -185,14 +185,14 @@ fn read(version: u8, content: &[u8]) -> Option<Token> {
     for _ in 0..count {
         rids.push(reader.u64()?);
     }
-    let ages = if version == VERSION_WITH_CLOCKS { Some(read_clocks(&mut reader)?) } else { None };
-    reader.rest().is_empty().then_some(Token { context, rids, ages })
+    let clocks = if version == VERSION_WITH_CLOCKS { Some(read_clocks(&mut reader)?) } else { None };
+    reader.rest().is_empty().then_some(Token { context, rids, clocks })
 }
 
 fn read_clocks(reader: &mut ByteReader<'_>) -> Option<TokenClocks> {
     let newest = reader.u64()?;
-    let swept = newest.checked_sub(reader.canonical_varint()?)?;
-    Some(TokenClocks { newest: Hlc(newest), swept: Hlc(swept) })
+    let watermark = newest.checked_sub(reader.canonical_varint()?)?;
+    Some(TokenClocks { newest: Hlc(newest), watermark: Hlc(watermark) })
 }
 
 fn mac(mac_key: &[u8; 32], version: u8, keyspace: KeyspaceId, key: &Key, content: &[u8]) -> [u8; MAC_BYTES] {
@@ -239,12 +239,10 @@ mod tests {
                 issued: Hlc(counter),
                 expires: None,
                 body: Body::Value(Bytes::from_static(b"v")),
-                seen: Seen::Present,
+                seen: Supersedes::Present,
                 retry: false,
             };
-            state
-                .mint(DotAuthor { node: NodeId([3; 16]), life: InstanceId(5) }, counter, &write)
-                .unwrap();
+            state.mint(DotAuthor { node: NodeId([3; 16]), life: InstanceId(5) }, counter, &write).unwrap();
         }
         state
     }
@@ -277,10 +275,10 @@ mod tests {
             let mut minted = [(sibling, 1), (own, 2)];
             minted.sort_by_key(|((_, counter), _)| *counter);
             for ((node, counter), seq) in minted {
-                state.mint(actor(node), counter, &write(seq, Seen::Nothing)).unwrap();
+                state.mint(actor(node), counter, &write(seq, Supersedes::Nothing)).unwrap();
             }
             let token = Token::of_write(&state, &RequestId { writer: 9, seq: 2 });
-            state.mint(actor(6), 1, &write(3, token.into_seen())).unwrap();
+            state.mint(actor(6), 1, &write(3, token.into_supersedes())).unwrap();
             let live: Vec<u64> = state.live().iter().map(|(rid, _)| rid.seq).collect();
             assert_eq!(live, [1, 3], "{sibling:?} {own:?}");
         }
@@ -289,16 +287,16 @@ mod tests {
     /// Otherwise a replica that never received the requests would evict one, possibly the token's own write.
     #[test]
     fn write_token_fits_the_superseded_set() {
-        let writes = SETTLED_MAX as u64 + 1;
+        let writes = SUPERSEDED_MAX as u64 + 1;
         let own = RequestId { writer: 9, seq: writes };
         let token = Token::of_write(&state(writes), &own);
-        assert_eq!(token.rids.len(), SETTLED_MAX);
+        assert_eq!(token.rids.len(), SUPERSEDED_MAX);
         assert!(token.rids.contains(&own.hash64()));
     }
 
     #[test]
     fn token_matches_golden_text_and_opens_with_an_older_mac_key() {
-        for (token, golden) in [(token().of_version_1(), GOLDEN), (token(), GOLDEN_NEWEST)] {
+        for (token, golden) in [(token().into_version_1(), GOLDEN), (token(), GOLDEN_NEWEST)] {
             let text = token.seal(&SECRET, KEYSPACE, &key("k"));
             assert_eq!(text, golden);
             assert_eq!(Token::open(&text, &[[1; 32], SECRET], KEYSPACE, &key("k")), Ok(token));

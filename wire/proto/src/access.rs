@@ -80,7 +80,7 @@ pub fn authorize(sender: Sender<'_>, envelope: &Envelope, record: Option<&Record
         // Gossip tells a node that it was removed, and brings the ring to a member that missed the sender's
         // join.
         (Sender::Node(..), Body::Gossip(_)) if envelope.to.role == Role::Membership => Ok(()),
-        (Sender::Node(_, node), _) if envelope.step > record.step && !record.forgotten.contains(&node) => {
+        (Sender::Node(_, node), _) if envelope.step > record.step && !record.removed.contains(&node) => {
             Err(Denial::RingBehind(record.step))
         }
         (Sender::Node(..), _) => Err(Denial::NotMember),
@@ -100,9 +100,7 @@ pub fn is_revoked(sender: Sender<'_>, record: &Record) -> bool {
     match sender {
         Sender::Client(name) | Sender::Operator(name) => record.access.is_revoked(name),
         Sender::Node(name, node) => {
-            record.access.is_revoked(name)
-                && record.entry(&node).is_none()
-                && !record.forgotten.contains(&node)
+            record.access.is_revoked(name) && record.entry(&node).is_none() && !record.removed.contains(&node)
         }
     }
 }
@@ -122,13 +120,13 @@ pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial>
         Body::ClientReply(_)
         | Body::AdminReply(_)
         | Body::Sync(
-            SyncRequest::BeginAnew { .. }
-            | SyncRequest::Hold { .. }
-            | SyncRequest::Forget { .. }
-            | SyncRequest::DropHinted { .. },
+            SyncRequest::InitFence { .. }
+            | SyncRequest::ReplicateTombstones { .. }
+            | SyncRequest::PurgeTombstones { .. }
+            | SyncRequest::DropHints { .. },
         ) => false,
         // Hinted handoff: a node may only offer its own hints.
-        Body::Sync(SyncRequest::CatchUp { with, .. }) => {
+        Body::Sync(SyncRequest::RepairTree { with, .. }) => {
             is_node && *with == envelope.from.node && envelope.from.role == Role::Hints
         }
         Body::Gossip(_)

@@ -17,7 +17,7 @@ pub enum AdminRequest {
     /// Asks for the node's identity, and whether it is in a cluster. Reply: [`AdminReply::Node`].
     DescribeNode,
     /// Initializes the node with a genesis record that lists it. The record is durable before the reply.
-    FoundCluster {
+    InitCluster {
         /// The encoded genesis record.
         record: Bytes,
         /// The addresses of the members.
@@ -30,8 +30,8 @@ pub enum AdminRequest {
         /// The requested change.
         change: Change,
     },
-    /// Asks which of the node's replicas are lost. Reply: [`AdminReply::Copies`]. Since protocol 2.
-    DescribeCopies,
+    /// Asks which of the node's replicas are lost. Reply: [`AdminReply::Replicas`]. Since protocol 2.
+    DescribeReplicas,
     /// Accepts data loss where too many replicas of a partition were lost together, so that their rebuilds
     /// wait for each other. The node rebuilds from the listed sources alone. Since protocol 2.
     AcceptLoss {
@@ -44,7 +44,7 @@ pub enum AdminRequest {
     /// Asks for the size of the keys and values in the node's SSTables. Since protocol 2.
     DescribeStored,
     /// Gives a node that was added to a cluster the addresses of the other members. Since protocol 2.
-    Meet {
+    Introduce {
         /// The addresses of the members.
         addresses: Vec<(NodeId, SocketAddr)>,
     },
@@ -59,9 +59,9 @@ pub fn required_version(change: &Change) -> Version {
         | Change::AlterKeyspace { .. }
         | Change::DropKeyspace { .. }
         | Change::RestoreVotes { .. }
-        | Change::TakeSeat { .. }
+        | Change::Rejoin { .. }
         | Change::Members(_)
-        | Change::GiveUp { .. } => Version::TWO,
+        | Change::ForceRemove { .. } => Version::TWO,
         Change::Access(_) => Capability::AccessControl.since(),
     }
 }
@@ -72,9 +72,9 @@ pub enum AdminReply {
     /// The reply to [`AdminRequest::DescribeNode`].
     Node(Box<NodeDescription>),
     /// The genesis record is durable on this node.
-    Founded,
+    Initialized,
     /// The node is already in another cluster. Nothing changed.
-    AlreadyFounded,
+    AlreadyInitialized,
     /// The genesis record is invalid, or does not list this node with its data directory. Nothing changed.
     BadGenesis,
     /// The change is decided. Every live member has learned of it, or has had 250 ms to do so.
@@ -84,12 +84,12 @@ pub enum AdminReply {
     },
     /// The change was not decided, or its outcome is unknown.
     NotChanged(NotChanged),
-    /// The reply to [`AdminRequest::DescribeCopies`].
-    Copies(CopiesDescription),
+    /// The reply to [`AdminRequest::DescribeReplicas`].
+    Replicas(ReplicasDescription),
     /// The reply to [`AdminRequest::AcceptLoss`]: the rebuilds continue as requested.
     LossAccepted,
-    /// The reply to [`AdminRequest::Meet`]: the node contacts the members.
-    Met,
+    /// The reply to [`AdminRequest::Introduce`]: the node contacts the members.
+    Introduced,
     /// The reply to [`AdminRequest::DescribeStored`].
     Stored {
         /// The size of the keys and values in the node's SSTables.
@@ -112,7 +112,7 @@ pub struct AccessDescription {
 
 /// The state of a node's replicas after data loss.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopiesDescription {
+pub struct ReplicasDescription {
     /// The node, with its current data directory.
     pub member: Member,
     /// The partitions whose replicas on this node are incomplete.

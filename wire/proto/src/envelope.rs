@@ -133,7 +133,7 @@ pub enum Refusal {
 
 /// The transport that carries a message between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Class {
+pub enum TrafficClass {
     /// A datagram, whose loss is a signal for failure detection.
     Datagram,
     /// The control connection's lane.
@@ -144,14 +144,16 @@ pub enum Class {
 
 impl Body {
     /// The transport for this message.
-    pub fn class(&self) -> Class {
+    pub fn class(&self) -> TrafficClass {
         match self {
-            Body::Gossip(gossip) if gossip.fits_datagram() => Class::Datagram,
+            Body::Gossip(gossip) if gossip.fits_datagram() => TrafficClass::Datagram,
             // The record of a ring with many partitions is too large for the control lane.
-            Body::Gossip(gossip) if gossip.record_bytes() > CONTROL_RECORD_BYTES_MAX => Class::Data,
-            Body::Gossip(_) | Body::Admin(_) | Body::AdminReply(_) => Class::Control,
+            Body::Gossip(gossip) if gossip.record_bytes() > CONTROL_RECORD_BYTES_MAX => TrafficClass::Data,
+            Body::Gossip(_) | Body::Admin(_) | Body::AdminReply(_) => TrafficClass::Control,
             // These must not wait behind a backlog of data.
-            Body::Synced(sync::SyncReply::PageInTransit | sync::SyncReply::PageCancelled) => Class::Control,
+            Body::Synced(sync::SyncReply::PageInTransit | sync::SyncReply::PageCancelled) => {
+                TrafficClass::Control
+            }
             Body::Replicate(_)
             | Body::Replicated(_)
             | Body::ForwardPut(_)
@@ -160,7 +162,7 @@ impl Body {
             | Body::ClientReply(_)
             | Body::Refused(_)
             | Body::Sync(_)
-            | Body::Synced(_) => Class::Data,
+            | Body::Synced(_) => TrafficClass::Data,
         }
     }
 

@@ -21,26 +21,26 @@ pub enum Gossip {
         /// Piggybacked rumours.
         rumours: Vec<Rumour>,
         /// The state of the sender's data directory.
-        mark: Mark,
+        mark: DirectoryMark,
     },
     /// Acknowledges a `Probe`.
     ProbeAck {
         /// Piggybacked rumours.
         rumours: Vec<Rumour>,
         /// The state of the sender's data directory.
-        mark: Mark,
+        mark: DirectoryMark,
         /// The sender's record of the data directory named in the probe.
-        heard: Heard,
+        heard: RememberedMark,
     },
     /// An indirect probe (SWIM's ping-req): asks the receiver to probe another node.
-    ProbeFor {
+    IndirectProbe {
         /// The node to probe.
         target: NodeId,
         /// Piggybacked rumours.
         rumours: Vec<Rumour>,
     },
     /// Reports that the target of an indirect probe responded.
-    ProbeForAck {
+    IndirectProbeAck {
         /// The node that responded.
         target: NodeId,
         /// Piggybacked rumours.
@@ -67,9 +67,9 @@ pub enum Gossip {
         records: Vec<Bytes>,
     },
     /// Requests the receiver's wall clock and the cluster protocol version. Since protocol 2.
-    Compare,
-    /// The reply to `Compare`.
-    Compared {
+    QueryClock,
+    /// The reply to `QueryClock`.
+    QueryClockReply {
         /// The sender's uncorrected wall clock, as Unix time in milliseconds.
         wall_ms: u64,
         /// The cluster protocol version: the sender knows that every member supports it. It never decreases.
@@ -103,23 +103,23 @@ pub enum Gossip {
         ballot: Ballot,
     },
     /// Rejects a `Prepare` or `Accept`, because the sender has promised a higher ballot.
-    Outvoted {
+    BallotRejected {
         /// The higher ballot.
         by: Ballot,
     },
     /// Reports the progress of the moves in which the sender takes part. Sent to the proposer of the next
     /// record.
-    Moving {
+    MoveReport {
         /// The ring version whose list of moves the indices refer to.
         step: RingVersion,
         /// The indices of the moves whose transfer is complete.
-        filled: Vec<u16>,
+        complete_moves: Vec<u16>,
         /// The indices of the moves that can no longer finish.
-        hopeless: Vec<u16>,
+        failed_moves: Vec<u16>,
     },
     /// Reports that the sender, which is being decommissioned, holds no more replicas or hints. Sent to the
     /// proposer of the next record.
-    HoldsNothing {
+    ReadyToLeave {
         /// The ring version that the sender had adopted.
         step: RingVersion,
     },
@@ -147,34 +147,34 @@ pub struct Ballot {
 /// A node's report on its own data directory, used to detect a stale one. The record count never decreases,
 /// so a directory that reports less than its peers remember has been restored from an older copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct DirectoryMark {
     /// The ID of the data directory.
     pub directory: DirectoryId,
     /// The number of durable commit log records, over all shards, since the directory was created. 0 until
     /// the log has been replayed.
     pub records: u64,
     /// The result of the node's check of the directory so far.
-    pub trust: Trust,
+    pub trust: DirectoryCheck,
 }
 
 /// Whether a node's data directory is current, judged by its peers' record of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Trust {
+pub enum DirectoryCheck {
     /// The node is querying its peers.
     #[default]
-    Asking,
+    Checking,
     /// No peer is known to remember a later state, but some have not responded; or some replicas are being
     /// rebuilt.
-    Unsure,
+    Unconfirmed,
     /// Every other member has responded, none remembers a later state, and all replicas are complete.
-    Sound,
+    Verified,
     /// A peer remembers a later state, so the directory is stale.
-    Old,
+    Stale,
 }
 
 /// One node's record of another node's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Heard {
+pub enum RememberedMark {
     /// The directory is unknown.
     Nothing,
     /// The directory has held this number of commit log records.
@@ -224,9 +224,9 @@ impl Gossip {
         match self {
             Gossip::Probe { rumours, .. }
             | Gossip::ProbeAck { rumours, .. }
-            | Gossip::ProbeFor { rumours, .. }
-            | Gossip::ProbeForAck { rumours, .. } => rumours.len() <= RUMOURS_PER_DATAGRAM_MAX,
-            Gossip::Compare | Gossip::Compared { .. } => true,
+            | Gossip::IndirectProbe { rumours, .. }
+            | Gossip::IndirectProbeAck { rumours, .. } => rumours.len() <= RUMOURS_PER_DATAGRAM_MAX,
+            Gossip::QueryClock | Gossip::QueryClockReply { .. } => true,
             Gossip::PushPull { .. }
             | Gossip::PushPullReply { .. }
             | Gossip::PullRing { .. }
@@ -235,9 +235,9 @@ impl Gossip {
             | Gossip::Promised { .. }
             | Gossip::Accept { .. }
             | Gossip::Accepted { .. }
-            | Gossip::Outvoted { .. }
-            | Gossip::Moving { .. }
-            | Gossip::HoldsNothing { .. }
+            | Gossip::BallotRejected { .. }
+            | Gossip::MoveReport { .. }
+            | Gossip::ReadyToLeave { .. }
             | Gossip::Removed
             | Gossip::RemovedWithProof { .. } => false,
         }
@@ -252,19 +252,19 @@ impl Gossip {
             }
             Gossip::Probe { .. }
             | Gossip::ProbeAck { .. }
-            | Gossip::ProbeFor { .. }
-            | Gossip::ProbeForAck { .. }
+            | Gossip::IndirectProbe { .. }
+            | Gossip::IndirectProbeAck { .. }
             | Gossip::PushPull { .. }
             | Gossip::PushPullReply { .. }
             | Gossip::PullRing { .. }
-            | Gossip::Compare
-            | Gossip::Compared { .. }
+            | Gossip::QueryClock
+            | Gossip::QueryClockReply { .. }
             | Gossip::Prepare { .. }
             | Gossip::Promised { accepted: None, .. }
             | Gossip::Accepted { .. }
-            | Gossip::Outvoted { .. }
-            | Gossip::Moving { .. }
-            | Gossip::HoldsNothing { .. }
+            | Gossip::BallotRejected { .. }
+            | Gossip::MoveReport { .. }
+            | Gossip::ReadyToLeave { .. }
             | Gossip::Removed
             | Gossip::RemovedWithProof { .. } => 0,
         }

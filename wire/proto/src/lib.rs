@@ -26,5 +26,5 @@ mod tests;
 mod version;
 
 pub use address::{Address, Role};
-pub use envelope::{Body, Class, Envelope, OpId, Refusal, Tick};
+pub use envelope::{Body, Envelope, OpId, Refusal, Tick, TrafficClass};
 pub use version::{Capability, Version};

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 /// The keyspace and partition of a key, with the GC generation in which the operation started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct KeyLocation {
     /// The key's keyspace.
     pub keyspace: KeyspaceId,
     /// The key's partition.
@@ -29,19 +29,19 @@ pub struct Place {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaRequest {
     /// Mints a version. Sent only to a replica on the coordinator's own node. Replies: `Minted` immediately,
-    /// then `Durable` or `Held`.
+    /// then `Durable` or `InMemory`.
     MintVersion {
         /// The key's location.
-        place: Place,
+        place: KeyLocation,
         /// The key to write.
         key: Key,
         /// The write to mint.
         write: Box<Write>,
     },
-    /// Merges a state into the replica's and stores the result. Reply: `Durable` or `Held`.
+    /// Merges a state into the replica's and stores the result. Reply: `Durable` or `InMemory`.
     StoreState {
         /// The key's location.
-        place: Place,
+        place: KeyLocation,
         /// The key to update.
         key: Key,
         /// The encoded state.
@@ -51,11 +51,11 @@ pub enum ReplicaRequest {
     /// immediately with durability `interval`.
     ReadState {
         /// The key's location.
-        place: Place,
+        place: KeyLocation,
         /// The key to read.
         key: Key,
         /// Whether to return the state or its digest.
-        want: Want,
+        want: ReadMode,
     },
     /// Reads the next page of a partition, in key order. Sent only by a replica that is being rebuilt. Reply:
     /// `Page`, once its states are durable on this replica.
@@ -65,7 +65,7 @@ pub enum ReplicaRequest {
         /// The partition's GC generation on the requester.
         gc_generation: GcGeneration,
         /// The last key of the previous page; `None` for the first page.
-        after: Option<PagePlace>,
+        after: Option<PageKey>,
     },
     /// Reads the hashes of the children of some Merkle tree nodes. Reply: `Nodes`. This and all following
     /// variants need protocol 2.
@@ -96,9 +96,9 @@ pub enum ReplicaRequest {
     },
     /// Purges a deleted or expired key for tombstone GC, unless the replica has a version that is not in
     /// `state`. All replicas are known to hold that state. Reply: `Durable`.
-    ForgetState {
+    PurgeState {
         /// The key's location.
-        place: Place,
+        place: KeyLocation,
         /// The key to purge.
         key: Key,
         /// The encoded state. Its values may be empty.
@@ -108,7 +108,7 @@ pub enum ReplicaRequest {
 
 /// A key with its keyspace. A partition is ordered by keyspace, then key hash, then key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PagePlace {
+pub struct PageKey {
     /// The keyspace.
     pub keyspace: KeyspaceId,
     /// The key.
@@ -119,14 +119,14 @@ pub struct PagePlace {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageEntry {
     /// The key and its keyspace.
-    pub place: PagePlace,
+    pub place: PageKey,
     /// The encoded state.
     pub state: Bytes,
 }
 
 /// The form in which a read returns a key state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Want {
+pub enum ReadMode {
     /// The complete state.
     Full,
     /// Only the [digest](anser_model::KeyState::digest).
@@ -145,7 +145,7 @@ pub const DURABLE_ALL_MAX: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaReply {
     /// The version was minted in memory, now or by an earlier attempt. This is not an acknowledgement:
-    /// `Durable` or `Held` follows.
+    /// `Durable` or `InMemory` follows.
     Minted {
         /// The key's complete encoded state, to be replicated.
         state: Bytes,
@@ -177,7 +177,7 @@ pub enum ReplicaReply {
     },
     /// The minted or stored state is in memory, and not yet synced. Sent, and counted as an acknowledgement,
     /// only with durability `interval`.
-    Held,
+    InMemory,
     /// `Durable` for several operations of one actor generation. The envelope names one of these operations,
     /// and its replica. Since protocol 2.
     DurableAll {
@@ -186,7 +186,7 @@ pub enum ReplicaReply {
     },
     /// The hashes of the children of Merkle tree nodes. This and all following variants need protocol 2.
     Nodes {
-        /// The low 64 bits of each child's hash, [`anser_model::merkle::WAY`] per node, in order. Empty if
+        /// The low 64 bits of each child's hash, [`anser_model::merkle::FAN_OUT`] per node, in order. Empty if
         /// the nodes are leaves on this replica.
         children: Vec<u64>,
     },
@@ -199,7 +199,7 @@ pub enum ReplicaReply {
     },
 }
 
-impl PagePlace {
+impl PageKey {
     /// The approximate payload size.
     fn bytes(&self) -> usize {
         size_of::<KeyspaceId>() + self.key.as_bytes().len()
@@ -212,7 +212,7 @@ impl ReplicaRequest {
         match self {
             ReplicaRequest::MintVersion { place, .. }
             | ReplicaRequest::StoreState { place, .. }
-            | ReplicaRequest::ForgetState { place, .. }
+            | ReplicaRequest::PurgeState { place, .. }
             | ReplicaRequest::ReadState { place, .. } => place.partition,
             ReplicaRequest::ReadPage { partition, .. }
             | ReplicaRequest::ReadNodes { partition, .. }
@@ -226,10 +226,11 @@ impl ReplicaRequest {
             ReplicaRequest::MintVersion { key, write, .. } => {
                 key.as_bytes().len() + crate::client::body_bytes(&write.body)
             }
-            ReplicaRequest::StoreState { key, state, .. }
-            | ReplicaRequest::ForgetState { key, state, .. } => key.as_bytes().len() + state.len(),
+            ReplicaRequest::StoreState { key, state, .. } | ReplicaRequest::PurgeState { key, state, .. } => {
+                key.as_bytes().len() + state.len()
+            }
             ReplicaRequest::ReadState { key, .. } => key.as_bytes().len(),
-            ReplicaRequest::ReadPage { after, .. } => after.as_ref().map_or(0, PagePlace::bytes),
+            ReplicaRequest::ReadPage { after, .. } => after.as_ref().map_or(0, PageKey::bytes),
             ReplicaRequest::ReadNodes { nodes, .. } => size_of_val(nodes.as_slice()),
             ReplicaRequest::ReadRange { range, except, .. } => range.bytes() + size_of_val(except.as_slice()),
         }
@@ -241,7 +242,7 @@ impl ReplicaReply {
     pub fn payload_bytes(&self) -> usize {
         match self {
             ReplicaReply::Minted { state, .. } | ReplicaReply::State { state, .. } => state.len(),
-            ReplicaReply::Durable | ReplicaReply::Held | ReplicaReply::Digest { .. } => 0,
+            ReplicaReply::Durable | ReplicaReply::InMemory | ReplicaReply::Digest { .. } => 0,
             ReplicaReply::DurableAll { seqs } => size_of_val(seqs.as_slice()),
             ReplicaReply::Nodes { children } => size_of_val(children.as_slice()),
             ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. } => {

@@ -25,15 +25,15 @@ impl Body {
     }
 
     /// Whether this is the final reply to its request.
-    pub fn is_last_answer(&self) -> bool {
+    pub fn is_final_reply(&self) -> bool {
         match self {
-            // A mint gets two replies: `Minted`, then `Durable` or `Held`.
+            // A mint gets two replies: `Minted`, then `Durable` or `InMemory`.
             Body::Replicated(ReplicaReply::Minted { .. }) | Body::Gossip(_) => false,
             Body::Synced(SyncReply::PageInTransit | SyncReply::PageCancelled) => false,
             Body::Replicated(
                 ReplicaReply::Durable
                 | ReplicaReply::DurableAll { .. }
-                | ReplicaReply::Held
+                | ReplicaReply::InMemory
                 | ReplicaReply::State { .. }
                 | ReplicaReply::Digest { .. }
                 | ReplicaReply::Page { .. }

@@ -28,15 +28,15 @@ pub struct TreeName {
 /// A request to a syncer, or from a syncer or hint store to a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncRequest {
-    /// Asks which of these trees differ on the receiver. Reply: `Differ`.
+    /// Asks which of these trees differ on the receiver. Reply: `DifferingTrees`.
     CompareRoots {
         /// Trees that both nodes hold, each with the low 64 bits of its root hash; at most [`ROOTS_MAX`].
         roots: Vec<(TreeName, u64)>,
     },
     /// Instructs a replica to repair one tree from another node's replica. A syncer sends it only to replicas
     /// on its own node. A hint store sends it to other nodes, naming its own node as the source. Reply:
-    /// `CaughtUp`.
-    CatchUp {
+    /// `TreeRepaired`.
+    RepairTree {
         /// The tree to repair.
         tree: TreeName,
         /// The node to read from.
@@ -53,26 +53,26 @@ pub enum SyncRequest {
     },
     /// Gives a shard in a new, empty data directory its first fence, learned from another member. Sent only
     /// by the syncer of the same node. Reply: `Fenced`.
-    BeginAnew {
+    InitFence {
         /// Well above the member's GC generation, since the lost directory may have seen a later one.
         gc_generation: GcGeneration,
         /// Writes first attempted at or before this time are refused.
         floor: Hlc,
     },
     /// Instructs a shard to ensure that all replicas store a batch of its tombstones and expired values. This
-    /// and `Forget` are sent only by the syncer of the same node. Reply: `Held`.
-    Hold {
+    /// and `PurgeTombstones` are sent only by the syncer of the same node. Reply: `TombstonesReplicated`.
+    ReplicateTombstones {
         /// Only keys that were deleted or had expired by this time are selected.
         floor: Hlc,
     },
-    /// Instructs a shard to purge that batch from all replicas. Reply: `Forgotten`.
-    Forget {
+    /// Instructs a shard to purge that batch from all replicas. Reply: `TombstonesPurged`.
+    PurgeTombstones {
         /// The GC generation that every member has reached.
         gc_generation: GcGeneration,
     },
     /// Drops hints that their target replicas have stored. Sent only by the hint store of the same node.
     /// Reply: `Dropped`.
-    DropHinted {
+    DropHints {
         /// The trees, each with the log position of its last change when it was handed off; at most
         /// [`DROPS_MAX`]. Trees that have changed since are kept.
         trees: Vec<(TreeName, u64)>,
@@ -83,12 +83,12 @@ pub enum SyncRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncReply {
     /// The result of a comparison of roots.
-    Differ {
+    DifferingTrees {
         /// The requested trees that differ.
         trees: Vec<TreeName>,
     },
     /// The repair is complete, and durable on this replica.
-    CaughtUp {
+    TreeRepaired {
         /// The number of keys that were missing or stale.
         keys: u64,
         /// The size of the keys and states that were read.
@@ -102,19 +102,19 @@ pub enum SyncReply {
         floor: Hlc,
         /// Identifies the replica instances that were fenced. It changes with each start, actor restart and
         /// data loss.
-        generation: u64,
+        instance: u64,
         /// The receiver's ring version.
         since: RingVersion,
     },
     /// All replicas store the batch.
-    Held {
+    TombstonesReplicated {
         /// The number of keys in the batch.
         keys: u64,
         /// The shard's GC generation at that time.
         gc_generation: GcGeneration,
     },
     /// The batch was purged.
-    Forgotten {
+    TombstonesPurged {
         /// The number of keys purged.
         keys: u64,
     },
@@ -133,7 +133,7 @@ pub enum SyncReply {
 pub struct KeyRange {
     /// The keyspace.
     pub keyspace: KeyspaceId,
-    /// The first [position](anser_model::ring::Within), inclusive.
+    /// The first [position](anser_model::ring::KeyPosition), inclusive.
     pub from: u32,
     /// The last position, inclusive.
     pub to: u32,
@@ -155,14 +155,14 @@ impl SyncRequest {
     /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match self {
-            SyncRequest::CompareRoots { roots: trees } | SyncRequest::DropHinted { trees } => {
+            SyncRequest::CompareRoots { roots: trees } | SyncRequest::DropHints { trees } => {
                 size_of_val(trees.as_slice())
             }
-            SyncRequest::CatchUp { .. }
+            SyncRequest::RepairTree { .. }
             | SyncRequest::Fence { .. }
-            | SyncRequest::BeginAnew { .. }
-            | SyncRequest::Hold { .. }
-            | SyncRequest::Forget { .. } => 0,
+            | SyncRequest::InitFence { .. }
+            | SyncRequest::ReplicateTombstones { .. }
+            | SyncRequest::PurgeTombstones { .. } => 0,
         }
     }
 }

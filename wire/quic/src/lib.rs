@@ -57,7 +57,7 @@ pub use server::inbound_sink::{InboundSink, Source};
 pub use server::network::{NetworkHandle, NodeNetwork};
 pub use server::stats::{Direction, Stats, Traffic};
 pub use tls::certificates::{
-    CA_DAYS, CertificateError, LEAF_DAYS, PemPair, cluster_of_authority, create_ca, issue, renew, renew_until,
+    CA_DAYS, CertificateError, LEAF_DAYS, PemPair, cluster_of_ca, create_ca, issue, renew, renew_until,
 };
 pub use tls::credential_files::CredentialFiles;
 pub use tls::credentials::{Credentials, CredentialsError};

@@ -6,7 +6,7 @@
 use crate::fallbacks::Fallbacks;
 use alloc::vec::Vec;
 use anser_model::state::BadState;
-use anser_model::{GcGeneration, KeyState, Need, NodeId};
+use anser_model::{GcGeneration, KeyState, NodeId, Requirement};
 use bytes::Bytes;
 
 #[derive(Debug)]
@@ -86,7 +86,7 @@ impl Answers {
     }
 
     /// Decides whether the answers meet `need`, counting fallback nodes for their replicas.
-    pub fn choose(&self, need: &Need, fallbacks: &Fallbacks) -> ReadChoice {
+    pub fn choose(&self, need: &Requirement, fallbacks: &Fallbacks) -> ReadChoice {
         let known =
             |digest: u64| self.0.iter().any(|answer| answer.full.is_some() && answer.digest == digest);
         let is_covered = |answer: &Answer| answer.full.is_some() || known(answer.digest);
@@ -129,9 +129,9 @@ impl Answers {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use anser_model::level::Site;
+    use anser_model::level::ReplicaSite;
     use anser_model::ring::DcName;
-    use anser_model::state::{Seen, Write};
+    use anser_model::state::{Supersedes, Write};
     use anser_model::{Body, DotAuthor, Hlc, InstanceId, Level, RequestId};
     use bytes::Bytes;
 
@@ -139,14 +139,14 @@ pub(super) mod tests {
         NodeId([n; 16])
     }
 
-    pub fn sites(dcs: &[(&str, &[u8])]) -> Vec<Site> {
+    pub fn sites(dcs: &[(&str, &[u8])]) -> Vec<ReplicaSite> {
         let dc = |name: &str| DcName::new(name).unwrap();
         dcs.iter()
-            .flat_map(|(name, nodes)| nodes.iter().map(|n| Site { node: node(*n), dc: dc(name) }))
+            .flat_map(|(name, nodes)| nodes.iter().map(|n| ReplicaSite { node: node(*n), dc: dc(name) }))
             .collect()
     }
 
-    pub fn need(level: Level) -> Need {
+    pub fn need(level: Level) -> Requirement {
         level.need(&sites(&[("dc1", &[1, 2, 3])]), &DcName::new("dc1").unwrap()).unwrap()
     }
 
@@ -161,7 +161,7 @@ pub(super) mod tests {
             issued: Hlc::from_ms(1),
             expires: None,
             body: Body::Value(Bytes::from_static(value.as_bytes())),
-            seen: Seen::Present,
+            seen: Supersedes::Present,
             retry: false,
         };
         state.mint(DotAuthor { node: node(writer), life: InstanceId(1) }, 1, &write).unwrap();
@@ -185,7 +185,7 @@ pub(super) mod tests {
         answers.add_digest(node(2), old.digest(), GcGeneration(1));
         assert_eq!(choose(&answers), ReadChoice::Finish);
         let merged = answers.merge().unwrap();
-        assert_eq!((merged.state.shown(0).count(), merged.gc_generation), (2, GcGeneration(1)));
+        assert_eq!((merged.state.visible(0).count(), merged.gc_generation), (2, GcGeneration(1)));
         assert_eq!(answers.with_digest(merged.digest, false).collect::<Vec<_>>(), [node(1), node(2)]);
         assert!(answers.merge().is_none());
     }

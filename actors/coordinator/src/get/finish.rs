@@ -9,7 +9,7 @@ use anser_machine::Count;
 use anser_model::{Body, KeyState, NodeId, Token, Version};
 use anser_proto::Refusal;
 use anser_proto::client::{Failure, GetReceipt, GetReply, Outcome, ShownVersion};
-use anser_proto::replicate::{Place, ReplicaRequest};
+use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 
 impl Get {
     /// Merges the answers and repairs stale replicas. A strict read replies only once the result is durable.
@@ -17,7 +17,7 @@ impl Get {
         let Some(merged) = self.answers.merge() else { return Progress::Wait };
         let is_current_replica = |node: NodeId| self.plan.is_current_replica(&node);
         if !self.answers.nodes().any(is_current_replica)
-            && merged.state.shown(cx.now.wall_ms).next().is_none()
+            && merged.state.visible(cx.now.wall_ms).next().is_none()
         {
             // Fallback nodes hold only recent writes, so they cannot prove that the key does not exist.
             return Progress::failed(cx.view.unavailable(&self.plan));
@@ -50,7 +50,7 @@ impl Get {
     }
 
     fn store(&self, repair: &Repair, node: NodeId, cx: &mut Cx<'_>) {
-        let place = Place {
+        let place = KeyLocation {
             gc_generation: repair.replication.gc_generation(),
             ..cx.view.place(self.served.id, &self.plan)
         };
@@ -97,7 +97,7 @@ impl Get {
         cx.view.learn_stamp(state.newest());
         let mac_key = cx.view.ring.as_ref().and_then(|ring| ring.record().mac_keys.first());
         let Some(mac_key) = mac_key else { return Progress::failed(Failure::NotReady) };
-        let shown_now = state.shown(cx.now.wall_ms);
+        let shown_now = state.visible(cx.now.wall_ms);
         let versions: Vec<ShownVersion> = shown_now.filter_map(|(_, version)| shown(version)).collect();
         if !versions.is_empty() {
             cx.out.count(Count::Siblings(count_u32(versions.len())));

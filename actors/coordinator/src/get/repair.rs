@@ -7,7 +7,7 @@ use super::answers::Merged;
 use crate::failure::count_u32;
 use crate::replication::Replication;
 use alloc::vec::Vec;
-use anser_model::{KeyState, Need, NodeId};
+use anser_model::{KeyState, NodeId, Requirement};
 
 /// A merged state that is being written back.
 #[derive(Debug)]
@@ -16,12 +16,12 @@ pub(crate) struct Repair {
     pub replication: Replication,
     holders: Vec<NodeId>,
     /// The replicas on which the state must be durable.
-    need: Need,
+    need: Requirement,
 }
 
 impl Repair {
     /// `holders` are the replicas that already store the merged state.
-    pub fn new(merged: Merged, holders: Vec<NodeId>, need: Need) -> Repair {
+    pub fn new(merged: Merged, holders: Vec<NodeId>, need: Requirement) -> Repair {
         let replication = Replication::new(merged.state.encode(), merged.gc_generation);
         Repair { state: merged.state, replication, holders, need }
     }
@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn repair_completes_when_enough_replicas_hold_the_state() {
         let merged = Merged { state: KeyState::default(), digest: 0, gc_generation: GcGeneration(0) };
-        let need = Need::of_row(&sites(&[("dc1", &[1, 2, 3])]), 2);
+        let need = Requirement::of_row(&sites(&[("dc1", &[1, 2, 3])]), 2);
         let mut repair = Repair::new(merged, vec![node(1)], need);
         assert!(!repair.is_durable() && repair.is_possible(&[node(2)]));
         assert!(!repair.is_possible(&[node(2), node(3)]));

@@ -5,7 +5,7 @@ use crate::failure::{ReplicaRefusal, classify_refusal};
 use crate::latency::Latency;
 use alloc::vec::Vec;
 use anser_model::NodeId;
-use anser_proto::replicate::Want;
+use anser_proto::replicate::ReadMode;
 use anser_proto::{Refusal, Tick};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ enum ReadState {
 struct Request {
     node: NodeId,
     sent: Tick,
-    want: Want,
+    want: ReadMode,
     tries: u8,
     state: ReadState,
     /// Whether the last request could not be sent, or the replica is considered dead.
@@ -43,7 +43,7 @@ pub(super) struct Requests(Vec<Request>);
 
 impl Requests {
     /// Records a request or a retry.
-    pub fn asked(&mut self, node: NodeId, want: Want, now: Tick) {
+    pub fn asked(&mut self, node: NodeId, want: ReadMode, now: Tick) {
         match self.0.iter_mut().find(|request| request.node == node) {
             Some(request) => {
                 request.tries = request.tries.saturating_add(1);
@@ -57,7 +57,7 @@ impl Requests {
     }
 
     /// Records an answer, and returns when its request was sent. Returns `None` for an unexpected answer.
-    pub fn answered(&mut self, node: NodeId, want: Want) -> Option<Tick> {
+    pub fn answered(&mut self, node: NodeId, want: ReadMode) -> Option<Tick> {
         let request = self.waiting_mut(node).filter(|request| request.want == want)?;
         request.state = ReadState::Answered;
         request.unreached = false;
@@ -102,7 +102,7 @@ impl Requests {
     }
 
     /// The request to repeat for a pending replica, unless its retries are exhausted.
-    pub fn retry_of(&self, node: NodeId) -> Option<Want> {
+    pub fn retry_of(&self, node: NodeId) -> Option<ReadMode> {
         let request =
             self.0.iter().find(|request| request.node == node && request.state == ReadState::Waiting)?;
         (request.tries < TRIES_MAX).then_some(request.want)
@@ -121,7 +121,7 @@ impl Requests {
     }
 
     /// The retries that are due.
-    pub fn due(&self, now: Tick) -> Vec<(NodeId, Want)> {
+    pub fn due(&self, now: Tick) -> Vec<(NodeId, ReadMode)> {
         let due = self.0.iter().filter(|request| request.retry_at().is_some_and(|at| at <= now));
         due.map(|request| (request.node, request.want)).collect()
     }
@@ -133,12 +133,12 @@ impl Requests {
 
     /// Whether a replica was asked for its full state.
     pub fn wants_full(&self, node: &NodeId) -> bool {
-        self.0.iter().any(|request| request.node == *node && request.want == Want::Full)
+        self.0.iter().any(|request| request.node == *node && request.want == ReadMode::Full)
     }
 
     /// Whether a request for a full state is pending and not `late`.
     pub fn expects_full(&self, late: impl Fn(&NodeId, Tick) -> bool) -> bool {
-        let comes = |request: &Request| request.want == Want::Full && request.state == ReadState::Waiting;
+        let comes = |request: &Request| request.want == ReadMode::Full && request.state == ReadState::Waiting;
         self.0.iter().any(|request| comes(request) && !late(&request.node, request.sent))
     }
 
@@ -182,20 +182,20 @@ mod tests {
     #[test]
     fn an_answer_counts_once_and_only_if_asked_for() {
         let mut requests = Requests::default();
-        requests.asked(A, Want::Digest, Tick(5));
-        assert_eq!(requests.answered(B, Want::Digest), None);
-        assert_eq!(requests.answered(A, Want::Full), None);
-        assert_eq!(requests.answered(A, Want::Digest), Some(Tick(5)));
-        assert_eq!(requests.answered(A, Want::Digest), None);
-        requests.asked(A, Want::Full, Tick(9));
+        requests.asked(A, ReadMode::Digest, Tick(5));
+        assert_eq!(requests.answered(B, ReadMode::Digest), None);
+        assert_eq!(requests.answered(A, ReadMode::Full), None);
+        assert_eq!(requests.answered(A, ReadMode::Digest), Some(Tick(5)));
+        assert_eq!(requests.answered(A, ReadMode::Digest), None);
+        requests.asked(A, ReadMode::Full, Tick(9));
         assert!(requests.wants_full(&A) && requests.expects_full(|_, sent| sent < Tick(9)));
-        assert_eq!(requests.answered(A, Want::Full), Some(Tick(9)));
+        assert_eq!(requests.answered(A, ReadMode::Full), Some(Tick(9)));
     }
 
     #[test]
     fn refused_read_is_retried_a_bounded_number_of_times() {
         let mut requests = Requests::default();
-        requests.asked(A, Want::Full, Tick(0));
+        requests.asked(A, ReadMode::Full, Tick(0));
         let mut tries = 1;
         loop {
             assert!(requests.refused(A, Refusal::NotSent));
@@ -204,8 +204,8 @@ mod tests {
             requests.schedule_retries(Tick(0));
             let Some(at) = requests.wakes_at() else { break };
             assert_eq!(requests.expects(&A), Some(true));
-            assert_eq!((requests.due(Tick(at.0 - 1)), requests.due(at)), (vec![], vec![(A, Want::Full)]));
-            requests.asked(A, Want::Full, at);
+            assert_eq!((requests.due(Tick(at.0 - 1)), requests.due(at)), (vec![], vec![(A, ReadMode::Full)]));
+            requests.asked(A, ReadMode::Full, at);
             tries += 1;
         }
         assert_eq!((tries, requests.reached_none()), (TRIES_MAX, true));
@@ -214,9 +214,9 @@ mod tests {
     #[test]
     fn dead_replica_is_given_up_once() {
         let mut requests = Requests::default();
-        requests.asked(A, Want::Full, Tick(0));
-        requests.asked(B, Want::Digest, Tick(0));
-        assert_eq!(requests.answered(B, Want::Digest), Some(Tick(0)));
+        requests.asked(A, ReadMode::Full, Tick(0));
+        requests.asked(B, ReadMode::Digest, Tick(0));
+        assert_eq!(requests.answered(B, ReadMode::Digest), Some(Tick(0)));
         assert_eq!(requests.give_up_dead(|_| true), [A], "B has already answered");
         assert_eq!(requests.give_up_dead(|_| true), []);
         assert!(!requests.reached_none());

@@ -4,7 +4,7 @@ use crate::fallbacks::Fallbacks;
 use crate::route::Plan;
 use crate::view::View;
 use alloc::vec::Vec;
-use anser_model::{Need, NodeId};
+use anser_model::{NodeId, Requirement};
 use anser_proto::Tick;
 
 /// The live replicas, best first: the local one, then by gossip state, data centre and latency.
@@ -49,7 +49,7 @@ pub(crate) fn probe_target(
 }
 
 /// Moves a minimal set of candidates that meets `need` to the front, and returns its size.
-pub(crate) fn arrange(need: &Need, fallbacks: &Fallbacks, candidates: &mut Vec<NodeId>) -> usize {
+pub(crate) fn arrange(need: &Requirement, fallbacks: &Fallbacks, candidates: &mut Vec<NodeId>) -> usize {
     let meets = |nodes: &[NodeId]| fallbacks.meet(need, |node| nodes.contains(node));
     let Some(mut count) =
         (need.total()..=candidates.len()).find(|count| candidates.get(..*count).is_some_and(meets))

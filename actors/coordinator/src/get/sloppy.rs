@@ -7,9 +7,9 @@ use super::Get;
 use crate::operation::Cx;
 use crate::view::View;
 use alloc::vec::Vec;
-use anser_model::{Need, NodeId};
+use anser_model::{NodeId, Requirement};
 use anser_proto::Tick;
-use anser_proto::replicate::Want;
+use anser_proto::replicate::ReadMode;
 
 /// Fallback nodes replace silent replicas after the remaining time divided by this number.
 const PATIENCE_PARTS: u64 = 2;
@@ -24,7 +24,7 @@ impl Get {
     }
 
     /// Adds the fallback nodes that `need` requires to the candidates. Returns whether they suffice.
-    pub(super) fn add_fallbacks(&mut self, need: &Need, view: &View) -> bool {
+    pub(super) fn add_fallbacks(&mut self, need: &Requirement, view: &View) -> bool {
         if !self.is_sloppy(view) {
             return false;
         }
@@ -59,7 +59,7 @@ impl Get {
         let (assigned, is_enough) = self.fallbacks.assign(need, &plan, may_come, is_up);
         for node in assigned {
             // No other node may ever send a full state.
-            self.ask(node, Want::Full, cx);
+            self.ask(node, ReadMode::Full, cx);
         }
         is_enough
     }

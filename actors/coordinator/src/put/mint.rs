@@ -11,7 +11,7 @@ use crate::route::{FallbackNode, Plan};
 use crate::timers::take_due;
 use crate::view::{Attempt, View};
 use alloc::vec::Vec;
-use anser_model::state::Seen;
+use anser_model::state::Supersedes;
 use anser_model::{Level, NodeId, RequestId, minter_order};
 use anser_proto::Tick;
 use anser_proto::client::Failure;
@@ -222,10 +222,12 @@ impl Minting {
 
 /// Chooses the rule for a blind write: it supersedes older versions (`by_age`), or, while nodes of protocol 1
 /// remain, the versions present at the minter.
-pub(super) fn seen_now(seen: &Seen, by_age: bool) -> Seen {
+pub(super) fn seen_now(seen: &Supersedes, by_age: bool) -> Supersedes {
     match seen {
-        Seen::Present if by_age => Seen::Older,
-        Seen::Present | Seen::Nothing | Seen::Older | Seen::Token { .. } => seen.clone(),
+        Supersedes::Present if by_age => Supersedes::Older,
+        Supersedes::Present | Supersedes::Nothing | Supersedes::Older | Supersedes::Token { .. } => {
+            seen.clone()
+        }
     }
 }
 

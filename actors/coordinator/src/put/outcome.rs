@@ -11,7 +11,7 @@ use crate::operation::{Cx, Progress};
 use crate::replication::Replication;
 use crate::view::View;
 use alloc::vec::Vec;
-use anser_model::{KeyState, Need, NodeId, Token};
+use anser_model::{KeyState, NodeId, Requirement, Token};
 use anser_proto::Tick;
 use anser_proto::client::{Failure, Outcome, PutReceipt, PutReply};
 
@@ -113,7 +113,7 @@ impl Put {
         failure
     }
 
-    fn need(&self) -> Option<&Need> {
+    fn need(&self) -> Option<&Requirement> {
         self.plan.need.as_ref().ok()
     }
 

@@ -13,7 +13,7 @@ use anser_model::{
 };
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::gossip::PeerState;
-use anser_proto::replicate::{ReplicaReply, ReplicaRequest, Want};
+use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -242,7 +242,7 @@ impl World {
                 replica.memory.entry(key.clone()).or_default().merge(&state);
                 self.sync(n, key.clone(), answer(Body::Replicated(ReplicaReply::Durable)));
             }
-            ReplicaRequest::ForgetState { .. }
+            ReplicaRequest::PurgeState { .. }
             | ReplicaRequest::ReadPage { .. }
             | ReplicaRequest::ReadNodes { .. }
             | ReplicaRequest::ReadRange { .. } => panic!("a coordinator never sends this request"),
@@ -250,8 +250,8 @@ impl World {
                 let state = replica.memory.get(key).cloned().unwrap_or_default();
                 let gc_generation = GcGeneration(0);
                 let reply = match want {
-                    Want::Full => ReplicaReply::State { state: state.encode(), gc_generation },
-                    Want::Digest => ReplicaReply::Digest { digest: state.digest(), gc_generation },
+                    ReadMode::Full => ReplicaReply::State { state: state.encode(), gc_generation },
+                    ReadMode::Digest => ReplicaReply::Digest { digest: state.digest(), gc_generation },
                 };
                 let synced = replica.durable.get(key).cloned().unwrap_or_default() == state;
                 let answer = answer(Body::Replicated(reply));
@@ -469,7 +469,7 @@ impl World {
                 assert!(all.knows(rid), "{rid:?} was acknowledged and is lost");
             }
             // Each request has at most one version, however often it was retried.
-            let shown = all.shown(0).map(|(_, version)| version.body.clone());
+            let shown = all.visible(0).map(|(_, version)| version.body.clone());
             let values: Vec<anser_model::Body> = shown.collect();
             assert!((1..values.len()).all(|at| !values[at..].contains(&values[at - 1])), "{values:?}");
         }

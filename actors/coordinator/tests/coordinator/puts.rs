@@ -1,8 +1,8 @@
 //! Single-step tests of minting, replication and the outcome of puts.
 
 use crate::rig::*;
-use anser_machine::{CopiesSummary, Count, Event, Fact, Machine, Op, OutcomeKind};
-use anser_model::state::Seen;
+use anser_machine::{Count, Event, Fact, Machine, Op, OutcomeKind, ReplicaSummary};
+use anser_model::state::Supersedes;
 use anser_model::{
     Body as Value, GcGeneration, Hlc, KeyspaceId, Level, NodeId, RingVersion, Token, minter_order,
 };
@@ -246,8 +246,8 @@ fn local_data_loss_requires_a_new_local_ack() {
     assert!(rig.durable(&mint).is_empty());
     let Body::Replicate(ReplicaRequest::MintVersion { place, .. }) = &mint.body else { panic!() };
     let (joining, losses) = ([place.partition].into(), [(0, 1)].into());
-    let copies = Arc::new(CopiesSummary { joining, losses, ..CopiesSummary::default() });
-    let again = rig.handle(Event::Fact(Fact::CopiesChanged { shard: 0, copies }));
+    let copies = Arc::new(ReplicaSummary { joining, losses, ..ReplicaSummary::default() });
+    let again = rig.handle(Event::Fact(Fact::ReplicasChanged { shard: 0, copies }));
     assert_eq!(brief(&again), [(1, "store")]);
     assert!(rig.durable(&mint).is_empty(), "an acknowledgement from before the loss");
     assert!(rig.durable(&stores[0]).is_empty(), "one remote replica is not enough");
@@ -300,10 +300,10 @@ fn mint_reply_from_an_unasked_node_is_ignored() {
 #[test]
 fn blind_write_supersedes_by_age_from_protocol_2() {
     let table = [
-        (Version::ONE, false, Seen::Present),
-        (Version::ONE, true, Seen::Present),
-        (Version::TWO, false, Seen::Older),
-        (Version::TWO, true, Seen::Older),
+        (Version::ONE, false, Supersedes::Present),
+        (Version::ONE, true, Supersedes::Present),
+        (Version::TWO, false, Supersedes::Older),
+        (Version::TWO, true, Supersedes::Older),
     ];
     for (version, retry, expected) in table {
         let mut rig = Rig::with_protocol(version);

@@ -3,10 +3,10 @@
 use anser_coordinator::{Config, Coordinator};
 use anser_machine::{Count, Effect, Event, Fact, Machine, Now, Outbox, PeerView, Peers};
 use anser_model::ring::{
-    Blind, DcName, Durability, Founding, Keyspace, MemberState, NodeName, QuorumKind, Record, RosterEntry,
+    Blind, ClusterSpec, DcName, Durability, Keyspace, MemberState, NodeName, QuorumKind, Record, RosterEntry,
     Weight, ZoneName,
 };
-use anser_model::state::{Seen, Write};
+use anser_model::state::{Supersedes, Write};
 use anser_model::{
     Body as Value, ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState,
     KeyspaceId, KeyspaceName, Level, Member, NodeId, RequestId, RingVersion,
@@ -39,9 +39,9 @@ pub fn record(members: u8) -> Record {
         dc: dc(),
         zone: ZoneName::new("z1").unwrap(),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     };
-    let founding = Founding {
+    let founding = ClusterSpec {
         cluster: ClusterId([1; 16]),
         cluster_name: "test".into(),
         roster: (1..=members).map(entry).collect(),
@@ -101,7 +101,7 @@ pub fn state(writes: &[(u8, &'static str)]) -> KeyState {
             issued: Hlc::from_ms(WALL_MS),
             expires: None,
             body: Value::Value(Bytes::from_static(value.as_bytes())),
-            seen: Seen::Nothing,
+            seen: Supersedes::Nothing,
             retry: false,
         };
         state.mint(DotAuthor { node: node(*n), life: InstanceId(1) }, 1, &write).unwrap();
@@ -117,7 +117,7 @@ pub fn minted(request: &PutRequest) -> KeyState {
         issued: request.issued,
         expires: None,
         body: request.body.clone(),
-        seen: Seen::Present,
+        seen: Supersedes::Present,
         retry: false,
     };
     state.mint(DotAuthor { node: node(1), life: InstanceId(1) }, 1, &write).unwrap();
@@ -163,7 +163,7 @@ impl Rig {
 
     fn introduced(mut self, version: Version) -> Rig {
         let rig = &mut self;
-        rig.handle(Event::Fact(Fact::ClusterSpeaks(version)));
+        rig.handle(Event::Fact(Fact::ClusterProtocol(version)));
         let record = Arc::clone(&rig.record);
         rig.handle(Event::Fact(Fact::RingAdopted(record)));
         rig.peers(&[(2, PeerState::Alive), (3, PeerState::Alive)]);
@@ -276,7 +276,7 @@ impl Rig {
     }
 
     pub fn held(&mut self, request: &Envelope) -> Vec<Envelope> {
-        self.answer(request, Body::Replicated(ReplicaReply::Held))
+        self.answer(request, Body::Replicated(ReplicaReply::InMemory))
     }
 
     pub fn minted(&mut self, request: &Envelope, state: &KeyState) -> Vec<Envelope> {
@@ -309,10 +309,12 @@ pub fn brief(sent: &[Envelope]) -> Vec<(u8, &'static str)> {
     let what = |body: &Body| match body {
         Body::Replicate(ReplicaRequest::MintVersion { .. }) => "mint",
         Body::Replicate(ReplicaRequest::StoreState { .. }) => "store",
-        Body::Replicate(ReplicaRequest::ReadState { want: anser_proto::replicate::Want::Full, .. }) => "full",
-        Body::Replicate(ReplicaRequest::ReadState { want: anser_proto::replicate::Want::Digest, .. }) => {
-            "digest"
-        }
+        Body::Replicate(ReplicaRequest::ReadState {
+            want: anser_proto::replicate::ReadMode::Full, ..
+        }) => "full",
+        Body::Replicate(ReplicaRequest::ReadState {
+            want: anser_proto::replicate::ReadMode::Digest, ..
+        }) => "digest",
         other => other.name(),
     };
     sent.iter().map(|envelope| (envelope.to.node.0[0], what(&envelope.body))).collect()

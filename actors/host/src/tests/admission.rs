@@ -6,125 +6,125 @@ use anser_proto::gossip::Gossip;
 
 #[test]
 fn full_mailbox_rejects_requests_as_busy_and_stays_bounded() {
-    virtually(async {
-        let scene = Scene::new(HostConfig { requests_max: 10, ..config() });
+    in_virtual_time(async {
+        let fixture = Fixture::new(HostConfig { requests_max: 10, ..config() });
         for turn in 0..100 {
-            scene.actor.deliver((0..100).map(|nth| ask(turn * 100 + nth, "a")).collect());
-            assert_eq!(scene.actor.status().mailbox_depth, 10);
+            fixture.actor.deliver((0..100).map(|nth| ask(turn * 100 + nth, "a")).collect());
+            assert_eq!(fixture.actor.status().mailbox_depth, 10);
         }
-        assert_eq!(scene.desk.count_of("Busy"), 9990);
-        scene.sent(10_000).await;
-        assert_eq!(scene.desk.count_of("ok"), 10);
-        assert!((0..10).all(|seq| scene.desk.answers()[&seq] == ["ok"]), "the first ten were admitted");
-        assert_eq!(scene.actor.requests_inside(), (0, 0));
-        scene.actor.deliver(vec![ask(20_000, "a")]);
-        scene.sent(10_001).await;
-        assert_eq!(scene.desk.answers()[&20_000], ["ok"]);
+        assert_eq!(fixture.recorder.count_of("Busy"), 9990);
+        fixture.sent(10_000).await;
+        assert_eq!(fixture.recorder.count_of("ok"), 10);
+        assert!((0..10).all(|seq| fixture.recorder.answers()[&seq] == ["ok"]), "the first ten were admitted");
+        assert_eq!(fixture.actor.requests_inside(), (0, 0));
+        fixture.actor.deliver(vec![ask(20_000, "a")]);
+        fixture.sent(10_001).await;
+        assert_eq!(fixture.recorder.answers()[&20_000], ["ok"]);
     });
 }
 
 #[test]
 fn request_holds_capacity_until_its_reply() {
-    virtually(async {
-        let scene = Scene::new(HostConfig { requests_max: 2, ..config() });
-        scene.actor.deliver(vec![ask(1, "hold"), ask(2, "hold")]);
-        pass_ms(10).await;
-        assert_eq!(scene.actor.status().mailbox_depth, 0);
-        scene.actor.deliver(vec![ask(3, "a")]);
-        assert_eq!(scene.desk.answers(), answers(&[(3, "Busy")]));
+    in_virtual_time(async {
+        let fixture = Fixture::new(HostConfig { requests_max: 2, ..config() });
+        fixture.actor.deliver(vec![ask(1, "hold"), ask(2, "hold")]);
+        advance_ms(10).await;
+        assert_eq!(fixture.actor.status().mailbox_depth, 0);
+        fixture.actor.deliver(vec![ask(3, "a")]);
+        assert_eq!(fixture.recorder.answers(), answers(&[(3, "Busy")]));
     });
 }
 
 #[test]
 fn capacity_is_also_bounded_in_bytes() {
-    virtually(async {
-        let scene = Scene::new(HostConfig { request_bytes_max: 3 * size_of::<Envelope>(), ..config() });
-        scene.actor.deliver((0..5).map(|seq| ask(seq, "a")).collect());
-        scene.sent(5).await;
-        assert_eq!((scene.desk.count_of("ok"), scene.desk.count_of("Busy")), (2, 3));
-        assert_eq!(scene.actor.requests_inside(), (0, 0));
+    in_virtual_time(async {
+        let fixture = Fixture::new(HostConfig { request_bytes_max: 3 * size_of::<Envelope>(), ..config() });
+        fixture.actor.deliver((0..5).map(|seq| ask(seq, "a")).collect());
+        fixture.sent(5).await;
+        assert_eq!((fixture.recorder.count_of("ok"), fixture.recorder.count_of("Busy")), (2, 3));
+        assert_eq!(fixture.actor.requests_inside(), (0, 0));
     });
 }
 
 #[test]
 fn request_larger_than_the_byte_limit_is_admitted_alone() {
-    virtually(async {
-        let scene = Scene::new(HostConfig { request_bytes_max: 1, ..config() });
-        scene.actor.deliver(vec![ask(1, "hold"), ask(2, "a")]);
-        scene.sent(1).await;
-        assert_eq!(scene.desk.answers(), answers(&[(2, "Busy")]));
-        assert_eq!(scene.actor.requests_inside().0, 1);
+    in_virtual_time(async {
+        let fixture = Fixture::new(HostConfig { request_bytes_max: 1, ..config() });
+        fixture.actor.deliver(vec![ask(1, "hold"), ask(2, "a")]);
+        fixture.sent(1).await;
+        assert_eq!(fixture.recorder.answers(), answers(&[(2, "Busy")]));
+        assert_eq!(fixture.actor.requests_inside().0, 1);
     });
 }
 
 #[test]
 fn one_oversized_request_is_admitted_alongside_small_ones() {
-    virtually(async {
-        let scene = Scene::new(HostConfig { request_bytes_max: 4000, ..config() });
+    in_virtual_time(async {
+        let fixture = Fixture::new(HostConfig { request_bytes_max: 4000, ..config() });
         let oversized: &str = "a".repeat(8000).leak();
-        scene.actor.deliver(vec![ask(1, "a"), ask(2, oversized), ask(3, oversized), ask(4, "a")]);
-        scene.sent(4).await;
-        assert_eq!(scene.desk.answers(), answers(&[(1, "ok"), (2, "ok"), (3, "Busy"), (4, "ok")]));
-        assert_eq!(scene.actor.requests_inside(), (0, 0));
+        fixture.actor.deliver(vec![ask(1, "a"), ask(2, oversized), ask(3, oversized), ask(4, "a")]);
+        fixture.sent(4).await;
+        assert_eq!(fixture.recorder.answers(), answers(&[(1, "ok"), (2, "ok"), (3, "Busy"), (4, "ok")]));
+        assert_eq!(fixture.actor.requests_inside(), (0, 0));
     });
 }
 
 #[test]
 fn unanswered_request_releases_capacity_after_its_deadline() {
-    virtually(async {
-        let scene = Scene::new(HostConfig { requests_max: 1, ..config() });
-        scene.actor.deliver(vec![Envelope { deadline: Tick(500_000), ..ask(1, "hold") }]);
-        pass_ms(400).await;
-        assert_eq!(scene.actor.requests_inside().0, 1);
-        pass_ms(2000).await;
-        assert_eq!(scene.actor.requests_inside(), (0, 0));
-        scene.actor.deliver(vec![ask(2, "a")]);
-        scene.sent(1).await;
-        assert_eq!(scene.desk.answers(), answers(&[(2, "ok")]));
+    in_virtual_time(async {
+        let fixture = Fixture::new(HostConfig { requests_max: 1, ..config() });
+        fixture.actor.deliver(vec![Envelope { deadline: Tick(500_000), ..ask(1, "hold") }]);
+        advance_ms(400).await;
+        assert_eq!(fixture.actor.requests_inside().0, 1);
+        advance_ms(2000).await;
+        assert_eq!(fixture.actor.requests_inside(), (0, 0));
+        fixture.actor.deliver(vec![ask(2, "a")]);
+        fixture.sent(1).await;
+        assert_eq!(fixture.recorder.answers(), answers(&[(2, "ok")]));
     });
 }
 
 #[test]
 fn duplicate_requests_each_take_and_release_capacity() {
-    virtually(async {
-        let scene = Scene::new(config());
-        scene.actor.deliver(vec![ask(1, "a"), ask(1, "a"), ask(1, "hold"), ask(1, "a")]);
-        scene.sent(3).await;
-        assert_eq!(scene.actor.requests_inside().0, 1);
-        scene.actor.deliver(vec![ask(2, "poison")]);
-        scene.sent(5).await;
-        assert_eq!(scene.desk.answers(), answers(&[(1, "ok ok ok Crashed"), (2, "Crashed")]));
-        assert_eq!(scene.actor.requests_inside(), (0, 0));
+    in_virtual_time(async {
+        let fixture = Fixture::new(config());
+        fixture.actor.deliver(vec![ask(1, "a"), ask(1, "a"), ask(1, "hold"), ask(1, "a")]);
+        fixture.sent(3).await;
+        assert_eq!(fixture.actor.requests_inside().0, 1);
+        fixture.actor.deliver(vec![ask(2, "poison")]);
+        fixture.sent(5).await;
+        assert_eq!(fixture.recorder.answers(), answers(&[(1, "ok ok ok Crashed"), (2, "Crashed")]));
+        assert_eq!(fixture.actor.requests_inside(), (0, 0));
     });
 }
 
 #[test]
 fn expired_request_is_rejected_before_reaching_the_machine() {
-    virtually(async {
-        let scene = Scene::new(config());
-        pass_ms(10).await;
-        scene.actor.deliver(vec![Envelope { deadline: Tick(5000), ..ask(1, "late") }, ask(2, "a")]);
-        scene.sent(2).await;
-        assert_eq!(scene.desk.answers(), answers(&[(1, "Busy"), (2, "ok")]));
-        assert_eq!(scene.diary.of_life(0), ["timeout", "a"]);
-        assert_eq!(scene.actor.requests_inside(), (0, 0));
+    in_virtual_time(async {
+        let fixture = Fixture::new(config());
+        advance_ms(10).await;
+        fixture.actor.deliver(vec![Envelope { deadline: Tick(5000), ..ask(1, "late") }, ask(2, "a")]);
+        fixture.sent(2).await;
+        assert_eq!(fixture.recorder.answers(), answers(&[(1, "Busy"), (2, "ok")]));
+        assert_eq!(fixture.log.of_generation(0), ["timeout", "a"]);
+        assert_eq!(fixture.actor.requests_inside(), (0, 0));
     });
 }
 
 #[test]
 fn replies_enter_a_full_mailbox_and_gossip_is_bounded() {
-    virtually(async {
-        let scene = Scene::new(HostConfig { requests_max: 0, ..config() });
+    in_virtual_time(async {
+        let fixture = Fixture::new(HostConfig { requests_max: 0, ..config() });
         let reply = message(1, Body::Refused(Refusal::Busy));
         let gossip = message(1, Body::Gossip(Gossip::PullRing { have: RingVersion(0) }));
         for _ in 0..2 * GOSSIP_QUEUED_MAX {
-            scene.actor.deliver(vec![reply.clone(), gossip.clone(), ask(1, "a")]);
+            fixture.actor.deliver(vec![reply.clone(), gossip.clone(), ask(1, "a")]);
         }
         let expected = 3 * GOSSIP_QUEUED_MAX;
-        assert_eq!(scene.actor.status().mailbox_depth, expected as u64);
-        until(|| scene.diary.of_life(0).len() == expected + 1).await;
-        scene.actor.deliver(vec![gossip]);
-        until(|| scene.diary.of_life(0).len() == expected + 2).await;
-        assert_eq!(scene.desk.count_of("Busy"), 2 * GOSSIP_QUEUED_MAX);
+        assert_eq!(fixture.actor.status().mailbox_depth, expected as u64);
+        until(|| fixture.log.of_generation(0).len() == expected + 1).await;
+        fixture.actor.deliver(vec![gossip]);
+        until(|| fixture.log.of_generation(0).len() == expected + 2).await;
+        assert_eq!(fixture.recorder.count_of("Busy"), 2 * GOSSIP_QUEUED_MAX);
     });
 }

@@ -6,7 +6,7 @@ use anser_proto::client::{
     ClientReply, ClientRequest, ContextArg, Failure, GetReply, GetRequest, Outcome, PutRequest,
 };
 use anser_proto::{Body, OpId, Refusal};
-use anser_sim::Dice;
+use anser_sim::SimRng;
 use bytes::Bytes;
 
 /// The client's request timeout.
@@ -24,7 +24,7 @@ enum PendingOp {
 /// A client with at most one operation in flight.
 pub struct Client {
     number: usize,
-    dice: Dice,
+    rng: SimRng,
     seq: u64,
     pending: Option<PendingOp>,
     /// The time of the next operation. While a request is in flight, this is when the client gives up on it.
@@ -41,10 +41,10 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(number: usize, dice: Dice) -> Client {
+    pub fn new(number: usize, rng: SimRng) -> Client {
         Client {
             number,
-            dice,
+            rng,
             seq: 0,
             pending: None,
             at: 0,
@@ -78,7 +78,7 @@ impl Client {
         self.last = last;
         self.at = now + TIMEOUT_MS + 10;
         self.seq += 1;
-        let request = if last || self.dice.chance(500_000) { self.get() } else { self.put(now) };
+        let request = if last || self.rng.chance(500_000) { self.get() } else { self.put(now) };
         Some((OpId { generation: 0, seq: self.seq }, request))
     }
 
@@ -116,7 +116,7 @@ impl Client {
             return;
         }
         let Some(pending) = self.pending.take() else { return };
-        self.at = now + self.dice.between(1, PAUSE_MS);
+        self.at = now + self.rng.between(1, PAUSE_MS);
         match (pending, body) {
             (PendingOp::Get, Body::ClientReply(ClientReply { outcome: Outcome::Get(reply), .. })) => {
                 self.check_read(&reply);

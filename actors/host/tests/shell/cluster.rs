@@ -14,7 +14,7 @@ use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::AdminRequest;
 use anser_proto::frame::{self, LENGTH_BYTES};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role};
-use anser_sim::{Dice, Disk, FIRST_SHARD, Health, Outcome, Stays, Turn, genesis, roster};
+use anser_sim::{CrashKeeps, Disk, DiskTask, FIRST_SHARD, Health, Outcome, SimRng, genesis, roster};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -56,7 +56,7 @@ enum Job {
     Found(usize),
     Frame { to: usize, boot: u32, from: NodeId, bytes: Bytes },
     Hand { actor_id: ActorId, boot: u32, entry: Input },
-    Disk { node: usize, boot: u32, turn: Turn },
+    Disk { node: usize, boot: u32, task: DiskTask },
     Reply { client: usize, body: Body, op: OpId },
     Client(usize),
 }
@@ -75,7 +75,7 @@ pub struct Cluster<S> {
     seed: u64,
     scenario: Scenario,
     runtime: S,
-    dice: Dice,
+    rng: SimRng,
     now: u64,
     planned: u64,
     jobs: BTreeMap<(u64, u64), Job>,
@@ -90,9 +90,9 @@ pub struct Cluster<S> {
 
 impl<S: Runtime> Cluster<S> {
     pub fn new(runtime: S, seed: u64, scenario: Scenario) -> Cluster<S> {
-        let mut dice = Dice::new(seed, "cluster");
-        let roster = roster(&mut dice, 1, 3);
-        let record = genesis(&mut dice, &roster, PARTITIONS);
+        let mut rng = SimRng::new(seed, "cluster");
+        let roster = roster(&mut rng, 1, 3);
+        let record = genesis(&mut rng, &roster, PARTITIONS);
         let health = Health { sync_us: SYNC_US, bad_blocks: 0, fails: false };
         let node = |(number, entry): (usize, RosterEntry)| Node {
             entry,
@@ -100,7 +100,7 @@ impl<S: Runtime> Cluster<S> {
             boot: 0,
             up: false,
             founded: false,
-            disk: Disk::create(Dice::new(seed, &format!("disk {number}")), health),
+            disk: Disk::create(SimRng::new(seed, &format!("disk {number}")), health),
         };
         Cluster {
             seed,
@@ -111,13 +111,13 @@ impl<S: Runtime> Cluster<S> {
             jobs: BTreeMap::new(),
             nodes: roster.into_iter().enumerate().map(node).collect(),
             clients: (0..4)
-                .map(|number| Client::new(number, Dice::new(seed, &format!("client {number}"))))
+                .map(|number| Client::new(number, SimRng::new(seed, &format!("client {number}"))))
                 .collect(),
             record,
-            yield_every: if dice.chance(500_000) { 3 } else { 64 },
+            yield_every: if rng.chance(500_000) { 3 } else { 64 },
             lines: Vec::new(),
             rebuilds: 0,
-            dice,
+            rng,
         }
     }
 
@@ -127,8 +127,8 @@ impl<S: Runtime> Cluster<S> {
             self.plan(1 + node as u64, Job::Start(node));
         }
         for _ in 0..self.scenario.crashes {
-            let at = self.dice.between(FAULTS_START_MS, self.scenario.faults_until_ms);
-            let node = self.dice.index(self.nodes.len());
+            let at = self.rng.between(FAULTS_START_MS, self.scenario.faults_until_ms);
+            let node = self.rng.index(self.nodes.len());
             self.plan(at, Job::Crash(node));
         }
         for client in 0..self.clients.len() {
@@ -206,8 +206,8 @@ impl<S: Runtime> Cluster<S> {
                 let envelope = frame::decode(&bytes, from, me, now_at(self.now).tick).unwrap();
                 return Some(((to, actor_of(&envelope)), Input::Deliver(vec![envelope])));
             }
-            Job::Disk { node, boot, turn } if self.is_now(node, boot) => {
-                let outcome = self.nodes[node].disk.finish(turn);
+            Job::Disk { node, boot, task } if self.is_now(node, boot) => {
+                let outcome = self.nodes[node].disk.finish(task);
                 self.follow_disk(node, self.now, outcome);
             }
             Job::Hand { .. } | Job::Frame { .. } | Job::Disk { .. } => {}
@@ -265,11 +265,11 @@ impl<S: Runtime> Cluster<S> {
             return;
         }
         node.up = false;
-        node.disk.crash(if self.dice.chance(250_000) { Stays::All } else { Stays::Drawn });
+        node.disk.crash(if self.rng.chance(250_000) { CrashKeeps::All } else { CrashKeeps::Random });
         self.rebuilds += (0..ACTORS).map(|actor| self.runtime.restarts((n, actor))).sum::<u64>();
         self.runtime.crash(n);
         self.lines.push(format!("{} node {n} crashes", self.now));
-        let away = self.dice.between(DOWNTIME_MS.0, DOWNTIME_MS.1);
+        let away = self.rng.between(DOWNTIME_MS.0, DOWNTIME_MS.1);
         self.plan(self.now + away, Job::Start(n));
     }
 
@@ -280,7 +280,7 @@ impl<S: Runtime> Cluster<S> {
         }
         self.plan(self.now + 10 * FOUNDED_MS, Job::Found(n));
         let addresses = self.nodes.iter().map(|node| (node.entry.member.node, node.address)).collect();
-        let request = AdminRequest::FoundCluster { record: self.record.encode(), addresses };
+        let request = AdminRequest::InitCluster { record: self.record.encode(), addresses };
         let envelope =
             self.ask(n, OPERATOR, Role::Membership, OpId { generation: 0, seq: 1 }, Body::Admin(request));
         Some(((n, MEMBERSHIP), Input::Deliver(vec![envelope])))
@@ -308,11 +308,11 @@ impl<S: Runtime> Cluster<S> {
             }
             return;
         };
-        let n = self.dice.index(self.nodes.len());
+        let n = self.rng.index(self.nodes.len());
         if self.nodes[n].up {
             let envelope = self.ask(n, client as u32, Role::Coordinator, op, Body::Client(request));
             let (actor_id, boot) = ((n, COORDINATOR), self.nodes[n].boot);
-            let at = self.now + self.dice.between(1, 3);
+            let at = self.now + self.rng.between(1, 3);
             self.plan(at, Job::Hand { actor_id, boot, entry: Input::Deliver(vec![envelope]) });
         } else {
             self.plan(self.now + 5, Job::Reply { client, body: Body::Refused(Refusal::NotSent), op });
@@ -354,8 +354,8 @@ impl<S: Runtime> Cluster<S> {
             let entry = Input::Feed(generation, vec![feedback]);
             self.plan(ms + 1, Job::Hand { actor_id: (node, actor), boot, entry });
         }
-        for (us, turn) in outcome.turns {
-            self.plan(ms + 1 + us / 1000, Job::Disk { node, boot, turn });
+        for (us, task) in outcome.tasks {
+            self.plan(ms + 1 + us / 1000, Job::Disk { node, boot, task });
         }
     }
 
@@ -366,7 +366,7 @@ impl<S: Runtime> Cluster<S> {
                 self.nodes[n].founded |= matches!(envelope.body, Body::AdminReply(_));
                 return;
             }
-            let (client, at) = (envelope.to.slot as usize, ms + self.dice.between(1, 3));
+            let (client, at) = (envelope.to.slot as usize, ms + self.rng.between(1, 3));
             return self.plan(at, Job::Reply { client, body: envelope.body, op: envelope.op });
         }
         if envelope.to.node == self.nodes[n].entry.member.node {
@@ -374,11 +374,11 @@ impl<S: Runtime> Cluster<S> {
             return self.plan(ms + 1, Job::Hand { actor_id, boot, entry: Input::Deliver(vec![envelope]) });
         }
         let to = self.nodes.iter().position(|node| node.entry.member.node == envelope.to.node).unwrap();
-        let lost = self.faults() && self.dice.chance(self.scenario.lost);
-        let at = ms + self.dice.between(1, 8);
+        let lost = self.faults() && self.rng.chance(self.scenario.lost);
+        let at = ms + self.rng.between(1, 8);
         if lost || !self.nodes[to].up {
             // The transport reports some lost requests as not sent.
-            if envelope.body.is_request() && self.dice.chance(500_000) {
+            if envelope.body.is_request() && self.rng.chance(500_000) {
                 let refused = Envelope {
                     from: envelope.to,
                     to: envelope.from,

@@ -10,7 +10,7 @@ use anser_model::InstanceId;
 use anser_model::ring::RosterEntry;
 use anser_proto::{Role, Tick, Version};
 use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
-use anser_sim::{Dice, FIRST_SHARD};
+use anser_sim::{FIRST_SHARD, SimRng};
 use std::net::SocketAddr;
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -88,8 +88,8 @@ impl Machine for PanickingMachine {
 }
 
 impl Boot {
-    fn dice(&self, part: &str) -> Dice {
-        Dice::new(self.seed, &format!("node {} boot {} {part}", self.node, self.boot))
+    fn rng(&self, part: &str) -> SimRng {
+        SimRng::new(self.seed, &format!("node {} boot {} {part}", self.node, self.boot))
     }
 
     /// The host configuration of an actor.
@@ -100,23 +100,23 @@ impl Boot {
             COMPACTOR => (Role::Compactor, 0),
             shard => (Role::Replica, shard as u32 - FIRST_SHARD as u32),
         };
-        let life_first = self.dice(&format!("actor {actor}")).u64() as u32;
-        HostConfig { life_first, yield_every: self.yield_every, ..HostConfig::new(role, slot) }
+        let first_generation = self.rng(&format!("actor {actor}")).u64() as u32;
+        HostConfig { first_generation, yield_every: self.yield_every, ..HostConfig::new(role, slot) }
     }
 
     /// The factory for an actor's machines.
     pub fn factory(&self, actor: usize) -> Factory {
-        let (boot, first) = (self.clone(), self.config(actor).life_first);
+        let (boot, first) = (self.clone(), self.config(actor).first_generation);
         Arc::new(move |generation| {
-            let mut dice = boot.dice(&format!("actor {actor} life {generation}"));
+            let mut rng = boot.rng(&format!("actor {actor} life {generation}"));
             let PanicInjection { panic_ppm, factory_panic_ppm, until_ms } = boot.faults;
-            if generation == first.wrapping_add(1) && dice.chance(factory_panic_ppm) {
+            if generation == first.wrapping_add(1) && rng.chance(factory_panic_ppm) {
                 resume_unwind(Box::new("injected panic in the factory"));
             }
-            let steps_left = if dice.chance(panic_ppm) { dice.between(1, STEPS_MAX) } else { u64::MAX };
-            let (before, until) = (dice.chance(500_000), now_at(until_ms).tick);
+            let steps_left = if rng.chance(panic_ppm) { rng.between(1, STEPS_MAX) } else { u64::MAX };
+            let (before, until) = (rng.chance(500_000), now_at(until_ms).tick);
             Box::new(PanickingMachine {
-                machine: boot.machine(actor, generation, &mut dice),
+                machine: boot.machine(actor, generation, &mut rng),
                 steps_left,
                 before,
                 until,
@@ -124,7 +124,7 @@ impl Boot {
         })
     }
 
-    fn machine(&self, actor: usize, generation: u32, dice: &mut Dice) -> Box<dyn Machine> {
+    fn machine(&self, actor: usize, generation: u32, rng: &mut SimRng) -> Box<dyn Machine> {
         let member = self.entry.member;
         match actor {
             MEMBERSHIP => Box::new(Membership::new(anser_membership::Config {
@@ -138,10 +138,10 @@ impl Boot {
                 cluster_name: "sim".to_owned(),
                 probing: Probing::default(),
                 generation,
-                random_seed: dice.u64(),
+                random_seed: rng.u64(),
                 replace_after_ms: None,
                 speaks: Version::NEWEST,
-                cluster_speaks: Version::ONE,
+                cluster_version: Version::ONE,
             })),
             COORDINATOR => {
                 let dc = self.entry.dc.clone();
@@ -149,7 +149,7 @@ impl Boot {
                     member.node,
                     dc,
                     generation,
-                    dice.u64(),
+                    rng.u64(),
                 )))
             }
             COMPACTOR => Box::new(Compactor::new(None)),
@@ -164,7 +164,7 @@ impl Boot {
                     shard: shard as u32 - FIRST_SHARD as u32,
                     shards: SHARDS,
                     generation,
-                    instance_id: InstanceId(dice.u64()),
+                    instance_id: InstanceId(rng.u64()),
                     limits: Limits { engine, ..Limits::default() },
                 }))
             }

@@ -52,7 +52,7 @@ pub struct ModelActor {
 impl ModelActor {
     pub fn new(config: HostConfig, factory: Factory, now: u64) -> ModelActor {
         ModelActor {
-            generation: config.life_first,
+            generation: config.first_generation,
             budget: config.yield_every,
             config,
             factory,

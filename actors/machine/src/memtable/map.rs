@@ -8,7 +8,7 @@
 //! empty; no result depends on the iteration order of a hash table.
 
 use super::prefix_set::{PrefixIter, PrefixSet};
-use super::{MemtableKey, Stored};
+use super::{MemtableEntry, MemtableKey};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -24,7 +24,7 @@ const PREFETCH_BYTES_MAX: usize = 256;
 const CACHE_LINE_BYTES: usize = 64;
 
 /// A boxed slice, because spare capacity would be memory that the memtable does not account for.
-type Bucket = Box<[(MemtableKey, Stored)]>;
+type Bucket = Box<[(MemtableKey, MemtableEntry)]>;
 type HashTable = HashMap<u64, Bucket, FixedState>;
 
 /// An ordered map from store keys to memtable entries.
@@ -38,7 +38,7 @@ pub struct MemtableMap {
 /// An iterator over a map's entries, in key order.
 #[derive(Clone, Debug)]
 pub struct MemtableIter<'a> {
-    bucket: core::slice::Iter<'a, (MemtableKey, Stored)>,
+    bucket: core::slice::Iter<'a, (MemtableKey, MemtableEntry)>,
     prefixes: PrefixIter<'a>,
     buckets: &'a Buckets,
 }
@@ -49,7 +49,7 @@ struct Buckets(Box<[HashTable; HASH_TABLES]>);
 
 #[expect(clippy::indexing_slicing, reason = "a remainder is less than its divisor")]
 impl Buckets {
-    fn get(&self, prefix: u64) -> &[(MemtableKey, Stored)] {
+    fn get(&self, prefix: u64) -> &[(MemtableKey, MemtableEntry)] {
         self.0[prefix as usize % HASH_TABLES].get(&prefix).map_or(&[], |bucket| bucket)
     }
 
@@ -59,7 +59,7 @@ impl Buckets {
 }
 
 /// The index of a key in its bucket, or the index at which to insert it.
-fn find(bucket: &[(MemtableKey, Stored)], key: &MemtableKey) -> Result<usize, usize> {
+fn find(bucket: &[(MemtableKey, MemtableEntry)], key: &MemtableKey) -> Result<usize, usize> {
     bucket.binary_search_by(|(other, _)| other.cmp(key))
 }
 
@@ -75,7 +75,7 @@ impl MemtableMap {
     }
 
     /// The entry of a key.
-    pub fn get(&self, key: &MemtableKey) -> Option<&Stored> {
+    pub fn get(&self, key: &MemtableKey) -> Option<&MemtableEntry> {
         let bucket = self.buckets.get(key.prefix());
         bucket.get(find(bucket, key).ok()?).map(|(_, entry)| entry)
     }
@@ -88,9 +88,9 @@ impl MemtableMap {
         let mut found = Vec::with_capacity(prefixes.len());
         found.extend(prefixes.iter().filter_map(|prefix| self.buckets.get(*prefix).first()));
         for (key, entry) in &found {
-            black_box((key.prefix(), key.as_bytes().len(), entry.counts, entry.state.len(), entry.lsn));
+            black_box((key.prefix(), key.as_bytes().len(), entry.fingerprint, entry.state.len(), entry.lsn));
         }
-        for (_, Stored { state, .. }) in &found {
+        for (_, MemtableEntry { state, .. }) in &found {
             let front = state.get(..PREFETCH_BYTES_MAX).unwrap_or(state);
             let lines = front.iter().step_by(CACHE_LINE_BYTES).chain(front.last());
             // `is_unique` touches the reference count, which is in another cache line.
@@ -98,15 +98,15 @@ impl MemtableMap {
         }
     }
 
-    /// Sets the entry of a key and returns the previous one. [`Stored::replaces`] keeps the value from the
+    /// Sets the entry of a key and returns the previous one. [`MemtableEntry::replaces`] keeps the value from the
     /// key's first entry.
-    pub fn insert(&mut self, key: MemtableKey, entry: Stored) -> Option<Stored> {
+    pub fn insert(&mut self, key: MemtableKey, entry: MemtableEntry) -> Option<MemtableEntry> {
         let prefix = key.prefix();
         let bucket = self.buckets.table_of(prefix).entry(prefix).or_default();
         match find(bucket, &key) {
             Ok(at) => {
                 let (_, previous) = bucket.get_mut(at)?;
-                Some(core::mem::replace(previous, Stored { replaces: previous.replaces, ..entry }))
+                Some(core::mem::replace(previous, MemtableEntry { replaces: previous.replaces, ..entry }))
             }
             Err(at) => {
                 if bucket.is_empty() {
@@ -140,7 +140,7 @@ impl MemtableMap {
         &mut self,
         from: &MemtableKey,
         within: impl Fn(&MemtableKey) -> bool,
-        change: impl Fn(&mut Stored),
+        change: impl Fn(&mut MemtableEntry),
     ) {
         for prefix in self.prefixes.range(from.prefix()) {
             let bucket = self.buckets.table_of(*prefix).get_mut(prefix).into_iter().flatten();
@@ -157,7 +157,7 @@ impl MemtableMap {
     pub fn remove(
         &mut self,
         ranges: impl IntoIterator<Item = Range<MemtableKey>>,
-        mut removed: impl FnMut(&MemtableKey, &Stored),
+        mut removed: impl FnMut(&MemtableKey, &MemtableEntry),
     ) {
         let mut emptied = BTreeSet::new();
         for keys in ranges {
@@ -180,7 +180,7 @@ impl MemtableMap {
     }
 
     /// Consumes the map and yields its entries in order.
-    pub fn into_all(self) -> impl Iterator<Item = (MemtableKey, Stored)> {
+    pub fn into_all(self) -> impl Iterator<Item = (MemtableKey, MemtableEntry)> {
         let MemtableMap { prefixes, mut buckets, .. } = self;
         prefixes
             .into_sorted()
@@ -191,7 +191,7 @@ impl MemtableMap {
 }
 
 impl<'a> Iterator for MemtableIter<'a> {
-    type Item = (&'a MemtableKey, &'a Stored);
+    type Item = (&'a MemtableKey, &'a MemtableEntry);
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.bucket.len() == 0 {
@@ -201,8 +201,8 @@ impl<'a> Iterator for MemtableIter<'a> {
     }
 }
 
-impl FromIterator<(MemtableKey, Stored)> for MemtableMap {
-    fn from_iter<I: IntoIterator<Item = (MemtableKey, Stored)>>(all: I) -> MemtableMap {
+impl FromIterator<(MemtableKey, MemtableEntry)> for MemtableMap {
+    fn from_iter<I: IntoIterator<Item = (MemtableKey, MemtableEntry)>>(all: I) -> MemtableMap {
         let mut entries = MemtableMap::default();
         for (key, entry) in all {
             entries.insert(key, entry);
@@ -214,7 +214,7 @@ impl FromIterator<(MemtableKey, Stored)> for MemtableMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Lsn, Random, Voided};
+    use crate::{Lsn, Random, Superseded};
     use alloc::collections::BTreeMap;
     use anser_model::merkle::Fingerprint;
     use bytes::Bytes;
@@ -241,8 +241,12 @@ mod tests {
                     ranges.map(|keys| Vec::from_iter(map.extract_if(.., |key, _| keys.contains(key))));
                 assert_eq!(removed, expected.concat());
             } else {
-                let entry =
-                    Stored { state: Bytes::new(), lsn, counts: Fingerprint::NONE, replaces: Voided::NOTHING };
+                let entry = MemtableEntry {
+                    state: Bytes::new(),
+                    lsn,
+                    fingerprint: Fingerprint::NONE,
+                    replaces: Superseded::NOTHING,
+                };
                 assert_eq!(entries.insert(key.clone(), entry.clone()), map.insert(key, entry));
             }
             assert_eq!((entries.len(), entries.get(&other)), (map.len(), map.get(&other)));

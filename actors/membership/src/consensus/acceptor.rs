@@ -53,7 +53,7 @@ impl Consensus {
     /// Returns false, and informs the proposer, if this node has promised a higher ballot.
     fn check_ballot(&self, cx: &mut Context, from: Sender, ballot: Ballot) -> bool {
         let Some(by) = self.store.slot().promised.filter(|promised| *promised > ballot) else { return true };
-        cx.reply(from, Gossip::Outvoted { by });
+        cx.reply(from, Gossip::BallotRejected { by });
         false
     }
 }

@@ -3,13 +3,13 @@
 //! Invariant: a member gains a vote only after it has reported a ring record. A node without one cannot vote,
 //! and needs answers from the voters to get one.
 //!
-//! Deliberately absent: the choice among the candidates, which is `Record::seat_voters`.
+//! Deliberately absent: the choice among the candidates, which is `Record::elect_voters`.
 
 use crate::context::Context;
 use crate::stale_directory::PeerDirectories;
 use crate::swim::PeerTable;
 use alloc::collections::BTreeSet;
-use anser_model::ring::{Franchise, Record};
+use anser_model::ring::{Record, VoteStatus};
 use anser_model::{Member, NodeId};
 
 /// This node's knowledge of the members' liveness and data directories.
@@ -25,21 +25,23 @@ impl<'a> Eligibility<'a> {
     }
 
     /// Whether a member can vote. The nodes in `promised` have answered the ballot, which outweighs gossip.
-    pub fn franchise(&self, member: &Member, promised: &BTreeSet<NodeId>) -> Franchise {
+    pub fn vote_status(&self, member: &Member, promised: &BTreeSet<NodeId>) -> VoteStatus {
         if member.node == self.me.node {
-            return if *member == self.me { Franchise::Has } else { Franchise::Lost };
+            return if *member == self.me { VoteStatus::Eligible } else { VoteStatus::DirectoryChanged };
         }
-        match self.directories.franchise(member) {
-            Franchise::Lost => Franchise::Lost,
-            Franchise::Has | Franchise::Unheard if promised.contains(&member.node) => Franchise::Has,
-            Franchise::Has if self.peers.is_alive(&member.node) => Franchise::Has,
-            Franchise::Has | Franchise::Unheard => Franchise::Unheard,
+        match self.directories.vote_status(member) {
+            VoteStatus::DirectoryChanged => VoteStatus::DirectoryChanged,
+            VoteStatus::Eligible | VoteStatus::Unknown if promised.contains(&member.node) => {
+                VoteStatus::Eligible
+            }
+            VoteStatus::Eligible if self.peers.is_alive(&member.node) => VoteStatus::Eligible,
+            VoteStatus::Eligible | VoteStatus::Unknown => VoteStatus::Unknown,
         }
     }
 
     /// The record after `base` that gives votes to members that have become eligible, if any have.
     pub fn election_record(&self, base: &Record) -> Option<Record> {
-        base.with_more_voters(|member| self.franchise(member, &BTreeSet::new()))
+        base.with_more_voters(|member| self.vote_status(member, &BTreeSet::new()))
     }
 
     /// Whether a majority of the voters still has the data directories that hold their votes.

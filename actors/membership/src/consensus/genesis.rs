@@ -17,7 +17,7 @@ const INITIALIZERS_MAX: usize = 16;
 impl Consensus {
     /// The encoded genesis record. A node that joined later returns its newest record, in the genesis format.
     pub fn genesis(&self) -> Option<Bytes> {
-        self.store.slot().genesis.clone().or_else(|| Some(self.store.latest()?.encode_as_first()))
+        self.store.slot().genesis.clone().or_else(|| Some(self.store.latest()?.encode_as_genesis()))
     }
 
     /// Validates a genesis record and queues the operator for a reply. Otherwise refuses, and returns `None`.
@@ -27,7 +27,7 @@ impl Consensus {
         let refusal = match (Record::decode(bytes).ok().filter(is_valid), self.store.latest()) {
             (None, _) => Body::AdminReply(AdminReply::BadGenesis),
             (Some(record), Some(own)) if own.cluster != record.cluster => {
-                Body::AdminReply(AdminReply::AlreadyFounded)
+                Body::AdminReply(AdminReply::AlreadyInitialized)
             }
             // This directory has replaced the one in the record, and must get the current record from
             // members.
@@ -55,7 +55,9 @@ impl Consensus {
     /// Replies to the waiting operators if the ring slot is durable.
     pub fn confirm_genesis(&mut self, cx: &mut Context) {
         if !self.store.is_saving() {
-            self.initializers.drain(..).for_each(|operator| cx.respond_admin(operator, AdminReply::Founded));
+            self.initializers
+                .drain(..)
+                .for_each(|operator| cx.respond_admin(operator, AdminReply::Initialized));
         }
     }
 

@@ -113,7 +113,7 @@ pub(crate) struct Proposer<'a> {
 impl Proposer<'_> {
     /// Queues an operator's change, or refuses it.
     pub fn request_change(&mut self, cx: &mut Context, operator: Sender, id: ChangeId, change: Change) {
-        if matches!(change, Change::TakeSeat { .. }) {
+        if matches!(change, Change::Rejoin { .. }) {
             cx.refuse(operator, Refusal::NotAllowed);
         } else if self.state.queue.len() >= QUEUED_CHANGES_MAX {
             cx.refuse(operator, Refusal::Busy);
@@ -139,7 +139,7 @@ impl Proposer<'_> {
             && self.can_initiate(cx)
             && self.state.queue.iter().all(|request| request.operator.is_some())
         {
-            let (id, change) = (ChangeId(cx.local.random.below(u64::MAX)), Change::TakeSeat { member });
+            let (id, change) = (ChangeId(cx.local.random.below(u64::MAX)), Change::Rejoin { member });
             self.enqueue(cx, ChangeRequest { operator: None, id, change, is_proposed: false });
         }
     }
@@ -178,7 +178,7 @@ impl Proposer<'_> {
             return;
         }
         let (step, electorate) = match self.state.queue.front() {
-            Some(first) => (first.change.step_after(base.step), first.change.electorate()),
+            Some(first) => (first.change.next_version(base.step), first.change.electorate()),
             None if self.state.needs_ballot || self.has_topology_change(cx, &base) => {
                 (base.step.next(), Electorate::Voters)
             }
@@ -201,7 +201,7 @@ impl Proposer<'_> {
             Some(Attempt { ballot, base, electorate, voters, quorum, phase, votes, deadline });
     }
 
-    /// Handles `Promised`, `Accepted` and `Outvoted`.
+    /// Handles `Promised`, `Accepted` and `BallotRejected`.
     pub fn on_vote(&mut self, cx: &mut Context, from: Sender, vote: Gossip) {
         let Some(attempt) = &mut self.state.attempt else { return };
         if from.ring_version > attempt.base.step {
@@ -215,7 +215,7 @@ impl Proposer<'_> {
                 }
             }
             (Gossip::Accepted { ballot }, Phase::Accept(_)) if ballot == attempt.ballot => {}
-            (Gossip::Outvoted { by }, _) if by > attempt.ballot => {
+            (Gossip::BallotRejected { by }, _) if by > attempt.ballot => {
                 self.state.highest_ballot = self.state.highest_ballot.max(by.number);
                 return self.state.back_off(cx);
             }
@@ -296,7 +296,7 @@ impl Proposer<'_> {
                 record
             }
         };
-        record.seat_voters(&base.voters, |member| self.eligibility(cx).franchise(member, &attempt.votes));
+        record.elect_voters(&base.voters, |member| self.eligibility(cx).vote_status(member, &attempt.votes));
         Some(record)
     }
 

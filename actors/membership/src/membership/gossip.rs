@@ -4,7 +4,7 @@ use super::Components;
 use crate::context::{Context, Sender};
 use anser_model::RingVersion;
 use anser_proto::Role;
-use anser_proto::gossip::{Gossip, Heard, Mark};
+use anser_proto::gossip::{DirectoryMark, Gossip, RememberedMark};
 
 impl Components {
     pub(super) fn on_gossip(&mut self, cx: &mut Context, from: Sender, gossip: Gossip) {
@@ -37,8 +37,10 @@ impl Components {
                 self.on_mark(cx, from, &mark, cx.is_current(from.op).then_some(heard));
                 self.swim.on_ack(cx, from, node, &rumours);
             }
-            Gossip::ProbeFor { target, rumours } => self.swim.on_probe_request(cx, from, target, &rumours),
-            Gossip::ProbeForAck { target, rumours } => self.swim.on_ack(cx, from, target, &rumours),
+            Gossip::IndirectProbe { target, rumours } => {
+                self.swim.on_probe_request(cx, from, target, &rumours)
+            }
+            Gossip::IndirectProbeAck { target, rumours } => self.swim.on_ack(cx, from, target, &rumours),
             Gossip::PushPull { rumours } => self.swim.on_push_pull(cx, from, &rumours),
             Gossip::PushPullReply { rumours } => self.swim.on_push_pull_reply(cx, node, &rumours),
             // A node with an empty directory needs the newest record, which may be the accepted proposal.
@@ -49,16 +51,16 @@ impl Components {
             Gossip::PushRing { records } => self.consensus.on_records(cx, node, records),
             Gossip::Prepare { step, ballot } => self.consensus.on_prepare(cx, from, step, ballot, trusted),
             Gossip::Accept { ballot, record } => self.consensus.on_accept(cx, from, ballot, record, trusted),
-            Gossip::Promised { .. } | Gossip::Accepted { .. } | Gossip::Outvoted { .. } => {
+            Gossip::Promised { .. } | Gossip::Accepted { .. } | Gossip::BallotRejected { .. } => {
                 self.proposer().on_vote(cx, from, gossip);
             }
             Gossip::Removed | Gossip::RemovedWithProof { .. } => self.consensus.on_removed(cx),
-            Gossip::Moving { step, filled, hopeless } => {
-                self.topology.on_report(node, step, filled, hopeless)
+            Gossip::MoveReport { step, complete_moves, failed_moves } => {
+                self.topology.on_report(node, step, complete_moves, failed_moves)
             }
-            Gossip::HoldsNothing { step } => self.topology.on_drained(node, step),
-            Gossip::Compare => self.clock_skew.on_poll(cx, from, self.versions.cluster()),
-            Gossip::Compared { wall_ms, cluster } => {
+            Gossip::ReadyToLeave { step } => self.topology.on_drained(node, step),
+            Gossip::QueryClock => self.clock_skew.on_poll(cx, from, self.versions.cluster()),
+            Gossip::QueryClockReply { wall_ms, cluster } => {
                 self.versions.on_report(cx, node, cluster);
                 self.clock_skew.on_reply(cx, from, wall_ms, self.versions.poll_burst(cx, self.swim.peers()));
             }
@@ -67,9 +69,15 @@ impl Components {
 
     /// Records a member's directory mark and, in `heard`, its knowledge of this node's directory. Returns
     /// this node's earlier knowledge of the member's directory.
-    fn on_mark(&mut self, cx: &Context, from: Sender, mark: &Mark, heard: Option<Heard>) -> Heard {
+    fn on_mark(
+        &mut self,
+        cx: &Context,
+        from: Sender,
+        mark: &DirectoryMark,
+        heard: Option<RememberedMark>,
+    ) -> RememberedMark {
         if !cx.is_member(&from.node()) {
-            return Heard::Nothing;
+            return RememberedMark::Nothing;
         }
         self.own_directory.on_report(from.node(), mark.trust, heard);
         match from.ring_version {

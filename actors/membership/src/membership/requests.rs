@@ -16,7 +16,7 @@ use anser_machine::{AcceptedLoss, Fact};
 use anser_model::merkle::TreeId;
 use anser_model::ring::{AccessList, Record, Replicas, RosterEntry};
 use anser_model::{Hlc, Member, NodeId, PartitionId};
-use anser_proto::admin::{AccessDescription, AdminReply, AdminRequest, CopiesDescription, NodeDescription};
+use anser_proto::admin::{AccessDescription, AdminReply, AdminRequest, NodeDescription, ReplicasDescription};
 use anser_proto::client::{
     ClientReply, ClientRequest, ClusterReply, DifferencesReply, Failure, MemberView, Outcome, RingReply,
 };
@@ -34,15 +34,15 @@ impl Components {
             return cx.refuse(from, Refusal::NotServing);
         }
         let reply = match request {
-            AdminRequest::FoundCluster { record, addresses } => {
+            AdminRequest::InitCluster { record, addresses } => {
                 return self.initialize(cx, from, record, addresses);
             }
             AdminRequest::ChangeRing { id, change } => {
                 return self.proposer().request_change(cx, from, id, change);
             }
-            AdminRequest::Meet { addresses } => {
+            AdminRequest::Introduce { addresses } => {
                 addresses.into_iter().for_each(|(node, address)| self.on_peer_address(cx, node, address));
-                AdminReply::Met
+                AdminReply::Introduced
             }
             AdminRequest::AcceptLoss { whole, gone } => {
                 let whole =
@@ -59,7 +59,7 @@ impl Components {
                 None => return cx.refuse(from, Refusal::NotServing),
             },
             AdminRequest::DescribeStored => AdminReply::Stored { bytes: self.shards.stored_bytes() },
-            AdminRequest::DescribeCopies => AdminReply::Copies(self.describe_lost_replicas(cx)),
+            AdminRequest::DescribeReplicas => AdminReply::Replicas(self.describe_lost_replicas(cx)),
         };
         cx.respond_admin(from, reply);
     }
@@ -109,11 +109,11 @@ impl Components {
         NodeDescription { member, name, dc, zone, weight, address, genesis: self.consensus.genesis() }
     }
 
-    fn describe_lost_replicas(&self, cx: &Context) -> CopiesDescription {
+    fn describe_lost_replicas(&self, cx: &Context) -> ReplicasDescription {
         let lost = self.shards.replicas().flat_map(|replicas| replicas.joining.iter().copied());
         let gone = self.shards.replicas().flat_map(|replicas| &replicas.gone);
         let gone = gone.map(|&TreeId { partition, keyspace }| TreeName { partition, keyspace });
-        CopiesDescription { member: cx.local.config.member, lost: lost.collect(), gone: gone.collect() }
+        ReplicasDescription { member: cx.local.config.member, lost: lost.collect(), gone: gone.collect() }
     }
 
     /// The record in the format that clients of protocol version 1 read, and the members' addresses.
@@ -121,7 +121,7 @@ impl Components {
         let mut addresses = self.swim.peers().addresses();
         addresses.push((cx.me(), cx.local.config.address));
         addresses.sort_unstable();
-        RingReply { record: redact(record).encode_as_first(), addresses }
+        RingReply { record: redact(record).encode_as_genesis(), addresses }
     }
 
     fn describe_cluster(&self, cx: &Context, record: &Record) -> ClusterReply {

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use anser_machine::{DirectoryTrust, Fact};
 use anser_model::{DirectoryId, NodeId};
 use anser_proto::Tick;
-use anser_proto::gossip::{Heard, Mark, Trust};
+use anser_proto::gossip::{DirectoryCheck, DirectoryMark, RememberedMark};
 
 /// The longest wait for the members' answers. A member that is unreachable cannot join a quorum either.
 pub(super) const CHECK_TIMEOUT_MS: u64 = 3000;
@@ -18,9 +18,9 @@ const QUERY_INTERVAL_MS: u64 = 200;
 #[derive(Clone, Copy, Debug, Default)]
 struct Witness {
     /// The member's record of this node's directory, once it has answered.
-    heard: Option<Heard>,
+    heard: Option<RememberedMark>,
     /// The member's trust in its own directory.
-    trust: Trust,
+    trust: DirectoryCheck,
     /// Whether it has confirmed to this process that this node's directory is current.
     has_confirmed: bool,
 }
@@ -40,7 +40,7 @@ pub(crate) struct OwnDirectory {
     /// The number of replicas that each shard is rebuilding.
     rebuilding: BTreeMap<u32, usize>,
     witnesses: BTreeMap<NodeId, Witness>,
-    trust: Trust,
+    trust: DirectoryCheck,
     /// Whether a report of a newer directory is about another process with this node's key: all members had
     /// confirmed this directory, or the reporting member had. It is then never quarantined.
     was_confirmed: bool,
@@ -58,10 +58,13 @@ impl OwnDirectory {
     }
 
     /// The state of this directory, as reported to peers.
-    pub fn mark(&self) -> Mark {
-        let trust =
-            if self.trust == Trust::Sound && !self.is_complete() { Trust::Unsure } else { self.trust };
-        Mark { directory: self.directory, records: self.total_records(), trust }
+    pub fn mark(&self) -> DirectoryMark {
+        let trust = if self.trust == DirectoryCheck::Verified && !self.is_complete() {
+            DirectoryCheck::Unconfirmed
+        } else {
+            self.trust
+        };
+        DirectoryMark { directory: self.directory, records: self.total_records(), trust }
     }
 
     /// Whether all shards have reported, and none is rebuilding a replica.
@@ -71,7 +74,7 @@ impl OwnDirectory {
 
     /// Whether the check has finished without finding the directory stale.
     pub fn is_trusted(&self) -> bool {
-        matches!(self.trust, Trust::Unsure | Trust::Sound)
+        matches!(self.trust, DirectoryCheck::Unconfirmed | DirectoryCheck::Verified)
     }
 
     pub fn has_answered(&self, node: &NodeId) -> bool {
@@ -93,14 +96,15 @@ impl OwnDirectory {
     }
 
     /// Records a member's trust in its own directory and, if it has answered a probe, its record of this one.
-    pub fn on_report(&mut self, node: NodeId, trust: Trust, heard: Option<Heard>) {
+    pub fn on_report(&mut self, node: NodeId, trust: DirectoryCheck, heard: Option<RememberedMark>) {
         let contradicts = heard.is_some_and(|heard| self.is_contradicted_by(heard));
-        let confirms = heard.is_some() && !contradicts && self.is_recovered() && self.trust != Trust::Old;
+        let confirms =
+            heard.is_some() && !contradicts && self.is_recovered() && self.trust != DirectoryCheck::Stale;
         let witness = self.witnesses.entry(node).or_default();
         let is_relevant = match self.trust {
-            Trust::Asking | Trust::Old => true,
-            Trust::Unsure => witness.heard.is_none() && heard.is_some(),
-            Trust::Sound => false,
+            DirectoryCheck::Checking | DirectoryCheck::Stale => true,
+            DirectoryCheck::Unconfirmed => witness.heard.is_none() && heard.is_some(),
+            DirectoryCheck::Verified => false,
         };
         self.has_news |= is_relevant || contradicts;
         self.was_confirmed |= contradicts && witness.has_confirmed;
@@ -121,7 +125,7 @@ impl OwnDirectory {
                 members.filter(|node| *node != cx.me()).map(other).collect()
             });
             if let Some(verdict) = self.evaluate(cx.now, others.as_deref()) {
-                cx.out.publish(Fact::DirectoryJudged(verdict));
+                cx.out.publish(Fact::DirectoryChecked(verdict));
             }
         }
         self.query_at =
@@ -138,16 +142,16 @@ impl OwnDirectory {
     }
 
     pub(super) fn needs_evaluation(&self) -> bool {
-        self.has_news || self.trust == Trust::Asking
+        self.has_news || self.trust == DirectoryCheck::Checking
     }
 
     pub(super) fn is_checking(&self) -> bool {
-        self.trust == Trust::Asking && self.check_deadline.is_some()
+        self.trust == DirectoryCheck::Checking && self.check_deadline.is_some()
     }
 
     /// The time at which the check ends without the missing answers.
     pub(super) fn deadline(&self) -> Option<Tick> {
-        self.check_deadline.filter(|_| self.trust == Trust::Asking && self.is_recovered())
+        self.check_deadline.filter(|_| self.trust == DirectoryCheck::Checking && self.is_recovered())
     }
 
     /// Returns the verdict if it differs from the last one. `others` is `None` without a ring record.
@@ -157,17 +161,17 @@ impl OwnDirectory {
         let verdict = others.map_or(Some(DirectoryTrust::Sound), |others| self.verdict(now, others))?;
         let all_answered = others.into_iter().flatten().all(|other| self.has_answered(&other.node));
         self.trust = match verdict {
-            DirectoryTrust::Sound if all_answered => Trust::Sound,
-            DirectoryTrust::Sound => self.trust.max(Trust::Unsure),
-            DirectoryTrust::Old { .. } | DirectoryTrust::Removed => Trust::Old,
+            DirectoryTrust::Sound if all_answered => DirectoryCheck::Verified,
+            DirectoryTrust::Sound => self.trust.max(DirectoryCheck::Unconfirmed),
+            DirectoryTrust::Old { .. } | DirectoryTrust::Removed => DirectoryCheck::Stale,
         };
-        self.was_confirmed |= self.trust == Trust::Sound && others.is_some();
+        self.was_confirmed |= self.trust == DirectoryCheck::Verified && others.is_some();
         (self.published.replace(verdict) != Some(verdict)).then_some(verdict)
     }
 
     fn verdict(&self, now: Tick, others: &[OtherMember]) -> Option<DirectoryTrust> {
         let answers = || others.iter().filter_map(|other| self.answer_of(&other.node));
-        if self.trust == Trust::Old || answers().any(|heard| self.is_contradicted_by(heard)) {
+        if self.trust == DirectoryCheck::Stale || answers().any(|heard| self.is_contradicted_by(heard)) {
             return Some(DirectoryTrust::Old {
                 replaceable: !self.was_confirmed && self.can_rebuild(others),
             });
@@ -188,21 +192,22 @@ impl OwnDirectory {
     /// Half of the other members is not enough: of three directories restored in turn, each would be
     /// quarantined while the other two are rebuilding.
     fn can_rebuild(&self, others: &[OtherMember]) -> bool {
-        let is_sound = |node| self.witnesses.get(node).is_some_and(|witness| witness.trust == Trust::Sound);
+        let is_sound =
+            |node| self.witnesses.get(node).is_some_and(|witness| witness.trust == DirectoryCheck::Verified);
         others.iter().all(|other| !other.is_dead && is_sound(&other.node))
     }
 
-    fn answer_of(&self, node: &NodeId) -> Option<Heard> {
+    fn answer_of(&self, node: &NodeId) -> Option<RememberedMark> {
         self.witnesses.get(node)?.heard
     }
 
-    fn is_contradicted_by(&self, heard: Heard) -> bool {
+    fn is_contradicted_by(&self, heard: RememberedMark) -> bool {
         // An unreadable log leaves no count to compare.
         let is_comparable = self.is_recovered() && self.records.values().all(Option::is_some);
         match heard {
-            Heard::Nothing => false,
-            Heard::Records(records) => is_comparable && records > self.total_records(),
-            Heard::Replaced => true,
+            RememberedMark::Nothing => false,
+            RememberedMark::Records(records) => is_comparable && records > self.total_records(),
+            RememberedMark::Replaced => true,
         }
     }
 

@@ -3,9 +3,9 @@
 use crate::slots::DirectoryHistory;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use anser_model::ring::Franchise;
+use anser_model::ring::VoteStatus;
 use anser_model::{DirectoryId, Member, NodeId};
-use anser_proto::gossip::{Heard, Mark, Trust};
+use anser_proto::gossip::{DirectoryCheck, DirectoryMark, RememberedMark};
 
 /// The number of replaced directories that are remembered per node. No operator restores an older one.
 const REPLACED_MAX: usize = 8;
@@ -37,9 +37,9 @@ impl PeerDirectories {
     }
 
     /// Records a peer's mark, and returns this node's earlier knowledge of that directory.
-    pub fn observe(&mut self, node: NodeId, mark: &Mark) -> Heard {
-        let Mark { directory, records, trust } = *mark;
-        self.reports.insert(node, Report { directory, can_vote: trust != Trust::Old });
+    pub fn observe(&mut self, node: NodeId, mark: &DirectoryMark) -> RememberedMark {
+        let DirectoryMark { directory, records, trust } = *mark;
+        self.reports.insert(node, Report { directory, can_vote: trust != DirectoryCheck::Stale });
         let heard = self.recall(&node, directory);
         let first = DirectoryHistory { directory, records, replaced: Vec::new() };
         let history = self.histories.entry(node).or_insert(first);
@@ -55,19 +55,19 @@ impl PeerDirectories {
 
     /// Like [`Self::observe`], for a peer without a ring record. Its directory has acknowledged nothing, so
     /// it does not supersede the remembered one yet: it may belong to a second process with the member's key.
-    pub fn observe_without_record(&mut self, node: NodeId, mark: &Mark) -> Heard {
+    pub fn observe_without_record(&mut self, node: NodeId, mark: &DirectoryMark) -> RememberedMark {
         self.reports.insert(node, Report { directory: mark.directory, can_vote: false });
         self.recall(&node, mark.directory)
     }
 
     /// Whether a member runs with the directory that the ring record names, and can vote with it.
-    pub fn franchise(&self, member: &Member) -> Franchise {
+    pub fn vote_status(&self, member: &Member) -> VoteStatus {
         if self.last_directory(&member.node).is_some_and(|directory| directory != member.folder) {
-            Franchise::Lost
+            VoteStatus::DirectoryChanged
         } else if self.reports.get(&member.node).is_some_and(|report| report.can_vote) {
-            Franchise::Has
+            VoteStatus::Eligible
         } else {
-            Franchise::Unheard
+            VoteStatus::Unknown
         }
     }
 
@@ -104,11 +104,11 @@ impl PeerDirectories {
         }
     }
 
-    fn recall(&self, node: &NodeId, directory: DirectoryId) -> Heard {
+    fn recall(&self, node: &NodeId, directory: DirectoryId) -> RememberedMark {
         match self.histories.get(node) {
-            Some(history) if history.directory == directory => Heard::Records(history.records),
-            Some(history) if history.replaced.contains(&directory) => Heard::Replaced,
-            Some(_) | None => Heard::Nothing,
+            Some(history) if history.directory == directory => RememberedMark::Records(history.records),
+            Some(history) if history.replaced.contains(&directory) => RememberedMark::Replaced,
+            Some(_) | None => RememberedMark::Nothing,
         }
     }
 }

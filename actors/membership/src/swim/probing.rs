@@ -8,7 +8,7 @@ use crate::context::{Context, Sender};
 use alloc::vec::Vec;
 use anser_model::NodeId;
 use anser_proto::OpId;
-use anser_proto::gossip::{Gossip, Heard, PeerState, Rumour};
+use anser_proto::gossip::{Gossip, PeerState, RememberedMark, Rumour};
 
 /// The number of peers that are asked to probe a silent target.
 const INDIRECT_PROBES: usize = 3;
@@ -22,7 +22,7 @@ impl Swim {
     }
 
     /// Acknowledges a probe. `heard` is this node's record of the sender's data directory.
-    pub fn on_probe(&mut self, cx: &mut Context, from: Sender, rumours: &[Rumour], heard: Heard) {
+    pub fn on_probe(&mut self, cx: &mut Context, from: Sender, rumours: &[Rumour], heard: RememberedMark) {
         self.merge_rumours(cx, from.node(), rumours);
         let rumours = self.piggyback(cx, &from.node());
         cx.reply(from, Gossip::ProbeAck { rumours, mark: cx.mark, heard });
@@ -44,7 +44,7 @@ impl Swim {
             Some(Stage::Direct | Stage::Indirect) => self.detector.improve_health(),
             Some(Stage::Relayed(origin)) => {
                 let rumours = self.piggyback(cx, &origin.node());
-                cx.reply(origin, Gossip::ProbeForAck { target, rumours });
+                cx.reply(origin, Gossip::IndirectProbeAck { target, rumours });
             }
             None => {}
         }
@@ -100,7 +100,7 @@ impl Swim {
         }
         for relay in sample(cx, INDIRECT_PROBES, self.peers.select(is_alive).filter(|node| *node != target)) {
             let rumours = self.piggyback(cx, &relay);
-            cx.send_op(relay, op, Gossip::ProbeFor { target, rumours });
+            cx.send_op(relay, op, Gossip::IndirectProbe { target, rumours });
         }
         self.send_probe(cx, target, op);
     }

@@ -8,7 +8,7 @@ use anser_machine::Effect;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX, LANE_FRAME_BYTES_MAX};
 use anser_proto::gossip::{Gossip, PeerState, RUMOURS_PER_DATAGRAM_MAX, Rumour};
-use anser_proto::{Body, Class, Envelope, Tick};
+use anser_proto::{Body, Envelope, Tick, TrafficClass};
 use bytes::BytesMut;
 use std::net::SocketAddr;
 
@@ -26,8 +26,8 @@ fn assert_fits(effects: &[Effect]) {
         let mut frame = BytesMut::new();
         frame::encode(envelope, Tick(0), &mut frame).unwrap();
         let limit = match envelope.body.class() {
-            Class::Datagram => DATAGRAM_BYTES_MAX,
-            Class::Control | Class::Data => LANE_FRAME_BYTES_MAX,
+            TrafficClass::Datagram => DATAGRAM_BYTES_MAX,
+            TrafficClass::Control | TrafficClass::Data => LANE_FRAME_BYTES_MAX,
         };
         assert!(frame.len() <= limit, "{} bytes of {}", frame.len(), envelope.body.name());
     }
@@ -73,7 +73,7 @@ fn relayed_probes_are_limited() {
     let target = member(2).node;
     let passed_on = |alone: &mut SingleNode| {
         let relays =
-            (0..10 * PROBES_MAX).map(|_| alone.receive(1, Gossip::ProbeFor { target, rumours: vec![] }));
+            (0..10 * PROBES_MAX).map(|_| alone.receive(1, Gossip::IndirectProbe { target, rumours: vec![] }));
         relays.map(|effects| sent_gossip(&effects).len()).sum::<usize>()
     };
     assert!(passed_on(&mut alone) <= PROBES_MAX);

@@ -1,7 +1,7 @@
 //! Failure detection and stale-directory detection in whole clusters, in virtual time.
 
 use super::harness::{Cluster, address, genesis, member, membership, probe};
-use anser_machine::{CopiesSummary, DirectoryTrust, Event, Fact, SlotName};
+use anser_machine::{DirectoryTrust, Event, Fact, ReplicaSummary, SlotName};
 use anser_model::PartitionId;
 use anser_model::RingVersion;
 use anser_proto::gossip::PeerState;
@@ -313,10 +313,10 @@ fn stale_directory_is_not_quarantined_while_a_member_is_down_or_rebuilding() {
     assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "a member is down");
     cluster.restart(1);
     let joining = [PartitionId(3)].into();
-    let copies = CopiesSummary { joining, ..CopiesSummary::default() };
-    cluster.step(other, Some(Event::Fact(Fact::CopiesChanged { shard: 0, copies: copies.into() })));
+    let copies = ReplicaSummary { joining, ..ReplicaSummary::default() };
+    cluster.step(other, Some(Event::Fact(Fact::ReplicasChanged { shard: 0, copies: copies.into() })));
     assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "a member is rebuilding");
-    let fact = Fact::CopiesChanged { shard: 0, copies: CopiesSummary::default().into() };
+    let fact = Fact::ReplicasChanged { shard: 0, copies: ReplicaSummary::default().into() };
     cluster.step(other, Some(Event::Fact(fact)));
     assert_eq!(trusts(&mut cluster, 10_000)[0], Some(DirectoryTrust::Old { replaceable: true }));
 }

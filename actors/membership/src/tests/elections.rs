@@ -28,7 +28,7 @@ fn apply(cluster: &mut Cluster, changes: impl IntoIterator<Item = (NodeName, Mem
 
 fn introduce(cluster: &mut Cluster, n: usize) {
     let addresses = vec![(member(0).node, address(0))];
-    cluster.ask(member(n).node, Body::Admin(AdminRequest::Meet { addresses }));
+    cluster.ask(member(n).node, Body::Admin(AdminRequest::Introduce { addresses }));
 }
 
 fn voters(cluster: &Cluster) -> Vec<usize> {

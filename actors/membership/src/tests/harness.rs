@@ -5,15 +5,15 @@
 use crate::slots::{PeersSlot, encode};
 use crate::{Config, Membership, Probing};
 use anser_machine::{
-    Clocks, DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Machine, Now, Outbox, Peers, Random,
-    SlotName,
+    ClockOffsets, DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Machine, Now, Outbox, Peers,
+    Random, SlotName,
 };
-use anser_model::ring::{DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
+use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::{ClusterId, DirectoryId, Member, NodeId, RingVersion};
 use anser_proto::admin::AdminRequest;
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX};
-use anser_proto::gossip::{Gossip, Heard, Mark, PeerState, Rumour};
-use anser_proto::{Address, Body, Class, Envelope, OpId, Role, Tick, Version};
+use anser_proto::gossip::{DirectoryMark, Gossip, PeerState, RememberedMark, Rumour};
+use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, TrafficClass, Version};
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -48,12 +48,12 @@ pub fn addresses_slot(addresses: &[(NodeId, SocketAddr)]) -> Bytes {
 
 /// A probe with an empty directory mark.
 pub fn probe(rumours: Vec<Rumour>) -> Gossip {
-    Gossip::Probe { rumours, mark: Mark::default() }
+    Gossip::Probe { rumours, mark: DirectoryMark::default() }
 }
 
 /// An acknowledgement with an empty directory mark.
 pub fn ack(rumours: Vec<Rumour>) -> Gossip {
-    Gossip::ProbeAck { rumours, mark: Mark::default(), heard: Heard::Nothing }
+    Gossip::ProbeAck { rumours, mark: DirectoryMark::default(), heard: RememberedMark::Nothing }
 }
 
 pub fn config(n: usize, seed: u64) -> Config {
@@ -71,7 +71,7 @@ pub fn config(n: usize, seed: u64) -> Config {
         random_seed: seed * 1000 + n as u64,
         replace_after_ms: None,
         speaks: Version::NEWEST,
-        cluster_speaks: Version::ONE,
+        cluster_version: Version::ONE,
     }
 }
 
@@ -86,11 +86,11 @@ pub fn genesis_of(cluster: ClusterId, name: &str, n: usize) -> Record {
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z1").unwrap(),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     };
     let mut roster: Vec<RosterEntry> = (0..n).map(entry).collect();
     roster.sort_by_key(|entry| entry.member);
-    Record::genesis(Founding {
+    Record::genesis(ClusterSpec {
         cluster,
         cluster_name: name.into(),
         roster,
@@ -122,7 +122,7 @@ pub struct Host {
     pub speaks: Version,
     /// The error of the node's wall clock.
     pub clock_ms: i64,
-    pub clocks: Arc<Clocks>,
+    pub clocks: Arc<ClockOffsets>,
     /// Every change of a peer's state, as published.
     pub transitions: Vec<(u64, NodeId, PeerState)>,
     due: Option<u64>,
@@ -209,7 +209,7 @@ impl Cluster {
         for (at, node) in ids.iter().flat_map(|at| ids.iter().map(move |node| (*at, *node))) {
             if at != node {
                 let version = Version::NEWEST;
-                self.step(at, Some(Event::Fact(Fact::PeerSpeaks { node, version })));
+                self.step(at, Some(Event::Fact(Fact::PeerProtocol { node, version })));
             }
         }
     }
@@ -217,7 +217,7 @@ impl Cluster {
     /// Initializes a cluster of the first `n` nodes, at node `at`.
     pub fn initialize(&mut self, at: usize, n: usize) {
         let addresses = (0..n).map(|n| (member(n).node, address(n))).collect();
-        let request = AdminRequest::FoundCluster { record: genesis(n).encode(), addresses };
+        let request = AdminRequest::InitCluster { record: genesis(n).encode(), addresses };
         self.ask(self.ids[at], Body::Admin(request));
     }
 
@@ -255,7 +255,7 @@ impl Cluster {
         let gone = |delivery: &Delivery| matches!(delivery, Delivery::Feedback(of, _) if *of == node);
         self.queue.retain(|_, delivery| !gone(delivery));
         let host = self.hosts.get_mut(&node).unwrap();
-        let config = Config { cluster_speaks: host.speaks, ..config(n, self.seed + self.now_us) };
+        let config = Config { cluster_version: host.speaks, ..config(n, self.seed + self.now_us) };
         let machine = Membership::new(config);
         host.machine = machine;
         host.running = true;
@@ -271,7 +271,7 @@ impl Cluster {
         host.records += by;
         let fact = Fact::LogGrown { shard: 0, records: Some(host.records) };
         self.step(self.ids[n], Some(Event::Fact(fact)));
-        let fact = Fact::CopiesChanged { shard: 0, copies: Arc::default() };
+        let fact = Fact::ReplicasChanged { shard: 0, copies: Arc::default() };
         self.step(self.ids[n], Some(Event::Fact(fact)));
     }
 
@@ -363,9 +363,9 @@ impl Cluster {
                         host.slots.insert(slot, bytes);
                         Feedback::Saved { slot }
                     }
-                    DiskRequest::LeaveTo(version) => {
+                    DiskRequest::UpgradeFormat(version) => {
                         host.speaks = version;
-                        Feedback::LeftTo(version)
+                        Feedback::FormatUpgraded(version)
                     }
                     other => panic!("unexpected disk request: {other:?}"),
                 };
@@ -399,10 +399,10 @@ impl Cluster {
                 self.hosts.get_mut(&node).unwrap().clocks = clocks.clone();
                 self.enqueue(self.now_us, Delivery::Fact(node, Fact::ClocksCompared(clocks)));
             }
-            Effect::Publish(Fact::ClusterSpeaks(version)) => {
+            Effect::Publish(Fact::ClusterProtocol(version)) => {
                 assert_eq!(self.hosts[&node].speaks, version, "durable before it is published");
             }
-            Effect::Publish(Fact::DirectoryJudged(trust)) => {
+            Effect::Publish(Fact::DirectoryChecked(trust)) => {
                 self.news = true;
                 self.hosts.get_mut(&node).unwrap().trust = Some(trust);
             }
@@ -417,7 +417,7 @@ impl Cluster {
         }
         self.messages += 1;
         let class = envelope.body.class();
-        if class == Class::Datagram {
+        if class == TrafficClass::Datagram {
             let mut frame = BytesMut::new();
             frame::encode(&envelope, Tick(self.now_us), &mut frame).unwrap();
             assert!(frame.len() <= DATAGRAM_BYTES_MAX, "{} bytes", frame.len());
@@ -428,7 +428,7 @@ impl Cluster {
         }
         let mut delay_us = 500 + self.random.below(self.delay_us_max);
         while self.random.below(100) < self.loss_percent {
-            if class == Class::Datagram {
+            if class == TrafficClass::Datagram {
                 return;
             }
             // A lane retransmits lost packets.

@@ -9,13 +9,13 @@ use anser_proto::Version;
 use anser_proto::gossip::{Gossip, PeerState};
 
 fn handshake(alone: &mut SingleNode, n: usize, version: Version) -> Vec<Effect> {
-    alone.event(Event::Fact(Fact::PeerSpeaks { node: member(n).node, version }))
+    alone.event(Event::Fact(Fact::PeerProtocol { node: member(n).node, version }))
 }
 
 /// The version that the node saves.
 fn saved_version(effects: &[Effect]) -> Option<Version> {
     effects.iter().find_map(|effect| match effect {
-        Effect::Disk(DiskRequest::LeaveTo(version)) => Some(*version),
+        Effect::Disk(DiskRequest::UpgradeFormat(version)) => Some(*version),
         _ => None,
     })
 }
@@ -23,7 +23,7 @@ fn saved_version(effects: &[Effect]) -> Option<Version> {
 /// The version that the node publishes.
 fn published_version(effects: &[Effect]) -> Option<Version> {
     effects.iter().find_map(|effect| match effect {
-        Effect::Publish(Fact::ClusterSpeaks(version)) => Some(*version),
+        Effect::Publish(Fact::ClusterProtocol(version)) => Some(*version),
         _ => None,
     })
 }
@@ -38,7 +38,7 @@ fn version_is_published_once_all_members_support_it_and_it_is_durable() {
     let effects = handshake(&mut alone, 2, Version::TWO);
     assert_eq!((saved_version(&effects), published_version(&effects)), (Some(Version::TWO), None));
     assert_eq!(saved_version(&handshake(&mut alone, 1, Version::TWO)), None, "it is saved once");
-    assert_eq!(published_version(&alone.own(Feedback::LeftTo(Version::TWO))), Some(Version::TWO));
+    assert_eq!(published_version(&alone.own(Feedback::FormatUpgraded(Version::TWO))), Some(Version::TWO));
     // A later downgrade of a member changes nothing.
     let effects = handshake(&mut alone, 1, Version::ONE);
     assert_eq!((saved_version(&effects), published_version(&effects)), (None, None));
@@ -55,10 +55,13 @@ fn downgraded_member_counts_as_outdated() {
 #[test]
 fn failed_save_is_retried_after_a_minute() {
     let mut alone = SingleNode::active(1);
-    alone.own(Feedback::LeftTo(Version::ONE));
+    alone.own(Feedback::FormatUpgraded(Version::ONE));
     assert_eq!(saved_version(&alone.run_ms(59_000)), None);
     assert_eq!(saved_version(&alone.run_ms(2_000)), Some(Version::NEWEST));
-    assert_eq!(published_version(&alone.own(Feedback::LeftTo(Version::NEWEST))), Some(Version::NEWEST));
+    assert_eq!(
+        published_version(&alone.own(Feedback::FormatUpgraded(Version::NEWEST))),
+        Some(Version::NEWEST)
+    );
 }
 
 #[test]
@@ -68,18 +71,21 @@ fn members_report_the_cluster_version_to_each_other() {
     assert!(
         sent_gossip(&effects)
             .iter()
-            .any(|(to, _, gossip)| *to == member(1).node && *gossip == Gossip::Compare)
+            .any(|(to, _, gossip)| *to == member(1).node && *gossip == Gossip::QueryClock)
     );
-    let compared = |cluster| Gossip::Compared { wall_ms: 5, cluster };
+    let compared = |cluster| Gossip::QueryClockReply { wall_ms: 5, cluster };
     assert_eq!(saved_version(&alone.receive(1, compared(Version::ONE))), None);
     assert_eq!(
         saved_version(&alone.receive(1, compared(Version::TWO))),
         Some(Version::TWO),
         "node 2 may be dead"
     );
-    alone.own(Feedback::LeftTo(Version::TWO));
-    let answer = sent_gossip(&alone.receive(1, Gossip::Compare));
-    assert!(matches!(answer[..], [(_, _, Gossip::Compared { cluster: Version::TWO, .. })]), "{answer:?}");
+    alone.own(Feedback::FormatUpgraded(Version::TWO));
+    let answer = sent_gossip(&alone.receive(1, Gossip::QueryClock));
+    assert!(
+        matches!(answer[..], [(_, _, Gossip::QueryClockReply { cluster: Version::TWO, .. })]),
+        "{answer:?}"
+    );
 }
 
 #[test]
@@ -90,7 +96,7 @@ fn report_received_before_the_first_record_counts_if_from_a_member() {
         handshake(&mut alone, n, if n == 7 { Version::TWO } else { Version::ONE });
     }
     let push = || Gossip::PushRing { records: vec![genesis(3).encode()] };
-    let compared = |cluster| Gossip::Compared { wall_ms: 5, cluster };
+    let compared = |cluster| Gossip::QueryClockReply { wall_ms: 5, cluster };
     alone.receive(7, compared(Version::TWO));
     alone.receive(1, push());
     alone.receive(2, push());
@@ -109,7 +115,7 @@ fn peers_at_version_1_are_never_polled() {
     for n in [1, 2] {
         handshake(&mut alone, n, Version::ONE);
     }
-    assert!(sent_gossip(&alone.run_ms(10_000)).iter().all(|(_, _, gossip)| *gossip != Gossip::Compare));
+    assert!(sent_gossip(&alone.run_ms(10_000)).iter().all(|(_, _, gossip)| *gossip != Gossip::QueryClock));
 }
 
 #[test]
@@ -139,7 +145,7 @@ fn dead_member_is_not_replaced_while_a_member_is_outdated() {
     let mut alone = SingleNode::replacing(100, genesis(5));
     assert!(!asks_for_votes(&mut alone, &[4], 0));
     (1..5).for_each(|n| drop(handshake(&mut alone, n, Version::TWO)));
-    alone.own(Feedback::LeftTo(Version::TWO));
+    alone.own(Feedback::FormatUpgraded(Version::TWO));
     assert!(asks_for_votes(&mut alone, &[4], 5));
 }
 
@@ -147,11 +153,11 @@ fn dead_member_is_not_replaced_while_a_member_is_outdated() {
 fn replaced_member_is_reinstated_once_it_is_alive() {
     let mut record = genesis(5);
     record.roster.iter_mut().filter(|entry| entry.member == member(4)).for_each(|entry| {
-        entry.state = MemberState::Away;
+        entry.state = MemberState::Replaced;
     });
     let mut alone = SingleNode::replacing(100, record);
     (1..5).for_each(|n| drop(handshake(&mut alone, n, Version::TWO)));
-    alone.own(Feedback::LeftTo(Version::TWO));
+    alone.own(Feedback::FormatUpgraded(Version::TWO));
     assert!(!asks_for_votes(&mut alone, &[4], 0));
     assert!(asks_for_votes(&mut alone, &[], 5));
 }

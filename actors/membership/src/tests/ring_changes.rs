@@ -160,7 +160,7 @@ fn lose_directory(cluster: &mut Cluster, n: usize, directory: DirectoryId) {
     cluster.restart(n);
     let mut fresh = config(n, 77);
     fresh.member.folder = directory;
-    fresh.cluster_speaks = cluster.hosts[&node].speaks;
+    fresh.cluster_version = cluster.hosts[&node].speaks;
     let host = cluster.hosts.get_mut(&node).unwrap();
     (host.machine, host.ring, host.records) = (Membership::new(fresh), None, 0);
     cluster.grow(n, 0);
@@ -175,7 +175,8 @@ fn votes_that_were_lost_with_their_directories_are_restored_by_all_members() {
     lose_directory(&mut cluster, 1, directory);
     lose_directory(&mut cluster, 2, directory);
     cluster.run_ms(5000);
-    let seats = [member(0), Member { folder: directory, ..member(1) }, Member { folder: directory, ..member(2) }];
+    let seats =
+        [member(0), Member { folder: directory, ..member(1) }, Member { folder: directory, ..member(2) }];
     let restore = Change::RestoreVotes { members: seats.to_vec() };
     cluster.request_change(0, 8, create("vain"));
     cluster.run_ms(5000);
@@ -205,7 +206,7 @@ fn a_node_with_another_directory_gets_its_vote_back() {
     let newest = cluster.hosts[&cluster.ids[0]].ring.clone().unwrap();
     let seat = newest.entry(&member(2).node).unwrap().member;
     assert_eq!(
-        (newest.step, seat.directory, newest.voters.contains(&seat)),
+        (newest.step, seat.folder, newest.voters.contains(&seat)),
         (RingVersion(2), directory, true)
     );
     cluster.stop(cluster.ids[0]);
@@ -221,7 +222,7 @@ fn change_is_refused_with_the_list_of_outdated_members() {
     let others = [cluster.ids[1], cluster.ids[2]];
     let Some(AdminReply::NotChanged(NotChanged::OldMembers(old))) = cluster.answer(7) else { panic!() };
     assert!(others.iter().all(|node| old.contains(node)));
-    let take = Change::TakeSeat { member: member(1) };
+    let take = Change::Rejoin { member: member(1) };
     cluster.request_change(0, 8, take);
     assert_eq!(
         cluster.replies.last().unwrap().body,

@@ -4,7 +4,7 @@ use super::harness::{ack, genesis, member, probe};
 use super::single_node::{SingleNode, rumour, sent_gossip};
 use anser_machine::{Effect, Event, Fact, Feedback, SlotName};
 use anser_model::RingVersion;
-use anser_model::ring::{Change, ChangeId, Founding, Record};
+use anser_model::ring::{Change, ChangeId, ClusterSpec, Record};
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
 use anser_proto::gossip::{Ballot, Gossip, PeerState};
@@ -18,10 +18,15 @@ const RING_SAVED: Feedback = Feedback::Saved { slot: SlotName::Ring };
 fn record(step: u64, members: &[usize], removed: &[usize]) -> Record {
     let Record { cluster, cluster_name, mut roster, partitions, seed, mac_keys, .. } = genesis(8);
     roster.retain(|entry| members.iter().any(|n| member(*n) == entry.member));
-    let founding = Founding { cluster, cluster_name, roster, partitions, seed, mac_key: mac_keys[0] };
+    let founding = ClusterSpec { cluster, cluster_name, roster, partitions, seed, mac_key: mac_keys[0] };
     let mut forgotten: Vec<_> = removed.iter().map(|n| member(*n).node).collect();
     forgotten.sort_unstable();
-    Record { step: RingVersion(step), prev: [7; 32], forgotten, ..Record::genesis(founding).unwrap() }
+    Record {
+        step: RingVersion(step),
+        prev: [7; 32],
+        removed: forgotten,
+        ..Record::genesis(founding).unwrap()
+    }
 }
 
 /// Node 0 of three members at ring version 5, of which `alive` are alive.
@@ -52,24 +57,26 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
     let next = |previous: &Gossip| {
         Some(match previous {
             Gossip::Probe { .. } => ack(rumours()),
-            Gossip::ProbeAck { .. } => Gossip::ProbeFor { target, rumours: rumours() },
-            Gossip::ProbeFor { .. } => Gossip::ProbeForAck { target, rumours: rumours() },
-            Gossip::ProbeForAck { .. } => Gossip::PushPull { rumours: rumours() },
+            Gossip::ProbeAck { .. } => Gossip::IndirectProbe { target, rumours: rumours() },
+            Gossip::IndirectProbe { .. } => Gossip::IndirectProbeAck { target, rumours: rumours() },
+            Gossip::IndirectProbeAck { .. } => Gossip::PushPull { rumours: rumours() },
             Gossip::PushPull { .. } => Gossip::PushPullReply { rumours: rumours() },
             Gossip::PushPullReply { .. } => Gossip::PullRing { have: RingVersion(0) },
             Gossip::PullRing { .. } => push(record),
-            Gossip::PushRing { .. } => Gossip::Compare,
-            Gossip::Compare => Gossip::Compared { wall_ms: 1, cluster: Version::NEWEST },
-            Gossip::Compared { .. } => Gossip::Prepare { step, ballot },
+            Gossip::PushRing { .. } => Gossip::QueryClock,
+            Gossip::QueryClock => Gossip::QueryClockReply { wall_ms: 1, cluster: Version::NEWEST },
+            Gossip::QueryClockReply { .. } => Gossip::Prepare { step, ballot },
             Gossip::Prepare { .. } => Gossip::Promised { ballot, accepted: Some((ballot, record.encode())) },
             Gossip::Promised { .. } => Gossip::Accept { ballot, record: record.encode() },
             Gossip::Accept { .. } => Gossip::Accepted { ballot },
-            Gossip::Accepted { .. } => Gossip::Outvoted { by: ballot },
-            Gossip::Outvoted { .. } => Gossip::Moving { step, filled: vec![0], hopeless: vec![1] },
-            Gossip::Moving { .. } => Gossip::HoldsNothing { step },
-            Gossip::HoldsNothing { .. } => Gossip::Removed,
+            Gossip::Accepted { .. } => Gossip::BallotRejected { by: ballot },
+            Gossip::BallotRejected { .. } => {
+                Gossip::MoveReport { step, complete_moves: vec![0], failed_moves: vec![1] }
+            }
+            Gossip::MoveReport { .. } => Gossip::ReadyToLeave { step },
+            Gossip::ReadyToLeave { .. } => Gossip::Removed,
             Gossip::Removed => {
-                let removal = Record { forgotten: vec![member(0).node], ..record.clone() };
+                let removal = Record { removed: vec![member(0).node], ..record.clone() };
                 Gossip::RemovedWithProof { proof: removal.removal_proof(&member(0).node).unwrap() }
             }
             Gossip::RemovedWithProof { .. } => return None,
@@ -174,7 +181,7 @@ fn a_removed_node_answers_only_with_its_identity() {
         assert_eq!(outcome, Outcome::Failed(Failure::NotReady));
     }
     let change = Change::RestoreVotes { members: vec![member(0)] };
-    for request in [AdminRequest::ChangeRing { id: ChangeId(1), change }, AdminRequest::DescribeCopies] {
+    for request in [AdminRequest::ChangeRing { id: ChangeId(1), change }, AdminRequest::DescribeReplicas] {
         assert_eq!(ask(Body::Admin(request)), Body::Refused(Refusal::NotServing));
     }
     assert!(matches!(ask(Body::Admin(AdminRequest::DescribeNode)), Body::AdminReply(AdminReply::Node(_))));
@@ -183,7 +190,7 @@ fn a_removed_node_answers_only_with_its_identity() {
 #[test]
 fn node_removed_with_all_its_peers_learns_of_it_from_a_new_member() {
     let greet = |n: usize, version| {
-        sent_gossip(&node(3).event(Event::Fact(Fact::PeerSpeaks { node: member(n).node, version })))
+        sent_gossip(&node(3).event(Event::Fact(Fact::PeerProtocol { node: member(n).node, version })))
     };
     assert!(greet(UNKNOWN, Version::NEWEST).is_empty() && greet(REMOVED, Version::TWO).is_empty());
     let [(_, _, Gossip::RemovedWithProof { proof })] = greet(REMOVED, Version::NEWEST)[..] else { panic!() };

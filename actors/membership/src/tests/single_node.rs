@@ -52,7 +52,7 @@ impl SingleNode {
         alone.own(Feedback::Saved { slot: SlotName::Incarnation });
         let is_away = |n: usize| {
             let entry = record.and_then(|record| record.entry(&member(n).node));
-            entry.is_some_and(|entry| entry.state == MemberState::Away)
+            entry.is_some_and(|entry| entry.state == MemberState::Replaced)
         };
         for n in (1..of).filter(|n| !is_away(*n)) {
             alone.receive(n, Gossip::PushPullReply { rumours: vec![rumour(n, 1, PeerState::Alive)] });

@@ -11,7 +11,7 @@ use anser_model::ring::{NodeName, Record};
 use anser_model::{ClusterId, DirectoryId, Hlc, Member, NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
-use anser_proto::gossip::{Gossip, Heard, Mark, PeerState, Trust};
+use anser_proto::gossip::{DirectoryCheck, DirectoryMark, Gossip, PeerState, RememberedMark};
 use anser_proto::{Body, Envelope, OpId, Refusal, Tick};
 use bytes::Bytes;
 
@@ -64,9 +64,9 @@ fn startup_loads_the_slots_and_is_silent_until_the_incarnation_is_durable() {
     assert!(alone.receive(1, probe(vec![])).is_empty());
     alone.own(INCARNATION);
     let effects = alone.receive(1, probe(vec![]));
-    let mark = Mark { directory: member(0).folder, records: 0, trust: Trust::Unsure };
+    let mark = DirectoryMark { directory: member(0).folder, records: 0, trust: DirectoryCheck::Unconfirmed };
     let rumours = vec![rumour(0, 42, PeerState::Alive)];
-    let ack = Gossip::ProbeAck { rumours, mark, heard: Heard::Nothing };
+    let ack = Gossip::ProbeAck { rumours, mark, heard: RememberedMark::Nothing };
     assert_eq!(sent_gossip(&effects), [(member(1).node, OpId { generation: 5, seq: 77 }, ack)]);
 }
 
@@ -139,7 +139,7 @@ fn silent_peer_is_probed_indirectly_then_suspected_then_declared_dead() {
                         };
                         alone.event(Event::Message(envelope));
                     }
-                    Gossip::ProbeFor { target, .. } => {
+                    Gossip::IndirectProbe { target, .. } => {
                         assert_eq!((to, target), (member(2).node, member(1).node));
                         asked_for.push(op);
                     }
@@ -167,7 +167,7 @@ fn silent_peer_is_probed_indirectly_then_suspected_then_declared_dead() {
 fn relay_forwards_a_probe_and_its_acknowledgement() {
     let mut alone = SingleNode::active(3);
     let target = member(2).node;
-    let effects = alone.receive(1, Gossip::ProbeFor { target, rumours: vec![] });
+    let effects = alone.receive(1, Gossip::IndirectProbe { target, rumours: vec![] });
     let (to, op, probe) = sent_gossip(&effects).remove(0);
     assert!(to == target && matches!(probe, Gossip::Probe { .. }));
     let from = membership(target);
@@ -177,7 +177,7 @@ fn relay_forwards_a_probe_and_its_acknowledgement() {
     let effects = alone.event(Event::Message(envelope.clone()));
     let (to, op, ack) = sent_gossip(&effects).remove(0);
     assert_eq!((to, op), (member(1).node, OpId { generation: 5, seq: 77 }));
-    assert!(matches!(ack, Gossip::ProbeForAck { target: t, .. } if t == target));
+    assert!(matches!(ack, Gossip::IndirectProbeAck { target: t, .. } if t == target));
     assert!(sent_gossip(&alone.event(Event::Message(envelope))).is_empty(), "once");
 }
 
@@ -278,7 +278,7 @@ fn only_newer_records_of_the_own_cluster_are_adopted() {
 
 fn init_request(record: &Record) -> Body {
     let addresses = (0..3).map(|n| (member(n).node, address(n))).collect();
-    Body::Admin(AdminRequest::FoundCluster { record: record.encode(), addresses })
+    Body::Admin(AdminRequest::InitCluster { record: record.encode(), addresses })
 }
 
 #[test]
@@ -291,12 +291,12 @@ fn initialization_is_confirmed_once_durable_and_is_idempotent() {
     let effects = alone.own(RING);
     assert!(adopted(&effects) && replies(&effects).is_empty(), "the addresses are not durable yet");
     assert_eq!(states(&effects), Some(vec![PeerState::Suspect; 2]), "only the addresses are known");
-    assert_eq!(replies(&alone.own(PEERS)), [Body::AdminReply(AdminReply::Founded)]);
+    assert_eq!(replies(&alone.own(PEERS)), [Body::AdminReply(AdminReply::Initialized)]);
 
     alone.ask(init_request(&genesis(3)));
-    assert_eq!(replies(&alone.own(PEERS)), [Body::AdminReply(AdminReply::Founded)]);
+    assert_eq!(replies(&alone.own(PEERS)), [Body::AdminReply(AdminReply::Initialized)]);
     let other = genesis_of(ClusterId([2; 16]), "tests", 3);
-    assert_eq!(replies(&alone.ask(init_request(&other))), [Body::AdminReply(AdminReply::AlreadyFounded)]);
+    assert_eq!(replies(&alone.ask(init_request(&other))), [Body::AdminReply(AdminReply::AlreadyInitialized)]);
     let Body::AdminReply(AdminReply::Node(node)) =
         replies(&alone.ask(Body::Admin(AdminRequest::DescribeNode))).remove(0)
     else {
@@ -313,7 +313,7 @@ fn invalid_genesis_changes_nothing() {
     let bad = [
         init_request(&genesis_of(ClusterId([1; 16]), "others", 3)),
         init_request(&without_me),
-        Body::Admin(AdminRequest::FoundCluster { record: Bytes::from_static(b"?"), addresses: vec![] }),
+        Body::Admin(AdminRequest::InitCluster { record: Bytes::from_static(b"?"), addresses: vec![] }),
     ];
     for body in bad {
         let effects = alone.ask(body);

@@ -28,11 +28,16 @@ impl Downtime {
         record: &Record,
     ) -> Vec<(NodeId, MemberState)> {
         let Some(after_ms) = cx.local.config.replace_after_ms else { return Vec::new() };
-        if self.dead_since.is_empty() && record.roster.iter().all(|entry| entry.state != MemberState::Away) {
+        if self.dead_since.is_empty()
+            && record.roster.iter().all(|entry| entry.state != MemberState::Replaced)
+        {
             return Vec::new();
         }
         let is_overdue = |since: &Tick| cx.now.since_us(*since) / 1000 >= after_ms;
         // After a start no peer is marked dead yet, so only a peer that is known to be alive has returned.
-        record.turns(|node| self.dead_since.get(node).is_some_and(is_overdue), |node| !peers.is_alive(node))
+        record.due_transitions(
+            |node| self.dead_since.get(node).is_some_and(is_overdue),
+            |node| !peers.is_alive(node),
+        )
     }
 }

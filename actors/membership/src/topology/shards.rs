@@ -6,9 +6,9 @@ use crate::context::Context;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::CopiesSummary;
+use anser_machine::ReplicaSummary;
 use anser_model::RingVersion;
-use anser_model::ring::{MemberState, Progress, Record};
+use anser_model::ring::{MemberState, MoveProgress, Record};
 
 /// A member's progress on the moves of one record, as indexes into `Record::moves`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,12 +19,12 @@ pub(super) struct MoveReport {
 }
 
 impl MoveReport {
-    pub fn progress(&self, index: usize) -> Progress {
+    pub fn progress(&self, index: usize) -> MoveProgress {
         let contains = |indexes: &[u16]| indexes.iter().any(|known| usize::from(*known) == index);
         match (contains(&self.failed), contains(&self.complete)) {
-            (true, _) => Progress::Hopeless,
-            (false, true) => Progress::Filled,
-            (false, false) => Progress::UnderWay,
+            (true, _) => MoveProgress::Failed,
+            (false, true) => MoveProgress::Complete,
+            (false, false) => MoveProgress::InFlight,
         }
     }
 }
@@ -32,7 +32,7 @@ impl MoveReport {
 /// All maps are keyed by shard.
 #[derive(Debug, Default)]
 pub(crate) struct LocalShards {
-    replicas: BTreeMap<u32, Arc<CopiesSummary>>,
+    replicas: BTreeMap<u32, Arc<ReplicaSummary>>,
     /// Bytes of keys and values in SSTables.
     stored_bytes: BTreeMap<u32, u64>,
     /// The ring version at which the shard reported that it has no hints; `None` if it has some.
@@ -40,7 +40,7 @@ pub(crate) struct LocalShards {
 }
 
 impl LocalShards {
-    pub fn on_replicas(&mut self, shard: u32, replicas: Arc<CopiesSummary>) {
+    pub fn on_replicas(&mut self, shard: u32, replicas: Arc<ReplicaSummary>) {
         self.replicas.insert(shard, replicas);
     }
 
@@ -52,7 +52,7 @@ impl LocalShards {
         self.hint_free_at.insert(shard, (!has_hints).then_some(version));
     }
 
-    pub fn replicas(&self) -> impl Iterator<Item = &Arc<CopiesSummary>> {
+    pub fn replicas(&self) -> impl Iterator<Item = &Arc<ReplicaSummary>> {
         self.replicas.values()
     }
 
@@ -63,7 +63,7 @@ impl LocalShards {
     /// Whether this node is leaving, and holds neither replicas nor hints under `record`.
     pub(super) fn is_drained(&self, cx: &Context, record: &Record) -> bool {
         record.entry(&cx.me()).is_some_and(|entry| entry.state == MemberState::Leaving)
-            && record.goal.is_none()
+            && record.target.is_none()
             && self.hint_free_at.len() >= cx.local.config.shards as usize
             && self.hint_free_at.values().all(|version| *version == Some(record.step))
     }
@@ -74,10 +74,12 @@ impl LocalShards {
         for (index, one) in (0..).zip(&record.moves).filter(|_| moves_allowed) {
             let key = (one.partition, one.profile.clone());
             let transfer = self.replicas().find_map(|replicas| replicas.arrivals.get(&key));
-            match transfer.filter(|(epoch, _)| *epoch == record.epoch_of_row(&one.profile, one.partition)) {
-                Some((_, Progress::Filled)) => report.complete.push(index),
-                Some((_, Progress::Hopeless)) => report.failed.push(index),
-                Some((_, Progress::UnderWay)) | None => {}
+            match transfer
+                .filter(|(epoch, _)| *epoch == record.epoch_of_replica_set(&one.profile, one.partition))
+            {
+                Some((_, MoveProgress::Complete)) => report.complete.push(index),
+                Some((_, MoveProgress::Failed)) => report.failed.push(index),
+                Some((_, MoveProgress::InFlight)) | None => {}
             }
         }
         report

@@ -34,7 +34,7 @@ pub(crate) fn start(shard: &mut Shard, out: &mut Outbox) {
     if shard.phase == Phase::New {
         shard.phase = Phase::LoadingStatus;
         shard.report_serving(out);
-        out.disk(DiskRequest::Load { slot: SlotName::Copies });
+        out.disk(DiskRequest::Load { slot: SlotName::ReplicaStatus });
     }
 }
 

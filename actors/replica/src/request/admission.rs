@@ -11,14 +11,14 @@ use crate::shard::Shard;
 use crate::shard::assignment::Assignment;
 use anser_model::merkle::TreeId;
 use anser_model::{GcGeneration, KeyspaceId, RingVersion};
-use anser_proto::replicate::Place;
+use anser_proto::replicate::KeyLocation;
 use anser_proto::{Refusal, Role};
 use core::cmp::Ordering;
 
 /// Checks an operation on a key. A lost replica accepts replicated writes only.
 pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operation) -> Result<(), Refusal> {
     let ring = shard.serving()?;
-    let Place { partition, keyspace, gc_generation } = operation.place;
+    let KeyLocation { partition, keyspace, gc_generation } = operation.place;
     let tree = TreeId { partition, keyspace };
     if hints.is_dropping(tree) {
         // A write accepted now would be dropped too.

@@ -4,7 +4,7 @@ use super::admission::{admit_transfer, check_intact};
 use crate::requester::Requester;
 use crate::shard::Shard;
 use alloc::vec::Vec;
-use anser_model::merkle::{TreeId, WAY, short};
+use anser_model::merkle::{FAN_OUT, TreeId, short};
 use anser_model::{GcGeneration, KeyspaceId};
 use anser_proto::Refusal;
 use anser_proto::replicate::{NODES_MAX, ReplicaReply};
@@ -19,13 +19,13 @@ pub(super) fn read(
     nodes: &[u32],
 ) -> Result<ReplicaReply, Refusal> {
     admit_transfer(shard, requester, Some(keyspace), gc_generation)?;
-    let index_bits = WAY.trailing_zeros() * u32::from(level);
+    let index_bits = FAN_OUT.trailing_zeros() * u32::from(level);
     if nodes.len() > NODES_MAX || nodes.iter().any(|node| node.checked_shr(index_bits).unwrap_or(0) != 0) {
         return Err(Refusal::NotAllowed);
     }
     check_intact(shard, requester, Some(keyspace))?;
     let children = match shard.merkle_tree(TreeId { partition: requester.partition, keyspace }) {
-        None => alloc::vec![0; nodes.len() * WAY],
+        None => alloc::vec![0; nodes.len() * FAN_OUT],
         Some(tree) if tree.depth() <= level => Vec::new(),
         Some(tree) => {
             let children = nodes.iter().flat_map(|node| tree.children(level, *node));

@@ -6,7 +6,7 @@
 use super::operation::OperationError;
 use crate::shard::{Minter, Shard};
 use anser_machine::Now;
-use anser_model::state::{MintError, Minted, Seen, Write};
+use anser_model::state::{MintError, Minted, Supersedes, Write};
 use anser_model::{Hlc, KeyState};
 use anser_proto::Refusal;
 
@@ -27,8 +27,8 @@ pub(super) fn mint(
         return Err(Refusal::TooOld.into());
     }
     let (token_counter, token_time) = match &write.seen {
-        Seen::Token { context, ages, .. } => (context.get(&author), ages.newest),
-        Seen::Present | Seen::Nothing | Seen::Older => (0, Hlc::default()),
+        Supersedes::Token { context, clocks, .. } => (context.get(&author), clocks.newest),
+        Supersedes::Present | Supersedes::Nothing | Supersedes::Older => (0, Hlc::default()),
     };
     // A key that was written while a clock ran ahead must remain writable, with a slightly later timestamp.
     let latest_ms = now.wall_ms.max(state.newest().ms()).max(token_time.ms());
@@ -51,7 +51,7 @@ pub(super) fn mint(
 /// Normally the two were concurrent, and the attempt counts as superseded. If it is much older, or the same
 /// client issued it later, that client's clock is wrong and it must issue the write again.
 fn check_superseded(state: &KeyState, write: &Write, max_drift_ms: u64) -> Result<(), Refusal> {
-    let Some(blind) = state.swept().filter(|_| !write.retry && !state.knows(&write.rid)) else {
+    let Some(blind) = state.watermark().filter(|_| !write.retry && !state.knows(&write.rid)) else {
         return Ok(());
     };
     let is_much_older = write.issued.ms().saturating_add(max_drift_ms) < blind.issued.ms();

@@ -51,13 +51,13 @@ enum LookupStep {
 impl LookupStep {
     fn new(shard: &mut Shard, lookup: Lookup, out: &mut Outbox) -> LookupStep {
         LookupStep::Found(match lookup {
-            Lookup::Memory { state, lsn, counts } => {
-                StoredState { encoded: Some(state), lsn: Some(lsn), fingerprint: Some(counts) }
+            Lookup::Memory { state, lsn, fingerprint } => {
+                StoredState { encoded: Some(state), lsn: Some(lsn), fingerprint: Some(fingerprint) }
             }
             Lookup::Table { state } => StoredState { encoded: Some(state), ..StoredState::default() },
             Lookup::Absent => StoredState::default(),
             Lookup::Fetch(search) => return LookupStep::NeedsBlock(search),
-            Lookup::Damaged { table, .. } => {
+            Lookup::Corrupt { table, .. } => {
                 return LookupStep::Corrupt { is_discarded: discard_table(shard, table, out) };
             }
         })
@@ -94,7 +94,7 @@ impl Requests {
             ReplicaRequest::MintVersion { place, key, write } => (place, key, Action::Mint(write)),
             ReplicaRequest::StoreState { place, key, state } => (place, key, Action::Store(state)),
             ReplicaRequest::ReadState { place, key, want } => (place, key, Action::Read(want)),
-            ReplicaRequest::ForgetState { place, key, state } => (place, key, Action::Erase(state)),
+            ReplicaRequest::PurgeState { place, key, state } => (place, key, Action::Erase(state)),
             ReplicaRequest::ReadPage { gc_generation, after, .. } => {
                 let request = PageRequest { requester, gc_generation, filter: PageFilter::After(after) };
                 return self.scans.on_request(shard, now, request, out);

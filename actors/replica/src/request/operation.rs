@@ -1,7 +1,7 @@
 //! Executes one admitted operation on a key whose stored state has been looked up.
 //!
 //! Invariant: acknowledgements and read results wait for the log sync that covers them. Only coordinators of
-//! keyspaces with durability `interval` are answered from memory, with [`ReplicaReply::Held`] for writes.
+//! keyspaces with durability `interval` are answered from memory, with [`ReplicaReply::InMemory`] for writes.
 
 use super::merge::{is_delete, merge};
 use super::mint::mint;
@@ -12,7 +12,7 @@ use alloc::boxed::Box;
 use anser_machine::{Count, Now, Outbox};
 use anser_model::state::{Minted, Write};
 use anser_model::{Body, Key, KeyState};
-use anser_proto::replicate::{Place, ReplicaReply, Want};
+use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaReply};
 use anser_proto::{Refusal, Role};
 use anser_storage::StoreKey;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use bytes::Bytes;
 pub(crate) struct Operation {
     pub requester: Requester,
     /// The key's keyspace and partition, and the requester's GC generation.
-    pub place: Place,
+    pub place: KeyLocation,
     pub key: Key,
     pub action: Action,
 }
@@ -35,7 +35,7 @@ pub(crate) enum Action {
     /// Merge an encoded state from another replica.
     Store(Bytes),
     /// Return the state or its digest.
-    Read(Want),
+    Read(ReadMode),
     /// Erase the key, unless it has versions that this encoded state lacks.
     Erase(Bytes),
 }
@@ -99,8 +99,10 @@ impl Operation {
             Action::Erase(dead) => erase(shard, now, dead, key, stored, out)?,
             Action::Read(want) => {
                 let reply = match want {
-                    Want::Full => ReplicaReply::State { state: encoded(shard, stored), gc_generation },
-                    Want::Digest => ReplicaReply::Digest { digest: decode(stored)?.digest(), gc_generation },
+                    ReadMode::Full => ReplicaReply::State { state: encoded(shard, stored), gc_generation },
+                    ReadMode::Digest => {
+                        ReplicaReply::Digest { digest: decode(stored)?.digest(), gc_generation }
+                    }
                 };
                 match self.is_answered_from_memory(shard) {
                     true => self.requester.reply(reply, out),
@@ -110,7 +112,7 @@ impl Operation {
             }
         }
         if self.is_answered_from_memory(shard) && !shard.log.is_durable(stored.lsn) {
-            self.requester.reply(ReplicaReply::Held, out);
+            self.requester.reply(ReplicaReply::InMemory, out);
         } else {
             shard.log.reply_when_synced(&self.requester, ReplicaReply::Durable, stored.lsn, out);
         }

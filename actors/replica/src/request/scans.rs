@@ -14,12 +14,12 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox, Ticket};
 use anser_model::merkle::{Fingerprint, short};
-use anser_model::ring::Within;
+use anser_model::ring::KeyPosition;
 use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
-use anser_proto::replicate::{PageEntry, PagePlace, ReplicaReply};
+use anser_proto::replicate::{PageEntry, PageKey, ReplicaReply};
 use anser_proto::sync::KeyRange;
 use anser_proto::{Refusal, Tick};
-use anser_storage::{BlockRange, Page, Scan, Scanned, StoreKey, fingerprint_of};
+use anser_storage::{BlockRange, Page, Scan, ScanStep, StoreKey, fingerprint_of};
 use bytes::Bytes;
 
 /// Maximum number of pages assembled concurrently.
@@ -43,7 +43,7 @@ pub(super) struct PageRequest {
 #[derive(Debug)]
 pub(super) enum PageFilter {
     /// All keys after the end of the previous page, or from the start of the partition.
-    After(Option<PagePlace>),
+    After(Option<PageKey>),
     /// The keys of a range, except those with these fingerprints.
     Range { range: KeyRange, except: BTreeSet<u64> },
 }
@@ -70,7 +70,7 @@ pub(crate) struct Scans {
 
 /// The first stored key after a partition, or `None` for the highest partition ID.
 pub(crate) fn partition_end(partition: PartitionId) -> Option<Bytes> {
-    partition.0.checked_add(1).map(|next| StoreKey::before(PartitionId(next), KeyspaceId(0), Within(0)))
+    partition.0.checked_add(1).map(|next| StoreKey::before(PartitionId(next), KeyspaceId(0), KeyPosition(0)))
 }
 
 impl Scans {
@@ -148,12 +148,12 @@ impl Scans {
         }
         let stays_open = loop {
             match shard.engine.scan(&mut open.scan) {
-                Scanned::Page(page) => {
+                ScanStep::Page(page) => {
                     let (lsn, more) = (page.lsn, page.more);
                     shard.log.return_when_synced(&requester, request.filter.reply(page), lsn, out);
                     break more;
                 }
-                Scanned::Fetch(ranges) => {
+                ScanStep::Fetch(ranges) => {
                     for range in ranges {
                         let ticket = shard.ids.ticket();
                         out.disk(range.request(ticket));
@@ -164,7 +164,7 @@ impl Scans {
                         break true;
                     }
                 }
-                Scanned::Damaged { table, .. } => {
+                ScanStep::Corrupt { table, .. } => {
                     // The page fails whether or not the SSTable can be discarded.
                     let _ = discard_table(shard, table, out);
                     return shard.refuse(&requester, Refusal::NotServing, out);
@@ -225,7 +225,7 @@ impl PageRequest {
 
     fn bounds(&self, ring: &Assignment) -> Bounds {
         let partition = self.requester.partition;
-        let at = |keyspace, within| StoreKey::before(partition, keyspace, Within(within));
+        let at = |keyspace, within| StoreKey::before(partition, keyspace, KeyPosition(within));
         let behind = |keyspace, key: &Key| ring.store_key(partition, keyspace, key).behind();
         match &self.filter {
             PageFilter::After(None) => (at(KeyspaceId(0), 0), partition_end(partition)),
@@ -246,7 +246,7 @@ impl PageFilter {
     fn reply(self, page: Page) -> ReplicaReply {
         let entry = |(key, state): (StoreKey, Bytes)| {
             let (_, keyspace, key) = key.parts()?;
-            Some(PageEntry { place: PagePlace { keyspace, key }, state })
+            Some(PageEntry { place: PageKey { keyspace, key }, state })
         };
         match self {
             PageFilter::After(_) => {

@@ -11,7 +11,7 @@ use crate::config::ReplicaConfig;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_model::level::Site;
+use anser_model::level::ReplicaSite;
 use anser_model::merkle::TreeId;
 use anser_model::ring::{DcName, Durability, Keyspace, MemberState, Move, QuorumKind, Record, Replicas};
 use anser_model::{DirectoryId, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
@@ -43,7 +43,7 @@ pub(crate) struct IncomingMove {
     /// The epoch of all keys that move.
     pub epoch: RingVersion,
     /// The current replica set.
-    pub replicas: Vec<Site>,
+    pub replicas: Vec<ReplicaSite>,
     /// The replica that leaves, if any.
     pub leaving: Option<NodeId>,
     /// The replicas that are no longer members.
@@ -71,7 +71,7 @@ impl IncomingMove {
             is_receiver.then(|| IncomingMove {
                 partition: moving.partition,
                 profile: moving.profile.clone(),
-                epoch: record.epoch_of_row(&moving.profile, moving.partition),
+                epoch: record.epoch_of_replica_set(&moving.profile, moving.partition),
                 removed,
                 replicas: set,
                 leaving,
@@ -129,7 +129,7 @@ impl Assignment {
             let (mut writable, mut current, mut sole_here) = (none(), none(), none());
             for partition in (0..record.partitions).map(PartitionId).filter(|at| config.owns(*at)) {
                 // The first set is the current one. A move adds the future one.
-                let mut sets = record.rows(replicas, partition);
+                let mut sets = record.replica_sets(replicas, partition);
                 let Some(nth) = sets.position(|set| set.iter().any(|site| site.node == me)) else { continue };
                 held.insert(partition);
                 writable.insert(partition);
@@ -217,7 +217,7 @@ impl Assignment {
 
     /// The current replica sets of a partition: one for each replication setting under which this shard
     /// holds it.
-    pub fn replica_sets(&self, partition: PartitionId) -> Vec<Vec<Site>> {
+    pub fn replica_sets(&self, partition: PartitionId) -> Vec<Vec<ReplicaSite>> {
         let held = |keyspace: &&Keyspace| self.accepts_writes(keyspace.id, partition);
         let profiles: BTreeSet<&Replicas> =
             self.record.keyspaces.iter().filter(held).map(|keyspace| &keyspace.replicas).collect();
@@ -232,14 +232,14 @@ impl Assignment {
 
     /// The last ring version that changed any replica set of the partition.
     pub fn partition_epoch(&self, partition: PartitionId) -> RingVersion {
-        self.record.epoch_of_rows(partition)
+        self.record.partition_epoch(partition)
     }
 
     /// The replicas in preference order, followed by a joining one. Empty for an unknown keyspace.
     pub fn replicas(&self, keyspace: KeyspaceId, partition: PartitionId) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = Vec::new();
         let entry = self.keyspaces.get(&keyspace).into_iter();
-        for site in entry.flat_map(|entry| self.record.rows(&entry.replicas, partition)).flatten() {
+        for site in entry.flat_map(|entry| self.record.replica_sets(&entry.replicas, partition)).flatten() {
             if !nodes.contains(&site.node) {
                 nodes.push(site.node);
             }
@@ -304,13 +304,13 @@ impl Assignment {
 
     /// The storage engine's form of a key.
     pub fn store_key(&self, partition: PartitionId, keyspace: KeyspaceId, key: &Key) -> StoreKey {
-        let (_, within) = self.record.place_of(keyspace, key);
+        let (_, within) = self.record.position_of(keyspace, key);
         StoreKey::new(partition, keyspace, within, key)
     }
 
     /// The first word of a key's [`StoreKey`], for prefetching.
     pub fn first_word(&self, keyspace: KeyspaceId, key: &Key) -> u64 {
-        let (partition, within) = self.record.place_of(keyspace, key);
+        let (partition, within) = self.record.position_of(keyspace, key);
         StoreKey::first_word(partition, keyspace, within)
     }
 

@@ -1,6 +1,6 @@
 //! Restricts writes, and flushes early, when disk space is low.
 
-use anser_machine::{Now, RoomLevel};
+use anser_machine::{Now, SpaceLevel};
 use anser_proto::Tick;
 
 /// Interval between memtable flushes while disk space is low.
@@ -9,7 +9,7 @@ const FLUSH_INTERVAL_MS: u64 = 5_000;
 /// The level of free disk space.
 #[derive(Debug)]
 pub(crate) struct DiskSpace {
-    level: RoomLevel,
+    level: SpaceLevel,
     /// The next early flush. Only deletes are accepted at a low level, and they would take long to fill a
     /// memtable; compaction can reclaim space only once they are in SSTables.
     flush_due_at: Option<Tick>,
@@ -17,13 +17,13 @@ pub(crate) struct DiskSpace {
 
 impl DiskSpace {
     /// The initial assumption.
-    pub const ENOUGH: DiskSpace = DiskSpace { level: RoomLevel::Enough, flush_due_at: None };
+    pub const ENOUGH: DiskSpace = DiskSpace { level: SpaceLevel::Enough, flush_due_at: None };
     /// For a disk that has become read-only.
-    pub const NONE: DiskSpace = DiskSpace { level: RoomLevel::Full, flush_due_at: None };
+    pub const NONE: DiskSpace = DiskSpace { level: SpaceLevel::Full, flush_due_at: None };
 
-    pub fn set(&mut self, now: Now, level: RoomLevel) {
+    pub fn set(&mut self, now: Now, level: SpaceLevel) {
         if level != self.level {
-            let flush_due_at = (level == RoomLevel::Low).then(|| now.tick.plus_ms(FLUSH_INTERVAL_MS));
+            let flush_due_at = (level == SpaceLevel::Low).then(|| now.tick.plus_ms(FLUSH_INTERVAL_MS));
             *self = DiskSpace { level, flush_due_at };
         }
     }
@@ -31,9 +31,9 @@ impl DiskSpace {
     /// Whether a write is accepted. Deletes still are when space is low.
     pub fn admits(&self, is_delete: impl FnOnce() -> bool) -> bool {
         match self.level {
-            RoomLevel::Enough => true,
-            RoomLevel::Low => is_delete(),
-            RoomLevel::Full => false,
+            SpaceLevel::Enough => true,
+            SpaceLevel::Low => is_delete(),
+            SpaceLevel::Full => false,
         }
     }
 

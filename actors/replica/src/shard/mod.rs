@@ -23,7 +23,7 @@ use crate::requester::Requester;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{DiskRequest, Frozen, Group, Lsn, Now, Outbox, StoredTable, TableId, Voided};
+use anser_machine::{DiskRequest, FrozenMemtable, Group, Lsn, Now, Outbox, StoredTable, Superseded, TableId};
 use anser_model::merkle::{Fingerprint, Tree, TreeId};
 use anser_model::ring::Record;
 use anser_model::{DotAuthor, GcGeneration, KeyState, NodeId, PartitionId, RingVersion};
@@ -247,7 +247,7 @@ impl Shard {
 
     /// Switches to a newer ring record.
     pub fn adopt_ring(&mut self, record: Arc<Record>) {
-        self.engine.leave_plain(Arc::new(record.plain_keyspaces()));
+        self.engine.set_uncompressed(Arc::new(record.uncompressed_keyspaces()));
         let assignment = Assignment::new(record, &self.config);
         self.status.cancel_rebuilds(|partition| !assignment.holds(partition));
         self.assignment = Some(assignment);
@@ -257,7 +257,7 @@ impl Shard {
     pub fn set_cluster_version(&mut self, version: Version, out: &mut Outbox) {
         self.cluster_version = version;
         if self.cluster_supports_sync() {
-            self.engine.tell_dead();
+            self.engine.index_tombstones();
         }
         self.drop_deleted_keyspaces(out);
     }
@@ -296,7 +296,7 @@ impl Shard {
         // The caller has decoded the old state, so its fingerprint can be computed.
         let compute = || fingerprint_of(key.as_bytes(), stored.encoded.as_ref()?).ok();
         let old_fingerprint = stored.fingerprint.or_else(compute).unwrap_or(Fingerprint::NONE);
-        let replaces = Voided::of(stored.encoded.as_deref().unwrap_or_default(), old_fingerprint);
+        let replaces = Superseded::of(stored.encoded.as_deref().unwrap_or_default(), old_fingerprint);
         let fingerprint = Fingerprint::of(key.as_bytes(), state);
         let record::Encoded { bytes, state } = record::encode(key, encoded, replaces);
         let lsn = self.log.append(bytes, out);
@@ -317,7 +317,11 @@ impl Shard {
         }
     }
 
-    fn flush(&mut self, freeze: impl FnOnce(&mut Engine) -> Option<(Arc<Frozen>, Lsn)>, out: &mut Outbox) {
+    fn flush(
+        &mut self,
+        freeze: impl FnOnce(&mut Engine) -> Option<(Arc<FrozenMemtable>, Lsn)>,
+        out: &mut Outbox,
+    ) {
         // A wipe could delete the new SSTables. For log replay, see `Engine::recovered_log`.
         if !self.status.is_wiping()
             && self.is_serving()

@@ -1,7 +1,7 @@
 //! Publishes a shard's facts and gauges to the node when they change.
 
 use alloc::sync::Arc;
-use anser_machine::{CopiesSummary, Count, Fact, Now, Outbox};
+use anser_machine::{Count, Fact, Now, Outbox, ReplicaSummary};
 use anser_proto::Tick;
 use anser_storage::Engine;
 
@@ -13,7 +13,7 @@ const LOG_LENGTH_INTERVAL_MS: u64 = 250;
 pub(crate) struct Reports {
     shard: u32,
     serving: Option<bool>,
-    summary: Option<CopiesSummary>,
+    summary: Option<ReplicaSummary>,
     /// The log length in records, and the time of its report.
     records: (u64, Tick),
     memtable_bytes: usize,
@@ -35,21 +35,21 @@ impl Reports {
     }
 
     /// Publishes the status summary if it has changed. Returns whether it has.
-    pub fn status(&mut self, summary: CopiesSummary, out: &mut Outbox) -> bool {
+    pub fn status(&mut self, summary: ReplicaSummary, out: &mut Outbox) -> bool {
         let has_changed = self.summary.as_ref() != Some(&summary);
         if has_changed {
             self.summary = Some(summary.clone());
-            out.publish(Fact::CopiesChanged { shard: self.shard, copies: Arc::new(summary) });
+            out.publish(Fact::ReplicasChanged { shard: self.shard, copies: Arc::new(summary) });
         }
         has_changed
     }
 
     /// Publishes a loss ahead of the step's later writes, which no longer build on the lost data. The
     /// progress of transfers, which `summary` lacks, is carried over from the last report.
-    pub fn loss(&mut self, mut summary: CopiesSummary, out: &mut Outbox) {
-        let CopiesSummary { waiting, awaited, mut arrivals, .. } = self.summary.clone().unwrap_or_default();
+    pub fn loss(&mut self, mut summary: ReplicaSummary, out: &mut Outbox) {
+        let ReplicaSummary { waiting, awaited, mut arrivals, .. } = self.summary.clone().unwrap_or_default();
         arrivals.append(&mut summary.arrivals);
-        self.status(CopiesSummary { waiting, awaited, arrivals, ..summary }, out);
+        self.status(ReplicaSummary { waiting, awaited, arrivals, ..summary }, out);
     }
 
     /// Reports the log length. Peers remember it, in order to detect a stale data directory.

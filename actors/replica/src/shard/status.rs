@@ -12,9 +12,9 @@ use super::assignment::Assignment;
 use super::fence::Fence;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{CopiesSummary, DiskRequest, Group, Outbox, SlotName};
+use anser_machine::{DiskRequest, Group, Outbox, ReplicaSummary, SlotName};
 use anser_model::merkle::TreeId;
-use anser_model::ring::Progress;
+use anser_model::ring::MoveProgress;
 use anser_model::{DirectoryId, PartitionId};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -273,7 +273,7 @@ impl ReplicaStatus {
 
     /// Writes the slot.
     pub fn save(&mut self, out: &mut Outbox) {
-        out.disk(DiskRequest::Save { slot: SlotName::Copies, bytes: self.begin_save() });
+        out.disk(DiskRequest::Save { slot: SlotName::ReplicaStatus, bytes: self.begin_save() });
     }
 
     pub fn save_if_due(&mut self, out: &mut Outbox) {
@@ -326,9 +326,9 @@ impl ReplicaStatus {
     }
 
     /// Summarises the status of the assigned replicas. Of the moves, it lists only those of lost partitions.
-    pub fn summary(&self, ring: &Assignment) -> CopiesSummary {
+    pub fn summary(&self, ring: &Assignment) -> ReplicaSummary {
         let (losses, is_unfenced) = (self.losses.clone(), self.fence.is_none());
-        let mut summary = CopiesSummary { losses, is_unfenced, ..CopiesSummary::default() };
+        let mut summary = ReplicaSummary { losses, is_unfenced, ..ReplicaSummary::default() };
         for partition in ring.partitions() {
             if self.serves(partition) {
                 summary.serving += 1;
@@ -343,7 +343,8 @@ impl ReplicaStatus {
         };
         for incoming in ring.incoming().iter().filter(|incoming| !self.serves(incoming.partition)) {
             // A joining replica is not rebuilt: the ring must abandon the move.
-            let progress = if ring.is_joiner(incoming) { Progress::Hopeless } else { Progress::UnderWay };
+            let progress =
+                if ring.is_joiner(incoming) { MoveProgress::Failed } else { MoveProgress::InFlight };
             summary
                 .arrivals
                 .insert((incoming.partition, incoming.profile.clone()), (incoming.epoch, progress));

@@ -7,7 +7,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::KeyState;
 use anser_model::merkle::TreeId;
-use anser_model::ring::Within;
+use anser_model::ring::KeyPosition;
 use anser_storage::StoreKey;
 use bytes::Bytes;
 use core::ops::Bound;
@@ -106,7 +106,7 @@ impl TombstoneIndex {
     /// Removes all keys of some trees.
     pub fn remove_trees(&mut self, trees: &BTreeSet<TreeId>) {
         for TreeId { partition, keyspace } in trees {
-            let from = StoreKey::before(*partition, *keyspace, Within(0));
+            let from = StoreKey::before(*partition, *keyspace, KeyPosition(0));
             let is_in_tree = |key: &Bytes| key.get(..TREE_PREFIX_BYTES) == from.get(..TREE_PREFIX_BYTES);
             let keys = self.entries.range(from.clone()..).map(|(key, _)| key.clone());
             let keys: Vec<Bytes> = keys.take_while(is_in_tree).collect();

@@ -9,7 +9,7 @@ pub fn with_a_table() -> Bench {
     let mut config = config(1);
     config.limits.engine.memtable_bytes = 1;
     let mut bench = Bench::warm(config, FakeDisk::default());
-    bench.mint("k", write(1, "lost", Seen::Present));
+    bench.mint("k", write(1, "lost", Supersedes::Present));
     bench.sync();
     bench.serve_disk();
     assert_eq!(bench.disk.tables(), 1);
@@ -21,11 +21,11 @@ fn on_a_read_only_disk_a_corrupt_block_fails_only_its_lookup() {
     let mut bench = with_a_table();
     bench.own(Feedback::ReadOnly);
     bench.disk.bad_blocks = true;
-    let (read, _) = bench.read("k", Want::Full);
+    let (read, _) = bench.read("k", ReadMode::Full);
     assert_eq!(bench.serve_disk(), [(read, refused(Refusal::DiskFailed))]);
     assert!(bench.summary.joining.is_empty());
     bench.disk.bad_blocks = false;
-    bench.read("k", Want::Full);
+    bench.read("k", ReadMode::Full);
     assert!(matches!(bench.serve_disk()[0].1, Body::Replicated(ReplicaReply::State { .. })));
 }
 
@@ -34,13 +34,16 @@ fn corrupt_sstable_wipes_partition_group_and_changes_instance_id() {
     let mut bench = with_a_table();
     let instance = bench.replica.instance_id();
     bench.disk.bad_blocks = true;
-    let (read, _) = bench.read("k", Want::Full);
+    let (read, _) = bench.read("k", ReadMode::Full);
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     assert_eq!(bench.own(Feedback::FetchFailed { ticket }), [(read, refused(Refusal::NotServing))]);
     assert_eq!((bench.summary.joining.len(), bench.summary.losses.get(&0)), (8, Some(&1)));
     assert_eq!(bench.replica.instance_id(), instance.next());
     // The loss is saved before the wipe, and before later writes are logged.
-    assert!(matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Save { slot: SlotName::Copies, .. }]));
+    assert!(matches!(
+        bench.disk.asked.make_contiguous(),
+        [DiskRequest::Save { slot: SlotName::ReplicaStatus, .. }]
+    ));
     let (store, answers) = bench.store("k", &foreign(2, "stored"));
     assert_eq!(answers, []);
     assert_eq!(bench.sync(), [(store, DURABLE)]);
@@ -57,12 +60,12 @@ fn corrupt_sstable_wipes_partition_group_and_changes_instance_id() {
     answer_with_empty_pages(&mut bench, |_| false);
     assert!(bench.summary.joining.is_empty());
     bench.disk.bad_blocks = false;
-    let (_, mut answers) = bench.read("k", Want::Full);
+    let (_, mut answers) = bench.read("k", ReadMode::Full);
     answers.extend(bench.serve_disk());
     let Body::Replicated(ReplicaReply::State { state, .. }) = &answers[0].1 else { panic!("{answers:?}") };
     assert_eq!(values(state), ["stored"]);
     // The new instance ID starts a new counter.
-    let minted = bench.minted("new", write(9, "b", Seen::Present)).1;
+    let minted = bench.minted("new", write(9, "b", Supersedes::Present)).1;
     let minted = KeyState::decode(&minted).unwrap();
     assert_eq!(minted.context().get(&DotAuthor { node: member(1).node, life: instance.next() }), 1);
 }
@@ -76,7 +79,7 @@ fn a_loss_is_published_before_a_write_that_continues_without_the_group() {
     bench.replica.handle(bench.now, Event::Own(Feedback::FetchFailed { ticket }), &mut out);
     let order = out.drain().filter_map(|effect| match effect {
         Effect::Disk(DiskRequest::Save { .. }) => Some("save"),
-        Effect::Publish(Fact::CopiesChanged { .. }) => Some("publish"),
+        Effect::Publish(Fact::ReplicasChanged { .. }) => Some("publish"),
         Effect::Disk(DiskRequest::Append(_)) => Some("append"),
         _ => None,
     });
@@ -87,7 +90,7 @@ fn a_loss_is_published_before_a_write_that_continues_without_the_group() {
 fn a_wipe_proceeds_although_a_one_replica_keyspace_is_created_meanwhile() {
     let mut bench = with_a_table();
     bench.disk.bad_blocks = true;
-    bench.read("k", Want::Full);
+    bench.read("k", ReadMode::Full);
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     bench.own(Feedback::FetchFailed { ticket });
     // The new keyspace has sole replicas on this node.
@@ -157,22 +160,22 @@ fn a_sole_replica_refuses_corrupt_keys_and_serves_the_rest() {
     bench.recover();
     bench.disk.bad_blocks = true;
     let place = bench.place(&key("k"));
-    let read = ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full };
+    let read = ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full };
     let page =
         ReplicaRequest::ReadPage { partition: place.partition, gc_generation: GcGeneration(0), after: None };
     for (role, request) in [(Role::Coordinator, read), (Role::Replica, page)] {
         let (seq, _) = bench.ask(Header { role, ..Header::default() }, request);
         assert_eq!(bench.serve_disk(), [(seq, refused(Refusal::DiskFailed))]);
     }
-    let (overwrite, _) = bench.mint("k", write(2, "its past is not known", Seen::Present));
+    let (overwrite, _) = bench.mint("k", write(2, "its past is not known", Supersedes::Present));
     assert_eq!(bench.serve_disk(), [(overwrite, refused(Refusal::DiskFailed))]);
-    bench.own(Feedback::GroupDamaged { group: 0 });
-    bench.minted("other", write(3, "taken", Seen::Present));
+    bench.own(Feedback::GroupCorrupt { group: 0 });
+    bench.minted("other", write(3, "taken", Supersedes::Present));
     assert_eq!(bench.sync().len(), 1);
     assert_eq!((bench.facts.last(), bench.disk.tables(), bench.summary.serving), (Some(&true), 1, 8));
     bench.disk.bad_blocks = false;
-    let (read, _) =
-        bench.ask(Header::default(), ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full });
+    let (read, _) = bench
+        .ask(Header::default(), ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full });
     assert!(
         matches!(&bench.serve_disk()[..], [(seq, Body::Replicated(_))] if *seq == read),
         "the fault was transient"
@@ -192,8 +195,8 @@ fn ring_of_one() -> Record {
 #[test]
 fn corruption_found_by_compaction_loses_the_group_once() {
     let mut bench = with_a_table();
-    bench.own(Feedback::GroupDamaged { group: 0 });
-    bench.own(Feedback::GroupDamaged { group: 0 });
+    bench.own(Feedback::GroupCorrupt { group: 0 });
+    bench.own(Feedback::GroupCorrupt { group: 0 });
     assert_eq!(bench.summary.losses.get(&0), Some(&1));
     // The result of a compaction that was in progress is ignored.
     bench.own(Feedback::TablesReplaced { removed: vec![TableId(1)], added: vec![] });
@@ -205,7 +208,7 @@ fn corruption_found_by_compaction_loses_the_group_once() {
 fn repeated_losses_delay_the_rebuild_exponentially() {
     let mut bench = with_a_table();
     let lose = |bench: &mut Bench, pauses_ms: u64| {
-        bench.own(Feedback::GroupDamaged { group: 0 });
+        bench.own(Feedback::GroupCorrupt { group: 0 });
         bench.serve_disk();
         if pauses_ms > 0 {
             bench.pass_ms(pauses_ms - 1);
@@ -218,7 +221,7 @@ fn repeated_losses_delay_the_rebuild_exponentially() {
         lose(&mut bench, pauses_ms);
     }
     for _ in 4..=70 {
-        bench.own(Feedback::GroupDamaged { group: 0 });
+        bench.own(Feedback::GroupCorrupt { group: 0 });
         bench.serve_disk();
     }
     lose(&mut bench, 20_000);

@@ -119,7 +119,7 @@ impl Model {
     /// Checks that the shard has every acknowledged state: merging one in changes no live version.
     fn audit(&mut self, bench: &mut Bench) {
         for key in 0..4 {
-            let (seq, mut answers) = bench.read(&name(key), Want::Full);
+            let (seq, mut answers) = bench.read(&name(key), ReadMode::Full);
             answers.extend(bench.serve_disk());
             answers.extend(bench.sync());
             answers.retain(|(answered, _)| *answered == seq);
@@ -157,9 +157,9 @@ fn run(actions: Vec<Action>, memtable_bytes: usize) {
         let (seq, answers) = match action {
             Action::Mint(key, context) => {
                 let seen = match (context, model.shown.get(&key)) {
-                    (ContextChoice::Present, _) => Seen::Present,
+                    (ContextChoice::Present, _) => Supersedes::Present,
                     (ContextChoice::LastReturned, Some(shown)) => seen(shown),
-                    (ContextChoice::Nothing | ContextChoice::LastReturned, _) => Seen::Nothing,
+                    (ContextChoice::Nothing | ContextChoice::LastReturned, _) => Supersedes::Nothing,
                 };
                 let number = u64::try_from(model.writes.len()).unwrap();
                 let write = write(number, &format!("value {number}"), seen);
@@ -176,13 +176,13 @@ fn run(actions: Vec<Action>, memtable_bytes: usize) {
                 let number = 1000 + model.elsewhere;
                 let mut state =
                     if all { model.acknowledged.get(&key).cloned() } else { None }.unwrap_or_default();
-                state.mint(actor(2, number), 1, &write(number, "elsewhere", Seen::Present)).unwrap();
+                state.mint(actor(2, number), 1, &write(number, "elsewhere", Supersedes::Present)).unwrap();
                 model.asked.insert(bench.seq + 1, PendingRequest::Store { key, state: state.clone() });
                 bench.store(&name(key), &state)
             }
             Action::Read(key, full) => {
                 model.asked.insert(bench.seq + 1, PendingRequest::Read { key });
-                bench.read(&name(key), if full { Want::Full } else { Want::Digest })
+                bench.read(&name(key), if full { ReadMode::Full } else { ReadMode::Digest })
             }
             Action::Sync => (0, bench.sync()),
             Action::ServeDisk => (0, bench.serve_disk()),

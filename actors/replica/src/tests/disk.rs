@@ -55,13 +55,13 @@ impl FakeDisk {
         let asked = self.asked.pop_back();
         assert!(matches!(asked, None | Some(DiskRequest::Recover)), "{asked:?}");
         let tables: Vec<StoredTable> = self.tables.iter().map(|table| table.listed.clone()).collect();
-        let damaged = if self.unreadable && !tables.is_empty() { vec![0] } else { vec![] };
+        let corrupt = if self.unreadable && !tables.is_empty() { vec![0] } else { vec![] };
         let tables = if self.unreadable { vec![] } else { tables };
         let (first, second) = self.synced.split_at(self.synced.len() / 2);
         let last = self.synced.last().map(|record| record.lsn).max(self.dropped);
         let next = Lsn(last.map_or(1, |lsn| lsn.0 + 1));
         vec![
-            Feedback::RecoveredTables { tables, damaged },
+            Feedback::RecoveredTables { tables, corrupt },
             Feedback::RecoveredLog { records: first.to_vec(), next: None },
             Feedback::RecoveredLog { records: second.to_vec(), next: Some(next) },
         ]
@@ -95,8 +95,8 @@ impl FakeDisk {
                     group: 0,
                     age,
                     bytes: 1,
-                    held: 1,
-                    voids: 0,
+                    data_bytes: 1,
+                    obsoletes: 0,
                     pruned: age,
                     dropped,
                     meta,
@@ -109,23 +109,23 @@ impl FakeDisk {
             DiskRequest::Fetch { ticket, .. } if self.bad_blocks => Feedback::FetchFailed { ticket },
             DiskRequest::Fetch { ticket, .. } if self.refuses_blocks => Feedback::BlockUnreadable { ticket },
             DiskRequest::Fetch { ticket, table, .. }
-                if !self.tables.iter().any(|held| held.listed.id == table) =>
+                if !self.tables.iter().any(|data_bytes| data_bytes.listed.id == table) =>
             {
                 Feedback::TableGone { ticket }
             }
-            DiskRequest::Save { slot: SlotName::Copies, bytes } => {
+            DiskRequest::Save { slot: SlotName::ReplicaStatus, bytes } => {
                 self.status_slot = Some(bytes);
-                Feedback::Saved { slot: SlotName::Copies }
+                Feedback::Saved { slot: SlotName::ReplicaStatus }
             }
-            DiskRequest::Load { slot: SlotName::Copies } => {
-                Feedback::Loaded { slot: SlotName::Copies, bytes: self.status_slot.clone() }
+            DiskRequest::Load { slot: SlotName::ReplicaStatus } => {
+                Feedback::Loaded { slot: SlotName::ReplicaStatus, bytes: self.status_slot.clone() }
             }
             DiskRequest::Wipe { group } => {
-                self.tables.retain(|held| held.listed.group != group);
+                self.tables.retain(|data_bytes| data_bytes.listed.group != group);
                 Feedback::Wiped { group }
             }
             DiskRequest::Fetch { ticket, table, block, count } => {
-                let table = self.tables.iter().find(|held| held.listed.id == table).unwrap();
+                let table = self.tables.iter().find(|data_bytes| data_bytes.listed.id == table).unwrap();
                 let get = |number: u32| -> Result<_, chunk::BadChunk> {
                     Ok(table.chunks.get(usize::try_from(number).unwrap()).cloned())
                 };

@@ -3,11 +3,11 @@
 
 use super::*;
 use crate::EngineLimits;
-use anser_machine::{LogRecord, Lsn, PlainKeyspaces, TableId};
+use anser_machine::{LogRecord, Lsn, TableId, UncompressedKeyspaces};
 use anser_model::KeyspaceName;
 use anser_model::ring::Keyspace;
 use anser_storage::compaction::choice::runs;
-use anser_storage::compaction::{Choice, Merge, Occasion, choose};
+use anser_storage::compaction::{Choice, Compaction, Conditions, choose};
 use anser_storage::store::{Manifest, Part, StoreError, TreeName, TreeStore, Visit, install, recovery};
 use anser_storage::{Lookup, StoreKey};
 use std::cell::RefCell;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 const SECOND: KeyspaceId = KeyspaceId(2);
 const KEYS: u64 = 80;
-const IDLE: Occasion = Occasion { idle: true, short: false, free_bytes: u64::MAX };
+const IDLE: Conditions = Conditions { idle: true, low_space: false, free_bytes: u64::MAX };
 
 #[derive(Default)]
 struct Trees(RefCell<BTreeMap<TreeName, BTreeMap<Vec<u8>, Bytes>>>);
@@ -104,7 +104,7 @@ impl Store {
                 let records = self.log.iter().filter(counts).cloned().collect();
                 let next = Some(Lsn(self.log.last().map_or(1, |record| record.lsn.0 + 1)));
                 vec![
-                    Feedback::RecoveredTables { tables: read.tables, damaged: read.damaged },
+                    Feedback::RecoveredTables { tables: read.tables, corrupt: read.corrupt },
                     Feedback::RecoveredLog { records, next },
                 ]
             }
@@ -131,12 +131,14 @@ impl Store {
     fn merge(&mut self, bench: &mut Bench) {
         loop {
             let groups = runs(&bench.replica.shard.engine.tables());
-            let Some(Choice::Merge { inputs, .. }) = groups.get(&0).map(|runs| choose(runs, IDLE)) else {
+            let Some(Choice::Compaction { inputs, .. }) = groups.get(&0).map(|runs| choose(runs, IDLE))
+            else {
                 return;
             };
-            let mut merge = Merge::begin(&self.trees, &self.manifest, 0, &inputs, &PlainKeyspaces::default())
-                .unwrap()
-                .unwrap();
+            let mut merge =
+                Compaction::begin(&self.trees, &self.manifest, 0, &inputs, &UncompressedKeyspaces::default())
+                    .unwrap()
+                    .unwrap();
             while !merge
                 .step(&self.trees, 4096, &mut || {
                     self.next += 1;
@@ -172,7 +174,7 @@ fn started(store: &mut Store, instance_id: u64, step: u64, speaks: Version) -> B
     let mut config = config(instance_id);
     config.limits.engine = EngineLimits { memtable_bytes: 30_000, frozen_max: 2, cache_bytes: 1 << 20 };
     let mut bench = Bench::cold(config, FakeDisk::default());
-    bench.step(Event::Fact(Fact::ClusterSpeaks(speaks)));
+    bench.step(Event::Fact(Fact::ClusterProtocol(speaks)));
     bench.step(Event::Fact(Fact::RingAdopted(record(step))));
     bench.timeout();
     store.serve(&mut bench);
@@ -182,8 +184,8 @@ fn started(store: &mut Store, instance_id: u64, step: u64, speaks: Version) -> B
     bench
 }
 
-fn place(keyspace: KeyspaceId, name: &str) -> Place {
-    Place {
+fn place(keyspace: KeyspaceId, name: &str) -> KeyLocation {
+    KeyLocation {
         keyspace,
         partition: record(1).partition_of(keyspace, &key(name)),
         gc_generation: GcGeneration(0),
@@ -209,7 +211,7 @@ fn filled(store: &mut Store) -> Bench {
         for keyspace in [KEYSPACE, SECOND] {
             let name = number.to_string();
             let value = noise(2 * number + u64::from(keyspace.0));
-            let write = write(2 * number + u64::from(keyspace.0), &value, Seen::Nothing);
+            let write = write(2 * number + u64::from(keyspace.0), &value, Supersedes::Nothing);
             let request = ReplicaRequest::MintVersion {
                 place: place(keyspace, &name),
                 key: key(&name),
@@ -229,7 +231,7 @@ fn filled(store: &mut Store) -> Bench {
 fn held(store: &mut Store, bench: &mut Bench, keyspace: KeyspaceId) -> usize {
     let is_there = |number: &u64| {
         let key = key(&number.to_string());
-        let (partition, within) = record(1).place_of(keyspace, &key);
+        let (partition, within) = record(1).position_of(keyspace, &key);
         let key = StoreKey::new(partition, keyspace, within, &key);
         let engine = &mut bench.replica.shard.engine;
         let mut out = Outbox::new();
@@ -268,7 +270,7 @@ fn a_deleted_keyspace_is_dropped_and_its_space_is_reclaimed() {
     let request = ReplicaRequest::MintVersion {
         place: place(SECOND, "1"),
         key: key("1"),
-        write: Box::new(write(1000, "late", Seen::Nothing)),
+        write: Box::new(write(1000, "late", Supersedes::Nothing)),
     };
     let (seq, answers) = bench.ask(ask, request);
     assert_eq!(answers, [(seq, refused(Refusal::NotServing))], "writes are refused");
@@ -296,7 +298,7 @@ fn nothing_is_dropped_before_every_member_supports_it() {
     let before = store.table_bytes();
     let mut bench = started(&mut store, 2, 2, Version::ONE);
     assert_eq!((store.dropped, held(&mut store, &mut bench, SECOND)), (0, KEYS as usize));
-    bench.step(Event::Fact(Fact::ClusterSpeaks(Version::TWO)));
+    bench.step(Event::Fact(Fact::ClusterProtocol(Version::TWO)));
     store.serve(&mut bench);
     check(&mut store, &mut bench, before);
 }

@@ -5,10 +5,10 @@ use super::*;
 #[test]
 fn a_minted_state_is_returned_immediately_and_acknowledged_after_its_sync() {
     let mut bench = Bench::new();
-    let (first, answers) = bench.mint("k", write(1, "a", Seen::Present));
+    let (first, answers) = bench.mint("k", write(1, "a", Supersedes::Present));
     assert_eq!(values(&minted_state(&answers)), ["a"]);
     assert_eq!(answers.len(), 1);
-    let (second, state) = bench.minted("k", write(2, "b", Seen::Present));
+    let (second, state) = bench.minted("k", write(2, "b", Supersedes::Present));
     assert_eq!(values(&state), ["b"]);
     assert_eq!(bench.sync(), [(first, DURABLE), (second, DURABLE)]);
     assert_eq!(bench.sync(), []);
@@ -19,18 +19,18 @@ fn a_minted_state_is_returned_immediately_and_acknowledged_after_its_sync() {
 fn acknowledgements_are_batched_once_every_member_supports_it() {
     let all = |seqs: &[u64]| Body::Replicated(ReplicaReply::DurableAll { seqs: seqs.to_vec() });
     let mut bench = Bench::new();
-    bench.step(Event::Fact(Fact::ClusterSpeaks(Version::TWO)));
-    let (first, _) = bench.mint("k", write(1, "a", Seen::Present));
-    let (second, _) = bench.mint("j", write(2, "b", Seen::Present));
+    bench.step(Event::Fact(Fact::ClusterProtocol(Version::TWO)));
+    let (first, _) = bench.mint("k", write(1, "a", Supersedes::Present));
+    let (second, _) = bench.mint("j", write(2, "b", Supersedes::Present));
     let (others, answers) = bench.store("i", &KeyState::default());
     assert_eq!(answers, [(others, DURABLE)], "nothing had to be written");
     assert_eq!(bench.sync(), [(first, all(&[first, second]))]);
-    let (alone, _) = bench.mint("k", write(3, "c", Seen::Present));
+    let (alone, _) = bench.mint("k", write(3, "c", Supersedes::Present));
     assert_eq!(bench.sync(), [(alone, DURABLE)]);
 
     // A batch is bounded, since its receiver handles it in one step.
     let many = u64::try_from(DURABLE_ALL_MAX).unwrap() + 2;
-    (0..many).for_each(|n| drop(bench.mint("k", write(10 + n, "d", Seen::Present))));
+    (0..many).for_each(|n| drop(bench.mint("k", write(10 + n, "d", Supersedes::Present))));
     let sent = bench.sync().into_iter().map(|(_, body)| match body {
         Body::Replicated(ReplicaReply::DurableAll { seqs }) => seqs.len(),
         other => panic!("{other:?}"),
@@ -42,9 +42,9 @@ fn acknowledgements_are_batched_once_every_member_supports_it() {
 #[test]
 fn a_sync_acknowledges_only_the_writes_that_it_covers() {
     let mut bench = Bench::new();
-    let (first, _) = bench.mint("k", write(1, "a", Seen::Present));
+    let (first, _) = bench.mint("k", write(1, "a", Supersedes::Present));
     let through = bench.disk.sync().unwrap();
-    let (second, _) = bench.mint("j", write(2, "b", Seen::Present));
+    let (second, _) = bench.mint("j", write(2, "b", Supersedes::Present));
     assert_eq!(bench.own(through), [(first, DURABLE)]);
     assert_eq!(bench.sync(), [(second, DURABLE)]);
 }
@@ -52,37 +52,37 @@ fn a_sync_acknowledges_only_the_writes_that_it_covers() {
 #[test]
 fn a_read_waits_only_for_the_state_that_it_returns() {
     let mut bench = Bench::new();
-    let (_, state) = bench.minted("k", write(1, "a", Seen::Present));
+    let (_, state) = bench.minted("k", write(1, "a", Supersedes::Present));
     let state = KeyState::decode(&state).unwrap();
-    let (full, answers) = bench.read("k", Want::Full);
+    let (full, answers) = bench.read("k", ReadMode::Full);
     assert_eq!(answers, []);
-    let (digest, answers) = bench.read("k", Want::Digest);
+    let (digest, answers) = bench.read("k", ReadMode::Digest);
     assert_eq!(answers, []);
     let through = bench.disk.sync().unwrap();
-    bench.mint("k", write(2, "b", Seen::Present));
+    bench.mint("k", write(2, "b", Supersedes::Present));
     let answers = bench.own(through);
     let digest_reply =
         Body::Replicated(ReplicaReply::Digest { digest: state.digest(), gc_generation: GcGeneration(0) });
     assert_eq!(answers[1..], [(full, state_reply(&state)), (digest, digest_reply)]);
 
     // An unsynced write to another key does not delay a read.
-    let (unseen, answers) = bench.read("never", Want::Full);
+    let (unseen, answers) = bench.read("never", ReadMode::Full);
     assert_eq!(answers, [(unseen, state_reply(&KeyState::default()))]);
 }
 
 #[test]
 fn a_retry_mints_nothing_and_waits_for_the_same_sync() {
     let mut bench = Bench::new();
-    let (first, state) = bench.minted("k", write(1, "a", Seen::Present));
-    let (retry, again) = bench.minted("k", write(1, "a", Seen::Present));
+    let (first, state) = bench.minted("k", write(1, "a", Supersedes::Present));
+    let (retry, again) = bench.minted("k", write(1, "a", Supersedes::Present));
     assert_eq!(state, again);
     assert_eq!(bench.counts.iter().filter(|count| **count == Count::RetryKnown).count(), 1);
     assert_eq!(bench.sync(), [(first, DURABLE), (retry, DURABLE)]);
 
     // A retry of a durable write gets both replies immediately, even if it has been superseded.
-    bench.mint("k", write(2, "b", Seen::Present));
+    bench.mint("k", write(2, "b", Supersedes::Present));
     bench.sync();
-    let (late, answers) = bench.mint("k", write(1, "a", Seen::Present));
+    let (late, answers) = bench.mint("k", write(1, "a", Supersedes::Present));
     assert_eq!(values(&minted_state(&answers)), ["b"]);
     assert_eq!(answers[1..], [(late, DURABLE)]);
     assert_eq!(bench.disk.unsynced.len(), 0);
@@ -91,9 +91,9 @@ fn a_retry_mints_nothing_and_waits_for_the_same_sync() {
 #[test]
 fn a_known_retry_succeeds_whatever_the_clock() {
     let mut bench = Bench::new();
-    bench.mint("k", write(1, "a", Seen::Present));
+    bench.mint("k", write(1, "a", Supersedes::Present));
     bench.now.wall_ms = 0;
-    assert_eq!(values(&bench.minted("k", write(1, "a", Seen::Present)).1), ["a"]);
+    assert_eq!(values(&bench.minted("k", write(1, "a", Supersedes::Present)).1), ["a"]);
 }
 
 #[test]
@@ -108,14 +108,14 @@ fn a_new_state_is_acknowledged_after_its_sync_and_a_durable_one_immediately() {
     assert_eq!(bench.sync(), [(first, DURABLE), (again, DURABLE)]);
     let (known, answers) = bench.store("k", &sent);
     assert_eq!(answers, [(known, DURABLE)]);
-    let (read, answers) = bench.read("k", Want::Full);
+    let (read, answers) = bench.read("k", ReadMode::Full);
     assert_eq!(answers, [(read, state_reply(&sent))]);
 }
 
 #[test]
 fn writes_with_one_context_become_siblings_and_a_stale_context_supersedes_nothing_newer() {
     let mut bench = Bench::new();
-    let base = bench.minted("k", write(1, "base", Seen::Present)).1;
+    let base = bench.minted("k", write(1, "base", Supersedes::Present)).1;
     bench.mint("k", write(2, "x", seen(&base)));
     let both = bench.minted("k", write(3, "y", seen(&base))).1;
     assert_eq!(values(&both), ["x", "y"]);
@@ -128,9 +128,9 @@ fn writes_with_one_context_become_siblings_and_a_stale_context_supersedes_nothin
 #[test]
 fn concurrent_writes_of_two_replicas_become_siblings() {
     let mut bench = Bench::new();
-    bench.mint("k", write(1, "here", Seen::Present));
+    bench.mint("k", write(1, "here", Supersedes::Present));
     bench.store("k", &foreign(2, "there"));
-    let (read, _) = bench.read("k", Want::Full);
+    let (read, _) = bench.read("k", ReadMode::Full);
     let answers = bench.sync();
     let Some((seq, Body::Replicated(ReplicaReply::State { state, .. }))) = answers.last() else {
         panic!("{answers:?}")
@@ -141,7 +141,7 @@ fn concurrent_writes_of_two_replicas_become_siblings() {
 #[test]
 fn two_bodies_with_one_request_id_are_counted() {
     let mut bench = Bench::new();
-    bench.mint("k", write(1, "one", Seen::Present));
+    bench.mint("k", write(1, "one", Supersedes::Present));
     bench.store("k", &foreign(1, "two"));
     assert!(bench.counts.contains(&Count::BodyClash));
 }
@@ -153,7 +153,7 @@ fn a_write_stays_although_its_expired_reply_is_dropped() {
     let request = |seq| ReplicaRequest::MintVersion {
         place,
         key: key("k"),
-        write: Box::new(write(seq, "late", Seen::Present)),
+        write: Box::new(write(seq, "late", Supersedes::Present)),
     };
     let soon = || Header { deadline: Tick(20), ..Header::default() };
     assert_eq!(bench.ask(soon(), request(1)).1.len(), 1);
@@ -161,7 +161,7 @@ fn a_write_stays_although_its_expired_reply_is_dropped() {
     assert_eq!(bench.ask(soon(), request(2)), (2, vec![]));
     assert_eq!(bench.sync(), []);
     assert!(bench.replica.shard.log.budget.is_unused());
-    let (_, answers) = bench.read("k", Want::Full);
+    let (_, answers) = bench.read("k", ReadMode::Full);
     let [(_, Body::Replicated(ReplicaReply::State { state, .. }))] = &answers[..] else {
         panic!("{answers:?}")
     };

@@ -7,7 +7,7 @@ fn in_a_table() -> Bench {
     let mut config = config(1);
     config.limits.engine.memtable_bytes = 1;
     let mut bench = Bench::warm(config, FakeDisk::default());
-    bench.mint("k", write(1, "a", Seen::Present));
+    bench.mint("k", write(1, "a", Supersedes::Present));
     bench.sync();
     bench.serve_disk();
     assert_eq!((bench.disk.tables(), bench.disk.synced.len()), (1, 0));
@@ -19,7 +19,7 @@ fn in_a_table() -> Bench {
 #[test]
 fn a_read_is_answered_once_its_block_arrives() {
     let mut bench = in_a_table();
-    let (read, answers) = bench.read("k", Want::Full);
+    let (read, answers) = bench.read("k", ReadMode::Full);
     assert_eq!(answers, []);
     assert_eq!(bench.disk.asked.len(), 1);
     let answers = bench.serve_disk();
@@ -29,7 +29,7 @@ fn a_read_is_answered_once_its_block_arrives() {
     assert_eq!((*seq, values(state)), (read, vec!["a".to_string()]));
     assert!(bench.replica.shard.log.budget.is_unused());
     // The block is cached now.
-    assert_eq!(bench.read("k", Want::Full).1.len(), 1);
+    assert_eq!(bench.read("k", ReadMode::Full).1.len(), 1);
     assert!(bench.counts.contains(&Count::Cache { hit: true }));
     assert!(bench.counts.contains(&Count::Cache { hit: false }));
 }
@@ -37,13 +37,13 @@ fn a_read_is_answered_once_its_block_arrives() {
 #[test]
 fn operations_on_a_key_run_in_order_and_do_not_block_other_keys() {
     let mut bench = in_a_table();
-    let (before, _) = bench.read("k", Want::Full);
-    let (mint, answers) = bench.mint("k", write(2, "b", Seen::Present));
+    let (before, _) = bench.read("k", ReadMode::Full);
+    let (mint, answers) = bench.mint("k", write(2, "b", Supersedes::Present));
     assert_eq!(answers, []);
-    let (after, _) = bench.read("k", Want::Full);
-    let (retry, _) = bench.mint("k", write(2, "b", Seen::Present));
+    let (after, _) = bench.read("k", ReadMode::Full);
+    let (retry, _) = bench.mint("k", write(2, "b", Supersedes::Present));
     assert_eq!(bench.disk.asked.len(), 1, "one block read serves all");
-    assert_eq!(bench.mint("other", write(3, "c", Seen::Present)).1.len(), 1);
+    assert_eq!(bench.mint("other", write(3, "c", Supersedes::Present)).1.len(), 1);
 
     let answers = bench.serve_disk();
     let order: Vec<u64> = answers.iter().map(|(seq, _)| *seq).collect();
@@ -58,11 +58,11 @@ fn operations_on_a_key_run_in_order_and_do_not_block_other_keys() {
 fn waiting_for_a_block_is_bounded_and_ends_with_the_deadline() {
     let mut bench = in_a_table();
     bench.replica.shard.log.budget = crate::shard::pending::Budget::new(2, 1 << 20);
-    let (first, _) = bench.read("k", Want::Full);
+    let (first, _) = bench.read("k", ReadMode::Full);
     let place = bench.place(&key("k"));
-    let request = ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full };
+    let request = ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full };
     bench.ask(Header { deadline: Tick(20), ..Header::default() }, request);
-    let (third, answers) = bench.read("k", Want::Full);
+    let (third, answers) = bench.read("k", ReadMode::Full);
     assert_eq!(answers, [(third, refused(Refusal::Busy))]);
     bench.now.tick = Tick(21);
     let answered: Vec<u64> = bench.serve_disk().iter().map(|(seq, _)| *seq).collect();
@@ -73,7 +73,7 @@ fn waiting_for_a_block_is_bounded_and_ends_with_the_deadline() {
 #[test]
 fn a_queued_operation_is_admitted_again_after_a_ring_change() {
     let mut bench = in_a_table();
-    let (mint, _) = bench.mint("k", write(2, "b", Seen::Present));
+    let (mint, _) = bench.mint("k", write(2, "b", Supersedes::Present));
     let mut newer = ring();
     (newer.step, newer.keyspaces[0].since) = (RingVersion(2), RingVersion(2));
     bench.step(Event::Fact(Fact::RingAdopted(Arc::new(newer))));
@@ -83,8 +83,8 @@ fn a_queued_operation_is_admitted_again_after_a_ring_change() {
 #[test]
 fn a_corrupt_block_loses_its_group() {
     let mut bench = in_a_table();
-    let (read, _) = bench.read("k", Want::Full);
-    let (other, _) = bench.mint("j", write(2, "b", Seen::Present));
+    let (read, _) = bench.read("k", ReadMode::Full);
+    let (other, _) = bench.mint("j", write(2, "b", Supersedes::Present));
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     let stray = anser_machine::Ticket(ticket.0 + 1);
     assert_eq!(bench.own(Feedback::FetchFailed { ticket: stray }), [], "an unknown ticket");
@@ -102,7 +102,7 @@ fn full_memtables_refuse_writes_but_not_reads_until_they_are_flushed() {
     let mut bench = Bench::warm(config, FakeDisk::default());
     let mut busy = None;
     for seq in 1..100 {
-        let (op, answers) = bench.mint("k", write(seq, "v", Seen::Present));
+        let (op, answers) = bench.mint("k", write(seq, "v", Supersedes::Present));
         if answers == [(op, refused(Refusal::Busy))] {
             busy = Some(seq);
             break;
@@ -112,8 +112,8 @@ fn full_memtables_refuse_writes_but_not_reads_until_they_are_flushed() {
     let (op, answers) = bench.store("j", &foreign(200, "v"));
     assert_eq!(answers, [(op, refused(Refusal::Busy))]);
     bench.sync();
-    assert_eq!(bench.read("k", Want::Full).1.len(), 1);
+    assert_eq!(bench.read("k", ReadMode::Full).1.len(), 1);
     bench.serve_disk();
-    assert_eq!(bench.mint("j", write(busy, "v", Seen::Present)).1.len(), 1);
+    assert_eq!(bench.mint("j", write(busy, "v", Supersedes::Present)).1.len(), 1);
     assert!(bench.counts.iter().any(|count| matches!(count, Count::MemtableBytes { shard: 0, .. })));
 }

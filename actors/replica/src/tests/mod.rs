@@ -21,19 +21,19 @@ mod tombstone_gc;
 use crate::shard::fence::Fence;
 use crate::{Limits, Replica, ReplicaConfig};
 use anser_machine::{
-    CopiesSummary, Count, DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Machine, Now, Outbox,
-    Room, RoomLevel, SlotName,
+    Count, DirectoryTrust, DiskRequest, DiskSpace, Effect, Event, Fact, Feedback, Machine, Now, Outbox,
+    ReplicaSummary, SlotName, SpaceLevel,
 };
 use anser_model::ring::{
-    DcName, Durability, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
+    ClusterSpec, DcName, Durability, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
 };
-use anser_model::state::{Seen, Write};
+use anser_model::state::{Supersedes, Write};
 use anser_model::{
     Body as Value, ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState,
     KeyspaceId, Member, NodeId, RequestId, RingVersion, Token,
 };
 use anser_proto::replicate::{
-    DURABLE_ALL_MAX, PageEntry, PagePlace, Place, ReplicaReply, ReplicaRequest, Want,
+    DURABLE_ALL_MAX, KeyLocation, PageEntry, PageKey, ReadMode, ReplicaReply, ReplicaRequest,
 };
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use bytes::Bytes;
@@ -68,9 +68,9 @@ pub fn ring_of(nodes: u8) -> Record {
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z1").unwrap(),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     };
-    Record::genesis(Founding {
+    Record::genesis(ClusterSpec {
         cluster: ClusterId([9; 16]),
         cluster_name: "test".into(),
         roster: (1..=nodes).map(entry).collect(),
@@ -100,7 +100,7 @@ pub fn rid(seq: u64) -> RequestId {
     RequestId { writer: 5, seq }
 }
 
-pub fn write(seq: u64, value: &str, seen: Seen) -> Write {
+pub fn write(seq: u64, value: &str, seen: Supersedes) -> Write {
     let body = Value::Value(Bytes::copy_from_slice(value.as_bytes()));
     Write {
         rid: rid(seq),
@@ -115,7 +115,7 @@ pub fn write(seq: u64, value: &str, seen: Seen) -> Write {
 /// A state minted by node 2.
 pub fn foreign(seq: u64, value: &str) -> KeyState {
     let mut state = KeyState::default();
-    state.mint(actor(2, 77), 1, &write(seq, value, Seen::Nothing)).unwrap();
+    state.mint(actor(2, 77), 1, &write(seq, value, Supersedes::Nothing)).unwrap();
     state
 }
 
@@ -128,8 +128,8 @@ pub fn values(state: &[u8]) -> Vec<String> {
     state.live().iter().map(|(_, version)| text(&version.body)).collect()
 }
 
-pub fn seen(state: &[u8]) -> Seen {
-    Token::of(&KeyState::decode(state).unwrap()).into_seen()
+pub fn seen(state: &[u8]) -> Supersedes {
+    Token::of(&KeyState::decode(state).unwrap()).into_supersedes()
 }
 
 /// The header fields of a test request.
@@ -139,7 +139,7 @@ pub struct Header {
     pub step: RingVersion,
     pub gc_generation: GcGeneration,
     pub deadline: Tick,
-    pub place: Option<Place>,
+    pub place: Option<KeyLocation>,
 }
 
 impl Default for Header {
@@ -165,7 +165,7 @@ pub struct Bench {
     /// The reported log lengths.
     pub grown: Vec<u64>,
     /// The latest status summary.
-    pub summary: Arc<CopiesSummary>,
+    pub summary: Arc<ReplicaSummary>,
     /// The undelivered messages of the shard's own operations, to peers and to itself.
     pub sent: Vec<Envelope>,
     ring: Arc<Record>,
@@ -176,7 +176,7 @@ pub struct Bench {
 pub type Answer = (u64, Body);
 
 pub const DURABLE: Body = Body::Replicated(ReplicaReply::Durable);
-pub const HELD: Body = Body::Replicated(ReplicaReply::Held);
+pub const HELD: Body = Body::Replicated(ReplicaReply::InMemory);
 
 pub fn refused(refusal: Refusal) -> Body {
     Body::Refused(refusal)
@@ -255,7 +255,7 @@ impl Bench {
                 Effect::Publish(
                     Fact::TablesChanged { shard: 0, .. } | Fact::RootsChanged { shard: 0, .. },
                 ) => {}
-                Effect::Publish(Fact::CopiesChanged { shard: 0, copies }) => self.summary = copies,
+                Effect::Publish(Fact::ReplicasChanged { shard: 0, copies }) => self.summary = copies,
                 Effect::Publish(Fact::LogGrown { shard: 0, records }) => {
                     self.grown.push(records.unwrap_or(u64::MAX))
                 }
@@ -287,9 +287,9 @@ impl Bench {
     /// Answers a `Load`, then the `Recover` that follows.
     pub fn read_back(&mut self) {
         let load = self.disk.asked.pop_back();
-        assert!(matches!(load, None | Some(DiskRequest::Load { slot: SlotName::Copies })), "{load:?}");
+        assert!(matches!(load, None | Some(DiskRequest::Load { slot: SlotName::ReplicaStatus })), "{load:?}");
         let bytes = self.disk.status_slot.clone();
-        assert_eq!(self.own(Feedback::Loaded { slot: SlotName::Copies, bytes }), []);
+        assert_eq!(self.own(Feedback::Loaded { slot: SlotName::ReplicaStatus, bytes }), []);
         for feedback in self.disk.recover() {
             assert_eq!(self.own(feedback), []);
         }
@@ -304,7 +304,7 @@ impl Bench {
 
     /// Delivers the node's verdict on its data directory.
     pub fn check_directory(&mut self, trust: DirectoryTrust) -> Vec<Answer> {
-        self.step(Event::Fact(Fact::DirectoryJudged(trust)))
+        self.step(Event::Fact(Fact::DirectoryChecked(trust)))
     }
 
     /// Syncs the log.
@@ -323,7 +323,7 @@ impl Bench {
 
     /// A page entry as a peer would send it.
     pub fn entry(&self, name: &str, state: &KeyState) -> PageEntry {
-        PageEntry { place: PagePlace { keyspace: KEYSPACE, key: key(name) }, state: state.encode() }
+        PageEntry { place: PageKey { keyspace: KEYSPACE, key: key(name) }, state: state.encode() }
     }
 
     /// Takes the messages sent to peers since the last call.
@@ -370,8 +370,8 @@ impl Bench {
         self.now.tick = until;
     }
 
-    pub fn place(&self, key: &Key) -> Place {
-        Place {
+    pub fn place(&self, key: &Key) -> KeyLocation {
+        KeyLocation {
             keyspace: KEYSPACE,
             partition: self.ring.partition_of(KEYSPACE, key),
             gc_generation: GcGeneration(0),
@@ -394,7 +394,7 @@ impl Bench {
     }
 
     /// Requests a page of a key's partition, as node 2's replica.
-    pub fn ask_page(&mut self, name: &str, after: Option<PagePlace>) -> (u64, Vec<Answer>) {
+    pub fn ask_page(&mut self, name: &str, after: Option<PageKey>) -> (u64, Vec<Answer>) {
         self.seq += 1;
         let partition = self.place(&key(name)).partition;
         let address =
@@ -431,7 +431,7 @@ impl Bench {
         )
     }
 
-    pub fn read(&mut self, name: &str, want: Want) -> (u64, Vec<Answer>) {
+    pub fn read(&mut self, name: &str, want: ReadMode) -> (u64, Vec<Answer>) {
         let place = self.place(&key(name));
         self.ask(
             Header { from: 2, ..Header::default() },

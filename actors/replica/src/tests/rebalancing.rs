@@ -2,7 +2,7 @@
 
 use super::repair::{range, request_repair};
 use super::*;
-use anser_model::ring::{Keyspace, Move, Progress};
+use anser_model::ring::{Keyspace, Move, MoveProgress};
 use anser_model::{KeyspaceId, PartitionId};
 
 /// A shard to which up to `count` partitions move, each from its first replica.
@@ -24,7 +24,7 @@ fn joining(count: usize) -> Bench {
     bench
 }
 
-fn progress(bench: &Bench) -> Vec<Progress> {
+fn progress(bench: &Bench) -> Vec<MoveProgress> {
     bench.summary.arrivals.values().map(|(_, progress)| *progress).collect()
 }
 
@@ -46,19 +46,19 @@ fn data_read_in_another_epoch_does_not_count() {
     let request = bench.asked().remove(0);
     assert_eq!(Some(request.to.node), bench.ring.moves[0].leaves.map(|member| member.node));
     bench.answer(&request, range(vec![], None));
-    assert_eq!(progress(&bench), [Progress::Filled]);
+    assert_eq!(progress(&bench), [MoveProgress::Complete]);
     advance_ring(&mut bench, false);
-    assert_eq!((progress(&bench), bench.asked()), (vec![Progress::Filled], vec![]));
+    assert_eq!((progress(&bench), bench.asked()), (vec![MoveProgress::Complete], vec![]));
     advance_ring(&mut bench, true);
-    assert_eq!(progress(&bench), [Progress::UnderWay]);
+    assert_eq!(progress(&bench), [MoveProgress::InFlight]);
 
     let outdated = bench.asked().remove(0);
     advance_ring(&mut bench, true);
     bench.answer(&outdated, range(vec![], None));
-    assert_eq!(progress(&bench), [Progress::UnderWay], "the session of the old epoch is cancelled");
+    assert_eq!(progress(&bench), [MoveProgress::InFlight], "the session of the old epoch is cancelled");
     let request = bench.asked().remove(0);
     bench.answer(&request, range(vec![], None));
-    assert_eq!(progress(&bench), [Progress::Filled]);
+    assert_eq!(progress(&bench), [MoveProgress::Complete]);
 }
 
 #[test]

@@ -14,7 +14,7 @@ pub fn page(entries: Vec<PageEntry>, more: bool) -> Body {
     Body::Replicated(ReplicaReply::Page { entries, more })
 }
 
-fn after(asked: &Envelope) -> Option<PagePlace> {
+fn after(asked: &Envelope) -> Option<PageKey> {
     match &asked.body {
         Body::Replicate(ReplicaRequest::ReadPage { after, .. }) => after.clone(),
         other => panic!("{other:?}"),
@@ -51,9 +51,9 @@ fn a_lost_replica_accepts_writes_but_serves_no_reads_until_both_peers_are_read()
     let mut bench = Bench::warm(replacement_config(1), FakeDisk::default());
     assert_eq!((bench.summary.serving, bench.summary.joining.len(), bench.summary.alone), (0, 8, 0));
     let not_serving = refused(Refusal::NotServing);
-    let (read, answers) = bench.read("k", Want::Full);
+    let (read, answers) = bench.read("k", ReadMode::Full);
     assert_eq!(answers, [(read, not_serving.clone())]);
-    let (mint, answers) = bench.mint("k", write(1, "a", Seen::Present));
+    let (mint, answers) = bench.mint("k", write(1, "a", Supersedes::Present));
     assert_eq!(answers, [(mint, not_serving.clone())]);
     let (store, _) = bench.store("k", &foreign(2, "stored"));
     assert_eq!(bench.sync(), [(store, DURABLE)]);
@@ -67,7 +67,7 @@ fn a_lost_replica_accepts_writes_but_serves_no_reads_until_both_peers_are_read()
     assert_eq!(bench.summary.joining, BTreeSet::from([own]), "the other partitions are rebuilt");
     // The first peer needs two pages.
     let mut older = KeyState::default();
-    older.mint(actor(3, 5), 1, &write(7, "older", Seen::Nothing)).unwrap();
+    older.mint(actor(3, 5), 1, &write(7, "older", Supersedes::Nothing)).unwrap();
     bench.answer(&kept[0], page(vec![bench.entry("k", &older)], true));
     bench.run_until_idle();
     assert_eq!(bench.asked().len(), 0, "pages are throttled");
@@ -79,12 +79,12 @@ fn a_lost_replica_accepts_writes_but_serves_no_reads_until_both_peers_are_read()
     let second = bench.asked().remove(0);
     assert_ne!(second.to.node, kept[0].to.node);
     assert_eq!(after(&second), None);
-    let (read, answers) = bench.read("k", Want::Full);
+    let (read, answers) = bench.read("k", ReadMode::Full);
     assert_eq!(answers, [(read, not_serving)], "one peer is not enough");
     bench.answer(&second, page(vec![], false));
     bench.run_until_idle();
     assert!(bench.summary.joining.is_empty());
-    let (_, answers) = bench.read("k", Want::Full);
+    let (_, answers) = bench.read("k", ReadMode::Full);
     let Body::Replicated(ReplicaReply::State { state, .. }) = &answers[0].1 else { panic!("{answers:?}") };
     assert_eq!(BTreeSet::from_iter(values(state)), BTreeSet::from(["older".into(), "stored".into()]));
     assert_eq!(bench.replica.next_timeout(), None);
@@ -162,7 +162,7 @@ fn a_page_is_sent_once_it_is_durable_and_the_next_continues_after_it() {
     let mut bench = Bench::new();
     let names = ["a", "b", "c", "d"];
     for (seq, name) in (1..).zip(names) {
-        bench.mint(name, write(seq, name, Seen::Present));
+        bench.mint(name, write(seq, name, Supersedes::Present));
     }
     let (asked, answers) = bench.ask_page("a", None);
     assert_eq!(answers, [], "the page is not synced");
@@ -207,7 +207,7 @@ fn ring_of(dcs: [&str; 4], partitions: u16) -> Record {
         dc: DcName::new(dc).unwrap(),
         ..first.clone()
     };
-    Record::genesis(Founding {
+    Record::genesis(ClusterSpec {
         cluster: ClusterId([9; 16]),
         cluster_name: "test".into(),
         roster: (1..).zip(dcs).map(entry).collect(),

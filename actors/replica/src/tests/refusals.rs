@@ -7,9 +7,13 @@ fn all_refused(bench: &mut Bench, ask: impl Fn() -> Header, refusal: Refusal) {
     let mut place = ask().place.unwrap_or(bench.place(&key("k")));
     place.gc_generation = ask().gc_generation;
     let requests = [
-        ReplicaRequest::MintVersion { place, key: key("k"), write: Box::new(write(1, "a", Seen::Present)) },
+        ReplicaRequest::MintVersion {
+            place,
+            key: key("k"),
+            write: Box::new(write(1, "a", Supersedes::Present)),
+        },
         ReplicaRequest::StoreState { place, key: key("k"), state: foreign(1, "a").encode() },
-        ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full },
+        ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full },
     ];
     for request in requests {
         let (seq, answers) = bench.ask(ask(), request);
@@ -25,7 +29,10 @@ fn nothing_is_served_before_recovery_and_a_ring() {
     all_refused(&mut bench, Header::default, Refusal::NotServing);
     bench.timeout();
     assert_eq!(bench.facts, [false]);
-    assert!(matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Load { slot: SlotName::Copies }]));
+    assert!(matches!(
+        bench.disk.asked.make_contiguous(),
+        [DiskRequest::Load { slot: SlotName::ReplicaStatus }]
+    ));
     bench.disk.asked.clear();
     assert_eq!(bench.replica.next_timeout(), None);
     bench.timeout();
@@ -37,7 +44,7 @@ fn nothing_is_served_before_recovery_and_a_ring() {
     bench.adopt_ring();
     bench.adopt_ring();
     assert_eq!(bench.facts, [false, true]);
-    assert_eq!(bench.mint("k", write(1, "a", Seen::Present)).1.len(), 1);
+    assert_eq!(bench.mint("k", write(1, "a", Supersedes::Present)).1.len(), 1);
 }
 
 #[test]
@@ -54,8 +61,8 @@ fn a_wrong_epoch_gc_generation_or_partition_is_refused() {
     all_refused(&mut bench, at(6), Refusal::FutureStep(RingVersion(5)));
 
     let place = bench.place(&key("k"));
-    let elsewhere = Place { partition: anser_model::PartitionId((place.partition.0 + 1) % 8), ..place };
-    let unknown = Place { keyspace: KeyspaceId(99), ..place };
+    let elsewhere = KeyLocation { partition: anser_model::PartitionId((place.partition.0 + 1) % 8), ..place };
+    let unknown = KeyLocation { keyspace: KeyspaceId(99), ..place };
     for place in [elsewhere, unknown] {
         let ask = move || Header { step: RingVersion(4), place: Some(place), ..Header::default() };
         all_refused(&mut bench, ask, Refusal::NotServing);
@@ -72,8 +79,8 @@ fn a_wrong_epoch_gc_generation_or_partition_is_refused() {
     };
     all_refused(&mut bench, in_gc_generation(2), Refusal::StaleGcGeneration(GcGeneration(3)));
     // The shard adopts a requester's newer GC generation.
-    let place = Place { gc_generation: GcGeneration(4), ..place };
-    let read = ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full };
+    let place = KeyLocation { gc_generation: GcGeneration(4), ..place };
+    let read = ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full };
     let (seq, answers) = bench.ask(in_gc_generation(4)(), read);
     assert!(matches!(&answers[..], [(of, Body::Replicated(_))] if *of == seq));
     bench.serve_disk();
@@ -85,8 +92,11 @@ fn non_members_are_refused_and_only_the_local_node_may_mint() {
     let mut bench = Bench::new();
     all_refused(&mut bench, || Header { from: 8, ..Header::default() }, Refusal::NotAllowed);
     let place = bench.place(&key("k"));
-    let mint =
-        ReplicaRequest::MintVersion { place, key: key("k"), write: Box::new(write(1, "a", Seen::Present)) };
+    let mint = ReplicaRequest::MintVersion {
+        place,
+        key: key("k"),
+        write: Box::new(write(1, "a", Supersedes::Present)),
+    };
     let (seq, answers) = bench.ask(Header { from: 2, ..Header::default() }, mint);
     assert_eq!(answers, [(seq, refused(Refusal::NotAllowed))]);
 }
@@ -97,7 +107,7 @@ fn a_shard_serves_only_its_own_partitions() {
     let mut bench = Bench::warm(config, FakeDisk::default());
     for name in ["a", "b", "c", "d", "e", "f", "g", "h"] {
         let mine = bench.place(&key(name)).partition.0.is_multiple_of(2);
-        let (seq, answers) = bench.read(name, Want::Full);
+        let (seq, answers) = bench.read(name, ReadMode::Full);
         let expected = if mine { state_reply(&KeyState::default()) } else { refused(Refusal::NotServing) };
         assert_eq!(answers, [(seq, expected)]);
     }
@@ -106,7 +116,7 @@ fn a_shard_serves_only_its_own_partitions() {
 #[test]
 fn write_timestamps_are_bounded_on_both_sides() {
     let mut bench = Bench::new();
-    let mut ahead = write(1, "a", Seen::Present);
+    let mut ahead = write(1, "a", Supersedes::Present);
     ahead.issued = Hlc::from_ms(WALL_MS + 1001);
     let (seq, answers) = bench.mint("k", ahead.clone());
     assert_eq!(answers, [(seq, refused(Refusal::BadClock))]);
@@ -115,7 +125,7 @@ fn write_timestamps_are_bounded_on_both_sides() {
 
     let floor = Hlc::from_ms(WALL_MS - 500);
     bench.replica.shard.status.raise_fence(Fence { gc_generation: GcGeneration(0), floor });
-    let mut old = write(2, "b", Seen::Present);
+    let mut old = write(2, "b", Supersedes::Present);
     old.issued = floor;
     let (seq, answers) = bench.mint("j", old.clone());
     assert_eq!(answers, [(seq, refused(Refusal::TooOld))]);
@@ -127,18 +137,21 @@ fn write_timestamps_are_bounded_on_both_sides() {
 fn a_key_with_a_future_timestamp_stays_writable() {
     let mut bench = Bench::new();
     // The writer's clock was an hour ahead.
-    let mut ahead = write(1, "a", Seen::Older);
+    let mut ahead = write(1, "a", Supersedes::Older);
     ahead.issued = Hlc::from_ms(WALL_MS + 3_600_000);
     let mut state = KeyState::default();
     state.mint(actor(2, 77), 1, &ahead).unwrap();
     bench.store("k", &state);
-    let (seq, answers) = bench.mint("k", write(2, "b", Seen::Older));
+    let (seq, answers) = bench.mint("k", write(2, "b", Supersedes::Older));
     assert_eq!(answers, [(seq, refused(Refusal::ClockBehind(ahead.issued)))]);
     // A retry may have been minted before that write, so it counts as superseded.
-    let (_, answers) = bench.mint("k", Write { retry: true, ..write(2, "b", Seen::Older) });
+    let (_, answers) = bench.mint("k", Write { retry: true, ..write(2, "b", Supersedes::Older) });
     assert_eq!(answers.len(), 1);
-    assert_eq!(values(&bench.minted("k", Write { retry: true, ..write(2, "b", Seen::Older) }).1), ["a"]);
-    let mut newer_write = write(3, "b", Seen::Older);
+    assert_eq!(
+        values(&bench.minted("k", Write { retry: true, ..write(2, "b", Supersedes::Older) }).1),
+        ["a"]
+    );
+    let mut newer_write = write(3, "b", Supersedes::Older);
     newer_write.issued = Hlc::from_ms(ahead.issued.ms() + 1);
     assert_eq!(values(&bench.minted("k", newer_write).1), ["b"]);
 }
@@ -147,9 +160,9 @@ fn a_key_with_a_future_timestamp_stays_writable() {
 fn a_write_past_the_sibling_limit_is_refused() {
     let mut bench = Bench::new();
     for seq in 1..=64 {
-        assert_eq!(bench.mint("k", write(seq, "v", Seen::Nothing)).1.len(), 1);
+        assert_eq!(bench.mint("k", write(seq, "v", Supersedes::Nothing)).1.len(), 1);
     }
-    let (seq, answers) = bench.mint("k", write(65, "v", Seen::Nothing));
+    let (seq, answers) = bench.mint("k", write(65, "v", Supersedes::Nothing));
     assert_eq!(answers, [(seq, refused(Refusal::TooManySiblings))]);
     assert_eq!(bench.disk.unsynced.len(), 64);
 }
@@ -168,13 +181,13 @@ fn a_malformed_state_is_refused() {
 #[test]
 fn low_disk_space_admits_only_deletes_and_a_full_disk_nothing() {
     let table =
-        [(RoomLevel::Enough, true, true), (RoomLevel::Low, false, true), (RoomLevel::Full, false, false)];
+        [(SpaceLevel::Enough, true, true), (SpaceLevel::Low, false, true), (SpaceLevel::Full, false, false)];
     for (level, puts, deletes) in table {
         let value = Value::Value(Bytes::from_static(b"a"));
         for (body, taken) in [(value, puts), (Value::Tombstone, deletes)] {
             let mut bench = Bench::new();
-            bench.step(Event::Fact(Fact::RoomChanged(Room { level, free_bytes: 0 })));
-            let write = Write { body, ..write(1, "", Seen::Nothing) };
+            bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes: 0 })));
+            let write = Write { body, ..write(1, "", Supersedes::Nothing) };
             let (seq, minted) = bench.mint("k", write.clone());
             let mut state = KeyState::default();
             state.mint(actor(2, 77), 1, &write).unwrap();
@@ -190,7 +203,7 @@ fn low_disk_space_admits_only_deletes_and_a_full_disk_nothing() {
 fn low_disk_space_flushes_small_memtables_periodically() {
     let mut bench = Bench::new();
     let tell = |bench: &mut Bench, level| {
-        bench.step(Event::Fact(Fact::RoomChanged(Room { level, free_bytes: 0 })));
+        bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes: 0 })));
         bench.replica.next_timeout()
     };
     let later = |bench: &mut Bench| {
@@ -202,17 +215,17 @@ fn low_disk_space_flushes_small_memtables_periodically() {
         bench.timeout();
         bench.disk.asked.drain(..).collect::<Vec<_>>()
     };
-    bench.mint("k", write(1, "a", Seen::Nothing));
-    assert_eq!(tell(&mut bench, RoomLevel::Enough), None, "normally only full memtables are flushed");
-    assert!(tell(&mut bench, RoomLevel::Low).is_some());
+    bench.mint("k", write(1, "a", Supersedes::Nothing));
+    assert_eq!(tell(&mut bench, SpaceLevel::Enough), None, "normally only full memtables are flushed");
+    assert!(tell(&mut bench, SpaceLevel::Low).is_some());
     let asked = later(&mut bench);
     assert!(matches!(&asked[..], [DiskRequest::Flush { frozen, .. }] if frozen.entries.len() == 1));
     assert!(later(&mut bench).is_empty(), "nothing was written since");
     let (place, ask) = (bench.place(&key("k")), Header { deadline: Tick(u64::MAX), ..Header::default() });
-    let write = Write { body: Value::Tombstone, ..write(2, "", Seen::Present) };
+    let write = Write { body: Value::Tombstone, ..write(2, "", Supersedes::Present) };
     bench.ask(ask, ReplicaRequest::MintVersion { place, key: key("k"), write: Box::new(write) });
     assert!(matches!(later(&mut bench)[..], [DiskRequest::Flush { .. }]));
-    assert_eq!(tell(&mut bench, RoomLevel::Full), None, "a flush would use the last free space");
+    assert_eq!(tell(&mut bench, SpaceLevel::Full), None, "a flush would use the last free space");
 }
 
 #[test]
@@ -220,20 +233,20 @@ fn requests_over_the_pending_limit_are_refused_until_the_next_sync() {
     let mut config = config(1);
     config.limits.pending_max = 2;
     let mut bench = Bench::warm(config, FakeDisk::default());
-    bench.mint("k", write(1, "a", Seen::Present));
+    bench.mint("k", write(1, "a", Supersedes::Present));
     bench.store("j", &foreign(2, "b"));
-    let (seq, answers) = bench.mint("i", write(3, "c", Seen::Present));
+    let (seq, answers) = bench.mint("i", write(3, "c", Supersedes::Present));
     assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
     let (seq, answers) = bench.store("i", &foreign(3, "c"));
     assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
-    let (seq, answers) = bench.read("k", Want::Full);
+    let (seq, answers) = bench.read("k", ReadMode::Full);
     assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
-    let (seq, answers) = bench.read("i", Want::Full);
+    let (seq, answers) = bench.read("i", ReadMode::Full);
     assert_eq!(answers, [(seq, state_reply(&KeyState::default()))], "a read that need not wait succeeds");
     assert_eq!((bench.disk.unsynced.len(), bench.replica.waiting()), (2, 2));
     assert_eq!(bench.sync().len(), 2);
     assert_eq!(bench.replica.waiting(), 0);
     let bytes = bench.replica.memtable_bytes() as u64;
     assert_eq!(bench.counts.last(), Some(&Count::MemtableBytes { shard: 0, bytes }));
-    assert_eq!(bench.mint("i", write(3, "c", Seen::Present)).1.len(), 1);
+    assert_eq!(bench.mint("i", write(3, "c", Supersedes::Present)).1.len(), 1);
 }

@@ -13,7 +13,7 @@ pub fn request_repair(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
         op: OpId { generation: 4, seq: 99 },
         step: RingVersion(1),
         deadline: FAR_DEADLINE,
-        body: Body::Sync(SyncRequest::CatchUp { tree, with: member(2).node }),
+        body: Body::Sync(SyncRequest::RepairTree { tree, with: member(2).node }),
     }))
 }
 
@@ -51,7 +51,7 @@ fn repair_merges_missing_keys_page_by_page_and_counts_them() {
         "a reply to another actor generation"
     );
     let bytes = u64::try_from(1 + newer.encode().len()).unwrap();
-    let done = Body::Synced(SyncReply::CaughtUp { keys: 1, bytes });
+    let done = Body::Synced(SyncReply::TreeRepaired { keys: 1, bytes });
     assert_eq!(bench.answer(&asked, range(Vec::new(), None)), [(99, done)]);
     assert_eq!(bench.answer(&asked, range(Vec::new(), None)), [], "a late reply");
 }
@@ -93,7 +93,7 @@ fn roots_are_not_reported_without_a_ring() {
     let mut bench = Bench::cold(config(1), FakeDisk::default());
     bench.timeout();
     bench.recover();
-    bench.step(Event::Fact(Fact::ClusterSpeaks(Version::TWO)));
+    bench.step(Event::Fact(Fact::ClusterProtocol(Version::TWO)));
     assert_eq!(bench.replica.next_timeout(), None);
 }
 

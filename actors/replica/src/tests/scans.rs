@@ -20,7 +20,7 @@ fn with_pages() -> (Bench, Vec<String>) {
         // Poorly compressible values make each page span several blocks.
         let value: String =
             (0..2000_u32).map(|place| char::from(33 + (place * seq as u32 % 89) as u8)).collect();
-        bench.mint(name, write(seq, &value, Seen::Present));
+        bench.mint(name, write(seq, &value, Supersedes::Present));
     }
     bench.sync();
     bench.serve_disk();

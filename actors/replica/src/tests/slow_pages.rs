@@ -29,7 +29,8 @@ fn assert_notice_is_cancelled(bench: &mut Bench, request: &Envelope) {
 }
 
 fn stored_values(bench: &mut Bench) -> Vec<String> {
-    let read = ReplicaRequest::ReadState { place: bench.place(&key("k")), key: key("k"), want: Want::Full };
+    let read =
+        ReplicaRequest::ReadState { place: bench.place(&key("k")), key: key("k"), want: ReadMode::Full };
     match bench.ask(Header { deadline: Tick(u64::MAX), ..Header::default() }, read).1.as_slice() {
         [(_, Body::Replicated(ReplicaReply::State { state, .. }))] => values(state),
         other => panic!("{other:?}"),

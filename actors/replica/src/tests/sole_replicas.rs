@@ -46,8 +46,9 @@ fn read_in(bench: &mut Bench, tree: TreeId) -> Body {
     let ring = bench.ring.clone();
     let mut keys = (0..1000).map(|number| key(&format!("k{number}")));
     let key = keys.find(|key| ring.partition_of(tree.keyspace, key) == tree.partition).unwrap();
-    let place = Place { keyspace: tree.keyspace, partition: tree.partition, gc_generation: GcGeneration(0) };
-    let request = ReplicaRequest::ReadState { place, key, want: Want::Full };
+    let place =
+        KeyLocation { keyspace: tree.keyspace, partition: tree.partition, gc_generation: GcGeneration(0) };
+    let request = ReplicaRequest::ReadState { place, key, want: ReadMode::Full };
     let (_, answers) = bench.ask(Header::default(), request);
     answers[0].1.clone()
 }

@@ -8,7 +8,7 @@ use super::*;
 fn refused_once() -> Bench {
     let mut bench = with_a_table();
     bench.disk.refuses_blocks = true;
-    let (read, _) = bench.read("k", Want::Full);
+    let (read, _) = bench.read("k", ReadMode::Full);
     let answers: Vec<Answer> = bench.serve_disk();
     assert_eq!(answers, [(read, refused(Refusal::DiskFailed))]);
     assert!(bench.summary.joining.is_empty() && bench.disk.tables() == 1, "nothing is discarded");
@@ -20,7 +20,7 @@ fn read(bench: &mut Bench) -> Vec<Answer> {
     let place = bench.place(&key("k"));
     let ask = Header { deadline: Tick(u64::MAX), ..Header::default() };
     let (_, mut answers) =
-        bench.ask(ask, ReplicaRequest::ReadState { place, key: key("k"), want: Want::Full });
+        bench.ask(ask, ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full });
     answers.extend(bench.serve_disk());
     answers
 }

@@ -5,7 +5,7 @@
 //! | `Fence` | durably refuses writes up to a timestamp, and messages of older GC generations |
 //! | `Hold` | selects dead keys, and makes their states durable on all replicas |
 //! | `Forget` | after a second fence on every member, erases those keys from all replicas |
-//! | `BeginAnew` | sets the first fence of an empty data directory |
+//! | `InitFence` | sets the first fence of an empty data directory |
 //!
 //! [`run`] tracks the keys of the current run, and [`scan`] finds candidates that are not indexed.
 
@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::TreeId;
 use anser_model::{GcGeneration, Hlc, KeyState, NodeId};
-use anser_proto::replicate::{ReplicaReply, ReplicaRequest, Want};
+use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, OpId, Refusal, Role, Tick};
 use anser_storage::StoreKey;
@@ -66,7 +66,7 @@ impl TombstoneGc {
             return shard.refuse(&requester, Refusal::NotServing, out);
         }
         let preempted = match request {
-            SyncRequest::BeginAnew { gc_generation, floor } => {
+            SyncRequest::InitFence { gc_generation, floor } => {
                 shard.status.raise_fence(Fence { gc_generation, floor });
                 shard.status.save(out);
                 shard.notify(Notice::StatusChanged);
@@ -78,11 +78,15 @@ impl TombstoneGc {
                 shard.status.save_if_due(out);
                 return self.fence_waiters.push((requester, gc_generation));
             }
-            SyncRequest::Hold { floor } => self.run.start(requester, floor, select_candidates(shard, floor)),
-            SyncRequest::Forget { gc_generation } => self.run.start_erasing(requester, gc_generation),
+            SyncRequest::ReplicateTombstones { floor } => {
+                self.run.start(requester, floor, select_candidates(shard, floor))
+            }
+            SyncRequest::PurgeTombstones { gc_generation } => {
+                self.run.start_erasing(requester, gc_generation)
+            }
             SyncRequest::CompareRoots { .. }
-            | SyncRequest::CatchUp { .. }
-            | SyncRequest::DropHinted { .. } => {
+            | SyncRequest::RepairTree { .. }
+            | SyncRequest::DropHints { .. } => {
                 return shard.refuse(&requester, Refusal::NotAllowed, out);
             }
         };
@@ -104,7 +108,7 @@ impl TombstoneGc {
                 shard.refuse(&requester, Refusal::NotServing, out);
             } else {
                 requester.respond(
-                    Body::Synced(SyncReply::Fenced { gc_generation, floor, generation, since }),
+                    Body::Synced(SyncReply::Fenced { gc_generation, floor, instance: generation, since }),
                     out,
                 );
             }
@@ -120,7 +124,8 @@ impl TombstoneGc {
             match stage {
                 Stage::Replicate(_) => {
                     let place = key.place(shard.gc_generation());
-                    let read = ReplicaRequest::ReadState { place, key: key.key.clone(), want: Want::Full };
+                    let read =
+                        ReplicaRequest::ReadState { place, key: key.key.clone(), want: ReadMode::Full };
                     send(shard, now, op, key.tree, [me], &read, out);
                 }
                 Stage::Erase(gc_generation) => {
@@ -134,8 +139,10 @@ impl TombstoneGc {
         }
         if let Some((requester, stage, keys)) = self.run.take_result() {
             let reply = match stage {
-                Stage::Replicate(_) => SyncReply::Held { keys, gc_generation: shard.gc_generation() },
-                Stage::Erase(_) => SyncReply::Forgotten { keys },
+                Stage::Replicate(_) => {
+                    SyncReply::TombstonesReplicated { keys, gc_generation: shard.gc_generation() }
+                }
+                Stage::Erase(_) => SyncReply::TombstonesPurged { keys },
             };
             requester.respond(Body::Synced(reply), out);
         }

@@ -8,7 +8,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_model::{GcGeneration, Hlc, Key, KeyState, NodeId};
-use anser_proto::replicate::{Place, ReplicaRequest};
+use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 use anser_proto::{OpId, Tick};
 use anser_storage::StoreKey;
 use bytes::Bytes;
@@ -32,13 +32,13 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    pub fn place(&self, gc_generation: GcGeneration) -> Place {
-        Place { keyspace: self.tree.keyspace, partition: self.tree.partition, gc_generation }
+    pub fn place(&self, gc_generation: GcGeneration) -> KeyLocation {
+        KeyLocation { keyspace: self.tree.keyspace, partition: self.tree.partition, gc_generation }
     }
 
     /// The request that erases the key if it is still in `state`.
     pub fn erase(&self, state: Bytes, gc_generation: GcGeneration) -> ReplicaRequest {
-        ReplicaRequest::ForgetState { place: self.place(gc_generation), key: self.key.clone(), state }
+        ReplicaRequest::PurgeState { place: self.place(gc_generation), key: self.key.clone(), state }
     }
 }
 
@@ -171,7 +171,7 @@ impl Run {
 mod tests {
     use super::*;
     use crate::tests::{KEYSPACE, key, member};
-    use anser_model::state::{Body, Seen, Write};
+    use anser_model::state::{Body, Supersedes, Write};
     use anser_model::{DotAuthor, InstanceId, PartitionId, RequestId, RingVersion};
     use anser_proto::{Address, Role};
 
@@ -230,7 +230,8 @@ mod tests {
         );
         let rid = RequestId { writer: 1, seq: 1 };
         let body = Body::Value(vec![0; RUN_BYTES_MAX / 2].into());
-        let write = Write { rid, issued: Hlc(1), expires: Some(1), body, seen: Seen::Nothing, retry: false };
+        let write =
+            Write { rid, issued: Hlc(1), expires: Some(1), body, seen: Supersedes::Nothing, retry: false };
         let mut state = KeyState::default();
         state.mint(DotAuthor { node: member(1).node, life: InstanceId(1) }, 1, &write).unwrap();
         for _ in 0..2 {

@@ -9,7 +9,7 @@ use crate::ids::OpTag;
 use crate::request::{Scans, partition_end};
 use crate::shard::Shard;
 use anser_machine::{Now, Outbox};
-use anser_model::ring::Within;
+use anser_model::ring::KeyPosition;
 use anser_model::{KeyState, KeyspaceId, PartitionId, backoff};
 use anser_proto::replicate::{PageEntry, ReplicaReply};
 use anser_proto::{Body, OpId, Tick};
@@ -67,7 +67,7 @@ impl TombstoneScan {
 
     fn scan_memtables(&mut self, shard: &mut Shard, now: Now) {
         let Some(from) = shard.tombstones.take_overflow() else { return };
-        let (found, rest) = shard.engine.dead_in_memory(&from);
+        let (found, rest) = shard.engine.memtable_tombstones(&from);
         for (key, dead_from_ms) in found {
             shard.tombstones.add_scanned(&key, dead_from_ms, dead_from_ms > now.wall_ms);
         }
@@ -140,7 +140,7 @@ fn seek_own_partition(config: &ReplicaConfig, key: Bytes) -> Option<(PartitionId
     let byte = |at: usize| key.get(at).copied().unwrap_or_default();
     let first = u16::from_be_bytes([byte(0), byte(1)]);
     let own = (first..=u16::MAX).map(PartitionId).find(|partition| config.owns(*partition))?;
-    Some((own, if own.0 == first { key } else { StoreKey::before(own, KeyspaceId(0), Within(0)) }))
+    Some((own, if own.0 == first { key } else { StoreKey::before(own, KeyspaceId(0), KeyPosition(0)) }))
 }
 
 #[cfg(test)]
@@ -171,7 +171,7 @@ mod tests {
             assert_eq!(scan.wakes_at(shard), Some(now.tick.plus_ms(interval_ms)));
         }
 
-        let at = |number: u32| StoreKey::new(partition, KEYSPACE, Within(0), &key(&number.to_string()));
+        let at = |number: u32| StoreKey::new(partition, KEYSPACE, KeyPosition(0), &key(&number.to_string()));
         (0..120_000).for_each(|number| shard.tombstones.update(&at(number), Some(1), false));
         assert_eq!(scan.wakes_at(shard), None, "a full index needs no scan");
         (0..120_000).for_each(|number| shard.tombstones.update(&at(number), None, false));

@@ -9,7 +9,7 @@ use super::sources::{GRACE_MS, Sources};
 use alloc::collections::{BTreeMap, BTreeSet};
 use anser_model::{NodeId, RingVersion, backoff};
 use anser_proto::Tick;
-use anser_proto::replicate::PagePlace;
+use anser_proto::replicate::PageKey;
 
 /// Backoff from a source after a failed session.
 const RETRY_MS: u64 = 50;
@@ -33,7 +33,7 @@ struct SourceState {
     failing_since: Option<Tick>,
     timeouts: u32,
     /// Where a full read resumes.
-    cursor: Option<PagePlace>,
+    cursor: Option<PageKey>,
 }
 
 /// A job's next step.
@@ -118,7 +118,7 @@ impl Job {
     }
 
     /// Data from `source` has become durable, up to `cursor` if there is more: ends its backoff.
-    pub fn on_progress(&mut self, source: NodeId, cursor: Option<PagePlace>) {
+    pub fn on_progress(&mut self, source: NodeId, cursor: Option<PageKey>) {
         let past = self.history.entry(source).or_default();
         *past = SourceState { timeouts: past.timeouts, cursor, ..SourceState::default() };
     }
@@ -160,7 +160,7 @@ impl Job {
 mod tests {
     use super::*;
     use crate::shard::assignment::IncomingMove;
-    use anser_model::level::Site;
+    use anser_model::level::ReplicaSite;
     use anser_model::merkle::TreeId;
     use anser_model::ring::{DcName, Replicas};
     use anser_model::{KeyspaceId, PartitionId};
@@ -179,7 +179,7 @@ mod tests {
             partition,
             profile: Replicas::PerDc(3),
             epoch: RingVersion(1),
-            replicas: replicas.iter().map(|(n, name)| Site { node: node(*n), dc: dc(name) }).collect(),
+            replicas: replicas.iter().map(|(n, name)| ReplicaSite { node: node(*n), dc: dc(name) }).collect(),
             leaving: leaving.map(node),
             removed: Vec::new(),
             dc: dc("a"),

@@ -14,12 +14,12 @@ use super::sources::Sources;
 use crate::shard::assignment::{Assignment, IncomingMove};
 use crate::shard::{Notice, Shard};
 use alloc::collections::{BTreeMap, BTreeSet};
-use anser_machine::{ArrivalsSummary, Group, Peers};
-use anser_model::ring::{Progress, Replicas};
+use anser_machine::{Group, IncomingTransfers, Peers};
+use anser_model::ring::{MoveProgress, Replicas};
 use anser_model::{NodeId, PartitionId, backoff};
 use anser_proto::Tick;
 use anser_proto::gossip::PeerState;
-use anser_proto::replicate::PagePlace;
+use anser_proto::replicate::PageKey;
 use anser_storage::group_of;
 
 /// Backoff before the rebuild of a group that was lost more than once. On a bad disk, the group would
@@ -160,7 +160,7 @@ impl Jobs {
         None
     }
 
-    pub fn on_checkpoint(&mut self, id: &JobId, source: NodeId, cursor: PagePlace) {
+    pub fn on_checkpoint(&mut self, id: &JobId, source: NodeId, cursor: PageKey) {
         if let Some(job) = self.jobs.get_mut(id) {
             job.on_progress(source, Some(cursor));
         }
@@ -233,12 +233,12 @@ impl Jobs {
     }
 
     /// The progress of the incoming moves of intact partitions.
-    pub fn move_progress(&self, shard: &Shard, ring: &Assignment) -> ArrivalsSummary {
+    pub fn move_progress(&self, shard: &Shard, ring: &Assignment) -> IncomingTransfers {
         let progress = |incoming: &IncomingMove| {
             let job = self.jobs.get(&JobId::of_move(incoming));
             let is_filled =
                 job.is_some_and(|job| job.has_read_enough(&Sources::of_move(incoming, shard.node()), false));
-            let progress = if is_filled { Progress::Filled } else { Progress::UnderWay };
+            let progress = if is_filled { MoveProgress::Complete } else { MoveProgress::InFlight };
             ((incoming.partition, incoming.profile.clone()), (incoming.epoch, progress))
         };
         ring.incoming()

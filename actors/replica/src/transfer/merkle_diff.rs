@@ -8,7 +8,7 @@
 use crate::shard::Shard;
 use alloc::vec::Vec;
 use anser_model::Key;
-use anser_model::merkle::{Tree, TreeId, WAY, short};
+use anser_model::merkle::{FAN_OUT, Tree, TreeId, short};
 use anser_proto::replicate::{NODES_MAX, PageEntry, ReplicaReply, ReplicaRequest};
 use anser_proto::sync::KeyRange;
 use anser_storage::fingerprint_of;
@@ -98,7 +98,7 @@ impl MerkleDiff {
     /// Queues the key ranges of some nodes for comparison, and joins adjacent ranges.
     fn add_ranges(&mut self, nodes: &[u32]) {
         for node in nodes {
-            let hashes = Tree::places(self.level, *node);
+            let hashes = Tree::positions(self.level, *node);
             let (from, to) = (hashes.start().0, hashes.end().0);
             match self.ranges.last_mut() {
                 Some((_, end)) if end.checked_add(1) == Some(from) => *end = to,
@@ -143,12 +143,12 @@ impl MerkleDiff {
     /// Adds the children whose hashes differ, and are not empty at the source, to the next frontier.
     fn compare_children(&mut self, local: Option<&Tree>, nodes: &[u32], remote: &[u64]) {
         let Some(local) =
-            local.filter(|local| remote.len() == nodes.len() * WAY && self.level < local.depth())
+            local.filter(|local| remote.len() == nodes.len() * FAN_OUT && self.level < local.depth())
         else {
             // The nodes are leaves at the source, or have become leaves here.
             return self.add_ranges(nodes);
         };
-        for (node, remote) in nodes.iter().zip(remote.chunks(WAY)) {
+        for (node, remote) in nodes.iter().zip(remote.chunks(FAN_OUT)) {
             let pairs = local.children(self.level, *node).into_iter().zip(remote);
             let differing =
                 pairs.filter(|((_, local), remote)| **remote != 0 && short(local.hash) != **remote);

@@ -25,7 +25,7 @@ use crate::request::Requests;
 use crate::requester::Requester;
 use crate::shard::{Notice, Shard};
 use alloc::vec::Vec;
-use anser_machine::{AcceptedLoss, CopiesSummary, Group, Now, Outbox, Peers};
+use anser_machine::{AcceptedLoss, Group, Now, Outbox, Peers, ReplicaSummary};
 use anser_model::merkle::TreeId;
 use anser_model::{NodeId, PartitionId};
 use anser_proto::sync::SyncReply;
@@ -158,7 +158,8 @@ impl Transfers {
         match (owner, outcome) {
             (Owner::Job(id), outcome) => self.jobs.on_session_end(shard, now.tick, &id, &session, outcome),
             (Owner::Requester(requester), Ok(())) => {
-                let reply = SyncReply::CaughtUp { keys: session.repaired_keys, bytes: session.fetched_bytes };
+                let reply =
+                    SyncReply::TreeRepaired { keys: session.repaired_keys, bytes: session.fetched_bytes };
                 requester.respond(Body::Synced(reply), out);
             }
             (Owner::Requester(requester), Err(failure)) => shard.refuse(&requester, failure.refusal(), out),
@@ -237,10 +238,10 @@ impl Transfers {
     }
 
     /// The status of the shard's replicas and jobs. `None` until both the ring and the status are known.
-    pub fn summary(&self, shard: &Shard) -> Option<CopiesSummary> {
+    pub fn summary(&self, shard: &Shard) -> Option<ReplicaSummary> {
         let ring = shard.assignment.as_ref().filter(|_| shard.has_status())?;
         let (waiting, awaited) = self.jobs.stalled_rebuilds();
-        let mut summary = CopiesSummary { waiting, awaited, ..shard.status.summary(ring) };
+        let mut summary = ReplicaSummary { waiting, awaited, ..shard.status.summary(ring) };
         summary.arrivals.extend(self.jobs.move_progress(shard, ring));
         Some(summary)
     }

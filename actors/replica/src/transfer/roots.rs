@@ -38,6 +38,6 @@ impl RootsReport {
         let roots = Arc::new(ring.trees().filter(|tree| shard.status.serves_tree(*tree)).map(root).collect());
         let (shard, keys) = (shard.config.shard, shard.tombstones.len() as u64);
         out.count(Count::Tombstones { shard, keys });
-        out.publish(Fact::RootsChanged { shard, roots, graves: keys });
+        out.publish(Fact::RootsChanged { shard, roots, tombstones: keys });
     }
 }

@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::TreeId;
 use anser_model::{GcGeneration, NodeId, PartitionId, RingVersion};
-use anser_proto::replicate::{PageEntry, PagePlace, Place, ReplicaReply, ReplicaRequest};
+use anser_proto::replicate::{KeyLocation, PageEntry, PageKey, ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, OpId, Refusal, Tick};
 
 /// Timeout for each reply and each merge of a Merkle diff. Progress notices extend the wait for a page.
@@ -87,7 +87,7 @@ enum Reader {
     Diff(MerkleDiff),
     /// `cursor` is the last key received.
     Full {
-        cursor: Option<PagePlace>,
+        cursor: Option<PageKey>,
         is_done: bool,
     },
 }
@@ -124,7 +124,7 @@ pub(super) struct Session {
     /// When the source was last asked, unless the pause after that request has begun.
     last_request_at: Option<Tick>,
     /// The end of the last durable page of a full read, until the owner takes it.
-    checkpoint: Option<PagePlace>,
+    checkpoint: Option<PageKey>,
 }
 
 impl Session {
@@ -145,7 +145,7 @@ impl Session {
     pub fn full_read(
         source: NodeId,
         partition: PartitionId,
-        cursor: Option<PagePlace>,
+        cursor: Option<PageKey>,
         timeout_ms: u64,
         now: Tick,
     ) -> Session {
@@ -185,7 +185,7 @@ impl Session {
     }
 
     /// The cursor from which a later session can resume, if it has advanced since the last call.
-    pub fn take_checkpoint(&mut self) -> Option<PagePlace> {
+    pub fn take_checkpoint(&mut self) -> Option<PageKey> {
         self.checkpoint.take()
     }
 
@@ -280,7 +280,7 @@ impl Session {
         // An intact replica only verifies that the source is readable. A source may also store keyspaces
         // that this node does not.
         let (ring, partition) = (shard.assignment.as_ref()?, self.scope.partition());
-        entries.retain(|PageEntry { place: PagePlace { keyspace, key }, .. }| {
+        entries.retain(|PageEntry { place: PageKey { keyspace, key }, .. }| {
             !shard.status.serves(partition)
                 && ring.accepts_writes(*keyspace, partition)
                 && ring.partition_of(*keyspace, key) == partition
@@ -301,11 +301,11 @@ impl Session {
         let (partition, op) = (self.scope.partition(), shard.ids.op(OpTag::Transfer));
         self.state = State::Merging { op, remaining: entries.len() };
         self.due_at = now.tick.plus_ms(self.timeout_ms);
-        for PageEntry { place: PagePlace { keyspace, key }, state } in entries {
+        for PageEntry { place: PageKey { keyspace, key }, state } in entries {
             self.fetched_bytes += (key.as_bytes().len() + state.len()) as u64;
             let requester =
                 shard.requester(partition, op, shard.epoch(TreeId { partition, keyspace }), self.due_at);
-            let place = Place { keyspace, partition, gc_generation };
+            let place = KeyLocation { keyspace, partition, gc_generation };
             requests.submit(
                 shard,
                 now,

@@ -16,7 +16,7 @@ use super::session::Scope;
 use crate::shard::assignment::{Assignment, IncomingMove};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_model::level::Site;
+use anser_model::level::ReplicaSite;
 use anser_model::ring::{DcName, intersects_majorities};
 use anser_model::{NodeId, PartitionId};
 
@@ -30,7 +30,7 @@ pub(super) struct Sources {
     me: NodeId,
     partition: PartitionId,
     /// The replica sets to cover, each with the data centre whose majorities count too.
-    sets: Vec<(Vec<Site>, DcName)>,
+    sets: Vec<(Vec<ReplicaSite>, DcName)>,
     /// Whether the local replica is being rebuilt.
     is_lost: bool,
     leaving: Option<NodeId>,
@@ -117,8 +117,9 @@ mod tests {
 
     /// A rebuild of the first of some replicas, which are given by their data centres.
     fn rebuild(dcs: &[u8]) -> Sources {
-        let site = |(number, dc)| Site { node: node(number), dc: DcName::new(format!("dc{dc}")).unwrap() };
-        let set: Vec<Site> = dcs.iter().enumerate().map(site).collect();
+        let site =
+            |(number, dc)| ReplicaSite { node: node(number), dc: DcName::new(format!("dc{dc}")).unwrap() };
+        let set: Vec<ReplicaSite> = dcs.iter().enumerate().map(site).collect();
         let sets = vec![(set.clone(), set[0].dc.clone())];
         let partition = PartitionId(0);
         Sources {

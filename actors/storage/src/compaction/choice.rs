@@ -16,7 +16,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use anser_machine::{Group, Inputs, TableSummary};
+use anser_machine::{CompactionInputs, Group, TableSummary};
 
 /// Number of adjacent runs of similar size that triggers a merge.
 const MERGE_WIDTH: usize = 8;
@@ -52,20 +52,20 @@ pub struct SortedRun {
     /// Size on disk, in bytes.
     pub bytes: u64,
     /// Uncompressed size of the keys and states, in bytes.
-    pub held: u64,
+    pub data_bytes: u64,
     /// Estimated uncompressed bytes that this run makes obsolete in older runs.
-    pub voids: u64,
+    pub obsoletes: u64,
     /// Whether a Merkle tree has outgrown the depth of this run's deltas.
     pub coarse: bool,
 }
 
 /// The load and disk space under which a compaction is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Occasion {
+pub struct Conditions {
     /// The shard has no recent writes.
     pub idle: bool,
     /// Writes are refused for lack of disk space.
-    pub short: bool,
+    pub low_space: bool,
     /// Bytes that a compaction may write before its inputs are freed.
     pub free_bytes: u64,
 }
@@ -76,9 +76,9 @@ pub enum Choice {
     /// No compaction is worthwhile.
     Nothing,
     /// Merge adjacent runs, or rewrite one SSTable.
-    Merge {
+    Compaction {
         /// The input SSTables.
-        inputs: Inputs,
+        inputs: CompactionInputs,
         /// Estimated bytes to read, and to write.
         bytes: u64,
         /// The number of input runs.
@@ -96,8 +96,8 @@ pub fn runs(tables: &[TableSummary]) -> BTreeMap<Group, Vec<SortedRun>> {
         run.tables.push(*table);
         run.age = table.age;
         run.bytes += table.bytes;
-        run.held += table.held;
-        run.voids += table.voids;
+        run.data_bytes += table.data_bytes;
+        run.obsoletes += table.obsoletes;
         run.coarse |= table.coarse;
     }
     let mut groups: BTreeMap<Group, Vec<SortedRun>> = BTreeMap::new();
@@ -108,7 +108,7 @@ pub fn runs(tables: &[TableSummary]) -> BTreeMap<Group, Vec<SortedRun>> {
 }
 
 /// Chooses a compaction for one group. `runs` is ordered from newest to oldest.
-pub fn choose(runs: &[SortedRun], conditions: Occasion) -> Choice {
+pub fn choose(runs: &[SortedRun], conditions: Conditions) -> Choice {
     let within = |bytes_max: u64| move |candidate: &&[SortedRun]| bytes_of(candidate) <= bytes_max;
     let obsolete = is_obsolete_enough(runs, conditions);
     let full = Some(runs)
@@ -118,20 +118,22 @@ pub fn choose(runs: &[SortedRun], conditions: Occasion) -> Choice {
     let partial =
         |bytes_max| same_tier(runs).filter(within(bytes_max)).or_else(|| crowded().filter(within(bytes_max)));
     let table = || if obsolete { prunable(runs, conditions.free_bytes) } else { None };
-    let neighbours = |merged: &[SortedRun]| Choice::Merge {
-        inputs: Inputs::Neighbours(merged.iter().flat_map(|run| &run.tables).map(|table| table.id).collect()),
+    let neighbours = |merged: &[SortedRun]| Choice::Compaction {
+        inputs: CompactionInputs::Adjacent(
+            merged.iter().flat_map(|run| &run.tables).map(|table| table.id).collect(),
+        ),
         bytes: bytes_of(merged),
         runs: merged.len(),
         urgent: runs.len() > RUNS_MAX,
     };
-    let alone = |table: &TableSummary| Choice::Merge {
-        inputs: Inputs::Alone(table.id),
+    let alone = |table: &TableSummary| Choice::Compaction {
+        inputs: CompactionInputs::Single(table.id),
         bytes: table.bytes.saturating_sub(table.dropped),
         runs: 1,
         urgent: false,
     };
     let dropped = || most_dropped(runs, conditions).map(alone);
-    let chosen = if conditions.short {
+    let chosen = if conditions.low_space {
         let small_merge = || partial((conditions.free_bytes / SPACE_SHARE_LOW).max(SMALL_MERGE_BYTES));
         let reclaiming = || full.map(neighbours).or_else(|| table().map(alone));
         // Removing dropped data reclaims the most space per byte written.
@@ -148,16 +150,16 @@ fn bytes_of(runs: &[SortedRun]) -> u64 {
 }
 
 /// The percentage of obsolete bytes that justifies a rewrite.
-fn obsolete_percent(conditions: Occasion) -> u64 {
+fn obsolete_percent(conditions: Conditions) -> u64 {
     match conditions {
-        Occasion { short: true, .. } => OBSOLETE_PERCENT_LOW_SPACE,
-        Occasion { idle: true, .. } => OBSOLETE_PERCENT_IDLE,
-        Occasion { .. } => OBSOLETE_PERCENT,
+        Conditions { low_space: true, .. } => OBSOLETE_PERCENT_LOW_SPACE,
+        Conditions { idle: true, .. } => OBSOLETE_PERCENT_IDLE,
+        Conditions { .. } => OBSOLETE_PERCENT,
     }
 }
 
 /// The SSTable with the most dropped data, among those above the threshold whose remaining data fits on disk.
-fn most_dropped(runs: &[SortedRun], conditions: Occasion) -> Option<&TableSummary> {
+fn most_dropped(runs: &[SortedRun], conditions: Conditions) -> Option<&TableSummary> {
     let is_enough = |table: &&TableSummary| {
         let dropped = table.dropped.saturating_mul(100);
         dropped >= table.bytes.saturating_mul(obsolete_percent(conditions)).max(1)
@@ -168,27 +170,27 @@ fn most_dropped(runs: &[SortedRun], conditions: Occasion) -> Option<&TableSummar
 }
 
 /// Whether the group's obsolete bytes reach the threshold.
-fn is_obsolete_enough(runs: &[SortedRun], conditions: Occasion) -> bool {
+fn is_obsolete_enough(runs: &[SortedRun], conditions: Conditions) -> bool {
     let percent = obsolete_percent(conditions);
-    let held: u64 = runs.iter().map(|run| run.held).sum();
+    let data_bytes: u64 = runs.iter().map(|run| run.data_bytes).sum();
     let mut obsolete: u64 = 0;
     // All older SSTables are pruned up to this age.
     let mut pruned = u64::MAX;
     for run in runs.iter().rev() {
-        obsolete = obsolete.saturating_add(if run.age > pruned { run.voids } else { 0 });
+        obsolete = obsolete.saturating_add(if run.age > pruned { run.obsoletes } else { 0 });
         pruned = run.tables.iter().map(|table| table.pruned).min().unwrap_or(u64::MAX).min(pruned);
     }
-    runs.len() > 1 && obsolete.saturating_mul(100) >= held.saturating_mul(percent).max(1)
+    runs.len() > 1 && obsolete.saturating_mul(100) >= data_bytes.saturating_mul(percent).max(1)
 }
 
 /// Whether idle time should be used to speed up lookups or to refine Merkle trees.
-fn needs_idle_merge(runs: &[SortedRun], conditions: Occasion) -> bool {
-    conditions.idle && !conditions.short && (runs.len() > RUNS_IDLE || runs.iter().any(|run| run.coarse))
+fn needs_idle_merge(runs: &[SortedRun], conditions: Conditions) -> bool {
+    conditions.idle && !conditions.low_space && (runs.len() > RUNS_IDLE || runs.iter().any(|run| run.coarse))
 }
 
 /// The next SSTable to prune: the least recently pruned, and among those the largest.
 fn prunable(runs: &[SortedRun], bytes_max: u64) -> Option<&TableSummary> {
-    let newest = runs.iter().find(|run| run.voids > 0)?.age;
+    let newest = runs.iter().find(|run| run.obsoletes > 0)?.age;
     let tables = runs.iter().flat_map(|run| &run.tables);
     let due = tables.filter(|table| table.pruned < newest && table.bytes <= bytes_max);
     due.min_by_key(|table| (table.pruned, core::cmp::Reverse(table.bytes)))
@@ -232,12 +234,12 @@ mod tests {
     use super::*;
     use anser_machine::TableId;
 
-    const BUSY: Occasion = Occasion { idle: false, short: false, free_bytes: u64::MAX };
-    const IDLE: Occasion = Occasion { idle: true, ..BUSY };
-    const LOW_SPACE: Occasion = Occasion { short: true, ..BUSY };
+    const BUSY: Conditions = Conditions { idle: false, low_space: false, free_bytes: u64::MAX };
+    const IDLE: Conditions = Conditions { idle: true, ..BUSY };
+    const LOW_SPACE: Conditions = Conditions { low_space: true, ..BUSY };
 
-    fn within(conditions: Occasion, free_bytes: u64) -> Occasion {
-        Occasion { free_bytes, ..conditions }
+    fn within(conditions: Conditions, free_bytes: u64) -> Conditions {
+        Conditions { free_bytes, ..conditions }
     }
 
     fn table(id: u64, age: u64, bytes: u64) -> TableSummary {
@@ -246,8 +248,8 @@ mod tests {
             group: 0,
             age,
             bytes,
-            held: bytes,
-            voids: 0,
+            data_bytes: bytes,
+            obsoletes: 0,
             pruned: age,
             dropped: 0,
             coarse: false,
@@ -261,7 +263,7 @@ mod tests {
     fn inputs(choice: Choice) -> Vec<u64> {
         match choice {
             Choice::Nothing => Vec::new(),
-            Choice::Merge { inputs, .. } => inputs.tables().iter().map(|id| id.0).collect(),
+            Choice::Compaction { inputs, .. } => inputs.tables().iter().map(|id| id.0).collect(),
         }
     }
 
@@ -287,15 +289,15 @@ mod tests {
     #[test]
     fn group_with_much_obsolete_data_is_merged_completely() {
         let mut runs = sized(&[1 << 20, 4 << 20, 200 << 20]);
-        let held: u64 = runs.iter().map(|run| run.held).sum();
+        let data_bytes: u64 = runs.iter().map(|run| run.data_bytes).sum();
         assert!(inputs(choose(&runs, BUSY)).is_empty());
-        runs[0].voids = held * OBSOLETE_PERCENT / 100 + 1;
+        runs[0].obsoletes = data_bytes * OBSOLETE_PERCENT / 100 + 1;
         assert_eq!(inputs(choose(&runs, BUSY)), [0, 1, 2]);
-        runs[0].voids -= 2;
+        runs[0].obsoletes -= 2;
         assert!(inputs(choose(&runs, BUSY)).is_empty());
-        runs[0].voids = held * OBSOLETE_PERCENT_IDLE / 100 + 1;
+        runs[0].obsoletes = data_bytes * OBSOLETE_PERCENT_IDLE / 100 + 1;
         assert_eq!(inputs(choose(&runs[..2], within(IDLE, u64::MAX))), [0, 1]);
-        runs[0].voids = held * OBSOLETE_PERCENT_LOW_SPACE / 100 + 1;
+        runs[0].obsoletes = data_bytes * OBSOLETE_PERCENT_LOW_SPACE / 100 + 1;
         assert_eq!(inputs(choose(&runs, LOW_SPACE)), [0, 1, 2]);
         assert!(inputs(choose(&runs, BUSY)).is_empty());
     }
@@ -304,16 +306,16 @@ mod tests {
     fn group_too_large_to_merge_is_pruned_one_sstable_at_a_time() {
         let mut tables: Vec<TableSummary> = (0..5).map(|id| table(id, 1, 60 + id)).collect();
         tables.push(table(5, 2, 10));
-        tables.push(TableSummary { voids: 200, ..table(6, 3, 10) });
+        tables.push(TableSummary { obsoletes: 200, ..table(6, 3, 10) });
         // This SSTable makes nothing obsolete.
         tables.push(table(7, 4, 10));
         for conditions in [BUSY, IDLE, LOW_SPACE] {
             let mut tables = tables.clone();
             let mut pruned = Vec::new();
-            while let Choice::Merge { inputs, bytes, runs: 1, urgent: false } =
+            while let Choice::Compaction { inputs, bytes, runs: 1, urgent: false } =
                 choose(&runs(&tables)[&0], within(conditions, 100))
             {
-                let Inputs::Alone(id) = inputs else { panic!("{inputs:?}") };
+                let CompactionInputs::Single(id) = inputs else { panic!("{inputs:?}") };
                 let table = tables.iter_mut().find(|table| table.id == id).unwrap();
                 assert_eq!(bytes, table.bytes);
                 table.pruned = 4;
@@ -388,7 +390,7 @@ mod tests {
     #[test]
     fn too_many_runs_are_urgent() {
         let sizes: Vec<u64> = (0..=RUNS_MAX as u32).map(|run| SMALL_BYTES * (1 << run.min(20))).collect();
-        let Choice::Merge { inputs, urgent, .. } = choose(&sized(&sizes), BUSY) else {
+        let Choice::Compaction { inputs, urgent, .. } = choose(&sized(&sizes), BUSY) else {
             panic!("nothing chosen")
         };
         assert!(urgent);
@@ -399,17 +401,29 @@ mod tests {
     fn sstables_of_one_age_form_a_run() {
         let table = |id, group, age| TableSummary {
             group,
-            voids: 1,
+            obsoletes: 1,
             coarse: id == 6,
-            held: 20,
+            data_bytes: 20,
             ..table(id, age, 10)
         };
         let tables = [table(1, 0, 1), table(2, 1, 2), table(5, 0, 3), table(6, 0, 3)];
         let runs = runs(&tables);
-        let newest =
-            SortedRun { tables: tables[2..].to_vec(), age: 3, bytes: 20, held: 40, voids: 2, coarse: true };
-        let oldest =
-            SortedRun { tables: tables[..1].to_vec(), age: 1, bytes: 10, held: 20, voids: 1, coarse: false };
+        let newest = SortedRun {
+            tables: tables[2..].to_vec(),
+            age: 3,
+            bytes: 20,
+            data_bytes: 40,
+            obsoletes: 2,
+            coarse: true,
+        };
+        let oldest = SortedRun {
+            tables: tables[..1].to_vec(),
+            age: 1,
+            bytes: 10,
+            data_bytes: 20,
+            obsoletes: 1,
+            coarse: false,
+        };
         assert_eq!(runs.get(&0), Some(&alloc::vec![newest, oldest]));
         assert_eq!(runs.get(&1).map(Vec::len), Some(1));
     }

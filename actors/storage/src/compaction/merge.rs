@@ -16,8 +16,8 @@ use crate::store::{Manifest, StoreError, TableEntry, TreeStore};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
-use anser_machine::{Group, Inputs, PlainKeyspaces, TableId};
-use anser_model::merkle::{Delta, Tally, TreeId, depth_for};
+use anser_machine::{CompactionInputs, Group, TableId, UncompressedKeyspaces};
+use anser_model::merkle::{Delta, HashSum, TreeId, depth_for};
 use bytes::Bytes;
 
 /// An output of this size ends at the next partition boundary.
@@ -32,27 +32,27 @@ pub(super) const PURGED_STATE: &[u8] = &[1, 0, 0, 0];
 
 /// A compaction in progress.
 #[derive(Debug)]
-pub struct Merge {
+pub struct Compaction {
     shard: u32,
     group: Group,
     age: u64,
     /// The outputs' values for the [`TableEntry`] fields with these names.
     pruned: u64,
-    lacks: u64,
+    may_lack: u64,
     /// Data covered by drop markers up to this number is omitted.
     clear_through: u64,
     /// Whether the group has no older SSTables, so that keys purged by tombstone GC can be omitted.
     is_oldest: bool,
     /// Whether the outputs get a tombstone index. If an input has one, older releases are already locked out.
     indexes_tombstones: bool,
-    plain: PlainKeyspaces,
+    plain: UncompressedKeyspaces,
     inputs: MergeIterator,
     /// The SSTables that the outputs replace.
     replaced: Vec<TableId>,
     /// Whether this is pruning: only the oldest input is rewritten.
     is_prune: bool,
     /// Estimated bytes that the outputs make obsolete in SSTables outside this compaction.
-    voids: u64,
+    obsoletes: u64,
     /// How many of the newest inputs contribute to that estimate. Older SSTables are already pruned of the
     /// entries that the other inputs supersede.
     obsoleting_inputs: usize,
@@ -68,7 +68,7 @@ pub struct Merge {
 
 /// The result of a compaction, to be recorded in the manifest.
 #[derive(Debug)]
-pub struct Merged {
+pub struct Compacted {
     /// The shard that owns the SSTables.
     pub shard: u32,
     /// The replaced SSTables.
@@ -79,7 +79,7 @@ pub struct Merged {
     pub clear_through: u64,
 }
 
-impl Merged {
+impl Compacted {
     /// The total size of the new SSTables.
     pub fn bytes(&self) -> u64 {
         self.added.iter().map(|(entry, _)| entry.bytes).sum()
@@ -101,21 +101,21 @@ fn neighbours(manifest: &Manifest, shard: u32, inputs: &[TableId]) -> Option<Vec
     (adjacent && one_group).then_some(chosen)
 }
 
-impl Merge {
+impl Compaction {
     /// Starts a compaction, or returns `None` if the inputs are no longer valid. Blocks of the `plain`
     /// keyspaces are not compressed.
     pub fn begin(
         trees: &impl TreeStore,
         manifest: &Manifest,
         shard: u32,
-        inputs: &Inputs,
-        plain: &PlainKeyspaces,
-    ) -> Result<Option<Merge>, StoreError> {
+        inputs: &CompactionInputs,
+        plain: &UncompressedKeyspaces,
+    ) -> Result<Option<Compaction>, StoreError> {
         let started = match inputs {
-            Inputs::Neighbours(tables) => Merge::begin_merge(trees, manifest, shard, tables),
-            Inputs::Alone(table) => Merge::begin_prune(trees, manifest, shard, *table),
+            CompactionInputs::Adjacent(tables) => Compaction::begin_merge(trees, manifest, shard, tables),
+            CompactionInputs::Single(table) => Compaction::begin_prune(trees, manifest, shard, *table),
         };
-        Ok(started?.map(|merge| Merge { plain: plain.clone(), ..merge }))
+        Ok(started?.map(|merge| Compaction { plain: plain.clone(), ..merge }))
     }
 
     fn begin_prune(
@@ -123,7 +123,7 @@ impl Merge {
         manifest: &Manifest,
         shard: u32,
         table: TableId,
-    ) -> Result<Option<Merge>, StoreError> {
+    ) -> Result<Option<Compaction>, StoreError> {
         let Some(entry) = manifest.tables_of(shard).find(|entry| entry.id == table.0) else {
             return Ok(None);
         };
@@ -132,14 +132,14 @@ impl Merge {
         newer.sort_by_key(|entry| core::cmp::Reverse(entry.age));
         let (inputs, deltas) = MergeIterator::for_pruning(trees, manifest, entry, &newer)?;
         let newest = newer.first().map_or(entry.age, |newest| newest.age);
-        Ok(Some(Merge {
+        Ok(Some(Compaction {
             pruned: newest,
-            lacks: newest.max(entry.lacks),
+            may_lack: newest.max(entry.may_lack),
             replaced: alloc::vec![table],
             is_prune: true,
-            voids: entry.voids,
+            obsoletes: entry.obsoletes,
             // All deltas are kept, because those of newer SSTables are relative to them.
-            ..Merge::new(manifest, entry, inputs, deltas)
+            ..Compaction::new(manifest, entry, inputs, deltas)
         }))
     }
 
@@ -148,7 +148,7 @@ impl Merge {
         manifest: &Manifest,
         shard: u32,
         inputs: &[TableId],
-    ) -> Result<Option<Merge>, StoreError> {
+    ) -> Result<Option<Compaction>, StoreError> {
         let Some(chosen) = neighbours(manifest, shard, inputs) else { return Ok(None) };
         let Some(newest @ &TableEntry { group, age, .. }) = chosen.first() else { return Ok(None) };
         let oldest = chosen.last().map_or(age, |entry| entry.age);
@@ -157,34 +157,39 @@ impl Merge {
         // none do.
         let pruned_before = older.map(|entry| entry.pruned).min().unwrap_or(u64::MAX);
         let obsoleting_inputs = chosen.iter().take_while(|entry| entry.age > pruned_before).count();
-        let voids = chosen.iter().take(obsoleting_inputs).map(|entry| entry.voids).sum();
+        let obsoletes = chosen.iter().take(obsoleting_inputs).map(|entry| entry.obsoletes).sum();
         // The output inherits the inputs' obsolete entries and missing keys, unless the SSTables that caused
         // them are inputs too.
         let pruned = chosen.iter().map(|entry| entry.pruned).min().unwrap_or(age).max(age);
-        let lacks = chosen.iter().map(|entry| entry.lacks).max().unwrap_or(age).max(age);
+        let may_lack = chosen.iter().map(|entry| entry.may_lack).max().unwrap_or(age).max(age);
         let (inputs, sum) = MergeIterator::open(trees, manifest, &chosen)?;
         let is_oldest = pruned_before == u64::MAX;
-        let (deltas, finer) = adjust_depths(&sum, is_oldest, lacks == age);
-        let merge = Merge::new(manifest, newest, inputs, deltas);
-        Ok(Some(Merge { pruned, lacks, is_oldest, voids, obsoleting_inputs, finer, ..merge }))
+        let (deltas, finer) = adjust_depths(&sum, is_oldest, may_lack == age);
+        let merge = Compaction::new(manifest, newest, inputs, deltas);
+        Ok(Some(Compaction { pruned, may_lack, is_oldest, obsoletes, obsoleting_inputs, finer, ..merge }))
     }
 
     /// A plain merge of `inputs`, whose outputs have the shard, group and age of `like`.
-    fn new(manifest: &Manifest, like: &TableEntry, inputs: MergeIterator, deltas: MerkleDeltas) -> Merge {
-        Merge {
+    fn new(
+        manifest: &Manifest,
+        like: &TableEntry,
+        inputs: MergeIterator,
+        deltas: MerkleDeltas,
+    ) -> Compaction {
+        Compaction {
             shard: like.shard,
             group: like.group,
             age: like.age,
             pruned: like.age,
-            lacks: like.age,
+            may_lack: like.age,
             clear_through: manifest.newest_drop(like.shard),
             is_oldest: false,
             indexes_tombstones: inputs.indexes_tombstones(),
-            plain: PlainKeyspaces::default(),
+            plain: UncompressedKeyspaces::default(),
             replaced: inputs.tables().collect(),
             inputs,
             is_prune: false,
-            voids: 0,
+            obsoletes: 0,
             obsoleting_inputs: 0,
             writing: None,
             written: Vec::new(),
@@ -233,7 +238,7 @@ impl Merge {
                 continue;
             }
             if index < self.obsoleting_inputs {
-                self.voids = self.voids.saturating_sub(superseded_bytes);
+                self.obsoletes = self.obsoletes.saturating_sub(superseded_bytes);
             }
             if self.is_oldest && state == PURGED_STATE {
                 continue;
@@ -290,7 +295,7 @@ impl Merge {
             self.end_table(trees, tree_of(&key).map(|(tree, _)| tree))?;
         }
         self.count(&key, state)?;
-        let Merge { shard, group, age, indexes_tombstones, plain, writing, .. } = self;
+        let Compaction { shard, group, age, indexes_tombstones, plain, writing, .. } = self;
         let begin = || TableInstaller::new(next_id(), *shard, (*group, *age), *indexes_tombstones, plain);
         let table = writing.get_or_insert_with(begin);
         table.push(trees, &key, state)?;
@@ -299,9 +304,9 @@ impl Merge {
     }
 
     /// Returns the result. The outputs must be synced before it is recorded in the manifest.
-    pub fn finish(self) -> Merged {
+    pub fn finish(self) -> Compacted {
         let clear_through = self.clear_through;
-        Merged { shard: self.shard, removed: self.replaced, added: self.written, clear_through }
+        Compacted { shard: self.shard, removed: self.replaced, added: self.written, clear_through }
     }
 
     /// Whether the current output should end before this key.
@@ -316,11 +321,11 @@ impl Merge {
         let Some((tree, within)) = tree_of(key).filter(|(tree, _)| self.finer.contains(tree)) else {
             return Ok(());
         };
-        let counts = fingerprint_of(key, state).map_err(|error| {
-            StoreError::Damaged(format!("invalid key state in a compaction input: {error}"))
+        let fingerprint = fingerprint_of(key, state).map_err(|error| {
+            StoreError::Corrupt(format!("invalid key state in a compaction input: {error}"))
         })?;
         // The tree is already present, so the depth argument is ignored.
-        self.deltas.push(tree, 0, within, Tally::of(counts));
+        self.deltas.push(tree, 0, within, HashSum::of(fingerprint));
         Ok(())
     }
 
@@ -330,10 +335,10 @@ impl Merge {
         if let Some(table) = self.writing.take() {
             // The first SSTable of a run carries the obsolete bytes of the entire run.
             let (entry, meta) = table.finish(trees, 0, &self.deltas.take_before(next))?;
-            self.written.push((TableEntry { pruned: self.pruned, lacks: self.lacks, ..entry }, meta));
+            self.written.push((TableEntry { pruned: self.pruned, may_lack: self.may_lack, ..entry }, meta));
         }
         if let Some((first, _)) = self.written.first_mut() {
-            first.voids = self.voids;
+            first.obsoletes = self.obsoletes;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@
 use crate::dropped_trees::DroppedTrees;
 use crate::merkle_deltas::MerkleDeltas;
 use crate::store::install::entry_bytes;
-use crate::store::recovery::{damaged, meta_of, read_block_of};
+use crate::store::recovery::{corrupt, meta_of, read_block_of};
 use crate::store::row::RowReader;
 use crate::store::{Manifest, StoreError, TableEntry, TreeStore};
 use crate::table::Table;
@@ -116,7 +116,7 @@ impl MergeIterator {
         let Some(input) = self.inputs.get(index) else { return Ok(None) };
         let Some(block) = input.table.block_at(0) else { return Ok(None) };
         let (content, _) = read_block_of(trees, &mut RowReader::of(input.table.id()), block)?;
-        let cursor = BlockCursor::of(content).map_err(|error| input.damaged(&error))?;
+        let cursor = BlockCursor::of(content).map_err(|error| input.corrupt(&error))?;
         Ok(cursor.entry().map(|(key, state)| (key.to_vec(), state.share())))
     }
 
@@ -156,7 +156,7 @@ impl Input {
         key: &[u8],
     ) -> Result<Input, StoreError> {
         let meta = meta_of(trees, entry)?;
-        let table = Table::open(TableId(entry.id), meta).map_err(|error| damaged(entry.id, &error))?;
+        let table = Table::open(TableId(entry.id), meta).map_err(|error| corrupt(entry.id, &error))?;
         let hidden = DroppedTrees::of(manifest.dropped_in(entry));
         let mut input = Input { rows: RowReader::of(table.id()), table, next: 0, cursor: None, hidden };
         input.seek(trees, key)?;
@@ -200,7 +200,7 @@ impl Input {
         if let Some(block) = self.table.block_at(self.next) {
             self.next += 1;
             let (content, _) = read_block_of(trees, &mut self.rows, block)?;
-            let cursor = BlockCursor::of(content).map_err(|error| self.damaged(&error))?;
+            let cursor = BlockCursor::of(content).map_err(|error| self.corrupt(&error))?;
             self.cursor = Some(cursor);
         }
         Ok(())
@@ -216,7 +216,7 @@ impl Input {
     fn step(&mut self, trees: &impl TreeStore) -> Result<(), StoreError> {
         let Some(cursor) = &mut self.cursor else { return Ok(()) };
         if let Err(error) = cursor.advance() {
-            return Err(self.damaged(&error));
+            return Err(self.corrupt(&error));
         }
         if cursor.entry().is_none() {
             return self.next_block(trees);
@@ -224,7 +224,7 @@ impl Input {
         Ok(())
     }
 
-    fn damaged(&self, error: &dyn core::fmt::Display) -> StoreError {
-        damaged(self.table.id().0, error)
+    fn corrupt(&self, error: &dyn core::fmt::Display) -> StoreError {
+        corrupt(self.table.id().0, error)
     }
 }

@@ -9,5 +9,5 @@ pub(crate) mod merge_iterator;
 #[cfg(test)]
 mod tests;
 
-pub use choice::{Choice, Occasion, SortedRun, choose};
-pub use merge::{Merge, Merged};
+pub use choice::{Choice, Conditions, SortedRun, choose};
+pub use merge::{Compacted, Compaction};

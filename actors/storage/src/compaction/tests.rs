@@ -1,10 +1,12 @@
 //! Tests of compaction on an in-memory store, with crashes at arbitrary points.
 
-use super::Merge;
+use super::Compaction;
 use crate::store::memory::Memory;
 use crate::store::{Manifest, TableEntry, TreeStore, install, recovery};
 use crate::table::{Table, block};
-use anser_machine::{Frozen, Inputs, Lsn, PlainKeyspaces, Stored, TableId, Voided};
+use anser_machine::{
+    CompactionInputs, FrozenMemtable, Lsn, MemtableEntry, Superseded, TableId, UncompressedKeyspaces,
+};
 use anser_model::merkle::Fingerprint;
 use anser_model::{KeyState, KeyspaceId};
 use bytes::Bytes;
@@ -25,7 +27,7 @@ struct Fixture {
     trees: Memory,
     manifest: Manifest,
     next: u64,
-    plain: PlainKeyspaces,
+    plain: UncompressedKeyspaces,
     /// The expected result of each lookup.
     map: Map,
 }
@@ -38,7 +40,7 @@ impl Fixture {
             trees,
             manifest: Manifest::default(),
             next: 1,
-            plain: PlainKeyspaces::default(),
+            plain: UncompressedKeyspaces::default(),
             map: Map::new(),
         }
     }
@@ -50,19 +52,21 @@ impl Fixture {
     }
 
     fn flush(&mut self, age: u8, keys: impl Iterator<Item = (u16, u32)>) {
-        let mut frozen = Frozen::default();
+        let mut frozen = FrozenMemtable::default();
         for (partition, number) in keys {
             let (key, state) = (key(partition, number), state(age, number));
             let before = self.map.insert(key.clone(), state.clone());
-            let replaces = before.map_or(Voided::NOTHING, |before| Voided::of(&before, Fingerprint(1)));
-            frozen
-                .entries
-                .insert(key.into(), Stored { state, lsn: Lsn(1), counts: Fingerprint(1), replaces });
+            let replaces =
+                before.map_or(Superseded::NOTHING, |before| Superseded::of(&before, Fingerprint(1)));
+            frozen.entries.insert(
+                key.into(),
+                MemtableEntry { state, lsn: Lsn(1), fingerprint: Fingerprint(1), replaces },
+            );
         }
         self.install(&frozen);
     }
 
-    fn install(&mut self, frozen: &Frozen) {
+    fn install(&mut self, frozen: &FrozenMemtable) {
         let next = &mut self.next;
         let mut next_id = || {
             *next += 1;
@@ -78,11 +82,11 @@ impl Fixture {
     }
 
     fn merge(&mut self, inputs: &[TableId], step_bytes: usize) -> bool {
-        self.compact(&Inputs::Neighbours(inputs.to_vec()), step_bytes)
+        self.compact(&CompactionInputs::Adjacent(inputs.to_vec()), step_bytes)
     }
 
-    fn compact(&mut self, inputs: &Inputs, step_bytes: usize) -> bool {
-        let Some(mut merge) = Merge::begin(&self.trees, &self.manifest, 0, inputs, &self.plain).unwrap()
+    fn compact(&mut self, inputs: &CompactionInputs, step_bytes: usize) -> bool {
+        let Some(mut merge) = Compaction::begin(&self.trees, &self.manifest, 0, inputs, &self.plain).unwrap()
         else {
             return false;
         };
@@ -134,7 +138,12 @@ fn compaction_applies_the_current_compression_setting() {
         let state = Bytes::from(vec![number; 2000]);
         (
             key(number).into(),
-            Stored { state, lsn: Lsn(1), counts: Fingerprint::NONE, replaces: Voided::NOTHING },
+            MemtableEntry {
+                state,
+                lsn: Lsn(1),
+                fingerprint: Fingerprint::NONE,
+                replaces: Superseded::NOTHING,
+            },
         )
     };
     store.install(&(0..100).map(entry).collect());
@@ -171,20 +180,21 @@ fn crash_during_compaction_changes_no_lookup() {
 #[test]
 fn obsolete_bytes_are_tracked_until_reclaimed() {
     let mut store = three_runs();
-    let voids = |store: &Fixture| store.manifest.tables.iter().map(|table| table.voids).collect::<Vec<_>>();
-    let held = |numbers: &mut dyn Iterator<Item = u32>| -> u64 {
+    let obsoletes =
+        |store: &Fixture| store.manifest.tables.iter().map(|table| table.obsoletes).collect::<Vec<_>>();
+    let data_bytes = |numbers: &mut dyn Iterator<Item = u32>| -> u64 {
         numbers.map(|number| (key(3, number).len() + state(0, number).len()) as u64).sum()
     };
-    let second = held(&mut (0..10).map(|number| number * 2));
-    let third = held(&mut (0..14).map(|number| number * 3));
-    assert_eq!(voids(&store), [0, second, third]);
+    let second = data_bytes(&mut (0..10).map(|number| number * 2));
+    let third = data_bytes(&mut (0..14).map(|number| number * 3));
+    assert_eq!(obsoletes(&store), [0, second, third]);
     let newest = store.ids().split_off(1);
     assert!(store.merge(&newest, usize::MAX));
-    let both = held(&mut [0, 6, 12, 18].into_iter());
-    assert_eq!(voids(&store), [0, second + third - both]);
+    let both = data_bytes(&mut [0, 6, 12, 18].into_iter());
+    assert_eq!(obsoletes(&store), [0, second + third - both]);
     let all = store.ids();
     assert!(store.merge(&all, usize::MAX));
-    assert_eq!(voids(&store), [0]);
+    assert_eq!(obsoletes(&store), [0]);
 }
 
 #[test]
@@ -194,16 +204,17 @@ fn pruning_removes_superseded_entries_and_changes_no_lookup() {
         let expected = store.map.clone();
         let ages: Vec<u64> = store.manifest.tables.iter().map(|table| table.age).collect();
         let oldest = store.ids()[0];
-        assert!(store.compact(&Inputs::Alone(oldest), step_bytes));
-        assert!(!store.compact(&Inputs::Alone(oldest), step_bytes), "the input no longer exists");
+        assert!(store.compact(&CompactionInputs::Single(oldest), step_bytes));
+        assert!(!store.compact(&CompactionInputs::Single(oldest), step_bytes), "the input no longer exists");
         assert_eq!(content(&store.trees, &store.manifest), expected);
         let pruned = store.manifest.tables.last().unwrap();
-        assert_eq!((pruned.age, pruned.pruned, pruned.voids), (ages[0], ages[2], 0));
+        assert_eq!((pruned.age, pruned.pruned, pruned.obsoletes), (ages[0], ages[2], 0));
         // Of 40 keys, 10 are in the second run, 14 in the third and 4 in both. The first key is always kept.
         let left =
             (0..40).filter(|number| *number == 0 || (number % 2 != 0 || *number >= 20) && number % 3 != 0);
-        let held = left.map(|number| (key(3, number).len() + state(1, number).len()) as u64).sum::<u64>();
-        assert_eq!(pruned.held, held);
+        let data_bytes =
+            left.map(|number| (key(3, number).len() + state(1, number).len()) as u64).sum::<u64>();
+        assert_eq!(pruned.data_bytes, data_bytes);
         // A pruned SSTable merges like any other. The output is pruned only as far as all inputs were.
         let ids = store.ids();
         assert!(store.merge(&[ids[2], ids[0]], 500));
@@ -217,13 +228,13 @@ fn pruning_removes_superseded_entries_and_changes_no_lookup() {
 fn pruned_entries_no_longer_count_as_obsolete_after_a_merge() {
     let mut store = three_runs();
     let ids = store.ids();
-    assert!(store.compact(&Inputs::Alone(ids[0]), 500));
+    assert!(store.compact(&CompactionInputs::Single(ids[0]), 500));
     store.flush(4, [(3, 1), (3, 100)].into_iter());
     let newest = store.ids()[3];
     assert!(store.merge(&[ids[1], ids[2], newest], 500));
     let merged = store.manifest.tables.last().unwrap();
     let one = (key(3, 1).len() + state(0, 1).len()) as u64;
-    assert_eq!(merged.voids, one, "otherwise the oldest would be pruned repeatedly");
+    assert_eq!(merged.obsoletes, one, "otherwise the oldest would be pruned repeatedly");
 }
 
 #[test]
@@ -234,16 +245,17 @@ fn pruning_an_entirely_obsolete_sstable_keeps_its_first_key() {
     store.flush(3, [(3, 5), (3, 25)].into_iter());
     let expected = store.map.clone();
     let ids = store.ids();
-    assert!(store.compact(&Inputs::Alone(ids[0]), 500));
+    assert!(store.compact(&CompactionInputs::Single(ids[0]), 500));
     let pruned = store.manifest.tables.last().unwrap();
-    assert_eq!(pruned.held, (key(3, 10).len() + state(1, 10).len()) as u64);
+    assert_eq!(pruned.data_bytes, (key(3, 10).len() + state(1, 10).len()) as u64);
     assert_eq!(content(&store.trees, &store.manifest), expected);
-    let held =
-        |store: &Fixture, age| store.manifest.tables.iter().find(|table| table.age == age).unwrap().held;
+    let data_bytes = |store: &Fixture, age| {
+        store.manifest.tables.iter().find(|table| table.age == age).unwrap().data_bytes
+    };
     let newest = ids[2];
-    let before = held(&store, newest.0);
-    assert!(store.compact(&Inputs::Alone(newest), 500));
-    assert_eq!(held(&store, newest.0), before, "the newest SSTable keeps each entry exactly once");
+    let before = data_bytes(&store, newest.0);
+    assert!(store.compact(&CompactionInputs::Single(newest), 500));
+    assert_eq!(data_bytes(&store, newest.0), before, "the newest SSTable keeps each entry exactly once");
     assert_eq!(content(&store.trees, &store.manifest), expected);
 }
 
@@ -255,11 +267,11 @@ fn purged_keys_are_omitted_only_with_the_oldest_sstable() {
     let nothing = Bytes::from_static(super::merge::PURGED_STATE);
     assert_eq!(nothing, KeyState::default().encode());
     let entry = |key: &Bytes| {
-        let stored = Stored {
+        let stored = MemtableEntry {
             state: nothing.clone(),
             lsn: Lsn(1),
-            counts: Fingerprint::NONE,
-            replaces: Voided::of(&keys[key], Fingerprint(1)),
+            fingerprint: Fingerprint::NONE,
+            replaces: Superseded::of(&keys[key], Fingerprint(1)),
         };
         (key.clone().into(), stored)
     };
@@ -304,11 +316,16 @@ fn large_outputs_are_split_at_partition_boundaries() {
     for age in 0..2 {
         let keys =
             (0..30_u32).map(|number| (key((number / 10) as u16, number * 2 + age), noise(number * 2 + age)));
-        let frozen: Frozen = keys
+        let frozen: FrozenMemtable = keys
             .map(|(key, state)| {
                 (
                     key.into(),
-                    Stored { state, lsn: Lsn(1), counts: Fingerprint::NONE, replaces: Voided::NOTHING },
+                    MemtableEntry {
+                        state,
+                        lsn: Lsn(1),
+                        fingerprint: Fingerprint::NONE,
+                        replaces: Superseded::NOTHING,
+                    },
                 )
             })
             .collect();

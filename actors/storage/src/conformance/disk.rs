@@ -4,42 +4,42 @@ use super::shard::{Shard, noise, state, tree};
 use crate::{Limits, StoreKey};
 use alloc::vec::Vec;
 use anser_machine::{
-    Asker, DiskRequest, Feedback, LogRecord, Lsn, PlainKeyspaces, SlotName, StoredTable, TableId, Ticket,
-    Version,
+    DiskClient, DiskRequest, Feedback, LogRecord, Lsn, SlotName, StoredTable, TableId, Ticket,
+    UncompressedKeyspaces, Version,
 };
-use anser_model::ring::Within;
+use anser_model::ring::KeyPosition;
 use anser_model::{Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
 
 /// A disk under test, with its data directory. All requests come from the first generation of their actor.
-pub trait Port: Sized {
+pub trait DiskUnderTest: Sized {
     /// Submits a request.
-    fn ask(&mut self, asker: Asker, request: DiskRequest);
+    fn ask(&mut self, asker: DiskClient, request: DiskRequest);
     /// Waits for the next reply to the given actor.
-    fn answer(&mut self, asker: Asker) -> Feedback;
+    fn answer(&mut self, asker: DiskClient) -> Feedback;
     /// Completes all requests, shuts down cleanly, and reopens the directory.
     fn reopened(self) -> Self;
     /// Simulates a process kill and reopens the directory. Writes that were not yet durable may survive.
     fn killed(self) -> Self;
 }
 
-const SHARD: Asker = Asker::Shard(0);
+const SHARD: DiskClient = DiskClient::Shard(0);
 /// Small, so that a few writes fill a memtable.
 const LIMITS: Limits = Limits { memtable_bytes: 12_000, frozen_max: 2, cache_bytes: 0 };
 
 /// Runs all checks. `fresh` must return an empty disk with two shards.
-pub fn check<P: Port>(mut fresh: impl FnMut() -> P) {
+pub fn check<P: DiskUnderTest>(mut fresh: impl FnMut() -> P) {
     format_upgrade_is_permanent(fresh());
     for version in [Version::ONE, Version::TWO] {
         check_format(|| {
             let mut disk = fresh();
-            assert_eq!(leave_to(&mut disk, version), version);
+            assert_eq!(upgrade_format(&mut disk, version), version);
             disk
         });
     }
 }
 
-fn check_format<P: Port>(mut fresh: impl FnMut() -> P) {
+fn check_format<P: DiskUnderTest>(mut fresh: impl FnMut() -> P) {
     slots_survive_restarts(fresh());
     each_shard_recovers_its_log(fresh());
     recovery_follows_earlier_appends(fresh());
@@ -49,22 +49,22 @@ fn check_format<P: Port>(mut fresh: impl FnMut() -> P) {
 }
 
 /// Upgrades the data directory for a protocol version, and returns the version that it then has.
-pub fn leave_to(disk: &mut impl Port, version: Version) -> Version {
-    disk.ask(Asker::Control, DiskRequest::LeaveTo(version));
-    match disk.answer(Asker::Control) {
-        Feedback::LeftTo(version) => version,
+pub fn upgrade_format(disk: &mut impl DiskUnderTest, version: Version) -> Version {
+    disk.ask(DiskClient::Control, DiskRequest::UpgradeFormat(version));
+    match disk.answer(DiskClient::Control) {
+        Feedback::FormatUpgraded(version) => version,
         other => panic!("{other:?}"),
     }
 }
 
 /// Recovers a shard: its SSTables, its unflushed records and its next LSN.
-fn recover(disk: &mut impl Port, asker: Asker) -> (Vec<StoredTable>, Vec<LogRecord>, Lsn) {
+fn recover(disk: &mut impl DiskUnderTest, asker: DiskClient) -> (Vec<StoredTable>, Vec<LogRecord>, Lsn) {
     disk.ask(asker, DiskRequest::Recover);
     let (mut found, mut log) = (Vec::new(), Vec::new());
     loop {
         match disk.answer(asker) {
-            Feedback::RecoveredTables { tables, damaged } => {
-                assert!(damaged.is_empty(), "{damaged:?}");
+            Feedback::RecoveredTables { tables, corrupt } => {
+                assert!(corrupt.is_empty(), "{corrupt:?}");
                 found = tables;
             }
             Feedback::RecoveredLog { records, next } => {
@@ -84,11 +84,11 @@ fn record(number: u64) -> LogRecord {
     LogRecord { lsn: Lsn(number), bytes: noise(number, 100 * usize::try_from(number % 7).unwrap()) }
 }
 
-fn append(disk: &mut impl Port, asker: Asker, numbers: core::ops::RangeInclusive<u64>) {
+fn append(disk: &mut impl DiskUnderTest, asker: DiskClient, numbers: core::ops::RangeInclusive<u64>) {
     numbers.for_each(|number| disk.ask(asker, DiskRequest::Append(record(number))));
 }
 
-fn await_durable(disk: &mut impl Port, asker: Asker, last: u64) {
+fn await_durable(disk: &mut impl DiskUnderTest, asker: DiskClient, last: u64) {
     loop {
         match disk.answer(asker) {
             Feedback::Durable { through } if through == Lsn(last) => return,
@@ -98,14 +98,14 @@ fn await_durable(disk: &mut impl Port, asker: Asker, last: u64) {
     }
 }
 
-fn slots_survive_restarts<P: Port>(mut disk: P) {
+fn slots_survive_restarts<P: DiskUnderTest>(mut disk: P) {
     let slots = [
-        (Asker::Control, SlotName::Ring),
-        (Asker::Control, SlotName::Peers),
-        (SHARD, SlotName::Copies),
-        (Asker::Shard(1), SlotName::Copies),
+        (DiskClient::Control, SlotName::Ring),
+        (DiskClient::Control, SlotName::Peers),
+        (SHARD, SlotName::ReplicaStatus),
+        (DiskClient::Shard(1), SlotName::ReplicaStatus),
     ];
-    let load = |disk: &mut P, asker: Asker, slot: SlotName| -> Option<Bytes> {
+    let load = |disk: &mut P, asker: DiskClient, slot: SlotName| -> Option<Bytes> {
         disk.ask(asker, DiskRequest::Load { slot });
         match disk.answer(asker) {
             Feedback::Loaded { slot: of, bytes } if of == slot => bytes,
@@ -128,17 +128,17 @@ fn slots_survive_restarts<P: Port>(mut disk: P) {
     }
 }
 
-fn format_upgrade_is_permanent<P: Port>(mut disk: P) {
-    assert_eq!(leave_to(&mut disk, Version::ONE), Version::ONE);
-    assert_eq!(leave_to(&mut disk, Version::TWO), Version::TWO);
+fn format_upgrade_is_permanent<P: DiskUnderTest>(mut disk: P) {
+    assert_eq!(upgrade_format(&mut disk, Version::ONE), Version::ONE);
+    assert_eq!(upgrade_format(&mut disk, Version::TWO), Version::TWO);
     for restart in [P::killed, P::reopened] {
         disk = restart(disk);
-        assert_eq!(leave_to(&mut disk, Version::ONE), Version::TWO, "an upgrade is irreversible");
+        assert_eq!(upgrade_format(&mut disk, Version::ONE), Version::TWO, "an upgrade is irreversible");
     }
 }
 
-fn each_shard_recovers_its_log<P: Port>(mut disk: P) {
-    let shards = [SHARD, Asker::Shard(1)];
+fn each_shard_recovers_its_log<P: DiskUnderTest>(mut disk: P) {
+    let shards = [SHARD, DiskClient::Shard(1)];
     for round in 1..4 {
         for (asker, records) in shards.into_iter().zip([10, 30]) {
             append(&mut disk, asker, (round - 1) * records + 1..=round * records);
@@ -156,19 +156,19 @@ fn each_shard_recovers_its_log<P: Port>(mut disk: P) {
     }
 }
 
-fn recovery_follows_earlier_appends(mut disk: impl Port) {
+fn recovery_follows_earlier_appends(mut disk: impl DiskUnderTest) {
     append(&mut disk, SHARD, 1..=300);
     let (_, log, next) = recover(&mut disk, SHARD);
     assert_eq!((log.len(), next), (300, Lsn(301)));
 }
 
 /// A shard with SSTables in several groups.
-fn with_tables<P: Port>(disk: P) -> Shard<P> {
+fn with_tables<P: DiskUnderTest>(disk: P) -> Shard<P> {
     let mut shard = Shard::over(disk, LIMITS).unwrap();
     for number in 0..60_u16 {
         let (partition, name) =
             (PartitionId(number % 3 * 16), Key::new(number.to_be_bytes().to_vec()).unwrap());
-        let key = StoreKey::new(partition, KeyspaceId(1), Within(number.into()), &name);
+        let key = StoreKey::new(partition, KeyspaceId(1), KeyPosition(number.into()), &name);
         shard.put(&key, &state(number.into(), 1_000));
     }
     shard.sync();
@@ -176,7 +176,7 @@ fn with_tables<P: Port>(disk: P) -> Shard<P> {
     shard
 }
 
-fn wipe_removes_only_its_group(disk: impl Port) {
+fn wipe_removes_only_its_group(disk: impl DiskUnderTest) {
     let shard = with_tables(disk);
     let mut disk = shard.disk;
     let (before, ..) = recover(&mut disk, SHARD);
@@ -189,7 +189,7 @@ fn wipe_removes_only_its_group(disk: impl Port) {
     assert_eq!(recover(&mut disk.killed(), SHARD).0, left);
 }
 
-fn missing_sstables_are_reported(disk: impl Port) {
+fn missing_sstables_are_reported(disk: impl DiskUnderTest) {
     let mut disk = with_tables(disk).disk;
     let (before, ..) = recover(&mut disk, SHARD);
     let fetch = |table: TableId| DiskRequest::Fetch { ticket: Ticket(7), table, block: 0, count: 1 };
@@ -201,15 +201,15 @@ fn missing_sstables_are_reported(disk: impl Port) {
     assert!(matches!(disk.answer(SHARD), Feedback::Wiped { .. }));
     disk.ask(SHARD, fetch(before[0].id));
     assert!(matches!(disk.answer(SHARD), Feedback::TableGone { ticket: Ticket(7) }));
-    let inputs = anser_machine::Inputs::Alone(before[0].id);
+    let inputs = anser_machine::CompactionInputs::Single(before[0].id);
     disk.ask(
-        Asker::Compactor,
-        DiskRequest::Merge { shard: 0, inputs, plain: PlainKeyspaces::default(), duty: 100 },
+        DiskClient::Compactor,
+        DiskRequest::Compaction { shard: 0, inputs, plain: UncompressedKeyspaces::default(), duty: 100 },
     );
-    assert!(matches!(disk.answer(Asker::Compactor), Feedback::Merged { shard: 0, bytes: None }));
+    assert!(matches!(disk.answer(DiskClient::Compactor), Feedback::Compacted { shard: 0, bytes: None }));
 }
 
-fn drop_is_durable_and_reclaims_space<P: Port>(disk: P) {
+fn drop_is_durable_and_reclaims_space<P: DiskUnderTest>(disk: P) {
     let mut shard = with_tables(disk);
     let keys = |shard: &mut Shard<P>| [0, 16, 32].map(|at| shard.scan(PartitionId(at)).unwrap().len());
     assert_eq!(keys(&mut shard), [20; 3]);

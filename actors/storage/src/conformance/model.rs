@@ -1,14 +1,14 @@
 //! A model-based test of a shard on a disk. Random writes, flushes, compactions, drops, reads, restarts and
 //! kills are checked against a map.
 
-use super::disk::{Port, leave_to};
-use super::shard::{PARTITIONS, Shard, counts, key, state, tree, within};
+use super::disk::{DiskUnderTest, upgrade_format};
+use super::shard::{PARTITIONS, Shard, fingerprint, key, state, tree, within};
 use crate::{Limits, StoreKey};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::Version;
 use anser_model::PartitionId;
-use anser_model::merkle::{Tally, Tree};
+use anser_model::merkle::{HashSum, Tree};
 use bytes::Bytes;
 
 const KEYS: u32 = 40;
@@ -29,7 +29,7 @@ enum Step {
     },
     Sync,
     AwaitFlushes,
-    Merge,
+    Compaction,
     Get(u32),
     Reopen,
     /// Upgrade the data directory to protocol 2.
@@ -66,7 +66,7 @@ fn step([kind, key, length]: [u32; 3]) -> Step {
         24..36 => Step::Get(key % (KEYS + 5)),
         36..40 => Step::Sync,
         40..42 => Step::AwaitFlushes,
-        42..44 => Step::Merge,
+        42..44 => Step::Compaction,
         44 if key % 3 == 0 => Step::UpgradeFormat,
         44 => Step::Reopen,
         45 => Step::Kill,
@@ -82,7 +82,7 @@ fn step([kind, key, length]: [u32; 3]) -> Step {
 }
 
 /// Executes one step per triple of random numbers, and returns the disk with the resulting data.
-pub fn check<P: Port>(disk: P, steps: impl IntoIterator<Item = [u32; 3]>) -> P {
+pub fn check<P: DiskUnderTest>(disk: P, steps: impl IntoIterator<Item = [u32; 3]>) -> P {
     let mut model = Model {
         shard: Some(Shard::over(disk, LIMITS).unwrap()),
         written: Vec::new(),
@@ -105,7 +105,7 @@ struct Model<P> {
     dropped: Vec<(usize, Partitions)>,
 }
 
-impl<P: Port> Model<P> {
+impl<P: DiskUnderTest> Model<P> {
     fn shard(&mut self) -> &mut Shard<P> {
         self.shard.as_mut().unwrap()
     }
@@ -122,7 +122,7 @@ impl<P: Port> Model<P> {
                 self.durable = self.written.len();
             }
             Step::AwaitFlushes => self.shard().settle(),
-            Step::Merge => {
+            Step::Compaction => {
                 self.shard().merge();
                 self.check_leaves();
             }
@@ -132,7 +132,7 @@ impl<P: Port> Model<P> {
                 self.restart(P::reopened);
             }
             Step::UpgradeFormat => {
-                leave_to(&mut self.shard().disk, Version::TWO);
+                upgrade_format(&mut self.shard().disk, Version::TWO);
             }
             Step::Kill => self.restart(P::killed),
             Step::Drop(partitions, moment) => self.drop_trees(partitions, moment),
@@ -220,7 +220,7 @@ impl<P: Port> Model<P> {
             let mut tree = Tree::new(kept.depth());
             for number in (0..KEYS).filter(|number| number % u32::from(PARTITIONS) == u32::from(partition)) {
                 if let Some(state) = map.get(&key(number)) {
-                    tree.change(within(number), Tally::of(counts(&key(number), state)));
+                    tree.change(within(number), HashSum::of(fingerprint(&key(number), state)));
                 }
             }
             assert_eq!(kept, tree, "partition {partition}");

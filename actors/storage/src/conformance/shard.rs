@@ -1,37 +1,39 @@
 //! A synchronous test driver for one shard's [`Engine`] on a disk, and generators for keys and states.
 
-use super::disk::Port;
+use super::disk::DiskUnderTest;
 use crate::compaction::choice::runs;
-use crate::compaction::{Choice, Occasion, choose};
-use crate::{Engine, Limits, Lookup, Scan, Scanned, StoreKey, fingerprint_of, record};
+use crate::compaction::{Choice, Conditions, choose};
+use crate::{Engine, Limits, Lookup, Scan, ScanStep, StoreKey, fingerprint_of, record};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{Asker, DiskRequest, Feedback, LogRecord, Lsn, Outbox, PlainKeyspaces, Ticket, Voided};
+use anser_machine::{
+    DiskClient, DiskRequest, Feedback, LogRecord, Lsn, Outbox, Superseded, Ticket, UncompressedKeyspaces,
+};
 use anser_model::merkle::{Fingerprint, Tree, TreeId};
-use anser_model::ring::Within;
-use anser_model::state::{Seen, Write};
+use anser_model::ring::KeyPosition;
+use anser_model::state::{Supersedes, Write};
 use anser_model::{
     Body, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId,
 };
 use bytes::Bytes;
 
-const SHARD: Asker = Asker::Shard(0);
+const SHARD: DiskClient = DiskClient::Shard(0);
 /// Entries per scan page.
 const PAGE_ENTRIES: usize = 3;
 /// Bound on the fetches of one lookup or scan.
 const FETCHES_MAX: usize = 1000;
 
 /// An idle shard with unlimited disk space.
-const IDLE: Occasion = Occasion { idle: true, short: false, free_bytes: u64::MAX };
+const IDLE: Conditions = Conditions { idle: true, low_space: false, free_bytes: u64::MAX };
 
 /// The number of partitions that [`key`] uses.
 pub const PARTITIONS: u16 = 5;
 
 /// The hash position of test key `number` within its partition.
-pub fn within(number: u32) -> Within {
-    Within(number.wrapping_mul(0x9e37_79b9))
+pub fn within(number: u32) -> KeyPosition {
+    KeyPosition(number.wrapping_mul(0x9e37_79b9))
 }
 
 /// The Merkle tree of a partition in the test keyspace.
@@ -78,7 +80,7 @@ pub fn whole_state(seed: u64, value: Bytes) -> Bytes {
         issued: Hlc(1),
         expires: None,
         body: Body::Value(value),
-        seen: Seen::Present,
+        seen: Supersedes::Present,
         retry: false,
     };
     state.mint(DotAuthor { node: NodeId([7; 16]), life: InstanceId(1) }, seed + 1, &write).unwrap();
@@ -86,7 +88,7 @@ pub fn whole_state(seed: u64, value: Bytes) -> Bytes {
 }
 
 /// The fingerprint of a state in its Merkle tree.
-pub fn counts(key: &StoreKey, state: &Bytes) -> Fingerprint {
+pub fn fingerprint(key: &StoreKey, state: &Bytes) -> Fingerprint {
     fingerprint_of(key.as_bytes(), state).unwrap()
 }
 
@@ -114,7 +116,7 @@ pub struct Refused;
 #[derive(Debug)]
 pub struct Unreadable;
 
-impl<P: Port> Shard<P> {
+impl<P: DiskUnderTest> Shard<P> {
     /// Recovers the shard from a disk.
     pub fn over(disk: P, limits: Limits) -> Result<Shard<P>, Refused> {
         let engine = Engine::new(limits);
@@ -123,8 +125,8 @@ impl<P: Port> Shard<P> {
         shard.ask(DiskRequest::Recover);
         while shard.next == 0 {
             match shard.answer() {
-                Feedback::RecoveredTables { tables, damaged } => {
-                    if !damaged.is_empty() {
+                Feedback::RecoveredTables { tables, corrupt } => {
+                    if !corrupt.is_empty() {
                         return Err(Refused);
                     }
                     shard.engine.recovered_tables(tables).map_err(|_| Refused)?;
@@ -182,12 +184,13 @@ impl<P: Port> Shard<P> {
             self.process_reply();
         }
         let before = self.get(key).unwrap();
-        let replaces = before.map_or(Voided::NOTHING, |before| Voided::of(&before, counts(key, &before)));
+        let replaces =
+            before.map_or(Superseded::NOTHING, |before| Superseded::of(&before, fingerprint(key, &before)));
         let encoded = record::encode(key, state, replaces);
         let lsn = Lsn(self.next);
         self.next += 1;
         self.ask(DiskRequest::Append(LogRecord { lsn, bytes: encoded.bytes }));
-        self.engine.insert(key, encoded.state, counts(key, state), lsn, replaces);
+        self.engine.insert(key, encoded.state, fingerprint(key, state), lsn, replaces);
         self.freeze();
     }
 
@@ -217,14 +220,18 @@ impl<P: Port> Shard<P> {
         self.sync();
         self.settle();
         for group in runs(&self.engine.tables()).into_values() {
-            let Choice::Merge { inputs, .. } = choose(&group, IDLE) else { continue };
-            let request =
-                DiskRequest::Merge { shard: 0, inputs, plain: PlainKeyspaces::default(), duty: 100 };
+            let Choice::Compaction { inputs, .. } = choose(&group, IDLE) else { continue };
+            let request = DiskRequest::Compaction {
+                shard: 0,
+                inputs,
+                plain: UncompressedKeyspaces::default(),
+                duty: 100,
+            };
             let before = self.replaced;
-            self.disk.ask(Asker::Compactor, request);
+            self.disk.ask(DiskClient::Compactor, request);
             meanwhile(self);
-            let answer = self.disk.answer(Asker::Compactor);
-            assert!(matches!(answer, Feedback::Merged { bytes: Some(_), .. }), "{answer:?}");
+            let answer = self.disk.answer(DiskClient::Compactor);
+            assert!(matches!(answer, Feedback::Compacted { bytes: Some(_), .. }), "{answer:?}");
             // Process replies up to the replacement, so that a replaced SSTable is not chosen again.
             while self.replaced == before {
                 self.process_reply();
@@ -242,7 +249,7 @@ impl<P: Port> Shard<P> {
             let search = match lookup {
                 Lookup::Memory { state, .. } | Lookup::Table { state } => return Ok(Some(state)),
                 Lookup::Absent => return Ok(None),
-                Lookup::Damaged { .. } => return Err(Unreadable),
+                Lookup::Corrupt { .. } => return Err(Unreadable),
                 Lookup::Fetch(search) => search,
             };
             lookup = match self.fetch(|ticket| search.request(ticket))?.into_iter().next() {
@@ -259,19 +266,19 @@ impl<P: Port> Shard<P> {
         let mut all = Vec::new();
         for _ in 0..FETCHES_MAX {
             match self.engine.scan(&mut scan) {
-                Scanned::Page(page) => {
+                ScanStep::Page(page) => {
                     all.extend(page.entries);
                     if !page.more {
                         return Ok(all);
                     }
                 }
-                Scanned::Fetch(ranges) => {
+                ScanStep::Fetch(ranges) => {
                     for range in ranges {
                         let blocks = self.fetch(|ticket| range.request(ticket))?;
                         scan.hold(&range, blocks);
                     }
                 }
-                Scanned::Damaged { .. } => return Err(Unreadable),
+                ScanStep::Corrupt { .. } => return Err(Unreadable),
             }
         }
         panic!("the scan does not terminate");

@@ -7,7 +7,7 @@ use anser_machine::TableId;
 use core::ops::ControlFlow;
 
 /// Creates, kills and reopens the store under test.
-pub trait Stand {
+pub trait TreeStoreFixture {
     /// The implementation under test.
     type Trees: TreeStore;
     /// Creates an empty store.
@@ -28,7 +28,7 @@ const SCENARIOS: u64 = 4;
 type Content = BTreeMap<TreeName, BTreeMap<Vec<u8>, Vec<u8>>>;
 
 /// Runs all checks.
-pub fn check(stand: &mut impl Stand) {
+pub fn check(stand: &mut impl TreeStoreFixture) {
     put_replace_and_remove_work(stand);
     walk_is_ordered_and_can_stop(stand);
     values_up_to_the_limit_are_stored(stand);
@@ -70,7 +70,7 @@ fn key(tree: TreeName, number: u64) -> Vec<u8> {
     }
 }
 
-fn put_replace_and_remove_work(stand: &mut impl Stand) {
+fn put_replace_and_remove_work(stand: &mut impl TreeStoreFixture) {
     let trees = stand.fresh();
     for tree in TREES {
         let (one, other) = (key(tree, 4), key(tree, 5));
@@ -93,7 +93,7 @@ fn put_replace_and_remove_work(stand: &mut impl Stand) {
     assert!(TREES.iter().all(|tree| names.iter().filter(|name| *name == tree).count() == 1), "{names:?}");
 }
 
-fn walk_is_ordered_and_can_stop(stand: &mut impl Stand) {
+fn walk_is_ordered_and_can_stop(stand: &mut impl TreeStoreFixture) {
     let trees = stand.fresh();
     for tree in TREES {
         for number in (0..40).rev() {
@@ -113,7 +113,7 @@ fn walk_is_ordered_and_can_stop(stand: &mut impl Stand) {
     }
 }
 
-fn values_up_to_the_limit_are_stored(stand: &mut impl Stand) {
+fn values_up_to_the_limit_are_stored(stand: &mut impl TreeStoreFixture) {
     let trees = stand.fresh();
     let lengths = [0, 1, 4096, VALUE_BYTES_MAX - 1, VALUE_BYTES_MAX];
     let value = |length: usize| -> Vec<u8> { (0..length).map(|at| (at % 251).to_le_bytes()[0]).collect() };
@@ -131,7 +131,7 @@ fn values_up_to_the_limit_are_stored(stand: &mut impl Stand) {
     }
 }
 
-fn drop_removes_the_entire_tree(stand: &mut impl Stand) {
+fn drop_removes_the_entire_tree(stand: &mut impl TreeStoreFixture) {
     let trees = stand.fresh();
     for tree in TREES {
         (0..100).for_each(|number| trees.put(tree, &key(tree, number), b"value").unwrap());
@@ -154,7 +154,7 @@ fn drop_removes_the_entire_tree(stand: &mut impl Stand) {
     );
 }
 
-fn reading_creates_no_tree(stand: &mut impl Stand) {
+fn reading_creates_no_tree(stand: &mut impl TreeStoreFixture) {
     let trees = stand.fresh();
     let before = trees.names().unwrap();
     for tree in TREES {
@@ -165,7 +165,7 @@ fn reading_creates_no_tree(stand: &mut impl Stand) {
     assert_eq!(trees.names().unwrap(), before);
 }
 
-fn synced_data_survives_a_kill(stand: &mut impl Stand) {
+fn synced_data_survives_a_kill(stand: &mut impl TreeStoreFixture) {
     let mut trees = stand.fresh();
     for round in 0..3_u64 {
         for tree in TREES {
@@ -195,7 +195,7 @@ fn of_part(content: &Content, part: Part) -> Content {
 
 /// Checks random changes, syncs, kills and restarts against a map. After a kill, each part must contain its
 /// synced changes and a prefix of the later ones, in order across all its trees.
-fn random_scenario_matches_a_map(stand: &mut impl Stand, seed: u64) {
+fn random_scenario_matches_a_map(stand: &mut impl TreeStoreFixture, seed: u64) {
     let mut rng = Rng(seed);
     let mut trees = stand.fresh();
     let mut map = Content::new();

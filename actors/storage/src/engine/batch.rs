@@ -38,13 +38,13 @@ pub struct Found {
 
 /// The result of [`Engine::batch`].
 #[derive(Debug)]
-pub enum Batched {
+pub enum BatchStep {
     /// The results, in the order of the keys.
     Done(Vec<Found>),
     /// Fetch these ranges, pass each to [`Batch::hold`], and call [`Engine::batch`] again.
     Fetch(Vec<BlockRange>),
     /// A block is malformed, so the replica is corrupt.
-    Damaged {
+    Corrupt {
         /// The SSTable.
         table: TableId,
         /// The block number.
@@ -72,7 +72,7 @@ impl Batch {
 
 impl Engine {
     /// Looks up all keys in the current state, or lists the blocks that are still needed.
-    pub fn batch(&mut self, batch: &mut Batch, out: &mut Outbox) -> Batched {
+    pub fn batch(&mut self, batch: &mut Batch, out: &mut Outbox) -> BatchStep {
         let is_first = !core::mem::replace(&mut batch.is_repeat, true);
         let mut missing = BTreeSet::new();
         let mut found = Vec::with_capacity(batch.keys.len());
@@ -83,14 +83,14 @@ impl Engine {
             };
             match lookup {
                 Ok(known) => found.extend(known),
-                Err((table, block)) => return Batched::Damaged { table, block },
+                Err((table, block)) => return BatchStep::Corrupt { table, block },
             }
         }
         if missing.is_empty() {
             batch.fetched.cache(&mut self.cache);
-            Batched::Done(found)
+            BatchStep::Done(found)
         } else {
-            Batched::Fetch(ranges(missing))
+            BatchStep::Fetch(ranges(missing))
         }
     }
 

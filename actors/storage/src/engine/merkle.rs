@@ -13,8 +13,8 @@ use crate::merkle_deltas::{count, keys_at, prefix_of, tree_of};
 use crate::store_key::{StoreKey, group_of, group_of_key, partitions_of};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{Depths, Group, MemtableKey, MemtableMap, Stored, Voided};
-use anser_model::merkle::{Fingerprint, Tally, Tree, TreeId, depth_for};
+use anser_machine::{Depths, Group, MemtableEntry, MemtableKey, MemtableMap, Superseded};
+use anser_model::merkle::{Fingerprint, HashSum, Tree, TreeId, depth_for};
 use anser_model::{KeyspaceId, PartitionId};
 use bytes::Bytes;
 
@@ -43,7 +43,7 @@ impl MerkleTrees {
     fn change(&mut self, key: &[u8], old: Fingerprint, new: Fingerprint) -> Option<TreeId> {
         let (id, within) = tree_of(key)?;
         let growing = self.trees.entry(id).or_insert_with(|| GrowingTree::new(0));
-        growing.tree.change(within, Tally::change(old, new));
+        growing.tree.change(within, HashSum::change(old, new));
         (growing.tree.root().keys > growing.keys_max).then_some(id)
     }
 
@@ -87,7 +87,7 @@ impl MerkleTrees {
 fn with_prefix<'a>(
     entries: &'a MemtableMap,
     prefix: &'a [u8],
-) -> impl Iterator<Item = (&'a Bytes, &'a Stored)> {
+) -> impl Iterator<Item = (&'a Bytes, &'a MemtableEntry)> {
     let from = MemtableKey::from(Bytes::copy_from_slice(prefix));
     let entries = entries.range(&from).map(|(key, stored)| (key.as_bytes(), stored));
     entries.take_while(move |(key, _)| key.starts_with(prefix))
@@ -118,10 +118,10 @@ impl Engine {
     ///
     /// If the group has no SSTables, they were wiped after the record was written. A wipe therefore needs no
     /// marker in the manifest, which only one particular flush could clear.
-    pub(super) fn superseded(&self, key: &StoreKey, remembered: Voided) -> Voided {
+    pub(super) fn superseded(&self, key: &StoreKey, remembered: Superseded) -> Superseded {
         match self.stored(key) {
-            Some(stored) => Voided::of(&stored.state, stored.counts),
-            None if self.tables.of(key.as_bytes()).is_empty() => Voided::NOTHING,
+            Some(stored) => Superseded::of(&stored.state, stored.fingerprint),
+            None if self.tables.of(key.as_bytes()).is_empty() => Superseded::NOTHING,
             None => remembered,
         }
     }
@@ -187,7 +187,7 @@ impl Engine {
     }
 
     /// The newest memtable entry of a key.
-    pub(super) fn stored(&self, key: &StoreKey) -> Option<&Stored> {
+    pub(super) fn stored(&self, key: &StoreKey) -> Option<&MemtableEntry> {
         let frozen = || self.flushing.iter().rev().find_map(|flushing: &PendingFlush| flushing.get(key));
         self.active.get(key).or_else(frozen)
     }

@@ -62,14 +62,14 @@ pub struct Page {
 
 /// The result of [`Engine::scan`].
 #[derive(Debug)]
-pub enum Scanned {
+pub enum ScanStep {
     /// The next page. The scan has advanced past it.
     Page(Page),
     /// Fetch these ranges and pass each to [`Scan::hold`]. Call [`Engine::scan`] again once
     /// [`Scan::is_ready`], which may be immediately.
     Fetch(Vec<BlockRange>),
     /// A block is malformed, so the replica is corrupt.
-    Damaged {
+    Corrupt {
         /// The SSTable.
         table: TableId,
         /// The block number.
@@ -144,21 +144,21 @@ impl Scan {
 
 impl Engine {
     /// Returns the next page in the current state, or lists the blocks to fetch first.
-    pub fn scan(&mut self, scan: &mut Scan) -> Scanned {
+    pub fn scan(&mut self, scan: &mut Scan) -> ScanStep {
         if !scan.is_ready() {
-            return Scanned::Fetch(Vec::new());
+            return ScanStep::Fetch(Vec::new());
         }
         let mut sources = self.sources(scan);
         if scan.rounds == 0 {
             let ranges = self.needed(&sources, 0, scan);
             if !ranges.is_empty() || !scan.is_ready() {
-                return Scanned::Fetch(ranges);
+                return ScanStep::Fetch(ranges);
             }
         }
         if !core::mem::replace(&mut scan.has_read_ahead, true) && scan.may_read_ahead() {
             let ranges = self.ahead(&sources, scan);
             if !ranges.is_empty() {
-                return Scanned::Fetch(ranges);
+                return ScanStep::Fetch(ranges);
             }
         }
         match fill_page(&mut sources, scan, &self.cache) {
@@ -167,10 +167,10 @@ impl Engine {
                     let useful = table_cursors(&sources).flat_map(TableCursor::next_blocks).collect();
                     scan.advance_past(last, &useful);
                 }
-                Scanned::Page(page)
+                ScanStep::Page(page)
             }
-            Err(PageError::Missing { bytes }) => Scanned::Fetch(self.needed(&sources, bytes, scan)),
-            Err(PageError::Malformed(table, block)) => Scanned::Damaged { table, block },
+            Err(PageError::Missing { bytes }) => ScanStep::Fetch(self.needed(&sources, bytes, scan)),
+            Err(PageError::Malformed(table, block)) => ScanStep::Corrupt { table, block },
         }
     }
 

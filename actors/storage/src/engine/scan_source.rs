@@ -7,7 +7,7 @@ use super::scan::Scan;
 use super::tables::OpenTable;
 use crate::cache::Cache;
 use crate::table::block::{BlockCursor, StateRef};
-use anser_machine::{Lsn, MemtableIter, MemtableKey, Stored, TableId};
+use anser_machine::{Lsn, MemtableEntry, MemtableIter, MemtableKey, TableId};
 use bytes::Bytes;
 use core::iter::Peekable;
 
@@ -24,7 +24,7 @@ pub(super) struct MemtableCursor<'a> {
 }
 
 impl<'a> Iterator for MemtableCursor<'a> {
-    type Item = (&'a MemtableKey, &'a Stored);
+    type Item = (&'a MemtableKey, &'a MemtableEntry);
 
     fn next(&mut self) -> Option<Self::Item> {
         let dropped = self.dropped;

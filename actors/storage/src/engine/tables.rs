@@ -87,13 +87,23 @@ impl Tables {
         dropped: impl Fn(Group) -> Vec<TreeId>,
     ) -> Result<(), BadTable> {
         let open = |stored: StoredTable| {
-            let StoredTable { id, group, age, bytes, held, voids, pruned, dropped: hidden, meta } = stored;
+            let StoredTable { id, group, age, bytes, data_bytes, obsoletes, pruned, dropped: hidden, meta } =
+                stored;
             let mut table = Table::open(id, meta)?;
             let deltas = table.take_deltas();
             let tree = |(id, delta): (TreeId, &Delta)| (id, delta.depth(), delta.total().keys);
             let trees = deltas.iter().map(tree).collect();
-            let summary =
-                TableSummary { id, group, age, bytes, held, voids, pruned, dropped: 0, coarse: false };
+            let summary = TableSummary {
+                id,
+                group,
+                age,
+                bytes,
+                data_bytes,
+                obsoletes,
+                pruned,
+                dropped: 0,
+                coarse: false,
+            };
             let mut open = OpenTable { table, summary, trees, deltas, hidden: DroppedTrees::default() };
             let hidden = DroppedTrees::of(hidden);
             open.drop_trees(hidden.iter(group).chain(dropped(group)));

@@ -6,14 +6,14 @@ mod merkle;
 mod tombstones;
 
 use super::*;
-use crate::compaction::Merge;
+use crate::compaction::Compaction;
 use crate::merkle_deltas::fingerprint_of;
 use crate::record;
 use crate::store::memory::Memory;
 use crate::store::{Manifest, TableEntry, TreeName, TreeStore, install, recovery};
-use anser_machine::Inputs;
-use anser_model::ring::Within;
-use anser_model::state::{Seen, Write};
+use anser_machine::CompactionInputs;
+use anser_model::ring::KeyPosition;
+use anser_model::state::{Supersedes, Write};
 use anser_model::{
     Body, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId,
 };
@@ -34,7 +34,7 @@ fn listed(tables: Vec<(TableEntry, Bytes)>) -> (Vec<TableEntry>, Vec<StoredTable
 }
 
 impl Store {
-    fn flush(&mut self, frozen: &Frozen, through: Lsn) -> Vec<StoredTable> {
+    fn flush(&mut self, frozen: &FrozenMemtable, through: Lsn) -> Vec<StoredTable> {
         let next = &mut self.next;
         let mut next_id = || {
             *next += 1;
@@ -52,17 +52,21 @@ impl Store {
         self.begin_merge(group, skip, count).map(|merge| self.end_merge(merge))
     }
 
-    fn begin_merge(&self, group: u16, skip: usize, count: usize) -> Option<Merge> {
+    fn begin_merge(&self, group: u16, skip: usize, count: usize) -> Option<Compaction> {
         let mut tables: Vec<&TableEntry> =
             self.manifest.tables.iter().filter(|table| table.group == group).collect();
         tables.sort_by_key(|table| std::cmp::Reverse(table.age));
         let inputs: Vec<TableId> =
             tables.into_iter().skip(skip).take(count).map(|table| TableId(table.id)).collect();
-        let inputs = if let [alone] = inputs[..] { Inputs::Alone(alone) } else { Inputs::Neighbours(inputs) };
-        Merge::begin(&self.trees, &self.manifest, 0, &inputs, &PlainKeyspaces::default()).unwrap()
+        let inputs = if let [alone] = inputs[..] {
+            CompactionInputs::Single(alone)
+        } else {
+            CompactionInputs::Adjacent(inputs)
+        };
+        Compaction::begin(&self.trees, &self.manifest, 0, &inputs, &UncompressedKeyspaces::default()).unwrap()
     }
 
-    fn end_merge(&mut self, mut merge: Merge) -> (Vec<TableId>, Vec<StoredTable>) {
+    fn end_merge(&mut self, mut merge: Compaction) -> (Vec<TableId>, Vec<StoredTable>) {
         let next = &mut self.next;
         let mut next_id = || {
             *next += 1;
@@ -72,7 +76,7 @@ impl Store {
         let merged = merge.finish();
         let (entries, mut added) = listed(merged.added);
         self.manifest.replace(&merged.removed, entries, merged.clear_through);
-        self.manifest.tell_dropped(&mut added);
+        self.manifest.fill_dropped(&mut added);
         for table in &merged.removed {
             self.trees.drop_tree(TreeName::Table(*table)).unwrap();
         }
@@ -106,7 +110,7 @@ fn key(number: u16) -> StoreKey {
     StoreKey::new(
         PartitionId(number % 3 * 16),
         KeyspaceId(1),
-        Within(u32::from(number / 3).wrapping_mul(0x9e37_79b9)),
+        KeyPosition(u32::from(number / 3).wrapping_mul(0x9e37_79b9)),
         &Key::new(format!("key{}", number / 3).into_bytes()).unwrap(),
     )
 }
@@ -120,7 +124,7 @@ fn state(number: u16, length: usize) -> Bytes {
         issued: Hlc(1),
         expires: None,
         body: Body::Value(value),
-        seen: Seen::Present,
+        seen: Supersedes::Present,
         retry: false,
     };
     let mut state = KeyState::default();
@@ -128,12 +132,12 @@ fn state(number: u16, length: usize) -> Bytes {
     state.encode()
 }
 
-fn counts(key: &StoreKey, state: Option<&Bytes>) -> Fingerprint {
+fn fingerprint(key: &StoreKey, state: Option<&Bytes>) -> Fingerprint {
     state.map_or(Fingerprint::NONE, |state| fingerprint_of(key.as_bytes(), state).unwrap())
 }
 
-fn superseded(key: &StoreKey, state: Option<&Bytes>) -> Voided {
-    Voided::of(state.map_or(&[], |state| state), counts(key, state))
+fn superseded(key: &StoreKey, state: Option<&Bytes>) -> Superseded {
+    Superseded::of(state.map_or(&[], |state| state), fingerprint(key, state))
 }
 
 /// Inserts a state that replaces the key's state in the memtables.
@@ -141,7 +145,7 @@ fn put(engine: &mut Engine, number: u16, state: Bytes, lsn: u64) {
     let key = key(number);
     let before = engine.remembered(&key).map(|(state, _)| state);
     let replaces = superseded(&key, before.as_ref());
-    let new = counts(&key, Some(&state));
+    let new = fingerprint(&key, Some(&state));
     engine.insert(&key, state, new, Lsn(lsn), replaces);
 }
 
@@ -163,7 +167,7 @@ fn get(
                 let block = store.fetch(search.table(), search.block);
                 lookup = engine.resume(search, block, &mut out);
             }
-            Lookup::Damaged { table, block } => panic!("{table:?} {block}"),
+            Lookup::Corrupt { table, block } => panic!("{table:?} {block}"),
         }
     }
     panic!("the lookup does not terminate")
@@ -184,7 +188,7 @@ enum Step {
     },
     /// The SSTable is compacted away during the fetch.
     GetMerged(u16),
-    Merge {
+    Compaction {
         group: u16,
         skip: usize,
         count: usize,
@@ -212,7 +216,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..60_u16, 0..400_usize).prop_map(|(key, length)| Step::GetMeanwhile { key, length }),
         1 => (0..60_u16).prop_map(Step::GetMerged),
         1 => (0..3_u16, 0..3_usize, 2..5_usize)
-            .prop_map(|(group, skip, count)| Step::Merge { group, skip, count }),
+            .prop_map(|(group, skip, count)| Step::Compaction { group, skip, count }),
         1 => (0..3_u16, 1..9_usize, 0..2000_usize)
             .prop_map(|(partition, entries, bytes)| Step::Scan { partition, entries, bytes }),
         1 => (0..60_u16, 0..30_usize, 0..400_usize)
@@ -225,7 +229,7 @@ struct Model {
     engine: Engine,
     store: Store,
     map: BTreeMap<u16, Bytes>,
-    frozen: Vec<(Arc<Frozen>, Lsn)>,
+    frozen: Vec<(Arc<FrozenMemtable>, Lsn)>,
     limits: Limits,
 }
 
@@ -244,7 +248,7 @@ impl Model {
         let replaces = superseded(&key, self.map.get(&number));
         let encoded = record::encode(&key, &state, replaces);
         self.store.log.push(LogRecord { lsn, bytes: encoded.bytes });
-        self.engine.insert(&key, encoded.state, counts(&key, Some(&state)), lsn, replaces);
+        self.engine.insert(&key, encoded.state, fingerprint(&key, Some(&state)), lsn, replaces);
         self.map.insert(number, state);
         self.frozen.extend(self.engine.freeze());
         assert!(self.frozen.len() <= self.limits.frozen_max);
@@ -278,15 +282,15 @@ impl Model {
             }
             let page = loop {
                 match self.engine.scan(&mut scan) {
-                    Scanned::Page(page) => break page,
-                    Scanned::Fetch(ranges) => {
+                    ScanStep::Page(page) => break page,
+                    ScanStep::Fetch(ranges) => {
                         assert!(!ranges.is_empty());
                         for range in ranges {
                             scan.hold(&range, self.store.fetch_range(&range));
                         }
                         assert!(scan.is_ready());
                     }
-                    Scanned::Damaged { .. } => panic!("corrupt block"),
+                    ScanStep::Corrupt { .. } => panic!("corrupt block"),
                 }
             };
             let last = page.entries.last().map(|(key, _)| key);
@@ -328,7 +332,7 @@ impl Model {
                     Lookup::Memory { state, .. } | Lookup::Table { state } => Some(state),
                     Lookup::Absent => None,
                     Lookup::Fetch(_) => get(&mut self.engine, &self.store, &key(number), &mut |_| ()),
-                    Lookup::Damaged { .. } => panic!("corrupt block"),
+                    Lookup::Corrupt { .. } => panic!("corrupt block"),
                 };
                 assert_eq!(found, self.map.get(&number).cloned(), "key {number}, written during the fetch");
             }
@@ -343,11 +347,11 @@ impl Model {
                     Lookup::Memory { state, .. } | Lookup::Table { state } => Some(state),
                     Lookup::Absent => None,
                     Lookup::Fetch(_) => get(&mut self.engine, &self.store, &key(number), &mut |_| ()),
-                    Lookup::Damaged { .. } => panic!("corrupt block"),
+                    Lookup::Corrupt { .. } => panic!("corrupt block"),
                 };
                 assert_eq!(found, self.map.get(&number).cloned(), "key {number}, compacted during the fetch");
             }
-            Step::Merge { group, skip, count } => self.merge(group, skip, count),
+            Step::Compaction { group, skip, count } => self.merge(group, skip, count),
             Step::Scan { partition, entries, bytes } => self.scan(partition, entries, bytes),
             Step::Batch { first, keys, length } => {
                 // The keys are deliberately unsorted.

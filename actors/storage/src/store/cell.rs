@@ -24,7 +24,7 @@ const VERSION: u8 = 1;
 
 /// The address of a cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cell {
+pub struct DurableCell {
     /// The tree that contains the cell.
     pub tree: TreeName,
     /// The cell's key in that tree.
@@ -34,8 +34,8 @@ pub struct Cell {
 /// The pieces of a replaced value, to be removed once the new value is synced.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
-pub struct Stale {
-    cell: Cell,
+pub struct StalePieces {
+    cell: DurableCell,
     generation: u64,
     pieces: u32,
 }
@@ -51,16 +51,18 @@ struct Head {
 /// Name of shard 0's replica slot. The other shards' slots follow it.
 const FIRST_REPLICA_SLOT: u8 = 16;
 
-impl Cell {
+impl DurableCell {
     /// The cell of a slot. `shard` applies only to the replica slot; the other slots belong to the node.
-    pub fn of(slot: SlotName, shard: u32) -> Cell {
+    pub fn of(slot: SlotName, shard: u32) -> DurableCell {
         let name = match slot {
             SlotName::Ring => 1,
             SlotName::Incarnation => 2,
             SlotName::Peers => 3,
-            SlotName::Copies => FIRST_REPLICA_SLOT.saturating_add(u8::try_from(shard).unwrap_or(u8::MAX)),
+            SlotName::ReplicaStatus => {
+                FIRST_REPLICA_SLOT.saturating_add(u8::try_from(shard).unwrap_or(u8::MAX))
+            }
         };
-        Cell { tree: TreeName::Slots, name }
+        DurableCell { tree: TreeName::Slots, name }
     }
 
     /// Reads and verifies the value. Returns `None` if the cell was never written.
@@ -72,18 +74,18 @@ impl Cell {
         let mut content = Vec::new();
         for index in 0..head.pieces {
             let piece = trees.get(self.tree, &self.piece_key(head.generation, index))?;
-            content.extend_from_slice(&piece.ok_or_else(|| self.damaged("a piece is missing"))?);
+            content.extend_from_slice(&piece.ok_or_else(|| self.corrupt("a piece is missing"))?);
         }
         if crc32c::crc32c(&content) == head.content_checksum {
             Ok(Some(content.into()))
         } else {
-            Err(self.damaged("checksum mismatch"))
+            Err(self.corrupt("checksum mismatch"))
         }
     }
 
     /// Replaces the value. The write is durable after the next sync, and the caller must then sweep the old
     /// pieces.
-    pub fn write(self, trees: &impl TreeStore, content: &[u8]) -> Result<Stale, StoreError> {
+    pub fn write(self, trees: &impl TreeStore, content: &[u8]) -> Result<StalePieces, StoreError> {
         if content.len() > CELL_BYTES_MAX {
             return Err(StoreError::Failed(format!("{} of {} bytes is too large", self.tree, content.len())));
         }
@@ -110,7 +112,7 @@ impl Cell {
         out.extend_from_slice(inline);
         put_checksum(&mut out);
         trees.put(self.tree, &[self.name], &out)?;
-        Ok(Stale { cell: self, generation: before.generation, pieces: before.pieces })
+        Ok(StalePieces { cell: self, generation: before.generation, pieces: before.pieces })
     }
 
     /// The number of times that the cell has been written.
@@ -120,17 +122,17 @@ impl Cell {
 
     fn head(self, trees: &impl TreeStore) -> Result<Option<Head>, StoreError> {
         let Some(stored) = trees.get(self.tree, &[self.name])? else { return Ok(None) };
-        let body = checked(&stored).ok_or_else(|| self.damaged("checksum mismatch"))?;
+        let body = checked(&stored).ok_or_else(|| self.corrupt("checksum mismatch"))?;
         let mut reader = ByteReader::new(body);
         match reader.byte() {
             Some(VERSION) => {}
-            Some(_) | None => return Err(self.damaged("unknown format version")),
+            Some(_) | None => return Err(self.corrupt("unknown format version")),
         }
         let mut read = || {
             let (generation, pieces, content_checksum) = (reader.u64()?, reader.u32()?, reader.u32()?);
             Some(Head { generation, pieces, content_checksum, inline: stored.slice_ref(reader.rest()) })
         };
-        read().map(Some).ok_or_else(|| self.damaged("malformed"))
+        read().map(Some).ok_or_else(|| self.corrupt("malformed"))
     }
 
     fn piece_key(self, generation: u64, index: u32) -> Vec<u8> {
@@ -141,14 +143,14 @@ impl Cell {
         key
     }
 
-    fn damaged(self, problem: &str) -> StoreError {
-        StoreError::Damaged(format!("cell {} of {}: {problem}", self.name, self.tree))
+    fn corrupt(self, problem: &str) -> StoreError {
+        StoreError::Corrupt(format!("cell {} of {}: {problem}", self.name, self.tree))
     }
 }
 
-impl Stale {
+impl StalePieces {
     /// The cell, and the generation of the write that replaced these pieces.
-    pub fn replaced_in(&self) -> (Cell, u64) {
+    pub fn replaced_in(&self) -> (DurableCell, u64) {
         (self.cell, self.generation + 1)
     }
 
@@ -170,7 +172,7 @@ pub fn check_tree(trees: &impl TreeStore, tree: TreeName) -> Result<(), StoreErr
         }
         ControlFlow::Continue(())
     })?;
-    names.into_iter().try_for_each(|name| Cell { tree, name }.read(trees).map(drop))
+    names.into_iter().try_for_each(|name| DurableCell { tree, name }.read(trees).map(drop))
 }
 
 /// Removes the unreferenced pieces that a crash between a write and its sweep leaves behind.
@@ -185,7 +187,7 @@ pub fn sweep_tree(trees: &impl TreeStore, tree: TreeName) -> Result<(), StoreErr
     for key in pieces {
         let mut reader = ByteReader::new(&key);
         let (Some(name), Some(generation)) = (reader.byte(), reader.array()) else { continue };
-        let head = Cell { tree, name }.head(trees)?;
+        let head = DurableCell { tree, name }.head(trees)?;
         if head.is_none_or(|head| head.generation != u64::from_be_bytes(generation)) {
             trees.remove(tree, &key)?;
         }

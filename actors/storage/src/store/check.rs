@@ -13,7 +13,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use super::cell::Cell;
+use super::cell::DurableCell;
 use super::log;
 use super::manifest::{Manifest, TableEntry};
 use super::tree_store::{StoreError, TreeName, TreeStore};
@@ -121,7 +121,7 @@ pub type ByPartition = BTreeMap<PartitionId, u64>;
 
 /// Statistics of a checked SSTable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TableSeen {
+pub struct TableStats {
     /// Its manifest entry.
     pub entry: TableEntry,
     /// The number of intact blocks.
@@ -138,7 +138,7 @@ pub struct TableSeen {
 
 /// Statistics of a checked log segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SegmentSeen {
+pub struct SegmentStats {
     /// The segment number.
     pub segment: u64,
     /// The number of pieces.
@@ -162,7 +162,7 @@ pub enum Finding {
     Manifest(Manifest, u64),
     /// The number of trees that the manifest does not list. A crash leaves them behind, and the next start
     /// drops them.
-    Void(u64),
+    Unlisted(u64),
     /// An intact slot.
     Slot {
         /// The slot's cell name.
@@ -171,16 +171,16 @@ pub enum Finding {
         bytes: u64,
     },
     /// An intact log segment.
-    Segment(SegmentSeen),
+    Segment(SegmentStats),
     /// An intact SSTable block, or an SSTable's intact metadata.
     Block {
         /// Its size on disk.
         bytes: u64,
     },
     /// An SSTable was read completely. Its corrupt blocks were reported earlier.
-    Table(TableSeen),
+    Table(TableStats),
     /// Corruption was found.
-    Damage {
+    Corruption {
         /// The location.
         place: Location,
         /// A description of the problem.
@@ -204,20 +204,20 @@ pub fn check(trees: &impl TreeStore, shards: u32, report: &mut Reporter<'_>) {
             report(Finding::Manifest(manifest.clone(), bytes));
             manifest
         }
-        Err(what) => return report(Finding::Damage { place: Location::Manifest, what }),
+        Err(what) => return report(Finding::Corruption { place: Location::Manifest, what }),
     };
     match trees.names() {
         Ok(names) => {
-            report(Finding::Void(count(names.iter().filter(|name| !manifest.lists(**name)).count())))
+            report(Finding::Unlisted(count(names.iter().filter(|name| !manifest.lists(**name)).count())))
         }
-        Err(error) => report(Finding::Damage { place: Location::Manifest, what: message_of(error) }),
+        Err(error) => report(Finding::Corruption { place: Location::Manifest, what: message_of(error) }),
     }
     slots(trees, report);
     let replaced = logs(trees, &manifest, shards, report);
     for entry in &manifest.tables {
         if entry.shard >= shards {
             let place = Location::Table { table: entry.id, shard: entry.shard };
-            report(Finding::Damage { place, what: format!("the store has only {shards} shards") });
+            report(Finding::Corruption { place, what: format!("the store has only {shards} shards") });
         }
         table::check(trees, &manifest, entry, report);
     }
@@ -226,7 +226,7 @@ pub fn check(trees: &impl TreeStore, shards: u32, report: &mut Reporter<'_>) {
 
 fn message_of(error: StoreError) -> String {
     match error {
-        StoreError::Failed(what) | StoreError::Unreadable(what) | StoreError::Damaged(what) => what,
+        StoreError::Failed(what) | StoreError::Unreadable(what) | StoreError::Corrupt(what) => what,
     }
 }
 
@@ -243,14 +243,16 @@ fn slots(trees: &impl TreeStore, report: &mut Reporter<'_>) {
         ControlFlow::Continue(())
     });
     if let Err(error) = walked {
-        report(Finding::Damage { place: Location::Slots, what: message_of(error) });
+        report(Finding::Corruption { place: Location::Slots, what: message_of(error) });
     }
     for name in names {
-        match (Cell { tree: TreeName::Slots, name }).read(trees) {
+        match (DurableCell { tree: TreeName::Slots, name }).read(trees) {
             Ok(content) => {
                 report(Finding::Slot { name, bytes: content.map_or(0, |content| count(content.len())) });
             }
-            Err(error) => report(Finding::Damage { place: Location::Slot(name), what: message_of(error) }),
+            Err(error) => {
+                report(Finding::Corruption { place: Location::Slot(name), what: message_of(error) })
+            }
         }
     }
 }
@@ -268,7 +270,7 @@ fn logs(trees: &impl TreeStore, manifest: &Manifest, shards: u32, report: &mut R
             Ok(seen) => report(Finding::Segment(seen)),
             Err(what) => {
                 intact = false;
-                report(Finding::Damage { place: Location::Segment(segment), what });
+                report(Finding::Corruption { place: Location::Segment(segment), what });
             }
         }
     }
@@ -278,7 +280,7 @@ fn logs(trees: &impl TreeStore, manifest: &Manifest, shards: u32, report: &mut R
         let positions = positions.keys();
         if let Some((expected, _)) = expected.zip(positions).find(|(expected, found)| *expected != found.0) {
             let what = format!("the record at LSN {expected} is missing, but later ones exist");
-            report(Finding::Damage { place: Location::Log { shard: *shard }, what });
+            report(Finding::Corruption { place: Location::Log { shard: *shard }, what });
         }
     }
     let mut replaced = Replaced::default();
@@ -294,11 +296,11 @@ fn segment_of(
     segment: u64,
     shards: u32,
     positions: &mut Positions,
-) -> Result<SegmentSeen, String> {
+) -> Result<SegmentStats, String> {
     if !trees.names().map_err(message_of)?.contains(&TreeName::Log(segment)) {
         return Err("it is missing".into());
     }
-    let mut seen = SegmentSeen { segment, ..SegmentSeen::default() };
+    let mut seen = SegmentStats { segment, ..SegmentStats::default() };
     let mut first_wrong = None;
     let replayed = log::replay(trees, segment, &mut |entry| {
         seen.records += 1;
@@ -338,8 +340,8 @@ fn change_of(entry: &log::Entry<&[u8]>, shards: u32) -> Result<(PartitionId, Cha
     let state = KeyState::decode(&record.state).map_err(|error| error.to_string())?;
     let parts = record.key.parts().ok_or_else(|| "invalid store key".to_string())?;
     let key = record.key.as_bytes().clone();
-    let counts = Fingerprint::of(&key, &state);
-    Ok((parts.0, Change { key, replaces: record.replaces.counts, counts }))
+    let fingerprint = Fingerprint::of(&key, &state);
+    Ok((parts.0, Change { key, replaces: record.replaces.fingerprint, fingerprint }))
 }
 
 /// Verifies the key and state of an SSTable entry, and returns its partition.

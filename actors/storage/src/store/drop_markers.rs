@@ -189,7 +189,7 @@ impl Manifest {
     }
 
     /// Fills in [`StoredTable::dropped`] for SSTables that this manifest lists.
-    pub fn tell_dropped(&self, tables: &mut [StoredTable]) {
+    pub fn fill_dropped(&self, tables: &mut [StoredTable]) {
         if self.drops.is_empty() {
             return;
         }
@@ -250,10 +250,10 @@ mod tests {
             shard: 1,
             group,
             age: id,
-            held: 0,
-            voids: 0,
+            data_bytes: 0,
+            obsoletes: 0,
             pruned: id,
-            lacks: id,
+            may_lack: id,
             meta_at: 0,
             chunks: 1,
             bytes: 1,

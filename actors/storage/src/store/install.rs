@@ -11,7 +11,9 @@ use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use crate::store_key::group_of_key;
 use crate::table::{Finished, Writer};
 use alloc::vec::Vec;
-use anser_machine::{Frozen, Group, GroupTrees, PlainKeyspaces, Stored, StoredTable, TableId, Voided};
+use anser_machine::{
+    FrozenMemtable, Group, GroupTrees, MemtableEntry, StoredTable, Superseded, TableId, UncompressedKeyspaces,
+};
 use anser_model::merkle::Fingerprint;
 use bytes::Bytes;
 
@@ -44,10 +46,10 @@ impl TableInstaller {
         shard: u32,
         (group, age): (Group, u64),
         indexes_tombstones: bool,
-        plain: &PlainKeyspaces,
+        plain: &UncompressedKeyspaces,
     ) -> TableInstaller {
         let entry =
-            TableEntry { id: id.0, shard, group, age, pruned: age, lacks: age, ..TableEntry::default() };
+            TableEntry { id: id.0, shard, group, age, pruned: age, may_lack: age, ..TableEntry::default() };
         let writer = Writer::new(id, indexes_tombstones, plain.clone());
         TableInstaller { writer, rows: RowWriter { entry, allocated: 0, row: Vec::new() } }
     }
@@ -55,7 +57,7 @@ impl TableInstaller {
     /// Adds an entry. Keys must be strictly ascending.
     pub fn push(&mut self, trees: &impl TreeStore, key: &[u8], state: &[u8]) -> Result<(), StoreError> {
         self.writer.push(key, state);
-        self.rows.entry.held += entry_bytes(key, state.len());
+        self.rows.entry.data_bytes += entry_bytes(key, state.len());
         if self.writer.ready() < BATCH_CHUNKS {
             return Ok(());
         }
@@ -77,14 +79,14 @@ impl TableInstaller {
     pub fn finish(
         self,
         trees: &impl TreeStore,
-        voids: u64,
+        obsoletes: u64,
         deltas: &MerkleDeltas,
     ) -> Result<(TableEntry, Bytes), StoreError> {
         let TableInstaller { writer, mut rows } = self;
         let Finished { chunks, meta_at, meta } = writer.finish(deltas);
         rows.store(trees, &chunks, 0)?;
         rows.end_row(trees)?;
-        Ok((TableEntry { meta_at, voids, ..rows.entry }, meta))
+        Ok((TableEntry { meta_at, obsoletes, ..rows.entry }, meta))
     }
 }
 
@@ -125,9 +127,9 @@ impl RowWriter {
 impl TableEntry {
     /// Describes the SSTable for its shard, with no dropped trees.
     pub fn with(&self, meta: Bytes) -> StoredTable {
-        let TableEntry { id, group, age, held, voids, pruned, bytes, .. } = *self;
+        let TableEntry { id, group, age, data_bytes, obsoletes, pruned, bytes, .. } = *self;
         let dropped = GroupTrees::new();
-        StoredTable { id: TableId(id), group, age, held, voids, pruned, dropped, bytes, meta }
+        StoredTable { id: TableId(id), group, age, data_bytes, obsoletes, pruned, dropped, bytes, meta }
     }
 }
 
@@ -137,9 +139,9 @@ pub(crate) fn entry_bytes(key: &[u8], state_bytes: usize) -> u64 {
 }
 
 /// The uncompressed bytes that a memtable entry makes obsolete in older SSTables.
-fn superseded_bytes(key: &[u8], stored: &Stored) -> u64 {
-    let Voided { counts, bytes } = stored.replaces;
-    if counts == Fingerprint::NONE {
+fn superseded_bytes(key: &[u8], stored: &MemtableEntry) -> u64 {
+    let Superseded { fingerprint, bytes } = stored.replaces;
+    if fingerprint == Fingerprint::NONE {
         0
     } else {
         entry_bytes(key, usize::try_from(bytes).unwrap_or(usize::MAX))
@@ -151,7 +153,7 @@ pub fn write_frozen(
     trees: &impl TreeStore,
     next_id: &mut dyn FnMut() -> TableId,
     shard: u32,
-    frozen: &Frozen,
+    frozen: &FrozenMemtable,
 ) -> Result<Vec<(TableEntry, Bytes)>, StoreError> {
     let mut tables = Vec::new();
     let mut writing: Option<GroupFlush> = None;
@@ -166,10 +168,10 @@ pub fn write_frozen(
             // Its ID serves as its age, which makes it newer than all earlier SSTables.
             let table =
                 TableInstaller::new(id, shard, (group, id.0), frozen.indexes_tombstones, &frozen.plain);
-            GroupFlush { table, voids: 0, deltas: MerkleDeltas::default() }
+            GroupFlush { table, obsoletes: 0, deltas: MerkleDeltas::default() }
         });
         into.table.push(trees, key, &stored.state)?;
-        into.voids += superseded_bytes(key, stored);
+        into.obsoletes += superseded_bytes(key, stored);
         if let Some((tree, within)) = tree_of(key) {
             let depth = frozen.depths.get(&tree).copied().unwrap_or_default();
             into.deltas.push(tree, depth, within, stored.change());
@@ -184,12 +186,12 @@ pub fn write_frozen(
 /// The SSTable of one group during a flush.
 struct GroupFlush {
     table: TableInstaller,
-    voids: u64,
+    obsoletes: u64,
     deltas: MerkleDeltas,
 }
 
 impl GroupFlush {
     fn finish(self, trees: &impl TreeStore) -> Result<(TableEntry, Bytes), StoreError> {
-        self.table.finish(trees, self.voids, &self.deltas)
+        self.table.finish(trees, self.obsoletes, &self.deltas)
     }
 }

@@ -84,7 +84,7 @@ fn checksum(segment: u64, sequence: u64, body: &[u8]) -> u32 {
 /// only shortly before use: the tree store cleans its file by rewriting entire leaves whose first fragments
 /// are old, and a filled log leaf is large.
 #[derive(Debug)]
-pub struct Tail {
+pub struct SegmentWriter {
     segment: u64,
     next: u64,
     allocated: u64,
@@ -100,10 +100,10 @@ fn preallocate(trees: &impl TreeStore, segment: u64, mut keys: Range<u64>) -> Re
     keys.try_for_each(|sequence| trees.put(TreeName::Log(segment), &sequence.to_be_bytes(), &[]))
 }
 
-impl Tail {
+impl SegmentWriter {
     /// A writer for an empty segment that [`begin`] has created.
-    pub fn new(segment: u64) -> Tail {
-        Tail { segment, next: 0, allocated: PREALLOCATED_KEYS, bytes: 0 }
+    pub fn new(segment: u64) -> SegmentWriter {
+        SegmentWriter { segment, next: 0, allocated: PREALLOCATED_KEYS, bytes: 0 }
     }
 
     /// The segment number.
@@ -217,7 +217,7 @@ struct SegmentReader {
 impl SegmentReader {
     fn piece(&mut self, key: &[u8], value: &[u8], visit: &mut VisitEntry<'_>) -> Result<(), StoreError> {
         if key != self.next.to_be_bytes() {
-            return Err(self.damaged("a key is missing"));
+            return Err(self.corrupt("a key is missing"));
         }
         let sequence = self.next;
         self.next += 1;
@@ -226,25 +226,25 @@ impl SegmentReader {
             return Ok(());
         }
         if self.ended {
-            return Err(self.damaged("a group is missing"));
+            return Err(self.corrupt("a group is missing"));
         }
         let (body, expected) =
-            value.split_last_chunk().ok_or_else(|| self.damaged("a piece is too short"))?;
+            value.split_last_chunk().ok_or_else(|| self.corrupt("a piece is too short"))?;
         if checksum(self.segment, sequence, body) != u32::from_le_bytes(*expected) {
-            return Err(self.damaged("checksum mismatch"));
+            return Err(self.corrupt("checksum mismatch"));
         }
         let mut input = ByteReader::new(body);
         if input.byte() != Some(VERSION) {
-            return Err(self.damaged("unknown format version"));
+            return Err(self.corrupt("unknown format version"));
         }
         let (Some(flags), Some(first)) = (input.byte(), input.u64()) else {
-            return Err(self.damaged("a piece is too short"));
+            return Err(self.corrupt("a piece is too short"));
         };
         if self.group.is_empty() {
             self.first = sequence;
         }
         if first != self.first {
-            return Err(self.damaged("an incomplete group is followed by another"));
+            return Err(self.corrupt("an incomplete group is followed by another"));
         }
         self.replayed.pieces += 1;
         self.replayed.bytes += u64::try_from(value.len()).unwrap_or(u64::MAX);
@@ -258,7 +258,7 @@ impl SegmentReader {
         }
         let group = core::mem::take(&mut self.group);
         let content = if group.is_empty() { input.rest() } else { &group };
-        self.entries(content, visit).ok_or_else(|| self.damaged("a group is malformed"))
+        self.entries(content, visit).ok_or_else(|| self.corrupt("a group is malformed"))
     }
 
     fn entries(&mut self, group: &[u8], visit: &mut VisitEntry<'_>) -> Option<()> {
@@ -277,8 +277,8 @@ impl SegmentReader {
         Some(())
     }
 
-    fn damaged(&self, problem: &str) -> StoreError {
+    fn corrupt(&self, problem: &str) -> StoreError {
         let position = self.next.saturating_sub(1);
-        StoreError::Damaged(format!("commit log segment {}, piece {position}: {problem}", self.segment))
+        StoreError::Corrupt(format!("commit log segment {}, piece {position}: {problem}", self.segment))
     }
 }

@@ -4,7 +4,7 @@
 //! Encoding: version (1 byte), fields (postcard), CRC-32C. While drop markers exist, the version is 4 and
 //! they follow the fields. Without them the manifest keeps the format that older releases read.
 
-use super::cell::Cell;
+use super::cell::DurableCell;
 use super::drop_markers::Drops;
 use super::tree_store::TreeName;
 use crate::checksum::{checked, put_checksum};
@@ -29,13 +29,13 @@ pub struct TableEntry {
     /// Orders the SSTables of a group: a *greater* age means newer data.
     pub age: u64,
     /// Uncompressed size of its keys and states, in bytes.
-    pub held: u64,
+    pub data_bytes: u64,
     /// Estimated uncompressed bytes that it makes obsolete in older SSTables of its group.
-    pub voids: u64,
+    pub obsoletes: u64,
     /// It contains no entry made obsolete by an SSTable of this age or less.
     pub pruned: u64,
     /// Pruning may have removed keys from it that SSTables up to this age supersede.
-    pub lacks: u64,
+    pub may_lack: u64,
     /// The number of the first metadata chunk.
     pub meta_at: u32,
     /// The number of chunks, including metadata.
@@ -78,7 +78,7 @@ pub struct BadManifest;
 
 impl Manifest {
     /// The cell that stores the manifest.
-    pub const CELL: Cell = Cell { tree: TreeName::Manifest, name: 0 };
+    pub const CELL: DurableCell = DurableCell { tree: TreeName::Manifest, name: 0 };
 
     /// Encodes the manifest with its version and checksum.
     pub fn encode(&self) -> Vec<u8> {

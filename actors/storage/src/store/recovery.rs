@@ -20,7 +20,7 @@ const OPEN_SEGMENTS_MAX: usize = 2;
 
 /// The recovered state of a store.
 #[derive(Debug, Default)]
-pub struct Opened {
+pub struct RecoveredStore {
     /// The manifest.
     pub manifest: Manifest,
     /// The log segments, all sealed.
@@ -58,7 +58,7 @@ impl Unflushed {
             if let Some((expected, _)) = expected.find(|(at, lsn)| *at != lsn.0) {
                 let problem =
                     format!("the commit log of shard {shard}: the record at LSN {expected} is missing");
-                return Err(StoreError::Damaged(problem));
+                return Err(StoreError::Corrupt(problem));
             }
         }
         Ok(())
@@ -85,7 +85,7 @@ impl Unflushed {
     }
 }
 
-impl Opened {
+impl RecoveredStore {
     /// Whether the store is at least as recent as a position recorded earlier: `changes` manifest changes,
     /// and `pieces` pieces in `segment`. If not, it was rolled back.
     pub fn has_reached(&self, changes: u64, segment: u64, pieces: u64) -> bool {
@@ -102,18 +102,18 @@ pub fn create(trees: &impl TreeStore) -> Result<(), StoreError> {
 
 /// Opens a store: verifies the manifest, the slots and the entire log, and drops unlisted trees. SSTables are
 /// verified when they are read, and a corrupt one invalidates only its partition group.
-pub fn open(trees: &impl TreeStore) -> Result<Opened, StoreError> {
-    open_telling(trees, &mut |_, _| ())
+pub fn open(trees: &impl TreeStore) -> Result<RecoveredStore, StoreError> {
+    open_with_progress(trees, &mut |_, _| ())
 }
 
 /// Like [`open`], but reports progress as the number of log segments read and their total.
-pub fn open_telling(
+pub fn open_with_progress(
     trees: &impl TreeStore,
     on_progress: &mut dyn FnMut(usize, usize),
-) -> Result<Opened, StoreError> {
+) -> Result<RecoveredStore, StoreError> {
     let stored = Manifest::CELL.read(trees)?;
-    let stored = stored.ok_or_else(|| StoreError::Damaged("the manifest is missing".into()))?;
-    let mut manifest = Manifest::decode(&stored).map_err(|error| StoreError::Damaged(format!("{error}")))?;
+    let stored = stored.ok_or_else(|| StoreError::Corrupt("the manifest is missing".into()))?;
+    let mut manifest = Manifest::decode(&stored).map_err(|error| StoreError::Corrupt(format!("{error}")))?;
     let names = trees.names()?;
     // A corrupt tree may survive its drop, so its name must never be reused.
     for name in &names {
@@ -133,11 +133,11 @@ pub fn open_telling(
     cell::sweep_tree(trees, TreeName::Manifest)?;
     cell::sweep_tree(trees, TreeName::Slots)?;
     cell::check_tree(trees, TreeName::Slots)?;
-    let mut opened = Opened { manifest, ..Opened::default() };
+    let mut opened = RecoveredStore { manifest, ..RecoveredStore::default() };
     for (index, segment) in opened.manifest.segments.iter().copied().enumerate() {
         on_progress(index, opened.manifest.segments.len());
         if !names.contains(&TreeName::Log(segment)) {
-            return Err(StoreError::Damaged(format!("commit log segment {segment} is missing")));
+            return Err(StoreError::Corrupt(format!("commit log segment {segment} is missing")));
         }
         let mut keep = |entry: log::Entry<&[u8]>| opened.unflushed.add(&entry, &opened.manifest);
         let log::Replayed { last, bytes, pieces, torn } = log::replay(trees, segment, &mut keep)?;
@@ -157,7 +157,7 @@ pub struct ShardTables {
     /// The readable SSTables, with their metadata.
     pub tables: Vec<StoredTable>,
     /// The partition groups that have an unreadable SSTable.
-    pub damaged: Vec<Group>,
+    pub corrupt: Vec<Group>,
 }
 
 /// Reads and verifies the metadata of a shard's SSTables, and notes their dropped trees.
@@ -167,15 +167,15 @@ pub fn tables_of(trees: &impl TreeStore, manifest: &Manifest, shard: u32) -> Res
         let id = TableId(entry.id);
         let meta = meta_of(trees, entry).and_then(|meta| match Table::open(id, meta.clone()) {
             Ok(_) => Ok(meta),
-            Err(error) => Err(damaged(entry.id, &error)),
+            Err(error) => Err(corrupt(entry.id, &error)),
         });
         match meta {
             Ok(meta) => {
                 read.tables.push(StoredTable { dropped: manifest.dropped_in(entry), ..entry.with(meta) });
             }
-            Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => {
-                if !read.damaged.contains(&entry.group) {
-                    read.damaged.push(entry.group);
+            Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) => {
+                if !read.corrupt.contains(&entry.group) {
+                    read.corrupt.push(entry.group);
                 }
             }
             Err(failed @ StoreError::Failed(_)) => return Err(failed),
@@ -210,7 +210,7 @@ pub fn log_of(
 }
 
 /// The unflushed records of a segment.
-pub fn rest_of(
+pub fn unflushed_in(
     trees: &impl TreeStore,
     manifest: &Manifest,
     segment: u64,
@@ -279,7 +279,7 @@ pub(crate) fn read_block_of(
 
 fn read_block_by(table: TableId, block: u32, get: &mut GetChunk<'_>) -> Result<(Bytes, u32), StoreError> {
     let (packed, chunks) = read_chunks(table, block, get)?;
-    let content = table::block::unpack(&packed).map_err(|error| damaged(table.0, &error))?;
+    let content = table::block::unpack(&packed).map_err(|error| corrupt(table.0, &error))?;
     Ok((content, block.saturating_add(chunks)))
 }
 
@@ -293,7 +293,7 @@ pub(crate) fn meta_of(trees: &impl TreeStore, entry: &TableEntry) -> Result<Byte
 fn read_chunks(table: TableId, first: u32, get: &mut GetChunk<'_>) -> Result<(Bytes, u32), StoreError> {
     chunk::join(table, first, |number| get(number).map_err(ReadError::Store)).map_err(|error| match error {
         ReadError::Store(error) => error,
-        ReadError::Chunk(error) => damaged(table.0, &error),
+        ReadError::Chunk(error) => corrupt(table.0, &error),
     })
 }
 
@@ -309,6 +309,6 @@ impl From<chunk::BadChunk> for ReadError {
     }
 }
 
-pub(crate) fn damaged(table: u64, error: &dyn core::fmt::Display) -> StoreError {
-    StoreError::Damaged(format!("SSTable {table}: {error}"))
+pub(crate) fn corrupt(table: u64, error: &dyn core::fmt::Display) -> StoreError {
+    StoreError::Corrupt(format!("SSTable {table}: {error}"))
 }

@@ -30,7 +30,7 @@ impl Segments {
 
     /// Records that a segment's live records were appended again and synced. If the segment was dropped
     /// meanwhile it must not be recreated: it would never be sealed, and would block all later segments.
-    pub fn carried(&mut self, segment: u64) {
+    pub fn relocated(&mut self, segment: u64) {
         if let Some(known) = self.live.get_mut(&segment) {
             known.last.clear();
         }
@@ -47,11 +47,11 @@ impl Segments {
     }
 
     /// The sealed segments whose records are all flushed.
-    pub fn needless(&self, manifest: &Manifest) -> Vec<u64> {
-        let needless = |segment: &Segment| {
+    pub fn obsolete(&self, manifest: &Manifest) -> Vec<u64> {
+        let obsolete = |segment: &Segment| {
             segment.sealed && segment.last.iter().all(|(shard, last)| *last <= manifest.flushed(*shard))
         };
-        self.live.iter().filter(|(_, segment)| needless(segment)).map(|(number, _)| *number).collect()
+        self.live.iter().filter(|(_, segment)| obsolete(segment)).map(|(number, _)| *number).collect()
     }
 
     /// The oldest segment, if it is sealed and the log exceeds `bytes_max`. Its live records should be
@@ -76,14 +76,14 @@ mod tests {
             segment.sealed = true;
         }
         segments.entry(3).bytes = 1;
-        let needless = |flushed: &[(u32, u64)]| {
-            segments.needless(&Manifest { flushed: flushed.iter().copied().collect(), ..Manifest::default() })
+        let obsolete = |flushed: &[(u32, u64)]| {
+            segments.obsolete(&Manifest { flushed: flushed.iter().copied().collect(), ..Manifest::default() })
         };
-        assert!(needless(&[]).is_empty());
-        assert!(needless(&[(0, 9)]).is_empty());
-        assert!(needless(&[(0, 4), (1, 9)]).is_empty());
-        assert_eq!(needless(&[(0, 5), (1, 3)]), [1]);
-        assert_eq!(needless(&[(0, 9), (1, 4)]), [1, 2], "the third is open");
+        assert!(obsolete(&[]).is_empty());
+        assert!(obsolete(&[(0, 9)]).is_empty());
+        assert!(obsolete(&[(0, 4), (1, 9)]).is_empty());
+        assert_eq!(obsolete(&[(0, 5), (1, 3)]), [1]);
+        assert_eq!(obsolete(&[(0, 9), (1, 4)]), [1, 2], "the third is open");
         assert_eq!(segments.overdue(201), None);
         assert_eq!(segments.overdue(200), Some(1));
     }
@@ -95,9 +95,9 @@ mod tests {
             *segments.entry(number) = Segment { last: [(0, Lsn(number))].into(), bytes: 100, sealed: true };
         }
         segments.remove(1);
-        segments.carried(1);
+        segments.relocated(1);
         assert_eq!(segments.overdue(50), Some(2), "the next segment is relocated in turn");
-        segments.carried(2);
-        assert_eq!(segments.needless(&Manifest::default()), [2]);
+        segments.relocated(2);
+        assert_eq!(segments.obsolete(&Manifest::default()), [2]);
     }
 }

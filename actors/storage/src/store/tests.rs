@@ -1,12 +1,12 @@
 //! Tests of cells, the manifest and recovery on an in-memory store, with crashes at arbitrary points.
 
 use super::cell::PIECE_BYTES;
-use super::cell::{Cell, sweep_tree};
+use super::cell::{DurableCell, sweep_tree};
 use super::memory::Memory;
 use super::*;
-use crate::conformance::trees::{Stand, check};
+use crate::conformance::trees::{TreeStoreFixture, check};
 use crate::table::Table;
-use anser_machine::{Frozen, Lsn, SlotName, Stored, StoredTable, TableId, Voided};
+use anser_machine::{FrozenMemtable, Lsn, MemtableEntry, SlotName, StoredTable, Superseded, TableId};
 use anser_model::merkle::Fingerprint;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 struct InMemory(usize);
 
-impl Stand for InMemory {
+impl TreeStoreFixture for InMemory {
     type Trees = Memory;
 
     fn fresh(&mut self) -> Memory {
@@ -38,7 +38,7 @@ fn memory_store_passes_conformance_checks() {
     check(&mut InMemory::default());
 }
 
-const CELL: Cell = Cell { tree: TreeName::Slots, name: 7 };
+const CELL: DurableCell = DurableCell { tree: TreeName::Slots, name: 7 };
 
 fn content(byte: u8, length: usize) -> Vec<u8> {
     (0..length).map(|at| byte.wrapping_add((at % 251) as u8)).collect()
@@ -108,7 +108,7 @@ fn bit_flip_in_a_cell_is_detected() {
             .unwrap();
         for (key, at) in places {
             trees.edit(CELL.tree, &key, |value| value[at] ^= 8);
-            assert!(matches!(CELL.read(&trees), Err(StoreError::Damaged(_))), "{key:?} {at}");
+            assert!(matches!(CELL.read(&trees), Err(StoreError::Corrupt(_))), "{key:?} {at}");
             trees.edit(CELL.tree, &key, |value| value[at] ^= 8);
         }
     }
@@ -120,18 +120,18 @@ fn slots_map_to_cells_and_a_corrupt_slot_fails_recovery() {
         (SlotName::Ring, 3, 1),
         (SlotName::Incarnation, 3, 2),
         (SlotName::Peers, 3, 3),
-        (SlotName::Copies, 0, 16),
-        (SlotName::Copies, 3, 19),
+        (SlotName::ReplicaStatus, 0, 16),
+        (SlotName::ReplicaStatus, 3, 19),
     ];
     for (slot, shard, name) in cells {
-        let cell = Cell::of(slot, shard);
-        assert_eq!(cell, Cell { tree: TreeName::Slots, name });
+        let cell = DurableCell::of(slot, shard);
+        assert_eq!(cell, DurableCell { tree: TreeName::Slots, name });
         let trees = Memory::default();
         recovery::create(&trees).unwrap();
         cell.write(&trees, &content(1, 70)).unwrap().sweep(&trees).unwrap();
         recovery::open(&trees).unwrap();
         trees.edit(TreeName::Slots, &[name], |value| value[30] ^= 1);
-        assert!(matches!(recovery::open(&trees), Err(StoreError::Damaged(_))), "{slot:?}");
+        assert!(matches!(recovery::open(&trees), Err(StoreError::Corrupt(_))), "{slot:?}");
     }
 }
 
@@ -142,10 +142,10 @@ fn wipe_removes_only_its_group() {
         shard,
         group,
         age: id,
-        held: 0,
-        voids: 0,
+        data_bytes: 0,
+        obsoletes: 0,
         pruned: id,
-        lacks: id,
+        may_lack: id,
         meta_at: 0,
         chunks: 1,
         bytes: 1,
@@ -169,10 +169,10 @@ fn manifest_matches_golden_bytes() {
             shard: 1,
             group: 7,
             age: 2,
-            held: 7,
-            voids: 8,
+            data_bytes: 7,
+            obsoletes: 8,
             pruned: 10,
-            lacks: 11,
+            may_lack: 11,
             meta_at: 4,
             chunks: 5,
             bytes: 6,
@@ -196,17 +196,17 @@ fn manifest_matches_golden_bytes() {
     }
 }
 
-fn frozen(keys: std::ops::Range<u32>, byte: u8) -> Frozen {
-    let stored = |key: u32| Stored {
+fn frozen(keys: std::ops::Range<u32>, byte: u8) -> FrozenMemtable {
+    let stored = |key: u32| MemtableEntry {
         state: content(byte, key as usize * 7 % 900).into(),
         lsn: Lsn(1),
-        counts: Fingerprint::NONE,
-        replaces: Voided::NOTHING,
+        fingerprint: Fingerprint::NONE,
+        replaces: Superseded::NOTHING,
     };
     keys.map(|key| (Bytes::from(format!("key{key:06}")).into(), stored(key))).collect()
 }
 
-fn install(trees: &Memory, manifest: &mut Manifest, id: u64, frozen: &Frozen, through: u64) {
+fn install(trees: &Memory, manifest: &mut Manifest, id: u64, frozen: &FrozenMemtable, through: u64) {
     let tables = install::write_frozen(trees, &mut || TableId(id), 0, frozen).unwrap();
     manifest.install(0, tables.into_iter().map(|(entry, _)| entry), Lsn(through));
     Manifest::CELL.write(trees, &manifest.encode()).unwrap().sweep(trees).unwrap();
@@ -243,7 +243,12 @@ fn bit_flip_in_an_sstable_is_detected() {
     let mut states = frozen(0..60, 1);
     states.entries.insert(
         Bytes::from_static(b"keylarge").into(),
-        Stored { state: noise(20_000), lsn: Lsn(1), counts: Fingerprint::NONE, replaces: Voided::NOTHING },
+        MemtableEntry {
+            state: noise(20_000),
+            lsn: Lsn(1),
+            fingerprint: Fingerprint::NONE,
+            replaces: Superseded::NOTHING,
+        },
     );
     install(&trees, &mut manifest, 1, &states, 10);
     let entry = manifest.tables[0].clone();
@@ -261,14 +266,14 @@ fn bit_flip_in_an_sstable_is_detected() {
                 recovery::open(&trees).unwrap();
                 let read = recovery::tables_of(&trees, &manifest, 0).unwrap();
                 assert_eq!(
-                    (read.tables, read.damaged),
+                    (read.tables, read.corrupt),
                     (vec![], vec![entry.group]),
                     "chunk {chunk}, byte {at}"
                 );
             } else {
                 let block = *blocks.iter().rev().find(|block| **block <= chunk).unwrap();
                 let read = recovery::read_block(&trees, TableId(1), block);
-                assert!(matches!(read, Err(StoreError::Damaged(_))), "chunk {chunk}, byte {at}");
+                assert!(matches!(read, Err(StoreError::Corrupt(_))), "chunk {chunk}, byte {at}");
                 // The preceding blocks are still returned.
                 let before = blocks.iter().position(|other| *other == block).unwrap();
                 let run = recovery::read_blocks(&trees, TableId(1), 0, 64);
@@ -328,12 +333,12 @@ fn recovery_returns_each_shards_unflushed_records() {
         assert_eq!(read, recovery::log_of(&trees, &opened.manifest, shard).ok(), "shard {shard}");
         assert_eq!(unflushed.take_once(&opened.manifest, shard), None, "the shard may have written since");
     }
-    let rest = recovery::rest_of(&trees, &opened.manifest, 1).unwrap();
+    let rest = recovery::unflushed_in(&trees, &opened.manifest, 1).unwrap();
     assert_eq!(rest.iter().map(|entry| (entry.shard, entry.lsn.0)).collect::<Vec<_>>(), [(1, 1), (0, 3)]);
     put(2, &[(0, 5), (0, 3), (1, 2)]);
     let gap = recovery::log_of(&trees, &opened.manifest, 0);
-    assert!(matches!(gap, Err(StoreError::Damaged(_))), "an LSN is missing from valid segments: {gap:?}");
-    assert!(matches!(recovery::open(&trees), Err(StoreError::Damaged(_))), "the store does not open");
+    assert!(matches!(gap, Err(StoreError::Corrupt(_))), "an LSN is missing from valid segments: {gap:?}");
+    assert!(matches!(recovery::open(&trees), Err(StoreError::Corrupt(_))), "the store does not open");
     assert_eq!(log_of(1), (vec![1, 2], 3), "other shards are unaffected");
     put(2, &[(0, 4), (0, 3), (1, 2)]);
     log::begin(&trees, 7).unwrap();
@@ -342,9 +347,9 @@ fn recovery_returns_each_shards_unflushed_records() {
         recovery::open(&trees).map(|opened| (opened.manifest.next_segment, opened.manifest.next_table));
     assert_eq!(next, Ok((8, 10)), "unlisted trees are dropped, and their numbers not reused");
     trees.drop_tree(TreeName::Log(2)).unwrap();
-    assert!(matches!(recovery::open(&trees), Err(StoreError::Damaged(_))), "a segment is missing");
+    assert!(matches!(recovery::open(&trees), Err(StoreError::Corrupt(_))), "a segment is missing");
     trees.drop_tree(TreeName::Manifest).unwrap();
-    assert!(matches!(recovery::open(&trees), Err(StoreError::Damaged(_))), "no manifest");
+    assert!(matches!(recovery::open(&trees), Err(StoreError::Corrupt(_))), "no manifest");
 }
 
 #[test]
@@ -369,10 +374,10 @@ fn shard_recovers_while_other_shards_write() {
     };
     assert_eq!(log_of(), Ok((vec![1, 2], 3)), "replay stops at the first unwritten key");
     assert!(
-        matches!(recovery::open(&trees), Err(StoreError::Damaged(_))),
+        matches!(recovery::open(&trees), Err(StoreError::Corrupt(_))),
         "opening allows no concurrent writes"
     );
     put(2, 1, 3);
     put(1, 2, 9);
-    assert!(matches!(log_of(), Err(StoreError::Damaged(_))), "a sealed segment has no holes");
+    assert!(matches!(log_of(), Err(StoreError::Corrupt(_))), "a sealed segment has no holes");
 }

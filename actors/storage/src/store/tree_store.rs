@@ -22,7 +22,7 @@ pub enum StoreError {
     Unreadable(String),
     /// The data differs from what was written.
     #[error("corrupt data: {0}")]
-    Damaged(String),
+    Corrupt(String),
 }
 
 /// The name of one of the store's trees.

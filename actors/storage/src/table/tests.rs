@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::StoreKey;
-use anser_machine::{PlainKeyspaces, TableId};
+use anser_machine::{TableId, UncompressedKeyspaces};
 use anser_model::ring::Compression;
-use anser_model::ring::Within;
-use anser_model::state::{Seen, Write};
+use anser_model::ring::KeyPosition;
+use anser_model::state::{Supersedes, Write};
 use anser_model::{
     Body, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId,
 };
@@ -89,7 +89,7 @@ fn blocks_are_compressed_and_large_ones_split_into_chunks() {
 fn uncompressed_keyspace_gets_separate_blocks() {
     let key = |partition: u16, keyspace: u32| {
         let key = Key::new(b"key".to_vec()).unwrap();
-        StoreKey::new(PartitionId(partition), KeyspaceId(keyspace), Within(7), &key).as_bytes().to_vec()
+        StoreKey::new(PartitionId(partition), KeyspaceId(keyspace), KeyPosition(7), &key).as_bytes().to_vec()
     };
     let keys: Vec<Vec<u8>> = (0..3).flat_map(|partition| [1, 2, 3].map(|one| key(partition, one))).collect();
     let mut writer = Writer::new(TABLE, false, Arc::new([KeyspaceId(2)].into()));
@@ -108,13 +108,13 @@ fn tombstone_index_finds_blocks_from_the_earliest_deletion_time() {
     let state = |number: u32| {
         let (rid, issued) = (RequestId { writer: 1, seq: 1 }, Hlc::from_ms(u64::from(number)));
         let body = if number % 100 == 50 { Body::Tombstone } else { Body::Value(vec![7; 900].into()) };
-        let write = Write { rid, issued, expires: None, body, seen: Seen::Nothing, retry: false };
+        let write = Write { rid, issued, expires: None, body, seen: Supersedes::Nothing, retry: false };
         let mut state = KeyState::default();
         state.mint(DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, 1, &write).unwrap();
         state.encode().to_vec()
     };
     let key = |number: u32| number.to_be_bytes();
-    let mut writer = Writer::new(TABLE, true, PlainKeyspaces::default());
+    let mut writer = Writer::new(TABLE, true, UncompressedKeyspaces::default());
     (0..300).for_each(|number| writer.push(&key(number), &state(number)));
     let meta = writer.finish(&Default::default()).meta;
     // The earliest time, followed by a count of three blocks.

@@ -5,7 +5,7 @@ use super::chunk;
 use super::meta::MetaWriter;
 use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use alloc::vec::Vec;
-use anser_machine::{PlainKeyspaces, TableId};
+use anser_machine::{TableId, UncompressedKeyspaces};
 use anser_model::ring::Compression;
 use bytes::Bytes;
 
@@ -19,7 +19,7 @@ pub struct Writer {
     block: BlockWriter,
     /// The compression of the current block.
     compression: Compression,
-    plain: PlainKeyspaces,
+    plain: UncompressedKeyspaces,
     meta: MetaWriter,
 }
 
@@ -37,7 +37,7 @@ pub struct Finished {
 impl Writer {
     /// Starts an empty SSTable, with or without a tombstone index. Blocks of the `plain` keyspaces are not
     /// compressed.
-    pub fn new(table: TableId, indexes_tombstones: bool, plain: PlainKeyspaces) -> Writer {
+    pub fn new(table: TableId, indexes_tombstones: bool, plain: UncompressedKeyspaces) -> Writer {
         Writer {
             table,
             chunks: Vec::new(),
@@ -105,7 +105,7 @@ impl Writer {
 
 /// Encodes a small SSTable in one call, without Merkle deltas or a tombstone index.
 pub fn write<'a>(table: TableId, entries: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Finished {
-    let mut writer = Writer::new(table, false, PlainKeyspaces::default());
+    let mut writer = Writer::new(table, false, UncompressedKeyspaces::default());
     for (key, state) in entries {
         writer.push(key, state);
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const REPAIRED: Body = Body::Synced(SyncReply::CaughtUp { keys: 1, bytes: 9 });
+const REPAIRED: Body = Body::Synced(SyncReply::TreeRepaired { keys: 1, bytes: 9 });
 
 fn lag_ms(syncer: &mut Syncer, ms: u64) -> u64 {
     let mut out = Outbox::new();

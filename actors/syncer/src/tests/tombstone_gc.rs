@@ -1,13 +1,13 @@
 //! Tests of the tombstone GC protocol under delayed and reordered replies.
 
 use super::*;
-use crate::Forgetting;
+use crate::GcSchedule;
 use anser_model::{GcGeneration, Hlc};
 
 /// A syncer with `shards` shards and one live peer, before its first GC run.
 fn syncer(shards: u32) -> Syncer {
-    let forgetting = Some(Forgetting { every_ms: 1_000, after_ms: 0 });
-    let mut syncer = Syncer::new(SyncerConfig { me: ME, shards, forgetting }, 3);
+    let gc_schedule = Some(GcSchedule { every_ms: 1_000, after_ms: 0 });
+    let mut syncer = Syncer::new(SyncerConfig { me: ME, shards, gc_schedule }, 3);
     step(&mut syncer, 0, Some(Event::Fact(Fact::RingAdopted(ring()))));
     step(&mut syncer, 0, Some(peers(PeerState::Alive)));
     syncer
@@ -15,16 +15,19 @@ fn syncer(shards: u32) -> Syncer {
 
 fn fenced(request: &Envelope, gc_generation: u64, generation: u64) -> Option<Event> {
     let (gc_generation, since) = (GcGeneration(gc_generation), RingVersion(1));
-    answer(request, Body::Synced(SyncReply::Fenced { gc_generation, floor: Hlc(0), generation, since }))
+    answer(
+        request,
+        Body::Synced(SyncReply::Fenced { gc_generation, floor: Hlc(0), instance: generation, since }),
+    )
 }
 
 #[test]
 fn late_reply_to_an_earlier_fence_does_not_confirm_the_raise() {
     const HIGH: u64 = 1 << 32;
     let mut syncer = syncer(1);
-    let tombstones = Fact::RootsChanged { shard: 0, roots: Arc::default(), graves: 1 };
+    let tombstones = Fact::RootsChanged { shard: 0, roots: Arc::default(), tombstones: 1 };
     step(&mut syncer, 0, Some(Event::Fact(tombstones)));
-    let first = step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterSpeaks(Version::TWO))));
+    let first = step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterProtocol(Version::TWO))));
     let mut deliver = |event| {
         let mut sent = step(&mut syncer, 1, event);
         sent.retain(|sent| !matches!(sent.body, Body::Sync(SyncRequest::CompareRoots { .. })));
@@ -39,13 +42,16 @@ fn late_reply_to_an_earlier_fence_does_not_confirm_the_raise() {
 
     let own = deliver(fenced(&second, HIGH, 7)).remove(0);
     let hold = deliver(fenced(&own, HIGH, 8)).remove(0);
-    let held = SyncReply::Held { keys: 1, gc_generation: GcGeneration(HIGH) };
+    let held = SyncReply::TombstonesReplicated { keys: 1, gc_generation: GcGeneration(HIGH) };
     let raise = deliver(answer(&hold, Body::Synced(held)));
     assert_eq!(deliver(fenced(&raise[0], HIGH + 1, 8)), []);
 
     assert_eq!(deliver(fenced(&levelling, HIGH, 7)), [], "the peer still accepts older states");
     let remove = deliver(fenced(&raise[1], HIGH + 1, 7)).remove(0);
-    assert_eq!(remove.body, Body::Sync(SyncRequest::Forget { gc_generation: GcGeneration(HIGH + 1) }));
+    assert_eq!(
+        remove.body,
+        Body::Sync(SyncRequest::PurgeTombstones { gc_generation: GcGeneration(HIGH + 1) })
+    );
 }
 
 /// The collector aborts its run if this number changes between two fences.

@@ -23,16 +23,16 @@ const GENERATION_SPREAD_MAX: u64 = 1 << 31;
 
 /// The schedule of tombstone GC.
 #[derive(Clone, Copy, Debug)]
-pub struct Forgetting {
+pub struct GcSchedule {
     /// The interval between runs, in milliseconds.
     pub every_ms: u64,
     /// The minimum age of a collected tombstone, in milliseconds: the clients' retry window plus a margin.
     pub after_ms: u64,
 }
 
-impl Default for Forgetting {
-    fn default() -> Forgetting {
-        Forgetting { every_ms: 30_000, after_ms: 6 * 60_000 }
+impl Default for GcSchedule {
+    fn default() -> GcSchedule {
+        GcSchedule { every_ms: 30_000, after_ms: 6 * 60_000 }
     }
 }
 
@@ -90,9 +90,9 @@ impl Run {
             Stage::FenceOthers | Stage::FenceSelf => {
                 SyncRequest::Fence { gc_generation: GcGeneration(0), floor }
             }
-            Stage::Replicate => SyncRequest::Hold { floor },
+            Stage::Replicate => SyncRequest::ReplicateTombstones { floor },
             Stage::Raise => SyncRequest::Fence { gc_generation: raised, floor },
-            Stage::Remove => SyncRequest::Forget { gc_generation: raised },
+            Stage::Remove => SyncRequest::PurgeTombstones { gc_generation: raised },
         };
         (self.stage, self.awaited, self.deadline) = (stage, targets, cx.now.plus_ms(STAGE_TIMEOUT_MS));
         self.awaited.iter().map(|target| (*target, request.clone())).collect()
@@ -104,7 +104,7 @@ impl Run {
             (
                 Stage::FenceOthers | Stage::FenceSelf,
                 Target::Member(node),
-                &SyncReply::Fenced { gc_generation, floor, generation: instance, since },
+                &SyncReply::Fenced { gc_generation, floor, instance, since },
             ) => {
                 self.instances.insert(node, instance);
                 self.floor = self.floor.min(floor);
@@ -112,15 +112,19 @@ impl Run {
                 self.highest = self.highest.max(gc_generation);
                 since == self.ring_version
             }
-            (Stage::Raise, Target::Member(node), SyncReply::Fenced { generation: instance, since, .. }) => {
+            (Stage::Raise, Target::Member(node), SyncReply::Fenced { instance, since, .. }) => {
                 self.instances.get(&node) == Some(instance) && *since == self.ring_version
             }
-            (Stage::Replicate, Target::Shard(_), &SyncReply::Held { keys, gc_generation }) => {
+            (
+                Stage::Replicate,
+                Target::Shard(_),
+                &SyncReply::TombstonesReplicated { keys, gc_generation },
+            ) => {
                 self.replicated += keys;
                 self.highest = self.highest.max(gc_generation);
                 true
             }
-            (Stage::Remove, Target::Shard(_), SyncReply::Forgotten { .. }) => true,
+            (Stage::Remove, Target::Shard(_), SyncReply::TombstonesPurged { .. }) => true,
             (_, _, _) => false,
         }
     }
@@ -129,7 +133,7 @@ impl Run {
 #[derive(Debug, Default)]
 pub(super) struct Collector {
     /// `None` disables GC.
-    schedule: Option<Forgetting>,
+    schedule: Option<GcSchedule>,
     next_run: Tick,
     run: Option<Run>,
     /// The members that prevented the last run.
@@ -137,7 +141,7 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    pub fn new(schedule: Option<Forgetting>) -> Collector {
+    pub fn new(schedule: Option<GcSchedule>) -> Collector {
         Collector { schedule, ..Collector::default() }
     }
 

@@ -47,7 +47,7 @@ impl FenceRequests {
 
     /// Adds a shard's reply, and responds to the member if it was the last.
     pub fn on_reply(&mut self, cx: &mut Context, id: u64, shard: u32, reply: &SyncReply) {
-        let SyncReply::Fenced { gc_generation, floor, generation, since } = *reply else { return };
+        let SyncReply::Fenced { gc_generation, floor, instance: generation, since } = *reply else { return };
         let Some(request) = self.in_flight.get_mut(&id) else { return };
         if !request.awaited_shards.remove(&shard) {
             return;
@@ -60,7 +60,7 @@ impl FenceRequests {
         if request.awaited_shards.is_empty() {
             let FenceRequest { from, gc_generation, floor, ring_version: since, instance, .. } = *request;
             self.in_flight.remove(&id);
-            let reply = SyncReply::Fenced { gc_generation, floor, generation: instance, since };
+            let reply = SyncReply::Fenced { gc_generation, floor, instance, since };
             cx.respond(from, Body::Synced(reply));
         }
     }

@@ -10,7 +10,7 @@
 use crate::failure::{Failure, FailureKind};
 use crate::{output, parse};
 use anser_client::HostProfile;
-use anser_model::ring::{Founding, MemberState, NodeName, Record, RosterEntry};
+use anser_model::ring::{ClusterSpec, MemberState, NodeName, Record, RosterEntry};
 use anser_model::{ClusterId, NodeId};
 use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
 use anser_proto::{Body, Role};
@@ -138,12 +138,12 @@ pub async fn initialize(
         .map(|initial| (initial.description.member.node, initial.description.address))
         .collect();
     for initial in initial_members.iter().filter(|initial| initial.needs_genesis(&genesis)) {
-        let request = AdminRequest::FoundCluster { record: genesis.encode(), addresses: addresses.clone() };
+        let request = AdminRequest::InitCluster { record: genesis.encode(), addresses: addresses.clone() };
         let name = &initial.description.name;
         let reply = admin_request(&initial.connection, &format!("node {name}"), request).await?;
-        ensure!(reply != AdminReply::AlreadyFounded, "node {name} already belongs to another cluster");
+        ensure!(reply != AdminReply::AlreadyInitialized, "node {name} already belongs to another cluster");
         ensure!(
-            reply == AdminReply::Founded,
+            reply == AdminReply::Initialized,
             "node {name} rejected the initial ring record; check that all nodes run the same version"
         );
     }
@@ -291,7 +291,7 @@ fn new_genesis(cluster_name: String, initial_members: &[InitialMember], partitio
             dc: initial.description.dc.clone(),
             zone: initial.description.zone.clone(),
             weight: initial.description.weight,
-            state: MemberState::Member,
+            state: MemberState::Serving,
         })
         .collect();
     roster.sort_by_key(|entry| entry.member);
@@ -301,7 +301,7 @@ fn new_genesis(cluster_name: String, initial_members: &[InitialMember], partitio
     for random in [&mut id[..], &mut seed[..], &mut mac_key[..]] {
         getrandom::fill(random).context("cannot get random bytes from the operating system")?;
     }
-    let founding = Founding {
+    let founding = ClusterSpec {
         cluster: ClusterId(id),
         cluster_name,
         roster,

@@ -75,8 +75,8 @@ impl NewNode {
         let members = cluster.members.iter();
         let addresses = members.filter_map(|member| Some((member.node, member.address?))).collect();
         let name = self.description.name.as_str();
-        match init::admin_request(&self.connection, "the node", AdminRequest::Meet { addresses }).await {
-            Ok(AdminReply::Met) => Ok(()),
+        match init::admin_request(&self.connection, "the node", AdminRequest::Introduce { addresses }).await {
+            Ok(AdminReply::Introduced) => Ok(()),
             Ok(_) | Err(_) => Err(Failure::new(
                 FailureKind::Unknown,
                 format!(

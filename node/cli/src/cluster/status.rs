@@ -7,7 +7,7 @@ use crate::{ClientArgs, output};
 use anser_client::ring::Ring;
 use anser_client::{Client, ClusterReply, Differences};
 
-use anser_node::runtime::{MOST, clock_words};
+use anser_node::runtime::{MAJORITY_CLOCK, describe_clock_skew};
 
 /// Arguments of `anser cluster status`.
 #[derive(Debug, clap::Args)]
@@ -49,10 +49,11 @@ impl StatusArgs {
 
 /// One line per clock skew, and one for members that may run an older release.
 fn notes(cluster: &ClusterReply, differences: &Differences) -> Vec<String> {
-    let reference = if differences.clocks_agreed { MOST } else { "another member's" };
+    let reference = if differences.clocks_agreed { MAJORITY_CLOCK } else { "another member's" };
     let clocks = differences.clocks_ahead_ms.iter();
-    let mut notes: Vec<String> =
-        clocks.map(|(node, ahead_ms)| clock_words(&name_of(cluster, node), *ahead_ms, reference)).collect();
+    let mut notes: Vec<String> = clocks
+        .map(|(node, ahead_ms)| describe_clock_skew(&name_of(cluster, node), *ahead_ms, reference))
+        .collect();
     if !differences.old.is_empty() {
         let old: Vec<String> = differences.old.iter().map(|node| name_of(cluster, node)).collect();
         notes.push(format!(

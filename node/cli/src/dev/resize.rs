@@ -115,7 +115,7 @@ async fn removed(layout: &Layout) -> Vec<String> {
     for plan in &layout.nodes {
         if let Ok((_, page)) = http::get(plan.http, "/ready").await
             && let Ok(page) = serde_json::from_str::<serde_json::Value>(&page)
-            && page.get("reason").is_some_and(|reason| reason == runtime::REMOVED)
+            && page.get("reason").is_some_and(|reason| reason == runtime::REMOVED_REASON)
         {
             removed.push(plan.name.clone());
         }

@@ -7,7 +7,7 @@ use crate::output;
 use anser_node::config::ByteSize;
 use anser_node::disk::FORMAT;
 use anser_storage::StoreKey;
-use anser_storage::store::check::{SegmentSeen, TableSeen};
+use anser_storage::store::check::{SegmentStats, TableStats};
 use bytes::Bytes;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -133,7 +133,7 @@ impl StatJson {
 }
 
 impl TableJson {
-    fn of(seen: &TableSeen) -> TableJson {
+    fn of(seen: &TableStats) -> TableJson {
         TableJson {
             table: seen.entry.id,
             shard: seen.entry.shard,
@@ -147,8 +147,8 @@ impl TableJson {
 }
 
 impl SegmentJson {
-    fn of(seen: &SegmentSeen) -> SegmentJson {
-        let SegmentSeen { segment, pieces, records, unflushed, bytes, torn, by_partition: _ } = *seen;
+    fn of(seen: &SegmentStats) -> SegmentJson {
+        let SegmentStats { segment, pieces, records, unflushed, bytes, torn, by_partition: _ } = *seen;
         SegmentJson { segment, pieces, records, unflushed, bytes, torn }
     }
 }
@@ -165,7 +165,7 @@ fn format_key(key: &Bytes) -> String {
 }
 
 /// Key counts per partition, summed over the SSTables and the commit log.
-fn by_partition(tables: &[TableSeen], segments: &[SegmentSeen]) -> BTreeMap<u16, u64> {
+fn by_partition(tables: &[TableStats], segments: &[SegmentStats]) -> BTreeMap<u16, u64> {
     let in_tables = tables.iter().flat_map(|table| &table.by_partition);
     let in_log = segments.iter().flat_map(|segment| &segment.by_partition);
     let mut all = BTreeMap::new();
@@ -227,13 +227,13 @@ fn text(stat: &StatJson) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::ring::Within;
+    use anser_model::ring::KeyPosition;
     use anser_model::{Key, KeyspaceId, PartitionId};
 
     #[test]
     fn keys_are_split_into_parts_and_truncated() {
         let key = |bytes: Vec<u8>| {
-            StoreKey::new(PartitionId(5), KeyspaceId(1), Within(9), &Key::new(bytes).unwrap())
+            StoreKey::new(PartitionId(5), KeyspaceId(1), KeyPosition(9), &Key::new(bytes).unwrap())
                 .as_bytes()
                 .clone()
         };

@@ -4,9 +4,9 @@
 use super::DirectoryArgs;
 use crate::failure::{Failure, FailureKind};
 use crate::output::progress;
-use anser_node::disk::inspect::{InspectOptions, Told, Whose, inspect};
+use anser_node::disk::inspect::{DirectoryInfo, InspectEvent, InspectOptions, inspect};
 use anser_storage::store::Manifest;
-use anser_storage::store::check::{Finding, SegmentSeen, TableSeen};
+use anser_storage::store::check::{Finding, SegmentStats, TableStats};
 use indicatif::ProgressBar;
 use serde::Serialize;
 use std::task::Poll;
@@ -30,14 +30,14 @@ pub struct ProblemJson {
 /// The findings of an inspection.
 #[derive(Debug, Default)]
 pub struct Survey {
-    pub whose: Option<Whose>,
+    pub whose: Option<DirectoryInfo>,
     pub on_disk: u64,
     pub manifest: Manifest,
     pub void_trees: u64,
     /// The ID and size in bytes of each slot.
     pub slots: Vec<(u8, u64)>,
-    pub segments: Vec<SegmentSeen>,
-    pub tables: Vec<TableSeen>,
+    pub segments: Vec<SegmentStats>,
+    pub tables: Vec<TableStats>,
     pub blocks: u64,
     /// Total bytes verified.
     pub bytes: u64,
@@ -55,7 +55,7 @@ impl Survey {
         let started = Instant::now();
         let mut survey = Survey::default();
         let bar = progress::bar(label, Some(0), true);
-        let options = InspectOptions { scratch: directory.scratch.clone(), patience: None };
+        let options = InspectOptions { scratch: directory.scratch.clone(), timeout: None };
         let inspected = tokio::select! {
             inspected = inspect(&directory.dir, &options, |report| survey.take(report, &bar)) => inspected.map_err(Failure::usage),
             _ = termination_signal() => Err(Failure::new(FailureKind::Interrupted, "interrupted")),
@@ -88,12 +88,12 @@ impl Survey {
         self.segments.iter().map(|segment| segment.records).sum()
     }
 
-    fn take(&mut self, report: Told, bar: &ProgressBar) {
+    fn take(&mut self, report: InspectEvent, bar: &ProgressBar) {
         match report {
-            Told::Whose(whose) => self.whose = Some(whose),
-            Told::OnDisk(bytes) => self.on_disk = bytes,
-            Told::Damage(damage) => self.damage(damage.place.into(), damage.what, damage.meaning),
-            Told::Store(finding) => self.find(finding, bar),
+            InspectEvent::DirectoryInfo(whose) => self.whose = Some(whose),
+            InspectEvent::OnDisk(bytes) => self.on_disk = bytes,
+            InspectEvent::Corruption(damage) => self.damage(damage.place.into(), damage.what, damage.meaning),
+            InspectEvent::Store(finding) => self.find(finding, bar),
         }
     }
 
@@ -105,7 +105,7 @@ impl Survey {
                 self.manifest = manifest;
                 self.bytes += bytes;
             }
-            Finding::Void(trees) => self.void_trees = trees,
+            Finding::Unlisted(trees) => self.void_trees = trees,
             Finding::Slot { name, bytes } => {
                 self.slots.push((name, bytes));
                 self.bytes += bytes;
@@ -120,7 +120,7 @@ impl Survey {
                 self.blocks += 1;
             }
             Finding::Table(table) => self.tables.push(table),
-            Finding::Damage { place, what } => self.damage(place.to_string(), what, place.meaning()),
+            Finding::Corruption { place, what } => self.damage(place.to_string(), what, place.meaning()),
         }
         self.bytes += verified;
         bar.inc(verified);

@@ -61,7 +61,7 @@ pub enum OpenError {
     },
     /// The contents are corrupt or incomplete.
     #[error("data directory {} is corrupt: {reason}", dir.display())]
-    Damaged {
+    Corrupt {
         /// The data directory.
         dir: PathBuf,
         /// A description of the corruption.
@@ -83,7 +83,7 @@ impl OpenError {
         match error {
             StoreError::Failed(reason) => OpenError::Failed { dir, reason: reason.clone() },
             StoreError::Unreadable(reason) => OpenError::Unreadable { dir, reason: reason.clone() },
-            StoreError::Damaged(reason) => OpenError::Damaged { dir, reason: reason.clone() },
+            StoreError::Corrupt(reason) => OpenError::Corrupt { dir, reason: reason.clone() },
         }
     }
 

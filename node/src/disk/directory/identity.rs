@@ -87,7 +87,7 @@ impl Identity {
                 Identity { directory, node, shards: field("shards ").parse().ok()?, required_version };
             (identity.to_text_in(format) == text && identity.shards > 0).then_some(identity)
         };
-        read().ok_or_else(|| OpenError::Damaged {
+        read().ok_or_else(|| OpenError::Corrupt {
             dir: dir.to_path_buf(),
             reason: "the identity file is malformed".into(),
         })

@@ -1,7 +1,7 @@
 //! Read-only checks of a data directory's lock, identity file, witness and store files.
 
 use super::copy::StoreFiles;
-use super::report::{self, Damage, InspectError, Told, Whose};
+use super::report::{self, Corruption, DirectoryInfo, InspectError, InspectEvent};
 use crate::disk::directory::{IDENTITY, IDENTITY_NEW, Identity, LOCK, Lock, OpenError, STORE};
 use crate::disk::sled_trees::DATABASES;
 use crate::disk::witness::{self, SyncedPositions};
@@ -42,17 +42,20 @@ pub(super) fn lock(dir: &Path) -> Result<Option<Lock>, InspectError> {
 }
 
 /// Reads and reports the identity. If it is corrupt or missing, reports that and returns `None`.
-pub(super) fn identity_info(dir: &Path, report: &mut dyn FnMut(Told)) -> Result<Option<Whose>, InspectError> {
+pub(super) fn identity_info(
+    dir: &Path,
+    report: &mut dyn FnMut(InspectEvent),
+) -> Result<Option<DirectoryInfo>, InspectError> {
     let path = dir.join(IDENTITY);
     let what = match fs::read(&path).map(String::from_utf8) {
         Ok(Ok(text)) => match Identity::parse(dir, &text) {
             Ok(identity) => {
                 let Identity { directory, node, shards, .. } = identity;
-                let identity_info = Whose { directory, node, shards, format: identity.format() };
-                report(Told::Whose(identity_info));
+                let identity_info = DirectoryInfo { directory, node, shards, format: identity.format() };
+                report(InspectEvent::DirectoryInfo(identity_info));
                 return Ok(Some(identity_info));
             }
-            Err(OpenError::Damaged { .. }) => "checksum mismatch".into(),
+            Err(OpenError::Corrupt { .. }) => "checksum mismatch".into(),
             Err(error) => return Err(error.into()),
         },
         Ok(Err(_)) => "not valid UTF-8".into(),
@@ -63,12 +66,15 @@ pub(super) fn identity_info(dir: &Path, report: &mut dyn FnMut(Told)) -> Result<
         Err(error) => return Err(failed(&path, &error)),
     };
     let meaning = "the owner of the data is unknown, so no node will open it";
-    report(Told::Damage(Damage { place: "the identity", what, meaning }));
+    report(InspectEvent::Corruption(Corruption { place: "the identity", what, meaning }));
     Ok(None)
 }
 
 /// Reads the witness. If it is corrupt or missing, reports that and returns zero positions.
-pub(super) fn witness(dir: &Path, report: &mut dyn FnMut(Told)) -> Result<SyncedPositions, InspectError> {
+pub(super) fn witness(
+    dir: &Path,
+    report: &mut dyn FnMut(InspectEvent),
+) -> Result<SyncedPositions, InspectError> {
     let path = dir.join(witness::NAME);
     let what = match fs::read(&path).map(|stored| witness::decode(&stored)) {
         Ok(Some(positions)) => return Ok(positions),
@@ -77,24 +83,31 @@ pub(super) fn witness(dir: &Path, report: &mut dyn FnMut(Told)) -> Result<Synced
         Err(error) => return Err(failed(&path, &error)),
     };
     let meaning = "a loss of the newest writes would go undetected";
-    report(Told::Damage(Damage { place: "the witness", what: what.into(), meaning }));
+    report(InspectEvent::Corruption(Corruption { place: "the witness", what: what.into(), meaning }));
     Ok(SyncedPositions::default())
 }
 
 /// Lists the store's files. If a database is missing, reports that and returns `None`.
-pub(super) fn store(dir: &Path, report: &mut dyn FnMut(Told)) -> Result<Option<StoreFiles>, InspectError> {
+pub(super) fn store(
+    dir: &Path,
+    report: &mut dyn FnMut(InspectEvent),
+) -> Result<Option<StoreFiles>, InspectError> {
     let path = dir.join(STORE);
     let missing = DATABASES.iter().find(|database| !path.join(database).join("db").exists());
     let Some(database) = missing else {
         let store = StoreFiles::list(&path).map_err(|error| failed(&path, &error))?;
         if store.has_blobs {
             let what = "a value is in blobs/, which is never synced".into();
-            report(Told::Damage(Damage { place: report::STORE, what, meaning: "no node will open it" }));
+            report(InspectEvent::Corruption(Corruption {
+                place: report::STORE,
+                what,
+                meaning: "no node will open it",
+            }));
         }
         return Ok(Some(store));
     };
     let meaning = "no node will open it, and the remaining files are unusable";
-    report(Told::Damage(Damage {
+    report(InspectEvent::Corruption(Corruption {
         place: report::STORE,
         what: format!("the {database} database is missing"),
         meaning,

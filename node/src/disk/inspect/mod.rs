@@ -11,7 +11,7 @@ mod directory;
 mod report;
 mod verify;
 
-pub use report::{Damage, InspectError, Told, Whose};
+pub use report::{Corruption, DirectoryInfo, InspectError, InspectEvent};
 
 use copy::Scratch;
 use report::{STORE, UNREADABLE};
@@ -33,7 +33,7 @@ pub struct InspectOptions {
     pub scratch: Option<PathBuf>,
     /// Maximum time between two findings before the store is considered hung. By default it depends on the
     /// store's size.
-    pub patience: Option<Duration>,
+    pub timeout: Option<Duration>,
 }
 
 /// Inspects a whole data directory while holding its lock, and passes each finding to `report`. Dropping the
@@ -41,29 +41,29 @@ pub struct InspectOptions {
 pub async fn inspect(
     dir: &Path,
     options: &InspectOptions,
-    mut report: impl FnMut(Told),
+    mut report: impl FnMut(InspectEvent),
 ) -> Result<(), InspectError> {
     let _lock = directory::lock(dir)?;
     let identity_info = directory::identity_info(dir, &mut report)?;
     let positions = directory::witness(dir, &mut report)?;
     let Some(store) = directory::store(dir, &mut report)? else { return Ok(()) };
-    report(Told::OnDisk(store.bytes));
+    report(InspectEvent::OnDisk(store.bytes));
     let beside = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let scratch = options.scratch.as_deref().unwrap_or(beside);
     let copied = Scratch::copy(&store, scratch).await?;
-    let patience =
-        options.patience.unwrap_or(TIMEOUT_MIN + Duration::from_secs(store.bytes / BYTES_A_SECOND_MIN));
+    let timeout =
+        options.timeout.unwrap_or(TIMEOUT_MIN + Duration::from_secs(store.bytes / BYTES_A_SECOND_MIN));
     let (sender, mut found) = mpsc::channel(AHEAD_MAX);
     let shards = identity_info.map_or(u32::MAX, |identity_info| identity_info.shards);
     verify::start(copied.path.clone(), shards, positions, sender)
         .map_err(|error| InspectError::Failed { path: dir.to_path_buf(), what: error.to_string() })?;
     loop {
-        match tokio::time::timeout(patience, found.recv()).await {
+        match tokio::time::timeout(timeout, found.recv()).await {
             Ok(Some(event)) => report(event),
             Ok(None) => return Ok(()),
             Err(_) => {
-                let what = format!("no response for {} s", patience.as_secs());
-                report(Told::Damage(Damage { place: STORE, what, meaning: UNREADABLE }));
+                let what = format!("no response for {} s", timeout.as_secs());
+                report(InspectEvent::Corruption(Corruption { place: STORE, what, meaning: UNREADABLE }));
                 return Ok(());
             }
         }

@@ -5,14 +5,14 @@ use anser_model::{DirectoryId, NodeId};
 use anser_storage::store::check::Finding;
 use std::path::PathBuf;
 
-/// The [`Damage::place`] for the store as a whole.
+/// The [`Corruption::place`] for the store as a whole.
 pub(super) const STORE: &str = "the store";
-/// The [`Damage::meaning`] for a store that cannot be read.
+/// The [`Corruption::meaning`] for a store that cannot be read.
 pub(super) const UNREADABLE: &str = "a node that opens it will exit or hang";
 
 /// The identity of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Whose {
+pub struct DirectoryInfo {
     /// The directory's ID.
     pub directory: DirectoryId,
     /// The owner.
@@ -25,20 +25,20 @@ pub struct Whose {
 
 /// One result of an inspection. Results are reported in the order of discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum InspectEvent {
     /// The directory's identity.
-    Whose(Whose),
+    DirectoryInfo(DirectoryInfo),
     /// The size of the store on disk, in bytes.
     OnDisk(u64),
     /// A finding within the store's trees.
     Store(Finding),
     /// Corruption outside the store's trees.
-    Damage(Damage),
+    Corruption(Corruption),
 }
 
 /// A corrupt or missing part of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct Corruption {
     /// The affected part.
     pub place: &'static str,
     /// A description of the corruption.

@@ -1,11 +1,11 @@
 //! The thread that verifies the copy of a store. It is never joined, because corruption can make sled hang.
 
-use super::report::{Damage, STORE, Told, UNREADABLE};
+use super::report::{Corruption, InspectEvent, STORE, UNREADABLE};
 use crate::disk::sled_trees::errors::guarded;
 use crate::disk::store_trees::StoreTrees;
 use crate::disk::witness::SyncedPositions;
 use anser_storage::store::check::{Finding, check};
-use anser_storage::store::recovery::Opened;
+use anser_storage::store::recovery::RecoveredStore;
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,7 +20,7 @@ pub(super) fn start(
     store: PathBuf,
     shards: u32,
     positions: SyncedPositions,
-    found: Sender<Told>,
+    found: Sender<InspectEvent>,
 ) -> std::io::Result<()> {
     let body = move || {
         // A closed channel means that the inspection was cancelled.
@@ -33,25 +33,25 @@ pub(super) fn start(
     std::thread::Builder::new().name("anser-inspect".into()).spawn(body).map(drop)
 }
 
-fn damage(what: String) -> Told {
-    Told::Damage(Damage { place: STORE, what, meaning: UNREADABLE })
+fn damage(what: String) -> InspectEvent {
+    InspectEvent::Corruption(Corruption { place: STORE, what, meaning: UNREADABLE })
 }
 
-fn read(store: PathBuf, shards: u32, positions: SyncedPositions, report: &mut dyn FnMut(Told)) {
+fn read(store: PathBuf, shards: u32, positions: SyncedPositions, report: &mut dyn FnMut(InspectEvent)) {
     let trees = match guarded(|| StoreTrees::open(&store, CACHE_BYTES)) {
         Ok(trees) => Guarded(trees),
-        Err(StoreError::Failed(what) | StoreError::Unreadable(what) | StoreError::Damaged(what)) => {
+        Err(StoreError::Failed(what) | StoreError::Unreadable(what) | StoreError::Corrupt(what)) => {
             return report(damage(what));
         }
     };
     let mut opened = None;
     check(&trees, shards, &mut |finding| {
         if let Finding::Manifest(manifest, _) = &finding {
-            opened = Some(Opened { manifest: manifest.clone(), ..Opened::default() });
+            opened = Some(RecoveredStore { manifest: manifest.clone(), ..RecoveredStore::default() });
         } else if let (Finding::Segment(seen), Some(opened)) = (&finding, &mut opened) {
             opened.pieces.insert(seen.segment, seen.pieces);
         }
-        report(Told::Store(finding));
+        report(InspectEvent::Store(finding));
     });
     for (slot, saves) in positions.slots() {
         // An unreadable slot has already been reported.
@@ -60,7 +60,7 @@ fn read(store: PathBuf, shards: u32, positions: SyncedPositions, report: &mut dy
         {
             let what = format!("slot {} was rolled back from write {saves} to write {found}", slot.name);
             let meaning = "the node would revoke state that it has announced to its peers";
-            report(Told::Damage(Damage { place: STORE, what, meaning }));
+            report(InspectEvent::Corruption(Corruption { place: STORE, what, meaning }));
         }
     }
     let SyncedPositions { changes, segment, pieces, saves: _ } = positions;
@@ -69,7 +69,7 @@ fn read(store: PathBuf, shards: u32, positions: SyncedPositions, report: &mut dy
             "synced data is missing: expected manifest change {changes}, and piece {pieces} of log segment {segment}"
         );
         let meaning = "acknowledged writes are missing, so no node will open it";
-        report(Told::Damage(Damage { place: STORE, what, meaning }));
+        report(InspectEvent::Corruption(Corruption { place: STORE, what, meaning }));
     }
 }
 

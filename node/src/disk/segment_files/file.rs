@@ -288,7 +288,7 @@ impl SegmentFile {
 
     /// Visits the records appended so far, with their numbers. Concurrent appends are allowed.
     pub fn walk(&self, visit: &mut dyn FnMut(u64, &[u8]) -> ControlFlow<()>) -> Result<(), StoreError> {
-        let damaged = |reason: &str| StoreError::Damaged(format!("log segment {}: {reason}", self.segment()));
+        let damaged = |reason: &str| StoreError::Corrupt(format!("log segment {}: {reason}", self.segment()));
         let (records, damage) = {
             let tail = self.tail();
             (tail.end.records, tail.damage)

@@ -98,7 +98,7 @@ fn corrupt_durable_record_is_detected() {
     for at in (0..end).step_by(97) {
         directory.damage(3, |file| file[at] ^= 8);
         match read(&directory.open().unwrap(), 3) {
-            Err(StoreError::Damaged(_)) => {}
+            Err(StoreError::Corrupt(_)) => {}
             Err(error) => panic!("{error}"),
             // A corrupt seal is detected only once a later segment has records.
             Ok(records) => {
@@ -125,7 +125,7 @@ fn missing_tail_of_a_sealed_segment_is_detected() {
     });
     let files = directory.open().unwrap();
     let error = read(&files, 3).unwrap_err();
-    assert_eq!(error, StoreError::Damaged("log segment 3: the last records are missing".into()));
+    assert_eq!(error, StoreError::Corrupt("log segment 3: the last records are missing".into()));
     assert_eq!(records(&files, 4), [b"later"], "other segments stay readable");
 }
 

@@ -83,7 +83,7 @@ fn write_despite_corruption<T>(mut write: impl FnMut() -> sled::Result<T>) -> Re
     let mut pauses = backoff();
     for _ in 0..DAMAGED_LEAVES_MAX {
         match write().map_err(|error| read_error("a leaf being relocated", error)) {
-            Err(StoreError::Damaged(reason)) => tracing::warn!("during a write: {reason}"),
+            Err(StoreError::Corrupt(reason)) => tracing::warn!("during a write: {reason}"),
             Err(StoreError::Unreadable(reason)) => {
                 tracing::warn!("during a write: {reason}");
                 pauses.next().into_iter().for_each(std::thread::sleep);
@@ -91,7 +91,7 @@ fn write_despite_corruption<T>(mut write: impl FnMut() -> sled::Result<T>) -> Re
             done => return done,
         }
     }
-    // Not `Damaged`, which would refer to the data being written.
+    // Not `Corrupt`, which would refer to the data being written.
     Err(StoreError::Failed("the database is too corrupt to be written".into()))
 }
 
@@ -221,7 +221,7 @@ impl Database {
         let dropped = self.write(|| guarded(drop_tree));
         self.dropped.lock().unwrap_or_else(PoisonError::into_inner).extend(handle);
         match dropped {
-            Err(StoreError::Damaged(reason) | StoreError::Unreadable(reason)) => {
+            Err(StoreError::Corrupt(reason) | StoreError::Unreadable(reason)) => {
                 tracing::warn!("{piece} was dropped, but some of its space was not freed: {reason}");
                 Ok(())
             }

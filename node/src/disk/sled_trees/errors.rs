@@ -12,10 +12,10 @@ pub(super) fn failed(error: impl std::fmt::Display) -> StoreError {
 pub(super) fn sled_error(error: sled::Error) -> StoreError {
     match error {
         sled::Error::Corruption { at: Some(place), .. } => {
-            StoreError::Damaged(format!("the database file is corrupt at byte {}", place.lid()))
+            StoreError::Corrupt(format!("the database file is corrupt at byte {}", place.lid()))
         }
         sled::Error::Corruption { at: None, .. } => {
-            StoreError::Damaged("the database files are corrupt".into())
+            StoreError::Corrupt("the database files are corrupt".into())
         }
         sled::Error::Io(_)
         | sled::Error::CollectionNotFound(_)
@@ -30,8 +30,8 @@ pub(super) fn sled_error(error: sled::Error) -> StoreError {
 pub(super) fn read_error(subject: impl std::fmt::Display, error: sled::Error) -> StoreError {
     let message = format!("cannot read {subject}: {error}");
     match &error {
-        sled::Error::Corruption { .. } => StoreError::Damaged(message),
-        sled::Error::Io(io) if io.kind() == ErrorKind::UnexpectedEof => StoreError::Damaged(message),
+        sled::Error::Corruption { .. } => StoreError::Corrupt(message),
+        sled::Error::Io(io) if io.kind() == ErrorKind::UnexpectedEof => StoreError::Corrupt(message),
         sled::Error::Io(io) if io.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
             StoreError::Unreadable(message)
         }
@@ -49,7 +49,7 @@ pub(in crate::disk) fn guarded<T>(open: impl FnOnce() -> Result<T, StoreError>) 
         Err(if text.contains(&refused) {
             StoreError::Unreadable(subject)
         } else {
-            StoreError::Damaged(subject)
+            StoreError::Corrupt(subject)
         })
     })
 }
@@ -65,7 +65,7 @@ mod tests {
         let io = |errno: Errno| sled::Error::Io(errno.into());
         let table = TreeName::Table(TableId(1));
         let cut_off = sled::Error::Io(ErrorKind::UnexpectedEof.into());
-        assert!(matches!(read_error(table, cut_off), StoreError::Damaged(_)));
+        assert!(matches!(read_error(table, cut_off), StoreError::Corrupt(_)));
         assert!(matches!(read_error(table, io(Errno::IO)), StoreError::Unreadable(_)));
         assert!(matches!(read_error(table, io(Errno::NOSPC)), StoreError::Failed(_)));
         // sled clones the error of a failed write for later callers.

@@ -36,7 +36,7 @@ impl Store {
             directory.finish_creation()?;
         }
         let mut last_logged = Instant::now();
-        let opened = recovery::open_telling(&trees, &mut |read, of| {
+        let opened = recovery::open_with_progress(&trees, &mut |read, of| {
             if last_logged.elapsed() >= PROGRESS_EVERY {
                 last_logged = Instant::now();
                 tracing::info!("replaying the commit log: {read} of {of} segments");
@@ -45,11 +45,11 @@ impl Store {
         let witness = Witness::open(&directory.dir, directory.created)?;
         let positions = witness.positions();
         if !opened.has_reached(positions.changes, positions.segment, positions.pieces) {
-            return Err(StoreError::Damaged("the newest synced writes are missing".into()));
+            return Err(StoreError::Corrupt("the newest synced writes are missing".into()));
         }
         for (slot, saves) in positions.slots() {
             if slot.generation(&trees)? < saves {
-                return Err(StoreError::Damaged(format!("slot {} was rolled back", slot.name)));
+                return Err(StoreError::Corrupt(format!("slot {} was rolled back", slot.name)));
             }
         }
         for segment in &opened.torn {

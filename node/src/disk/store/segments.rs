@@ -29,13 +29,13 @@ impl Store {
 
     /// Changes the manifest, then drops the segments that are no longer needed.
     pub fn update_and_drop_segments(&self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
-        let mut needless = Vec::new();
+        let mut obsolete = Vec::new();
         self.change_manifest(|manifest| {
             change(manifest);
-            needless = self.segments().needless(manifest);
-            manifest.segments.retain(|segment| !needless.contains(segment));
+            obsolete = self.segments().obsolete(manifest);
+            manifest.segments.retain(|segment| !obsolete.contains(segment));
         })?;
-        for segment in needless {
+        for segment in obsolete {
             self.trees.drop_tree(TreeName::Log(segment))?;
             self.segments().remove(segment);
         }

@@ -1,10 +1,10 @@
 //! Runs the conformance suites of `anser-storage` against the real disk and sled.
 
 use super::*;
-use crate::disk::inspect::{InspectOptions, Told, inspect};
+use crate::disk::inspect::{InspectEvent, InspectOptions, inspect};
 use crate::disk::sled_trees::SledTrees;
 use anser_storage::Limits;
-use anser_storage::conformance::disk::Port;
+use anser_storage::conformance::disk::DiskUnderTest;
 use anser_storage::conformance::shard::{Refused, Shard};
 use anser_storage::conformance::{disk, model, trees};
 use proptest::prelude::*;
@@ -37,12 +37,12 @@ impl OnDisk {
     }
 }
 
-impl Port for OnDisk {
-    fn ask(&mut self, asker: Asker, request: DiskRequest) {
+impl DiskUnderTest for OnDisk {
+    fn ask(&mut self, asker: DiskClient, request: DiskRequest) {
         self.node.handle.submit(asker, GENERATION, vec![request]);
     }
 
-    fn answer(&mut self, asker: Asker) -> Feedback {
+    fn answer(&mut self, asker: DiskClient) -> Feedback {
         self.node.answers.wait(asker, |feedback| Some(feedback.clone()))
     }
 
@@ -82,11 +82,11 @@ pub fn reported_damage(dir: &Path) -> Vec<String> {
     use anser_storage::store::check::Finding;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let mut damages = Vec::new();
-    let options = InspectOptions { scratch: None, patience: Some(TIMEOUT) };
+    let options = InspectOptions { scratch: None, timeout: Some(TIMEOUT) };
     let inspected = runtime.block_on(inspect(dir, &options, |event| match event {
-        Told::Damage(damage) => damages.push(format!("{}: {}", damage.place, damage.what)),
-        Told::Store(Finding::Damage { place, what }) => damages.push(format!("{place}: {what}")),
-        Told::Store(_) | Told::Whose(_) | Told::OnDisk(_) => {}
+        InspectEvent::Corruption(damage) => damages.push(format!("{}: {}", damage.place, damage.what)),
+        InspectEvent::Store(Finding::Corruption { place, what }) => damages.push(format!("{place}: {what}")),
+        InspectEvent::Store(_) | InspectEvent::DirectoryInfo(_) | InspectEvent::OnDisk(_) => {}
     }));
     damages.extend(inspected.err().map(|error| error.to_string()));
     damages
@@ -103,7 +103,7 @@ proptest! {
     ) {
         let temporary = tempfile::tempdir().unwrap();
         let mut opened = OnDisk::open(temporary.path().join("data"), logs);
-        disk::leave_to(&mut opened, version);
+        disk::upgrade_format(&mut opened, version);
         let OnDisk { node, dir, .. } = model::check(opened, steps);
         node.close();
         prop_assert_eq!(reported_damage(&dir), Vec::<String>::new());
@@ -126,7 +126,7 @@ impl Sled {
     }
 }
 
-impl trees::Stand for Sled {
+impl trees::TreeStoreFixture for Sled {
     type Trees = SledTrees;
 
     fn fresh(&mut self) -> SledTrees {

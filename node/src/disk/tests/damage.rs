@@ -10,9 +10,9 @@ use super::{NODE, SlotName, TableId, WAIT, config, config_for, copy, open_with};
 use crate::disk::sled_trees::{DATABASES, SledTrees};
 use crate::disk::store_trees::{SEGMENTS, StoreTrees};
 use crate::disk::{CommitLog, DiskConfig};
-use anser_machine::Voided;
+use anser_machine::Superseded;
 use anser_proto::Version;
-use anser_storage::conformance::disk::leave_to;
+use anser_storage::conformance::disk::upgrade_format;
 use anser_storage::conformance::shard::{key, noise, state};
 use anser_storage::store::{Manifest, TableEntry, TreeName, TreeStore};
 use anser_storage::{Limits, StoreKey, record};
@@ -54,9 +54,9 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
         let mut shard = open_shard(&dir, &config_for(CommitLog::Files), LIMITS).unwrap();
         if round == 2 {
             // The other shard never flushes this record, so a segment in sled stays live beside the files.
-            shard.disk.node.append(1, 1, record::encode(&key(0), &state(0, 6000), Voided::NOTHING).bytes);
+            shard.disk.node.append(1, 1, record::encode(&key(0), &state(0, 6000), Superseded::NOTHING).bytes);
             shard.disk.node.answers.durable(1, 1);
-            leave_to(&mut shard.disk, Version::TWO);
+            upgrade_format(&mut shard.disk, Version::TWO);
         }
         for number in 0..KEYS {
             let seed = u64::from(round * KEYS + number);
@@ -277,16 +277,19 @@ fn corruption_anywhere_is_reported_or_harmless() {
 
 #[test]
 fn unresponsive_store_is_reported() {
-    use crate::disk::inspect::{InspectOptions, Told, inspect};
+    use crate::disk::inspect::{InspectEvent, InspectOptions, inspect};
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let scratch = tempfile::tempdir().unwrap();
     let no_timeout = InspectOptions {
         scratch: Some(scratch.path().to_path_buf()),
-        patience: Some(std::time::Duration::ZERO),
+        timeout: Some(std::time::Duration::ZERO),
     };
     let mut last = None;
     runtime.block_on(inspect(&ORIGINAL.dir, &no_timeout, |event| last = Some(event))).unwrap();
-    assert!(matches!(&last, Some(Told::Damage(damage)) if damage.what.contains("no response")), "{last:?}");
+    assert!(
+        matches!(&last, Some(InspectEvent::Corruption(damage)) if damage.what.contains("no response")),
+        "{last:?}"
+    );
 }
 
 #[test]

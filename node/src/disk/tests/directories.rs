@@ -175,8 +175,8 @@ fn directory_is_exclusive_to_one_process_and_node() {
     let handle = node.handle.clone();
     let answers = node.answers.clone();
     node.close();
-    handle.submit(Asker::Shard(0), 1, vec![DiskRequest::Recover]);
-    answers.wait(Asker::Shard(0), |feedback| matches!(feedback, Feedback::DiskFailed).then_some(()));
+    handle.submit(DiskClient::Shard(0), 1, vec![DiskRequest::Recover]);
+    answers.wait(DiskClient::Shard(0), |feedback| matches!(feedback, Feedback::DiskFailed).then_some(()));
 
     let other = DiskConfig { node: NodeId([8; 16]), ..config() };
     let error = open_with(&dir, &other).err().unwrap();
@@ -197,14 +197,14 @@ fn unknown_format_or_bad_identity_is_refused() {
     };
     let newer = format!("format {}", FORMAT + 1);
     assert!(matches!(refusal(&text.replace("format 6", &newer)), OpenError::UnknownFormat { .. }));
-    assert!(matches!(refusal(&text.replace("shards 2", "shards 3")), OpenError::Damaged { .. }));
-    assert!(matches!(refusal(""), OpenError::Damaged { .. }));
+    assert!(matches!(refusal(&text.replace("shards 2", "shards 3")), OpenError::Corrupt { .. }));
+    assert!(matches!(refusal(""), OpenError::Corrupt { .. }));
     std::fs::remove_file(&identity).unwrap();
-    assert!(matches!(open_with(&dir, &config()).err().unwrap(), OpenError::Damaged { .. }));
+    assert!(matches!(open_with(&dir, &config()).err().unwrap(), OpenError::Corrupt { .. }));
     std::fs::write(&identity, &text).unwrap();
     open(&dir).close();
     std::fs::remove_dir_all(dir.join("store")).unwrap();
-    assert!(matches!(open_with(&dir, &config()).err().unwrap(), OpenError::Damaged { .. }));
+    assert!(matches!(open_with(&dir, &config()).err().unwrap(), OpenError::Corrupt { .. }));
     let error = open_with(&identity, &config()).err().unwrap();
     assert!(matches!(error, OpenError::Failed { .. }), "{error}");
 }
@@ -258,7 +258,7 @@ fn log_corruption_never_loses_records_silently() {
             }
             Err(error) => {
                 noticed += 1;
-                assert!(matches!(error, OpenError::Damaged { .. } | OpenError::Failed { .. }), "{error}");
+                assert!(matches!(error, OpenError::Corrupt { .. } | OpenError::Failed { .. }), "{error}");
             }
         }
     }

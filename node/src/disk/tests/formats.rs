@@ -2,10 +2,10 @@
 
 use super::*;
 
-pub fn leave_to(node: &Node, version: Version) -> Version {
-    node.handle.submit(Asker::Control, 1, vec![DiskRequest::LeaveTo(version)]);
-    node.answers.wait(Asker::Control, |feedback| match feedback {
-        Feedback::LeftTo(version) => Some(*version),
+pub fn upgrade_format(node: &Node, version: Version) -> Version {
+    node.handle.submit(DiskClient::Control, 1, vec![DiskRequest::UpgradeFormat(version)]);
+    node.answers.wait(DiskClient::Control, |feedback| match feedback {
+        Feedback::FormatUpgraded(version) => Some(*version),
         _ => None,
     })
 }
@@ -18,7 +18,7 @@ fn raising_the_format_keeps_identity_and_data() {
     let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
     assert_eq!(required_version, Version::ONE);
     assert!(text().contains("\nformat 6\n"), "the previous release can open it");
-    assert_eq!(leave_to(&node, Version::TWO), Version::TWO);
+    assert_eq!(upgrade_format(&node, Version::TWO), Version::TWO);
     assert!(text().contains("\nformat 8\n"), "older releases refuse it");
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
     node.close();
@@ -34,10 +34,10 @@ fn failed_format_upgrade_can_be_retried() {
     let node = open(&dir);
     // Block the temporary file with a directory of the same name.
     std::fs::create_dir(dir.join("identity.next")).unwrap();
-    assert_eq!(leave_to(&node, Version::TWO), Version::ONE);
+    assert_eq!(upgrade_format(&node, Version::TWO), Version::ONE);
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
     std::fs::remove_dir(dir.join("identity.next")).unwrap();
-    assert_eq!(leave_to(&node, Version::TWO), Version::TWO);
+    assert_eq!(upgrade_format(&node, Version::TWO), Version::TWO);
     node.close();
 }
 
@@ -52,7 +52,7 @@ fn log_moves_to_files_and_is_replayed_from_both_backends() {
     };
     append(1..=10);
     assert!(node.trees().segments.segments().is_empty(), "0.1.0 reads the log from sled only");
-    assert_eq!(leave_to(&node, Version::TWO), Version::TWO);
+    assert_eq!(upgrade_format(&node, Version::TWO), Version::TWO);
     append(11..=100);
     assert!(node.trees().segments.segments().len() >= 3);
     let killed = guard.path().join("killed");

@@ -5,11 +5,11 @@
 //! `ANSER_KILL_ROUNDS=200 cargo test -p anser-node killed`.
 
 use super::*;
-use anser_machine::{Inputs, PlainKeyspaces};
-use anser_model::merkle::{Tally, Tree};
-use anser_model::ring::Within;
+use anser_machine::{CompactionInputs, UncompressedKeyspaces};
+use anser_model::merkle::{HashSum, Tree};
+use anser_model::ring::KeyPosition;
 use anser_model::{Body, Key, KeyState, KeyspaceId, PartitionId};
-use anser_storage::compaction::choice::{self, Choice, Occasion};
+use anser_storage::compaction::choice::{self, Choice, Conditions};
 use anser_storage::conformance::shard::whole_state;
 use anser_storage::{Engine, Limits, Lookup, StoreKey, fingerprint_of, record};
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ const KEYS: u64 = 3_000;
 /// With more SSTables than this, they are compacted between rounds.
 const TABLES_MAX: usize = 60;
 /// The compaction conditions during writes.
-const BUSY: Occasion = Occasion { idle: false, short: false, free_bytes: u64::MAX };
+const BUSY: Conditions = Conditions { idle: false, low_space: false, free_bytes: u64::MAX };
 /// Maximum number of writes that are not yet durable.
 const AHEAD: u64 = 500;
 /// The format is raised at this LSN, and again at its multiples in case a kill intervened.
@@ -49,7 +49,7 @@ fn scatter(number: u64) -> u64 {
 fn key_of(lsn: u64) -> StoreKey {
     let number = scatter(lsn) % KEYS;
     let partition = PartitionId(u16::try_from(number % 48).unwrap());
-    let within = Within(u32::try_from(number).unwrap().wrapping_mul(0x9e37_79b9));
+    let within = KeyPosition(u32::try_from(number).unwrap().wrapping_mul(0x9e37_79b9));
     StoreKey::new(partition, KeyspaceId(1), within, &Key::new(number.to_be_bytes().to_vec()).unwrap())
 }
 
@@ -69,7 +69,7 @@ fn position_of(state: &[u8]) -> u64 {
 struct Channel(mpsc::Sender<Feedback>);
 
 impl FeedbackSink for Channel {
-    fn feed(&self, _: Asker, _: u32, feedback: Vec<Feedback>) {
+    fn feed(&self, _: DiskClient, _: u32, feedback: Vec<Feedback>) {
         for one in feedback {
             // The receiver is gone while the directory closes.
             let _ = self.0.send(one);
@@ -107,7 +107,7 @@ impl Shard {
             merging: false,
             written: BTreeMap::new(),
         };
-        shard.ask(Asker::Shard(0), DiskRequest::Recover);
+        shard.ask(DiskClient::Shard(0), DiskRequest::Recover);
         while shard.next == 0 {
             shard.process_reply();
         }
@@ -115,7 +115,7 @@ impl Shard {
         shard
     }
 
-    fn ask(&self, asker: Asker, request: DiskRequest) {
+    fn ask(&self, asker: DiskClient, request: DiskRequest) {
         self.handle.submit(asker, 1, vec![request]);
     }
 
@@ -123,8 +123,8 @@ impl Shard {
     fn process_reply(&mut self) -> Option<(Ticket, Option<Bytes>)> {
         match self.answers.recv_timeout(WAIT).expect("the disk answers") {
             Feedback::Durable { through } => self.durable = self.durable.max(through.0),
-            Feedback::RecoveredTables { tables, damaged } => {
-                assert!(damaged.is_empty(), "a kill must not corrupt anything");
+            Feedback::RecoveredTables { tables, corrupt } => {
+                assert!(corrupt.is_empty(), "a kill must not corrupt anything");
                 self.engine.recovered_tables(tables).unwrap();
             }
             Feedback::RecoveredLog { records, next } => {
@@ -135,8 +135,8 @@ impl Shard {
             }
             Feedback::Flushed { tables, through } => self.engine.flushed(tables, through).unwrap(),
             Feedback::TablesReplaced { removed, added } => self.engine.replaced(&removed, added).unwrap(),
-            Feedback::Merged { .. } => self.merging = false,
-            Feedback::LeftTo(version) => assert_eq!(version, Version::TWO),
+            Feedback::Compacted { .. } => self.merging = false,
+            Feedback::FormatUpgraded(version) => assert_eq!(version, Version::TWO),
             Feedback::Fetched { ticket, blocks } => return Some((ticket, blocks.into_iter().next())),
             Feedback::TableGone { ticket } => return Some((ticket, None)),
             other => panic!("{other:?}"),
@@ -146,14 +146,14 @@ impl Shard {
 
     fn write(&mut self) {
         if self.next.is_multiple_of(LEFT_AT) {
-            self.ask(Asker::Control, DiskRequest::LeaveTo(Version::TWO));
+            self.ask(DiskClient::Control, DiskRequest::UpgradeFormat(Version::TWO));
         }
         let (key, lsn) = (key_of(self.next), Lsn(self.next));
         let counts = |lsn: u64| fingerprint_of(key.as_bytes(), &state_of(lsn)).unwrap();
         let before = self.written.insert(key.clone(), self.next);
-        let replaces = before.map_or(Voided::NOTHING, |lsn| Voided::of(&state_of(lsn), counts(lsn)));
+        let replaces = before.map_or(Superseded::NOTHING, |lsn| Superseded::of(&state_of(lsn), counts(lsn)));
         let encoded = record::encode(&key, &state_of(self.next), replaces);
-        self.ask(Asker::Shard(0), DiskRequest::Append(LogRecord { lsn, bytes: encoded.bytes }));
+        self.ask(DiskClient::Shard(0), DiskRequest::Append(LogRecord { lsn, bytes: encoded.bytes }));
         self.engine.insert(&key, encoded.state, counts(self.next), lsn, replaces);
         self.next += 1;
         while self.engine.is_full() {
@@ -165,7 +165,7 @@ impl Shard {
 
     fn flush(&mut self) {
         if let Some((frozen, through)) = self.engine.freeze() {
-            self.ask(Asker::Shard(0), DiskRequest::Flush { frozen, through });
+            self.ask(DiskClient::Shard(0), DiskRequest::Flush { frozen, through });
             self.merge(self.next.is_multiple_of(2));
         }
     }
@@ -178,21 +178,26 @@ impl Shard {
         }
         let groups = choice::runs(&self.engine.tables());
         let worth = groups.values().find_map(|runs| match choice::choose(runs, BUSY) {
-            Choice::Merge { inputs, .. } => Some(inputs),
+            Choice::Compaction { inputs, .. } => Some(inputs),
             Choice::Nothing => None,
         });
         let some = groups.values().nth(usize::try_from(self.next % 3).unwrap()).map(|runs| {
             let mut oldest = runs.iter().rev().take(2).flat_map(|run| &run.tables).map(|table| table.id);
             match oldest.next() {
-                Some(oldest) if alone => Inputs::Alone(oldest),
-                first => Inputs::Neighbours(first.into_iter().chain(oldest).collect()),
+                Some(oldest) if alone => CompactionInputs::Single(oldest),
+                first => CompactionInputs::Adjacent(first.into_iter().chain(oldest).collect()),
             }
         });
         if let Some(inputs) = worth.or(some) {
             self.merging = true;
             self.ask(
-                Asker::Compactor,
-                DiskRequest::Merge { shard: 0, inputs, plain: PlainKeyspaces::default(), duty: 100 },
+                DiskClient::Compactor,
+                DiskRequest::Compaction {
+                    shard: 0,
+                    inputs,
+                    plain: UncompressedKeyspaces::default(),
+                    duty: 100,
+                },
             );
         }
     }
@@ -214,11 +219,11 @@ impl Shard {
             let search = match lookup {
                 Lookup::Memory { state, .. } | Lookup::Table { state } => return Some(state),
                 Lookup::Absent => return None,
-                Lookup::Damaged { table, block } => panic!("{table:?} {block} is damaged"),
+                Lookup::Corrupt { table, block } => panic!("{table:?} {block} is damaged"),
                 Lookup::Fetch(search) => search,
             };
             let ticket = Ticket(1);
-            self.ask(Asker::Shard(0), search.request(ticket));
+            self.ask(DiskClient::Shard(0), search.request(ticket));
             let fetched = loop {
                 if let Some((_, fetched)) = self.process_reply() {
                     break fetched;
@@ -273,7 +278,7 @@ fn check_leaves(shard: &mut Shard) {
         let within = u32::from_be_bytes(*key.as_bytes()[6..].first_chunk().unwrap());
         let depth = shard.engine.leaves(partition, keyspace).unwrap().depth();
         let tree = trees.entry(partition).or_insert_with(|| Tree::new(depth));
-        tree.change(Within(within), Tally::of(fingerprint_of(key.as_bytes(), &state).unwrap()));
+        tree.change(KeyPosition(within), HashSum::of(fingerprint_of(key.as_bytes(), &state).unwrap()));
     }
     for (partition, tree) in trees {
         assert_eq!(shard.engine.leaves(partition, KeyspaceId(1)), Some(&tree), "{partition:?}");

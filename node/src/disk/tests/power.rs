@@ -8,8 +8,8 @@ use crate::disk::sled_trees::DATABASES;
 use crate::disk::sled_trees::database::Database;
 use crate::disk::sled_trees::pieces::Piece;
 use crate::disk::store_trees::SEGMENTS;
-use anser_machine::{Asker, DiskRequest, Feedback, TableId, Version};
-use anser_storage::conformance::disk::{Port, leave_to};
+use anser_machine::{DiskClient, DiskRequest, Feedback, TableId, Version};
+use anser_storage::conformance::disk::{DiskUnderTest, upgrade_format};
 use anser_storage::conformance::model;
 use anser_storage::store::TreeName;
 use std::collections::BTreeMap;
@@ -166,12 +166,12 @@ struct PowerCutDisk {
     random: fastrand::Rng,
 }
 
-impl Port for PowerCutDisk {
-    fn ask(&mut self, asker: Asker, request: DiskRequest) {
+impl DiskUnderTest for PowerCutDisk {
+    fn ask(&mut self, asker: DiskClient, request: DiskRequest) {
         self.disk.ask(asker, request);
     }
 
-    fn answer(&mut self, asker: Asker) -> Feedback {
+    fn answer(&mut self, asker: DiskClient) -> Feedback {
         self.disk.answer(asker)
     }
 
@@ -209,7 +209,7 @@ fn survives_power_cuts(logs: &[CommitLog], seeds: Range<u64>) {
         });
         let steps: Vec<[u32; 3]> = steps.collect();
         let mut disk = OnDisk::open(temporary.path().join("data"), logs.to_vec());
-        leave_to(&mut disk, Version::NEWEST);
+        upgrade_format(&mut disk, Version::NEWEST);
         let OnDisk { node, dir, .. } = model::check(PowerCutDisk { disk, random }, steps).disk;
         node.close();
         assert_eq!(dir.join("store").join(SEGMENTS).exists(), logs.contains(&CommitLog::Files));

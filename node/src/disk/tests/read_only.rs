@@ -17,18 +17,18 @@ fn unwritable_disk_still_serves_reads() {
     };
     // Each actor is notified when writes stop, and again for each write that it submits.
     for lsn in [2, 3] {
-        wait(Asker::Shard(0), |feedback| matches!(feedback, Feedback::ReadOnly));
-        wait(Asker::Control, |feedback| matches!(feedback, Feedback::DiskFailed));
+        wait(DiskClient::Shard(0), |feedback| matches!(feedback, Feedback::ReadOnly));
+        wait(DiskClient::Control, |feedback| matches!(feedback, Feedback::DiskFailed));
         node.append(0, lsn, Bytes::from_static(b"two"));
         let save = DiskRequest::Save { slot: SlotName::Peers, bytes: Bytes::new() };
-        node.handle.submit(Asker::Control, 1, vec![save]);
+        node.handle.submit(DiskClient::Control, 1, vec![save]);
     }
     let table = Table::open(listed.id, listed.meta.clone()).unwrap();
     assert_eq!(node.lookup(&table, "k").as_deref(), Some(&b"v"[..]));
     assert!(node.handle.is_read_only());
 
     node.handle.stop_for_reopen();
-    wait(Asker::Shard(0), |feedback| matches!(feedback, Feedback::DiskFailed));
+    wait(DiskClient::Shard(0), |feedback| matches!(feedback, Feedback::DiskFailed));
     node.close();
     // After a failed write, sled keeps its file open until the process exits.
     let (_guard, again) = directory();

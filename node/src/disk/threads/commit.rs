@@ -5,8 +5,8 @@ mod pacing;
 
 use crate::disk::jobs::{CommitJob, DroppedTrees, Origin, TableJob, shard_of};
 use crate::disk::store::Store;
-use anser_machine::{Asker, DiskRequest, Feedback, Lsn, SlotName};
-use anser_storage::store::cell::{Cell, Stale};
+use anser_machine::{DiskClient, DiskRequest, Feedback, Lsn, SlotName};
+use anser_storage::store::cell::{DurableCell, StalePieces};
 use anser_storage::store::{Part, StoreError, TreeStore as _, log};
 use pacing::{BATCH_JOBS, GROUP_BYTES, LastCommit, backlog_pause};
 use std::collections::BTreeMap;
@@ -18,16 +18,16 @@ const GROUP_JOBS_MAX: usize = 16_384;
 const RECLAIMED_SEGMENT_BYTES_MIN: u64 = 1 << 20;
 
 /// The cell that stores an actor's slot.
-fn cell_of(asker: Asker, slot: SlotName) -> Cell {
+fn cell_of(asker: DiskClient, slot: SlotName) -> DurableCell {
     match asker {
-        Asker::Shard(shard) => Cell::of(slot, shard),
-        Asker::Control | Asker::Compactor => Cell::of(slot, 0),
+        DiskClient::Shard(shard) => DurableCell::of(slot, shard),
+        DiskClient::Control | DiskClient::Compactor => DurableCell::of(slot, 0),
     }
 }
 
 /// The log segment being written.
 struct OpenSegment {
-    tail: log::Tail,
+    tail: log::SegmentWriter,
     /// Whether preparation of the next segment was requested.
     next_requested: bool,
 }
@@ -42,7 +42,7 @@ struct Group {
     answers: BTreeMap<Origin, Vec<Feedback>>,
     saves: bool,
     reclaims: bool,
-    stale: Vec<Stale>,
+    stale: Vec<StalePieces>,
     /// Jobs for the SSTable thread, queued in this order after the sync.
     for_tables: Vec<TableJob>,
     relocated: Vec<u64>,
@@ -150,9 +150,9 @@ impl Group {
                 let bytes = cell_of(origin.0, slot).read(&store.trees)?;
                 self.answers.entry(origin).or_default().push(Feedback::Loaded { slot, bytes });
             }
-            DiskRequest::LeaveTo(version) => {
+            DiskRequest::UpgradeFormat(version) => {
                 let required_version = store.raise_format(version);
-                self.answers.entry(origin).or_default().push(Feedback::LeftTo(required_version));
+                self.answers.entry(origin).or_default().push(Feedback::FormatUpgraded(required_version));
             }
             DiskRequest::Recover => self.for_tables.push(TableJob::Recover { origin }),
             DiskRequest::DropTrees { trees, through, is_log_done } => {
@@ -165,7 +165,7 @@ impl Group {
             DiskRequest::Fetch { .. }
             | DiskRequest::Flush { .. }
             | DiskRequest::Wipe { .. }
-            | DiskRequest::Merge { .. } => {}
+            | DiskRequest::Compaction { .. } => {}
         }
         Ok(())
     }
@@ -206,7 +206,7 @@ fn write(store: &Store, open: &mut Option<OpenSegment>, group: &Group) -> Result
         Some(open) => open,
         None => {
             let segment = store.next_segment(before.map(|full| full.tail.segment()))?;
-            open.insert(OpenSegment { tail: log::Tail::new(segment), next_requested: false })
+            open.insert(OpenSegment { tail: log::SegmentWriter::new(segment), next_requested: false })
         }
     };
     store.logs_grew(group.last.keys());

@@ -2,8 +2,8 @@
 
 use crate::disk::jobs::Origin;
 use crate::disk::store::{Store, listed};
-use anser_machine::{Feedback, Group, Inputs, PlainKeyspaces, TableId};
-use anser_storage::compaction::Merge;
+use anser_machine::{CompactionInputs, Feedback, Group, TableId, UncompressedKeyspaces};
+use anser_storage::compaction::Compaction;
 use anser_storage::store::{Part, StoreError, TableEntry, TreeName, TreeStore as _};
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ fn report_read_error(
     group: Option<Group>,
 ) -> Result<(), StoreError> {
     let (reason, feedback): (_, fn(Group) -> Feedback) = match error {
-        StoreError::Damaged(reason) => (reason, |group| Feedback::GroupDamaged { group }),
+        StoreError::Corrupt(reason) => (reason, |group| Feedback::GroupCorrupt { group }),
         StoreError::Unreadable(reason) => (reason, |group| Feedback::GroupUnreadable { group }),
         StoreError::Failed(_) => return Err(error),
     };
@@ -32,10 +32,10 @@ fn report_read_error(
 }
 
 /// A compaction in progress.
-pub(super) struct Compaction {
+pub(super) struct ActiveCompaction {
     origin: Origin,
     shard: u32,
-    merge: Merge,
+    merge: Compaction,
     duty: u8,
     /// Bytes compacted since the last check of free space.
     unchecked_bytes: usize,
@@ -43,20 +43,20 @@ pub(super) struct Compaction {
     due: Instant,
 }
 
-impl Compaction {
+impl ActiveCompaction {
     /// Starts a compaction, unless one is running or its inputs are gone.
     pub fn begin(
-        running: &mut Option<Compaction>,
+        running: &mut Option<ActiveCompaction>,
         store: &Store,
         origin: Origin,
         shard: u32,
-        inputs: &Inputs,
-        plain: &PlainKeyspaces,
+        inputs: &CompactionInputs,
+        plain: &UncompressedKeyspaces,
         duty: u8,
     ) -> Result<(), StoreError> {
         let manifest = store.manifest().clone();
         let merge = match running {
-            None => Merge::begin(&store.background(), &manifest, shard, inputs, plain),
+            None => Compaction::begin(&store.background(), &manifest, shard, inputs, plain),
             Some(_) => Ok(None),
         };
         let merge = match merge {
@@ -71,9 +71,9 @@ impl Compaction {
         match merge {
             Some(merge) => {
                 let due = Instant::now();
-                *running = Some(Compaction { origin, shard, merge, duty, unchecked_bytes: 0, due });
+                *running = Some(ActiveCompaction { origin, shard, merge, duty, unchecked_bytes: 0, due });
             }
-            None => store.port.feed(origin, vec![Feedback::Merged { shard, bytes: None }]),
+            None => store.port.feed(origin, vec![Feedback::Compacted { shard, bytes: None }]),
         }
         Ok(())
     }
@@ -84,13 +84,13 @@ impl Compaction {
     }
 
     /// Runs the next step if it is due.
-    pub fn step_if_due(running: &mut Option<Compaction>, store: &Store) -> Result<(), StoreError> {
+    pub fn step_if_due(running: &mut Option<ActiveCompaction>, store: &Store) -> Result<(), StoreError> {
         let is_paused = running.as_ref().is_some_and(|compaction| !compaction.pause_left().is_zero());
-        if is_paused { Ok(()) } else { Compaction::step(running, store) }
+        if is_paused { Ok(()) } else { ActiveCompaction::step(running, store) }
     }
 
     /// Runs one step. The last step installs the output.
-    pub fn step(running: &mut Option<Compaction>, store: &Store) -> Result<(), StoreError> {
+    pub fn step(running: &mut Option<ActiveCompaction>, store: &Store) -> Result<(), StoreError> {
         let Some(mut compaction) = running.take() else { return Ok(()) };
         let began = Instant::now();
         match compaction.merge.step(&store.background(), STEP_BYTES, &mut || store.next_table()) {
@@ -119,7 +119,7 @@ impl Compaction {
     /// Gives the compaction its share of time after another job that took `took`. Otherwise a stream of jobs
     /// would starve it, and SSTables would pile up.
     pub fn take_share(
-        running: &mut Option<Compaction>,
+        running: &mut Option<ActiveCompaction>,
         store: &Store,
         took: Duration,
     ) -> Result<(), StoreError> {
@@ -127,7 +127,7 @@ impl Compaction {
         while let Some(compaction) = running
             && began.elapsed() < took * u32::from(compaction.duty) / 100
         {
-            Compaction::step(running, store)?;
+            ActiveCompaction::step(running, store)?;
         }
         Ok(())
     }
@@ -143,7 +143,7 @@ impl Compaction {
             store.trees.drop_tree(TreeName::Table(table))?;
         }
         store.publish_size();
-        store.port.feed(self.origin, vec![Feedback::Merged { shard: self.shard, bytes: None }]);
+        store.port.feed(self.origin, vec![Feedback::Compacted { shard: self.shard, bytes: None }]);
         Ok(())
     }
 
@@ -153,13 +153,13 @@ impl Compaction {
         let (bytes, clear_through, removed) = (merged.bytes(), merged.clear_through, merged.removed);
         let (entries, mut added) = listed(merged.added);
         store.change_manifest(|manifest| manifest.replace(&removed, entries, clear_through))?;
-        store.manifest().tell_dropped(&mut added);
+        store.manifest().fill_dropped(&mut added);
         store.tables_added(&added);
         // Notify the shard before dropping the inputs, so that it can retry a read that finds one gone.
         store.port.notify_shard(self.shard, Feedback::TablesReplaced { removed: removed.clone(), added });
         store.drop_tables(&removed)?;
         store.publish_size();
-        store.port.feed(self.origin, vec![Feedback::Merged { shard: self.shard, bytes: Some(bytes) }]);
+        store.port.feed(self.origin, vec![Feedback::Compacted { shard: self.shard, bytes: Some(bytes) }]);
         Ok(())
     }
 }

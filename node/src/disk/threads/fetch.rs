@@ -75,7 +75,7 @@ pub(super) fn read(store: &Store, job: &FetchJob) -> Result<ReadOutcome, StoreEr
         None => Ok(ReadOutcome::Done(Feedback::TableGone { ticket })),
         Some(Ok(blocks)) => Ok(ReadOutcome::Done(Feedback::Fetched { ticket, blocks })),
         Some(Err(StoreError::Unreadable(reason))) => Ok(ReadOutcome::Transient(reason)),
-        Some(Err(error @ StoreError::Damaged(_))) => {
+        Some(Err(error @ StoreError::Corrupt(_))) => {
             tracing::error!("{error}");
             Ok(ReadOutcome::Done(Feedback::FetchFailed { ticket }))
         }

@@ -4,7 +4,7 @@
 //! the SSTable thread keeps a reference until the shard has released its own.
 
 use crate::disk::time_slice::TimeSlice;
-use anser_machine::Frozen;
+use anser_machine::FrozenMemtable;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,10 +19,10 @@ const FLUSH_WAIT_POLL: Duration = Duration::from_micros(500);
 
 /// Flushed memtables, each with the time of its flush.
 #[derive(Default)]
-pub(super) struct FlushedMemtables(Vec<(Instant, Arc<Frozen>)>);
+pub(super) struct FlushedMemtables(Vec<(Instant, Arc<FrozenMemtable>)>);
 
 impl FlushedMemtables {
-    pub fn hold(&mut self, frozen: Arc<Frozen>) {
+    pub fn hold(&mut self, frozen: Arc<FrozenMemtable>) {
         self.0.push((Instant::now(), frozen));
     }
 
@@ -43,11 +43,11 @@ impl FlushedMemtables {
 
     /// Frees the memtables that have no other reference, and releases those held for too long.
     pub fn release(&mut self) {
-        let due = |(since, frozen): &mut (Instant, Arc<Frozen>)| {
+        let due = |(since, frozen): &mut (Instant, Arc<FrozenMemtable>)| {
             Arc::strong_count(frozen) == 1 || since.elapsed() >= HOLD_TIMEOUT
         };
         for (_, frozen) in self.0.extract_if(.., due) {
-            let Some(Frozen { entries, .. }) = Arc::into_inner(frozen) else { continue };
+            let Some(FrozenMemtable { entries, .. }) = Arc::into_inner(frozen) else { continue };
             let slice = TimeSlice::begin();
             entries.into_all().for_each(|entry| {
                 drop(entry);
@@ -65,7 +65,7 @@ mod tests {
     fn memtable_is_held_until_released_or_timed_out() {
         let mut flushed = FlushedMemtables::default();
         assert_eq!(flushed.next_poll(), None);
-        let frozen = Arc::new(Frozen::default());
+        let frozen = Arc::new(FrozenMemtable::default());
         let others = Arc::downgrade(&frozen);
         flushed.hold(frozen.clone());
         flushed.release();
@@ -77,7 +77,7 @@ mod tests {
         drop(frozen);
         flushed.release();
         assert_eq!((others.strong_count(), flushed.next_poll()), (0, None));
-        let kept = Arc::new(Frozen::default());
+        let kept = Arc::new(FrozenMemtable::default());
         flushed.0.push((Instant::now().checked_sub(HOLD_TIMEOUT).unwrap(), kept.clone()));
         flushed.release();
         assert_eq!(

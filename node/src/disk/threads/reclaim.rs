@@ -46,7 +46,7 @@ impl Reclaim {
         }
         store.prepare_segment()?;
         let manifest = store.manifest().clone();
-        if !store.segments().needless(&manifest).is_empty() {
+        if !store.segments().obsolete(&manifest).is_empty() {
             store.update_and_drop_segments(|_| ())?;
             store.trees.segments.trim()?;
         }

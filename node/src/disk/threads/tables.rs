@@ -1,13 +1,13 @@
 //! The `anser-tables` thread: flushes memtables, recovers shards and manages log segments. Between jobs it
 //! runs compaction and cleaning in small steps.
 
-use super::compaction::Compaction;
+use super::compaction::ActiveCompaction;
 use super::flushed_memtables::FlushedMemtables;
 use super::reclaim::Reclaim;
 use crate::disk::jobs::{CommitJob, DroppedTrees, Origin, TableJob, shard_of};
 use crate::disk::sled_trees::database::Cleaning;
 use crate::disk::store::{Store, listed};
-use anser_machine::{Feedback, Frozen, Group, LogRecord, Lsn};
+use anser_machine::{Feedback, FrozenMemtable, Group, LogRecord, Lsn};
 use anser_storage::store::{Part, StoreError, TreeStore as _, install, recovery};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,10 +33,11 @@ pub(super) fn run(store: &Store) {
         let began = Instant::now();
         let is_busy = !jobs.is_empty() || background.compaction.is_some();
         let done = match jobs.into_iter().next() {
-            Some(job) => execute(store, job, &mut background)
-                .and_then(|()| Compaction::take_share(&mut background.compaction, store, began.elapsed())),
+            Some(job) => execute(store, job, &mut background).and_then(|()| {
+                ActiveCompaction::take_share(&mut background.compaction, store, began.elapsed())
+            }),
             None if background.compaction.is_some() => {
-                Compaction::step_if_due(&mut background.compaction, store)
+                ActiveCompaction::step_if_due(&mut background.compaction, store)
             }
             None if !background.cleans_in().is_zero() => Ok(()),
             None if background.reclaim.is_active() => background.reclaim.step(store),
@@ -57,7 +58,7 @@ pub(super) fn run(store: &Store) {
 struct BackgroundWork {
     /// The segment whose live records are being appended again.
     relocating: Option<u64>,
-    compaction: Option<Compaction>,
+    compaction: Option<ActiveCompaction>,
     /// Restarted by every job, since it may have dropped data.
     cleaning: Option<Cleaning>,
     reclaim: Reclaim,
@@ -77,7 +78,7 @@ impl BackgroundWork {
 fn next(store: &Store, background: &BackgroundWork) -> Option<Vec<TableJob>> {
     let cleans =
         (background.cleaning.is_some() || background.reclaim.is_active()).then(|| background.cleans_in());
-    let pause = background.compaction.as_ref().map(Compaction::pause_left).or(cleans);
+    let pause = background.compaction.as_ref().map(ActiveCompaction::pause_left).or(cleans);
     match pause.into_iter().chain(background.flushed.next_poll()).min() {
         Some(within) => store.port.tables.take_within(1, within),
         None => store.port.tables.take(1),
@@ -97,8 +98,8 @@ fn clean(store: &Store, cleaning: &mut Option<Cleaning>) -> Result<(), StoreErro
 fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Result<(), StoreError> {
     let relocating = &mut background.relocating;
     match job {
-        TableJob::Merge { origin, shard, inputs, plain, duty } => {
-            return Compaction::begin(
+        TableJob::Compaction { origin, shard, inputs, plain, duty } => {
+            return ActiveCompaction::begin(
                 &mut background.compaction,
                 store,
                 origin,
@@ -119,7 +120,7 @@ fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Res
         TableJob::Prepare => store.prepare_segment()?,
         TableJob::Reclaim => background.reclaim.begin(store)?,
         TableJob::Relocated { segment } => {
-            store.segments().carried(segment);
+            store.segments().relocated(segment);
             store.update_and_drop_segments(|_| ())?;
             *relocating = None;
         }
@@ -133,7 +134,12 @@ fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Res
 }
 
 /// Writes a frozen memtable as SSTables, installs them, and drops the log segments that are no longer needed.
-fn flush(store: &Store, origin: Origin, frozen: &Arc<Frozen>, through: Lsn) -> Result<(), StoreError> {
+fn flush(
+    store: &Store,
+    origin: Origin,
+    frozen: &Arc<FrozenMemtable>,
+    through: Lsn,
+) -> Result<(), StoreError> {
     let shard = shard_of(origin)?;
     let written = install::write_frozen(&store.background(), &mut || store.next_table(), shard, frozen)?;
     store.trees.sync_part(Part::Tables)?;
@@ -149,7 +155,7 @@ fn wipe(
     store: &Store,
     origin: Origin,
     group: Group,
-    compaction: &mut Option<Compaction>,
+    compaction: &mut Option<ActiveCompaction>,
 ) -> Result<(), StoreError> {
     let shard = shard_of(origin)?;
     if let Some(compaction) = compaction.take_if(|compaction| compaction.is_of(shard, group)) {
@@ -180,9 +186,9 @@ fn drop_trees(store: &Store, origin: Origin, dropped: DroppedTrees) -> Result<()
 fn recover(store: &Store, origin: Origin) -> Result<(), StoreError> {
     let shard = shard_of(origin)?;
     let manifest = store.manifest().clone();
-    let recovery::ShardTables { tables, damaged } =
+    let recovery::ShardTables { tables, corrupt } =
         recovery::tables_of(&store.background(), &manifest, shard)?;
-    store.port.feed(origin, vec![Feedback::RecoveredTables { tables, damaged }]);
+    store.port.feed(origin, vec![Feedback::RecoveredTables { tables, corrupt }]);
     let (records, next) = store.log_of(shard)?;
     let mut chunk: Vec<LogRecord> = Vec::new();
     let mut bytes = 0;
@@ -203,7 +209,7 @@ fn recover(store: &Store, origin: Origin) -> Result<(), StoreError> {
 fn relocate_oldest(store: &Store) -> Result<Option<u64>, StoreError> {
     let Some(segment) = store.segments().overdue(store.config.log_bytes_max) else { return Ok(None) };
     let manifest = store.manifest().clone();
-    let rest = recovery::rest_of(&store.background(), &manifest, segment)?;
+    let rest = recovery::unflushed_in(&store.background(), &manifest, segment)?;
     store.port.commit.push([CommitJob::Relocate { segment, rest }]);
     Ok(Some(segment))
 }

@@ -15,7 +15,7 @@ use anser_membership::{Membership, Probing};
 use anser_model::{InstanceId, Member};
 use anser_proto::{Role, Version};
 use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
-use anser_syncer::{Forgetting, Syncer, SyncerConfig};
+use anser_syncer::{GcSchedule, Syncer, SyncerConfig};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(crate) fn start(
     config: &Config,
     cluster_name: &str,
     member: Member,
-    cluster_speaks: Version,
+    cluster_version: Version,
     own: &Arc<Advertised>,
     arbiters: &Arbiters,
     switchboard: &Arc<Switchboard>,
@@ -44,16 +44,17 @@ pub(crate) fn start(
     let host = |arbiter: &Arbiter, role, slot, requests_max, factory: Factory| {
         let usual = HostConfig::new(role, slot);
         let request_bytes_max = if role == Role::Replica { budget.shard_requests } else { budget.requests };
-        let config = HostConfig { life_first: random_u64() as u32, requests_max, request_bytes_max, ..usual };
+        let config =
+            HostConfig { first_generation: random_u64() as u32, requests_max, request_bytes_max, ..usual };
         spawn(&arbiter.handle(), config, factory, sink.clone())
     };
     let Arbiters { control, network, .. } = arbiters;
-    let membership = membership(config, cluster_name, member, own, shards, cluster_speaks);
+    let membership = membership(config, cluster_name, member, own, shards, cluster_version);
     let scrub_within_ms = config.scrub_within.map(millis);
     let compactor: Factory = Arc::new(move |_| Box::new(Compactor::new(scrub_within_ms)));
     let syncer: Factory = Arc::new(move |generation| {
-        let forgetting = Some(Forgetting::default());
-        Box::new(Syncer::new(SyncerConfig { me: member.node, shards, forgetting }, generation))
+        let gc_schedule = Some(GcSchedule::default());
+        Box::new(Syncer::new(SyncerConfig { me: member.node, shards, gc_schedule }, generation))
     });
     let hints: Factory = Arc::new(move |generation| Box::new(HintStore::new(member.node, generation)));
     // Every operation of the local and remote coordinators may queue at a replica.
@@ -77,7 +78,7 @@ fn membership(
     member: Member,
     own: &Arc<Advertised>,
     shards: u32,
-    cluster_speaks: Version,
+    cluster_version: Version,
 ) -> Factory {
     let (config, cluster_name, own) = (config.clone(), cluster_name.to_owned(), own.clone());
     Arc::new(move |generation| {
@@ -95,7 +96,7 @@ fn membership(
             generation,
             random_seed: random_u64(),
             speaks: Version::NEWEST,
-            cluster_speaks,
+            cluster_version,
         }))
     })
 }

@@ -78,7 +78,7 @@ async fn serve(config: Config, supervised: bool) -> Result<StopReason> {
     let ended = tokio::select! {
         () = stop_requested => StopReason::Requested,
         () = disk.failed() => StopReason::DiskFailed,
-        () = network.deaf() => StopReason::NetworkFailed,
+        () = network.failed() => StopReason::NetworkFailed,
         () = node.switchboard.peers().directory_is_replaceable() => StopReason::StaleDirectory,
     };
     tracing::info!("stopping");

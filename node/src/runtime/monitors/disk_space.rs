@@ -7,7 +7,7 @@ use crate::config::ByteSize;
 use crate::disk::{DiskHandle, Space, try_to_write};
 use crate::runtime::switchboard::Switchboard;
 use anser_host::EffectSink as _;
-use anser_machine::{Fact, Room, RoomLevel};
+use anser_machine::{DiskSpace, Fact, SpaceLevel};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -48,34 +48,34 @@ pub(crate) fn compaction_free_bytes_min(reserve: u64) -> u64 {
 }
 
 /// Computes the disk space level and compaction's allowance. `before` is the previous level, for hysteresis.
-fn assess(space: Space, vacant_bytes: u64, reserve: u64, before: RoomLevel) -> Room {
+fn assess(space: Space, vacant_bytes: u64, reserve: u64, before: SpaceLevel) -> DiskSpace {
     let to_spare = (reserve / HYSTERESIS_DIVISOR).min(HYSTERESIS_BYTES_MAX);
-    let regained = |level: RoomLevel| if before < level { to_spare } else { 0 };
-    let reaches = |level: RoomLevel, free: u64, bytes: u64| free >= bytes.saturating_add(regained(level));
+    let regained = |level: SpaceLevel| if before < level { to_spare } else { 0 };
+    let reaches = |level: SpaceLevel, free: u64, bytes: u64| free >= bytes.saturating_add(regained(level));
     let free = space.free_bytes;
     let usable = free.saturating_add(vacant_bytes);
-    let level = if space.read_only || !reaches(RoomLevel::Low, free, sixteenths(DELETES_SIXTEENTHS, reserve))
+    let level = if space.read_only || !reaches(SpaceLevel::Low, free, sixteenths(DELETES_SIXTEENTHS, reserve))
     {
-        RoomLevel::Full
-    } else if reaches(RoomLevel::Enough, usable, reserve) && free >= sixteenths(WRITES_SIXTEENTHS, reserve) {
-        RoomLevel::Enough
+        SpaceLevel::Full
+    } else if reaches(SpaceLevel::Enough, usable, reserve) && free >= sixteenths(WRITES_SIXTEENTHS, reserve) {
+        SpaceLevel::Enough
     } else {
-        RoomLevel::Low
+        SpaceLevel::Low
     };
     // Compaction may use the reserve only while writes are refused, when it is the way to free space.
     let free_bytes = match level {
-        RoomLevel::Enough => usable.saturating_sub(reserve),
-        RoomLevel::Low => {
+        SpaceLevel::Enough => usable.saturating_sub(reserve),
+        SpaceLevel::Low => {
             vacant_bytes.saturating_add(free.saturating_sub(sixteenths(COMPACTION_START_SIXTEENTHS, reserve)))
         }
-        RoomLevel::Full => 0,
+        SpaceLevel::Full => 0,
     };
-    Room { level, free_bytes }
+    DiskSpace { level, free_bytes }
 }
 
 /// Publishes changes in disk space until the task is aborted. `reserve` is in bytes.
 pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchboard: Arc<Switchboard>) {
-    let mut published = Room::default();
+    let mut published = DiskSpace::default();
     let mut every = tokio::time::interval(POLL_INTERVAL);
     let mut reclaims_at = Instant::now() + RECLAIM_EVERY;
     loop {
@@ -85,9 +85,9 @@ pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchbo
         let writable_bytes = if space.read_only { 0 } else { space.free_bytes };
         metrics::gauge!("anser_disk_free_bytes").set(writable_bytes as f64);
         let mut room = assess(space, disk.vacant_bytes(), reserve, published.level);
-        if disk.is_near_table_limit() && room.level == RoomLevel::Enough {
-            room.level = RoomLevel::Low;
-            if published.level == RoomLevel::Enough {
+        if disk.is_near_table_limit() && room.level == SpaceLevel::Enough {
+            room.level = SpaceLevel::Low;
+            if published.level == SpaceLevel::Enough {
                 tracing::error!(
                     "{}: the store has reached its SSTable limit; serving only reads and deletes until compaction or deletes \
                      reduce the count; reduce this node's share of the data",
@@ -100,16 +100,16 @@ pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchbo
         let changed = room.free_bytes.abs_diff(published.free_bytes) > published.free_bytes / PUBLISH_DIVISOR;
         if room.level != published.level || changed {
             published = room;
-            switchboard.publish(Fact::RoomChanged(room));
+            switchboard.publish(Fact::DiskSpaceChanged(room));
         }
         let now = Instant::now();
-        if room.level == RoomLevel::Enough {
+        if room.level == SpaceLevel::Enough {
             reclaims_at = now + RECLAIM_EVERY;
         } else if reclaims_at <= now && !space.read_only {
             reclaims_at = now + RECLAIM_EVERY;
             disk.reclaim_space();
         }
-        let may_be_written = || assess(there, 0, reserve, RoomLevel::Full).level != RoomLevel::Full;
+        let may_be_written = || assess(there, 0, reserve, SpaceLevel::Full).level != SpaceLevel::Full;
         if disk.is_read_only() && may_be_written() && can_be_written(&dir).await {
             disk.stop_for_reopen();
         }
@@ -122,22 +122,22 @@ async fn can_be_written(dir: &Path) -> bool {
     tokio::task::spawn_blocking(move || try_to_write(&dir)).await.is_ok_and(|written| written.is_ok())
 }
 
-fn log_level_change(dir: &Path, space: Space, reserve: u64, level: RoomLevel) {
+fn log_level_change(dir: &Path, space: Space, reserve: u64, level: SpaceLevel) {
     let (dir, free, reserve) = (dir.display(), ByteSize(space.free_bytes), ByteSize(reserve));
     match level {
-        RoomLevel::Enough => {
+        SpaceLevel::Enough => {
             tracing::info!("{dir}: disk space has recovered ({free} free); accepting writes")
         }
-        RoomLevel::Low => {
+        SpaceLevel::Low => {
             tracing::warn!(
                 "{dir}: low disk space: {free} free, reserve {reserve} (from [limits] disk_reserve and memory); serving only reads \
                  and deletes; {CONSEQUENCE}"
             );
         }
-        RoomLevel::Full if space.read_only => {
+        SpaceLevel::Full if space.read_only => {
             tracing::error!("{dir} is not writable; serving only reads until it is");
         }
-        RoomLevel::Full => {
+        SpaceLevel::Full => {
             tracing::error!(
                 "{dir}: disk full: {free} free, reserve {reserve}; serving only reads; {CONSEQUENCE}"
             )
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn levels_follow_free_space_with_hysteresis() {
-        use RoomLevel::{Enough, Full, Low};
+        use SpaceLevel::{Enough, Full, Low};
         let reserve = 1600;
         let table = [
             (1600, Enough, Enough),
@@ -180,22 +180,22 @@ mod tests {
             assert_eq!(assess(of(free_bytes), 0, large, Low).level, expected);
         }
         let room = assess(Space { free_bytes: 5000, read_only: true }, 5000, reserve, Enough);
-        assert_eq!(room, Room { level: Full, free_bytes: 0 });
+        assert_eq!(room, DiskSpace { level: Full, free_bytes: 0 });
     }
 
     #[test]
     fn vacant_space_counts_but_some_must_be_free_on_disk() {
         let room = |free_bytes, vacant| {
-            assess(Space { free_bytes, read_only: false }, vacant, 1600, RoomLevel::Enough)
+            assess(Space { free_bytes, read_only: false }, vacant, 1600, SpaceLevel::Enough)
         };
-        assert_eq!(room(600, 999), Room { level: RoomLevel::Low, free_bytes: 999 });
-        assert_eq!(room(600, 1010), Room { level: RoomLevel::Enough, free_bytes: 10 });
-        assert_eq!(room(400, 5000).level, RoomLevel::Enough);
+        assert_eq!(room(600, 999), DiskSpace { level: SpaceLevel::Low, free_bytes: 999 });
+        assert_eq!(room(600, 1010), DiskSpace { level: SpaceLevel::Enough, free_bytes: 10 });
+        assert_eq!(room(400, 5000).level, SpaceLevel::Enough);
         assert_eq!(
             room(399, 5000),
-            Room { level: RoomLevel::Low, free_bytes: 5000 },
+            DiskSpace { level: SpaceLevel::Low, free_bytes: 5000 },
             "the log needs free space"
         );
-        assert_eq!(room(99, 5000), Room { level: RoomLevel::Full, free_bytes: 0 });
+        assert_eq!(room(99, 5000), DiskSpace { level: SpaceLevel::Full, free_bytes: 0 });
     }
 }

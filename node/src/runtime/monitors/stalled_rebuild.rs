@@ -103,7 +103,7 @@ pub(crate) async fn watch(switchboard: Arc<Switchboard>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_machine::{CopiesSummary, PeerView};
+    use anser_machine::{PeerView, ReplicaSummary};
 
     const NODE: NodeId = NodeId([7; 16]);
 
@@ -116,7 +116,7 @@ mod tests {
             let awaited = BTreeMap::from([(NODE, 4)]);
             facts
                 .copies
-                .insert(shard, CopiesSummary { waiting: 5, awaited, ..CopiesSummary::default() }.into());
+                .insert(shard, ReplicaSummary { waiting: 5, awaited, ..ReplicaSummary::default() }.into());
         }
         let awaited = StalledRebuild::of(&facts).unwrap();
         assert_eq!(

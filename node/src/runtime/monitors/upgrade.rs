@@ -22,7 +22,7 @@ pub(crate) async fn watch(switchboard: Arc<Switchboard>) {
     loop {
         tokio::time::sleep(WARN_AFTER).await;
         let facts = switchboard.peers().facts();
-        if facts.cluster_speaks == Some(Version::NEWEST) {
+        if facts.cluster_version == Some(Version::NEWEST) {
             return;
         }
         let old = old_members(&facts, switchboard.me());

@@ -21,11 +21,11 @@ fn reload(config: &Config, network: &NetworkHandle, credentials: Credentials) ->
 pub(crate) async fn watch(config: Arc<Config>, mut files: CredentialFiles, network: NetworkHandle) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let look = tokio::task::spawn_blocking(move || {
-            let found = files.look();
+        let poll = tokio::task::spawn_blocking(move || {
+            let found = files.poll();
             (files, found)
         });
-        let Ok((looked, found)) = look.await else { return };
+        let Ok((looked, found)) = poll.await else { return };
         files = looked;
         let Some(found) = found else { continue };
         match found.map_err(Into::into).and_then(|found| reload(&config, &network, found)) {

@@ -2,7 +2,7 @@
 
 use crate::runtime::status::facts::Facts;
 use crate::runtime::status::messages;
-use anser_machine::{DirectoryTrust, Fact, RoomLevel};
+use anser_machine::{DirectoryTrust, Fact, SpaceLevel};
 use anser_model::NodeId;
 use anser_proto::Envelope;
 use anser_quic::{ClusterCell, Identity, LogLimiter, NetworkHandle};
@@ -70,31 +70,31 @@ impl PeerTracker {
             Fact::ShardChanged { shard, serving } => {
                 facts.serving.insert(*shard, *serving);
             }
-            Fact::CopiesChanged { shard, copies } => {
+            Fact::ReplicasChanged { shard, copies } => {
                 messages::log_rebuild(*shard, facts.copies.get(shard).map(AsRef::as_ref), copies);
                 facts.copies.insert(*shard, copies.clone());
                 let waits = facts.copies.values().any(|copies| copies.waiting > 0);
                 facts.waiting_since = facts.waiting_since.or_else(|| Some(Instant::now())).filter(|_| waits);
             }
-            Fact::DirectoryJudged(trust) => {
+            Fact::DirectoryChecked(trust) => {
                 facts.directory = Some(*trust);
                 messages::log_directory_status(*trust);
                 if *trust == (DirectoryTrust::Old { replaceable: true }) {
                     self.replaceable.notify_one();
                 }
             }
-            Fact::RoomChanged(room) => facts.is_low_on_space = room.level != RoomLevel::Enough,
+            Fact::DiskSpaceChanged(room) => facts.is_low_on_space = room.level != SpaceLevel::Enough,
             Fact::ClocksCompared(clocks) => {
                 messages::log_clock_skew(&facts, clocks);
                 facts.clocks = clocks.clone();
             }
-            Fact::ForgettingWaits(nodes) => facts.gc_waits_for = nodes.clone(),
-            Fact::PeerSpeaks { node, version } => {
+            Fact::TombstoneGcBlocked(nodes) => facts.gc_waits_for = nodes.clone(),
+            Fact::PeerProtocol { node, version } => {
                 facts.peer_versions.insert(*node, *version);
             }
-            Fact::ClusterSpeaks(version) => {
-                self.cluster.set_speaks(*version);
-                facts.cluster_speaks = Some(*version);
+            Fact::ClusterProtocol(version) => {
+                self.cluster.set_protocol_version(*version);
+                facts.cluster_version = Some(*version);
                 tracing::info!(%version, "all members support this protocol version; older releases can no longer open the data directory");
             }
             Fact::TablesChanged { .. }
@@ -144,7 +144,7 @@ impl PeerTracker {
     }
 
     /// Whether the network has irrecoverably stopped receiving.
-    pub(crate) fn is_deaf(&self) -> bool {
-        self.network.get().is_some_and(NetworkHandle::is_deaf)
+    pub(crate) fn is_unresponsive(&self) -> bool {
+        self.network.get().is_some_and(NetworkHandle::is_unresponsive)
     }
 }

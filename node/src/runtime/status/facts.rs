@@ -1,6 +1,6 @@
 //! A snapshot of the node's latest facts, for logs, metrics and the HTTP endpoints.
 
-use anser_machine::{Clocks, CopiesSummary, DirectoryTrust, Peers};
+use anser_machine::{ClockOffsets, DirectoryTrust, Peers, ReplicaSummary};
 use anser_model::ring::Record;
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use anser_proto::Version;
@@ -17,7 +17,7 @@ pub(crate) struct Facts {
     /// Whether each shard is serving.
     pub(crate) serving: BTreeMap<u32, bool>,
     /// The state of each shard's replicas.
-    pub(crate) copies: BTreeMap<u32, Arc<CopiesSummary>>,
+    pub(crate) copies: BTreeMap<u32, Arc<ReplicaSummary>>,
     /// When the current rebuild stalled, if it has.
     pub(crate) waiting_since: Option<Instant>,
     /// Whether the data directory is current, once the other members have confirmed or denied that.
@@ -25,11 +25,11 @@ pub(crate) struct Facts {
     /// Whether disk space is too low for writes, and therefore for rebuilds.
     pub(crate) is_low_on_space: bool,
     /// The clock skew among the members.
-    pub(crate) clocks: Arc<Clocks>,
+    pub(crate) clocks: Arc<ClockOffsets>,
     /// The members for which tombstone GC is waiting.
     pub(crate) gc_waits_for: Arc<BTreeSet<NodeId>>,
     /// The cluster protocol version, and the version of each peer.
-    pub(crate) cluster_speaks: Option<Version>,
+    pub(crate) cluster_version: Option<Version>,
     pub(crate) peer_versions: BTreeMap<NodeId, Version>,
     /// Certificate names of the nodes that have connected, for those missing from the ring record.
     pub(crate) certificate_names: BTreeMap<NodeId, String>,

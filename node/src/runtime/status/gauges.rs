@@ -2,7 +2,7 @@
 
 use super::facts::Facts;
 use crate::runtime::network::peers::PeerTracker;
-use anser_machine::Clocks;
+use anser_machine::ClockOffsets;
 use anser_model::ring::{Record, Replicas};
 use anser_model::{NodeId, PartitionId};
 use anser_quic::{Direction, NetworkHandle, Traffic};
@@ -59,7 +59,7 @@ fn refresh_partitions(me: NodeId, record: &Record, facts: &Facts) {
 }
 
 /// The offset of this node's clock from the majority's or, without a majority, from the most distant clock.
-fn clock_ahead_ms(clocks: &Clocks, me: NodeId) -> i64 {
+fn clock_ahead_ms(clocks: &ClockOffsets, me: NodeId) -> i64 {
     let furthest = || clocks.ahead_ms.values().copied().max_by_key(|ahead_ms| ahead_ms.unsigned_abs());
     match clocks.agreed {
         true => clocks.ahead_ms.get(&me).copied().unwrap_or(0),

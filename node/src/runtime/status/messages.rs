@@ -4,7 +4,7 @@
 //! which the actors make.
 
 use super::facts::Facts;
-use anser_machine::{Clocks, CopiesSummary, DirectoryTrust, Peers};
+use anser_machine::{ClockOffsets, DirectoryTrust, Peers, ReplicaSummary};
 use anser_model::NodeId;
 use anser_proto::gossip::PeerState;
 
@@ -26,8 +26,8 @@ pub(crate) fn log_liveness(facts: &Facts, now: &Peers) {
 }
 
 /// Logs the start, progress and end of a shard's rebuild, and any data that cannot be rebuilt.
-pub(crate) fn log_rebuild(shard: u32, before: Option<&CopiesSummary>, now: &CopiesSummary) {
-    let joining = |copies: &CopiesSummary| copies.joining.len();
+pub(crate) fn log_rebuild(shard: u32, before: Option<&ReplicaSummary>, now: &ReplicaSummary) {
+    let joining = |copies: &ReplicaSummary| copies.joining.len();
     let was = before.map_or(0, joining);
     let left = joining(now);
     let lost = before.map_or(!now.losses.is_empty(), |before| before.losses != now.losses);
@@ -59,7 +59,7 @@ pub(crate) fn log_rebuild(shard: u32, before: Option<&CopiesSummary>, now: &Copi
 }
 
 /// The explanation for a node that was removed from its cluster.
-pub const REMOVED: &str = "this node was permanently removed from its cluster and serves no requests; to join again, it needs a new \
+pub const REMOVED_REASON: &str = "this node was permanently removed from its cluster and serves no requests; to join again, it needs a new \
                            key (`anser certs node`) and an empty data directory";
 
 /// Logs why the data directory cannot be used, if that is so.
@@ -72,7 +72,7 @@ pub(crate) fn log_directory_status(trust: DirectoryTrust) {
                  state. Quarantining it"
             );
         }
-        DirectoryTrust::Removed => tracing::error!("{REMOVED}"),
+        DirectoryTrust::Removed => tracing::error!("{REMOVED_REASON}"),
         DirectoryTrust::Old { replaceable: false } => tracing::error!(
             "the data directory is stale (restored from an older copy, or replaced): other members know of a newer \
              state. It serves no requests, and will be quarantined and rebuilt once all other members are up and \
@@ -83,27 +83,27 @@ pub(crate) fn log_directory_status(trust: DirectoryTrust) {
 }
 
 /// Logs newly detected clock skew, and its end. `facts` holds the previous state.
-pub(crate) fn log_clock_skew(facts: &Facts, clocks: &Clocks) {
+pub(crate) fn log_clock_skew(facts: &Facts, clocks: &ClockOffsets) {
     let before = &facts.clocks;
     let is_new = |node: &NodeId| before.agreed != clocks.agreed || !before.ahead_ms.contains_key(node);
     for (node, ahead_ms) in clocks.ahead_ms.iter().filter(|(node, _)| is_new(node)) {
-        let reference = if clocks.agreed { MOST } else { "this node's" };
-        tracing::warn!("{}", clock_words(&facts.name_of(node), *ahead_ms, reference));
+        let reference = if clocks.agreed { MAJORITY_CLOCK } else { "this node's" };
+        tracing::warn!("{}", describe_clock_skew(&facts.name_of(node), *ahead_ms, reference));
     }
     if clocks.ahead_ms.is_empty() && !before.ahead_ms.is_empty() {
         tracing::info!("the members' clocks agree again");
     }
 }
 
-/// The reference in [`clock_words`] if a majority of clocks agree.
-pub const MOST: &str = "the majority's";
+/// The reference in [`describe_clock_skew`] if a majority of clocks agree.
+pub const MAJORITY_CLOCK: &str = "the majority's";
 
-/// Describes a skewed clock. `reference` names the other clock: [`MOST`], or a node in the possessive.
-pub fn clock_words(name: &str, ahead_ms: i64, reference: &str) -> String {
+/// Describes a skewed clock. `reference` names the other clock: [`MAJORITY_CLOCK`], or a node in the possessive.
+pub fn describe_clock_skew(name: &str, ahead_ms: i64, reference: &str) -> String {
     let seconds = ahead_ms.unsigned_abs().saturating_add(500) / 1000;
     let way = if ahead_ms < 0 { "behind" } else { "ahead of" };
     let follows = match reference {
-        MOST => "the node uses the majority's time until its clock is corrected",
+        MAJORITY_CLOCK => "the node uses the majority's time until its clock is corrected",
         _ => "no majority agrees on the time, so each node uses its own clock",
     };
     format!("the clock of {name} is {seconds} s {way} {reference}; {follows}. Check that NTP is running")
@@ -116,12 +116,12 @@ mod tests {
     #[test]
     fn skew_message_gives_the_offset_consequence_and_remedy() {
         assert_eq!(
-            clock_words("n3", 3_600_040, MOST),
+            describe_clock_skew("n3", 3_600_040, MAJORITY_CLOCK),
             "the clock of n3 is 3600 s ahead of the majority's; the node uses the majority's time until its clock is corrected. \
              Check that NTP is running"
         );
         assert_eq!(
-            clock_words("n2", -2_500, "this node's"),
+            describe_clock_skew("n2", -2_500, "this node's"),
             "the clock of n2 is 3 s behind this node's; no majority agrees on the time, so each node uses its own clock. \
              Check that NTP is running"
         );

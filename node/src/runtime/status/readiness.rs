@@ -70,7 +70,7 @@ pub(super) fn unknown_cluster(quarantined: &[PathBuf], clustered_peer: Option<&s
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_machine::CopiesSummary;
+    use anser_machine::ReplicaSummary;
     use anser_model::merkle::TreeId;
     use anser_model::{KeyspaceId, NodeId, PartitionId};
     use std::time::Instant;
@@ -94,7 +94,7 @@ mod tests {
             let joining = joining.iter().map(|partition| PartitionId(*partition)).collect();
             let awaited = (waiting > 0).then_some((NodeId([7; 16]), waiting)).into_iter().collect();
             let copies =
-                CopiesSummary { serving: 9, joining, alone, waiting, awaited, ..CopiesSummary::default() };
+                ReplicaSummary { serving: 9, joining, alone, waiting, awaited, ..ReplicaSummary::default() };
             let waiting_since = (waiting > 0).then(Instant::now);
             Facts { copies: [(0, copies.into())].into(), waiting_since, ..Facts::default() }
         };
@@ -111,7 +111,7 @@ mod tests {
         assert!(ready(&of(&[3], 1, 0)).unwrap_err().contains("restore the data directory"));
         let tree = |partition| TreeId { partition: PartitionId(partition), keyspace: KeyspaceId(2) };
         let copies =
-            CopiesSummary { serving: 9, gone: [tree(3), tree(4)].into(), ..CopiesSummary::default() };
+            ReplicaSummary { serving: 9, gone: [tree(3), tree(4)].into(), ..ReplicaSummary::default() };
         let lost = ready(&Facts { copies: [(0, copies.into())].into(), ..Facts::default() }).unwrap_err();
         assert!(
             lost.starts_with("this node lost the only replica of 2 partitions in 1 keyspaces")

@@ -31,7 +31,7 @@ impl View for NodeView {
     fn live(&self) -> Result<(), String> {
         disk_hang::check(self.switchboard.oldest_disk_call_age())?;
         let actors = self.switchboard.actors().ok_or("this node is starting")?;
-        if self.switchboard.peers().is_deaf() {
+        if self.switchboard.peers().is_unresponsive() {
             return Err("the network task is stuck or has exited, so this node receives nothing; if that persists, it exits to be restarted".to_owned());
         }
         match actors.all().find(|handle| handle.status().stuck) {
@@ -69,7 +69,7 @@ impl View for NodeView {
                             rebuilt once all other members are up and intact"
                     .to_owned());
             }
-            Some(DirectoryTrust::Removed) => return Err(messages::REMOVED.to_owned()),
+            Some(DirectoryTrust::Removed) => return Err(messages::REMOVED_REASON.to_owned()),
             None => {
                 return Err(
                     "this node is checking with the other members that its data directory is current"

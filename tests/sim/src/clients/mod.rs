@@ -5,7 +5,7 @@ mod answer;
 mod workload;
 
 use crate::invariants::ReadStart;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use anser_model::{Context, Hlc, Level};
 use anser_proto::OpId;
 use anser_proto::client::ClientRequest;
@@ -92,7 +92,7 @@ pub(crate) struct Session {
 #[derive(Debug)]
 pub(crate) struct Client {
     pub dc: usize,
-    pub rng: Dice,
+    pub rng: SimRng,
     pub writer: u128,
     pub writes: u64,
     pub requests_sent: u64,
@@ -121,7 +121,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub fn new(dc: usize, hot: Option<usize>, think_ms: u64, mut rng: Dice) -> Client {
+    pub fn new(dc: usize, hot: Option<usize>, think_ms: u64, mut rng: SimRng) -> Client {
         Client {
             dc,
             think_ms,

@@ -1,9 +1,9 @@
 //! Group commit: batches requests into one log write and one sync, and manages the log segments.
 
-use super::{Disk, Origin, Outcome, Turn, cell_of, shard_of, tables::TableJob};
+use super::{Disk, DiskTask, Origin, Outcome, cell_of, shard_of, tables::TableJob};
 use anser_machine::{DiskRequest, Feedback, Lsn};
 use anser_proto::Version;
-use anser_storage::store::cell::Stale;
+use anser_storage::store::cell::StalePieces;
 use anser_storage::store::{Manifest, Part, StoreError, TreeName, TreeStore, log};
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub(super) struct Batch {
     durable: BTreeMap<Origin, Lsn>,
     answers: Vec<(Origin, Feedback)>,
     saves: bool,
-    stale: Vec<Stale>,
+    stale: Vec<StalePieces>,
     /// SSTable jobs that start once the batch is durable.
     for_tables: Vec<TableJob>,
     /// Requests to raise the directory's minimum protocol version.
@@ -43,7 +43,7 @@ impl Disk {
             self.write(&batch)?;
         }
         self.batch = Some(batch);
-        outcome.turns.push((self.sync_us(), Turn::Commit));
+        outcome.tasks.push((self.sync_us(), DiskTask::Commit));
         Ok(())
     }
 
@@ -73,11 +73,11 @@ impl Disk {
             DiskRequest::DropTrees { .. } => {
                 batch.for_tables.push(TableJob::DropTrees { origin, request });
             }
-            DiskRequest::LeaveTo(version) => batch.version_raises.push((origin, version)),
+            DiskRequest::UpgradeFormat(version) => batch.version_raises.push((origin, version)),
             DiskRequest::Fetch { .. }
             | DiskRequest::Flush { .. }
             | DiskRequest::Wipe { .. }
-            | DiskRequest::Merge { .. } => {
+            | DiskRequest::Compaction { .. } => {
                 unreachable!("not a request of the commit queue")
             }
         }
@@ -87,7 +87,7 @@ impl Disk {
     fn write(&mut self, batch: &Batch) -> Result<(), StoreError> {
         let mut tail = match self.tail.take() {
             Some(tail) if !tail.is_full() => tail,
-            before => log::Tail::new(self.next_segment(before)?),
+            before => log::SegmentWriter::new(self.next_segment(before)?),
         };
         batch.last.keys().for_each(|shard| self.unflushed.forget(*shard));
         let bytes = tail.append(&self.trees, &batch.content)?;
@@ -101,7 +101,7 @@ impl Disk {
         Ok(())
     }
 
-    fn next_segment(&mut self, before: Option<log::Tail>) -> Result<u64, StoreError> {
+    fn next_segment(&mut self, before: Option<log::SegmentWriter>) -> Result<u64, StoreError> {
         let segment = self.manifest.next_segment;
         log::begin(&self.trees, segment)?;
         self.trees.sync_part(Part::Log)?;
@@ -130,10 +130,10 @@ impl Disk {
     pub(super) fn drop_obsolete(&mut self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
         let mut manifest = self.manifest.clone();
         change(&mut manifest);
-        let needless = self.segments.needless(&manifest);
-        manifest.segments.retain(|segment| !needless.contains(segment));
+        let obsolete = self.segments.obsolete(&manifest);
+        manifest.segments.retain(|segment| !obsolete.contains(segment));
         self.change_manifest(|old| *old = Manifest { changes: old.changes, ..manifest })?;
-        for segment in needless {
+        for segment in obsolete {
             self.trees.drop_tree(TreeName::Log(segment))?;
             self.segments.remove(segment);
         }
@@ -150,7 +150,7 @@ impl Disk {
             if self.trees.has_space() {
                 self.min_version = self.min_version.max(version);
             }
-            outcome.answers.push((origin, Feedback::LeftTo(self.min_version)));
+            outcome.answers.push((origin, Feedback::FormatUpgraded(self.min_version)));
         }
         let durable = batch.durable.into_iter();
         outcome.answers.extend(durable.map(|(origin, through)| (origin, Feedback::Durable { through })));

@@ -2,7 +2,7 @@
 //! data that is accepted as valid.
 
 use super::trees::SimTrees;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 use std::ops::ControlFlow;
@@ -15,7 +15,7 @@ const ZEROES_MAX: usize = 64;
 impl SimTrees {
     /// Corrupts a random value in a random kind of tree. Returns its location, or `None` if no such value
     /// exists.
-    pub fn corrupt(&self, rng: &mut Dice) -> Option<(TreeName, Vec<u8>)> {
+    pub fn corrupt(&self, rng: &mut SimRng) -> Option<(TreeName, Vec<u8>)> {
         let mut content = self.content.borrow_mut();
         let kind = rng.below(4);
         let of_kind = |name: &TreeName| match name {
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn corruption_changes_reads_but_keeps_the_original() {
-        let mut rng = Dice::new(1, "damage");
+        let mut rng = SimRng::new(1, "damage");
         let trees = SimTrees::default();
         trees.put(LOG, &KEY, &[0; 9]).unwrap();
         assert!(trees.as_written().is_none());

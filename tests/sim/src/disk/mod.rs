@@ -11,10 +11,10 @@ mod corruption;
 mod tables;
 mod trees;
 
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use anser_machine::{DiskRequest, Feedback, Lsn, SlotName};
 use anser_proto::Version;
-use anser_storage::store::cell::Cell;
+use anser_storage::store::cell::DurableCell;
 use anser_storage::store::recovery::Unflushed;
 use anser_storage::store::{Manifest, Segments, StoreError, TreeName, TreeStore, log, recovery};
 use commit::Batch;
@@ -28,7 +28,7 @@ pub type Origin = (usize, u32);
 
 /// Disk work that takes virtual time to complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Turn {
+pub enum DiskTask {
     /// The sync of a commit batch.
     Commit,
     /// One step of an SSTable job.
@@ -43,18 +43,18 @@ pub struct Outcome {
     /// Completions for the requesting actors, in order.
     pub answers: Vec<(Origin, Feedback)>,
     /// Newly started tasks, with their durations in microseconds.
-    pub turns: Vec<(u64, Turn)>,
+    pub tasks: Vec<(u64, DiskTask)>,
 }
 
 /// The unsynced changes that survive a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stays {
+pub enum CrashKeeps {
     /// All of them: the operating system still writes them.
     All,
     /// None of them.
     Nothing,
     /// A random prefix, which may be empty or complete.
-    Drawn,
+    Random,
 }
 
 /// The latency and failure behaviour of a disk.
@@ -76,10 +76,10 @@ pub(crate) fn shard_of(actor: usize) -> u32 {
     u32::try_from(actor - FIRST_SHARD).expect("few shards")
 }
 
-fn cell_of(origin: Origin, slot: SlotName) -> Cell {
+fn cell_of(origin: Origin, slot: SlotName) -> DurableCell {
     match slot {
-        SlotName::Copies => Cell::of(slot, shard_of(origin.0)),
-        SlotName::Ring | SlotName::Incarnation | SlotName::Peers => Cell::of(slot, 0),
+        SlotName::ReplicaStatus => DurableCell::of(slot, shard_of(origin.0)),
+        SlotName::Ring | SlotName::Incarnation | SlotName::Peers => DurableCell::of(slot, 0),
     }
 }
 
@@ -97,19 +97,19 @@ pub struct Disk {
     min_version: Version,
     /// The current latency and failure behaviour.
     pub health: Health,
-    rng: Dice,
+    rng: SimRng,
     trees: SimTrees,
     manifest: Manifest,
     segments: Segments,
     /// Log records found at startup, kept until their shard recovers.
     unflushed: Unflushed,
     /// The log segment that receives appends.
-    tail: Option<log::Tail>,
+    tail: Option<log::SegmentWriter>,
     waiting: VecDeque<(Origin, DiskRequest)>,
     batch: Option<Batch>,
     table_jobs: VecDeque<TableJob>,
     at_tables: Option<tables::TableStep>,
-    compaction: Option<tables::Compaction>,
+    compaction: Option<tables::ActiveCompaction>,
     next_table: u64,
     fetches: VecDeque<(Origin, DiskRequest)>,
     requesters: BTreeMap<usize, u32>,
@@ -126,7 +126,7 @@ pub struct Disk {
 
 impl Disk {
     /// Creates a disk with an empty store.
-    pub fn create(rng: Dice, health: Health) -> Disk {
+    pub fn create(rng: SimRng, health: Health) -> Disk {
         let disk = Disk {
             min_version: Version::ONE,
             health,
@@ -180,14 +180,14 @@ impl Disk {
     }
 
     /// Simulates a crash in each part of the store. Returns the number of unsynced changes that survive.
-    pub fn crash(&mut self, stays: Stays) -> usize {
+    pub fn crash(&mut self, stays: CrashKeeps) -> usize {
         let mut sum = 0;
         let rng = &mut self.rng;
         self.trees.crash(|_, unsynced| {
             let kept = match (stays, rng.below(4)) {
-                (Stays::All, _) | (Stays::Drawn, 1) => unsynced,
-                (Stays::Nothing, _) | (Stays::Drawn, 0) => 0,
-                (Stays::Drawn, _) => rng.index(unsynced + 1),
+                (CrashKeeps::All, _) | (CrashKeeps::Random, 1) => unsynced,
+                (CrashKeeps::Nothing, _) | (CrashKeeps::Random, 0) => 0,
+                (CrashKeeps::Random, _) => rng.index(unsynced + 1),
             };
             sum += kept;
             kept
@@ -312,7 +312,7 @@ impl Disk {
             | DiskRequest::Save { .. }
             | DiskRequest::Load { .. }
             | DiskRequest::DropTrees { .. }
-            | DiskRequest::LeaveTo(_) => {
+            | DiskRequest::UpgradeFormat(_) => {
                 self.waiting.push_back((origin, request));
                 self.begin_batch(&mut outcome)
             }
@@ -324,13 +324,13 @@ impl Disk {
                 self.table_jobs.push_back(TableJob::Wipe { origin, group });
                 self.begin_tables(&mut outcome)
             }
-            DiskRequest::Merge { shard, inputs, plain, .. } => self
+            DiskRequest::Compaction { shard, inputs, plain, .. } => self
                 .begin_compaction(origin, shard, &inputs, &plain, &mut outcome)
                 .and_then(|()| self.begin_tables(&mut outcome)),
             DiskRequest::Fetch { .. } => {
                 self.fetches.push_back((origin, request));
                 if self.fetches.len() == 1 {
-                    outcome.turns.push((self.read_us(), Turn::Fetch));
+                    outcome.tasks.push((self.read_us(), DiskTask::Fetch));
                 }
                 Ok(())
             }
@@ -342,20 +342,20 @@ impl Disk {
     }
 
     /// Completes a task whose duration has elapsed.
-    pub fn finish(&mut self, turn: Turn) -> Outcome {
+    pub fn finish(&mut self, task: DiskTask) -> Outcome {
         let mut outcome = Outcome::default();
-        if self.failed || (self.read_only && turn != Turn::Fetch) {
+        if self.failed || (self.read_only && task != DiskTask::Fetch) {
             return outcome;
         }
-        if self.health.fails && turn == Turn::Commit {
+        if self.health.fails && task == DiskTask::Commit {
             self.health.fails = false;
             self.fail(&mut outcome);
             return outcome;
         }
-        let done = match turn {
-            Turn::Commit => self.end_batch(&mut outcome),
-            Turn::Tables => self.next_step(&mut outcome),
-            Turn::Fetch => {
+        let done = match task {
+            DiskTask::Commit => self.end_batch(&mut outcome),
+            DiskTask::Tables => self.next_step(&mut outcome),
+            DiskTask::Fetch => {
                 self.end_fetch(&mut outcome);
                 Ok(())
             }
@@ -424,7 +424,7 @@ impl Disk {
             outcome.answers.push((origin, feedback));
         }
         if !self.fetches.is_empty() {
-            outcome.turns.push((self.read_us(), Turn::Fetch));
+            outcome.tasks.push((self.read_us(), DiskTask::Fetch));
         }
     }
 }

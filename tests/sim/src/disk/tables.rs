@@ -3,11 +3,12 @@
 //! A flush writes, syncs and lists its SSTables in separate steps, so that a crash can occur between any two.
 //! Compaction advances in small steps while no other job is queued.
 
-use super::{Disk, FIRST_SHARD, Origin, Outcome, Turn, shard_of};
+use super::{Disk, DiskTask, FIRST_SHARD, Origin, Outcome, shard_of};
 use anser_machine::{
-    DiskRequest, Feedback, Frozen, Group, Inputs, LogRecord, Lsn, PlainKeyspaces, StoredTable, TableId,
+    CompactionInputs, DiskRequest, Feedback, FrozenMemtable, Group, LogRecord, Lsn, StoredTable, TableId,
+    UncompressedKeyspaces,
 };
-use anser_storage::compaction::Merge;
+use anser_storage::compaction::Compaction;
 use anser_storage::store::recovery::ShardTables;
 use anser_storage::store::{Manifest, Part, StoreError, TableEntry, TreeName, TreeStore, install, recovery};
 use bytes::Bytes;
@@ -21,7 +22,7 @@ const COMPACTION_STEP_BYTES: usize = 2048;
 /// A queued SSTable job.
 #[derive(Debug)]
 pub(super) enum TableJob {
-    Flush { origin: Origin, frozen: Arc<Frozen>, through: Lsn },
+    Flush { origin: Origin, frozen: Arc<FrozenMemtable>, through: Lsn },
     Recover { origin: Origin },
     Wipe { origin: Origin, group: Group },
     DropTrees { origin: Origin, request: DiskRequest },
@@ -35,7 +36,7 @@ pub(super) enum TableStep {
     /// They are synced, and are being listed in the manifest.
     Synced { origin: Origin, through: Lsn, tables: Vec<(TableEntry, Bytes)> },
     /// One step of a compaction.
-    Compaction,
+    ActiveCompaction,
     /// A partition group's SSTables are being dropped.
     Wiping { origin: Origin, group: Group },
     /// The data of some Merkle trees is being dropped.
@@ -46,10 +47,10 @@ pub(super) enum TableStep {
 
 /// A compaction in progress.
 #[derive(Debug)]
-pub(super) struct Compaction {
+pub(super) struct ActiveCompaction {
     origin: Origin,
     shard: u32,
-    merge: Merge,
+    merge: Compaction,
     /// Whether all output is written, so that only the sync remains.
     written: bool,
 }
@@ -79,10 +80,10 @@ impl Disk {
             Some(TableJob::Recover { origin }) => TableStep::Reading { origin },
             Some(TableJob::Wipe { origin, group }) => TableStep::Wiping { origin, group },
             Some(TableJob::DropTrees { origin, request }) => TableStep::Dropping { origin, request },
-            None if self.compaction.is_some() => TableStep::Compaction,
+            None if self.compaction.is_some() => TableStep::ActiveCompaction,
             None => return Ok(()),
         });
-        outcome.turns.push((self.sync_us(), Turn::Tables));
+        outcome.tasks.push((self.sync_us(), DiskTask::Tables));
         Ok(())
     }
 
@@ -91,25 +92,25 @@ impl Disk {
         &mut self,
         origin: Origin,
         shard: u32,
-        inputs: &Inputs,
-        plain: &PlainKeyspaces,
+        inputs: &CompactionInputs,
+        plain: &UncompressedKeyspaces,
         outcome: &mut Outcome,
     ) -> Result<(), StoreError> {
-        let started = Merge::begin(&self.trees, &self.manifest, shard, inputs, plain);
+        let started = Compaction::begin(&self.trees, &self.manifest, shard, inputs, plain);
         match started {
             Ok(Some(merge)) if self.compaction.is_none() => {
-                self.compaction = Some(Compaction { origin, shard, merge, written: false });
+                self.compaction = Some(ActiveCompaction { origin, shard, merge, written: false });
             }
-            Err(StoreError::Damaged(_)) if self.was_corrupted => {
+            Err(StoreError::Corrupt(_)) if self.was_corrupted => {
                 let chosen = |entry: &&TableEntry| inputs.tables().contains(&TableId(entry.id));
                 if let Some(entry) = self.manifest.tables_of(shard).find(chosen) {
                     let group = entry.group;
                     self.report_corrupt(shard, group, outcome);
                 }
-                outcome.answers.push((origin, Feedback::Merged { shard, bytes: None }));
+                outcome.answers.push((origin, Feedback::Compacted { shard, bytes: None }));
             }
             Err(error) => return Err(error),
-            Ok(_) => outcome.answers.push((origin, Feedback::Merged { shard, bytes: None })),
+            Ok(_) => outcome.answers.push((origin, Feedback::Compacted { shard, bytes: None })),
         }
         Ok(())
     }
@@ -120,7 +121,7 @@ impl Disk {
             Some(TableStep::Written { origin, through, tables }) => {
                 self.trees.sync_part(Part::Tables)?;
                 self.at_tables = Some(TableStep::Synced { origin, through, tables });
-                outcome.turns.push((self.sync_us(), Turn::Tables));
+                outcome.tasks.push((self.sync_us(), DiskTask::Tables));
                 return Ok(());
             }
             Some(TableStep::Synced { origin, through, tables }) => {
@@ -129,7 +130,7 @@ impl Disk {
                 self.drop_obsolete(|manifest| manifest.install(shard, entries, through))?;
                 outcome.answers.push((origin, Feedback::Flushed { tables, through }));
             }
-            Some(TableStep::Compaction) => self.step_compaction(outcome)?,
+            Some(TableStep::ActiveCompaction) => self.step_compaction(outcome)?,
             Some(TableStep::Wiping { origin, group }) => self.wipe(origin, group, outcome)?,
             Some(TableStep::Dropping { origin, request }) => self.drop_trees(origin, request, outcome)?,
             Some(TableStep::Reading { origin }) => self.recover(origin, outcome)?,
@@ -143,7 +144,7 @@ impl Disk {
         if !compaction.written {
             let mut next_id = || allocate_id(&mut self.next_table);
             match compaction.merge.step(&self.trees, COMPACTION_STEP_BYTES, &mut next_id) {
-                Err(StoreError::Damaged(_)) if self.was_corrupted => {
+                Err(StoreError::Corrupt(_)) if self.was_corrupted => {
                     self.report_corrupt(compaction.shard, compaction.merge.group(), outcome);
                     return self.abort_compaction(compaction, outcome);
                 }
@@ -153,12 +154,12 @@ impl Disk {
             return Ok(());
         }
         self.trees.sync_part(Part::Tables)?;
-        let Compaction { origin, shard, merge, .. } = compaction;
+        let ActiveCompaction { origin, shard, merge, .. } = compaction;
         let merged = merge.finish();
         let (bytes, clear_through, removed) = (merged.bytes(), merged.clear_through, merged.removed);
         let (entries, mut added) = listed(merged.added);
         self.change_manifest(|manifest| manifest.replace(&removed, entries, clear_through))?;
-        self.manifest.tell_dropped(&mut added);
+        self.manifest.fill_dropped(&mut added);
         let index = FIRST_SHARD + shard as usize;
         if let Some(generation) = self.requesters.get(&index) {
             let feedback = Feedback::TablesReplaced { removed: removed.clone(), added };
@@ -167,7 +168,7 @@ impl Disk {
         for table in removed {
             self.trees.drop_tree(TreeName::Table(table))?;
         }
-        outcome.answers.push((origin, Feedback::Merged { shard, bytes: Some(bytes) }));
+        outcome.answers.push((origin, Feedback::Compacted { shard, bytes: Some(bytes) }));
         Ok(())
     }
 
@@ -175,16 +176,22 @@ impl Disk {
     fn report_corrupt(&self, shard: u32, group: Group, outcome: &mut Outcome) {
         let index = FIRST_SHARD + shard as usize;
         if let Some(generation) = self.requesters.get(&index) {
-            outcome.answers.push(((index, *generation), Feedback::GroupDamaged { group }));
+            outcome.answers.push(((index, *generation), Feedback::GroupCorrupt { group }));
         }
     }
 
     /// Aborts a compaction, and deletes its output.
-    fn abort_compaction(&mut self, compaction: Compaction, outcome: &mut Outcome) -> Result<(), StoreError> {
+    fn abort_compaction(
+        &mut self,
+        compaction: ActiveCompaction,
+        outcome: &mut Outcome,
+    ) -> Result<(), StoreError> {
         for table in compaction.merge.written() {
             self.trees.drop_tree(TreeName::Table(table))?;
         }
-        outcome.answers.push((compaction.origin, Feedback::Merged { shard: compaction.shard, bytes: None }));
+        outcome
+            .answers
+            .push((compaction.origin, Feedback::Compacted { shard: compaction.shard, bytes: None }));
         Ok(())
     }
 
@@ -236,9 +243,9 @@ impl Disk {
             Err(error) if self.was_corrupted => return Err(error),
             Err(error) => panic!("synced data is unreadable: {error}"),
         };
-        let ShardTables { tables, damaged } = tables;
-        assert!(damaged.is_empty() || self.was_corrupted, "synced data is corrupt");
-        outcome.answers.push((origin, Feedback::RecoveredTables { tables, damaged }));
+        let ShardTables { tables, corrupt } = tables;
+        assert!(corrupt.is_empty() || self.was_corrupted, "synced data is corrupt");
+        outcome.answers.push((origin, Feedback::RecoveredTables { tables, corrupt }));
         let mut records = records.as_slice();
         while records.len() > RECORDS_MAX {
             let (first, rest) = records.split_at(RECORDS_MAX);
@@ -256,7 +263,7 @@ type Shard = (ShardTables, Vec<LogRecord>, Lsn);
 
 /// Whether a shard was recovered as written, apart from the SSTables of groups reported as corrupt.
 fn matches_written(read: &Shard, original: &Shard) -> bool {
-    let known = |table: &StoredTable| read.0.tables.contains(table) || read.0.damaged.contains(&table.group);
+    let known = |table: &StoredTable| read.0.tables.contains(table) || read.0.corrupt.contains(&table.group);
     let as_written = read.0.tables.iter().all(|table| original.0.tables.contains(table));
     as_written && original.0.tables.iter().all(known) && (&read.1, read.2) == (&original.1, original.2)
 }

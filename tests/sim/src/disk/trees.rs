@@ -310,13 +310,13 @@ impl TreeStore for SimTrees {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_storage::conformance::trees::{Stand, check};
+    use anser_storage::conformance::trees::{TreeStoreFixture, check};
 
     /// Counts crashes, so that each keeps a different number of changes.
     #[derive(Default)]
     struct Simulated(usize);
 
-    impl Stand for Simulated {
+    impl TreeStoreFixture for Simulated {
         type Trees = SimTrees;
 
         fn fresh(&mut self) -> SimTrees {

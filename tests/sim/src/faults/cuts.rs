@@ -2,7 +2,7 @@
 
 use super::{Kind, Undo};
 use crate::coverage::Injected;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use crate::schedule::SECOND;
 use crate::world::World;
 
@@ -25,7 +25,7 @@ impl World {
     }
 
     /// Injects a network partition of the given kind.
-    pub(super) fn cut(&mut self, kind: Kind, n: usize, rng: &mut Dice) {
+    pub(super) fn cut(&mut self, kind: Kind, n: usize, rng: &mut SimRng) {
         let nodes = self.nodes.len();
         let mut cuts = Vec::new();
         let mut lasts_us = rng.wait(2 * SECOND);

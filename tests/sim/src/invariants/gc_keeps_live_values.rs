@@ -23,7 +23,7 @@ pub(crate) fn check(node: usize, erased: &KeyState, wall_ms: u64) -> Result<(), 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::state::{Seen, Write};
+    use anser_model::state::{Supersedes, Write};
     use anser_model::{DotAuthor, Hlc, InstanceId, NodeId, RequestId};
 
     #[test]
@@ -37,10 +37,9 @@ mod tests {
             let mut state = KeyState::default();
             for (seq, (body, expires)) in (1..).zip(versions) {
                 let rid = RequestId { writer: 1, seq };
-                let write = Write { rid, issued: Hlc(1), expires, body, seen: Seen::Nothing, retry: false };
-                state
-                    .mint(DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, seq, &write)
-                    .unwrap();
+                let write =
+                    Write { rid, issued: Hlc(1), expires, body, seen: Supersedes::Nothing, retry: false };
+                state.mint(DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, seq, &write).unwrap();
             }
             assert_eq!(check(0, &state, 100).is_ok(), may_erase, "{state:?}");
         }

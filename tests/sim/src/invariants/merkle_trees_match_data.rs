@@ -2,16 +2,16 @@
 //! flushes, compactions, crashes and data loss. Replicas with equal live versions have equal roots,
 //! regardless of their history.
 
-use anser_model::merkle::{Fingerprint, Tally, Tree};
-use anser_model::ring::Within;
+use anser_model::merkle::{Fingerprint, HashSum, Tree};
+use anser_model::ring::KeyPosition;
 
 /// Compares a replica's maintained tree with one computed from `keys`.
 pub(crate) fn check(
     kept: Option<&Tree>,
-    keys: impl Iterator<Item = (Within, Fingerprint)>,
+    keys: impl Iterator<Item = (KeyPosition, Fingerprint)>,
 ) -> Result<(), String> {
     let mut summed_up = Tree::new(kept.map_or(0, Tree::depth));
-    keys.for_each(|(within, counts)| summed_up.change(within, Tally::of(counts)));
+    keys.for_each(|(within, counts)| summed_up.change(within, HashSum::of(counts)));
     let nothing = Tree::new(0);
     let kept = kept.unwrap_or(&nothing);
     match kept.diff(&summed_up).first() {
@@ -27,7 +27,7 @@ pub(crate) fn check(
 }
 
 /// Checks the roots of replicas that hold equal live versions.
-pub(crate) fn check_roots(roots: &[(usize, Tally)]) -> Result<(), String> {
+pub(crate) fn check_roots(roots: &[(usize, HashSum)]) -> Result<(), String> {
     match roots.windows(2).find(|pair| pair[0].1 != pair[1].1) {
         None => Ok(()),
         Some(pair) => Err(format!("two nodes have equal live versions but different roots: {pair:x?}")),

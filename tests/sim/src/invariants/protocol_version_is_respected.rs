@@ -11,7 +11,7 @@ use anser_proto::{Body, Version};
 fn since(body: &Body) -> Version {
     match body {
         Body::Synced(SyncReply::PageInTransit | SyncReply::PageCancelled) => Version::THREE,
-        Body::Gossip(Gossip::Compare | Gossip::Compared { .. })
+        Body::Gossip(Gossip::QueryClock | Gossip::QueryClockReply { .. })
         | Body::Replicated(
             ReplicaReply::DurableAll { .. } | ReplicaReply::Nodes { .. } | ReplicaReply::Range { .. },
         )
@@ -20,7 +20,7 @@ fn since(body: &Body) -> Version {
         | Body::Synced(_) => Version::TWO,
         Body::Replicate(ReplicaRequest::StoreState { state, .. })
         | Body::Replicated(ReplicaReply::State { state, .. })
-            if KeyState::decode(state).is_ok_and(|state| state.swept().is_some()) =>
+            if KeyState::decode(state).is_ok_and(|state| state.watermark().is_some()) =>
         {
             Version::TWO
         }

@@ -3,7 +3,7 @@
 
 use crate::oracle::{Oracle, min_required};
 use anser_model::Level;
-use anser_model::level::Site;
+use anser_model::level::ReplicaSite;
 use anser_proto::client::{GetReceipt, PutReceipt};
 
 /// Checks the receipt of a put.
@@ -63,7 +63,7 @@ pub(crate) fn check_get(
     enough(set, asked, usize::from(receipt.answered) + usize::from(receipt.fallbacks))
 }
 
-fn enough(set: &[Site], asked: Level, counted: usize) -> Result<(), String> {
+fn enough(set: &[ReplicaSite], asked: Level, counted: usize) -> Result<(), String> {
     match min_required(asked, set) {
         Some(needed) if counted < needed => {
             Err(format!("a receipt counts {counted} replicas for a level that requires {needed}"))

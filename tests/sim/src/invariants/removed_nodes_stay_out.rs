@@ -6,7 +6,7 @@ use anser_model::ring::Record;
 
 /// Checks a node's conclusion that it was removed.
 pub(crate) fn check_report(newest: &Record, node: &NodeId) -> Result<(), String> {
-    if newest.forgotten.contains(node) {
+    if newest.removed.contains(node) {
         return Ok(());
     }
     Err(format!("node {} wrongly considers itself removed", node.short()))

@@ -21,7 +21,7 @@ pub(crate) fn check_sent(sent: &Envelope) -> Result<(), String> {
         Body::Replicated(
             ReplicaReply::Durable
             | ReplicaReply::DurableAll { .. }
-            | ReplicaReply::Held
+            | ReplicaReply::InMemory
             | ReplicaReply::Minted { .. }
             | ReplicaReply::State { .. }
             | ReplicaReply::Digest { .. }

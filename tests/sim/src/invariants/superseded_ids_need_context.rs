@@ -8,19 +8,19 @@
 use super::with_timestamp;
 use crate::oracle::Oracle;
 use anser_model::KeyState;
-use anser_model::state::SETTLED_MAX;
+use anser_model::state::SUPERSEDED_MAX;
 
 /// Checks two consecutive states of a key on one replica.
 pub(crate) fn check(oracle: &Oracle, before: &KeyState, after: &KeyState) -> Result<(), String> {
-    if after.swept().is_none() {
+    if after.watermark().is_none() {
         return Ok(());
     }
-    let known = |hash: u64| before.settled().binary_search_by_key(&hash, |(known, _)| *known).is_ok();
-    let new = after.settled().iter().filter(|(hash, _)| !known(*hash));
+    let known = |hash: u64| before.superseded().binary_search_by_key(&hash, |(known, _)| *known).is_ok();
+    let new = after.superseded().iter().filter(|(hash, _)| !known(*hash));
     let writes = new.filter_map(|(hash, _)| oracle.write_of_hash(*hash));
     let unseen = |write: &usize| {
         let written = &oracle.writes[*write];
-        let may_have_overflowed = oracle.slots[written.slot].writes.len() >= SETTLED_MAX;
+        let may_have_overflowed = oracle.slots[written.slot].writes.len() >= SUPERSEDED_MAX;
         !may_have_overflowed && !written.superseded_by_context && written.seen_by.is_empty()
     };
     match writes.into_iter().find(unseen) {

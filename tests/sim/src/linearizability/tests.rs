@@ -2,7 +2,7 @@
 //! the same histories with one response altered.
 
 use super::{Action, Event, Verdict, check};
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use Action::{CompareAndSet, Read, Write};
 
 const BUDGET: usize = 1_000_000;
@@ -66,7 +66,7 @@ fn keys_are_checked_separately_and_exhausted_budget_is_unknown() {
 
 /// Generates a linearizable history: each operation takes effect at one instant between its invocation and
 /// its response.
-fn real(rng: &mut Dice, count: u64) -> Vec<Event> {
+fn real(rng: &mut SimRng, count: u64) -> Vec<Event> {
     let mut effects: Vec<(u64, u64, u64)> = (0..count)
         .map(|_| {
             let at = rng.between(100, 100 * count);
@@ -92,7 +92,7 @@ fn real(rng: &mut Dice, count: u64) -> Vec<Event> {
 fn real_histories_pass_and_altered_ones_do_not() {
     let mut caught = 0;
     for seed in 0..100 {
-        let mut rng = Dice::new(seed, "linear");
+        let mut rng = SimRng::new(seed, "linear");
         let mut history = real(&mut rng, 200);
         assert_eq!(check(&history, BUDGET), Verdict::Linearizable, "seed {seed}");
         let read = history.iter_mut().filter(|event| matches!(event.action, Read(_))).nth(20);

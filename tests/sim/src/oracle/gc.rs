@@ -3,7 +3,7 @@
 
 use super::Oracle;
 use anser_model::KeyState;
-use anser_model::state::SETTLED_MAX;
+use anser_model::state::SUPERSEDED_MAX;
 
 impl Oracle {
     /// Records that a replica collects a key whose last state was `dead`. Exempts all writes in that state
@@ -58,6 +58,6 @@ impl Oracle {
     pub fn may_be_forgotten(&self, write: usize) -> bool {
         let written = &self.writes[write];
         let by_id = written.attempts > 1 || written.dots.len() > 1 || written.named_by_id;
-        by_id && self.slots[written.slot].writes.len() >= SETTLED_MAX
+        by_id && self.slots[written.slot].writes.len() >= SUPERSEDED_MAX
     }
 }

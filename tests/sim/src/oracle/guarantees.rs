@@ -2,9 +2,9 @@
 //! replica sets at that ring version.
 
 use super::{Oracle, WriteOutcome};
-use anser_model::level::Site;
+use anser_model::level::ReplicaSite;
 use anser_model::ring::Record;
-use anser_model::{Level, Need, NodeId, RingVersion};
+use anser_model::{Level, NodeId, Requirement, RingVersion};
 
 /// The number of replicas that are guaranteed to hold an acknowledged write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,24 +16,25 @@ pub(crate) struct Guarantee {
 }
 
 /// The fewest replicas of a set that satisfy a level, whichever data centre coordinates.
-pub(crate) fn min_required(level: Level, set: &[Site]) -> Option<usize> {
+pub(crate) fn min_required(level: Level, set: &[ReplicaSite]) -> Option<usize> {
     let needs = set.iter().filter_map(|site| level.need(set, &site.dc).ok());
-    needs.map(|need| Need::total(&need)).min()
+    needs.map(|need| Requirement::total(&need)).min()
 }
 
 /// Whether a replica set consists of exactly these nodes, in any order.
-fn is_of(set: &[Site], nodes: &[NodeId]) -> bool {
+fn is_of(set: &[ReplicaSite], nodes: &[NodeId]) -> bool {
     set.len() == nodes.len() && set.iter().all(|site| nodes.contains(&site.node))
 }
 
 impl Oracle {
     /// A key's replica set at a ring version, followed by the pending one during a move.
-    pub fn replica_sets_at(&self, slot: usize, step: RingVersion) -> Vec<Vec<Site>> {
+    pub fn replica_sets_at(&self, slot: usize, step: RingVersion) -> Vec<Vec<ReplicaSite>> {
         let known = &self.slots[slot];
         let record: &Record = self.rings.at(step).unwrap_or(&self.initial);
         let keyspace = record.keyspace_by_id(known.keyspace);
-        keyspace
-            .map_or_else(Vec::new, |keyspace| record.rows(&keyspace.replicas, known.partition()).collect())
+        keyspace.map_or_else(Vec::new, |keyspace| {
+            record.replica_sets(&keyspace.replicas, known.partition()).collect()
+        })
     }
 
     /// The guarantee of a put that met `level` at a ring version with the help of `fallbacks` fallback nodes,
@@ -48,8 +49,8 @@ impl Oracle {
     ) -> Guarantee {
         let sets = self.replica_sets_at(slot, step);
         let known = &self.slots[slot];
-        let needed = |set: &Vec<Site>| min_required(level, set).unwrap_or(0).saturating_sub(fallbacks);
-        let nodes = |set: &[Site]| -> Vec<NodeId> { set.iter().map(|site| site.node).collect() };
+        let needed = |set: &Vec<ReplicaSite>| min_required(level, set).unwrap_or(0).saturating_sub(fallbacks);
+        let nodes = |set: &[ReplicaSite]| -> Vec<NodeId> { set.iter().map(|site| site.node).collect() };
         if known.moved <= step {
             let pending_set = sets.get(1).map(|set| (nodes(set), needed(set)));
             return Guarantee { needed: sets.first().map_or(0, needed), pending_set };

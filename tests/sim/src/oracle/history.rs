@@ -1,6 +1,6 @@
 //! The oracle's records of individual writes and keys.
 
-use anser_model::level::Site;
+use anser_model::level::ReplicaSite;
 use anser_model::merkle::TreeId;
 use anser_model::state::Stamp;
 use anser_model::{
@@ -72,7 +72,7 @@ pub(crate) struct KeyHistory {
     pub keyspace_name: KeyspaceName,
     pub key: Key,
     pub store_key: Bytes,
-    pub sites: Vec<Site>,
+    pub sites: Vec<ReplicaSite>,
     /// The node indices of the replicas, in the order of `sites`.
     pub nodes: Vec<usize>,
     /// The number of replicas before the last change.

@@ -17,7 +17,7 @@ mod tests;
 mod tokens;
 
 use anser_machine::Lsn;
-use anser_model::level::Site;
+use anser_model::level::ReplicaSite;
 use anser_model::ring::{Blind, Durability, QuorumKind, Record};
 use anser_model::{
     Context, Dot, Hlc, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId, RingVersion,
@@ -102,7 +102,7 @@ impl Oracle {
     pub fn new(record: Arc<Record>, keys: usize, ids: Vec<NodeId>) -> Oracle {
         let mut slots = Vec::new();
         let nodes = ids.len();
-        let place = |site: &Site| ids.iter().position(|id| *id == site.node);
+        let place = |site: &ReplicaSite| ids.iter().position(|id| *id == site.node);
         for keyspace in &record.keyspaces {
             for number in 0..keys {
                 let key = Key::new(format!("key-{number}").into_bytes()).expect("a short key");
@@ -321,7 +321,7 @@ impl Oracle {
                 let reused = self.dots.insert(*dot, write).filter(|other| *other != write);
                 self.writes[write].dots.push(*dot);
                 let stamp = self.writes[write].stamp();
-                let by_timestamp = after.swept() == Some(&stamp);
+                let by_timestamp = after.watermark() == Some(&stamp);
                 if by_timestamp {
                     self.slots[slot].blind_superseders.insert(stamp, write);
                 }

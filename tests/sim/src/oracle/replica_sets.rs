@@ -25,7 +25,7 @@ impl Oracle {
         let others: Vec<(usize, MemberState)> = record
             .roster
             .iter()
-            .filter(|entry| entry.state != MemberState::Member)
+            .filter(|entry| entry.state != MemberState::Serving)
             .map(|entry| (number(&entry.member), entry.state))
             .collect();
         let moves = record.moves.iter().map(|one| {
@@ -96,7 +96,7 @@ impl Oracle {
     pub fn holds(&self, node: usize, partition: PartitionId) -> bool {
         let id = self.ids[node];
         let keyspaces = self.initial.keyspaces.iter();
-        let mut sets = keyspaces.flat_map(|keyspace| self.newest.rows(&keyspace.replicas, partition));
+        let mut sets = keyspaces.flat_map(|keyspace| self.newest.replica_sets(&keyspace.replicas, partition));
         sets.any(|set| set.iter().any(|site| site.node == id))
     }
 }

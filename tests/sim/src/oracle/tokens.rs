@@ -1,7 +1,7 @@
 //! Decodes context tokens, and determines which writes they cover.
 
 use super::Oracle;
-use anser_model::state::{SETTLED_MAX, Seen};
+use anser_model::state::{SUPERSEDED_MAX, Supersedes};
 use anser_model::{Context, Token};
 
 impl Oracle {
@@ -9,9 +9,11 @@ impl Oracle {
     pub fn open(&self, slot: usize, token: &str) -> Result<(Context, Vec<u64>), String> {
         let slot = &self.slots[slot];
         let token = Token::open(token, &self.initial.mac_keys, slot.keyspace, &slot.key);
-        match token.map_err(|error| format!("invalid context token: {error}"))?.into_seen() {
-            Seen::Token { context, rids, .. } => Ok((context, rids)),
-            Seen::Present | Seen::Nothing | Seen::Older => Err("a context token without a context".into()),
+        match token.map_err(|error| format!("invalid context token: {error}"))?.into_supersedes() {
+            Supersedes::Token { context, rids, .. } => Ok((context, rids)),
+            Supersedes::Present | Supersedes::Nothing | Supersedes::Older => {
+                Err("a context token without a context".into())
+            }
         }
     }
 
@@ -23,7 +25,7 @@ impl Oracle {
     pub fn seen(&self, slot: usize, context: &Context, rids: &[u64]) -> Vec<usize> {
         let mut seen: Vec<usize> = rids.iter().filter_map(|hash| self.by_hash.get(hash)).copied().collect();
         let writes = &self.slots[slot].writes;
-        if writes.len() < SETTLED_MAX {
+        if writes.len() < SUPERSEDED_MAX {
             let has_dots = |write: &usize| {
                 let dots = &self.writes[*write].dots;
                 !dots.is_empty() && dots.iter().all(|dot| context.contains(dot))

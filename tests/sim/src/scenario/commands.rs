@@ -47,7 +47,7 @@
 use super::client::RequestOptions;
 use super::network::{Filter, HeldMessage};
 use super::{CLIENTS, COMMAND_US, Category, KEYS_MAX, Scenario};
-use crate::disk::{Stays, Turn};
+use crate::disk::{CrashKeeps, DiskTask};
 use crate::faults::Undo;
 use crate::oracle::NodeStore;
 use crate::schedule::MS;
@@ -328,8 +328,9 @@ impl Scenario {
     fn stall_disks(&mut self, verb: &str, nodes: &[&str]) -> Result<(), String> {
         for node in nodes {
             let n = self.node(node)?;
-            let slow = if verb == "disk" { &[Turn::Commit, Turn::Tables][..] } else { &[Turn::Tables] };
-            self.stalled.extend(slow.iter().map(|turn| (n, *turn)));
+            let slow =
+                if verb == "disk" { &[DiskTask::Commit, DiskTask::Tables][..] } else { &[DiskTask::Tables] };
+            self.stalled.extend(slow.iter().map(|task| (n, *task)));
         }
         Ok(())
     }
@@ -345,9 +346,9 @@ impl Scenario {
 
     fn complete_stalled(&mut self, verb: &str, nodes: &[&str]) -> Result<(), String> {
         for node in nodes {
-            let selected = if verb == "sync" { Turn::Commit } else { Turn::Tables };
+            let selected = if verb == "sync" { DiskTask::Commit } else { DiskTask::Tables };
             let n = self.node(node)?;
-            if !self.complete_tasks(n, |turn| turn == selected) {
+            if !self.complete_tasks(n, |task| task == selected) {
                 return Err(format!("the disk of {node} has no such stalled task"));
             }
         }
@@ -355,19 +356,19 @@ impl Scenario {
     }
 
     /// Completes the matching stalled tasks of node `n`'s disk. Returns whether there were any.
-    fn complete_tasks(&mut self, n: usize, selected: impl Fn(Turn) -> bool) -> bool {
-        let turns = self.take_tasks(n, selected);
-        let some = !turns.is_empty();
-        for (node, boot, turn) in turns {
-            self.run_traced(Job::Disk { node, boot, turn });
+    fn complete_tasks(&mut self, n: usize, selected: impl Fn(DiskTask) -> bool) -> bool {
+        let tasks = self.take_tasks(n, selected);
+        let some = !tasks.is_empty();
+        for (node, boot, task) in tasks {
+            self.run_traced(Job::Disk { node, boot, task });
         }
         some
     }
 
-    fn take_tasks(&mut self, n: usize, selected: impl Fn(Turn) -> bool) -> Vec<(usize, u32, Turn)> {
-        let turns = take(&mut self.turns).into_iter();
-        let (selected, others) = turns.partition(|(node, _, turn)| *node == n && selected(*turn));
-        self.turns = others;
+    fn take_tasks(&mut self, n: usize, selected: impl Fn(DiskTask) -> bool) -> Vec<(usize, u32, DiskTask)> {
+        let tasks = take(&mut self.tasks).into_iter();
+        let (selected, others) = tasks.partition(|(node, _, task)| *node == n && selected(*task));
+        self.tasks = others;
         selected
     }
 
@@ -375,9 +376,9 @@ impl Scenario {
         match verb {
             "crash" => {
                 let stays = match named {
-                    [] => Stays::Nothing,
-                    ["keep=all"] => Stays::All,
-                    ["directory=lost"] => Stays::Nothing,
+                    [] => CrashKeeps::Nothing,
+                    ["keep=all"] => CrashKeeps::All,
+                    ["directory=lost"] => CrashKeeps::Nothing,
                     _ => return Err("expected no argument, keep=all or directory=lost".to_owned()),
                 };
                 self.world.kill_keeping(n, stays);

@@ -3,10 +3,10 @@
 use super::names::{Names, text, value};
 use crate::disk::FIRST_SHARD;
 use crate::world::node::{COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SYNCER};
-use anser_machine::{DirectoryTrust, DiskRequest, Fact, Feedback, Inputs, SlotName};
+use anser_machine::{CompactionInputs, DirectoryTrust, DiskRequest, Fact, Feedback, SlotName};
 use anser_proto::client::{ClientReply, ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::gossip::{Gossip, Rumour};
-use anser_proto::replicate::{ReplicaReply, ReplicaRequest, Want};
+use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Address, Body, Role};
 use anser_storage::record;
@@ -27,21 +27,21 @@ fn gossip_kind(gossip: &Gossip) -> &'static str {
     match gossip {
         Gossip::Probe { .. } => "Probe",
         Gossip::ProbeAck { .. } => "ProbeAck",
-        Gossip::ProbeFor { .. } => "ProbeFor",
-        Gossip::ProbeForAck { .. } => "ProbeForAck",
+        Gossip::IndirectProbe { .. } => "ProbeFor",
+        Gossip::IndirectProbeAck { .. } => "ProbeForAck",
         Gossip::PushPull { .. } => "PushPull",
         Gossip::PushPullReply { .. } => "PushPullReply",
         Gossip::PullRing { .. } => "PullRing",
         Gossip::PushRing { .. } => "PushRing",
-        Gossip::Compare => "Compare",
-        Gossip::Compared { .. } => "Compared",
+        Gossip::QueryClock => "Compare",
+        Gossip::QueryClockReply { .. } => "Compared",
         Gossip::Prepare { .. } => "Prepare",
         Gossip::Promised { .. } => "Promised",
         Gossip::Accept { .. } => "Accept",
         Gossip::Accepted { .. } => "Accepted",
-        Gossip::Outvoted { .. } => "Outvoted",
-        Gossip::Moving { .. } => "Moving",
-        Gossip::HoldsNothing { .. } => "HoldsNothing",
+        Gossip::BallotRejected { .. } => "Outvoted",
+        Gossip::MoveReport { .. } => "Moving",
+        Gossip::ReadyToLeave { .. } => "HoldsNothing",
         Gossip::Removed => "Removed",
         Gossip::RemovedWithProof { .. } => "RemovedWithProof",
     }
@@ -53,7 +53,7 @@ pub(super) fn kind(body: &Body) -> &'static str {
         Body::Gossip(gossip) => gossip_kind(gossip),
         Body::Replicate(ReplicaRequest::MintVersion { .. }) => "MintVersion",
         Body::Replicate(ReplicaRequest::StoreState { .. }) => "StoreState",
-        Body::Replicate(ReplicaRequest::ForgetState { .. }) => "ForgetState",
+        Body::Replicate(ReplicaRequest::PurgeState { .. }) => "ForgetState",
         Body::Replicate(ReplicaRequest::ReadState { .. }) => "ReadState",
         Body::Replicate(ReplicaRequest::ReadPage { .. }) => "ReadPage",
         Body::Replicate(ReplicaRequest::ReadNodes { .. }) => "ReadNodes",
@@ -61,23 +61,23 @@ pub(super) fn kind(body: &Body) -> &'static str {
         Body::Replicated(ReplicaReply::Nodes { .. }) => "Nodes",
         Body::Replicated(ReplicaReply::Range { .. }) => "Range",
         Body::Sync(SyncRequest::CompareRoots { .. }) => "CompareRoots",
-        Body::Sync(SyncRequest::CatchUp { .. }) => "CatchUp",
+        Body::Sync(SyncRequest::RepairTree { .. }) => "CatchUp",
         Body::Sync(SyncRequest::Fence { .. }) => "Fence",
-        Body::Sync(SyncRequest::BeginAnew { .. }) => "BeginAnew",
-        Body::Sync(SyncRequest::Hold { .. }) => "Hold",
-        Body::Sync(SyncRequest::Forget { .. }) => "Forget",
-        Body::Sync(SyncRequest::DropHinted { .. }) => "DropHinted",
+        Body::Sync(SyncRequest::InitFence { .. }) => "BeginAnew",
+        Body::Sync(SyncRequest::ReplicateTombstones { .. }) => "Hold",
+        Body::Sync(SyncRequest::PurgeTombstones { .. }) => "Forget",
+        Body::Sync(SyncRequest::DropHints { .. }) => "DropHinted",
         Body::Synced(SyncReply::Dropped) => "Dropped",
         Body::Synced(SyncReply::PageInTransit) => "PageInTransit",
         Body::Synced(SyncReply::PageCancelled) => "PageCancelled",
         Body::Synced(SyncReply::Fenced { .. }) => "Fenced",
-        Body::Synced(SyncReply::Held { .. }) => "HeldAll",
-        Body::Synced(SyncReply::Forgotten { .. }) => "Forgotten",
-        Body::Synced(SyncReply::Differ { .. }) => "Differ",
-        Body::Synced(SyncReply::CaughtUp { .. }) => "CaughtUp",
+        Body::Synced(SyncReply::TombstonesReplicated { .. }) => "HeldAll",
+        Body::Synced(SyncReply::TombstonesPurged { .. }) => "Forgotten",
+        Body::Synced(SyncReply::DifferingTrees { .. }) => "Differ",
+        Body::Synced(SyncReply::TreeRepaired { .. }) => "CaughtUp",
         Body::Replicated(ReplicaReply::Minted { .. }) => "Minted",
         Body::Replicated(ReplicaReply::Durable) => "Durable",
-        Body::Replicated(ReplicaReply::Held) => "Held",
+        Body::Replicated(ReplicaReply::InMemory) => "Held",
         Body::Replicated(ReplicaReply::DurableAll { .. }) => "DurableAll",
         Body::Replicated(ReplicaReply::State { .. }) => "State",
         Body::Replicated(ReplicaReply::Digest { .. }) => "Digest",
@@ -122,29 +122,33 @@ impl Names {
             Body::Replicated(ReplicaReply::Nodes { children }) => format!("of {} nodes", children.len()),
             Body::Replicated(ReplicaReply::Range { entries, .. }) => format!("of {} keys", entries.len()),
             Body::Sync(SyncRequest::CompareRoots { roots }) => format!("of {} trees", roots.len()),
-            Body::Sync(SyncRequest::CatchUp { with, .. }) => format!("with {}", self.id(with)),
+            Body::Sync(SyncRequest::RepairTree { with, .. }) => format!("with {}", self.id(with)),
             Body::Sync(
                 SyncRequest::Fence { gc_generation, .. }
-                | SyncRequest::BeginAnew { gc_generation, .. }
-                | SyncRequest::Forget { gc_generation },
+                | SyncRequest::InitFence { gc_generation, .. }
+                | SyncRequest::PurgeTombstones { gc_generation },
             )
             | Body::Synced(SyncReply::Fenced { gc_generation, .. }) => {
                 format!("in GC generation {}", gc_generation.0)
             }
-            Body::Sync(SyncRequest::Hold { .. }) => "tombstones".into(),
-            Body::Sync(SyncRequest::DropHinted { trees }) => format!("{} trees", trees.len()),
-            Body::Synced(SyncReply::Held { keys, .. } | SyncReply::Forgotten { keys }) => {
+            Body::Sync(SyncRequest::ReplicateTombstones { .. }) => "tombstones".into(),
+            Body::Sync(SyncRequest::DropHints { trees }) => format!("{} trees", trees.len()),
+            Body::Synced(
+                SyncReply::TombstonesReplicated { keys, .. } | SyncReply::TombstonesPurged { keys },
+            ) => {
                 format!("{keys} keys")
             }
-            Body::Synced(SyncReply::Differ { trees }) => format!("in {} trees", trees.len()),
-            Body::Synced(SyncReply::CaughtUp { keys, .. }) => format!("{keys} keys repaired"),
+            Body::Synced(SyncReply::DifferingTrees { trees }) => format!("in {} trees", trees.len()),
+            Body::Synced(SyncReply::TreeRepaired { keys, .. }) => format!("{keys} keys repaired"),
             Body::ForwardPut(put) | Body::Client(ClientRequest::Put(put)) => self.put(put),
             Body::Client(ClientRequest::Get(get)) => format_get(get),
             Body::ClientReply(reply) | Body::ForwardPutReply(reply) => self.reply(reply),
             Body::Replicated(ReplicaReply::DurableAll { seqs }) => format!("of {} writes", seqs.len()),
             Body::Refused(refusal) => format!("{refusal:?}"),
             // The minted state already appears in the append, or in the `StoreState` messages that follow.
-            Body::Replicated(ReplicaReply::Minted { .. } | ReplicaReply::Durable | ReplicaReply::Held)
+            Body::Replicated(
+                ReplicaReply::Minted { .. } | ReplicaReply::Durable | ReplicaReply::InMemory,
+            )
             | Body::Synced(SyncReply::Dropped | SyncReply::PageInTransit | SyncReply::PageCancelled)
             | Body::Client(
                 ClientRequest::DescribeRing
@@ -209,12 +213,11 @@ impl Names {
             ReplicaRequest::MintVersion { key, write, .. } => {
                 format!("{key} {} ({})", value(&write.body), self.request(&write.rid))
             }
-            ReplicaRequest::StoreState { key, state, .. }
-            | ReplicaRequest::ForgetState { key, state, .. } => {
+            ReplicaRequest::StoreState { key, state, .. } | ReplicaRequest::PurgeState { key, state, .. } => {
                 format!("{key} {}", self.encoded(state))
             }
-            ReplicaRequest::ReadState { key, want: Want::Full, .. } => format!("{key} (full state)"),
-            ReplicaRequest::ReadState { key, want: Want::Digest, .. } => format!("{key} (digest)"),
+            ReplicaRequest::ReadState { key, want: ReadMode::Full, .. } => format!("{key} (full state)"),
+            ReplicaRequest::ReadState { key, want: ReadMode::Digest, .. } => format!("{key} (digest)"),
             ReplicaRequest::ReadPage { partition, after, .. } => match after {
                 Some(after) => format!("of partition {} after {}", partition.0, after.key),
                 None => format!("of partition {}", partition.0),
@@ -234,21 +237,21 @@ impl Names {
             | Gossip::ProbeAck { rumours, .. }
             | Gossip::PushPull { rumours }
             | Gossip::PushPullReply { rumours } => self.rumours(rumours),
-            Gossip::ProbeFor { target, rumours } | Gossip::ProbeForAck { target, rumours } => {
+            Gossip::IndirectProbe { target, rumours } | Gossip::IndirectProbeAck { target, rumours } => {
                 format!("{} {}", self.id(target), self.rumours(rumours))
             }
             Gossip::PullRing { have } => format!("after ring version {}", have.0),
             Gossip::PushRing { records } => format!("{} records", records.len()),
-            Gossip::Compare | Gossip::Removed | Gossip::RemovedWithProof { .. } => String::new(),
-            Gossip::HoldsNothing { step } => format!("at ring version {}", step.0),
-            Gossip::Compared { cluster, .. } => format!("cluster protocol version {cluster}"),
+            Gossip::QueryClock | Gossip::Removed | Gossip::RemovedWithProof { .. } => String::new(),
+            Gossip::ReadyToLeave { step } => format!("at ring version {}", step.0),
+            Gossip::QueryClockReply { cluster, .. } => format!("cluster protocol version {cluster}"),
             Gossip::Prepare { step, ballot } => format!("ring version {}, ballot {}", step.0, ballot.number),
             Gossip::Promised { ballot, .. } | Gossip::Accept { ballot, .. } | Gossip::Accepted { ballot } => {
                 format!("ballot {}", ballot.number)
             }
-            Gossip::Outvoted { by } => format!("by ballot {}", by.number),
-            Gossip::Moving { step, filled, hopeless } => {
-                format!("at ring version {}: transferred {filled:?}, failed {hopeless:?}", step.0)
+            Gossip::BallotRejected { by } => format!("by ballot {}", by.number),
+            Gossip::MoveReport { step, complete_moves, failed_moves } => {
+                format!("at ring version {}: transferred {complete_moves:?}, failed {failed_moves:?}", step.0)
             }
         }
     }
@@ -276,18 +279,20 @@ impl Names {
             DiskRequest::Fetch { table, block, count, .. } => {
                 format!("fetches {count} blocks of SSTable {} from block {block}", table.0)
             }
-            DiskRequest::Merge { inputs: Inputs::Neighbours(tables), .. } => {
+            DiskRequest::Compaction { inputs: CompactionInputs::Adjacent(tables), .. } => {
                 format!("compacts {} SSTables", tables.len())
             }
-            DiskRequest::Merge { inputs: Inputs::Alone(_), .. } => "rewrites an SSTable".to_owned(),
+            DiskRequest::Compaction { inputs: CompactionInputs::Single(_), .. } => {
+                "rewrites an SSTable".to_owned()
+            }
             DiskRequest::Wipe { group } => format!("drops the SSTables of partition group {}", group),
             DiskRequest::DropTrees { trees, .. } => format!("drops the data of {} Merkle trees", trees.len()),
             DiskRequest::Recover => "recovers its log and SSTables".into(),
             DiskRequest::Save { slot: SlotName::Incarnation, .. } => "saves its new incarnation".into(),
-            DiskRequest::Save { slot: SlotName::Copies, .. } => "saves its rebuild state".into(),
+            DiskRequest::Save { slot: SlotName::ReplicaStatus, .. } => "saves its rebuild state".into(),
             DiskRequest::Save { slot: SlotName::Ring | SlotName::Peers, .. }
             | DiskRequest::Load { .. }
-            | DiskRequest::LeaveTo(_) => {
+            | DiskRequest::UpgradeFormat(_) => {
                 return None;
             }
         })
@@ -317,11 +322,11 @@ fn format_failure(failure: &Failure) -> String {
 pub(super) fn feedback(feedback: &Feedback) -> Option<String> {
     Some(match feedback {
         Feedback::Durable { through } => format!("synced the log through {}", through.0),
-        Feedback::RecoveredTables { tables, damaged } if damaged.is_empty() => {
+        Feedback::RecoveredTables { tables, corrupt } if corrupt.is_empty() => {
             format!("recovered {} SSTables", tables.len())
         }
-        Feedback::RecoveredTables { tables, damaged } => {
-            format!("recovered {} SSTables, {} groups corrupt", tables.len(), damaged.len())
+        Feedback::RecoveredTables { tables, corrupt } => {
+            format!("recovered {} SSTables, {} groups corrupt", tables.len(), corrupt.len())
         }
         Feedback::RecoveredLog { records, .. } => format!("recovered {} log records", records.len()),
         Feedback::Flushed { tables, .. } => {
@@ -332,8 +337,8 @@ pub(super) fn feedback(feedback: &Feedback) -> Option<String> {
             format!("replaced {} SSTables with {}", removed.len(), added.len())
         }
         Feedback::Saved { slot: SlotName::Incarnation } => "saved the incarnation".into(),
-        Feedback::Saved { slot: SlotName::Copies } => "saved the rebuild state".into(),
-        Feedback::GroupDamaged { group } => format!("found corruption in partition group {}", group),
+        Feedback::Saved { slot: SlotName::ReplicaStatus } => "saved the rebuild state".into(),
+        Feedback::GroupCorrupt { group } => format!("found corruption in partition group {}", group),
         Feedback::Wiped { group } => format!("dropped the SSTables of partition group {}", group),
         Feedback::TreesDropped { trees } => format!("dropped the data of {} Merkle trees", trees.len()),
         Feedback::GroupUnreadable { group } => format!("could not read partition group {}", group),
@@ -342,8 +347,8 @@ pub(super) fn feedback(feedback: &Feedback) -> Option<String> {
         Feedback::DiskFailed => "failed".into(),
         Feedback::Fetched { .. }
         | Feedback::TableGone { .. }
-        | Feedback::Merged { .. }
-        | Feedback::LeftTo(_)
+        | Feedback::Compacted { .. }
+        | Feedback::FormatUpgraded(_)
         | Feedback::Loaded { .. }
         | Feedback::Saved { slot: SlotName::Ring | SlotName::Peers } => return None,
     })
@@ -355,28 +360,28 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         Fact::RingAdopted(record) => Some(format!("adopts ring version {}", record.step.0)),
         Fact::ShardChanged { shard, serving: true } => Some(format!("shard {shard} is serving")),
         Fact::ShardChanged { shard, serving: false } => Some(format!("shard {shard} is not serving")),
-        Fact::DirectoryJudged(DirectoryTrust::Sound) => Some("trusts its data directory".to_owned()),
-        Fact::DirectoryJudged(DirectoryTrust::Old { replaceable }) => Some(match replaceable {
+        Fact::DirectoryChecked(DirectoryTrust::Sound) => Some("trusts its data directory".to_owned()),
+        Fact::DirectoryChecked(DirectoryTrust::Old { replaceable }) => Some(match replaceable {
             true => "has a stale data directory, to be quarantined".to_owned(),
             false => "has a stale data directory".to_owned(),
         }),
-        Fact::DirectoryJudged(DirectoryTrust::Removed) => Some("learns that it was removed".to_owned()),
-        Fact::ClusterSpeaks(version) => Some(format!("adopts cluster protocol version {version}")),
-        Fact::RoomChanged(space) => Some(format!("has disk space level {:?}", space.level)),
-        Fact::CopiesChanged { shard, copies } if !copies.joining.is_empty() => {
+        Fact::DirectoryChecked(DirectoryTrust::Removed) => Some("learns that it was removed".to_owned()),
+        Fact::ClusterProtocol(version) => Some(format!("adopts cluster protocol version {version}")),
+        Fact::DiskSpaceChanged(space) => Some(format!("has disk space level {:?}", space.level)),
+        Fact::ReplicasChanged { shard, copies } if !copies.joining.is_empty() => {
             Some(format!("shard {shard} rebuilds {} partitions", copies.joining.len()))
         }
-        Fact::CopiesChanged { .. } => None,
+        Fact::ReplicasChanged { .. } => None,
         Fact::ClocksCompared(clocks) if !clocks.ahead_ms.is_empty() => {
             Some(format!("sees {} skewed clocks", clocks.ahead_ms.len()))
         }
         Fact::ClocksCompared(_)
         | Fact::PeersChanged(_)
-        | Fact::PeerSpeaks { .. }
+        | Fact::PeerProtocol { .. }
         | Fact::TablesChanged { .. }
         | Fact::RootsChanged { .. }
         | Fact::HintsChanged { .. }
-        | Fact::ForgettingWaits(_)
+        | Fact::TombstoneGcBlocked(_)
         | Fact::LossAccepted(_)
         | Fact::LogGrown { .. }
         | Fact::PeerSeen { .. } => None,

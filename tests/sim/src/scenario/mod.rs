@@ -17,7 +17,7 @@ pub use script::{CommandRun, rewritten, run_script};
 pub(crate) use trace::TraceEvent;
 
 use crate::Options;
-use crate::disk::{FIRST_SHARD, Health, Turn, shard_of};
+use crate::disk::{DiskTask, FIRST_SHARD, Health, shard_of};
 use crate::oracle::NodeStore;
 use crate::profile::Profile;
 use crate::schedule::MS;
@@ -70,8 +70,8 @@ struct Scenario {
     filters: Vec<Filter>,
     held: Vec<HeldMessage>,
     /// The stalled kinds of disk task, by node, and the tasks that wait.
-    stalled: BTreeSet<(usize, Turn)>,
-    turns: Vec<(usize, u32, Turn)>,
+    stalled: BTreeSet<(usize, DiskTask)>,
+    tasks: Vec<(usize, u32, DiskTask)>,
     categories: BTreeSet<Category>,
     /// Message kinds that are traced regardless of their category.
     kinds: BTreeSet<String>,
@@ -127,7 +127,7 @@ impl Scenario {
             filters: Vec::new(),
             held: Vec::new(),
             stalled: BTreeSet::new(),
-            turns: Vec::new(),
+            tasks: Vec::new(),
             categories: [Category::Clients, Category::Nodes, Category::Disks, Category::Facts].into(),
             kinds: BTreeSet::new(),
             views,
@@ -149,8 +149,8 @@ impl Scenario {
     /// Runs a job, unless the script holds it.
     fn run_unless_held(&mut self, job: Job) {
         match job {
-            Job::Disk { node, boot, turn } if self.stalled.contains(&(node, turn)) => {
-                self.turns.push((node, boot, turn));
+            Job::Disk { node, boot, task } if self.stalled.contains(&(node, task)) => {
+                self.tasks.push((node, boot, task));
             }
             Job::Frame { .. } | Job::Reply { .. } => self.carry(job),
             Job::Mail { .. }
@@ -255,9 +255,9 @@ impl Scenario {
             | Feedback::BlockUnreadable { .. }
             | Feedback::TableGone { .. }
             | Feedback::TablesReplaced { .. }
-            | Feedback::Merged { .. }
-            | Feedback::LeftTo(_)
-            | Feedback::GroupDamaged { .. }
+            | Feedback::Compacted { .. }
+            | Feedback::FormatUpgraded(_)
+            | Feedback::GroupCorrupt { .. }
             | Feedback::GroupUnreadable { .. }
             | Feedback::Wiped { .. }
             | Feedback::TreesDropped { .. }

@@ -128,7 +128,7 @@ impl Names {
         let seen: Vec<_> = seen.map(|(actor, counter)| Dot { actor: *actor, counter: *counter }).collect();
         let seen: Vec<String> = seen.iter().map(|dot| self.dot(dot)).collect();
         let mut settled: Vec<String> = state
-            .settled()
+            .superseded()
             .iter()
             .map(|(hash, _)| self.hashes.get(hash).cloned().unwrap_or_else(|| "?".into()))
             .collect();
@@ -140,7 +140,7 @@ impl Names {
         if !settled.is_empty() {
             parts.push(format!("superseded {}", settled.join(" ")));
         }
-        let swept = state.swept().filter(|swept| state.live().iter().all(|(rid, _)| *rid != swept.rid));
+        let swept = state.watermark().filter(|swept| state.live().iter().all(|(rid, _)| *rid != swept.rid));
         if let Some(swept) = swept.filter(|swept| swept.rid.writer != 0) {
             parts.push(format!("supersedes writes before {}", self.request(&swept.rid)));
         }

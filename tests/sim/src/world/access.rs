@@ -7,7 +7,7 @@ use super::World;
 use crate::checks::Invariant;
 use crate::coverage::{Injected, Situation};
 use crate::invariants::access_is_enforced::{self, OPERATORS};
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use anser_model::ring::{AccessAction, AccessChange, CertificateName, Change, Permission, Record};
 use anser_proto::access::{Denial, Sender, authorize};
 use anser_proto::{Capability, Envelope, Version};
@@ -23,7 +23,7 @@ const TIMEOUT_MS: u64 = 2_000;
 
 impl World {
     /// An operator at node `n` changes the rights of a client or an operator.
-    pub(crate) fn change_access(&mut self, n: usize, rng: &mut Dice) {
+    pub(crate) fn change_access(&mut self, n: usize, rng: &mut SimRng) {
         let has_capability = |n: usize| self.nodes[n].speaks.supports(Capability::AccessControl);
         if !self.nodes[n].up || !has_capability(n) {
             return;

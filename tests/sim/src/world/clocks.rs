@@ -4,11 +4,11 @@ use super::World;
 use super::node::true_wall_ms;
 use crate::coverage::Situation;
 use crate::invariants::clocks_are_corrected;
-use anser_machine::Clocks;
+use anser_machine::ClockOffsets;
 
 impl World {
     /// Applies the correction that a node has computed from its peers' clocks.
-    pub(super) fn correct_clock_of(&mut self, n: usize, clocks: &Clocks) {
+    pub(super) fn correct_clock_of(&mut self, n: usize, clocks: &ClockOffsets) {
         self.log(|| format!("node {n} compared clocks: {clocks:?}"));
         if clocks.correction_ms != 0 {
             self.coverage.sometimes(Situation::ClockCorrected);

@@ -126,7 +126,7 @@ impl ActorHost {
 
     /// Records an outgoing message. A final reply completes its request.
     pub fn sent(&mut self, answer: &Envelope) {
-        if !answer.body.is_last_answer() {
+        if !answer.body.is_final_reply() {
             return;
         }
         match &answer.body {

@@ -9,10 +9,10 @@ use crate::disk::{Disk, FIRST_SHARD};
 use crate::invariants::incarnations_grow::Announcement;
 use crate::invariants::{rebuilding_replicas_are_silent, rebuilds_keep_acked_writes};
 use crate::oracle::{DirectoryState, Loss};
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use crate::schedule::{MS, SECOND};
 use crate::world::{Job, SYNC_US};
-use anser_machine::{CopiesSummary, Fact};
+use anser_machine::{Fact, ReplicaSummary};
 use anser_model::{DirectoryId, PartitionId, RingVersion};
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope, Role};
@@ -34,7 +34,7 @@ impl World {
         let seed = self.nodes[n].rng.u64();
         let node = &mut self.nodes[n];
         node.entry.member.folder = DirectoryId(node.rng.u128().to_le_bytes());
-        node.disk = Disk::create(Dice::new(seed, "disk"), node.disk.health);
+        node.disk = Disk::create(SimRng::new(seed, "disk"), node.disk.health);
         node.is_stale = false;
         (node.step_sent, node.step, node.announced) =
             (RingVersion(0), RingVersion(0), Announcement::default());
@@ -85,7 +85,7 @@ impl World {
     }
 
     /// Follows a shard's summary of its lost and rebuilding partitions.
-    pub(super) fn follow_summary(&mut self, n: usize, shard: u32, summary: &Arc<CopiesSummary>) {
+    pub(super) fn follow_summary(&mut self, n: usize, shard: u32, summary: &Arc<ReplicaSummary>) {
         let before = self.nodes[n].summaries.insert(shard, summary.clone());
         if before.is_none() {
             self.undo_losses(n, shard, summary);
@@ -99,7 +99,7 @@ impl World {
                 self.oracle.lose_group_hints(n, shard, *group, &left);
             }
         }
-        let losses = |summary: &CopiesSummary, partition: PartitionId| {
+        let losses = |summary: &ReplicaSummary, partition: PartitionId| {
             summary.losses.get(&group_of(partition)).copied().unwrap_or(0)
         };
         for partition in &summary.joining {
@@ -126,7 +126,7 @@ impl World {
 
     /// After a shard restarts, undoes the losses that were not durable. The shard reports the durable ones as
     /// still rebuilding.
-    fn undo_losses(&mut self, n: usize, shard: u32, summary: &CopiesSummary) {
+    fn undo_losses(&mut self, n: usize, shard: u32, summary: &ReplicaSummary) {
         let is_undone = |partition: PartitionId, loss: Loss| {
             let of_shard = u32::from(partition.0) % SHARDS == shard;
             of_shard && loss.saves > 0 && !summary.losses.contains_key(&group_of(partition))
@@ -248,7 +248,7 @@ impl World {
         let full = |n: usize| {
             let summary = &self.nodes[n].summaries;
             let answers =
-                |summary: &Arc<CopiesSummary>| summary.joining.is_empty() && summary.gone.is_empty();
+                |summary: &Arc<ReplicaSummary>| summary.joining.is_empty() && summary.gone.is_empty();
             summary.len() == SHARDS as usize && summary.values().all(answers)
         };
         self.members().into_iter().all(full) && self.oracle.lost.iter().all(|lost| lost.is_empty())

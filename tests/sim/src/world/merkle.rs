@@ -6,14 +6,14 @@ use super::node::{SHARDS, replica_actor};
 use crate::checks::Invariant;
 use crate::invariants::merkle_trees_match_data::{check, check_roots};
 use crate::oracle::{DirectoryState, KeyHistory};
-use anser_model::merkle::{Fingerprint, Tally, Tree, TreeId};
-use anser_model::ring::Within;
+use anser_model::merkle::{Fingerprint, HashSum, Tree, TreeId};
+use anser_model::ring::KeyPosition;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The position of a store key within its partition.
-fn within(store_key: &[u8]) -> Within {
+fn within(store_key: &[u8]) -> KeyPosition {
     let (_, rest) = store_key.split_at(6);
-    Within(u32::from_be_bytes(*rest.first_chunk().expect("a store key")))
+    KeyPosition(u32::from_be_bytes(*rest.first_chunk().expect("a store key")))
 }
 
 impl World {
@@ -57,7 +57,7 @@ impl World {
         let dropping = self.oracle.stores[n].dropping.clone();
         for (_, slot) in dropping.into_iter().filter(|(of, _)| *of == shard) {
             let id = self.oracle.slots[slot].tree();
-            if self.kept(n, id).is_some_and(|tree| tree.root() != Tally::default()) {
+            if self.kept(n, id).is_some_and(|tree| tree.root() != HashSum::default()) {
                 let flushed = self.nodes[n].disk.flushed(shard);
                 self.oracle.stores[n].undo_loss(slot, flushed);
             }
@@ -82,7 +82,7 @@ impl World {
 
     /// Checks that the converged replicas of each Merkle tree have the same root.
     pub fn check_roots(&mut self) {
-        let mut roots: BTreeMap<TreeId, Vec<(usize, Tally)>> = BTreeMap::new();
+        let mut roots: BTreeMap<TreeId, Vec<(usize, HashSum)>> = BTreeMap::new();
         for (number, slot) in self.oracle.slots.iter().enumerate() {
             let id = slot.tree();
             let root = |n: usize| (n, self.kept(n, id).map(Tree::root).unwrap_or_default());

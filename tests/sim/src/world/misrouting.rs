@@ -6,11 +6,11 @@ mod impostors;
 use super::World;
 use super::host::Mail;
 use super::node::replica_actor;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use crate::schedule::SECOND;
-use anser_model::state::{Seen, Write};
+use anser_model::state::{Supersedes, Write};
 use anser_model::{Body as Value, GcGeneration, Hlc, KeyState, PartitionId, RequestId};
-use anser_proto::replicate::{Place, ReplicaRequest, Want};
+use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 
 /// Marks misrouted requests. No actor has this generation.
@@ -20,7 +20,7 @@ const EARLY_GENERATION: u32 = u32::MAX - 1;
 
 impl World {
     /// Sends a misrouted request to a running node.
-    pub fn misroute(&mut self, n: usize, rng: &mut Dice) {
+    pub fn misroute(&mut self, n: usize, rng: &mut SimRng) {
         self.request_page_early(n, rng);
         let slot = &self.oracle.slots[rng.index(self.oracle.slots.len())];
         let own = slot.partition();
@@ -31,7 +31,7 @@ impl World {
         } else {
             own
         };
-        let place = Place { keyspace: slot.keyspace, partition, gc_generation: GcGeneration(0) };
+        let place = KeyLocation { keyspace: slot.keyspace, partition, gc_generation: GcGeneration(0) };
         let key = slot.key.clone();
         let wall_ms = self.nodes[n].now(self.schedule.now()).wall_ms;
         let write = Write {
@@ -39,13 +39,13 @@ impl World {
             issued: Hlc::from_ms(wall_ms),
             expires: None,
             body: Value::Tombstone,
-            seen: Seen::Nothing,
+            seen: Supersedes::Nothing,
             retry: false,
         };
         let request = match rng.below(3) {
             0 => ReplicaRequest::MintVersion { place, key, write: Box::new(write) },
             1 => ReplicaRequest::StoreState { place, key, state: KeyState::default().encode() },
-            _ => ReplicaRequest::ReadState { place, key, want: Want::Full },
+            _ => ReplicaRequest::ReadState { place, key, want: ReadMode::Full },
         };
         let node = &self.nodes[n];
         let envelope = Envelope {
@@ -61,7 +61,7 @@ impl World {
     }
 
     /// Requests a page from a rebuilding replica, as if a second replica were rebuilding too.
-    fn request_page_early(&mut self, n: usize, rng: &mut Dice) {
+    fn request_page_early(&mut self, n: usize, rng: &mut SimRng) {
         let lost: Vec<PartitionId> = self.oracle.lost[n].keys().copied().collect();
         if lost.is_empty() {
             return;

@@ -28,13 +28,13 @@ mod upgrades;
 use crate::checks::{Checks, Invariant};
 use crate::clients::Client;
 use crate::coverage::{Coverage, Situation};
-use crate::disk::{Disk, Health, Turn};
+use crate::disk::{Disk, DiskTask, Health};
 use crate::event_log::EventLog;
 use crate::faults::{Faults, Kind, Undo};
 use crate::invariants::Read;
 use crate::oracle::Oracle;
 use crate::profile::Profile;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use crate::scenario::TraceEvent;
 use crate::schedule::Schedule;
 use crate::{Options, setup};
@@ -64,7 +64,7 @@ pub(crate) enum Job {
     /// A machine restarts after a panic.
     RestartActor { node: usize, boot: u32, actor: usize },
     /// A disk task completes.
-    Disk { node: usize, boot: u32, turn: Turn },
+    Disk { node: usize, boot: u32, task: DiskTask },
     /// A node's process starts.
     Start { node: usize, boot: u32 },
     /// A node without peers dials its seeds.
@@ -126,7 +126,7 @@ const OLD_NODES: u64 = 600_000;
 
 /// Sometimes puts initial members on an older protocol version. Spare nodes always run the newest, since
 /// older builds cannot be told to join.
-fn begin_upgrade(nodes: &mut [Node], rng: &mut Dice) {
+fn begin_upgrade(nodes: &mut [Node], rng: &mut SimRng) {
     if rng.chance(UPGRADES) {
         let released = [Version::ONE, Version::TWO];
         let old = released[rng.index(released.len())];
@@ -139,40 +139,45 @@ fn begin_upgrade(nodes: &mut [Node], rng: &mut Dice) {
 impl World {
     /// Creates a world in which no process has started yet.
     pub fn new(seed: u64, profile: Profile, options: Options) -> World {
-        let mut rng = Dice::new(seed, "world");
+        let mut rng = SimRng::new(seed, "world");
         let dcs = profile.dcs;
         let per_dc =
             usize::try_from(rng.between(profile.nodes_per_dc.0, profile.nodes_per_dc.1)).unwrap_or(3);
         let mut roster = setup::roster(&mut rng, dcs, per_dc);
         let record = setup::genesis(&mut rng, &roster, profile.partitions);
         let founders = roster.len();
-        let spares = Dice::new(seed, "spares").below(profile.spares + 1);
+        let spares = SimRng::new(seed, "spares").below(profile.spares + 1);
         roster.extend(setup::spares(seed, founders, spares));
         let mut bounds = setup::bounds(&mut rng, profile.has_gc);
         bounds.replace_after_ms = (profile.spares > 0).then_some(REPLACE_AFTER_MS);
         let node = |(number, entry): (usize, &anser_model::ring::RosterEntry)| {
             let health = Health { sync_us: SYNC_US, bad_blocks: 0, fails: false };
-            let disk = Disk::create(Dice::new(seed, &format!("disk-{number}")), health);
+            let disk = Disk::create(SimRng::new(seed, &format!("disk-{number}")), health);
             if options.lying_disks {
                 disk.lie();
             }
-            Node::new(number, entry.clone(), bounds, Dice::new(seed, &format!("node-{number}")), disk)
+            Node::new(number, entry.clone(), bounds, SimRng::new(seed, &format!("node-{number}")), disk)
         };
         let mut nodes: Vec<Node> = roster.iter().enumerate().map(node).collect();
         if profile.faults.iter().any(|(kind, _)| *kind == Kind::Upgrade) {
-            begin_upgrade(&mut nodes[..founders], &mut Dice::new(seed, "builds"));
+            begin_upgrade(&mut nodes[..founders], &mut SimRng::new(seed, "builds"));
         }
         let dc_of = |node: &Node| usize::from(node.entry.dc.as_str() != "dc1");
         // Half of all runs have a hot key, which gets enough writes to overflow its request ID history.
         let hot = rng.chance(500_000).then(|| rng.index(profile.keys * record.keyspaces.len()));
         let clients: Vec<Client> = (0..profile.clients)
             .map(|number| {
-                Client::new(number % dcs, hot, profile.think_ms, Dice::new(seed, &format!("client-{number}")))
+                Client::new(
+                    number % dcs,
+                    hot,
+                    profile.think_ms,
+                    SimRng::new(seed, &format!("client-{number}")),
+                )
             })
             .collect();
         let ends = nodes.iter().map(dc_of).chain(clients.iter().map(|client| client.dc)).collect();
         World {
-            network: Network::new(Dice::new(seed, "network"), ends, profile.loss, profile.late),
+            network: Network::new(SimRng::new(seed, "network"), ends, profile.loss, profile.late),
             initialized: nodes.iter().map(|node| record.entry(&node.id()).is_none()).collect(),
             oracle: Oracle::new(record, profile.keys, nodes.iter().map(Node::id).collect()),
             trace: None,
@@ -250,8 +255,8 @@ impl World {
             }
             Job::Wake { node, boot, actor, at } if current(self, node, boot) => self.wake(node, actor, at),
             Job::RestartActor { node, boot, actor } if current(self, node, boot) => self.build(node, actor),
-            Job::Disk { node, boot, turn } if current(self, node, boot) => {
-                let outcome = self.nodes[node].disk.finish(turn);
+            Job::Disk { node, boot, task } if current(self, node, boot) => {
+                let outcome = self.nodes[node].disk.finish(task);
                 self.follow_disk(node, outcome);
             }
             Job::Start { node, boot } if current(self, node, boot) => self.start(node),

@@ -1,9 +1,9 @@
 //! The network between nodes and clients: long-tailed latency, distance between data centres, loss,
 //! duplication, and cuts in either direction.
 
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use crate::schedule::MS;
-use anser_proto::Class;
+use anser_proto::TrafficClass;
 
 /// The latency of every message in a steady network.
 const STEADY_US: u64 = 100;
@@ -20,7 +20,7 @@ pub(crate) enum Delivery {
 /// The links between all endpoints. Endpoint indices list the nodes first, then the clients.
 #[derive(Debug)]
 pub(crate) struct Network {
-    rng: Dice,
+    rng: SimRng,
     /// The data centre of each endpoint.
     dcs: Vec<usize>,
     /// One-way latency between data centres.
@@ -40,7 +40,7 @@ pub(crate) struct Network {
 
 impl Network {
     /// Creates a fully connected network of endpoints in the given data centres.
-    pub fn new(mut rng: Dice, dcs: Vec<usize>, loss: u64, late: u64) -> Network {
+    pub fn new(mut rng: SimRng, dcs: Vec<usize>, loss: u64, late: u64) -> Network {
         let distance_us = rng.between(5, 60) * MS;
         let cuts = vec![vec![0; dcs.len()]; dcs.len()];
         Network {
@@ -75,10 +75,10 @@ impl Network {
     /// Decides the fate of a message. A stream loses messages only when its connection ends. It never
     /// duplicates them, but a reply or a request other than a mint may be sent twice, which `may_duplicate`
     /// allows.
-    pub fn pass(&mut self, from: usize, to: usize, class: Class, may_duplicate: bool) -> Delivery {
+    pub fn pass(&mut self, from: usize, to: usize, class: TrafficClass, may_duplicate: bool) -> Delivery {
         let loss = match class {
-            Class::Datagram => self.loss,
-            Class::Control | Class::Data => self.loss / 8,
+            TrafficClass::Datagram => self.loss,
+            TrafficClass::Control | TrafficClass::Data => self.loss / 8,
         };
         if self.is_cut(from, to) || self.rng.chance(loss) {
             return Delivery::Lost;

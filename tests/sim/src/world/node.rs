@@ -5,18 +5,18 @@ use super::host::{Actor, ActorHost};
 use super::unflushed::UnflushedLog;
 use crate::disk::{Disk, FIRST_SHARD};
 use crate::invariants::incarnations_grow::Announcement;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use anser_compactor::Compactor;
 use anser_coordinator::Coordinator;
 use anser_hints::HintStore;
-use anser_machine::{CopiesSummary, Now, Peers};
+use anser_machine::{Now, Peers, ReplicaSummary};
 use anser_membership::{Membership, Probing};
 use anser_model::ring::{Record, RosterEntry};
 use anser_model::{Dot, DotAuthor, InstanceId, NodeId, RingVersion};
 use anser_proto::{Tick, Version};
 use anser_replica::{Limits, Replica, ReplicaConfig};
 use anser_storage::LOG_PER_MEMTABLE;
-use anser_syncer::{Forgetting, Syncer, SyncerConfig};
+use anser_syncer::{GcSchedule, Syncer, SyncerConfig};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub(crate) struct Bounds {
     /// Maximum number of unanswered requests per actor.
     pub requests: usize,
     /// The tombstone GC settings, if it is enabled.
-    pub forgetting: Option<Forgetting>,
+    pub gc_schedule: Option<GcSchedule>,
     /// How long a member is dead before it is replaced.
     pub replace_after_ms: Option<u64>,
 }
@@ -91,7 +91,7 @@ pub(crate) struct Node {
     pub entry: RosterEntry,
     pub address: SocketAddr,
     pub bounds: Bounds,
-    pub rng: Dice,
+    pub rng: SimRng,
     /// A fixed seed for the machines, instead of one drawn from `rng`.
     pub machine_seed: Option<u64>,
     /// Incremented by each start and crash, which invalidates the jobs of earlier boots.
@@ -119,7 +119,7 @@ pub(crate) struct Node {
     /// Whether each shard reports that it is serving.
     pub serving: BTreeMap<u32, bool>,
     /// Each shard's last summary of its lost and rebuilding partitions.
-    pub summaries: BTreeMap<u32, Arc<CopiesSummary>>,
+    pub summaries: BTreeMap<u32, Arc<ReplicaSummary>>,
     /// The saves of each shard's rebuild state.
     pub saves: Vec<Saves>,
     /// Each shard's unflushed log entries.
@@ -142,7 +142,7 @@ pub(crate) struct Node {
 
 impl Node {
     /// Creates a node that has never run.
-    pub fn new(number: usize, entry: RosterEntry, bounds: Bounds, mut rng: Dice, disk: Disk) -> Node {
+    pub fn new(number: usize, entry: RosterEntry, bounds: Bounds, mut rng: SimRng, disk: Disk) -> Node {
         let port = 7400 + u16::try_from(number).expect("few nodes");
         let drift_ppm = i64::try_from(rng.below(401)).unwrap_or(0) - 200;
         Node {
@@ -254,7 +254,7 @@ impl Node {
                 generation,
                 random_seed: self.draw_seed(),
                 speaks: self.speaks,
-                cluster_speaks: self.disk.min_version(),
+                cluster_version: self.disk.min_version(),
             }))),
             COORDINATOR => {
                 let usual = anser_coordinator::Config::new(
@@ -269,7 +269,7 @@ impl Node {
             COMPACTOR => Actor::Compactor(Box::new(Compactor::new(Some(SCRUB_WITHIN_MS)))),
             SYNCER => {
                 let config =
-                    SyncerConfig { me: member.node, shards: SHARDS, forgetting: self.bounds.forgetting };
+                    SyncerConfig { me: member.node, shards: SHARDS, gc_schedule: self.bounds.gc_schedule };
                 Actor::Syncer(Box::new(Syncer::new(config, generation)))
             }
             HINTS => Actor::Hints(Box::new(HintStore::new(member.node, generation))),

@@ -34,7 +34,7 @@ impl World {
     /// Observes a disk request.
     pub(super) fn observe_request(&mut self, n: usize, actor: usize, request: &DiskRequest) {
         self.trace(|| TraceEvent::DiskRequested { node: n, actor, request: request.clone() });
-        if let DiskRequest::Save { slot: SlotName::Copies, .. } = request {
+        if let DiskRequest::Save { slot: SlotName::ReplicaStatus, .. } = request {
             self.observe_rebuild_save(n, actor - FIRST_SHARD, false);
         }
         if let DiskRequest::Wipe { group } = request {
@@ -70,7 +70,7 @@ impl World {
         if self.profile.has_gc {
             self.verify(Invariant::GcNeverResurrects, gc_never_resurrects::check(&self.oracle, &after));
         }
-        let merged = mints.is_empty() && before.swept() < after.swept();
+        let merged = mints.is_empty() && before.watermark() < after.watermark();
         if merged && before.live().iter().any(|(rid, _)| after.live().iter().all(|(other, _)| other != rid)) {
             self.coverage.sometimes(Situation::MissedSuperseded);
         }
@@ -175,10 +175,10 @@ impl World {
                 let pruned = added.iter().any(|table| table.pruned > table.age);
                 self.coverage.sometimes(if pruned { Situation::TablePruned } else { Situation::Compacted });
             }
-            Feedback::Saved { slot: SlotName::Copies } => {
+            Feedback::Saved { slot: SlotName::ReplicaStatus } => {
                 self.observe_rebuild_save(n, actor - FIRST_SHARD, true)
             }
-            Feedback::FetchFailed { .. } | Feedback::GroupDamaged { .. } | Feedback::DiskFailed => {
+            Feedback::FetchFailed { .. } | Feedback::GroupCorrupt { .. } | Feedback::DiskFailed => {
                 if self.nodes[n].disk.was_corrupted() {
                     self.coverage.sometimes(Situation::CorruptionDetected);
                 }
@@ -193,8 +193,8 @@ impl World {
             Feedback::RecoveredTables { .. }
             | Feedback::Saved { slot: SlotName::Ring | SlotName::Incarnation | SlotName::Peers }
             | Feedback::Loaded { .. }
-            | Feedback::Merged { .. }
-            | Feedback::LeftTo(_)
+            | Feedback::Compacted { .. }
+            | Feedback::FormatUpgraded(_)
             | Feedback::ReadOnly => {}
         }
     }
@@ -284,9 +284,9 @@ impl World {
                     self.check_shard_trees(n, *shard);
                 }
             }
-            Fact::CopiesChanged { shard, copies } => self.follow_summary(n, *shard, copies),
-            Fact::DirectoryJudged(trust) => self.follow_directory(n, *trust),
-            Fact::ClusterSpeaks(version) => self.observe_adoption(n, *version),
+            Fact::ReplicasChanged { shard, copies } => self.follow_summary(n, *shard, copies),
+            Fact::DirectoryChecked(trust) => self.follow_directory(n, *trust),
+            Fact::ClusterProtocol(version) => self.observe_adoption(n, *version),
             Fact::ClocksCompared(clocks) => self.correct_clock_of(n, clocks),
             Fact::RingAdopted(record) => {
                 let result = one_record_per_version::check(&mut self.oracle.rings, record);
@@ -298,7 +298,7 @@ impl World {
                 if record.roster.iter().any(has_moved) {
                     self.coverage.sometimes(Situation::Rejoined);
                 }
-                if record.roster.iter().any(|entry| entry.state == MemberState::Away) {
+                if record.roster.iter().any(|entry| entry.state == MemberState::Replaced) {
                     self.coverage.sometimes(Situation::Replaced);
                 }
                 if record.roster.iter().any(|entry| founders.entry(&entry.member.node).is_none()) {
@@ -309,13 +309,13 @@ impl World {
                     self.follow_replica_sets(record);
                 }
             }
-            Fact::PeerSpeaks { .. }
+            Fact::PeerProtocol { .. }
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
             | Fact::HintsChanged { .. }
-            | Fact::ForgettingWaits(_)
+            | Fact::TombstoneGcBlocked(_)
             | Fact::LossAccepted(_)
-            | Fact::RoomChanged(_)
+            | Fact::DiskSpaceChanged(_)
             | Fact::LogGrown { .. }
             | Fact::PeerSeen { .. } => {}
         }
@@ -374,8 +374,8 @@ impl World {
             Body::Gossip(
                 Gossip::Probe { rumours, .. }
                 | Gossip::ProbeAck { rumours, .. }
-                | Gossip::ProbeFor { rumours, .. }
-                | Gossip::ProbeForAck { rumours, .. }
+                | Gossip::IndirectProbe { rumours, .. }
+                | Gossip::IndirectProbeAck { rumours, .. }
                 | Gossip::PushPull { rumours }
                 | Gossip::PushPullReply { rumours },
             ) => rumours,

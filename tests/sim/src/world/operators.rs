@@ -5,7 +5,7 @@ use super::host::Mail;
 use super::node::MEMBERSHIP;
 use super::route::OPERATOR;
 use crate::coverage::{Injected, Situation};
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use crate::schedule::{MS, SECOND};
 use anser_model::merkle::TreeId;
 use anser_model::ring::{
@@ -31,7 +31,7 @@ const SWITCHED_KEYSPACE: &str = "forks";
 
 impl World {
     /// Requests a random keyspace change at node `n`.
-    pub(crate) fn change_ring(&mut self, n: usize, rng: &mut Dice) {
+    pub(crate) fn change_ring(&mut self, n: usize, rng: &mut SimRng) {
         self.coverage.inject(Injected::RingChange);
         let named = |name: String| KeyspaceName::new(name).expect("a valid name");
         let name = named(format!("k{}", rng.below(NAMES)));
@@ -60,7 +60,7 @@ impl World {
     }
 
     /// Requests a random member change at node `n`.
-    pub(crate) fn change_members(&mut self, n: usize, rng: &mut Dice) {
+    pub(crate) fn change_members(&mut self, n: usize, rng: &mut SimRng) {
         self.coverage.inject(Injected::MemberChange);
         let blockers = self.oracle.newest.blockers(|node| self.nodes[self.oracle.node(node)].up);
         if blockers.iter().any(|blocker| matches!(blocker, Blocker::ReplicasDown { .. })) {
@@ -81,7 +81,7 @@ impl World {
             _ => MemberChange::Weight(strength.expect("a weight")),
         };
         // Replica sets may shrink and grow again, but never to one replica, which a disk fault could destroy.
-        let holding = self.oracle.newest.roster.iter().filter(|entry| entry.state == MemberState::Member);
+        let holding = self.oracle.newest.roster.iter().filter(|entry| entry.state == MemberState::Serving);
         let fewer_replicas = rng.chance(FEWER) && holding.count() > 2;
         let changes = MemberChanges { changes: vec![(name, change)], since: None, fewer_replicas };
         let timeout_ms = rng.between(TIMEOUT_MS.0, TIMEOUT_MS.1);
@@ -116,7 +116,7 @@ impl World {
         let nodes: Vec<NodeId> = without.iter().map(|n| self.nodes[*n].id()).collect();
         let change = match nodes.is_empty() {
             true => Change::RestoreVotes { members },
-            false => Change::GiveUp { nodes, members },
+            false => Change::ForceRemove { nodes, members },
         };
         self.request_change(at, TIMEOUT_MS.1, change);
     }
@@ -124,7 +124,8 @@ impl World {
     /// Destroys a node and its data, unless that is unsafe at the moment. Returns whether it did.
     fn destroy_node(&mut self, n: usize) -> bool {
         self.refresh_directories();
-        let may_go = self.oracle.may_lose_data() && self.oracle.newest.goal.is_none() && self.has_all_votes();
+        let may_go =
+            self.oracle.may_lose_data() && self.oracle.newest.target.is_none() && self.has_all_votes();
         if may_go {
             self.coverage.sometimes(Situation::DeadNodeRemoved);
             self.kill(n, true);
@@ -137,7 +138,7 @@ impl World {
     /// Sends a node the addresses of all members.
     fn introduce(&mut self, n: usize) {
         if self.nodes[n].up {
-            self.send_admin(n, TIMEOUT_MS.1, AdminRequest::Meet { addresses: self.addresses() });
+            self.send_admin(n, TIMEOUT_MS.1, AdminRequest::Introduce { addresses: self.addresses() });
         }
     }
 
@@ -199,7 +200,7 @@ impl World {
     /// Observes the reply to an operator.
     pub(super) fn observe_operator_answered(&mut self, n: usize, envelope: &Envelope) {
         match &envelope.body {
-            Body::AdminReply(AdminReply::Founded) => self.initialized[n] = true,
+            Body::AdminReply(AdminReply::Initialized) => self.initialized[n] = true,
             Body::AdminReply(AdminReply::Changed { .. }) => {
                 self.coverage.sometimes(Situation::RingChanged);
             }

@@ -4,7 +4,7 @@ use super::World;
 use super::node::MEMBERSHIP;
 use crate::checks::Invariant;
 use crate::coverage::Situation;
-use crate::disk::Stays;
+use crate::disk::CrashKeeps;
 use crate::invariants::corruption_is_detected;
 use crate::schedule::{MS, SECOND};
 use crate::world::Job;
@@ -52,12 +52,12 @@ impl World {
                 self.coverage.sometimes(Situation::StartedFull);
                 self.start_after(n, RETRY_US);
             }
-            StoreError::Damaged(_) if self.nodes[n].disk.was_corrupted() => {
+            StoreError::Corrupt(_) if self.nodes[n].disk.was_corrupted() => {
                 self.coverage.sometimes(Situation::Quarantine);
                 self.lose_directory(n);
                 self.start_after(n, MS);
             }
-            StoreError::Failed(_) | StoreError::Unreadable(_) | StoreError::Damaged(_) => {
+            StoreError::Failed(_) | StoreError::Unreadable(_) | StoreError::Corrupt(_) => {
                 self.verify(Invariant::StoreReopens, Err(format!("node {n}: {error}")));
             }
         }
@@ -84,11 +84,11 @@ impl World {
         }
         // Without a power loss, the operating system may still write everything.
         let all = !power_loss && self.nodes[n].rng.chance(250_000);
-        self.kill_keeping(n, if all { Stays::All } else { Stays::Drawn });
+        self.kill_keeping(n, if all { CrashKeeps::All } else { CrashKeeps::Random });
     }
 
     /// Kills a node's process, keeping the specified unsynced changes.
-    pub fn kill_keeping(&mut self, n: usize, stays: Stays) {
+    pub fn kill_keeping(&mut self, n: usize, stays: CrashKeeps) {
         if !self.nodes[n].up {
             return;
         }
@@ -129,7 +129,7 @@ impl World {
     /// Asks a node to initialize the cluster. Repeated at each start until it succeeds.
     fn request_init(&mut self, n: usize) {
         let request =
-            AdminRequest::FoundCluster { record: self.oracle.initial.encode(), addresses: self.addresses() };
+            AdminRequest::InitCluster { record: self.oracle.initial.encode(), addresses: self.addresses() };
         let mail = self.admin_mail(n, OpId { generation: 0, seq: 1 }, 10 * SECOND, request);
         // The slots have been loaded by then, unless the disk is very slow; the node's next start repeats the
         // request.

@@ -55,13 +55,14 @@ impl World {
 
     fn all_remember_more(&self, n: usize, records: u64) -> bool {
         let (id, directory) = (self.nodes[n].id(), self.nodes[n].entry.member.folder);
-        let remembers = |node: &Node| match node.hosts.get(MEMBERSHIP).and_then(|host| host.actor.as_ref()) {
+        let durable_mark = |node: &Node| match node.hosts.get(MEMBERSHIP).and_then(|host| host.actor.as_ref())
+        {
             Some(Actor::Membership(machine)) => {
-                machine.remembers(&id).is_some_and(|(of, held)| of == directory && held > records)
+                machine.durable_mark(&id).is_some_and(|(of, held)| of == directory && held > records)
             }
             _ => false,
         };
-        self.nodes.iter().enumerate().all(|(other, node)| other == n || (node.up && remembers(node)))
+        self.nodes.iter().enumerate().all(|(other, node)| other == n || (node.up && durable_mark(node)))
     }
 
     /// Observes a node's verdict on its own directory.

@@ -253,8 +253,8 @@ impl World {
             }
         }
         let boot = self.nodes[n].boot;
-        for (us, turn) in outcome.turns {
-            self.schedule.after(us, Job::Disk { node: n, boot, turn });
+        for (us, task) in outcome.tasks {
+            self.schedule.after(us, Job::Disk { node: n, boot, task });
         }
     }
 

@@ -11,7 +11,7 @@ use super::network::Delivery;
 use super::node::SHARDS;
 use crate::coverage::Injected;
 use crate::faults::Undo;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use crate::schedule::{MS, SECOND};
 use anser_machine::Lsn;
 use anser_proto::replicate::ReplicaRequest;
@@ -46,7 +46,7 @@ struct TargetedWrite {
 
 impl World {
     /// Targets the next write of a node's coordinator.
-    pub(crate) fn target_next_write(&mut self, coordinator: usize, rng: &mut Dice) {
+    pub(crate) fn target_next_write(&mut self, coordinator: usize, rng: &mut SimRng) {
         let now = self.now();
         let waits =
             |target: &TargetedLoss| target.write.is_some_and(|write| now <= write.at + target.late_us);

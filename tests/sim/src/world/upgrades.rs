@@ -23,7 +23,7 @@ impl World {
                 self.coverage.sometimes(Situation::MixedBuilds);
             }
             let node = self.nodes[from].id();
-            self.publish(to, &Fact::PeerSpeaks { node, version });
+            self.publish(to, &Fact::PeerProtocol { node, version });
         }
     }
 

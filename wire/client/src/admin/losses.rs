@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::ring::Warning;
 use anser_model::ring::{Change, Record};
 use anser_model::{KeyspaceName, Member, NodeId, PartitionId};
-use anser_proto::admin::{AdminReply, AdminRequest, CopiesDescription};
+use anser_proto::admin::{AdminReply, AdminRequest, ReplicasDescription};
 use anser_proto::sync::TreeName;
 use anser_proto::{Body, Refusal, Role, Version};
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,7 +69,7 @@ impl Client {
     /// # Errors
     /// Those of [`Client::losses`], and [`RingError::Refused`] if the nodes cannot be given up.
     pub async fn losses_without(&self, given_up: &BTreeSet<NodeId>) -> Result<Losses, RingError> {
-        let mut reports: BTreeMap<NodeId, CopiesDescription> = BTreeMap::new();
+        let mut reports: BTreeMap<NodeId, ReplicasDescription> = BTreeMap::new();
         let view = self.shared.view();
         let mut old = BTreeSet::new();
         for peer in &view.peers {
@@ -81,9 +81,9 @@ impl Client {
                 Some(_) => {}
                 None => continue,
             }
-            let body = Body::Admin(AdminRequest::DescribeCopies);
+            let body = Body::Admin(AdminRequest::DescribeReplicas);
             match peer.call(&self.shared.endpoint, Role::Membership, body, REQUEST_TIMEOUT).await {
-                Ok(Body::AdminReply(AdminReply::Copies(copies))) => {
+                Ok(Body::AdminReply(AdminReply::Replicas(copies))) => {
                     reports.insert(peer.node, copies);
                 }
                 Ok(Body::Refused(Refusal::NotAllowed)) => return Err(RingError::NotAllowed),
@@ -108,7 +108,7 @@ impl Client {
         if !losses.given_up.is_empty() {
             let members = record.roster.iter().map(|entry| entry.member);
             let members = members.filter(|member| !losses.given_up.contains(&member.node)).collect();
-            let change = Change::GiveUp { nodes: losses.given_up.iter().copied().collect(), members };
+            let change = Change::ForceRemove { nodes: losses.given_up.iter().copied().collect(), members };
             losses.warnings = ring.warnings_of(&change).map_err(RingError::Refused)?;
         }
         losses.trees = reports.values().flat_map(|copies| copies.gone.iter().copied()).collect();
@@ -134,7 +134,7 @@ impl Client {
             let members = losses.members.clone();
             let change = match losses.given_up.is_empty() {
                 true => Change::RestoreVotes { members },
-                false => Change::GiveUp { nodes: losses.given_up.iter().copied().collect(), members },
+                false => Change::ForceRemove { nodes: losses.given_up.iter().copied().collect(), members },
             };
             changes::change(&self.shared, change).await?;
         }
@@ -160,7 +160,7 @@ impl Client {
 /// Computes [`Losses::waiting`].
 fn waiting(
     record: &Record,
-    reports: &BTreeMap<NodeId, CopiesDescription>,
+    reports: &BTreeMap<NodeId, ReplicasDescription>,
     given_up: &BTreeSet<NodeId>,
 ) -> BTreeMap<u16, BTreeSet<NodeId>> {
     let mut waiting: BTreeMap<u16, BTreeSet<NodeId>> = BTreeMap::new();

@@ -68,7 +68,7 @@ impl Ring {
                 };
                 let now = nodes(&self.record.placement);
 
-                replica_sets.push((now, nodes(next.goal.as_ref().unwrap_or(&next.placement))));
+                replica_sets.push((now, nodes(next.target.as_ref().unwrap_or(&next.placement))));
             }
         }
         let counts = self.replica_counts();

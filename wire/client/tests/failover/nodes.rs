@@ -1,7 +1,7 @@
 //! Mock nodes that answer by a script, over the real transport.
 
 use anser_client::{Client, ConnectError, Profile};
-use anser_model::ring::{DcName, Founding, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
+use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::{ClusterId, DirectoryId, Hlc, Level, Member, NodeId, RingVersion};
 use anser_proto::client::{
     ClientReply, ClientRequest, Failure, Outcome, PutReceipt, PutReply, PutRequest, RingReply,
@@ -98,9 +98,9 @@ impl Nodes {
             dc: DcName::new("dc1").unwrap(),
             zone: ZoneName::new(format!("z{at}")).unwrap(),
             weight: Weight::default(),
-            state: MemberState::Member,
+            state: MemberState::Serving,
         };
-        let founding = Founding {
+        let founding = ClusterSpec {
             cluster: ClusterId([7; 16]),
             cluster_name: CLUSTER.to_owned(),
             roster: self.ids.iter().zip(0..).map(entry).collect(),
@@ -202,7 +202,7 @@ impl InboundSink for MockNode {
 
     fn peer_up(&self, _node: NodeId, _rtt: Duration) {}
     fn peer_down(&self, _node: NodeId) {}
-    fn learned(&self, _node: NodeId, _address: SocketAddr, _version: Version, _hello: &Hello) {}
+    fn peer_discovered(&self, _node: NodeId, _address: SocketAddr, _version: Version, _hello: &Hello) {}
     fn session_opened(&self, _session: u32, _identity: &Identity) {}
     fn session_closed(&self, _session: u32) {}
     fn rejected(&self, _why: &'static str) {}

@@ -1,7 +1,7 @@
 //! A sparse set of changes to the leaves of a Merkle tree, such as the contribution of one SSTable.
 
-use super::{DEPTH_MAX, Tally, coarser_leaf, leaf_of, leaves_at};
-use crate::ring::Within;
+use super::{DEPTH_MAX, HashSum, coarser_leaf, leaf_of, leaves_at};
+use crate::ring::KeyPosition;
 use alloc::vec::Vec;
 
 /// The changed leaves of a tree of some depth, in ascending order. A delta can be made coarser, but not
@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
     depth: u8,
-    leaves: Vec<(u32, Tally)>,
+    leaves: Vec<(u32, HashSum)>,
 }
 
 impl Delta {
@@ -20,7 +20,7 @@ impl Delta {
 
     /// Assembles a decoded delta. `None` if the depth is too great, or the leaves are unsorted or out of
     /// range.
-    pub fn from_parts(depth: u8, leaves: Vec<(u32, Tally)>) -> Option<Delta> {
+    pub fn from_parts(depth: u8, leaves: Vec<(u32, HashSum)>) -> Option<Delta> {
         let inside = |leaf: u32| usize::try_from(leaf).is_ok_and(|leaf| leaf < leaves_at(depth));
         let last_is_inside = leaves.last().is_none_or(|(leaf, _)| inside(*leaf));
         let in_order = leaves.is_sorted_by(|(a, _), (b, _)| a < b);
@@ -33,21 +33,21 @@ impl Delta {
     }
 
     /// The index and change of each changed leaf, in ascending order.
-    pub fn leaves(&self) -> &[(u32, Tally)] {
+    pub fn leaves(&self) -> &[(u32, HashSum)] {
         &self.leaves
     }
 
     /// The change of the root.
-    pub fn total(&self) -> Tally {
+    pub fn total(&self) -> HashSum {
         self.leaves.iter().map(|(_, tally)| *tally).sum()
     }
 
     /// Adds the change of one key. Keys must be pushed in ascending order of position.
-    pub fn push(&mut self, position: Within, by: Tally) {
+    pub fn push(&mut self, position: KeyPosition, by: HashSum) {
         self.push_leaf(leaf_of(position, self.depth), by);
     }
 
-    fn push_leaf(&mut self, leaf: u32, by: Tally) {
+    fn push_leaf(&mut self, leaf: u32, by: HashSum) {
         match self.leaves.last_mut() {
             Some((last, tally)) if *last == leaf => *tally += by,
             Some(_) | None => self.leaves.push((leaf, by)),

@@ -1,6 +1,6 @@
 //! Merkle trees for anti-entropy. A replica has one [`Tree`] per partition and keyspace.
 //!
-//! A leaf covers a range of key positions ([`Within`](crate::ring::Within)). Its hash is the sum ([`Tally`])
+//! A leaf covers a range of key positions ([`KeyPosition`](crate::ring::KeyPosition)). Its hash is the sum ([`HashSum`])
 //! of the [`Fingerprint`]s of its keys, and an inner node's hash is the sum of its leaves. Sums form a
 //! commutative group, so:
 //!
@@ -33,7 +33,7 @@ const VERSION: u8 = 1;
 /// The base-2 logarithm of the fan-out.
 const FAN_OUT_BITS: u32 = 4;
 /// The fan-out: the number of children of an inner node.
-pub const WAY: usize = 1 << FAN_OUT_BITS;
+pub const FAN_OUT: usize = 1 << FAN_OUT_BITS;
 /// Maximum number of levels below the root, which gives 16,777,216 leaves.
 pub const DEPTH_MAX: u8 = 6;
 /// The average number of keys per leaf above which a tree should be deeper.
@@ -94,68 +94,68 @@ impl Fingerprint {
 /// Packed because a node keeps millions: with a leaf index, one takes 28 bytes instead of 48.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C, packed(4))]
-pub struct Tally {
+pub struct HashSum {
     /// The wrapping sum of the fingerprints.
     pub hash: u128,
     /// The number of keys; negative in a change that removes keys.
     pub keys: i64,
 }
 
-impl Tally {
+impl HashSum {
     /// The contribution of one key.
-    pub fn of(fingerprint: Fingerprint) -> Tally {
-        Tally { hash: fingerprint.0, keys: i64::from(fingerprint != Fingerprint::NONE) }
+    pub fn of(fingerprint: Fingerprint) -> HashSum {
+        HashSum { hash: fingerprint.0, keys: i64::from(fingerprint != Fingerprint::NONE) }
     }
 
     /// The change when a key's fingerprint goes from `old` to `new`.
-    pub fn change(old: Fingerprint, new: Fingerprint) -> Tally {
-        Tally::of(new) - Tally::of(old)
+    pub fn change(old: Fingerprint, new: Fingerprint) -> HashSum {
+        HashSum::of(new) - HashSum::of(old)
     }
 
     /// Whether this is the sum of no keys, or no change.
     pub fn is_zero(&self) -> bool {
-        *self == Tally::default()
+        *self == HashSum::default()
     }
 }
 
-impl Add for Tally {
-    type Output = Tally;
+impl Add for HashSum {
+    type Output = HashSum;
 
-    fn add(self, other: Tally) -> Tally {
-        Tally { hash: self.hash.wrapping_add(other.hash), keys: self.keys.wrapping_add(other.keys) }
+    fn add(self, other: HashSum) -> HashSum {
+        HashSum { hash: self.hash.wrapping_add(other.hash), keys: self.keys.wrapping_add(other.keys) }
     }
 }
 
-impl AddAssign for Tally {
-    fn add_assign(&mut self, other: Tally) {
+impl AddAssign for HashSum {
+    fn add_assign(&mut self, other: HashSum) {
         *self = *self + other;
     }
 }
 
-impl Neg for Tally {
-    type Output = Tally;
+impl Neg for HashSum {
+    type Output = HashSum;
 
-    fn neg(self) -> Tally {
-        Tally { hash: self.hash.wrapping_neg(), keys: self.keys.wrapping_neg() }
+    fn neg(self) -> HashSum {
+        HashSum { hash: self.hash.wrapping_neg(), keys: self.keys.wrapping_neg() }
     }
 }
 
-impl Sub for Tally {
-    type Output = Tally;
+impl Sub for HashSum {
+    type Output = HashSum;
 
-    fn sub(self, other: Tally) -> Tally {
+    fn sub(self, other: HashSum) -> HashSum {
         self + -other
     }
 }
 
-impl core::iter::Sum for Tally {
-    fn sum<I: Iterator<Item = Tally>>(tallies: I) -> Tally {
-        tallies.fold(Tally::default(), Tally::add)
+impl core::iter::Sum for HashSum {
+    fn sum<I: Iterator<Item = HashSum>>(tallies: I) -> HashSum {
+        tallies.fold(HashSum::default(), HashSum::add)
     }
 }
 
 /// The leaf that covers a key position in a tree of this depth.
-pub(crate) fn leaf_of(position: crate::ring::Within, depth: u8) -> u32 {
+pub(crate) fn leaf_of(position: crate::ring::KeyPosition, depth: u8) -> u32 {
     let bits = FAN_OUT_BITS * u32::from(depth.min(DEPTH_MAX));
     position.0.checked_shr(u32::BITS - bits).unwrap_or(0)
 }

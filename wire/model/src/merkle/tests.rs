@@ -3,8 +3,8 @@
 use super::*;
 use crate::Body;
 use crate::id::{DotAuthor, InstanceId, NodeId, RequestId};
-use crate::ring::Within;
-use crate::state::{Seen, Write};
+use crate::ring::KeyPosition;
+use crate::state::{Supersedes, Write};
 use crate::{Hlc, state};
 use bytes::Bytes;
 
@@ -19,7 +19,7 @@ fn minted(bodies: &[Body]) -> KeyState {
             issued: Hlc(seq),
             expires: None,
             body: body.clone(),
-            seen: Seen::Nothing,
+            seen: Supersedes::Nothing,
             retry: false,
         };
         assert!(matches!(state.mint(ACTOR, seq, &write), Ok(state::Minted::New(_))));
@@ -59,13 +59,13 @@ fn depth_grows_with_the_key_count() {
 
 #[test]
 fn leaves_cover_ranges_of_key_positions() {
-    assert_eq!(Tree::places(0, 0), Within(0)..=Within(u32::MAX));
-    assert_eq!(Tree::places(1, 15), Within(0xf000_0000)..=Within(u32::MAX));
-    assert_eq!(Tree::places(6, 1), Within(0x100)..=Within(0x1ff));
+    assert_eq!(Tree::positions(0, 0), KeyPosition(0)..=KeyPosition(u32::MAX));
+    assert_eq!(Tree::positions(1, 15), KeyPosition(0xf000_0000)..=KeyPosition(u32::MAX));
+    assert_eq!(Tree::positions(6, 1), KeyPosition(0x100)..=KeyPosition(0x1ff));
     for depth in 0..=DEPTH_MAX {
-        for position in [0, 1, 0x1234_5678, u32::MAX].map(Within) {
+        for position in [0, 1, 0x1234_5678, u32::MAX].map(KeyPosition) {
             assert!(
-                Tree::places(depth, leaf_of(position, depth)).contains(&position),
+                Tree::positions(depth, leaf_of(position, depth)).contains(&position),
                 "{depth} {position:?}"
             );
         }
@@ -74,32 +74,32 @@ fn leaves_cover_ranges_of_key_positions() {
 
 #[test]
 fn delta_leaves_are_sorted_and_in_range() {
-    let one = Tally { hash: 1, keys: 1 };
+    let one = HashSum { hash: 1, keys: 1 };
     assert!(Delta::from_parts(1, alloc::vec![(3, one), (15, one)]).is_some());
     assert_eq!(Delta::from_parts(1, alloc::vec![(3, one), (16, one)]), None);
     assert_eq!(Delta::from_parts(1, alloc::vec![(3, one), (3, one)]), None);
     assert_eq!(Delta::from_parts(DEPTH_MAX + 1, Vec::new()), None);
     let mut delta = Delta::new(1);
-    delta.push(Within(0), one);
-    delta.push(Within(5), -one);
+    delta.push(KeyPosition(0), one);
+    delta.push(KeyPosition(5), -one);
     assert!(delta.leaves().is_empty(), "changes that cancel out are not stored");
 }
 
 #[test]
 fn nodes_outside_the_tree_are_empty() {
     let mut tree = Tree::new(1);
-    tree.change(Within(0), Tally { hash: 9, keys: 1 });
+    tree.change(KeyPosition(0), HashSum { hash: 9, keys: 1 });
     assert_eq!(tree.node(0, 0), tree.root());
     assert!(
         [tree.node(2, 0), tree.node(1, 16), tree.node(0, 1), tree.node(1, u32::MAX)]
             .iter()
-            .all(Tally::is_zero)
+            .all(HashSum::is_zero)
     );
-    assert_eq!((tree.children(0, 0).len(), tree.children(1, 0).len()), (WAY, 0));
+    assert_eq!((tree.children(0, 0).len(), tree.children(1, 0).len()), (FAN_OUT, 0));
     assert!(!Tree::new(2).apply(&Delta::new(1)), "the delta is too coarse");
 }
 
 #[test]
 fn delta_entry_takes_28_bytes() {
-    assert_eq!(size_of::<(u32, Tally)>(), 28);
+    assert_eq!(size_of::<(u32, HashSum)>(), 28);
 }

@@ -1,7 +1,7 @@
 //! The Merkle tree over one replica's keys in one partition and keyspace.
 
-use super::{DEPTH_MAX, Delta, FAN_OUT_BITS, Tally, WAY, coarser_leaf, leaf_of, leaves_at};
-use crate::ring::Within;
+use super::{DEPTH_MAX, Delta, FAN_OUT, FAN_OUT_BITS, HashSum, coarser_leaf, leaf_of, leaves_at};
+use crate::ring::KeyPosition;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
@@ -9,15 +9,15 @@ use core::ops::RangeInclusive;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tree {
     depth: u8,
-    leaves: Vec<Tally>,
-    root: Tally,
+    leaves: Vec<HashSum>,
+    root: HashSum,
 }
 
 impl Tree {
     /// An empty tree. The depth is capped at [`DEPTH_MAX`].
     pub fn new(depth: u8) -> Tree {
         let depth = depth.min(DEPTH_MAX);
-        Tree { depth, leaves: alloc::vec![Tally::default(); leaves_at(depth)], root: Tally::default() }
+        Tree { depth, leaves: alloc::vec![HashSum::default(); leaves_at(depth)], root: HashSum::default() }
     }
 
     /// The level of the leaves. The root is at level 0.
@@ -26,23 +26,23 @@ impl Tree {
     }
 
     /// The sum over all keys. Equal key sets have equal roots at any depth.
-    pub fn root(&self) -> Tally {
+    pub fn root(&self) -> HashSum {
         self.root
     }
 
     /// The leaves, in order of key position.
-    pub fn leaves(&self) -> &[Tally] {
+    pub fn leaves(&self) -> &[HashSum] {
         &self.leaves
     }
 
     /// The memory used, in bytes.
     pub fn bytes(&self) -> usize {
-        size_of::<Tree>() + self.leaves.len() * size_of::<Tally>()
+        size_of::<Tree>() + self.leaves.len() * size_of::<HashSum>()
     }
 
     /// The node at `index` among the `16^level` nodes of a level. Zero for a node outside the tree.
-    pub fn node(&self, level: u8, index: u32) -> Tally {
-        let Some(below) = self.depth.checked_sub(level) else { return Tally::default() };
+    pub fn node(&self, level: u8, index: u32) -> HashSum {
+        let Some(below) = self.depth.checked_sub(level) else { return HashSum::default() };
         let width = leaves_at(below);
         let from = usize::try_from(index).ok().and_then(|index| index.checked_mul(width));
         let range = from.and_then(|from| Some(from..from.checked_add(width)?));
@@ -51,20 +51,20 @@ impl Tree {
     }
 
     /// The children of a node, with their indices on the next level. Empty for a leaf.
-    pub fn children(&self, level: u8, index: u32) -> Vec<(u32, Tally)> {
+    pub fn children(&self, level: u8, index: u32) -> Vec<(u32, HashSum)> {
         if level >= self.depth {
             return Vec::new();
         }
         let first = index << FAN_OUT_BITS;
-        (first..).take(WAY).map(|child| (child, self.node(level + 1, child))).collect()
+        (first..).take(FAN_OUT).map(|child| (child, self.node(level + 1, child))).collect()
     }
 
     /// Applies the change of the key at this position.
-    pub fn change(&mut self, position: Within, by: Tally) {
+    pub fn change(&mut self, position: KeyPosition, by: HashSum) {
         self.change_leaf(leaf_of(position, self.depth), by);
     }
 
-    fn change_leaf(&mut self, leaf: u32, by: Tally) {
+    fn change_leaf(&mut self, leaf: u32, by: HashSum) {
         if let Some(tally) = usize::try_from(leaf).ok().and_then(|leaf| self.leaves.get_mut(leaf)) {
             *tally += by;
             self.root += by;
@@ -91,7 +91,7 @@ impl Tree {
         for level in 1..=depth {
             let children = differing.iter().flat_map(|index| {
                 let first = index << FAN_OUT_BITS;
-                (first..).take(WAY)
+                (first..).take(FAN_OUT)
             });
             differing =
                 children.filter(|index| self.node(level, *index) != other.node(level, *index)).collect();
@@ -100,9 +100,9 @@ impl Tree {
     }
 
     /// The key positions that a leaf covers in a tree of this depth.
-    pub fn places(depth: u8, leaf: u32) -> RangeInclusive<Within> {
+    pub fn positions(depth: u8, leaf: u32) -> RangeInclusive<KeyPosition> {
         let bits = u32::BITS - FAN_OUT_BITS * u32::from(depth.min(DEPTH_MAX));
         let from = leaf.checked_shl(bits).unwrap_or(0);
-        Within(from)..=Within(from | u32::MAX.checked_shr(u32::BITS - bits).unwrap_or(0))
+        KeyPosition(from)..=KeyPosition(from | u32::MAX.checked_shr(u32::BITS - bits).unwrap_or(0))
     }
 }

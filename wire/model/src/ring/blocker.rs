@@ -60,22 +60,22 @@ impl Record {
         }
         let leaving = self
             .member_names(|node| self.entry(node).is_some_and(|entry| entry.state == MemberState::Leaving));
-        if self.goal.is_none() && !leaving.is_empty() && !down.is_empty() {
+        if self.target.is_none() && !leaving.is_empty() && !down.is_empty() {
             return alloc::vec![Blocker::HandoffPending { leaving, down }];
         }
         self.blocked_moves(is_up)
     }
 
     fn blocked_moves(&self, is_up: impl Fn(&NodeId) -> bool) -> Vec<Blocker> {
-        let Some(goal) = &self.goal else { return Vec::new() };
+        let Some(target) = &self.target else { return Vec::new() };
         let mut blocked: BTreeMap<Replicas, (usize, BTreeSet<NodeId>)> = BTreeMap::new();
-        for row in self.pending_rows(goal) {
-            if self.next_move(&row, goal, |member| is_up(&member.node), &is_up).is_some() {
+        for row in self.pending_rows(target) {
+            if self.next_move(&row, target, |member| is_up(&member.node), &is_up).is_some() {
                 continue;
             }
             let (partition, profile) = row;
             let involved =
-                self.placement.replicas(&profile, partition).chain(goal.replicas(&profile, partition));
+                self.placement.replicas(&profile, partition).chain(target.replicas(&profile, partition));
             let (partitions, down) = blocked.entry(profile.clone()).or_default();
             *partitions += 1;
             down.extend(involved.map(|member| member.node).filter(|node| !is_up(node)));

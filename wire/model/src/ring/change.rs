@@ -22,7 +22,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 pub use members::{MemberChange, MemberChanges};
 use serde::{Deserialize, Serialize};
-pub use voters::{Electorate, Franchise};
+pub use voters::{Electorate, VoteStatus};
 
 /// Identifies a change. The requester generates it randomly and keeps it across retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ pub enum Change {
     },
     /// Registers the new data directory of a member whose replicas are complete again, so that it regains its
     /// vote.
-    TakeSeat {
+    Rejoin {
         /// The member, with its new directory.
         member: Member,
     },
@@ -67,7 +67,7 @@ pub enum Change {
     Members(MemberChanges),
     /// Recovers after a majority of the voters is permanently gone. Removes those nodes, then proceeds as
     /// [`Change::RestoreVotes`] with all remaining members.
-    GiveUp {
+    ForceRemove {
         /// The nodes to remove.
         nodes: Vec<NodeId>,
         /// Every remaining member, with its current data directory.
@@ -204,7 +204,7 @@ impl Record {
         if self.changes.contains(&id) {
             return Ok(None);
         }
-        let step = change.step_after(self.step);
+        let step = change.next_version(self.step);
         let mut next = Record { step, prev: self.hash(), since: step, ..self.clone() };
         match change {
             Change::CreateKeyspace { name, properties } => next.create_keyspace(name, properties)?,
@@ -216,10 +216,10 @@ impl Record {
                 next.keyspace(name).ok_or_else(|| ChangeError::UnknownKeyspace(name.clone()))?;
                 next.keyspaces.retain(|keyspace| keyspace.name != *name);
             }
-            Change::TakeSeat { member } => next.register_directory(*member)?,
+            Change::Rejoin { member } => next.register_directory(*member)?,
             Change::Members(changes) => next.change_members(changes, self.since)?,
             Change::RestoreVotes { members } => next.restore_votes(members, &[])?,
-            Change::GiveUp { nodes, members } => {
+            Change::ForceRemove { nodes, members } => {
                 next.restore_votes(members, nodes)?;
                 next.drop_or_rescue_stranded();
             }
@@ -241,7 +241,7 @@ impl Record {
         profiles.sort_unstable();
         profiles.dedup();
         next.update_tables(&profiles)?;
-        if matches!(change, Change::Members(_) | Change::GiveUp { .. }) {
+        if matches!(change, Change::Members(_) | Change::ForceRemove { .. }) {
             next.compute_target()?;
         }
         next.voters = voters::elect(&next.voters, &next.roster);
@@ -258,7 +258,7 @@ impl Record {
             placement.with_profiles(self.step, self.partitions, profiles, &self.roster)
         };
         self.placement = updated(self.placement.clone())?;
-        self.goal = self.goal.take().map(updated).transpose()?;
+        self.target = self.target.take().map(updated).transpose()?;
         self.moves.retain(|one| profiles.contains(&one.profile));
         Ok(())
     }
@@ -272,7 +272,7 @@ impl Record {
             && self.cluster_name == before.cluster_name
             && (self.partitions, self.seed) == (before.partitions, before.seed)
             && self.last_keyspace >= before.last_keyspace
-            && before.forgotten.iter().all(|node| self.forgotten.contains(node))
+            && before.removed.iter().all(|node| self.removed.contains(node))
     }
 
     fn create_keyspace(&mut self, name: &KeyspaceName, properties: &Properties) -> Result<(), ChangeError> {
@@ -321,8 +321,8 @@ impl Record {
             *voter = member;
         }
         self.placement.update_directory(member);
-        if let Some(goal) = &mut self.goal {
-            goal.update_directory(member);
+        if let Some(target) = &mut self.target {
+            target.update_directory(member);
         }
         // The data that the member had received for its incoming moves was in the old directory.
         for one in self.moves.extract_if(.., |one| one.joins.is_some_and(|joins| joins.node == member.node)) {
@@ -375,7 +375,7 @@ impl Record {
 
 impl Change {
     /// The version of the record that applies this change to a ring at version `step`.
-    pub fn step_after(&self, step: RingVersion) -> RingVersion {
+    pub fn next_version(&self, step: RingVersion) -> RingVersion {
         match self.electorate() {
             Electorate::Voters => step.next(),
             Electorate::AllBut(_) => step.next_reign(),
@@ -386,13 +386,13 @@ impl Change {
     pub fn electorate(&self) -> Electorate {
         match self {
             Change::RestoreVotes { .. } => Electorate::AllBut(Vec::new()),
-            Change::GiveUp { nodes, .. } => Electorate::AllBut(nodes.clone()),
+            Change::ForceRemove { nodes, .. } => Electorate::AllBut(nodes.clone()),
             Change::CreateKeyspace { .. }
             | Change::AlterKeyspace { .. }
             | Change::DropKeyspace { .. }
             | Change::Members(_)
             | Change::Access(_)
-            | Change::TakeSeat { .. } => Electorate::Voters,
+            | Change::Rejoin { .. } => Electorate::Voters,
         }
     }
 }

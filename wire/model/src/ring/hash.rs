@@ -16,19 +16,24 @@ const SHORT_KEY_BYTES: usize = 252;
 /// width hold about equally many keys. Merkle trees use at most 24 of the bits. The position is stored with
 /// the key, because readers of SSTables do not know the ring's seed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Within(pub u32);
+pub struct KeyPosition(pub u32);
 
 /// The partition and position of a key.
 ///
 /// Both come from xxh3-64, with the cluster's seed, over the keyspace ID (little endian) and the key. The
 /// highest bits select the partition, and the next 32 are the position. `partitions` must be a power of two
 /// from 1 to 32,768.
-pub fn place_of(seed: u64, partitions: u16, keyspace: KeyspaceId, key: &Key) -> (PartitionId, Within) {
+pub fn position_of(
+    seed: u64,
+    partitions: u16,
+    keyspace: KeyspaceId,
+    key: &Key,
+) -> (PartitionId, KeyPosition) {
     let bits = partitions.checked_ilog2().unwrap_or(0);
     let hash = key_hash(seed, keyspace, key);
     let partition = hash.checked_shr(64 - bits).unwrap_or(0);
     let within = (hash << bits) >> 32;
-    (PartitionId(u16::try_from(partition).unwrap_or(0)), Within(u32::try_from(within).unwrap_or(0)))
+    (PartitionId(u16::try_from(partition).unwrap_or(0)), KeyPosition(u32::try_from(within).unwrap_or(0)))
 }
 
 fn key_hash(seed: u64, keyspace: KeyspaceId, key: &Key) -> u64 {
@@ -42,7 +47,7 @@ mod tests {
     use super::*;
 
     fn of(seed: u64, partitions: u16, keyspace: u32, key: &[u8]) -> u16 {
-        place_of(seed, partitions, KeyspaceId(keyspace), &Key::new(key.to_vec()).unwrap()).0.0
+        position_of(seed, partitions, KeyspaceId(keyspace), &Key::new(key.to_vec()).unwrap()).0.0
     }
 
     #[test]
@@ -78,14 +83,14 @@ mod tests {
         let key = Key::new(&b"user:1"[..]).unwrap();
         let whole = key_hash(9, KeyspaceId(1), &key);
         for bits in 0..=15 {
-            let (partition, within) = place_of(9, 1 << bits, KeyspaceId(1), &key);
+            let (partition, within) = position_of(9, 1 << bits, KeyspaceId(1), &key);
             let joined = (u64::from(partition.0) << 32 | u64::from(within.0)) << (32 - bits);
             assert_eq!(joined, whole >> (32 - bits) << (32 - bits), "{bits}");
         }
-        assert_eq!(place_of(9, 256, KeyspaceId(1), &key).1, WITHIN_GOLDEN);
+        assert_eq!(position_of(9, 256, KeyspaceId(1), &key).1, WITHIN_GOLDEN);
     }
 
-    const WITHIN_GOLDEN: Within = Within(3_967_307_314);
+    const WITHIN_GOLDEN: KeyPosition = KeyPosition(3_967_307_314);
 
     #[test]
     fn keys_spread_evenly() {

@@ -20,11 +20,11 @@ pub use access::{AccessAction, AccessChange, AccessError, AccessList, Permission
 pub use blocker::Blocker;
 pub use catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 pub use change::{
-    Change, ChangeError, ChangeId, Electorate, Franchise, MemberChange, MemberChanges, Properties,
+    Change, ChangeError, ChangeId, Electorate, MemberChange, MemberChanges, Properties, VoteStatus,
 };
-pub use hash::{Within, place_of};
+pub use hash::{KeyPosition, position_of};
 pub use placement::{Placement, PlacementError};
-pub use record::{BadRecord, Founding, Move, Progress, Record};
+pub use record::{BadRecord, ClusterSpec, Move, MoveProgress, Record};
 pub use roster::{BadName, CertificateName, DcName, MemberState, NodeName, RosterEntry, Weight, ZoneName};
 pub use sources::intersects_majorities;
 pub use warning::Warning;

@@ -11,7 +11,7 @@ mod order;
 mod quota;
 
 use crate::id::{Member, PartitionId, RingVersion};
-use crate::level::Site;
+use crate::level::ReplicaSite;
 use crate::ring::catalogue::Replicas;
 use crate::ring::roster::{DcName, MemberState, RosterEntry};
 use alloc::vec::Vec;
@@ -89,7 +89,7 @@ impl Placement {
             return Err(PlacementError::Partitions(u32::from(partitions)));
         }
         let mut serving: Vec<&RosterEntry> =
-            roster.iter().filter(|entry| entry.state == MemberState::Member).collect();
+            roster.iter().filter(|entry| entry.state == MemberState::Serving).collect();
         serving.sort_by_key(|entry| entry.member);
         serving.dedup_by_key(|entry| entry.member.node);
         let members = serving.iter().map(|entry| (entry.member.node, (entry.member, entry.dc.clone())));
@@ -137,12 +137,12 @@ impl Placement {
     }
 
     /// Like [`Placement::replicas`], with each replica's data centre, for quorum arithmetic.
-    pub fn sites(&self, profile: &Replicas, partition: PartitionId) -> Vec<Site> {
+    pub fn sites(&self, profile: &Replicas, partition: PartitionId) -> Vec<ReplicaSite> {
         let row = self.table(profile).and_then(|table| table.row(usize::from(partition.0)));
         let site = |index: &u16| {
             let member = self.members.get(usize::from(*index))?;
             let dc = self.dcs.get(usize::from(self.dc(*index)))?;
-            Some(Site { node: member.node, dc: dc.clone() })
+            Some(ReplicaSite { node: member.node, dc: dc.clone() })
         };
         row.unwrap_or_default().iter().filter_map(site).collect()
     }

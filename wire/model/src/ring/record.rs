@@ -10,14 +10,14 @@ mod formats;
 mod moves;
 mod validation;
 
-pub use moves::{Move, Progress};
+pub use moves::{Move, MoveProgress};
 pub(super) use validation::{CHANGES_MAX, KEYSPACES_MAX};
 
 use super::access::AccessList;
 use super::change::ChangeId;
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, PartitionId, RingVersion};
 use crate::key::{Key, KeyspaceName};
-use crate::ring::Within;
+use crate::ring::KeyPosition;
 use crate::ring::catalogue::{Compression, Keyspace, Replicas};
 use crate::ring::placement::{Placement, PlacementError};
 use crate::ring::roster::RosterEntry;
@@ -44,7 +44,7 @@ pub struct Record {
     /// The members that decide the next record, sorted.
     pub voters: Vec<Member>,
     /// The permanently removed nodes, sorted.
-    pub forgotten: Vec<NodeId>,
+    pub removed: Vec<NodeId>,
     /// The number of partitions, a power of two.
     pub partitions: u16,
     /// The seed of the key hash.
@@ -52,7 +52,7 @@ pub struct Record {
     /// The current replica sets.
     pub placement: Placement,
     /// The target placement, while rebalancing is in progress.
-    pub goal: Option<Placement>,
+    pub target: Option<Placement>,
     /// The moves in flight, sorted by partition; at most one per replica set.
     pub moves: Vec<Move>,
     /// The keyspaces, sorted by ID.
@@ -87,7 +87,7 @@ pub enum BadRecord {
 
 /// The parameters of a new cluster.
 #[derive(Clone, Debug)]
-pub struct Founding {
+pub struct ClusterSpec {
     /// The cluster's ID, generated randomly.
     pub cluster: ClusterId,
     /// The cluster's name.
@@ -105,28 +105,28 @@ pub struct Founding {
 impl Record {
     /// The first record of a cluster. It has the keyspace `default` (ID 1, 3 replicas per data centre) with
     /// its placement, and all initial members are voters.
-    pub fn genesis(founding: Founding) -> Result<Record, BadRecord> {
-        let mut roster = founding.roster;
+    pub fn genesis(spec: ClusterSpec) -> Result<Record, BadRecord> {
+        let mut roster = spec.roster;
         roster.sort_by_key(|entry| entry.member);
         let keyspace = Keyspace::first();
         let profiles = [keyspace.replicas.clone()];
         let record = Record {
-            cluster: founding.cluster,
-            cluster_name: founding.cluster_name,
+            cluster: spec.cluster,
+            cluster_name: spec.cluster_name,
             step: RingVersion(1),
             prev: [0; 32],
             since: RingVersion(1),
             voters: roster.iter().map(|entry| entry.member).collect(),
-            forgotten: Vec::new(),
-            partitions: founding.partitions,
-            seed: founding.seed,
-            placement: Placement::compute(RingVersion(1), founding.partitions, &profiles, &roster, None)?,
-            goal: None,
+            removed: Vec::new(),
+            partitions: spec.partitions,
+            seed: spec.seed,
+            placement: Placement::compute(RingVersion(1), spec.partitions, &profiles, &roster, None)?,
+            target: None,
             moves: Vec::new(),
             last_keyspace: keyspace.id,
             keyspaces: alloc::vec![keyspace],
             changes: Vec::new(),
-            mac_keys: alloc::vec![founding.mac_key],
+            mac_keys: alloc::vec![spec.mac_key],
             access: AccessList::default(),
             roster,
         };
@@ -141,12 +141,12 @@ impl Record {
 
     /// The partition of a key.
     pub fn partition_of(&self, keyspace: KeyspaceId, key: &Key) -> PartitionId {
-        self.place_of(keyspace, key).0
+        self.position_of(keyspace, key).0
     }
 
     /// The partition of a key, and its position within that partition.
-    pub fn place_of(&self, keyspace: KeyspaceId, key: &Key) -> (PartitionId, Within) {
-        super::place_of(self.seed, self.partitions, keyspace, key)
+    pub fn position_of(&self, keyspace: KeyspaceId, key: &Key) -> (PartitionId, KeyPosition) {
+        super::position_of(self.seed, self.partitions, keyspace, key)
     }
 
     /// Looks up a keyspace by name.
@@ -160,7 +160,7 @@ impl Record {
     }
 
     /// The keyspaces whose SSTables are not compressed.
-    pub fn plain_keyspaces(&self) -> BTreeSet<KeyspaceId> {
+    pub fn uncompressed_keyspaces(&self) -> BTreeSet<KeyspaceId> {
         let plain = self.keyspaces.iter().filter(|keyspace| keyspace.compression == Compression::Off);
         plain.map(|keyspace| keyspace.id).collect()
     }
@@ -173,13 +173,13 @@ impl Record {
     }
 
     /// The highest epoch in a partition among the keyspaces that have this replication setting.
-    pub fn epoch_of_row(&self, profile: &Replicas, partition: PartitionId) -> RingVersion {
+    pub fn epoch_of_replica_set(&self, profile: &Replicas, partition: PartitionId) -> RingVersion {
         let keyspaces = self.keyspaces.iter().filter(|keyspace| keyspace.replicas == *profile);
         keyspaces.filter_map(|keyspace| self.epoch(keyspace.id, partition)).max().unwrap_or_default()
     }
 
     /// The last ring version that changed any of a partition's replica sets.
-    pub fn epoch_of_rows(&self, partition: PartitionId) -> RingVersion {
+    pub fn partition_epoch(&self, partition: PartitionId) -> RingVersion {
         let profiles = self.keyspaces.iter().map(|keyspace| &keyspace.replicas);
         profiles.filter_map(|profile| self.placement.epoch(profile, partition)).max().unwrap_or_default()
     }

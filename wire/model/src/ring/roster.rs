@@ -123,13 +123,13 @@ impl From<Weight> for u16 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MemberState {
     /// Serving: the member is assigned its share of the replicas.
-    Member,
+    Serving,
     /// Drained, or being drained: the member gives up its replicas and stays in the cluster.
-    Absent,
+    Drained,
     /// Being decommissioned: the member gives up its replicas and is then removed.
     Leaving,
     /// Dead for a long time: other members take over its replicas until it returns.
-    Away,
+    Replaced,
 }
 
 /// One member in the ring record.

@@ -6,12 +6,12 @@
 use super::record::{Move, Record};
 use super::roster::DcName;
 use crate::id::NodeId;
-use crate::level::Site;
+use crate::level::ReplicaSite;
 
 /// Whether the replicas selected by `is_read` intersect every majority of a replica set, both overall and
 /// within `dc`.
 pub fn intersects_majorities(
-    replicas: &[Site],
+    replicas: &[ReplicaSite],
     dc: &DcName,
     is_removed: impl Fn(&NodeId) -> bool,
     is_read: impl Fn(&NodeId) -> bool,
@@ -22,7 +22,7 @@ pub fn intersects_majorities(
 /// Whether `counts` selects `needed(size)` replicas, or all that were not removed, both overall and within
 /// `dc`.
 fn reaches(
-    replicas: &[Site],
+    replicas: &[ReplicaSite],
     dc: &DcName,
     needed: fn(usize) -> usize,
     is_removed: impl Fn(&NodeId) -> bool,

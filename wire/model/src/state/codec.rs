@@ -12,7 +12,7 @@
 //! kind 2 | as kind 1 | watermark: 1 + its index among the live versions; or 0, issued 8, writer 16, seq
 //! ```
 //!
-//! A state without a [blind-write watermark](KeyState::swept) uses kind 1, which protocol 1 nodes can read.
+//! A state without a [blind-write watermark](KeyState::watermark) uses kind 1, which protocol 1 nodes can read.
 
 use super::superseded::SupersededSet;
 use super::{BadState, Body, KeyState, Stamp, Version, body_bytes};
@@ -39,19 +39,19 @@ impl KeyState {
         let mut bytes = Vec::with_capacity(self.encoded_size_hint());
         let out = &mut bytes;
 
-        out.push(if self.swept.is_some() { KIND_WITH_WATERMARK } else { KIND });
+        out.push(if self.watermark.is_some() { KIND_WITH_WATERMARK } else { KIND });
         self.context.encode_into(out);
         put_length(out, self.live.len());
         for (rid, version) in &self.live {
             put_version(out, &self.context, rid, version);
         }
-        put_length(out, self.settled.entries().len());
-        for (hash, issued) in self.settled.entries() {
+        put_length(out, self.superseded.entries().len());
+        for (hash, issued) in self.superseded.entries() {
             out.extend_from_slice(&hash.to_le_bytes());
             out.extend_from_slice(&issued.0.to_le_bytes());
         }
-        if let Some(swept) = &self.swept {
-            put_watermark(out, swept, &self.live);
+        if let Some(watermark) = &self.watermark {
+            put_watermark(out, watermark, &self.live);
         }
         Bytes::from(bytes)
     }
@@ -89,8 +89,8 @@ impl KeyState {
     fn encoded_size_hint(&self) -> usize {
         let version_bytes = |version: &Version| 49 + 13 * version.dots.len() + body_bytes(&version.body);
         let versions: usize = self.live.iter().map(|(_, version)| version_bytes(version)).sum();
-        let swept = if self.swept.is_some() { 34 } else { 0 };
-        16 + 34 * self.context.len() + versions + SETTLED_BYTES * self.settled.entries().len() + swept
+        let watermark = if self.watermark.is_some() { 34 } else { 0 };
+        16 + 34 * self.context.len() + versions + SETTLED_BYTES * self.superseded.entries().len() + watermark
     }
 }
 
@@ -114,13 +114,14 @@ fn put_version(out: &mut Vec<u8>, context: &Context, rid: &RequestId, version: &
     }
 }
 
-fn put_watermark(out: &mut Vec<u8>, swept: &Stamp, live: &[(RequestId, Version)]) {
-    let index = live.iter().position(|(rid, version)| *rid == swept.rid && version.issued == swept.issued);
+fn put_watermark(out: &mut Vec<u8>, watermark: &Stamp, live: &[(RequestId, Version)]) {
+    let index =
+        live.iter().position(|(rid, version)| *rid == watermark.rid && version.issued == watermark.issued);
     put_length(out, index.map_or(0, |index| index + 1));
     if index.is_none() {
-        out.extend_from_slice(&swept.issued.0.to_le_bytes());
-        out.extend_from_slice(&swept.rid.writer.to_le_bytes());
-        put_varint(out, swept.rid.seq);
+        out.extend_from_slice(&watermark.issued.0.to_le_bytes());
+        out.extend_from_slice(&watermark.rid.writer.to_le_bytes());
+        put_varint(out, watermark.rid.seq);
     }
 }
 
@@ -128,21 +129,21 @@ fn put_watermark(out: &mut Vec<u8>, swept: &Stamp, live: &[(RequestId, Version)]
 /// be encoded by index.
 fn read_watermark(reader: &mut ByteReader<'_>, mut state: KeyState) -> Option<KeyState> {
     let stamp = |(rid, version): &(RequestId, Version)| Stamp { issued: version.issued, rid: *rid };
-    let swept = match usize::try_from(reader.canonical_varint()?).ok()?.checked_sub(1) {
+    let watermark = match usize::try_from(reader.canonical_varint()?).ok()?.checked_sub(1) {
         Some(index) => stamp(state.live.get(index)?),
         None => {
             let issued = Hlc(reader.u64()?);
             let rid =
                 RequestId { writer: u128::from_le_bytes(reader.array()?), seq: reader.canonical_varint()? };
-            let swept = Stamp { issued, rid };
-            if state.live.iter().any(|live| stamp(live) == swept) {
+            let watermark = Stamp { issued, rid };
+            if state.live.iter().any(|live| stamp(live) == watermark) {
                 return None;
             }
-            swept
+            watermark
         }
     };
-    state.swept = Some(swept);
-    state.live.iter().all(|live| stamp(live) >= swept).then_some(state)
+    state.watermark = Some(watermark);
+    state.live.iter().all(|live| stamp(live) >= watermark).then_some(state)
 }
 
 fn read_state(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeyState> {
@@ -163,9 +164,9 @@ fn read_state(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Opt
     while let (Some(hash), Some(issued)) = (numbers.next(), numbers.next()) {
         entries.push((hash, Hlc(issued)));
     }
-    let settled = SupersededSet::from_sorted(entries)?;
-    let apart = live.iter().all(|(rid, _)| settled.is_empty() || !settled.contains(rid.hash64()));
-    (apart && dots_are_distinct(&live)).then_some(KeyState { context, live, settled, swept: None })
+    let superseded = SupersededSet::from_sorted(entries)?;
+    let apart = live.iter().all(|(rid, _)| superseded.is_empty() || !superseded.contains(rid.hash64()));
+    (apart && dots_are_distinct(&live)).then_some(KeyState { context, live, superseded, watermark: None })
 }
 
 fn read_version(

@@ -2,20 +2,20 @@
 //!
 //! Invariant: a write that supersedes all siblings is accepted however far merges have grown the state.
 
-use super::{Body, KeyState, SIBLING_BYTES_MAX, SIBLINGS_MAX, Seen, Stamp, Version, body_bytes};
+use super::{Body, KeyState, SIBLING_BYTES_MAX, SIBLINGS_MAX, Stamp, Supersedes, Version, body_bytes};
 use crate::id::RequestId;
 
 impl KeyState {
     /// Whether a write respects the limits. Above the size limit, it must not increase the total.
-    pub(super) fn has_capacity_for(&self, body: &Body, seen: &Seen, stamp: Stamp) -> bool {
+    pub(super) fn has_capacity_for(&self, body: &Body, seen: &Supersedes, stamp: Stamp) -> bool {
         let (present, added) = (total_bytes(self.live.iter()), body_bytes(body));
         if self.live.len() < SIBLINGS_MAX && present + added <= SIBLING_BYTES_MAX {
             return true;
         }
         let remaining = self.live.iter().filter(|(rid, version)| match seen {
-            Seen::Nothing => true,
-            Seen::Present | Seen::Older => stamp < Stamp { issued: version.issued, rid: *rid },
-            Seen::Token { .. } => !seen.covers(rid.hash64(), version),
+            Supersedes::Nothing => true,
+            Supersedes::Present | Supersedes::Older => stamp < Stamp { issued: version.issued, rid: *rid },
+            Supersedes::Token { .. } => !seen.covers(rid.hash64(), version),
         });
         remaining.clone().count() < SIBLINGS_MAX
             && total_bytes(remaining) + added <= SIBLING_BYTES_MAX.max(present)
@@ -39,7 +39,13 @@ mod tests {
         Body::Value(vec![0; bytes].into())
     }
 
-    fn mint(state: &mut KeyState, node: u8, seq: u64, body: Body, seen: Seen) -> Result<Minted, MintError> {
+    fn mint(
+        state: &mut KeyState,
+        node: u8,
+        seq: u64,
+        body: Body,
+        seen: Supersedes,
+    ) -> Result<Minted, MintError> {
         let rid = RequestId { writer: node.into(), seq };
         let write = Write { rid, issued: Hlc::from_ms(seq), expires: None, body, seen, retry: false };
         state.mint(DotAuthor { node: NodeId([node; 16]), life: InstanceId(1) }, seq, &write)
@@ -51,7 +57,7 @@ mod tests {
         for node in 1..=nodes {
             let mut state = KeyState::default();
             for seq in 1..=count {
-                mint(&mut state, node, seq, body.clone(), Seen::Nothing).unwrap();
+                mint(&mut state, node, seq, body.clone(), Supersedes::Nothing).unwrap();
             }
             merged.merge(&state);
         }
@@ -59,18 +65,18 @@ mod tests {
     }
 
     /// The context of a read, after its round trip through a client.
-    fn context(state: &KeyState) -> Seen {
+    fn context(state: &KeyState) -> Supersedes {
         let key = Key::new(&b"k"[..]).unwrap();
         let text = Token::of(state).seal(&[1; 32], KeyspaceId(1), &key);
-        Token::open(&text, &[[1; 32]], KeyspaceId(1), &key).unwrap().into_seen()
+        Token::open(&text, &[[1; 32]], KeyspaceId(1), &key).unwrap().into_supersedes()
     }
 
     #[test]
     fn one_byte_past_the_size_limit_is_refused_and_changes_nothing() {
         let full = siblings(1, 7, SEVENTH);
         let mut state = full.clone();
-        assert_eq!(mint(&mut state, 1, 8, value(1), Seen::Nothing), Err(MintError::TooManySiblings));
-        assert_eq!(mint(&mut state, 1, 7, value(SEVENTH), Seen::Nothing), Ok(Minted::Known), "a retry");
+        assert_eq!(mint(&mut state, 1, 8, value(1), Supersedes::Nothing), Err(MintError::TooManySiblings));
+        assert_eq!(mint(&mut state, 1, 7, value(SEVENTH), Supersedes::Nothing), Ok(Minted::Known), "a retry");
         assert!(state == full);
     }
 
@@ -78,8 +84,8 @@ mod tests {
     fn a_state_past_the_size_limit_accepts_only_writes_that_do_not_grow_it() {
         let first = context(&siblings(1, 1, SEVENTH));
         for (body, seen, is_accepted) in [
-            (value(1), Seen::Nothing, false),
-            (Body::Tombstone, Seen::Nothing, true),
+            (value(1), Supersedes::Nothing, false),
+            (Body::Tombstone, Supersedes::Nothing, true),
             (value(SEVENTH), first.clone(), true),
             (value(SEVENTH + 1), first, false),
         ] {
@@ -91,7 +97,7 @@ mod tests {
     fn a_state_merged_past_either_limit_keeps_every_sibling_until_one_write_resolves_it() {
         for (merged, count) in [(siblings(3, 7, SEVENTH), 21), (siblings(3, 64, 1), 192)] {
             assert_eq!(merged.live().len(), count);
-            for seen in [context(&merged), Seen::Older, Seen::Present] {
+            for seen in [context(&merged), Supersedes::Older, Supersedes::Present] {
                 let mut resolved = merged.clone();
                 mint(&mut resolved, 1, 100, value(SEVENTH), seen).unwrap();
                 let mut replica = merged.clone();

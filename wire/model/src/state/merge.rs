@@ -4,7 +4,7 @@
 //! commutative, associative and idempotent over reachable states). The `superseded` module describes the cost
 //! of bounding the set of superseded request IDs.
 
-use super::{Body, KeyState, Merged, Version};
+use super::{Body, KeyState, MergeOutcome, Version};
 use crate::context::Context;
 use crate::id::{Dot, RequestId};
 use alloc::vec::Vec;
@@ -13,12 +13,12 @@ use core::mem;
 
 impl KeyState {
     /// Merges another replica's state of the key into this one.
-    pub fn merge(&mut self, other: &KeyState) -> Merged {
-        let mut merged = Merged::default();
-        let superseded_before = self.settled.clone();
-        self.settled.merge(&other.settled);
-        merged.changed |= self.swept < other.swept;
-        self.swept = self.swept.max(other.swept);
+    pub fn merge(&mut self, other: &KeyState) -> MergeOutcome {
+        let mut merged = MergeOutcome::default();
+        let superseded_before = self.superseded.clone();
+        self.superseded.merge(&other.superseded);
+        merged.changed |= self.watermark < other.watermark;
+        self.watermark = self.watermark.max(other.watermark);
 
         let mine = mem::take(&mut self.live);
         self.live.reserve(mine.len().max(other.live.len()));
@@ -46,8 +46,8 @@ impl KeyState {
                 }
             }
         }
-        self.settled.truncate();
-        merged.changed |= self.settled != superseded_before;
+        self.superseded.truncate();
+        merged.changed |= self.superseded != superseded_before;
         if !self.context.covers(&other.context) {
             self.context.merge(&other.context);
             merged.changed = true;
@@ -100,7 +100,7 @@ impl KeyState {
     /// Whether a version is recorded as superseded, or is below the blind-write watermark.
     fn is_superseded(&self, rid: &RequestId, version: &Version) -> bool {
         self.is_below_watermark(rid, version)
-            || (!self.settled.is_empty() && self.settled.contains(rid.hash64()))
+            || (!self.superseded.is_empty() && self.superseded.contains(rid.hash64()))
     }
 }
 

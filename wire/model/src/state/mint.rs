@@ -3,7 +3,7 @@
 //! Invariants I-1 (a known request is never minted again on this replica) and I-2 (the context grows only by
 //! the write's token and its own dot).
 
-use super::{KeyState, MintError, Minted, Seen, Stamp, Version, Write};
+use super::{KeyState, MintError, Minted, Stamp, Supersedes, Version, Write};
 use crate::id::{Dot, DotAuthor};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -14,9 +14,9 @@ impl KeyState {
     /// A write below the blind-write watermark was concurrent with the blind write that superseded it, and
     /// counts as [`Minted::Known`].
     ///
-    /// [`Seen::Present`] is adjusted in three cases:
+    /// [`Supersedes::Present`] is adjusted in three cases:
     ///
-    /// - If the state has a watermark, the write acts as [`Seen::Older`].
+    /// - If the state has a watermark, the write acts as [`Supersedes::Older`].
     /// - Otherwise a retry becomes a sibling. A later write may have superseded its first attempt; if the
     ///   retry superseded that write in turn, a merge would drop both.
     /// - A write that is no newer than any entry of a full superseded set also becomes a sibling, since it
@@ -34,8 +34,10 @@ impl KeyState {
             return Ok(Minted::Known);
         }
         let seen = match &write.seen {
-            Seen::Present if self.swept.is_some() => &Seen::Older,
-            Seen::Present if write.retry || self.settled.may_have_evicted(write.issued) => &Seen::Nothing,
+            Supersedes::Present if self.watermark.is_some() => &Supersedes::Older,
+            Supersedes::Present if write.retry || self.superseded.may_have_evicted(write.issued) => {
+                &Supersedes::Nothing
+            }
             seen => seen,
         };
         let stamp = Stamp { issued: write.issued, rid: write.rid };
@@ -60,29 +62,29 @@ impl KeyState {
 
     /// Removes the versions that a write supersedes. A write never supersedes its own request, even if its
     /// token lists it.
-    fn supersede(&mut self, seen: &Seen, stamp: Stamp) {
+    fn supersede(&mut self, seen: &Supersedes, stamp: Stamp) {
         let (own, issued) = (stamp.rid.hash64(), stamp.issued);
         match seen {
-            Seen::Nothing => return,
-            Seen::Older => return self.raise_watermark(stamp),
-            Seen::Present => {
-                let settled = &mut self.settled;
+            Supersedes::Nothing => return,
+            Supersedes::Older => return self.raise_watermark(stamp),
+            Supersedes::Present => {
+                let superseded = &mut self.superseded;
                 self.live.retain(|(rid, version)| {
                     let stays = stamp < Stamp { issued: version.issued, rid: *rid };
                     if !stays {
-                        settled.insert(rid.hash64(), version.issued);
+                        superseded.insert(rid.hash64(), version.issued);
                     }
                     stays
                 });
             }
-            Seen::Token { context, rids, ages } => {
-                self.raise_watermark_to(ages.swept);
-                let settled = &mut self.settled;
+            Supersedes::Token { context, rids, clocks } => {
+                self.raise_watermark_to(clocks.watermark);
+                let superseded = &mut self.superseded;
                 self.live.retain(|(rid, version)| {
                     let hash = rid.hash64();
                     let stays = hash == own || !seen.covers(hash, version);
                     if !stays {
-                        settled.insert(hash, version.issued);
+                        superseded.insert(hash, version.issued);
                     }
                     stays
                 });
@@ -91,26 +93,26 @@ impl KeyState {
                 // upper bound. Rank them among the newest even if the writer's clock went backwards: a full
                 // set would otherwise evict them immediately, and the ID may be the token's only evidence of
                 // a version.
-                let issued = settled.next().max(issued);
+                let issued = superseded.next().max(issued);
                 let unmet: Vec<u64> =
-                    rids.iter().copied().filter(|hash| *hash != own && !settled.contains(*hash)).collect();
+                    rids.iter().copied().filter(|hash| *hash != own && !superseded.contains(*hash)).collect();
                 for hash in unmet {
-                    settled.insert(hash, issued);
+                    superseded.insert(hash, issued);
                 }
                 self.context.merge(context);
             }
         }
-        self.settled.truncate();
+        self.superseded.truncate();
     }
 }
 
-impl Seen {
+impl Supersedes {
     /// Whether the write supersedes this version by causality. Timestamps are not compared.
     pub(super) fn covers(&self, hash: u64, version: &Version) -> bool {
         match self {
-            Seen::Present => true,
-            Seen::Nothing | Seen::Older => false,
-            Seen::Token { context, rids, .. } => {
+            Supersedes::Present => true,
+            Supersedes::Nothing | Supersedes::Older => false,
+            Supersedes::Token { context, rids, .. } => {
                 version.dots.iter().any(|dot| context.contains(dot)) || rids.contains(&hash)
             }
         }

@@ -1,6 +1,6 @@
 //! The bounded set of a key's superseded request IDs, which keeps a late retry from returning as a sibling.
 //!
-//! Invariant I-5: the set is a map in which the greater timestamp wins, truncated to the [`SETTLED_MAX`]
+//! Invariant I-5: the set is a map in which the greater timestamp wins, truncated to the [`SUPERSEDED_MAX`]
 //! latest entries by (timestamp, hash). Truncating a subset to its latest k entries does not change the
 //! latest k of a union, so every merge and mint can truncate, in any order. Truncating only when minting
 //! would let the set grow without bound on a replica that never mints.
@@ -16,7 +16,7 @@ use crate::hlc::Hlc;
 use alloc::vec::Vec;
 
 /// Maximum number of superseded request IDs kept per key. The oldest are evicted first.
-pub const SETTLED_MAX: usize = 64;
+pub const SUPERSEDED_MAX: usize = 64;
 
 /// The sorted hashes of superseded request IDs, each with a timestamp no earlier than its first attempt's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,7 +26,7 @@ impl SupersededSet {
     /// Wraps decoded entries. `None` if they are not strictly sorted, or exceed the limit.
     pub fn from_sorted(entries: Vec<(u64, Hlc)>) -> Option<SupersededSet> {
         let sorted = entries.is_sorted_by(|a, b| a.0 < b.0);
-        (sorted && entries.len() <= SETTLED_MAX).then_some(SupersededSet(entries))
+        (sorted && entries.len() <= SUPERSEDED_MAX).then_some(SupersededSet(entries))
     }
 
     pub fn entries(&self) -> &[(u64, Hlc)] {
@@ -70,9 +70,9 @@ impl SupersededSet {
         }
     }
 
-    /// Evicts all but the latest [`SETTLED_MAX`] entries.
+    /// Evicts all but the latest [`SUPERSEDED_MAX`] entries.
     pub fn truncate(&mut self) {
-        let Some(excess @ 1..) = self.0.len().checked_sub(SETTLED_MAX) else { return };
+        let Some(excess @ 1..) = self.0.len().checked_sub(SUPERSEDED_MAX) else { return };
         let mut order: Vec<(Hlc, u64)> = self.0.iter().map(|(hash, issued)| (*issued, *hash)).collect();
         let (_, oldest_kept, _) = order.select_nth_unstable(excess);
         let oldest_kept = *oldest_kept;
@@ -83,7 +83,7 @@ impl SupersededSet {
     /// superseded the current version, both would be lost, since other replicas may still record the retry as
     /// superseded.
     pub fn may_have_evicted(&self, issued: Hlc) -> bool {
-        self.0.len() >= SETTLED_MAX && self.0.iter().all(|(_, kept)| issued <= *kept)
+        self.0.len() >= SUPERSEDED_MAX && self.0.iter().all(|(_, kept)| issued <= *kept)
     }
 
     fn find(&self, hash: u64) -> Result<usize, usize> {

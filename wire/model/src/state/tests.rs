@@ -13,7 +13,7 @@ fn rid(seq: u64) -> RequestId {
     RequestId { writer: 7, seq }
 }
 
-fn write(seq: u64, value: &str, seen: Seen) -> Write {
+fn write(seq: u64, value: &str, seen: Supersedes) -> Write {
     let body = Body::Value(Bytes::copy_from_slice(value.as_bytes()));
     Write { rid: rid(seq), issued: Hlc::from_ms(1_000 + seq), expires: None, body, seen, retry: false }
 }
@@ -23,41 +23,41 @@ fn values(state: &KeyState) -> Vec<Bytes> {
         Body::Value(value) => value.clone(),
         Body::Tombstone => unreachable!("reads do not return tombstones"),
     };
-    state.shown(0).map(value).collect()
+    state.visible(0).map(value).collect()
 }
 
-fn seen(state: &KeyState) -> Seen {
-    crate::Token::of(state).into_seen()
+fn seen(state: &KeyState) -> Supersedes {
+    crate::Token::of(state).into_supersedes()
 }
 
 #[test]
 fn blind_write_supersedes_the_current_version() {
     let mut state = KeyState::default();
-    let first = state.mint(actor(1), 1, &write(1, "a", Seen::Present));
+    let first = state.mint(actor(1), 1, &write(1, "a", Supersedes::Present));
     assert_eq!(first, Ok(Minted::New(Dot { actor: actor(1), counter: 1 })));
-    state.mint(actor(1), 2, &write(2, "b", Seen::Present)).unwrap();
+    state.mint(actor(1), 2, &write(2, "b", Supersedes::Present)).unwrap();
     assert_eq!(values(&state), ["b"]);
-    assert_eq!(state.settled(), [(rid(1).hash64(), Hlc::from_ms(1_001))]);
+    assert_eq!(state.superseded(), [(rid(1).hash64(), Hlc::from_ms(1_001))]);
     assert!(state.knows(&rid(1)) && state.knows(&rid(2)) && !state.knows(&rid(3)));
 }
 
 #[test]
 fn a_retry_is_not_minted_again() {
     let mut state = KeyState::default();
-    state.mint(actor(1), 1, &write(1, "a", Seen::Present)).unwrap();
+    state.mint(actor(1), 1, &write(1, "a", Supersedes::Present)).unwrap();
     let live = state.clone();
-    assert_eq!(state.mint(actor(1), 2, &write(1, "a", Seen::Present)), Ok(Minted::Known));
+    assert_eq!(state.mint(actor(1), 2, &write(1, "a", Supersedes::Present)), Ok(Minted::Known));
     assert_eq!(state, live);
-    state.mint(actor(1), 2, &write(2, "b", Seen::Present)).unwrap();
-    let settled = state.clone();
-    assert_eq!(state.mint(actor(1), 3, &write(1, "a", Seen::Nothing)), Ok(Minted::Known));
-    assert_eq!(state, settled);
+    state.mint(actor(1), 2, &write(2, "b", Supersedes::Present)).unwrap();
+    let superseded = state.clone();
+    assert_eq!(state.mint(actor(1), 3, &write(1, "a", Supersedes::Nothing)), Ok(Minted::Known));
+    assert_eq!(state, superseded);
 }
 
 #[test]
 fn writes_with_one_context_become_siblings_and_their_joint_context_supersedes_both() {
     let mut state = KeyState::default();
-    state.mint(actor(1), 1, &write(1, "base", Seen::Present)).unwrap();
+    state.mint(actor(1), 1, &write(1, "base", Supersedes::Present)).unwrap();
     let context = seen(&state);
     let stale = context.clone();
     state.mint(actor(1), 2, &write(2, "x", context.clone())).unwrap();
@@ -74,21 +74,21 @@ fn writes_with_one_context_become_siblings_and_their_joint_context_supersedes_bo
 fn two_mints_of_one_request_are_one_version() {
     let mut a = KeyState::default();
     let mut b = KeyState::default();
-    a.mint(actor(1), 1, &write(1, "v", Seen::Nothing)).unwrap();
-    b.mint(actor(2), 1, &write(1, "v", Seen::Nothing)).unwrap();
+    a.mint(actor(1), 1, &write(1, "v", Supersedes::Nothing)).unwrap();
+    b.mint(actor(2), 1, &write(1, "v", Supersedes::Nothing)).unwrap();
     let merged = a.merge(&b);
-    assert_eq!(merged, Merged { changed: true, clashes: 0 });
+    assert_eq!(merged, MergeOutcome { changed: true, clashes: 0 });
     assert_eq!(a.live()[0].1.dots.len(), 2);
-    assert_eq!(a.merge(&b), Merged::default());
+    assert_eq!(a.merge(&b), MergeOutcome::default());
 }
 
 #[test]
 fn token_supersedes_a_request_that_the_replica_receives_later() {
     let mut a = KeyState::default();
-    a.mint(actor(1), 1, &write(1, "old", Seen::Nothing)).unwrap();
+    a.mint(actor(1), 1, &write(1, "old", Supersedes::Nothing)).unwrap();
     // A second replica mints the retry, and a third has received neither attempt.
     let mut b = KeyState::default();
-    b.mint(actor(2), 1, &write(1, "old", Seen::Nothing)).unwrap();
+    b.mint(actor(2), 1, &write(1, "old", Supersedes::Nothing)).unwrap();
     let mut c = KeyState::default();
     c.mint(actor(3), 1, &write(2, "new", seen(&a))).unwrap();
     c.merge(&b);
@@ -100,7 +100,7 @@ fn token_supersedes_a_request_that_the_replica_receives_later() {
 #[test]
 fn write_is_not_superseded_by_its_own_token() {
     let mut a = KeyState::default();
-    a.mint(actor(1), 1, &write(1, "v", Seen::Nothing)).unwrap();
+    a.mint(actor(1), 1, &write(1, "v", Supersedes::Nothing)).unwrap();
     let mut b = KeyState::default();
     b.mint(actor(2), 1, &write(1, "v", seen(&a))).unwrap();
     assert_eq!(values(&b), ["v"]);
@@ -111,14 +111,14 @@ fn write_is_not_superseded_by_its_own_token() {
 #[test]
 fn tombstones_and_expired_values_are_not_visible() {
     let mut state = KeyState::default();
-    let mut expiring = write(1, "v", Seen::Present);
+    let mut expiring = write(1, "v", Supersedes::Present);
     expiring.expires = Some(500);
     state.mint(actor(1), 1, &expiring).unwrap();
-    assert_eq!((state.shown(499).count(), state.shown(500).count()), (1, 0));
-    let mut delete = write(2, "", Seen::Present);
+    assert_eq!((state.visible(499).count(), state.visible(500).count()), (1, 0));
+    let mut delete = write(2, "", Supersedes::Present);
     delete.body = Body::Tombstone;
     state.mint(actor(1), 2, &delete).unwrap();
-    assert_eq!((state.live().len(), state.shown(0).count()), (1, 0));
+    assert_eq!((state.live().len(), state.visible(0).count()), (1, 0));
 }
 
 /// A replica that was offline returns with tombstones that the other replicas have garbage-collected. The
@@ -127,16 +127,16 @@ fn tombstones_and_expired_values_are_not_visible() {
 fn returning_tombstones_do_not_delete_newer_writes() {
     let delete = |seq, seen| Write { body: Body::Tombstone, ..write(seq, "", seen) };
     let mut dead = KeyState::default();
-    dead.mint(actor(1), 1, &write(1, "v", Seen::Nothing)).unwrap();
+    dead.mint(actor(1), 1, &write(1, "v", Supersedes::Nothing)).unwrap();
     let token = seen(&dead);
     dead.mint(actor(1), 2, &delete(2, token)).unwrap();
     let mut two = dead.clone();
-    two.mint(actor(2), 1, &delete(3, Seen::Nothing)).unwrap();
+    two.mint(actor(2), 1, &delete(3, Supersedes::Nothing)).unwrap();
     let mut blind = dead.clone();
-    blind.mint(actor(2), 1, &delete(3, Seen::Older)).unwrap();
+    blind.mint(actor(2), 1, &delete(3, Supersedes::Older)).unwrap();
     assert_eq!((two.live().len(), blind.live().len()), (2, 1));
     for returning in [dead, two, blind] {
-        for written in [Seen::Nothing, Seen::Older, Seen::Present] {
+        for written in [Supersedes::Nothing, Supersedes::Older, Supersedes::Present] {
             let mut replica = KeyState::default();
             replica.mint(actor(1), 3, &write(4, "new", written)).unwrap();
             let mut back = returning.clone();
@@ -152,25 +152,25 @@ fn a_write_past_the_sibling_limit_changes_nothing() {
     let mut state = KeyState::default();
     let limit = u64::try_from(SIBLINGS_MAX).unwrap();
     for seq in 1..=limit {
-        state.mint(actor(1), seq, &write(seq, "v", Seen::Nothing)).unwrap();
+        state.mint(actor(1), seq, &write(seq, "v", Supersedes::Nothing)).unwrap();
     }
     let (full, context) = (state.clone(), seen(&state));
-    let refused = state.mint(actor(1), limit + 1, &write(limit + 1, "v", Seen::Nothing));
+    let refused = state.mint(actor(1), limit + 1, &write(limit + 1, "v", Supersedes::Nothing));
     assert_eq!(refused, Err(MintError::TooManySiblings));
     assert_eq!(state, full);
     state.mint(actor(1), limit + 1, &write(limit + 1, "one", context)).unwrap();
     assert_eq!(values(&state), ["one"]);
-    assert_eq!(state.settled().len(), SETTLED_MAX);
+    assert_eq!(state.superseded().len(), SUPERSEDED_MAX);
 }
 
 #[test]
 fn superseded_set_keeps_the_latest_requests() {
     let mut a = KeyState::default();
     for seq in 1..=200 {
-        a.mint(actor(1), seq, &write(seq, "v", Seen::Present)).unwrap();
+        a.mint(actor(1), seq, &write(seq, "v", Supersedes::Present)).unwrap();
     }
-    assert_eq!(a.settled().len(), SETTLED_MAX);
-    assert!(a.settled().iter().all(|(_, issued)| issued.ms() > 1_000 + 199 - 64));
+    assert_eq!(a.superseded().len(), SUPERSEDED_MAX);
+    assert!(a.superseded().iter().all(|(_, issued)| issued.ms() > 1_000 + 199 - 64));
     let mut b = KeyState::default();
     b.merge(&a);
     assert_eq!(a, b);
@@ -181,14 +181,14 @@ fn superseded_set_keeps_the_latest_requests() {
 #[test]
 fn retry_of_an_evicted_request_supersedes_nothing() {
     let mut behind = KeyState::default();
-    behind.mint(actor(1), 1, &write(1, "early", Seen::Present)).unwrap();
-    behind.mint(actor(1), 2, &write(2, "later", Seen::Present)).unwrap();
+    behind.mint(actor(1), 1, &write(1, "early", Supersedes::Present)).unwrap();
+    behind.mint(actor(1), 2, &write(2, "later", Supersedes::Present)).unwrap();
     let mut ahead = behind.clone();
     for counter in 3..=100 {
-        ahead.mint(actor(1), counter, &write(counter, "latest", Seen::Present)).unwrap();
+        ahead.mint(actor(1), counter, &write(counter, "latest", Supersedes::Present)).unwrap();
     }
     assert!(behind.knows(&rid(1)) && !ahead.knows(&rid(1)));
-    ahead.mint(actor(1), 101, &write(1, "early", Seen::Present)).unwrap();
+    ahead.mint(actor(1), 101, &write(1, "early", Supersedes::Present)).unwrap();
     assert_eq!(values(&ahead), ["early", "latest"], "at worst a duplicate");
     behind.merge(&ahead);
     assert_eq!(values(&behind), ["latest"]);
@@ -199,15 +199,15 @@ fn retry_of_an_evicted_request_supersedes_nothing() {
 /// Only a newer write supersedes a version, so the newer of the two survives.
 #[test]
 fn two_writes_minted_in_both_orders_never_supersede_each_other() {
-    for (retried, left) in [(Seen::Present, 1), (Seen::Older, 1), (Seen::Nothing, 2)] {
+    for (retried, left) in [(Supersedes::Present, 1), (Supersedes::Older, 1), (Supersedes::Nothing, 2)] {
         let mint = |actor, first: &Write, second: &Write| {
             let mut state = KeyState::default();
             state.mint(actor, 1, first).unwrap();
             state.mint(actor, 2, second).unwrap();
             state
         };
-        let mut one = mint(actor(1), &write(1, "a", Seen::Present), &write(2, "b", retried.clone()));
-        let two = mint(actor(2), &write(2, "b", Seen::Present), &write(1, "a", retried));
+        let mut one = mint(actor(1), &write(1, "a", Supersedes::Present), &write(2, "b", retried.clone()));
+        let two = mint(actor(2), &write(2, "b", Supersedes::Present), &write(1, "a", retried));
         one.merge(&two);
         assert_eq!(values(&one).len(), left);
     }
@@ -217,8 +217,8 @@ fn two_writes_minted_in_both_orders_never_supersede_each_other() {
 fn reused_request_id_resolves_equally_in_both_merge_orders() {
     let mut a = KeyState::default();
     let mut b = KeyState::default();
-    a.mint(actor(1), 1, &write(1, "one", Seen::Nothing)).unwrap();
-    b.mint(actor(2), 1, &write(1, "two", Seen::Nothing)).unwrap();
+    a.mint(actor(1), 1, &write(1, "one", Supersedes::Nothing)).unwrap();
+    b.mint(actor(2), 1, &write(1, "two", Supersedes::Nothing)).unwrap();
     let (mut left, mut right) = (a.clone(), b.clone());
     assert_eq!((left.merge(&b).clashes, right.merge(&a).clashes), (1, 1));
     assert_eq!(left, right);
@@ -228,18 +228,18 @@ fn reused_request_id_resolves_equally_in_both_merge_orders() {
 #[should_panic(expected = "minted before")]
 fn minting_a_known_dot_panics() {
     let mut state = KeyState::default();
-    state.mint(actor(1), 2, &write(1, "a", Seen::Present)).unwrap();
-    let _ = state.mint(actor(1), 2, &write(2, "b", Seen::Present));
+    state.mint(actor(1), 2, &write(1, "a", Supersedes::Present)).unwrap();
+    let _ = state.mint(actor(1), 2, &write(2, "b", Supersedes::Present));
 }
 
 /// A state with two siblings (one with two dots), a superseded request, an expiry and a tombstone.
 fn rich() -> KeyState {
     let mut a = KeyState::default();
     let mut b = KeyState::default();
-    a.mint(actor(1), 1, &write(1, "first", Seen::Present)).unwrap();
-    a.mint(actor(1), 300, &write(2, "second", Seen::Present)).unwrap();
-    b.mint(actor(2), 1, &write(2, "second", Seen::Nothing)).unwrap();
-    let mut delete = write(3, "", Seen::Nothing);
+    a.mint(actor(1), 1, &write(1, "first", Supersedes::Present)).unwrap();
+    a.mint(actor(1), 300, &write(2, "second", Supersedes::Present)).unwrap();
+    b.mint(actor(2), 1, &write(2, "second", Supersedes::Nothing)).unwrap();
+    let mut delete = write(3, "", Supersedes::Nothing);
     delete.body = Body::Tombstone;
     delete.expires = Some(5_000);
     b.mint(actor(2), 2, &delete).unwrap();
@@ -295,8 +295,8 @@ fn corrupt_bytes_are_rejected() {
 #[test]
 fn a_dot_on_two_requests_is_refused() {
     let mut state = KeyState::default();
-    state.mint(actor(1), 1, &write(1, "a", Seen::Nothing)).unwrap();
-    state.mint(actor(1), 2, &write(2, "b", Seen::Nothing)).unwrap();
+    state.mint(actor(1), 1, &write(1, "a", Supersedes::Nothing)).unwrap();
+    state.mint(actor(1), 2, &write(2, "b", Supersedes::Nothing)).unwrap();
     state.live[1].1.dots = state.live[0].1.dots.clone();
     assert_eq!(KeyState::decode(&state.encode()), Err(BadState::Malformed));
 }
@@ -306,14 +306,14 @@ fn request_superseded_by_a_write_token_is_recorded_by_a_replica_that_never_recei
     // One replica with a full superseded set mints two siblings, so the write's token cannot include its dot.
     let mut state = KeyState::default();
     for seq in 1..=200 {
-        state.mint(actor(1), seq, &write(seq, "old", Seen::Present)).unwrap();
+        state.mint(actor(1), seq, &write(seq, "old", Supersedes::Present)).unwrap();
     }
-    state.mint(actor(1), 201, &write(201, "mine", Seen::Nothing)).unwrap();
-    let seen = crate::Token::of_write(&state, &rid(201)).into_seen();
+    state.mint(actor(1), 201, &write(201, "mine", Supersedes::Nothing)).unwrap();
+    let seen = crate::Token::of_write(&state, &rid(201)).into_supersedes();
     // A second replica also has a full set, and the writer's clock has gone backwards.
     let mut other = KeyState::default();
     for seq in 1001..=1100 {
-        other.mint(actor(2), seq - 1000, &write(seq, "other", Seen::Present)).unwrap();
+        other.mint(actor(2), seq - 1000, &write(seq, "other", Supersedes::Present)).unwrap();
     }
     let late = Write { issued: Hlc::from_ms(1), ..write(2000, "newer", seen) };
     other.mint(actor(2), 101, &late).unwrap();
@@ -328,9 +328,9 @@ fn request_superseded_by_a_write_token_is_recorded_by_a_replica_that_never_recei
 #[test]
 fn version_superseded_only_by_id_can_return_after_eviction() {
     let mut offline = KeyState::default();
-    offline.mint(actor(1), 1, &write(1, "unseen", Seen::Nothing)).unwrap();
-    offline.mint(actor(1), 2, &write(2, "old", Seen::Nothing)).unwrap();
-    let receipt = crate::Token::of_write(&offline, &rid(2)).into_seen();
+    offline.mint(actor(1), 1, &write(1, "unseen", Supersedes::Nothing)).unwrap();
+    offline.mint(actor(1), 2, &write(2, "old", Supersedes::Nothing)).unwrap();
+    let receipt = crate::Token::of_write(&offline, &rid(2)).into_supersedes();
     let mut state = KeyState::default();
     state.mint(actor(2), 1, &write(3, "new", receipt)).unwrap();
     let early = {
@@ -339,7 +339,7 @@ fn version_superseded_only_by_id_can_return_after_eviction() {
         values(&merged)
     };
     assert_eq!(early, ["unseen", "new"], "the ID has not been evicted yet");
-    let last = 3 + SETTLED_MAX as u64 + 1;
+    let last = 3 + SUPERSEDED_MAX as u64 + 1;
     for seq in 4..=last {
         let seen = seen(&state);
         state.mint(actor(2), seq - 2, &write(seq, "newest", seen)).unwrap();

@@ -73,7 +73,7 @@ impl KeyState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{Seen, Write};
+    use crate::state::{Supersedes, Write};
     use crate::{DotAuthor, Hlc, InstanceId, NodeId, RequestId};
     use bytes::Bytes;
 
@@ -94,10 +94,8 @@ mod tests {
             let mut state = KeyState::default();
             for (seq, (body, expires)) in (1..).zip(versions) {
                 let (rid, issued) = (RequestId { writer: 1, seq }, Hlc::from_ms(100));
-                let write = Write { rid, issued, expires, body, seen: Seen::Nothing, retry: false };
-                state
-                    .mint(DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, seq, &write)
-                    .unwrap();
+                let write = Write { rid, issued, expires, body, seen: Supersedes::Nothing, retry: false };
+                state.mint(DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, seq, &write).unwrap();
             }
             assert_eq!(state.dead_from_ms(), dead_from, "{state:?}");
             let encoded = state.encode();

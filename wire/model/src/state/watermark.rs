@@ -24,7 +24,7 @@ pub struct Stamp {
 impl KeyState {
     /// Raises the watermark to `stamp`, and drops the versions below it.
     pub(super) fn raise_watermark(&mut self, stamp: Stamp) {
-        self.swept = self.swept.max(Some(stamp));
+        self.watermark = self.watermark.max(Some(stamp));
         let mut live = core::mem::take(&mut self.live);
         live.retain(|(rid, version)| !self.is_below_watermark(rid, version));
         self.live = live;
@@ -32,14 +32,14 @@ impl KeyState {
 
     /// Raises the watermark to a bare timestamp, which is all that a token carries of it.
     pub(super) fn raise_watermark_to(&mut self, clock: Hlc) {
-        if self.swept.map_or(Hlc::default(), |swept| swept.issued) < clock {
+        if self.watermark.map_or(Hlc::default(), |watermark| watermark.issued) < clock {
             self.raise_watermark(Stamp { issued: clock, rid: RequestId { writer: 0, seq: 0 } });
         }
     }
 
     /// Whether a version is below the watermark.
     pub(super) fn is_below_watermark(&self, rid: &RequestId, version: &Version) -> bool {
-        self.swept.is_some_and(|swept| Stamp { issued: version.issued, rid: *rid } < swept)
+        self.watermark.is_some_and(|watermark| Stamp { issued: version.issued, rid: *rid } < watermark)
     }
 }
 

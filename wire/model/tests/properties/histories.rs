@@ -5,7 +5,7 @@
 //! one of its superseding blind writes.
 
 use anser_model::id::{Dot, DotAuthor, InstanceId, NodeId, RequestId};
-use anser_model::state::{Body, KeyState, Minted, SETTLED_MAX, Seen, Stamp, Write};
+use anser_model::state::{Body, KeyState, Minted, SUPERSEDED_MAX, Stamp, Supersedes, Write};
 use anser_model::{Hlc, Token};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -57,13 +57,13 @@ pub enum Rule {
 impl Rule {
     /// The versions that a blind write supersedes. A retry of a write from before the switch supersedes
     /// nothing.
-    fn seen(self, write: usize, done: usize, retry: bool) -> Seen {
+    fn seen(self, write: usize, done: usize, retry: bool) -> Supersedes {
         match self {
-            Rule::Older => Seen::Older,
-            Rule::OlderFrom(from) if write >= from => Seen::Older,
-            Rule::OlderFrom(from) if retry && done >= from => Seen::Nothing,
-            Rule::Present | Rule::OlderFrom(_) if retry => Seen::Nothing,
-            Rule::Present | Rule::OlderFrom(_) => Seen::Present,
+            Rule::Older => Supersedes::Older,
+            Rule::OlderFrom(from) if write >= from => Supersedes::Older,
+            Rule::OlderFrom(from) if retry && done >= from => Supersedes::Nothing,
+            Rule::Present | Rule::OlderFrom(_) if retry => Supersedes::Nothing,
+            Rule::Present | Rule::OlderFrom(_) => Supersedes::Present,
         }
     }
 }
@@ -106,7 +106,7 @@ pub struct History {
     rule: Rule,
     replicas: Vec<Replica>,
     writes: Vec<(Write, Option<BTreeSet<RequestId>>)>,
-    tokens: Vec<(Seen, BTreeSet<RequestId>)>,
+    tokens: Vec<(Supersedes, BTreeSet<RequestId>)>,
     instances: u64,
     minted: BTreeMap<Dot, (RequestId, BTreeSet<RequestId>)>,
     /// The mints that raise the blind-write watermark, and the value that they raise it to.
@@ -143,13 +143,13 @@ impl History {
             let (rid, seen) = &self.minted[dot];
             live.retain(|other| other == rid || !seen.contains(other));
         }
-        let swept = self.swept(mints);
-        live.retain(|rid| swept.is_none_or(|swept| self.stamp(rid) >= swept));
+        let watermark = self.watermark(mints);
+        live.retain(|rid| watermark.is_none_or(|watermark| self.stamp(rid) >= watermark));
         live
     }
 
     /// The blind-write watermark after these mints.
-    fn swept(&self, mints: &BTreeSet<Dot>) -> Option<Stamp> {
+    fn watermark(&self, mints: &BTreeSet<Dot>) -> Option<Stamp> {
         mints.iter().filter_map(|dot| self.watermarks.get(dot)).max().copied()
     }
 
@@ -187,26 +187,26 @@ impl History {
         match op {
             Op::Read(replica) => {
                 let now = &self.replicas[replica.index(REPLICAS)].now;
-                let shown = (Token::of(&now.state).into_seen(), self.known(&now.mints));
+                let shown = (Token::of(&now.state).into_supersedes(), self.known(&now.mints));
                 self.tokens.push(shown);
             }
             Op::Put(replica, claim, delete, behind) => {
                 let seq = u64::try_from(self.writes.len()).unwrap();
                 let (seen, shown) = match claim {
-                    Claim::Token(_) if self.tokens.is_empty() => (Seen::Nothing, Some(BTreeSet::new())),
+                    Claim::Token(_) if self.tokens.is_empty() => (Supersedes::Nothing, Some(BTreeSet::new())),
                     Claim::Token(back) => {
                         let recent = self.tokens.len().saturating_sub(8);
                         let (seen, shown) = back.get(&self.tokens[recent..]);
                         (seen.clone(), Some(shown.clone()))
                     }
                     Claim::Present => (self.rule.seen(self.writes.len(), self.writes.len(), false), None),
-                    Claim::Nothing => (Seen::Nothing, Some(BTreeSet::new())),
+                    Claim::Nothing => (Supersedes::Nothing, Some(BTreeSet::new())),
                 };
                 let value = Body::Value(Bytes::from(seq.to_string()));
                 let behind = if self.rule == Rule::Present { 0 } else { *behind };
                 let newest = match &seen {
-                    Seen::Token { ages, .. } => ages.newest,
-                    Seen::Present | Seen::Nothing | Seen::Older => Hlc::default(),
+                    Supersedes::Token { clocks, .. } => clocks.newest,
+                    Supersedes::Present | Supersedes::Nothing | Supersedes::Older => Hlc::default(),
                 };
                 let write = Write {
                     rid: RequestId { writer: 5, seq },
@@ -225,7 +225,7 @@ impl History {
                     if shown.is_none() {
                         let number = usize::try_from(write.rid.seq).unwrap();
                         write.seen = self.rule.seen(number, self.writes.len(), true);
-                        shown = (write.seen == Seen::Nothing).then(BTreeSet::new);
+                        shown = (write.seen == Supersedes::Nothing).then(BTreeSet::new);
                     }
                     self.mint(replica.index(REPLICAS), &write, shown);
                 }
@@ -253,12 +253,12 @@ impl History {
     fn mint(&mut self, at: usize, write: &Write, shown: Option<BTreeSet<RequestId>>) {
         let mints = &self.replicas[at].now.mints;
         let known = self.known(mints);
-        let swept = self.swept(mints);
-        let older = Some(Stamp { issued: write.issued, rid: write.rid }) <= swept;
+        let watermark = self.watermark(mints);
+        let older = Some(Stamp { issued: write.issued, rid: write.rid }) <= watermark;
         let replica = &mut self.replicas[at];
-        let settled = replica.now.state.settled();
+        let superseded = replica.now.state.superseded();
         let maybe_evicted =
-            settled.len() == SETTLED_MAX && settled.iter().all(|(_, kept)| write.issued <= *kept);
+            superseded.len() == SUPERSEDED_MAX && superseded.iter().all(|(_, kept)| write.issued <= *kept);
         let dot = Dot { actor: replica.actor, counter: replica.counter + 1 };
         match replica.now.state.mint(replica.actor, replica.counter + 1, write) {
             Ok(Minted::Known) => {
@@ -268,15 +268,15 @@ impl History {
                 assert_eq!(minted, dot);
                 replica.counter += 1;
                 replica.now.mints.insert(dot);
-                let watermarks =
-                    write.seen == Seen::Older || (write.seen == Seen::Present && swept.is_some());
+                let watermarks = write.seen == Supersedes::Older
+                    || (write.seen == Supersedes::Present && watermark.is_some());
                 if watermarks {
                     self.watermarks.insert(dot, Stamp { issued: write.issued, rid: write.rid });
                 }
-                if let Seen::Token { ages, .. } = &write.seen
-                    && ages.swept > Hlc::default()
+                if let Supersedes::Token { clocks, .. } = &write.seen
+                    && clocks.watermark > Hlc::default()
                 {
-                    let stamp = Stamp { issued: ages.swept, rid: RequestId { writer: 0, seq: 0 } };
+                    let stamp = Stamp { issued: clocks.watermark, rid: RequestId { writer: 0, seq: 0 } };
                     self.watermarks.insert(dot, stamp);
                 }
                 let mut present = if maybe_evicted || watermarks { BTreeSet::new() } else { known };

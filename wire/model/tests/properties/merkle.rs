@@ -1,7 +1,7 @@
 //! Properties of Merkle trees: comparing two trees agrees with comparing their key sets.
 
-use anser_model::merkle::{DEPTH_MAX, Delta, Fingerprint, Tally, Tree};
-use anser_model::ring::Within;
+use anser_model::merkle::{DEPTH_MAX, Delta, Fingerprint, HashSum, Tree};
+use anser_model::ring::KeyPosition;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,13 +17,14 @@ fn keys() -> impl Strategy<Value = Keys> {
     prop::collection::btree_map(position, 1..u128::MAX, 0..60)
 }
 
-fn tally(fingerprint: u128) -> Tally {
-    Tally::of(Fingerprint(fingerprint))
+fn tally(fingerprint: u128) -> HashSum {
+    HashSum::of(Fingerprint(fingerprint))
 }
 
 fn tree(depth: u8, keys: impl IntoIterator<Item = (u32, u128)>) -> Tree {
     let mut tree = Tree::new(depth);
-    keys.into_iter().for_each(|(position, fingerprint)| tree.change(Within(position), tally(fingerprint)));
+    keys.into_iter()
+        .for_each(|(position, fingerprint)| tree.change(KeyPosition(position), tally(fingerprint)));
     tree
 }
 
@@ -35,7 +36,7 @@ fn leaf(position: u32, depth: u8) -> u32 {
 fn coarsened(tree: &Tree, depth: u8) -> Tree {
     let mut coarse = Tree::new(depth.min(tree.depth()));
     for (leaf, tally) in (0..).zip(tree.leaves()) {
-        coarse.change(*Tree::places(tree.depth(), leaf).start(), *tally);
+        coarse.change(*Tree::positions(tree.depth(), leaf).start(), *tally);
     }
     coarse
 }
@@ -48,7 +49,10 @@ fn delta(depth: u8, old: &Keys, new: &Keys) -> Delta {
     };
     let mut delta = Delta::new(depth);
     for position in places {
-        delta.push(Within(position), Tally::change(fingerprint(old, position), fingerprint(new, position)));
+        delta.push(
+            KeyPosition(position),
+            HashSum::change(fingerprint(old, position), fingerprint(new, position)),
+        );
     }
     delta
 }
@@ -80,8 +84,8 @@ proptest! {
     ) {
         let mut one = tree(depth, shuffled);
         // Adding and then removing a key leaves no trace.
-        passing.iter().for_each(|(position, fingerprint)| one.change(Within(*position), tally(*fingerprint)));
-        passing.iter().for_each(|(position, fingerprint)| one.change(Within(*position), -tally(*fingerprint)));
+        passing.iter().for_each(|(position, fingerprint)| one.change(KeyPosition(*position), tally(*fingerprint)));
+        passing.iter().for_each(|(position, fingerprint)| one.change(KeyPosition(*position), -tally(*fingerprint)));
         let other = tree(depth, ordered.iter().copied());
         prop_assert_eq!(&one, &other);
         prop_assert_eq!(one.root().keys, ordered.len() as i64);
@@ -92,7 +96,7 @@ proptest! {
             for index in 0..1_u32 << (4 * level) {
                 let children = one.children(level, index);
                 prop_assert!(children.iter().all(|(child, tally)| *tally == one.node(level + 1, *child)));
-                prop_assert_eq!(children.into_iter().map(|(_, tally)| tally).sum::<Tally>(), one.node(level, index));
+                prop_assert_eq!(children.into_iter().map(|(_, tally)| tally).sum::<HashSum>(), one.node(level, index));
             }
         }
     }

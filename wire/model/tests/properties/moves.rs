@@ -2,8 +2,8 @@
 //! time, and rebalancing terminates.
 
 use anser_model::ring::{
-    Change, ChangeId, DcName, Founding, MemberChange, MemberChanges, MemberState, NodeName, Progress, Record,
-    Replicas, RosterEntry, Weight, ZoneName,
+    Change, ChangeId, ClusterSpec, DcName, MemberChange, MemberChanges, MemberState, MoveProgress, NodeName,
+    Record, Replicas, RosterEntry, Weight, ZoneName,
 };
 use anser_model::{ClusterId, DirectoryId, Member, NodeId, PartitionId};
 use proptest::prelude::*;
@@ -21,9 +21,9 @@ pub fn cluster(members: &[(u8, u8)]) -> Record {
         dc: DcName::new(format!("dc{dc}")).unwrap(),
         zone: ZoneName::new(format!("z{zone}")).unwrap(),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     };
-    Record::genesis(Founding {
+    Record::genesis(ClusterSpec {
         cluster: ClusterId([9; 16]),
         cluster_name: "test".to_owned(),
         roster: (1..).zip(members).map(entry).collect(),
@@ -50,10 +50,11 @@ pub fn row(record: &Record, profile: &Replicas, partition: u16) -> BTreeSet<Node
 pub fn check_step(before: &Record, after: &Record, profile: &Replicas) {
     assert!(after.follows(before));
     assert_eq!(Record::decode(&after.encode()).as_ref(), Ok(after));
-    assert!(Record::decode(&after.encode_as_first()).is_ok());
+    assert!(Record::decode(&after.encode_as_genesis()).is_ok());
     for partition in 0..PARTITIONS {
         let (was, is) = (row(before, profile, partition), row(after, profile, partition));
-        let moving = [before, after].map(|record| record.moving(profile, PartitionId(partition)).cloned());
+        let moving =
+            [before, after].map(|record| record.move_in_flight(profile, PartitionId(partition)).cloned());
         let epochs = [before, after].map(|record| record.placement.epoch(profile, PartitionId(partition)));
         assert!(
             was.difference(&is).count() <= 1 && is.difference(&was).count() <= 1,
@@ -62,7 +63,7 @@ pub fn check_step(before: &Record, after: &Record, profile: &Replicas) {
         if was != is {
             let one = moving[0].as_ref().expect("a replica set changes only through a move");
             let next: Vec<BTreeSet<NodeId>> = before
-                .rows(profile, PartitionId(partition))
+                .replica_sets(profile, PartitionId(partition))
                 .map(|row| row.iter().map(|site| site.node).collect())
                 .collect();
             assert_eq!(next, [was.clone(), is.clone()]);
@@ -109,12 +110,12 @@ proptest! {
                 lot.set(lot.get() + 1);
                 match outcomes[lot.get() % outcomes.len()] {
                     // Moves eventually stop failing.
-                    0 if steps < 200 => Progress::Hopeless,
-                    1 | 2 => Progress::UnderWay,
-                    _ => Progress::Filled,
+                    0 if steps < 200 => MoveProgress::Failed,
+                    1 | 2 => MoveProgress::InFlight,
+                    _ => MoveProgress::Complete,
                 }
             };
-            let next = record.moved(progress, |_| true, |_| true);
+            let next = record.advance_moves(progress, |_| true, |_| true);
             next_outcome = lot.get() + 1;
             steps += 1;
             prop_assert!(steps < STEPS_MAX, "rebalancing does not terminate");
@@ -123,13 +124,13 @@ proptest! {
                     check_step(&record, &next, &profile);
                     record = next;
                 }
-                None if record.goal.is_some() => {}
+                None if record.target.is_some() => {}
                 None if changes.len() == 0 => break,
                 None => due = 0,
             }
         }
         prop_assert!(record.moves.is_empty() && record.moves_left() == 0);
-        let serving = record.roster.iter().filter(|entry| entry.state == MemberState::Member);
+        let serving = record.roster.iter().filter(|entry| entry.state == MemberState::Serving);
         let serving: BTreeMap<NodeId, &DcName> = serving.map(|entry| (entry.member.node, &entry.dc)).collect();
         for partition in 0..PARTITIONS {
             let row = row(&record, &profile, partition);
@@ -153,14 +154,14 @@ fn weight_change_moves_no_replica_twice() {
     record = record.next(ChangeId(1), &change).unwrap().unwrap();
     let planned = record.moves_left();
     let mut begun = 0;
-    while let Some(next) = record.moved(|_| Progress::Filled, |_| true, |_| true) {
+    while let Some(next) = record.advance_moves(|_| MoveProgress::Complete, |_| true, |_| true) {
         begun += next.moves.len();
         record = next;
     }
     let gained =
         |partition| row(&record, &profile, partition).difference(&row(&before, &profile, partition)).count();
     assert_eq!((begun, planned), (planned, (0..PARTITIONS).map(gained).sum()));
-    assert_eq!(record.goal, None);
+    assert_eq!(record.target, None);
 }
 
 #[test]
@@ -171,7 +172,7 @@ fn long_dead_members_are_replaced_only_within_the_safety_limits() {
     let node = |id: u8| NodeId([id; 16]);
     let turns = |record: &Record, dead: &[u8]| {
         let is_dead = |id: &NodeId| dead.iter().any(|one| node(*one) == *id);
-        record.turns(is_dead, is_dead)
+        record.due_transitions(is_dead, is_dead)
     };
     for (counts, dead, replaced) in [
         (&[4][..], &[4][..], &[4][..]),
@@ -182,13 +183,13 @@ fn long_dead_members_are_replaced_only_within_the_safety_limits() {
         (&[12], &[1, 2, 3], &[1]),
     ] {
         let record = cluster(&dcs(counts));
-        let expected: Vec<_> = replaced.iter().map(|id| (node(*id), MemberState::Away)).collect();
+        let expected: Vec<_> = replaced.iter().map(|id| (node(*id), MemberState::Replaced)).collect();
         assert_eq!(turns(&record, dead), expected, "{counts:?} {dead:?}");
     }
     let large = cluster(&dcs(&[12]));
-    let first = large.turned(&turns(&large, &[1, 2, 3])).unwrap();
-    let second = first.turned(&turns(&first, &[1, 2, 3])).unwrap();
+    let first = large.with_transitions(&turns(&large, &[1, 2, 3])).unwrap();
+    let second = first.with_transitions(&turns(&first, &[1, 2, 3])).unwrap();
     assert_eq!(turns(&second, &[1, 2, 3]), [], "at most a tenth, rounded up");
     assert!(second.moves_left() > 0 && second.follows(&first));
-    assert_eq!(turns(&second, &[2, 3]), [(node(1), MemberState::Member)], "node 1 has returned");
+    assert_eq!(turns(&second, &[2, 3]), [(node(1), MemberState::Serving)], "node 1 has returned");
 }

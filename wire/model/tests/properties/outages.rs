@@ -3,8 +3,8 @@
 
 use crate::moves::{PARTITIONS, STEPS_MAX, check_step, cluster, row};
 use anser_model::ring::{
-    Blocker, Change, ChangeError, ChangeId, DcName, MemberChange, MemberChanges, Move, NodeName, Progress,
-    Properties, Record, Replicas, Warning, Weight, ZoneName,
+    Blocker, Change, ChangeError, ChangeId, DcName, MemberChange, MemberChanges, Move, MoveProgress,
+    NodeName, Properties, Record, Replicas, Warning, Weight, ZoneName,
 };
 use anser_model::{DirectoryId, KeyspaceName, Member, NodeId};
 use proptest::prelude::*;
@@ -67,12 +67,14 @@ fn can_finish(record: &Record, one: &Move, down: &BTreeSet<NodeId>) -> bool {
 fn run(mut record: Record, down: &BTreeSet<NodeId>, finishes: impl Fn(&Move) -> bool) -> Record {
     for _ in 0..STEPS_MAX {
         let progress = |one: &Move| match one.joins {
-            Some(joins) if down.contains(&joins.node) => Progress::Hopeless,
-            _ if can_finish(&record, one, down) && finishes(one) => Progress::Filled,
-            _ => Progress::UnderWay,
+            Some(joins) if down.contains(&joins.node) => MoveProgress::Failed,
+            _ if can_finish(&record, one, down) && finishes(one) => MoveProgress::Complete,
+            _ => MoveProgress::InFlight,
         };
         let is_up = |node: &NodeId| !down.contains(node);
-        let Some(next) = record.moved(progress, |member| is_up(&member.node), is_up) else { return record };
+        let Some(next) = record.advance_moves(progress, |member| is_up(&member.node), is_up) else {
+            return record;
+        };
         record.placement.profiles().for_each(|profile| check_step(&record, &next, profile));
         record = next;
     }
@@ -81,7 +83,7 @@ fn run(mut record: Record, down: &BTreeSet<NodeId>, finishes: impl Fn(&Move) -> 
 
 fn converged(record: Record) -> Record {
     let record = run(record, &BTreeSet::new(), |_| true);
-    assert_eq!(record.goal, None);
+    assert_eq!(record.target, None);
     record
 }
 
@@ -109,7 +111,7 @@ fn outage() -> impl Strategy<Value = (Record, BTreeSet<NodeId>)> {
             record = apply(&record, &change).unwrap_or(record);
         }
         for _ in 0..steps {
-            record = record.moved(|_| Progress::Filled, |_| true, |_| true).unwrap_or(record);
+            record = record.advance_moves(|_| MoveProgress::Complete, |_| true, |_| true).unwrap_or(record);
         }
         let down = (1..).zip(&members).skip(1).filter(|(_, (.., is_down))| *is_down);
         (record, down.map(|(id, _)| node(id)).collect())
@@ -137,7 +139,7 @@ proptest! {
     #[test]
     fn any_nodes_can_be_force_removed_and_every_loss_is_announced((record, lost) in outage()) {
         let members = record.roster.iter().map(|entry| entry.member).filter(|one| !lost.contains(&one.node));
-        let change = Change::GiveUp { nodes: lost.iter().copied().collect(), members: members.collect() };
+        let change = Change::ForceRemove { nodes: lost.iter().copied().collect(), members: members.collect() };
         let next = apply(&record, &change).unwrap();
         let mut expected = Vec::new();
         for one in &record.keyspaces {

@@ -19,7 +19,7 @@ fn entry(id: u16, dc: u8, zone: u8, weight: u16) -> RosterEntry {
         dc: DcName::new(format!("dc{dc}")).unwrap(),
         zone: ZoneName::new(format!("z{zone}")).unwrap(),
         weight: Weight::new(weight).unwrap(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     }
 }
 

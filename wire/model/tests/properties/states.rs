@@ -2,7 +2,7 @@
 
 use crate::histories::{History, Rule, Snapshot, ops};
 use anser_model::KeyState;
-use anser_model::state::SETTLED_MAX;
+use anser_model::state::SUPERSEDED_MAX;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use std::collections::BTreeSet;
@@ -18,7 +18,10 @@ fn check_state(history: &History, Snapshot { state, mints }: &Snapshot) {
     let mut dots = BTreeSet::new();
     for (rid, version) in state.live() {
         assert!(!version.dots.is_empty());
-        assert!(!state.settled().iter().any(|(hash, _)| *hash == rid.hash64()), "both live and superseded");
+        assert!(
+            !state.superseded().iter().any(|(hash, _)| *hash == rid.hash64()),
+            "both live and superseded"
+        );
         for dot in &version.dots {
             assert!(dots.insert(*dot), "a dot is attached to two requests");
             assert!(state.context().contains(dot));
@@ -29,7 +32,7 @@ fn check_state(history: &History, Snapshot { state, mints }: &Snapshot) {
     for rid in history.live(mints) {
         assert!(live.contains(&rid), "{rid:?} was lost: no write on this replica had seen it");
     }
-    assert!(state.settled().len() <= SETTLED_MAX);
+    assert!(state.superseded().len() <= SUPERSEDED_MAX);
     assert_eq!(KeyState::decode(&state.encode()).as_ref(), Ok(state));
 }
 
@@ -116,7 +119,7 @@ proptest! {
             prop_assert_eq!(&ab, &merged(b, a));
             prop_assert_eq!(&merged(a, a), a);
             prop_assert_eq!(&merged(&ab, a), &ab);
-            prop_assert_eq!(merged(&ab, b).settled().len(), ab.settled().len());
+            prop_assert_eq!(merged(&ab, b).superseded().len(), ab.superseded().len());
         }
     }
 }

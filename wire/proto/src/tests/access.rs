@@ -14,8 +14,8 @@ use crate::sync::SyncRequest;
 use crate::{Address, Body, Envelope, Refusal, Role};
 use Identity::*;
 use anser_model::ring::{
-    AccessAction, AccessChange, CertificateName, Change, ChangeId, DcName, Founding, MemberState, NodeName,
-    Permission, Record, RosterEntry, Weight, ZoneName,
+    AccessAction, AccessChange, CertificateName, Change, ChangeId, ClusterSpec, DcName, MemberState,
+    NodeName, Permission, Record, RosterEntry, Weight, ZoneName,
 };
 use anser_model::{ClusterId, DirectoryId, KeyspaceName, RingVersion};
 
@@ -89,12 +89,12 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
         }
         Body::Admin(
             AdminRequest::DescribeNode
-            | AdminRequest::FoundCluster { .. }
+            | AdminRequest::InitCluster { .. }
             | AdminRequest::ChangeRing { .. }
-            | AdminRequest::DescribeCopies
+            | AdminRequest::DescribeReplicas
             | AdminRequest::AcceptLoss { .. }
             | AdminRequest::DescribeStored
-            | AdminRequest::Meet { .. }
+            | AdminRequest::Introduce { .. }
             | AdminRequest::DescribeAccess,
         ) => (Role::Membership, OPERATORS),
         Body::Gossip(gossip) => (Role::Membership, gossip_senders(gossip)),
@@ -105,9 +105,9 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::ReadPage { .. }
             | ReplicaRequest::ReadNodes { .. }
             | ReplicaRequest::ReadRange { .. }
-            | ReplicaRequest::ForgetState { .. },
+            | ReplicaRequest::PurgeState { .. },
         )
-        | Body::Sync(SyncRequest::CatchUp { .. }) => (Role::Replica, &[Member]),
+        | Body::Sync(SyncRequest::RepairTree { .. }) => (Role::Replica, &[Member]),
         Body::ForwardPut(_) | Body::ForwardPutReply(_) | Body::Replicated(_) | Body::Refused(_) => {
             (Role::Coordinator, &[Member])
         }
@@ -115,10 +115,10 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             (Role::Syncer, &[Member])
         }
         Body::Sync(
-            SyncRequest::BeginAnew { .. }
-            | SyncRequest::Hold { .. }
-            | SyncRequest::Forget { .. }
-            | SyncRequest::DropHinted { .. },
+            SyncRequest::InitFence { .. }
+            | SyncRequest::ReplicateTombstones { .. }
+            | SyncRequest::PurgeTombstones { .. }
+            | SyncRequest::DropHints { .. },
         ) => (Role::Replica, &[]),
         Body::ClientReply(_) | Body::AdminReply(_) => (Role::Session, &[]),
     }
@@ -129,21 +129,21 @@ fn gossip_senders(gossip: &Gossip) -> &'static [Identity] {
     match gossip {
         Gossip::Probe { .. }
         | Gossip::ProbeAck { .. }
-        | Gossip::ProbeFor { .. }
-        | Gossip::ProbeForAck { .. }
+        | Gossip::IndirectProbe { .. }
+        | Gossip::IndirectProbeAck { .. }
         | Gossip::PushPull { .. }
         | Gossip::PushPullReply { .. }
         | Gossip::PullRing { .. }
         | Gossip::PushRing { .. }
-        | Gossip::Compare
-        | Gossip::Compared { .. }
+        | Gossip::QueryClock
+        | Gossip::QueryClockReply { .. }
         | Gossip::Prepare { .. }
         | Gossip::Promised { .. }
         | Gossip::Accept { .. }
         | Gossip::Accepted { .. }
-        | Gossip::Outvoted { .. }
-        | Gossip::Moving { .. }
-        | Gossip::HoldsNothing { .. }
+        | Gossip::BallotRejected { .. }
+        | Gossip::MoveReport { .. }
+        | Gossip::ReadyToLeave { .. }
         | Gossip::Removed
         | Gossip::RemovedWithProof { .. } => GOSSIPERS,
     }
@@ -163,9 +163,9 @@ pub(super) fn record() -> Record {
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("z1").unwrap(),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     };
-    let founding = Founding {
+    let founding = ClusterSpec {
         cluster: ClusterId([9; 16]),
         cluster_name: "prod".into(),
         roster: vec![entry],
@@ -180,7 +180,7 @@ pub(super) fn record() -> Record {
         grant("ungranted", Permission::None),
         change("leaked", AccessAction::Revoke),
     ];
-    let genesis = Record { forgotten: vec![node(7)], ..Record::genesis(founding).unwrap() };
+    let genesis = Record { removed: vec![node(7)], ..Record::genesis(founding).unwrap() };
     changes
         .iter()
         .fold(genesis, |record, change| record.next(ChangeId(record.step.0), change).unwrap().unwrap())
@@ -192,7 +192,7 @@ fn message(sender: Sender<'_>, mut body: Body, to: Role) -> Envelope {
         Sender::Node(_, node) => Address { node, role: Role::Hints, slot: 0 },
         Sender::Client(_) | Sender::Operator(_) => Address { node: node(2), role: Role::Session, slot: 0 },
     };
-    if let Body::Sync(SyncRequest::CatchUp { with, .. }) = &mut body {
+    if let Body::Sync(SyncRequest::RepairTree { with, .. }) = &mut body {
         *with = from.node;
     }
     Envelope { from, to: Address { node: node(2), role: to, slot: 0 }, ..envelope(body) }

@@ -3,11 +3,11 @@
 use crate::admin::{AdminReply, AdminRequest, NotChanged};
 use crate::client::{ClientRequest, ContextArg, Failure, Outcome};
 use crate::gossip::Gossip;
-use crate::replicate::{ReplicaReply, ReplicaRequest, Want};
+use crate::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use crate::sync::{KeyRange, SyncReply, SyncRequest};
 use crate::{Body, Refusal};
 use anser_model::ring::{AccessAction, Change, ChangeError};
-use anser_model::state::Seen;
+use anser_model::state::Supersedes;
 
 /// Names a message by its innermost distinguishing variant.
 pub(super) fn name(body: &Body) -> String {
@@ -15,15 +15,15 @@ pub(super) fn name(body: &Body) -> String {
         Body::Gossip(gossip) => format!("gossip {}", gossip_name(gossip)),
         Body::Replicate(request) => match request {
             ReplicaRequest::MintVersion { write, .. } => match write.seen {
-                Seen::Token { .. } => "replicate mint token".into(),
-                Seen::Present => "replicate mint present".into(),
-                Seen::Nothing => "replicate mint nothing".into(),
-                Seen::Older => "replicate mint older".into(),
+                Supersedes::Token { .. } => "replicate mint token".into(),
+                Supersedes::Present => "replicate mint present".into(),
+                Supersedes::Nothing => "replicate mint nothing".into(),
+                Supersedes::Older => "replicate mint older".into(),
             },
             ReplicaRequest::StoreState { .. } => "replicate store".into(),
-            ReplicaRequest::ForgetState { .. } => "replicate forget".into(),
-            ReplicaRequest::ReadState { want: Want::Full, .. } => "replicate read full".into(),
-            ReplicaRequest::ReadState { want: Want::Digest, .. } => "replicate read digest".into(),
+            ReplicaRequest::PurgeState { .. } => "replicate forget".into(),
+            ReplicaRequest::ReadState { want: ReadMode::Full, .. } => "replicate read full".into(),
+            ReplicaRequest::ReadState { want: ReadMode::Digest, .. } => "replicate read digest".into(),
             ReplicaRequest::ReadPage { after: None, .. } => "replicate read first page".into(),
             ReplicaRequest::ReadPage { after: Some(_), .. } => "replicate read next page".into(),
             ReplicaRequest::ReadNodes { .. } => "replicate read nodes".into(),
@@ -32,7 +32,7 @@ pub(super) fn name(body: &Body) -> String {
         Body::Replicated(reply) => match reply {
             ReplicaReply::Minted { .. } => "replicated minted".into(),
             ReplicaReply::Durable => "replicated durable".into(),
-            ReplicaReply::Held => "replicated held".into(),
+            ReplicaReply::InMemory => "replicated held".into(),
             ReplicaReply::DurableAll { .. } => "replicated durable all".into(),
             ReplicaReply::State { .. } => "replicated state".into(),
             ReplicaReply::Digest { .. } => "replicated digest".into(),
@@ -50,11 +50,11 @@ pub(super) fn name(body: &Body) -> String {
         Body::AdminReply(reply) => admin_reply_name(reply).into(),
         Body::Refused(refusal) => format!("refused {}", refusal_name(refusal)),
         Body::Sync(request) => format!("sync {}", sync_name(request)),
-        Body::Synced(SyncReply::Differ { .. }) => "synced differ".into(),
-        Body::Synced(SyncReply::CaughtUp { .. }) => "synced caught up".into(),
+        Body::Synced(SyncReply::DifferingTrees { .. }) => "synced differ".into(),
+        Body::Synced(SyncReply::TreeRepaired { .. }) => "synced caught up".into(),
         Body::Synced(SyncReply::Fenced { .. }) => "synced fenced".into(),
-        Body::Synced(SyncReply::Held { .. }) => "synced held".into(),
-        Body::Synced(SyncReply::Forgotten { .. }) => "synced forgotten".into(),
+        Body::Synced(SyncReply::TombstonesReplicated { .. }) => "synced held".into(),
+        Body::Synced(SyncReply::TombstonesPurged { .. }) => "synced forgotten".into(),
         Body::Synced(SyncReply::Dropped) => "synced dropped".into(),
         Body::Synced(SyncReply::PageInTransit) => "synced page in transit".into(),
         Body::Synced(SyncReply::PageCancelled) => "synced page cancelled".into(),
@@ -95,10 +95,10 @@ fn client_reply_name(outcome: &Outcome) -> String {
 fn admin_name(request: &AdminRequest) -> &'static str {
     match request {
         AdminRequest::DescribeNode => "admin describe node",
-        AdminRequest::FoundCluster { .. } => "admin found cluster",
-        AdminRequest::DescribeCopies => "admin describe copies",
+        AdminRequest::InitCluster { .. } => "admin found cluster",
+        AdminRequest::DescribeReplicas => "admin describe copies",
         AdminRequest::AcceptLoss { .. } => "admin accept loss",
-        AdminRequest::Meet { .. } => "admin meet",
+        AdminRequest::Introduce { .. } => "admin meet",
         AdminRequest::DescribeStored => "admin describe stored",
         AdminRequest::DescribeAccess => "admin describe access",
         AdminRequest::ChangeRing { change, .. } => match change {
@@ -106,9 +106,9 @@ fn admin_name(request: &AdminRequest) -> &'static str {
             Change::AlterKeyspace { .. } => "admin alter keyspace",
             Change::DropKeyspace { .. } => "admin drop keyspace",
             Change::Members(_) => "admin change members",
-            Change::TakeSeat { .. } => "admin take seat",
+            Change::Rejoin { .. } => "admin take seat",
             Change::RestoreVotes { .. } => "admin restore votes",
-            Change::GiveUp { .. } => "admin give up",
+            Change::ForceRemove { .. } => "admin give up",
             Change::Access(change) => match change.action {
                 AccessAction::Revoke => "admin revoke",
                 AccessAction::Grant(..) => "admin grant",
@@ -121,8 +121,8 @@ fn admin_name(request: &AdminRequest) -> &'static str {
 fn admin_reply_name(reply: &AdminReply) -> &'static str {
     match reply {
         AdminReply::Node(_) => "admin reply node",
-        AdminReply::Founded => "admin reply founded",
-        AdminReply::AlreadyFounded => "admin reply already founded",
+        AdminReply::Initialized => "admin reply founded",
+        AdminReply::AlreadyInitialized => "admin reply already founded",
         AdminReply::BadGenesis => "admin reply bad genesis",
         AdminReply::Changed { .. } => "admin reply changed",
         AdminReply::Access(_) => "admin reply access",
@@ -131,9 +131,9 @@ fn admin_reply_name(reply: &AdminReply) -> &'static str {
         AdminReply::NotChanged(NotChanged::OldMembers(_)) => "admin reply old members",
         AdminReply::NotChanged(NotChanged::NoMajority { .. }) => "admin reply no majority",
         AdminReply::NotChanged(NotChanged::Unknown) => "admin reply unknown",
-        AdminReply::Copies(_) => "admin reply copies",
+        AdminReply::Replicas(_) => "admin reply copies",
         AdminReply::LossAccepted => "admin reply loss accepted",
-        AdminReply::Met => "admin reply met",
+        AdminReply::Introduced => "admin reply met",
         AdminReply::Stored { .. } => "admin reply stored",
     }
 }
@@ -141,12 +141,12 @@ fn admin_reply_name(reply: &AdminReply) -> &'static str {
 fn sync_name(request: &SyncRequest) -> &'static str {
     match request {
         SyncRequest::Fence { .. } => "fence",
-        SyncRequest::BeginAnew { .. } => "begin anew",
-        SyncRequest::Hold { .. } => "hold",
-        SyncRequest::Forget { .. } => "forget",
-        SyncRequest::DropHinted { .. } => "drop hinted",
+        SyncRequest::InitFence { .. } => "begin anew",
+        SyncRequest::ReplicateTombstones { .. } => "hold",
+        SyncRequest::PurgeTombstones { .. } => "forget",
+        SyncRequest::DropHints { .. } => "drop hinted",
         SyncRequest::CompareRoots { .. } => "compare roots",
-        SyncRequest::CatchUp { .. } => "catch up",
+        SyncRequest::RepairTree { .. } => "catch up",
     }
 }
 
@@ -158,22 +158,22 @@ fn gossip_name(gossip: &Gossip) -> &'static str {
     match gossip {
         Gossip::Probe { .. } => "probe",
         Gossip::ProbeAck { .. } => "probe ack",
-        Gossip::ProbeFor { .. } => "probe for",
-        Gossip::ProbeForAck { .. } => "probe for ack",
+        Gossip::IndirectProbe { .. } => "probe for",
+        Gossip::IndirectProbeAck { .. } => "probe for ack",
         Gossip::PushPull { .. } => "push pull",
         Gossip::PushPullReply { .. } => "push pull reply",
         Gossip::PullRing { .. } => "pull ring",
         Gossip::PushRing { .. } => "push ring",
-        Gossip::Compare => "compare",
-        Gossip::Compared { .. } => "compared",
+        Gossip::QueryClock => "compare",
+        Gossip::QueryClockReply { .. } => "compared",
         Gossip::Prepare { .. } => "prepare",
         Gossip::Promised { accepted: None, .. } => "promised",
         Gossip::Promised { accepted: Some(_), .. } => "promised after a vote",
         Gossip::Accept { .. } => "accept",
         Gossip::Accepted { .. } => "accepted",
-        Gossip::Outvoted { .. } => "outvoted",
-        Gossip::Moving { .. } => "moving",
-        Gossip::HoldsNothing { .. } => "holds nothing",
+        Gossip::BallotRejected { .. } => "outvoted",
+        Gossip::MoveReport { .. } => "moving",
+        Gossip::ReadyToLeave { .. } => "holds nothing",
         Gossip::Removed => "removed",
         Gossip::RemovedWithProof { .. } => "removed with proof",
     }

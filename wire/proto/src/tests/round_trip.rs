@@ -4,9 +4,11 @@
 use super::samples::{bodies, envelope, node};
 use crate::client::{ClientRequest, ContextArg, PutRequest};
 use crate::frame::{self, DATAGRAM_BYTES_MAX, FRAME_VERSION, FrameError, LENGTH_BYTES};
-use crate::gossip::{Gossip, Heard, Mark, PeerState, RUMOURS_PER_DATAGRAM_MAX, Rumour, Trust};
-use crate::replicate::{Place, ReplicaRequest};
-use crate::{Address, Body, Class, Envelope, OpId, Role, Tick};
+use crate::gossip::{
+    DirectoryCheck, DirectoryMark, Gossip, PeerState, RUMOURS_PER_DATAGRAM_MAX, RememberedMark, Rumour,
+};
+use crate::replicate::{KeyLocation, ReplicaRequest};
+use crate::{Address, Body, Envelope, OpId, Role, Tick, TrafficClass};
 use anser_model::{
     DirectoryId, GcGeneration, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId, RequestId,
     RingVersion,
@@ -61,8 +63,8 @@ fn put() -> impl Strategy<Value = PutRequest> {
         })
 }
 
-fn place() -> impl Strategy<Value = Place> {
-    (any::<u32>(), any::<u16>(), any::<u64>()).prop_map(|(keyspace, partition, gc_generation)| Place {
+fn place() -> impl Strategy<Value = KeyLocation> {
+    (any::<u32>(), any::<u16>(), any::<u64>()).prop_map(|(keyspace, partition, gc_generation)| KeyLocation {
         keyspace: KeyspaceId(keyspace),
         partition: PartitionId(partition),
         gc_generation: GcGeneration(gc_generation),
@@ -73,7 +75,7 @@ fn body() -> impl Strategy<Value = Body> {
     prop_oneof![
         prop::sample::select(bodies()),
         prop::collection::vec(rumour(), 0..40)
-            .prop_map(|rumours| Body::Gossip(Gossip::Probe { rumours, mark: Mark::default() })),
+            .prop_map(|rumours| Body::Gossip(Gossip::Probe { rumours, mark: DirectoryMark::default() })),
         put().prop_map(|put| Body::ForwardPut(Box::new(put))),
         put().prop_map(|put| Body::Client(ClientRequest::Put(Box::new(put)))),
         (place(), key(), bytes()).prop_map(|(place, key, state)| {
@@ -149,15 +151,16 @@ fn probe_with_the_maximum_rumours_fits_a_datagram() {
         state: PeerState::Dead,
     };
     let rumours = vec![worst; RUMOURS_PER_DATAGRAM_MAX];
-    let mark = Mark { directory: DirectoryId([255; 16]), records: u64::MAX, trust: Trust::Old };
+    let mark =
+        DirectoryMark { directory: DirectoryId([255; 16]), records: u64::MAX, trust: DirectoryCheck::Stale };
     for gossip in [
         Gossip::Probe { rumours: rumours.clone(), mark },
-        Gossip::ProbeAck { rumours: rumours.clone(), mark, heard: Heard::Records(u64::MAX) },
-        Gossip::ProbeFor { target: node(1), rumours: rumours.clone() },
-        Gossip::ProbeForAck { target: node(1), rumours: rumours.clone() },
+        Gossip::ProbeAck { rumours: rumours.clone(), mark, heard: RememberedMark::Records(u64::MAX) },
+        Gossip::IndirectProbe { target: node(1), rumours: rumours.clone() },
+        Gossip::IndirectProbeAck { target: node(1), rumours: rumours.clone() },
     ] {
         let body = Body::Gossip(gossip);
-        assert_eq!(body.class(), Class::Datagram);
+        assert_eq!(body.class(), TrafficClass::Datagram);
         let worst = Address { node: node(1), role: Role::Session, slot: u32::MAX };
         let sent = Envelope {
             from: worst,
@@ -172,7 +175,7 @@ fn probe_with_the_maximum_rumours_fits_a_datagram() {
         assert!(out.len() <= DATAGRAM_BYTES_MAX, "{} bytes", out.len());
     }
     let many = Body::Gossip(Gossip::Probe { rumours: vec![worst; RUMOURS_PER_DATAGRAM_MAX + 1], mark });
-    assert_eq!(many.class(), Class::Control);
+    assert_eq!(many.class(), TrafficClass::Control);
 }
 
 #[test]

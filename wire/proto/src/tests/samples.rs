@@ -2,14 +2,14 @@
 
 use super::access;
 use crate::admin::{
-    AccessDescription, AdminReply, AdminRequest, CopiesDescription, NodeDescription, NotChanged,
+    AccessDescription, AdminReply, AdminRequest, NodeDescription, NotChanged, ReplicasDescription,
 };
 use crate::client::{
     ClientReply, ClientRequest, ClusterReply, ContextArg, DifferencesReply, Failure, GetReceipt, GetReply,
     GetRequest, MemberView, Outcome, PutReceipt, PutReply, PutRequest, RepairReply, RingReply, ShownVersion,
 };
-use crate::gossip::{Ballot, Gossip, Heard, Mark, PeerState, Rumour, Trust};
-use crate::replicate::{PageEntry, PagePlace, Place, ReplicaReply, ReplicaRequest, Want};
+use crate::gossip::{Ballot, DirectoryCheck, DirectoryMark, Gossip, PeerState, RememberedMark, Rumour};
+use crate::replicate::{KeyLocation, PageEntry, PageKey, ReadMode, ReplicaReply, ReplicaRequest};
 use crate::sync::{KeyRange, SyncReply, SyncRequest, TreeName};
 use crate::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_model::ring::{
@@ -17,7 +17,7 @@ use anser_model::ring::{
     Durability, Keyspace, MemberChange, MemberChanges, NodeName, Permission, Properties, QuorumKind,
     Replicas, Weight, ZoneName,
 };
-use anser_model::state::{Seen, Write};
+use anser_model::state::{Supersedes, Write};
 use anser_model::token::TokenClocks;
 use anser_model::{
     Context, DirectoryId, Dot, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyspaceId, KeyspaceName,
@@ -49,8 +49,8 @@ fn v6() -> SocketAddr {
     "[2001:db8::1]:7400".parse().unwrap()
 }
 
-fn place() -> Place {
-    Place { keyspace: KeyspaceId(1), partition: PartitionId(300), gc_generation: GcGeneration(2) }
+fn place() -> KeyLocation {
+    KeyLocation { keyspace: KeyspaceId(1), partition: PartitionId(300), gc_generation: GcGeneration(2) }
 }
 
 fn key() -> Key {
@@ -80,7 +80,7 @@ fn rumours() -> Vec<Rumour> {
     states.into_iter().zip(4..).map(rumour).collect()
 }
 
-fn write(body: anser_model::Body, seen: Seen) -> Write {
+fn write(body: anser_model::Body, seen: Supersedes) -> Write {
     Write { rid: rid(), issued: Hlc::from_ms(1), expires: Some(99), body, seen, retry: false }
 }
 
@@ -98,30 +98,30 @@ fn put(body: anser_model::Body, context: ContextArg) -> PutRequest {
     }
 }
 
-fn mark() -> Mark {
-    Mark { directory: DirectoryId([9; 16]), records: 300, trust: Trust::Sound }
+fn mark() -> DirectoryMark {
+    DirectoryMark { directory: DirectoryId([9; 16]), records: 300, trust: DirectoryCheck::Verified }
 }
 
 fn gossip() -> Vec<Body> {
     let all = [
-        Gossip::Probe { rumours: rumours(), mark: Mark::default() },
-        Gossip::ProbeAck { rumours: Vec::new(), mark: mark(), heard: Heard::Records(300) },
-        Gossip::ProbeFor { target: node(5), rumours: rumours() },
-        Gossip::ProbeForAck { target: node(5), rumours: Vec::new() },
+        Gossip::Probe { rumours: rumours(), mark: DirectoryMark::default() },
+        Gossip::ProbeAck { rumours: Vec::new(), mark: mark(), heard: RememberedMark::Records(300) },
+        Gossip::IndirectProbe { target: node(5), rumours: rumours() },
+        Gossip::IndirectProbeAck { target: node(5), rumours: Vec::new() },
         Gossip::PushPull { rumours: rumours() },
         Gossip::PushPullReply { rumours: Vec::new() },
         Gossip::PullRing { have: RingVersion(1) },
         Gossip::PushRing { records: vec![Bytes::from_static(b"record"), Bytes::new()] },
-        Gossip::Compare,
-        Gossip::Compared { wall_ms: 1_700_000_000_000, cluster: Version::TWO },
+        Gossip::QueryClock,
+        Gossip::QueryClockReply { wall_ms: 1_700_000_000_000, cluster: Version::TWO },
         Gossip::Prepare { step: RingVersion(2), ballot: ballot() },
         Gossip::Promised { ballot: ballot(), accepted: None },
         Gossip::Promised { ballot: ballot(), accepted: Some((ballot(), Bytes::from_static(b"record"))) },
         Gossip::Accept { ballot: ballot(), record: Bytes::from_static(b"record") },
         Gossip::Accepted { ballot: ballot() },
-        Gossip::Outvoted { by: ballot() },
-        Gossip::Moving { step: RingVersion(3), filled: vec![0, 300], hopeless: vec![1] },
-        Gossip::HoldsNothing { step: RingVersion(300) },
+        Gossip::BallotRejected { by: ballot() },
+        Gossip::MoveReport { step: RingVersion(3), complete_moves: vec![0, 300], failed_moves: vec![1] },
+        Gossip::ReadyToLeave { step: RingVersion(300) },
         Gossip::Removed,
         Gossip::RemovedWithProof { proof: [9; 32] },
     ];
@@ -132,15 +132,15 @@ fn ballot() -> Ballot {
     Ballot { number: 300, proposer: node(3), draw: u64::MAX }
 }
 
-fn page_place() -> PagePlace {
-    PagePlace { keyspace: place().keyspace, key: key() }
+fn page_place() -> PageKey {
+    PageKey { keyspace: place().keyspace, key: key() }
 }
 
 fn page_entry() -> PageEntry {
     PageEntry { place: page_place(), state: Bytes::from_static(b"state") }
 }
 
-fn read_page(after: Option<PagePlace>) -> ReplicaRequest {
+fn read_page(after: Option<PageKey>) -> ReplicaRequest {
     ReplicaRequest::ReadPage { partition: place().partition, gc_generation: GcGeneration(2), after }
 }
 
@@ -157,22 +157,22 @@ fn sync() -> Vec<Body> {
     let tree = TreeName { partition: place().partition, keyspace: KeyspaceId(1) };
     vec![
         Body::Sync(SyncRequest::CompareRoots { roots: vec![(tree, u64::MAX), (tree, 0)] }),
-        Body::Sync(SyncRequest::CatchUp { tree, with: node(3) }),
-        Body::Synced(SyncReply::Differ { trees: vec![tree] }),
-        Body::Synced(SyncReply::CaughtUp { keys: 3, bytes: 900 }),
+        Body::Sync(SyncRequest::RepairTree { tree, with: node(3) }),
+        Body::Synced(SyncReply::DifferingTrees { trees: vec![tree] }),
+        Body::Synced(SyncReply::TreeRepaired { keys: 3, bytes: 900 }),
         Body::Sync(SyncRequest::Fence { gc_generation: GcGeneration(300), floor: Hlc(5) }),
-        Body::Sync(SyncRequest::BeginAnew { gc_generation: GcGeneration(300), floor: Hlc(5) }),
-        Body::Sync(SyncRequest::Hold { floor: Hlc(5) }),
-        Body::Sync(SyncRequest::Forget { gc_generation: GcGeneration(300) }),
+        Body::Sync(SyncRequest::InitFence { gc_generation: GcGeneration(300), floor: Hlc(5) }),
+        Body::Sync(SyncRequest::ReplicateTombstones { floor: Hlc(5) }),
+        Body::Sync(SyncRequest::PurgeTombstones { gc_generation: GcGeneration(300) }),
         Body::Synced(SyncReply::Fenced {
             gc_generation: GcGeneration(300),
             floor: Hlc(5),
-            generation: u64::MAX,
+            instance: u64::MAX,
             since: RingVersion(3),
         }),
-        Body::Synced(SyncReply::Held { keys: 3, gc_generation: GcGeneration(300) }),
-        Body::Synced(SyncReply::Forgotten { keys: 3 }),
-        Body::Sync(SyncRequest::DropHinted { trees: vec![(tree, 300)] }),
+        Body::Synced(SyncReply::TombstonesReplicated { keys: 3, gc_generation: GcGeneration(300) }),
+        Body::Synced(SyncReply::TombstonesPurged { keys: 3 }),
+        Body::Sync(SyncRequest::DropHints { trees: vec![(tree, 300)] }),
         Body::Synced(SyncReply::Dropped),
         Body::Synced(SyncReply::PageInTransit),
         Body::Synced(SyncReply::PageCancelled),
@@ -188,14 +188,14 @@ fn replicate() -> Vec<Body> {
         write: Box::new(write(body, seen)),
     };
     let requests = [
-        mint(value(), Seen::Token { context, rids: vec![1, u64::MAX], ages: TokenClocks::default() }),
-        mint(anser_model::Body::Tombstone, Seen::Present),
-        mint(value(), Seen::Nothing),
-        mint(value(), Seen::Older),
+        mint(value(), Supersedes::Token { context, rids: vec![1, u64::MAX], clocks: TokenClocks::default() }),
+        mint(anser_model::Body::Tombstone, Supersedes::Present),
+        mint(value(), Supersedes::Nothing),
+        mint(value(), Supersedes::Older),
         ReplicaRequest::StoreState { place: place(), key: key(), state: Bytes::from_static(b"state") },
-        ReplicaRequest::ForgetState { place: place(), key: key(), state: Bytes::from_static(b"state") },
-        ReplicaRequest::ReadState { place: place(), key: key(), want: Want::Full },
-        ReplicaRequest::ReadState { place: place(), key: key(), want: Want::Digest },
+        ReplicaRequest::PurgeState { place: place(), key: key(), state: Bytes::from_static(b"state") },
+        ReplicaRequest::ReadState { place: place(), key: key(), want: ReadMode::Full },
+        ReplicaRequest::ReadState { place: place(), key: key(), want: ReadMode::Digest },
         read_page(None),
         read_page(Some(page_place())),
         ReplicaRequest::ReadNodes {
@@ -215,7 +215,7 @@ fn replicate() -> Vec<Body> {
         ReplicaReply::Digest { digest: u64::MAX, gc_generation: GcGeneration(2) },
         ReplicaReply::Page { entries: vec![page_entry()], more: true },
         ReplicaReply::Page { entries: Vec::new(), more: false },
-        ReplicaReply::Held,
+        ReplicaReply::InMemory,
         ReplicaReply::DurableAll { seqs: vec![1, 300, u64::MAX] },
         ReplicaReply::Nodes { children: vec![0, u64::MAX] },
         ReplicaReply::Range { entries: vec![page_entry()], more: Some(key()) },
@@ -339,33 +339,33 @@ fn admin() -> Vec<Body> {
         genesis: None,
     };
     let tree = TreeName { partition: PartitionId(300), keyspace: KeyspaceId(2) };
-    let found = AdminRequest::FoundCluster {
+    let found = AdminRequest::InitCluster {
         record: Bytes::from_static(b"genesis"),
         addresses: vec![(node(1), v4())],
     };
     let replies = [
         AdminReply::Node(Box::new(description)),
-        AdminReply::Founded,
-        AdminReply::AlreadyFounded,
+        AdminReply::Initialized,
+        AdminReply::AlreadyInitialized,
         AdminReply::BadGenesis,
         AdminReply::Changed { step: RingVersion(300) },
         AdminReply::NotChanged(NotChanged::Refused(ChangeError::KeyspaceExists(KeyspaceName::default()))),
         AdminReply::NotChanged(NotChanged::OldMembers(vec![node(2)])),
         AdminReply::NotChanged(NotChanged::NoMajority { alive: 1, voters: 3 }),
         AdminReply::NotChanged(NotChanged::Unknown),
-        AdminReply::Copies(CopiesDescription {
+        AdminReply::Replicas(ReplicasDescription {
             member: member(),
             lost: vec![PartitionId(300)],
             gone: vec![tree],
         }),
         AdminReply::LossAccepted,
-        AdminReply::Met,
+        AdminReply::Introduced,
         AdminReply::Stored { bytes: 300 },
     ];
     let mut all = vec![Body::Admin(AdminRequest::DescribeNode), Body::Admin(found)];
-    all.push(Body::Admin(AdminRequest::DescribeCopies));
+    all.push(Body::Admin(AdminRequest::DescribeReplicas));
     all.push(Body::Admin(AdminRequest::DescribeStored));
-    all.push(Body::Admin(AdminRequest::Meet { addresses: vec![(node(1), v6())] }));
+    all.push(Body::Admin(AdminRequest::Introduce { addresses: vec![(node(1), v6())] }));
     all.push(Body::Admin(AdminRequest::AcceptLoss {
         whole: vec![(PartitionId(300), vec![node(1)])],
         gone: vec![tree],
@@ -400,9 +400,9 @@ fn changes() -> Vec<Change> {
         Change::CreateKeyspace { name: name.clone(), properties },
         Change::AlterKeyspace { name: name.clone(), properties: Properties::default() },
         Change::DropKeyspace { name },
-        Change::TakeSeat { member: member() },
+        Change::Rejoin { member: member() },
         Change::RestoreVotes { members: vec![member()] },
-        Change::GiveUp { nodes: vec![node(3)], members: vec![member()] },
+        Change::ForceRemove { nodes: vec![node(3)], members: vec![member()] },
         Change::Members(MemberChanges {
             changes: vec![
                 (NodeName::new("n1").unwrap(), MemberChange::Weight(Weight::default())),

@@ -41,7 +41,7 @@ impl ClusterCell {
 
     /// Sets the cluster protocol version. Handshakes with older nodes fail from now on, since those could not
     /// decode the messages.
-    pub fn set_speaks(&self, version: Version) {
+    pub fn set_protocol_version(&self, version: Version) {
         *self.protocol_version.write().unwrap_or_else(PoisonError::into_inner) = version;
     }
 }

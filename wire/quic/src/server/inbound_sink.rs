@@ -53,12 +53,12 @@ pub trait InboundSink: Send + Sync + 'static {
     /// A peer's control connection has closed.
     fn peer_down(&self, node: NodeId);
 
-    /// Reports the certificate of a node on a new control connection. Called before [`InboundSink::learned`].
-    fn met(&self, _identity: &Identity, _address: SocketAddr, _hello: &Hello) {}
+    /// Reports the certificate of a node on a new control connection. Called before [`InboundSink::peer_discovered`].
+    fn peer_authenticated(&self, _identity: &Identity, _address: SocketAddr, _hello: &Hello) {}
 
     /// Reports the address and negotiated version of a node on a new control connection. Called before
     /// [`InboundSink::peer_up`].
-    fn learned(&self, node: NodeId, address: SocketAddr, version: Version, hello: &Hello);
+    fn peer_discovered(&self, node: NodeId, address: SocketAddr, version: Version, hello: &Hello);
 
     /// A client or operator connected.
     fn session_opened(&self, session: u32, identity: &Identity);

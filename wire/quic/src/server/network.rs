@@ -94,7 +94,7 @@ impl NetworkHandle {
         }
     }
 
-    /// Makes one attempt to connect to a node whose ID is unknown. [`InboundSink::learned`] reports the ID.
+    /// Makes one attempt to connect to a node whose ID is unknown. [`InboundSink::peer_discovered`] reports the ID.
     pub fn dial_seed(&self, address: SocketAddr) {
         let shared = Arc::clone(&self.0);
         self.0.main.runtime.spawn(crate::server::peer::dialler::dial_seed(shared, address));
@@ -119,13 +119,13 @@ impl NetworkHandle {
 
     /// Whether an endpoint has stopped responding without being closed: its task has ended, or it does not
     /// read its socket.
-    pub fn is_deaf(&self) -> bool {
+    pub fn is_unresponsive(&self) -> bool {
         self.0.watchdog.is_unresponsive() && !self.0.is_closing()
     }
 
     /// Probes the endpoints, and completes when one has failed so that only a restart helps, or when the
     /// network is closed. Must not run on the network's threads.
-    pub async fn deaf(&self) {
+    pub async fn failed(&self) {
         self.0.watchdog.failed([self.0.main.address, self.0.bulk.address]).await;
     }
 

@@ -12,7 +12,7 @@ use crate::server::stats::{Direction, Traffic};
 use anser_model::NodeId;
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
 use anser_proto::sync::SyncReply;
-use anser_proto::{Body, Class, Envelope, Refusal, Role, Tick};
+use anser_proto::{Body, Envelope, Refusal, Role, Tick, TrafficClass};
 use bytes::{Buf, BytesMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -65,15 +65,15 @@ impl Shared {
     /// Queues one message or sends it as a datagram. Returns the link whose writer must be woken.
     fn send_to<'a>(&self, peer: &'a Peer, envelope: Envelope, now: Tick) -> Option<&'a Arc<Link>> {
         let link = match envelope.body.class() {
-            Class::Datagram => {
+            TrafficClass::Datagram => {
                 if self.send_datagram(peer, &envelope, now) {
                     return None;
                 }
                 &peer.control
             }
-            Class::Control => &peer.control,
-            Class::Data if is_bulk(&envelope.body) => &peer.bulk,
-            Class::Data => &peer.data,
+            TrafficClass::Control => &peer.control,
+            TrafficClass::Data if is_bulk(&envelope.body) => &peer.bulk,
+            TrafficClass::Data => &peer.data,
         };
         match link.queue.push(envelope, now) {
             Ok(()) => Some(link),

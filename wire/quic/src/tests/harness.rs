@@ -117,7 +117,7 @@ pub(super) struct Events {
     pub gossip: usize,
     pub up: Vec<NodeId>,
     pub down: Vec<NodeId>,
-    pub learned: Vec<(NodeId, SocketAddr)>,
+    pub peer_discovered: Vec<(NodeId, SocketAddr)>,
     pub versions: Vec<(NodeId, Version)>,
     pub rejected: Vec<&'static str>,
     pub opened: Vec<u32>,
@@ -128,8 +128,8 @@ pub(super) struct Events {
 }
 
 impl RecordingSink {
-    pub fn inspect<T>(&self, look: impl FnOnce(&mut Events) -> T) -> T {
-        look(&mut self.state.lock().unwrap())
+    pub fn inspect<T>(&self, poll: impl FnOnce(&mut Events) -> T) -> T {
+        poll(&mut self.state.lock().unwrap())
     }
 
     fn answer(&self, request: &Envelope) -> Option<Envelope> {
@@ -186,9 +186,9 @@ impl InboundSink for RecordingSink {
         self.inspect(|events| events.down.push(node));
     }
 
-    fn learned(&self, node: NodeId, address: SocketAddr, version: Version, _hello: &Hello) {
+    fn peer_discovered(&self, node: NodeId, address: SocketAddr, version: Version, _hello: &Hello) {
         self.inspect(|events| {
-            events.learned.push((node, address));
+            events.peer_discovered.push((node, address));
             events.versions.push((node, version));
         });
     }

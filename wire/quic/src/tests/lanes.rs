@@ -49,7 +49,7 @@ async fn gossip_uses_datagrams_once_connected() {
     }
     b.sink.until(|events| events.gossip == 21).await;
     assert_eq!(b.handle.stats().messages(Traffic::Datagram, Direction::Received), 20);
-    assert_eq!(b.sink.inspect(|events| events.learned[0]), (a.id, a.address()));
+    assert_eq!(b.sink.inspect(|events| events.peer_discovered[0]), (a.id, a.address()));
     b.handle.send(vec![b.gossip(a.id)]);
     a.sink.until(|events| events.gossip == 1).await;
 }

@@ -36,8 +36,8 @@ async fn dialling_a_seed_connects_both_directions() {
     let (a, b) = (ca.node("a"), ca.node("b"));
     a.handle.dial_seed(b.address());
     a.handle.dial_seed(a.address());
-    a.sink.until(|events| events.learned == [(b.id, b.address())]).await;
-    b.sink.until(|events| events.learned == [(a.id, a.address())]).await;
+    a.sink.until(|events| events.peer_discovered == [(b.id, b.address())]).await;
+    b.sink.until(|events| events.peer_discovered == [(a.id, a.address())]).await;
     b.round_trips(a.id, 10).await;
     a.round_trips(b.id, 10).await;
     a.sink.inspect(|events| assert!(events.up == [b.id] && !events.up.contains(&a.id)));

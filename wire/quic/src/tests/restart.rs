@@ -110,7 +110,9 @@ async fn duplicate_of_a_running_node_is_rejected_and_fenced() {
     a.handle.dial_seed(duplicate.address());
     a.sink.until(|events| events.rejected.contains(&"other node than expected")).await;
     a.sink.inspect(|events| {
-        assert!(events.requests == 0 && !events.learned.contains(&(duplicate.id, duplicate.address())))
+        assert!(
+            events.requests == 0 && !events.peer_discovered.contains(&(duplicate.id, duplicate.address()))
+        )
     });
     assert_eq!(a.handle.fenced(), None);
 }

@@ -1,14 +1,15 @@
 //! Messages for this crate's tests.
 
 use anser_model::{GcGeneration, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
-use anser_proto::gossip::{Gossip, Mark};
-use anser_proto::replicate::{Place, ReplicaRequest};
+use anser_proto::gossip::{DirectoryMark, Gossip};
+use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use bytes::Bytes;
 
 /// A replica request of about `bytes` bytes, from node 0 to node 0.
 pub(crate) fn request(seq: u64, bytes: usize) -> Envelope {
-    let place = Place { keyspace: KeyspaceId(1), partition: PartitionId(2), gc_generation: GcGeneration(3) };
+    let place =
+        KeyLocation { keyspace: KeyspaceId(1), partition: PartitionId(2), gc_generation: GcGeneration(3) };
     let state = Bytes::from(vec![7; bytes.saturating_sub(1)]);
     let key = Key::new(&b"k"[..]).unwrap();
     envelope(seq, Body::Replicate(ReplicaRequest::StoreState { place, key, state }))
@@ -16,7 +17,7 @@ pub(crate) fn request(seq: u64, bytes: usize) -> Envelope {
 
 /// A gossip probe.
 pub(crate) fn gossip() -> Envelope {
-    envelope(1, Body::Gossip(Gossip::Probe { rumours: Vec::new(), mark: Mark::default() }))
+    envelope(1, Body::Gossip(Gossip::Probe { rumours: Vec::new(), mark: DirectoryMark::default() }))
 }
 
 /// Wraps `body` in an envelope from node 0 to node 0.

@@ -60,7 +60,7 @@ async fn clients_and_nodes_of_different_releases_interoperate() {
 async fn cluster_protocol_version_excludes_older_nodes_but_not_older_clients() {
     let ca = TestCa::new("prod");
     let settings = Settings::new(ca.credentials(Kind::Node, "a"));
-    settings.cluster.set_speaks(Version::TWO);
+    settings.cluster.set_protocol_version(Version::TWO);
     let a = Node::start(settings);
     let old = Node::start(Settings::new(ca.credentials(Kind::Node, "b").with_versions(FIRST)));
     let words = Rejection::OtherProtocol.words();

@@ -12,8 +12,8 @@ const SEVERAL_PROBES: Duration = Duration::from_secs(8);
 #[tokio::test]
 async fn responsive_endpoint_does_not_fail() {
     let node = TestCa::new("prod").node("n1");
-    assert!(timeout(SEVERAL_PROBES, node.handle.deaf()).await.is_err());
-    assert!(!node.handle.is_deaf());
+    assert!(timeout(SEVERAL_PROBES, node.handle.failed()).await.is_err());
+    assert!(!node.handle.is_unresponsive());
 }
 
 #[tokio::test]

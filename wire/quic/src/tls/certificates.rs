@@ -103,7 +103,7 @@ pub fn renew_until(
 ) -> Result<String, CertificateError> {
     let issuer = issuer(ca_certificate, ca_key)?;
     let holder = identity_of(&leaf.certificate).map_err(|why| unusable("certificate to renew", why))?;
-    if cluster_of_authority(ca_certificate)? != holder.cluster {
+    if cluster_of_ca(ca_certificate)? != holder.cluster {
         let why = format!("it belongs to cluster {}, and the CA to another cluster", holder.cluster);
         return Err(unusable("certificate to renew", why));
     }
@@ -156,7 +156,7 @@ fn leaf_params(
 }
 
 /// Reads the cluster name from a CA certificate.
-pub fn cluster_of_authority(certificate: &str) -> Result<String, CertificateError> {
+pub fn cluster_of_ca(certificate: &str) -> Result<String, CertificateError> {
     let unusable = |why| unusable("CA's certificate", why);
     let der =
         CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|_| unusable("not in PEM format"))?;

@@ -28,7 +28,7 @@ impl CredentialFiles {
     }
 
     /// Reads the files again. Returns the new credentials, or the error from loading them, once per change.
-    pub fn look(&mut self) -> Option<Result<Credentials, CredentialsError>> {
+    pub fn poll(&mut self) -> Option<Result<Credentials, CredentialsError>> {
         let contents = read(&self.paths);
         let has_changed = self.observe(contents);
         let [ca, certificate, key] = &self.paths;

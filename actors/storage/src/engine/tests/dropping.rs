@@ -2,7 +2,7 @@
 //! visible, later writes survive, and the space is reclaimed.
 
 use super::*;
-use anser_model::merkle::{Tally, Tree};
+use anser_model::merkle::{HashSum, Tree};
 use std::collections::BTreeSet;
 
 /// The number of partitions, all in one group, and of keyspaces in each.
@@ -17,8 +17,8 @@ fn tree(number: u16) -> TreeId {
     TreeId { partition, keyspace: KeyspaceId(1 + u32::from(number % TREES / PARTITIONS)) }
 }
 
-fn within(number: u16) -> Within {
-    Within(u32::from(number / TREES).wrapping_mul(0x9e37_79b9))
+fn within(number: u16) -> KeyPosition {
+    KeyPosition(u32::from(number / TREES).wrapping_mul(0x9e37_79b9))
 }
 
 fn key(number: u16) -> StoreKey {
@@ -30,7 +30,7 @@ fn key(number: u16) -> StoreKey {
 enum Change {
     Write { from: u16, keys: u16, length: usize },
     Flush,
-    Merge { skip: usize, count: usize },
+    Compaction { skip: usize, count: usize },
     Drop { trees: u16, meanwhile: Meanwhile },
     Crash,
 }
@@ -42,7 +42,7 @@ enum Meanwhile {
     /// Other keys are written.
     Write,
     /// A compaction starts before the drop and finishes after it.
-    Merge {
+    Compaction {
         skip: usize,
         count: usize,
     },
@@ -57,7 +57,7 @@ fn change() -> impl Strategy<Value = Change> {
     let meanwhile = prop_oneof![
         2 => Just(Meanwhile::Nothing),
         2 => Just(Meanwhile::Write),
-        4 => merge().prop_map(|(skip, count)| Meanwhile::Merge { skip, count }),
+        4 => merge().prop_map(|(skip, count)| Meanwhile::Compaction { skip, count }),
         1 => Just(Meanwhile::CrashBefore),
         1 => Just(Meanwhile::CrashAfter),
     ];
@@ -65,7 +65,7 @@ fn change() -> impl Strategy<Value = Change> {
         6 => (0..KEYS, 1..40_u16, 0..300_usize)
             .prop_map(|(from, keys, length)| Change::Write { from, keys, length }),
         3 => Just(Change::Flush),
-        4 => merge().prop_map(|(skip, count)| Change::Merge { skip, count }),
+        4 => merge().prop_map(|(skip, count)| Change::Compaction { skip, count }),
         3 => (1..1_u16 << TREES, meanwhile).prop_map(|(trees, meanwhile)| Change::Drop { trees, meanwhile }),
         2 => Just(Change::Crash),
     ]
@@ -75,7 +75,7 @@ struct Dropping {
     engine: Engine,
     store: Store,
     map: BTreeMap<u16, Bytes>,
-    frozen: Vec<(Arc<Frozen>, Lsn)>,
+    frozen: Vec<(Arc<FrozenMemtable>, Lsn)>,
 }
 
 impl Dropping {
@@ -95,7 +95,7 @@ impl Dropping {
         let replaces = superseded(&key, before.as_ref());
         let encoded = record::encode(&key, &state, replaces);
         self.store.log.push(LogRecord { lsn, bytes: encoded.bytes });
-        self.engine.insert(&key, encoded.state, counts(&key, Some(&state)), lsn, replaces);
+        self.engine.insert(&key, encoded.state, fingerprint(&key, Some(&state)), lsn, replaces);
         self.map.insert(number, state);
         self.frozen.extend(self.engine.freeze());
     }
@@ -115,7 +115,7 @@ impl Dropping {
         }
     }
 
-    fn end_merge(&mut self, merge: Merge) {
+    fn end_merge(&mut self, merge: Compaction) {
         let (removed, added) = self.store.end_merge(merge);
         self.engine.replaced(&removed, added).unwrap();
     }
@@ -123,7 +123,7 @@ impl Dropping {
     fn drop_trees(&mut self, bits: u16, meanwhile: Meanwhile) {
         let is_dropped = |number: &u16| bits >> (number % TREES) & 1 != 0;
         let under_way = match meanwhile {
-            Meanwhile::Merge { skip, count } => self.store.begin_merge(0, skip, count),
+            Meanwhile::Compaction { skip, count } => self.store.begin_merge(0, skip, count),
             Meanwhile::Nothing | Meanwhile::Write | Meanwhile::CrashBefore | Meanwhile::CrashAfter => None,
         };
         let trees: BTreeSet<TreeId> = (0..TREES).filter(is_dropped).map(tree).collect();
@@ -187,7 +187,7 @@ impl Dropping {
             let kept = self.engine.leaves(partition, keyspace).cloned().unwrap_or_else(|| Tree::new(0));
             let mut expected = Tree::new(kept.depth());
             for (number, state) in self.map.iter().filter(|(number, _)| *number % TREES == of) {
-                expected.change(within(*number), Tally::of(counts(&key(*number), Some(state))));
+                expected.change(within(*number), HashSum::of(fingerprint(&key(*number), Some(state))));
             }
             assert_eq!(kept, expected, "tree {of} after {when}");
         }
@@ -240,7 +240,7 @@ proptest! {
                     (from..from + keys).for_each(|number| dropping.write(number % KEYS, length));
                 }
                 Change::Flush => dropping.flush(),
-                Change::Merge { skip, count } => dropping.merge(skip, count),
+                Change::Compaction { skip, count } => dropping.merge(skip, count),
                 Change::Drop { trees, meanwhile } => dropping.drop_trees(trees, meanwhile),
                 Change::Crash => dropping.crash(),
             }
@@ -252,7 +252,7 @@ proptest! {
         dropping.merge(0, usize::MAX);
         dropping.check("a full compaction");
         prop_assert!(dropping.store.manifest.drops.is_empty(), "drop markers remain: {:?}", dropping.store.manifest);
-        let held: u64 = dropping.map.iter().map(|(number, state)| (key(*number).as_bytes().len() + state.len()) as u64).sum();
-        prop_assert_eq!(dropping.store.manifest.tables.iter().map(|table| table.held).sum::<u64>(), held);
+        let data_bytes: u64 = dropping.map.iter().map(|(number, state)| (key(*number).as_bytes().len() + state.len()) as u64).sum();
+        prop_assert_eq!(dropping.store.manifest.tables.iter().map(|table| table.data_bytes).sum::<u64>(), data_bytes);
     }
 }

@@ -15,8 +15,8 @@ pub(super) fn batch(
     for _ in 0..1000 {
         let mut out = Outbox::new();
         match model.engine.batch(&mut batch, &mut out) {
-            Batched::Done(found) => return (found.into_iter().map(|found| found.state).collect(), fetches),
-            Batched::Fetch(ranges) => {
+            BatchStep::Done(found) => return (found.into_iter().map(|found| found.state).collect(), fetches),
+            BatchStep::Fetch(ranges) => {
                 assert!(!ranges.is_empty());
                 for range in ranges {
                     fetches += 1;
@@ -27,7 +27,7 @@ pub(super) fn batch(
                     }
                 }
             }
-            Batched::Damaged { table, block } => panic!("{table:?} {block}"),
+            BatchStep::Corrupt { table, block } => panic!("{table:?} {block}"),
         }
     }
     panic!("the batch does not terminate");
@@ -56,8 +56,8 @@ fn page(model: &mut Model, scan: &mut Scan) -> (Page, Requested) {
     let mut asked = Requested::default();
     loop {
         match model.engine.scan(scan) {
-            Scanned::Page(page) => return (page, asked),
-            Scanned::Fetch(ranges) => {
+            ScanStep::Page(page) => return (page, asked),
+            ScanStep::Fetch(ranges) => {
                 if !scan.is_ready() {
                     asked.needed.push(scan.needs.len());
                 }
@@ -67,7 +67,7 @@ fn page(model: &mut Model, scan: &mut Scan) -> (Page, Requested) {
                     scan.hold(&range, contents);
                 }
             }
-            Scanned::Damaged { .. } => panic!("corrupt block"),
+            ScanStep::Corrupt { .. } => panic!("corrupt block"),
         }
     }
 }
@@ -102,7 +102,7 @@ fn page_waits_for_read_ahead_without_requesting_it_again() {
     let mut model = flushed_model(300, 0);
     let mut scan = Scan::new(PartitionId(0), None, 1000, 20_000);
     let ask = |model: &mut Model, scan: &mut Scan| match model.engine.scan(scan) {
-        Scanned::Fetch(ranges) => ranges,
+        ScanStep::Fetch(ranges) => ranges,
         other => panic!("{other:?}"),
     };
     let own = ask(&mut model, &mut scan);
@@ -110,7 +110,7 @@ fn page_waits_for_read_ahead_without_requesting_it_again() {
     scan.hold(&own[0], model.store.fetch_range(&own[0]));
     let ahead = ask(&mut model, &mut scan);
     assert_eq!((ahead.len(), scan.is_ready()), (1, true), "the page has all its blocks");
-    let Scanned::Page(first) = model.engine.scan(&mut scan) else { panic!("expected a page") };
+    let ScanStep::Page(first) = model.engine.scan(&mut scan) else { panic!("expected a page") };
     assert_eq!((ask(&mut model, &mut scan), scan.is_ready()), (vec![], false), "read-ahead is in flight");
     scan.hold(&ahead[0], model.store.fetch_range(&ahead[0]));
     let further = ask(&mut model, &mut scan);
@@ -119,7 +119,7 @@ fn page_waits_for_read_ahead_without_requesting_it_again() {
         further.iter().flat_map(BlockRange::block_ids).all(|block| !before.contains(&block)),
         "{further:?}"
     );
-    let Scanned::Page(second) = model.engine.scan(&mut scan) else { panic!("expected a page") };
+    let ScanStep::Page(second) = model.engine.scan(&mut scan) else { panic!("expected a page") };
     let mut fresh = Scan::new(PartitionId(0), first.entries.last().map(|(key, _)| key), 1000, 20_000);
     assert_eq!(second, page(&mut model, &mut fresh).0);
 }
@@ -134,14 +134,14 @@ fn scan_of_large_states_holds_few_blocks() {
     let (mut fetches, mut keys, mut more) = (0, 0, true);
     while more {
         match model.engine.scan(&mut scan) {
-            Scanned::Fetch(ranges) => {
+            ScanStep::Fetch(ranges) => {
                 for range in ranges {
                     fetches += 1;
                     scan.hold(&range, model.store.fetch_range(&range));
                 }
             }
-            Scanned::Page(page) => (keys, more) = (keys + page.entries.len(), page.more),
-            Scanned::Damaged { .. } => panic!("corrupt block"),
+            ScanStep::Page(page) => (keys, more) = (keys + page.entries.len(), page.more),
+            ScanStep::Corrupt { .. } => panic!("corrupt block"),
         }
         assert!(scan.fetched.bytes() <= 4 * 301_000, "{} bytes are held", scan.fetched.bytes());
     }
@@ -191,7 +191,7 @@ fn long_range_is_split_in_two_and_a_short_one_is_not() {
     let mut model = flushed_model(300, 0);
     let mut runs_of =
         |bytes_max: usize| match model.engine.scan(&mut Scan::new(PartitionId(0), None, 1000, bytes_max)) {
-            Scanned::Fetch(ranges) => {
+            ScanStep::Fetch(ranges) => {
                 ranges.iter().map(|range| model.store.fetch_range(range).len()).collect::<Vec<_>>()
             }
             other => panic!("{other:?}"),
@@ -212,7 +212,7 @@ fn fetch_stops_at_its_byte_limit() {
     (0..30).for_each(|number| model.insert(number * 3, 40_000));
     model.flush();
     let mut scan = Scan::new(PartitionId(0), None, 1000, 600_000);
-    let Scanned::Fetch(ranges) = model.engine.scan(&mut scan) else { panic!("expected a fetch") };
+    let ScanStep::Fetch(ranges) = model.engine.scan(&mut scan) else { panic!("expected a fetch") };
     let most = anser_machine::FETCH_BYTES_MAX / 40_000 + 1;
     for range in ranges {
         let contents = model.store.fetch_range(&range);
@@ -253,7 +253,8 @@ fn batch_is_a_snapshot_and_reports_lsns() {
     assert_eq!(found, [Some(state(0, 7)), Some(state(600, 8))], "both reflect the moment of the result");
     let mut out = Outbox::new();
     let newest = Lsn(model.store.log.len() as u64);
-    let Batched::Done(found) = model.engine.batch(&mut Batch::new(vec![key(600)]).unwrap(), &mut out) else {
+    let BatchStep::Done(found) = model.engine.batch(&mut Batch::new(vec![key(600)]).unwrap(), &mut out)
+    else {
         panic!("expected a memtable hit");
     };
     assert_eq!(found, [Found { state: Some(state(600, 8)), lsn: Some(newest) }]);
@@ -265,14 +266,16 @@ fn malformed_block_fails_batch_and_scan() {
     let mut model = flushed_model(20, 0);
     let mut asked = Batch::new(vec![key(3)]).unwrap();
     let mut out = Outbox::new();
-    let Batched::Fetch(ranges) = model.engine.batch(&mut asked, &mut out) else { panic!("expected a fetch") };
+    let BatchStep::Fetch(ranges) = model.engine.batch(&mut asked, &mut out) else {
+        panic!("expected a fetch")
+    };
     let [range] = ranges.as_slice() else { panic!("{ranges:?}") };
     asked.hold(range, vec![Bytes::from_static(b"no block")]);
-    let damaged = model.engine.batch(&mut asked, &mut out);
-    assert!(matches!(damaged, Batched::Damaged { table, .. } if table == range.table()), "{damaged:?}");
+    let corrupt = model.engine.batch(&mut asked, &mut out);
+    assert!(matches!(corrupt, BatchStep::Corrupt { table, .. } if table == range.table()), "{corrupt:?}");
     let mut scan = Scan::new(PartitionId(0), None, 10, 1000);
-    let Scanned::Fetch(ranges) = model.engine.scan(&mut scan) else { panic!("expected a fetch") };
+    let ScanStep::Fetch(ranges) = model.engine.scan(&mut scan) else { panic!("expected a fetch") };
     scan.hold(&ranges[0], vec![Bytes::from_static(b"no block")]);
-    let damaged = model.engine.scan(&mut scan);
-    assert!(matches!(damaged, Scanned::Damaged { table, .. } if table == range.table()), "{damaged:?}");
+    let corrupt = model.engine.scan(&mut scan);
+    assert!(matches!(corrupt, ScanStep::Corrupt { table, .. } if table == range.table()), "{corrupt:?}");
 }

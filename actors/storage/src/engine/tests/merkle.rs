@@ -2,8 +2,8 @@
 //! crashes.
 
 use super::*;
-use anser_model::merkle::{Tally, Tree, TreeId};
-use anser_model::ring::Within;
+use anser_model::merkle::{HashSum, Tree, TreeId};
+use anser_model::ring::KeyPosition;
 
 /// The partitions of the test keys, each in a different group.
 const PARTITIONS: [u16; 3] = [0, 16, 32];
@@ -13,13 +13,13 @@ pub fn all_of(engine: &mut Engine, store: &Store, partition: u16) -> Vec<(StoreK
     let mut scan = Scan::new(PartitionId(partition), None, usize::MAX, usize::MAX);
     loop {
         match engine.scan(&mut scan) {
-            Scanned::Page(page) => return page.entries,
-            Scanned::Fetch(ranges) => {
+            ScanStep::Page(page) => return page.entries,
+            ScanStep::Fetch(ranges) => {
                 for range in ranges {
                     scan.hold(&range, store.fetch_range(&range));
                 }
             }
-            Scanned::Damaged { .. } => panic!("corrupt block"),
+            ScanStep::Corrupt { .. } => panic!("corrupt block"),
         }
     }
 }
@@ -29,7 +29,7 @@ fn summed_up(entries: &[(StoreKey, Bytes)], depth: u8) -> Tree {
     let mut tree = Tree::new(depth);
     for (key, state) in entries {
         let within = u32::from_be_bytes(*key.as_bytes()[6..].first_chunk().unwrap());
-        tree.change(Within(within), Tally::of(counts(key, Some(state))));
+        tree.change(KeyPosition(within), HashSum::of(fingerprint(key, Some(state))));
     }
     tree
 }
@@ -53,7 +53,7 @@ enum Change {
         length: usize,
     },
     Flush,
-    Merge {
+    Compaction {
         group: u16,
         skip: usize,
         count: usize,
@@ -74,7 +74,7 @@ fn change() -> impl Strategy<Value = Change> {
             .prop_map(|(from, keys, length)| Change::Write { from, keys, length }),
         3 => Just(Change::Flush),
         3 => (0..3_u16, 0..3_usize, 1..6_usize)
-            .prop_map(|(group, skip, count)| Change::Merge { group, skip, count }),
+            .prop_map(|(group, skip, count)| Change::Compaction { group, skip, count }),
         2 => (0..3_u16, 0..12_u16, prop::option::of(0..3_u8))
             .prop_map(|(group, keys, crash)| Change::Lose { group, keys, crash }),
         2 => Just(Change::Crash),
@@ -85,7 +85,7 @@ fn change() -> impl Strategy<Value = Change> {
 struct Driver {
     engine: Engine,
     store: Store,
-    frozen: Vec<(Arc<Frozen>, Lsn)>,
+    frozen: Vec<(Arc<FrozenMemtable>, Lsn)>,
     limits: Limits,
     /// Whether a group is being wiped, which suspends freezing.
     losing: bool,
@@ -102,7 +102,7 @@ impl Driver {
         let replaces = superseded(&key, before.as_ref());
         let encoded = record::encode(&key, &state, replaces);
         self.store.log.push(LogRecord { lsn, bytes: encoded.bytes });
-        self.engine.insert(&key, encoded.state, counts(&key, Some(&state)), lsn, replaces);
+        self.engine.insert(&key, encoded.state, fingerprint(&key, Some(&state)), lsn, replaces);
         self.freeze();
     }
 
@@ -185,7 +185,7 @@ impl Driver {
                 (from..from + keys).for_each(|number| self.write(number, length));
             }
             Change::Flush => self.flush(None),
-            Change::Merge { group, skip, count } => self.merge(group, skip, count),
+            Change::Compaction { group, skip, count } => self.merge(group, skip, count),
             Change::Lose { group, keys, crash } => self.lose(group, keys, crash),
             Change::Crash => self.crash(None),
         }
@@ -230,7 +230,7 @@ fn sstables_limit_tree_depth_until_the_oldest_is_compacted() {
     assert_eq!(depth(&driver), 0, "the first SSTable's delta has one leaf");
     assert!(driver.engine.tables().iter().any(|table| table.coarse));
     assert_eq!(driver.engine.trees.keys_max(id), Some(i64::MAX), "no retry until the SSTables change");
-    assert!(driver.engine.tree_bytes() > size_of::<Tally>() * 17, "finer deltas are retained");
+    assert!(driver.engine.tree_bytes() > size_of::<HashSum>() * 17, "finer deltas are retained");
     driver.crash(None);
     assert_eq!(depth(&driver), 0);
     let tables = driver.store.manifest.tables.len();

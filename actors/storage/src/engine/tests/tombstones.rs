@@ -12,7 +12,7 @@ fn memtable_tombstones_are_found_incrementally() {
             issued: Hlc::from_ms(7),
             expires: None,
             body: Body::Tombstone,
-            seen: Seen::Nothing,
+            seen: Supersedes::Nothing,
             retry: false,
         };
         let mut state = KeyState::default();
@@ -26,7 +26,7 @@ fn memtable_tombstones_are_found_incrementally() {
     }
     let (mut found, mut parts, mut rest) = (Vec::new(), 0, Some(Bytes::new()));
     while let Some(from) = rest.take() {
-        let (part, next) = engine.dead_in_memory(&from);
+        let (part, next) = engine.memtable_tombstones(&from);
         found.extend(part);
         (parts, rest) = (parts + 1, next);
     }

@@ -12,7 +12,7 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use anser_machine::Group;
-use anser_model::merkle::{Fingerprint, Tally};
+use anser_model::merkle::{Fingerprint, HashSum};
 use bytes::Bytes;
 
 /// The fingerprint change made by one log record.
@@ -21,7 +21,7 @@ pub(super) struct Change {
     pub key: Bytes,
     /// The previous fingerprint, according to the record.
     pub replaces: Fingerprint,
-    pub counts: Fingerprint,
+    pub fingerprint: Fingerprint,
 }
 
 /// Follows the fingerprints of the unflushed records, by shard and key.
@@ -36,14 +36,14 @@ pub(super) struct Replaced {
 impl Replaced {
     /// Checks a shard's next record against the previous one for the same key.
     pub fn follow(&mut self, shard: u32, change: Change, report: &mut Reporter<'_>) {
-        let Change { key, replaces, counts } = change;
+        let Change { key, replaces, fingerprint } = change;
         let key = (shard, key);
-        match self.last.insert(key.clone(), counts) {
+        match self.last.insert(key.clone(), fingerprint) {
             Some(before) if before != replaces => {
                 let group = group_of_key(&key.1).unwrap_or_default();
                 let what =
                     "a log record's previous fingerprint differs from the preceding record".to_string();
-                report(Finding::Damage { place: Location::MerkleDeltas { shard, group }, what });
+                report(Finding::Corruption { place: Location::MerkleDeltas { shard, group }, what });
             }
             Some(_) => {}
             None => {
@@ -75,7 +75,7 @@ pub(super) fn check(
         tables.sort_by_key(|entry| core::cmp::Reverse(entry.age));
         let found = of_group(trees, manifest, &tables, replaced.of_group(shard, group));
         if let Ok(Some(what)) = found {
-            report(Finding::Damage { place: Location::MerkleDeltas { shard, group }, what });
+            report(Finding::Corruption { place: Location::MerkleDeltas { shard, group }, what });
         }
     }
 }
@@ -92,10 +92,10 @@ fn of_group(
     let mut wrong = None;
     while let Some(MergedEntry { key, state, .. }) = walk.pop(trees)? {
         let Some((tree, within)) = tree_of(&key) else { continue };
-        let Ok(counts) = fingerprint_of(&key, &state) else { continue };
+        let Ok(fingerprint) = fingerprint_of(&key, &state) else { continue };
         let depth = stored.of(tree).map_or(0, |delta| delta.depth());
-        found.push(tree, depth, within, Tally::of(counts));
-        if replaced.remove(key.as_slice()).is_some_and(|replaces| replaces != counts) {
+        found.push(tree, depth, within, HashSum::of(fingerprint));
+        if replaced.remove(key.as_slice()).is_some_and(|replaces| replaces != fingerprint) {
             wrong.get_or_insert("a log record's previous fingerprint differs from the SSTables");
         }
     }

@@ -1,7 +1,7 @@
 //! Verifies one SSTable: its chunks, its metadata, and that its blocks agree with the metadata and the
 //! manifest.
 
-use super::{Finding, Location, Reporter, TableSeen, count, message_of, partition_in_table};
+use super::{Finding, Location, Reporter, TableStats, count, message_of, partition_in_table};
 use crate::dropped_trees::DroppedTrees;
 use crate::store::manifest::{Manifest, TableEntry};
 use crate::store::recovery::ReadError;
@@ -38,7 +38,7 @@ pub(super) fn check(
             let hidden = DroppedTrees::of(manifest.dropped_in(entry));
             Reader::new(trees, entry, &table, hidden).read(bytes, report);
         }
-        Err(what) => report(Finding::Damage { place, what: format!("index and Bloom filter: {what}") }),
+        Err(what) => report(Finding::Corruption { place, what: format!("index and Bloom filter: {what}") }),
     }
 }
 
@@ -71,21 +71,21 @@ struct Reader<'a, T> {
     entry: &'a TableEntry,
     table: &'a Table,
     rows: RowReader,
-    seen: TableSeen,
+    seen: TableStats,
     /// Dropped trees, whose keys are excluded from the partition counts.
     hidden: DroppedTrees,
     /// The expected number of the next block; `None` after an unreadable one.
     next: Option<u32>,
     /// Total size of the chunks read.
     bytes: u64,
-    damaged: bool,
+    corrupt: bool,
 }
 
 impl<'a, T: TreeStore> Reader<'a, T> {
     fn new(trees: &'a T, entry: &'a TableEntry, table: &'a Table, hidden: DroppedTrees) -> Reader<'a, T> {
-        let seen = TableSeen { entry: entry.clone(), ..TableSeen::default() };
+        let seen = TableStats { entry: entry.clone(), ..TableStats::default() };
         let rows = RowReader::of(table.id());
-        Reader { trees, entry, table, rows, seen, hidden, next: Some(0), bytes: 0, damaged: false }
+        Reader { trees, entry, table, rows, seen, hidden, next: Some(0), bytes: 0, corrupt: false }
     }
 
     fn read(mut self, meta_bytes: u64, report: &mut Reporter<'_>) {
@@ -94,15 +94,15 @@ impl<'a, T: TreeStore> Reader<'a, T> {
             match self.block(block) {
                 Ok(bytes) => report(Finding::Block { bytes }),
                 Err(what) => {
-                    self.damaged = true;
+                    self.corrupt = true;
                     let TableEntry { id: table, shard, .. } = *self.entry;
-                    report(Finding::Damage { place: Location::Block { table, shard, block }, what });
+                    report(Finding::Corruption { place: Location::Block { table, shard, block }, what });
                 }
             }
         }
-        if let Some(what) = self.check_totals().err().filter(|_| !self.damaged) {
+        if let Some(what) = self.check_totals().err().filter(|_| !self.corrupt) {
             let place = Location::Table { table: self.entry.id, shard: self.entry.shard };
-            report(Finding::Damage { place, what });
+            report(Finding::Corruption { place, what });
         }
         report(Finding::Table(self.seen));
     }

@@ -5,17 +5,17 @@ use crate::fingerprint_of;
 use crate::store::memory::Memory;
 use crate::store::{install, log};
 use crate::table::{self, chunk};
-use anser_machine::{Frozen, Stored, TableId, Voided};
+use anser_machine::{FrozenMemtable, MemtableEntry, Superseded, TableId};
 use anser_model::merkle::Fingerprint;
-use anser_model::ring::{Compression, Within};
-use anser_model::state::{Seen, Write};
+use anser_model::ring::{Compression, KeyPosition};
+use anser_model::state::{Supersedes, Write};
 use anser_model::{Body, DotAuthor, Hlc, InstanceId, Key, KeyspaceId, NodeId, RequestId};
 
 const SHARDS: u32 = 2;
 
 fn key(number: u32) -> StoreKey {
     let partition = PartitionId(u16::try_from(number % 7).unwrap());
-    let within = Within(number.wrapping_mul(0x9e37_79b9));
+    let within = KeyPosition(number.wrapping_mul(0x9e37_79b9));
     StoreKey::new(
         partition,
         KeyspaceId(1),
@@ -33,7 +33,7 @@ fn state(number: u32, length: usize) -> Bytes {
         issued: Hlc(1),
         expires: None,
         body: if number % 40 == 5 { Body::Tombstone } else { Body::Value(value.into()) },
-        seen: Seen::Present,
+        seen: Supersedes::Present,
         retry: false,
     };
     state.mint(DotAuthor { node: NodeId([7; 16]), life: InstanceId(1) }, 1, &write).unwrap();
@@ -41,16 +41,16 @@ fn state(number: u32, length: usize) -> Bytes {
 }
 
 /// A memtable with these keys. `replaces` says whether they supersede entries in an SSTable.
-fn frozen(keys: std::ops::Range<u32>, replaces: bool) -> Frozen {
+fn frozen(keys: std::ops::Range<u32>, replaces: bool) -> FrozenMemtable {
     let length = |number: u32| if number % 40 == 3 { 9000 } else { 150 };
     let stored = |number| {
         let state = state(number, length(number));
-        let counts = fingerprint_of(key(number).as_bytes(), &state).unwrap();
-        let replaces = if replaces { Voided::of(&state, counts) } else { Voided::NOTHING };
-        Stored { state, lsn: Lsn(1), counts, replaces }
+        let fingerprint = fingerprint_of(key(number).as_bytes(), &state).unwrap();
+        let replaces = if replaces { Superseded::of(&state, fingerprint) } else { Superseded::NOTHING };
+        MemtableEntry { state, lsn: Lsn(1), fingerprint, replaces }
     };
     let entries = keys.map(|number| (key(number).memtable_key().clone(), stored(number)));
-    Frozen { indexes_tombstones: true, ..entries.collect() }
+    FrozenMemtable { indexes_tombstones: true, ..entries.collect() }
 }
 
 /// A store with two SSTables of shard 0, two log segments, an inline slot and a slot in pieces.
@@ -72,8 +72,8 @@ fn store() -> (Memory, Manifest) {
                 lsn[shard as usize] += 1;
                 let length = if group == 2 { 50_000 } else { 100 };
                 // All states of a key have the same dot here, and therefore the same fingerprint.
-                let counts = fingerprint_of(key(group).as_bytes(), &state(group, length)).unwrap();
-                let replaces = Voided { counts, bytes: 7 };
+                let fingerprint = fingerprint_of(key(group).as_bytes(), &state(group, length)).unwrap();
+                let replaces = Superseded { fingerprint, bytes: 7 };
                 let encoded = record::encode(&key(group), &state(group, length), replaces);
                 log::put_entry(&mut content, shard, Lsn(lsn[shard as usize]), &encoded.bytes);
             }
@@ -85,7 +85,7 @@ fn store() -> (Memory, Manifest) {
         trees.put(TreeName::Log(segment), &next.to_be_bytes(), &[]).unwrap();
     }
     for (name, length) in [(1, 100), (2, 40_000)] {
-        let cell = Cell { tree: TreeName::Slots, name };
+        let cell = DurableCell { tree: TreeName::Slots, name };
         cell.write(&trees, &vec![name; length]).unwrap().sweep(&trees).unwrap();
     }
     Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
@@ -101,9 +101,9 @@ fn findings(trees: &Memory) -> Vec<Finding> {
 fn corruptions(trees: &Memory) -> Vec<(Location, String)> {
     let all = findings(trees).into_iter();
     all.filter_map(|finding| match finding {
-        Finding::Damage { place, what } => Some((place, what)),
+        Finding::Corruption { place, what } => Some((place, what)),
         Finding::Manifest(..)
-        | Finding::Void(_)
+        | Finding::Unlisted(_)
         | Finding::Slot { .. }
         | Finding::Segment(_)
         | Finding::Block { .. }
@@ -135,7 +135,7 @@ fn intact_store_passes_with_correct_statistics() {
     for finding in findings(&trees) {
         match finding {
             Finding::Manifest(found, _) => assert_eq!(found, manifest),
-            Finding::Void(trees) => assert_eq!(trees, 1),
+            Finding::Unlisted(trees) => assert_eq!(trees, 1),
             Finding::Slot { .. } => slots += 1,
             Finding::Segment(seen) => {
                 records += seen.records;
@@ -148,7 +148,7 @@ fn intact_store_passes_with_correct_statistics() {
                 assert_eq!(seen.by_partition.values().sum::<u64>(), seen.keys);
                 assert!(seen.first < seen.last);
             }
-            Finding::Damage { .. } => unreachable!("the store is intact"),
+            Finding::Corruption { .. } => unreachable!("the store is intact"),
         }
     }
     assert_eq!((keys, records, unflushed, slots), (80, 24, 20, 2));
@@ -335,8 +335,8 @@ fn wrong_merkle_leaves_are_reported() {
 #[test]
 fn wrong_previous_fingerprint_in_a_record_is_reported() {
     let (trees, manifest) = store();
-    let append = |key: &StoreKey, counts: Fingerprint| {
-        let bytes = record::encode(key, &state(1, 10), Voided { counts, bytes: 7 }).bytes;
+    let append = |key: &StoreKey, fingerprint: Fingerprint| {
+        let bytes = record::encode(key, &state(1, 10), Superseded { fingerprint, bytes: 7 }).bytes;
         let mut content = Vec::new();
         log::put_entry(&mut content, 0, Lsn(9), &bytes);
         let pieces = log::pieces(9, 0, &content);
@@ -346,21 +346,21 @@ fn wrong_previous_fingerprint_in_a_record_is_reported() {
         Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
         corruptions(&trees)
     };
-    let counts = |number| fingerprint_of(key(number).as_bytes(), &state(number, 10)).unwrap();
-    assert_eq!(append(&key(20), counts(20)), []);
+    let fingerprint = |number| fingerprint_of(key(number).as_bytes(), &state(number, 10)).unwrap();
+    assert_eq!(append(&key(20), fingerprint(20)), []);
     let of_group = |errors: &[(Location, String)], what: &str| {
         assert!(
             matches!(errors, [(Location::MerkleDeltas { shard: 0, group: 0 }, message)] if message.contains(what)),
             "{errors:?}"
         );
     };
-    of_group(&append(&key(20), counts(21)), "differs from the SSTables");
+    of_group(&append(&key(20), fingerprint(21)), "differs from the SSTables");
     of_group(&append(&key(20), Fingerprint::NONE), "differs from the SSTables");
-    of_group(&append(&key(100), counts(100)), "in no SSTable");
+    of_group(&append(&key(100), fingerprint(100)), "in no SSTable");
     assert_eq!(append(&key(100), Fingerprint::NONE), []);
     // This key already has an unflushed record.
-    of_group(&append(&key(3), counts(4)), "the preceding record");
-    assert_eq!(append(&key(3), counts(3)), []);
+    of_group(&append(&key(3), fingerprint(4)), "the preceding record");
+    assert_eq!(append(&key(3), fingerprint(3)), []);
 }
 
 #[test]

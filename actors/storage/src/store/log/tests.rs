@@ -84,7 +84,7 @@ fn corruption_is_an_error() {
     };
     let tree = TreeName::Log(1);
     let key = |sequence: u64| sequence.to_be_bytes();
-    let is_damaged = |trees: &Memory| matches!(read(trees, 1), Err(StoreError::Damaged(_)));
+    let is_damaged = |trees: &Memory| matches!(read(trees, 1), Err(StoreError::Corrupt(_)));
     let length = trees().get(tree, &key(0)).unwrap().unwrap().len();
     for at in 0..length {
         let trees = trees();

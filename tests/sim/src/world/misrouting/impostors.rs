@@ -1,14 +1,14 @@
 //! Membership messages from non-members: a node that never joined, and an empty clone of a member.
 
 use crate::coverage::Situation;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use crate::schedule::SECOND;
 use crate::world::World;
 use crate::world::host::Mail;
 use crate::world::node::MEMBERSHIP;
 use anser_model::ring::{NodeName, Record, RosterEntry};
 use anser_model::{DirectoryId, Member, NodeId, RingVersion};
-use anser_proto::gossip::{Gossip, Mark, Trust};
+use anser_proto::gossip::{DirectoryCheck, DirectoryMark, Gossip};
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 
 /// An actor generation that no actor has, so that a member ignores the replies to its clone.
@@ -18,7 +18,7 @@ const OUTSIDER: Member = Member { node: NodeId([0xff; 16]), folder: DirectoryId(
 
 impl World {
     /// Sends node `n` a forged ring record, or the probe of a clone.
-    pub(super) fn impersonate(&mut self, n: usize, rng: &mut Dice) {
+    pub(super) fn impersonate(&mut self, n: usize, rng: &mut SimRng) {
         if self.nodes[n].step == RingVersion(0) || self.nodes[n].is_stale {
             return;
         }
@@ -34,7 +34,11 @@ impl World {
             );
         } else {
             self.coverage.sometimes(Situation::EmptyClone);
-            let mark = Mark { directory: OUTSIDER.directory, records: 0, trust: Trust::Unsure };
+            let mark = DirectoryMark {
+                directory: OUTSIDER.folder,
+                records: 0,
+                trust: DirectoryCheck::Unconfirmed,
+            };
             self.post_gossip(
                 self.nodes[cloned].id(),
                 n,

@@ -3,7 +3,7 @@
 use super::*;
 use crate::id::{ClusterId, DirectoryId, Member, NodeId};
 use crate::ring::{
-    BadRecord, Change, ChangeError, ChangeId, DcName, Founding, MemberChange, MemberChanges, MemberState,
+    BadRecord, Change, ChangeError, ChangeId, ClusterSpec, DcName, MemberChange, MemberChanges, MemberState,
     NodeName, Properties, Record, Weight, ZoneName,
 };
 use proptest::prelude::*;
@@ -15,7 +15,7 @@ fn entry(node: u8) -> RosterEntry {
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("a").unwrap(),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     }
 }
 
@@ -45,7 +45,7 @@ fn grant(name: &str, permission: Permission) -> Change {
 
 /// The record of a cluster with member n1 and keyspaces `default` and `logs`, after these changes.
 fn after(changes: &[Change]) -> Record {
-    let founding = Founding {
+    let spec = ClusterSpec {
         cluster: ClusterId([9; 16]),
         cluster_name: "test".into(),
         roster: vec![entry(1)],
@@ -53,7 +53,7 @@ fn after(changes: &[Change]) -> Record {
         seed: 7,
         mac_key: [5; 32],
     };
-    [create_logs()].iter().chain(changes).fold(Record::genesis(founding).unwrap(), |record, change| {
+    [create_logs()].iter().chain(changes).fold(Record::genesis(spec).unwrap(), |record, change| {
         let next = record.next(ChangeId(record.step.0), change).unwrap().unwrap();
         assert!(next.follows(&record));
         assert_eq!(Record::decode(&next.encode()).as_ref(), Ok(&next));

@@ -84,13 +84,13 @@ impl Record {
     fn change_member(&mut self, name: &NodeName, change: &MemberChange) -> Result<(), ChangeError> {
         let at = self.roster.iter().position(|entry| entry.name == *name);
         if let MemberChange::Join { member, dc, zone, weight } = change {
-            if self.forgotten.contains(&member.node) {
+            if self.removed.contains(&member.node) {
                 return Err(ChangeError::WasRemoved(name.clone()));
             }
             if at.is_some() || self.roster.iter().any(|entry| entry.member.node == member.node) {
                 return Err(ChangeError::NodeExists(name.clone()));
             }
-            let (member, state, name) = (*member, MemberState::Member, name.clone());
+            let (member, state, name) = (*member, MemberState::Serving, name.clone());
             let (dc, zone, weight) = (dc.clone(), zone.clone(), *weight);
             self.roster.push(RosterEntry { member, name, dc, zone, weight, state });
             return Ok(());
@@ -99,8 +99,8 @@ impl Record {
         let entry = entry.ok_or_else(|| ChangeError::UnknownNode(name.clone()))?;
         match change {
             MemberChange::Weight(weight) => entry.weight = *weight,
-            MemberChange::Drain => entry.state = MemberState::Absent,
-            MemberChange::Keep => entry.state = MemberState::Member,
+            MemberChange::Drain => entry.state = MemberState::Drained,
+            MemberChange::Keep => entry.state = MemberState::Serving,
             MemberChange::Remove => entry.state = MemberState::Leaving,
             MemberChange::RemoveDead => {
                 let node = entry.member.node;
@@ -116,16 +116,16 @@ impl Record {
         for node in nodes {
             self.roster.retain(|entry| entry.member.node != node);
             self.voters.retain(|voter| voter.node != node);
-            self.forgotten.push(node);
+            self.removed.push(node);
         }
-        self.forgotten.sort_unstable();
-        self.forgotten.dedup();
+        self.removed.sort_unstable();
+        self.removed.dedup();
     }
 
     /// The next record, without the leaving members that hold neither replicas nor hints. `None` if there are
     /// no such members, or if rebalancing has not finished.
-    pub fn without_leavers(&self, holds_nothing: impl Fn(&Member) -> bool) -> Option<Record> {
-        if self.goal.is_some() {
+    pub fn without_decommissioned(&self, holds_nothing: impl Fn(&Member) -> bool) -> Option<Record> {
+        if self.target.is_some() {
             return None;
         }
         let leaving = self.roster.iter().filter(|entry| entry.state == MemberState::Leaving);
@@ -145,7 +145,7 @@ impl Record {
 /// The number of serving members in each data centre that has any.
 pub(super) fn serving(roster: &[RosterEntry]) -> BTreeMap<DcName, usize> {
     let mut serving = BTreeMap::new();
-    for entry in roster.iter().filter(|entry| entry.state == MemberState::Member) {
+    for entry in roster.iter().filter(|entry| entry.state == MemberState::Serving) {
         *serving.entry(entry.dc.clone()).or_default() += 1;
     }
     serving

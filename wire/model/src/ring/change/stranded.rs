@@ -40,7 +40,7 @@ impl Record {
         let stranded: Vec<Keyspace> = self.stranded().cloned().collect();
         for entry in &mut self.roster {
             if stranded.iter().any(|keyspace| may_hold(entry, keyspace)) {
-                entry.state = MemberState::Member;
+                entry.state = MemberState::Serving;
             }
         }
     }
@@ -50,7 +50,7 @@ impl Record {
     }
 
     fn stranded(&self) -> impl Iterator<Item = &Keyspace> {
-        let serving = || self.roster.iter().filter(|entry| entry.state == MemberState::Member);
+        let serving = || self.roster.iter().filter(|entry| entry.state == MemberState::Serving);
         self.keyspaces.iter().filter(move |keyspace| !serving().any(|entry| may_hold(entry, keyspace)))
     }
 }

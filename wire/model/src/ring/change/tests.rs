@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::id::{ClusterId, DirectoryId, NodeId, PartitionId};
-use crate::ring::{Founding, MemberState, NodeName, RosterEntry, Weight, ZoneName};
+use crate::ring::{ClusterSpec, MemberState, NodeName, RosterEntry, Weight, ZoneName};
 use std::format;
 
 fn entry(node: u8, dc: &str) -> RosterEntry {
@@ -12,14 +12,14 @@ fn entry(node: u8, dc: &str) -> RosterEntry {
         dc: DcName::new(dc).unwrap(),
         zone: ZoneName::new("a").unwrap(),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     }
 }
 
 /// Nodes 1, 2, …, with one letter per node naming its data centre.
 fn cluster(dcs: &str) -> Record {
     let roster = (1..).zip(dcs.chars()).map(|(node, dc)| entry(node, &dc.to_string())).collect();
-    let founding = Founding {
+    let spec = ClusterSpec {
         cluster: ClusterId([9; 16]),
         cluster_name: "test".to_string(),
         roster,
@@ -27,7 +27,7 @@ fn cluster(dcs: &str) -> Record {
         seed: 7,
         mac_key: [5; 32],
     };
-    Record::genesis(founding).unwrap()
+    Record::genesis(spec).unwrap()
 }
 
 fn named(name: &str) -> KeyspaceName {
@@ -60,7 +60,7 @@ fn keyspace_ids_are_not_reused() {
     let properties = some(|p| (p.ttl_ms, p.compression) = (Some(5), Some(Compression::Off)));
     let first = made(&cluster("aaa"), &create("logs", properties));
     let logs = first.keyspace(&named("logs")).unwrap();
-    assert_eq!(first.plain_keyspaces(), [logs.id].into());
+    assert_eq!(first.uncompressed_keyspaces(), [logs.id].into());
     assert_eq!((logs.id, logs.since, logs.ttl_ms), (KeyspaceId(2), RingVersion(2), Some(5)));
     let without = made(&first, &Change::DropKeyspace { name: named("logs") });
     assert_eq!((without.keyspaces.len(), without.last_keyspace), (1, KeyspaceId(2)));
@@ -95,13 +95,13 @@ fn creating_and_dropping_a_keyspace_keeps_other_placements() {
     let after = made(&before, &create("two", some(|p| p.replicas = Some(replicas.clone()))));
     let first = Keyspace::first().replicas;
     for partition in (0..8).map(PartitionId) {
-        assert!(before.rows(&first, partition).eq(after.rows(&first, partition)));
-        let row = after.rows(&replicas, partition).next().unwrap();
+        assert!(before.replica_sets(&first, partition).eq(after.replica_sets(&first, partition)));
+        let row = after.replica_sets(&replicas, partition).next().unwrap();
         assert_eq!(row.iter().filter(|site| site.dc.as_str() == "b").count(), 1);
         assert_eq!((row.len(), after.epoch(KeyspaceId(1), partition)), (3, Some(RingVersion(1))));
         assert_eq!(after.epoch(KeyspaceId(2), partition), Some(RingVersion(2)));
         assert_eq!(
-            (before.epoch_of_rows(partition), after.epoch_of_rows(partition)),
+            (before.partition_epoch(partition), after.partition_epoch(partition)),
             (RingVersion(1), RingVersion(2))
         );
     }
@@ -159,7 +159,7 @@ fn invalid_changes_are_refused() {
             alter("default", some(|p| p.conflicts = Some(Conflicts::LastWriteWins))),
             ChangeError::ConflictsStay,
         ),
-        (Change::TakeSeat { member: entry(9, "a").member }, ChangeError::NoMember),
+        (Change::Rejoin { member: entry(9, "a").member }, ChangeError::NoMember),
     ];
     for (change, refusal) in refusals {
         assert_eq!(record.next(ChangeId(1), &change), Err(refusal), "{change:?}");
@@ -170,10 +170,10 @@ fn invalid_changes_are_refused() {
 fn rejoin_with_a_new_directory_keeps_replicas_and_vote() {
     let record = cluster("aaa");
     let member = Member { node: NodeId([2; 16]), folder: DirectoryId([77; 16]) };
-    let next = made(&record, &Change::TakeSeat { member });
+    let next = made(&record, &Change::Rejoin { member });
     assert_eq!(next.entry(&member.node).unwrap().member, member);
     assert!(next.voters.contains(&member) && next.placement.members().contains(&member));
-    assert_eq!(next.epoch_of_rows(PartitionId(0)), RingVersion(1));
+    assert_eq!(next.partition_epoch(PartitionId(0)), RingVersion(1));
 }
 
 #[test]
@@ -181,12 +181,12 @@ fn restoring_lost_votes_starts_a_new_reign() {
     let record = cluster("aaa");
     let directory = DirectoryId([77; 16]);
     let mut members: Vec<Member> = record.roster.iter().map(|entry| entry.member).collect();
-    (members[1].directory, members[2].directory) = (directory, directory);
+    (members[1].folder, members[2].folder) = (directory, directory);
     let restore = |members: &[Member], without: &[NodeId]| {
         let members = members.to_vec();
         let change = match without {
             [] => Change::RestoreVotes { members },
-            without => Change::GiveUp { nodes: without.to_vec(), members },
+            without => Change::ForceRemove { nodes: without.to_vec(), members },
         };
         record.next(ChangeId(1), &change)
     };
@@ -205,8 +205,8 @@ fn restoring_lost_votes_starts_a_new_reign() {
         Err(ChangeError::NobodyLeft)
     );
     let next = restore(&members, &[gone]).unwrap().unwrap();
-    assert_eq!((next.roster.len(), &next.forgotten, next.voters.len()), (2, &vec![gone], 1));
-    assert!(next.follows(&further) && next.goal.is_some(), "its replicas are rebalanced");
+    assert_eq!((next.roster.len(), &next.removed, next.voters.len()), (2, &vec![gone], 1));
+    assert!(next.follows(&further) && next.target.is_some(), "its replicas are rebalanced");
 }
 
 #[test]

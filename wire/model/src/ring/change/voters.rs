@@ -21,13 +21,13 @@ const SKIPPED_KEYSPACE_IDS: u32 = 1 << 16;
 /// Whether a member is known to be able to vote. A member whose data directory differs from the one in the
 /// ring record has lost its Paxos promises, and cannot vote until it rejoins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Franchise {
+pub enum VoteStatus {
     /// The member is alive, runs with the recorded directory and has a ring record.
-    Has,
+    Eligible,
     /// The member appears to be down, or has not reported a ring record yet.
-    Unheard,
+    Unknown,
     /// The member runs with a different directory.
-    Lost,
+    DirectoryChanged,
 }
 
 /// The members that decide a ring record.
@@ -78,24 +78,24 @@ impl Record {
     }
 
     /// Elects this record's voters among the members that can vote, preferring the voters in `before`.
-    pub fn seat_voters(&mut self, before: &[Member], franchise: impl Fn(&Member) -> Franchise) {
-        if self.roster.iter().any(|entry| entry.state == MemberState::Member) {
-            self.voters = elect_among(before, &self.roster, franchise);
+    pub fn elect_voters(&mut self, before: &[Member], vote_status: impl Fn(&Member) -> VoteStatus) {
+        if self.roster.iter().any(|entry| entry.state == MemberState::Serving) {
+            self.voters = elect_among(before, &self.roster, vote_status);
         }
     }
 
     /// The next record, if an election would give more serving members a vote: members that could not vote at
     /// the last election.
-    pub fn with_more_voters(&self, franchise: impl Fn(&Member) -> Franchise) -> Option<Record> {
+    pub fn with_more_voters(&self, vote_status: impl Fn(&Member) -> VoteStatus) -> Option<Record> {
         let serving_voters = |voters: &[Member]| {
             let entries = voters.iter().filter_map(|voter| self.entry(&voter.node));
-            entries.filter(|entry| entry.state == MemberState::Member).count()
+            entries.filter(|entry| entry.state == MemberState::Serving).count()
         };
         let current = serving_voters(&self.voters);
         if current >= voters_wanted(&self.roster) {
             return None;
         }
-        let voters = elect_among(&self.voters, &self.roster, franchise);
+        let voters = elect_among(&self.voters, &self.roster, vote_status);
         (serving_voters(&voters) > current).then(|| Record {
             step: self.step.next(),
             prev: self.hash(),
@@ -107,7 +107,7 @@ impl Record {
 
 /// Elects voters on the assumption that every member can vote, preferring the voters in `before`.
 pub(super) fn elect(before: &[Member], roster: &[RosterEntry]) -> Vec<Member> {
-    elect_among(before, roster, |_| Franchise::Has)
+    elect_among(before, roster, |_| VoteStatus::Eligible)
 }
 
 /// Kinds of candidates, the most preferred first.
@@ -125,14 +125,16 @@ enum Rank {
 }
 
 impl Rank {
-    fn of(entry: &RosterEntry, franchise: Franchise, is_voter: bool) -> Rank {
-        match (entry.state, franchise, is_voter) {
-            (MemberState::Away, ..) | (_, Franchise::Unheard | Franchise::Lost, false) => Rank::Ineligible,
-            (MemberState::Member, Franchise::Has, _) => Rank::Serving,
-            (MemberState::Absent | MemberState::Leaving, Franchise::Has, true) => Rank::OutgoingVoter,
-            (MemberState::Absent | MemberState::Leaving, Franchise::Has, false) => Rank::Outgoing,
-            (_, Franchise::Unheard, true) => Rank::UnreachableVoter,
-            (_, Franchise::Lost, true) => Rank::LostVoter,
+    fn of(entry: &RosterEntry, vote_status: VoteStatus, is_voter: bool) -> Rank {
+        match (entry.state, vote_status, is_voter) {
+            (MemberState::Replaced, ..) | (_, VoteStatus::Unknown | VoteStatus::DirectoryChanged, false) => {
+                Rank::Ineligible
+            }
+            (MemberState::Serving, VoteStatus::Eligible, _) => Rank::Serving,
+            (MemberState::Drained | MemberState::Leaving, VoteStatus::Eligible, true) => Rank::OutgoingVoter,
+            (MemberState::Drained | MemberState::Leaving, VoteStatus::Eligible, false) => Rank::Outgoing,
+            (_, VoteStatus::Unknown, true) => Rank::UnreachableVoter,
+            (_, VoteStatus::DirectoryChanged, true) => Rank::LostVoter,
         }
     }
 
@@ -153,14 +155,14 @@ fn round_down_to_odd(count: usize) -> usize {
 }
 
 fn voters_wanted(roster: &[RosterEntry]) -> usize {
-    let serving = roster.iter().filter(|entry| entry.state == MemberState::Member);
+    let serving = roster.iter().filter(|entry| entry.state == MemberState::Serving);
     round_down_to_odd(serving.take(VOTERS_MAX).count())
 }
 
 fn elect_among(
     before: &[Member],
     roster: &[RosterEntry],
-    franchise: impl Fn(&Member) -> Franchise,
+    vote_status: impl Fn(&Member) -> VoteStatus,
 ) -> Vec<Member> {
     let wanted = voters_wanted(roster);
     if wanted == 0 {
@@ -168,7 +170,7 @@ fn elect_among(
     }
     let candidates = roster.iter().map(|entry| {
         let is_voter = before.iter().any(|voter| voter.node == entry.member.node);
-        Candidate { entry, rank: Rank::of(entry, franchise(&entry.member), is_voter), is_voter }
+        Candidate { entry, rank: Rank::of(entry, vote_status(&entry.member), is_voter), is_voter }
     });
     let candidates: Vec<Candidate<'_>> = candidates.collect();
     let best = |admits: fn(&Candidate<'_>) -> bool| {
@@ -180,7 +182,7 @@ fn elect_among(
     }
     if elected.is_empty() {
         // The last voters remove themselves while every other member seems down, and a record needs voters.
-        elected = best(|one| one.entry.state == MemberState::Member);
+        elected = best(|one| one.entry.state == MemberState::Serving);
     }
     let mut voters: Vec<Member> = elected.iter().map(|one| one.entry.member).collect();
     voters.sort_unstable();
@@ -224,30 +226,30 @@ mod tests {
             };
             let roster: Vec<RosterEntry> = (1..).zip(states).map(entry).collect();
             let before = [1, 2, 3].map(member);
-            let franchise = |member: &Member| match member.node.0[0] {
-                id if lost.contains(&id) => Franchise::Lost,
-                id if id > 4 => Franchise::Unheard,
-                _ => Franchise::Has,
+            let vote_status = |member: &Member| match member.node.0[0] {
+                id if lost.contains(&id) => VoteStatus::DirectoryChanged,
+                id if id > 4 => VoteStatus::Unknown,
+                _ => VoteStatus::Eligible,
             };
-            elect_among(&before, &roster, franchise).iter().map(|voter| voter.node.0[0]).collect()
+            elect_among(&before, &roster, vote_status).iter().map(|voter| voter.node.0[0]).collect()
         };
-        use MemberState::{Absent, Away, Leaving, Member as Serves};
+        use MemberState::{Drained, Leaving, Replaced, Serving};
         for (states, lost, voters) in [
-            (&[Serves; 3][..], &[][..], &[1, 2, 3][..]),
-            (&[Serves; 3], &[2], &[1, 2, 3]),
-            (&[Serves; 3], &[2, 3], &[1]),
-            (&[Serves; 4], &[2], &[1, 3, 4]),
-            (&[Serves, Serves, Serves, Absent], &[2], &[1, 3, 4]),
-            (&[Serves, Serves, Serves, Leaving, Away], &[2], &[1, 3, 4]),
-            (&[Serves, Serves, Serves, Away], &[2], &[1, 2, 3]),
-            (&[Serves, Serves, Absent], &[], &[1]),
-            (&[Absent, Absent, Serves, Serves, Serves], &[3], &[1, 2, 4]),
+            (&[Serving; 3][..], &[][..], &[1, 2, 3][..]),
+            (&[Serving; 3], &[2], &[1, 2, 3]),
+            (&[Serving; 3], &[2, 3], &[1]),
+            (&[Serving; 4], &[2], &[1, 3, 4]),
+            (&[Serving, Serving, Serving, Drained], &[2], &[1, 3, 4]),
+            (&[Serving, Serving, Serving, Leaving, Replaced], &[2], &[1, 3, 4]),
+            (&[Serving, Serving, Serving, Replaced], &[2], &[1, 2, 3]),
+            (&[Serving, Serving, Drained], &[], &[1]),
+            (&[Drained, Drained, Serving, Serving, Serving], &[3], &[1, 2, 4]),
             // Members from 5 on have no ring record yet.
-            (&[Serves; 5], &[], &[1, 2, 3]),
-            (&[Leaving, Leaving, Leaving, Absent, Serves, Serves, Serves], &[], &[1, 2, 3]),
-            (&[Leaving, Leaving, Leaving, Serves, Serves, Serves], &[], &[1, 2, 4]),
-            (&[Away, Away, Leaving, Away, Serves, Serves, Serves], &[], &[3]),
-            (&[Away, Away, Away, Away, Serves], &[], &[5]),
+            (&[Serving; 5], &[], &[1, 2, 3]),
+            (&[Leaving, Leaving, Leaving, Drained, Serving, Serving, Serving], &[], &[1, 2, 3]),
+            (&[Leaving, Leaving, Leaving, Serving, Serving, Serving], &[], &[1, 2, 4]),
+            (&[Replaced, Replaced, Leaving, Replaced, Serving, Serving, Serving], &[], &[3]),
+            (&[Replaced, Replaced, Replaced, Replaced, Serving], &[], &[5]),
         ] {
             assert_eq!(elected(states, lost), voters, "{states:?} without {lost:?}");
         }

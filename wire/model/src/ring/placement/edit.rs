@@ -68,7 +68,7 @@ impl Placement {
             return Ok(self);
         }
         let theirs = Placement::compute(step, partitions, &unplaced, roster, None)?;
-        let serving = roster.iter().filter(|entry| entry.state == MemberState::Member).cloned();
+        let serving = roster.iter().filter(|entry| entry.state == MemberState::Serving).cloned();
         let mut all = self.with_members(&serving.collect::<Vec<_>>())?;
         all.take_tables(&theirs);
         Ok(all)

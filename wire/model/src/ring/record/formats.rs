@@ -50,7 +50,7 @@ struct RecordOfFormat1 {
     kind: Kind,
     roster: Vec<RosterEntry>,
     voters: Vec<Member>,
-    forgotten: Vec<NodeId>,
+    removed: Vec<NodeId>,
     partitions: u16,
     seed: u64,
     placement: PlacementOfFormat1,
@@ -79,7 +79,7 @@ impl Record {
     /// Encodes the record: a format byte, then the content in postcard.
     pub fn encode(&self) -> Bytes {
         if self.step == RingVersion(1) {
-            self.encode_as_first()
+            self.encode_as_genesis()
         } else if self.access.is_empty() {
             encode(FORMAT_PLAIN, self)
         } else {
@@ -88,7 +88,7 @@ impl Record {
     }
 
     /// Encodes the record in format 1, as if it were the genesis, for protocol 1 clients.
-    pub fn encode_as_first(&self) -> Bytes {
+    pub fn encode_as_genesis(&self) -> Bytes {
         encode(FORMAT_GENESIS, &RecordOfFormat1::from(self))
     }
 
@@ -135,7 +135,7 @@ impl From<&Record> for RecordOfFormat1 {
             kind: Kind::Genesis,
             roster: record.roster.clone(),
             voters: record.voters.clone(),
-            forgotten: record.forgotten.clone(),
+            removed: record.removed.clone(),
             partitions: record.partitions,
             seed: record.seed,
             placement: (&record.placement).into(),
@@ -159,11 +159,11 @@ impl From<RecordOfFormat1> for Record {
             since: first.intro,
             roster: first.roster,
             voters: first.voters,
-            forgotten: first.forgotten,
+            removed: first.removed,
             partitions: first.partitions,
             seed: first.seed,
             placement: first.placement.into(),
-            goal: None,
+            target: None,
             moves: Vec::new(),
             keyspaces: first.keyspaces.into_iter().map(Keyspace::from).collect(),
             last_keyspace: last_keyspace.unwrap_or(KeyspaceId(0)),

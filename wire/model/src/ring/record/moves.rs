@@ -7,7 +7,7 @@
 
 use super::Record;
 use crate::id::{Member, NodeId, PartitionId};
-use crate::level::Site;
+use crate::level::ReplicaSite;
 use crate::ring::catalogue::Replicas;
 use crate::ring::placement::{Placement, PlacementError};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -35,13 +35,13 @@ pub struct Move {
 
 /// The progress of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum MoveProgress {
     /// The transfer is incomplete.
-    UnderWay,
+    InFlight,
     /// The transfer is complete.
-    Filled,
+    Complete,
     /// The move cannot finish: the receiver is down, or has lost data since the move started.
-    Hopeless,
+    Failed,
 }
 
 /// Identifies a replica set.
@@ -68,40 +68,45 @@ impl Move {
 impl Record {
     /// A partition's current replica set, followed by its next one if a move is in flight. Each is in
     /// preference order, and each must meet a request's consistency level separately.
-    pub fn rows(&self, profile: &Replicas, partition: PartitionId) -> impl Iterator<Item = Vec<Site>> {
-        let next = self.moving(profile, partition).map(|one| {
+    pub fn replica_sets(
+        &self,
+        profile: &Replicas,
+        partition: PartitionId,
+    ) -> impl Iterator<Item = Vec<ReplicaSite>> {
+        let next = self.move_in_flight(profile, partition).map(|one| {
             let row: Vec<Member> = self.placement.replicas(profile, partition).collect();
-            let site =
-                |member: &Member| Some(Site { node: member.node, dc: self.placement.dc_of(member)?.clone() });
+            let site = |member: &Member| {
+                Some(ReplicaSite { node: member.node, dc: self.placement.dc_of(member)?.clone() })
+            };
             one.after(&row).iter().filter_map(site).collect()
         });
         core::iter::once(self.placement.sites(profile, partition)).chain(next)
     }
 
     /// The move in flight for a replica set, if any.
-    pub fn moving(&self, profile: &Replicas, partition: PartitionId) -> Option<&Move> {
+    pub fn move_in_flight(&self, profile: &Replicas, partition: PartitionId) -> Option<&Move> {
         self.moves.iter().find(|one| one.partition == partition && one.profile == *profile)
     }
 
     /// The number of moves needed to reach the target placement, including those in flight.
     pub fn moves_left(&self) -> usize {
-        let Some(goal) = &self.goal else { return 0 };
+        let Some(target) = &self.target else { return 0 };
         let left = |(partition, profile): ReplicaSetId| {
             let current: Vec<Member> = self.placement.replicas(&profile, partition).collect();
-            let wanted: Vec<Member> = goal.replicas(&profile, partition).collect();
+            let wanted: Vec<Member> = target.replicas(&profile, partition).collect();
             let lacks = wanted.iter().filter(|member| !has_node(&current, member)).count();
             lacks.max(current.iter().filter(|member| !has_node(&wanted, member)).count())
         };
-        self.pending_rows(goal).into_iter().map(left).sum()
+        self.pending_rows(target).into_iter().map(left).sum()
     }
 
     /// Computes the target placement for the current members. Later records move the replicas.
     pub(in crate::ring) fn compute_target(&mut self) -> Result<(), PlacementError> {
         let profiles: Vec<Replicas> = self.placement.profiles().cloned().collect();
         let before = Some(&self.placement);
-        let goal = Placement::compute(self.step, self.partitions, &profiles, &self.roster, before)?;
+        let target = Placement::compute(self.step, self.partitions, &profiles, &self.roster, before)?;
         self.placement = self.placement.clone().with_members(&self.roster)?;
-        self.goal = Some(goal);
+        self.target = Some(target);
         self.adopt_target_if_reached();
         Ok(())
     }
@@ -111,44 +116,44 @@ impl Record {
     ///
     /// A move runs only while `is_up` holds for enough of its sources. Otherwise it would occupy a slot that
     /// other partitions need.
-    pub fn moved(
+    pub fn advance_moves(
         &self,
-        progress: impl Fn(&Move) -> Progress,
+        progress: impl Fn(&Move) -> MoveProgress,
         takes: impl Fn(&Member) -> bool,
         is_up: impl Fn(&NodeId) -> bool,
     ) -> Option<Record> {
-        let goal = self.goal.as_ref()?;
+        let target = self.target.as_ref()?;
         let step = self.step.next();
         let mut next = Record { step, prev: self.hash(), moves: Vec::new(), ..self.clone() };
         let mut ended: BTreeSet<ReplicaSetId> = BTreeSet::new();
         for one in &self.moves {
-            let wanted: Vec<Member> = goal.replicas(&one.profile, one.partition).collect();
+            let wanted: Vec<Member> = target.replicas(&one.profile, one.partition).collect();
             let is_wanted = one.joins.is_none_or(|joins| has_node(&wanted, &joins))
                 && one.leaves.is_none_or(|leaves| !has_node(&wanted, &leaves));
             match progress(one) {
-                Progress::UnderWay if is_wanted && self.has_sources(one, &is_up) => {
+                MoveProgress::InFlight if is_wanted && self.has_sources(one, &is_up) => {
                     next.moves.push(one.clone())
                 }
-                Progress::Filled if is_wanted => {
+                MoveProgress::Complete if is_wanted => {
                     let row: Vec<Member> = self.placement.replicas(&one.profile, one.partition).collect();
                     next.placement.set_row(&one.profile, one.partition, &one.after(&row), step);
                     ended.insert(one.row());
                 }
-                Progress::UnderWay | Progress::Filled | Progress::Hopeless => {
+                MoveProgress::InFlight | MoveProgress::Complete | MoveProgress::Failed => {
                     next.placement.set_epoch(&one.profile, one.partition, step);
                     ended.insert(one.row());
                 }
             }
         }
-        let has_started = next.start_moves(goal, &ended, takes, is_up);
+        let has_started = next.start_moves(target, &ended, takes, is_up);
         next.adopt_target_if_reached();
-        (has_started || !ended.is_empty() || next.goal.is_none()).then_some(next)
+        (has_started || !ended.is_empty() || next.target.is_none()).then_some(next)
     }
 
     /// Starts as many moves as the limits allow. Returns whether any started.
     fn start_moves(
         &mut self,
-        goal: &Placement,
+        target: &Placement,
         ended: &BTreeSet<ReplicaSetId>,
         takes: impl Fn(&Member) -> bool,
         is_up: impl Fn(&NodeId) -> bool,
@@ -161,7 +166,7 @@ impl Record {
         }
         let in_flight: BTreeSet<ReplicaSetId> = self.moves.iter().map(Move::row).collect();
         let before = self.moves.len();
-        for row in self.pending_rows(goal) {
+        for row in self.pending_rows(target) {
             if self.moves.len() >= MOVES_MAX {
                 break;
             }
@@ -170,7 +175,7 @@ impl Record {
             }
             let taking = incoming.entry(row.1.clone()).or_default();
             let has_slot = |member: &Member| taking.get(member).copied().unwrap_or(0) < JOINS_MAX;
-            let Some(one) = self.next_move(&row, goal, |member| has_slot(member) && takes(member), &is_up)
+            let Some(one) = self.next_move(&row, target, |member| has_slot(member) && takes(member), &is_up)
             else {
                 continue;
             };
@@ -190,12 +195,12 @@ impl Record {
     pub(in crate::ring) fn next_move(
         &self,
         (partition, profile): &ReplicaSetId,
-        goal: &Placement,
+        target: &Placement,
         takes: impl Fn(&Member) -> bool,
         is_up: impl Fn(&NodeId) -> bool,
     ) -> Option<Move> {
         let current: Vec<Member> = self.placement.replicas(profile, *partition).collect();
-        let wanted: Vec<Member> = goal.replicas(profile, *partition).collect();
+        let wanted: Vec<Member> = target.replicas(profile, *partition).collect();
         let mut joining = wanted.iter().copied().filter(|member| !has_node(&current, member)).peekable();
         let leaving = || current.iter().copied().filter(|member| !has_node(&wanted, member));
         let feasible = |leaves, joins| {
@@ -216,7 +221,7 @@ impl Record {
     }
 
     /// The replica sets that differ from the target placement.
-    pub(in crate::ring) fn pending_rows(&self, goal: &Placement) -> Vec<ReplicaSetId> {
+    pub(in crate::ring) fn pending_rows(&self, target: &Placement) -> Vec<ReplicaSetId> {
         let mut pending_rows = Vec::new();
         for profile in self.placement.profiles() {
             for partition in (0..self.partitions).map(PartitionId) {
@@ -226,7 +231,7 @@ impl Record {
                     nodes.sort_unstable();
                     nodes
                 };
-                if nodes(&self.placement) != nodes(goal) {
+                if nodes(&self.placement) != nodes(target) {
                     pending_rows.push((partition, profile.clone()));
                 }
             }
@@ -236,20 +241,20 @@ impl Record {
 
     /// Adopts the target placement once all replica sets match it.
     fn adopt_target_if_reached(&mut self) {
-        let Some(goal) = self.goal.take() else { return };
-        if self.moves.is_empty() && self.pending_rows(&goal).is_empty() {
-            self.placement = goal.with_epochs_of(&self.placement);
+        let Some(target) = self.target.take() else { return };
+        if self.moves.is_empty() && self.pending_rows(&target).is_empty() {
+            self.placement = target.with_epochs_of(&self.placement);
         } else {
-            self.goal = Some(goal);
+            self.target = Some(target);
         }
     }
 
     /// Validates the target placement and the moves.
     pub(super) fn check_moves(&self) -> Result<(), &'static str> {
-        let Some(goal) = &self.goal else {
+        let Some(target) = &self.target else {
             return if self.moves.is_empty() { Ok(()) } else { Err("has moves but no target placement") };
         };
-        if !self.placement.profiles().eq(goal.profiles()) {
+        if !self.placement.profiles().eq(target.profiles()) {
             return Err("has a target placement for different replication settings");
         }
         if self.moves.len() > MOVES_MAX {

@@ -15,12 +15,12 @@ fn entry(node: u8) -> RosterEntry {
         dc: DcName::new("dc1").unwrap(),
         zone: ZoneName::new("a").unwrap(),
         weight: Weight::default(),
-        state: MemberState::Member,
+        state: MemberState::Serving,
     }
 }
 
-fn founding() -> Founding {
-    Founding {
+fn spec() -> ClusterSpec {
+    ClusterSpec {
         cluster: ClusterId([9; 16]),
         cluster_name: "test".to_string(),
         roster: [3, 1, 2].map(entry).to_vec(),
@@ -31,7 +31,7 @@ fn founding() -> Founding {
 }
 
 fn genesis() -> Record {
-    Record::genesis(founding()).unwrap()
+    Record::genesis(spec()).unwrap()
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn genesis_places_the_default_keyspace_on_all_members() {
     assert_eq!(keyspace, record.keyspace_by_id(KeyspaceId(1)).unwrap());
     assert_eq!((keyspace.read, keyspace.write), (Level::Quorum, Level::Quorum));
     let partition = record.partition_of(keyspace.id, &Key::new("k").unwrap());
-    let rows: Vec<_> = record.rows(&keyspace.replicas, partition).collect();
+    let rows: Vec<_> = record.replica_sets(&keyspace.replicas, partition).collect();
     let [sites] = rows.as_slice() else { panic!("expected one replica set") };
     let mut nodes: Vec<NodeId> = sites.iter().map(|site| site.node).collect();
     nodes.sort_unstable();
@@ -104,7 +104,7 @@ fn moving(record: &Record, leaves: u8, joins: u8) -> Move {
 }
 
 fn set_moves(record: &mut Record, moves: &[Move]) {
-    (record.goal, record.moves) = (Some(record.placement.clone()), moves.to_vec());
+    (record.target, record.moves) = (Some(record.placement.clone()), moves.to_vec());
 }
 
 /// A modified successor of `record`. Some invalid states cannot be expressed in the format of the genesis.
@@ -120,7 +120,7 @@ fn later_record_matches_golden_bytes_and_encodes_as_genesis_for_protocol_1() {
     let hex: String = later.encode().iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, LATER);
     assert_eq!(Record::decode(&later.encode()), Ok(later.clone()));
-    assert_eq!(later.encode_as_first(), genesis().encode());
+    assert_eq!(later.encode_as_genesis(), genesis().encode());
 }
 
 const LATER: &str = concat!(
@@ -163,8 +163,8 @@ fn each_rule_is_enforced() {
         ("no voters", Box::new(|r| r.voters.reverse())),
         ("voters that are not members", Box::new(move |r| r.voters = vec![unknown])),
         ("voters that are not members", Box::new(other_directory)),
-        ("removed nodes that", Box::new(|r| r.forgotten = vec![NodeId([9; 16]), NodeId([8; 16])])),
-        ("removed node among", Box::new(|r| r.forgotten = vec![NodeId([2; 16])])),
+        ("removed nodes that", Box::new(|r| r.removed = vec![NodeId([9; 16]), NodeId([8; 16])])),
+        ("removed node among", Box::new(|r| r.removed = vec![NodeId([2; 16])])),
         ("power of two", Box::new(|r| r.partitions = 3)),
         ("incomplete placement table", Box::new(|r| r.partitions = 4)),
         (
@@ -217,10 +217,10 @@ fn each_rule_is_enforced() {
 
 #[test]
 fn invalid_cluster_parameters_are_rejected() {
-    let nobody = Founding { roster: Vec::new(), ..founding() };
+    let nobody = ClusterSpec { roster: Vec::new(), ..spec() };
     assert_eq!(Record::genesis(nobody), Err(BadRecord::Placement(PlacementError::NoMembers)));
-    let odd = Founding { partitions: 100, ..founding() };
+    let odd = ClusterSpec { partitions: 100, ..spec() };
     assert_eq!(Record::genesis(odd), Err(BadRecord::Placement(PlacementError::Partitions(100))));
-    let twins = Founding { roster: vec![entry(1), entry(1)], ..founding() };
+    let twins = ClusterSpec { roster: vec![entry(1), entry(1)], ..spec() };
     assert!(matches!(Record::genesis(twins), Err(BadRecord::Rule(_))));
 }

@@ -64,10 +64,10 @@ impl Record {
         if !self.voters.iter().all(|voter| self.lists(voter)) {
             return Err("has voters that are not members");
         }
-        if !ascending(self.forgotten.iter()) {
+        if !ascending(self.removed.iter()) {
             return Err("has removed nodes that are not sorted and distinct");
         }
-        if self.forgotten.iter().any(|node| self.entry(node).is_some()) {
+        if self.removed.iter().any(|node| self.entry(node).is_some()) {
             return Err("has a removed node among its members");
         }
         Ok(())
@@ -78,10 +78,10 @@ impl Record {
             return Err("has a partition count that is not a power of two");
         }
         let is_known =
-            |member: &Member| self.lists(member) || self.forgotten.binary_search(&member.node).is_ok();
+            |member: &Member| self.lists(member) || self.removed.binary_search(&member.node).is_ok();
         self.placement.check(self.partitions, is_known)?;
-        if let Some(goal) = &self.goal {
-            goal.check(self.partitions, is_known)?;
+        if let Some(target) = &self.target {
+            target.check(self.partitions, is_known)?;
         }
         self.check_moves()
     }

@@ -2,7 +2,7 @@
 
 use crate::hlc::Hlc;
 use crate::id::{DotAuthor, InstanceId, NodeId, RequestId};
-use crate::state::{BadState, Body, KeyState, Minted, SIBLINGS_MAX, Seen, Write};
+use crate::state::{BadState, Body, KeyState, Minted, SIBLINGS_MAX, Supersedes, Write};
 use crate::token::TokenClocks;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -14,12 +14,12 @@ fn actor(node: u8) -> DotAuthor {
 }
 
 /// A write whose timestamp equals its sequence number.
-fn write(seq: u64, seen: Seen) -> Write {
+fn write(seq: u64, seen: Supersedes) -> Write {
     let (rid, body) = (RequestId { writer: 7, seq }, Body::Value(Bytes::from(format!("{seq}"))));
     Write { rid, issued: Hlc::from_ms(seq), expires: None, body, seen, retry: false }
 }
 
-fn minted(node: u8, writes: &[(u64, Seen)]) -> KeyState {
+fn minted(node: u8, writes: &[(u64, Supersedes)]) -> KeyState {
     let mut state = KeyState::default();
     for ((seq, seen), counter) in writes.iter().zip(1..) {
         state.mint(actor(node), counter, &write(*seq, seen.clone())).unwrap();
@@ -33,22 +33,22 @@ fn live(state: &KeyState) -> Vec<u64> {
 
 #[test]
 fn blind_write_supersedes_versions_that_its_minter_missed() {
-    let offline = minted(1, &[(1, Seen::Older)]);
-    let mut there = minted(2, &[(1, Seen::Older), (2, Seen::Older)]);
+    let offline = minted(1, &[(1, Supersedes::Older)]);
+    let mut there = minted(2, &[(1, Supersedes::Older), (2, Supersedes::Older)]);
     let mut back = offline;
-    back.mint(actor(1), 2, &write(3, Seen::Older)).unwrap();
+    back.mint(actor(1), 2, &write(3, Supersedes::Older)).unwrap();
     there.merge(&back);
     assert_eq!(live(&there), [3]);
-    assert!(there.settled().is_empty(), "versions below the watermark are not recorded by ID");
+    assert!(there.superseded().is_empty(), "versions below the watermark are not recorded by ID");
     back.merge(&there);
     assert_eq!(back, there);
 }
 
 #[test]
 fn write_below_the_watermark_counts_as_known() {
-    let mut state = minted(1, &[(5, Seen::Older)]);
+    let mut state = minted(1, &[(5, Supersedes::Older)]);
     let before = state.clone();
-    for seen in [Seen::Older, Seen::Nothing, Seen::Present] {
+    for seen in [Supersedes::Older, Supersedes::Nothing, Supersedes::Present] {
         assert_eq!(state.mint(actor(1), 2, &write(4, seen)), Ok(Minted::Known));
     }
     assert!(state.has_seen(&RequestId { writer: 7, seq: 4 }, Hlc::from_ms(4)));
@@ -58,30 +58,30 @@ fn write_below_the_watermark_counts_as_known() {
 
 #[test]
 fn protocol_1_retry_is_a_sibling_only_without_a_watermark() {
-    for (first, expected) in [(Seen::Present, &[1, 2][..]), (Seen::Older, &[2])] {
+    for (first, expected) in [(Supersedes::Present, &[1, 2][..]), (Supersedes::Older, &[2])] {
         let mut state = minted(1, &[(1, first)]);
-        state.mint(actor(1), 2, &Write { retry: true, ..write(2, Seen::Present) }).unwrap();
+        state.mint(actor(1), 2, &Write { retry: true, ..write(2, Supersedes::Present) }).unwrap();
         assert_eq!(live(&state), expected);
     }
 }
 
 #[test]
 fn newer_versions_survive_a_blind_write() {
-    let mut state = minted(1, &[(3, Seen::Nothing), (5, Seen::Nothing), (4, Seen::Older)]);
+    let mut state = minted(1, &[(3, Supersedes::Nothing), (5, Supersedes::Nothing), (4, Supersedes::Older)]);
     assert_eq!(live(&state), [4, 5]);
     assert_eq!(state.newest(), Hlc::from_ms(5));
     // Once the state has a watermark, protocol 1 blind writes raise it too.
-    state.mint(actor(1), 4, &write(6, Seen::Present)).unwrap();
-    assert_eq!((live(&state), state.swept().unwrap().rid.seq), (Vec::from([6]), 6));
+    state.mint(actor(1), 4, &write(6, Supersedes::Present)).unwrap();
+    assert_eq!((live(&state), state.watermark().unwrap().rid.seq), (Vec::from([6]), 6));
 }
 
 #[test]
 fn key_at_the_sibling_limit_accepts_a_blind_write_that_supersedes_one() {
     let full = u64::try_from(SIBLINGS_MAX).unwrap();
-    let writes: Vec<(u64, Seen)> = (1..=full).map(|seq| (seq * 2, Seen::Nothing)).collect();
+    let writes: Vec<(u64, Supersedes)> = (1..=full).map(|seq| (seq * 2, Supersedes::Nothing)).collect();
     let mut state = minted(1, &writes);
-    assert!(state.clone().mint(actor(1), full + 1, &write(1, Seen::Older)).is_err());
-    state.mint(actor(1), full + 1, &write(3, Seen::Older)).unwrap();
+    assert!(state.clone().mint(actor(1), full + 1, &write(1, Supersedes::Older)).is_err());
+    state.mint(actor(1), full + 1, &write(3, Supersedes::Older)).unwrap();
     assert_eq!(state.live().len(), SIBLINGS_MAX);
 }
 
@@ -91,11 +91,13 @@ fn hex(state: &KeyState) -> String {
 
 #[test]
 fn state_with_a_watermark_matches_golden_bytes() {
-    let mut state = minted(1, &[(2, Seen::Older)]);
+    let mut state = minted(1, &[(2, Supersedes::Older)]);
     assert_eq!(hex(&state), GOLDEN_LIVE);
     assert_eq!(KeyState::decode(&state.encode()), Ok(state.clone()));
     let (context, rids) = (state.context().clone(), Vec::from([RequestId { writer: 7, seq: 2 }.hash64()]));
-    state.mint(actor(1), 2, &write(3, Seen::Token { context, rids, ages: TokenClocks::default() })).unwrap();
+    state
+        .mint(actor(1), 2, &write(3, Supersedes::Token { context, rids, clocks: TokenClocks::default() }))
+        .unwrap();
     assert_eq!(hex(&state), GOLDEN_GONE);
     assert_eq!(KeyState::decode(&state.encode()), Ok(state));
 }
@@ -112,7 +114,7 @@ const GOLDEN_GONE: &str = concat!(
 
 #[test]
 fn live_version_below_the_watermark_is_rejected() {
-    let mut state = minted(1, &[(1, Seen::Nothing), (2, Seen::Nothing)]);
-    state.swept = Some(super::Stamp { issued: Hlc::from_ms(2), rid: RequestId { writer: 7, seq: 2 } });
+    let mut state = minted(1, &[(1, Supersedes::Nothing), (2, Supersedes::Nothing)]);
+    state.watermark = Some(super::Stamp { issued: Hlc::from_ms(2), rid: RequestId { writer: 7, seq: 2 } });
     assert_eq!(KeyState::decode(&state.encode()), Err(BadState::Malformed));
 }

@@ -69,8 +69,8 @@ pub(crate) fn node(
         since: Instant::now(),
     };
     if link.purpose == Purpose::Control {
-        shared.inbound.met(identity, connection.remote_address(), hello);
-        shared.inbound.learned(node, connection.remote_address(), version_of(&connection), hello);
+        shared.inbound.peer_authenticated(identity, connection.remote_address(), hello);
+        shared.inbound.peer_discovered(node, connection.remote_address(), version_of(&connection), hello);
     }
     let remote = Remote::new(identity.clone(), &connection);
     let handler =

@@ -7,7 +7,7 @@ use crate::CallError;
 use crate::tests::harness::{now, put, value_of};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::frame::FRAME_BYTES_MAX;
-use anser_proto::replicate::{PageEntry, PagePlace, ReplicaReply};
+use anser_proto::replicate::{PageEntry, PageKey, ReplicaReply};
 use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Envelope, Role};
 use std::time::Duration;
@@ -47,7 +47,7 @@ fn write(a: &Process, b: &Process, seq: u64, bytes: usize) -> Envelope {
 }
 
 fn page(a: &Process, b: &Process, seq: u64, bytes: usize) -> Envelope {
-    let place = PagePlace { keyspace: KeyspaceId(1), key: Key::new(&b"k"[..]).unwrap() };
+    let place = PageKey { keyspace: KeyspaceId(1), key: Key::new(&b"k"[..]).unwrap() };
     let entries = vec![PageEntry { place, state: vec![7; bytes].into() }];
     Envelope { body: Body::Replicated(ReplicaReply::Range { entries, more: None }), ..write(a, b, seq, 0) }
 }
