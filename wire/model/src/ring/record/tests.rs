@@ -140,11 +140,11 @@ const LATER: &str = concat!(
 /// A modification that makes a valid record invalid.
 type Violation = Box<dyn Fn(&mut Record)>;
 
-#[test]
-fn each_rule_is_enforced() {
+/// Ways to break a record, each with a fragment of the expected error.
+fn violations() -> Vec<(&'static str, Violation)> {
     let unknown = Member { node: NodeId([8; 16]), folder: DirectoryId([8; 16]) };
     let other_directory = |record: &mut Record| record.roster[0].member.folder = DirectoryId([0; 16]);
-    let breaks: Vec<(&str, Violation)> = vec![
+    vec![
         ("previous hash", Box::new(|r| r.step = RingVersion(2))),
         (
             "last-change version",
@@ -204,8 +204,12 @@ fn each_rule_is_enforced() {
                 r.keyspaces[0].replicas = Replicas::Table(vec![dc("b"), dc("a")]);
             }),
         ),
-    ];
-    for (rule, invalidate) in breaks {
+    ]
+}
+
+#[test]
+fn each_rule_is_enforced() {
+    for (rule, invalidate) in violations() {
         let mut record = genesis();
         invalidate(&mut record);
         let Err(BadRecord::Rule(broken)) = Record::decode(&record.encode()) else {
