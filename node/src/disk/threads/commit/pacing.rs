@@ -16,9 +16,9 @@ const LOAD_JOBS_MIN: usize = 2;
 pub(super) const BATCH_JOBS: usize = 64;
 /// If at least this many jobs are expected, it pays to wait for a full batch.
 const NEARLY_BATCH_JOBS: usize = BATCH_JOBS / 4 * 3;
-/// The target if more than two batches are expected. With 1,024 concurrent puts it saves a fifth of the CPU
-/// time.
-const BATCH_JOBS_MAX: usize = 192;
+/// The largest target, if more than two batches are expected. With sled and 1,024 concurrent puts, half this
+/// size costs about 15 % more CPU time.
+const BATCH_JOBS_MAX: usize = 384;
 /// After a group of this size, the next is large enough without waiting.
 const BATCH_BYTES: usize = GROUP_BYTES / 4;
 /// The wait limit, as a multiple of the last commit's duration. With 4, 64 writers form groups of only 35 and
@@ -27,8 +27,8 @@ const WAIT_SYNCS: u32 = 10;
 /// The multiple after a group of fewer than [`MANY_JOBS`], whose writers may not write again soon.
 const WAIT_SYNCS_SMALL_GROUP: u32 = 5;
 const MANY_JOBS: usize = 8;
-/// The absolute wait limit.
-const WAIT_MAX: Duration = Duration::from_millis(4);
+/// The absolute wait limit: long enough for a group of [`BATCH_JOBS_MAX`] to form.
+const WAIT_MAX: Duration = Duration::from_millis(8);
 
 /// The backpressure pause per job queued for the SSTable thread, and its maximum.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(5);
