@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 /// The format 1 encoding of a [`Placement`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PlacementOfFormat1 {
-    epoch: u64,
+    /// Always 1.
+    pub epoch: u64,
     members: Vec<Member>,
     dcs: Vec<DcName>,
     dc_of: Vec<u16>,

@@ -95,7 +95,10 @@ impl Record {
     /// Decodes and validates a record. Never panics, and uses memory bounded by the input's length.
     pub fn decode(bytes: &[u8]) -> Result<Record, BadRecord> {
         let record = match bytes.split_first() {
-            Some((&FORMAT_GENESIS, content)) => Record::from(decode::<RecordOfFormat1>(content)?),
+            Some((&FORMAT_GENESIS, content)) => match decode::<RecordOfFormat1>(content)? {
+                first if first.placement.epoch == 1 => Record::from(first),
+                _ => return Err(BadRecord::Malformed),
+            },
             Some((&FORMAT_PLAIN, content)) => decode(content)?,
             Some((&FORMAT_WITH_ACCESS, content)) => match decode::<(Record, AccessList)>(content)? {
                 (record, access) if access.is_empty() || record.step == RingVersion(1) => {

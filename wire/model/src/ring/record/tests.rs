@@ -77,6 +77,17 @@ const GOLDEN: &str = concat!(
 );
 
 #[test]
+fn no_byte_of_a_genesis_record_is_ignored() {
+    let record = genesis();
+    let bytes = record.encode();
+    for at in 0..bytes.len() {
+        let mut altered = bytes.to_vec();
+        altered[at] ^= 0x41;
+        assert_ne!(Record::decode(&altered).as_ref(), Ok(&record), "byte {at}");
+    }
+}
+
+#[test]
 fn corrupt_bytes_are_rejected() {
     let bytes = genesis().encode();
     assert_eq!(Record::decode(&[]), Err(BadRecord::Malformed));
