@@ -83,8 +83,8 @@ pub enum DiskRequest {
         /// The last LSN whose data is in these or older SSTables.
         through: Lsn,
     },
-    /// Compact SSTables of a shard, and atomically replace them with the output. Reply: `Compacted`; the shard
-    /// receives `TablesReplaced`.
+    /// Compact SSTables of a shard, and atomically replace them with the output. Reply: `Compacted`; the
+    /// shard receives `TablesReplaced`.
     Compaction {
         /// The shard that owns the SSTables.
         shard: u32,
@@ -109,8 +109,8 @@ pub enum DiskRequest {
     /// The shard loses the versions that it minted in these trees. It must take a new instance ID before
     /// minting there again, or its contexts would cover versions that it no longer has.
     ///
-    /// Requires a data directory upgraded to protocol 2 ([`DiskRequest::UpgradeFormat`]), because older releases
-    /// cannot read drop markers.
+    /// Requires a data directory upgraded to protocol 2 ([`DiskRequest::UpgradeFormat`]), because older
+    /// releases cannot read drop markers.
     DropTrees {
         /// The trees. The set may be large, since drop markers are compact.
         trees: Arc<BTreeSet<TreeId>>,
@@ -131,7 +131,8 @@ pub enum DiskRequest {
         /// The slot.
         slot: SlotName,
     },
-    /// Irreversibly upgrade the data directory to the format of this protocol version. Reply: `FormatUpgraded`.
+    /// Irreversibly upgrade the data directory to the format of this protocol version. Reply:
+    /// `FormatUpgraded`.
     UpgradeFormat(Version),
 }
 

@@ -205,8 +205,8 @@ impl TombstoneGc {
         self.pending.insert(seq, PendingRequest { purpose, node: to.node, deadline });
     }
 
-    /// Sends the requests of a new stage, if any. Replies to earlier stages and runs are ignored from then on:
-    /// a late one would otherwise confirm a fence that its sender has not applied.
+    /// Sends the requests of a new stage, if any. Replies to earlier stages and runs are ignored from then
+    /// on: a late one would otherwise confirm a fence that its sender has not applied.
     fn send_all(&mut self, cx: &mut Context, requests: Requests) {
         if !requests.is_empty() {
             self.pending.retain(|_, request| !matches!(request.purpose, Purpose::Collect(_)));

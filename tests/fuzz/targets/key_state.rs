@@ -1,5 +1,5 @@
-//! Fuzzes the decoder of key states: an accepted input is the canonical encoding of its state, and merging the
-//! state with itself changes nothing.
+//! Fuzzes the decoder of key states: an accepted input is the canonical encoding of its state, and merging
+//! the state with itself changes nothing.
 #![no_main]
 
 use anser_model::KeyState;

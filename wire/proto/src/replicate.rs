@@ -186,8 +186,8 @@ pub enum ReplicaReply {
     },
     /// The hashes of the children of Merkle tree nodes. This and all following variants need protocol 2.
     Nodes {
-        /// The low 64 bits of each child's hash, [`anser_model::merkle::FAN_OUT`] per node, in order. Empty if
-        /// the nodes are leaves on this replica.
+        /// The low 64 bits of each child's hash, [`anser_model::merkle::FAN_OUT`] per node, in order. Empty
+        /// if the nodes are leaves on this replica.
         children: Vec<u64>,
     },
     /// One page of a key range.

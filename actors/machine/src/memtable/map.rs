@@ -98,8 +98,8 @@ impl MemtableMap {
         }
     }
 
-    /// Sets the entry of a key and returns the previous one. [`MemtableEntry::replaces`] keeps the value from the
-    /// key's first entry.
+    /// Sets the entry of a key and returns the previous one. [`MemtableEntry::replaces`] keeps the value from
+    /// the key's first entry.
     pub fn insert(&mut self, key: MemtableKey, entry: MemtableEntry) -> Option<MemtableEntry> {
         let prefix = key.prefix();
         let bucket = self.buckets.table_of(prefix).entry(prefix).or_default();

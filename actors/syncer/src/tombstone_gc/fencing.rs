@@ -19,8 +19,8 @@ struct FenceRequest {
     /// The lowest of all shards, as is `ring_version`.
     floor: Hlc,
     ring_version: RingVersion,
-    /// Changes when any shard restarts or loses data. It is a weighted sum, because the shards run on separate
-    /// threads and reply in any order.
+    /// Changes when any shard restarts or loses data. It is a weighted sum, because the shards run on
+    /// separate threads and reply in any order.
     instance: u64,
 }
 

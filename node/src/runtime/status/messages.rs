@@ -98,7 +98,8 @@ pub(crate) fn log_clock_skew(facts: &Facts, clocks: &ClockOffsets) {
 /// The reference in [`describe_clock_skew`] if a majority of clocks agree.
 pub const MAJORITY_CLOCK: &str = "the majority's";
 
-/// Describes a skewed clock. `reference` names the other clock: [`MAJORITY_CLOCK`], or a node in the possessive.
+/// Describes a skewed clock. `reference` names the other clock: [`MAJORITY_CLOCK`], or a node in the
+/// possessive.
 pub fn describe_clock_skew(name: &str, ahead_ms: i64, reference: &str) -> String {
     let seconds = ahead_ms.unsigned_abs().saturating_add(500) / 1000;
     let way = if ahead_ms < 0 { "behind" } else { "ahead of" };

@@ -1,8 +1,8 @@
 //! Merkle trees for anti-entropy. A replica has one [`Tree`] per partition and keyspace.
 //!
-//! A leaf covers a range of key positions ([`KeyPosition`](crate::ring::KeyPosition)). Its hash is the sum ([`HashSum`])
-//! of the [`Fingerprint`]s of its keys, and an inner node's hash is the sum of its leaves. Sums form a
-//! commutative group, so:
+//! A leaf covers a range of key positions ([`KeyPosition`](crate::ring::KeyPosition)). Its hash is the sum
+//! ([`HashSum`]) of the [`Fingerprint`]s of its keys, and an inner node's hash is the sum of its leaves. Sums
+//! form a commutative group, so:
 //!
 //! - a write updates its leaf without reading the other keys;
 //! - changes can be accumulated in a [`Delta`] before they are applied;

@@ -12,7 +12,8 @@
 //! kind 2 | as kind 1 | watermark: 1 + its index among the live versions; or 0, issued 8, writer 16, seq
 //! ```
 //!
-//! A state without a [blind-write watermark](KeyState::watermark) uses kind 1, which protocol 1 nodes can read.
+//! A state without a [blind-write watermark](KeyState::watermark) uses kind 1, which protocol 1 nodes can
+//! read.
 
 use super::superseded::SupersededSet;
 use super::{BadState, Body, KeyState, Stamp, Version, body_bytes};

@@ -53,7 +53,8 @@ pub trait InboundSink: Send + Sync + 'static {
     /// A peer's control connection has closed.
     fn peer_down(&self, node: NodeId);
 
-    /// Reports the certificate of a node on a new control connection. Called before [`InboundSink::peer_discovered`].
+    /// Reports the certificate of a node on a new control connection. Called before
+    /// [`InboundSink::peer_discovered`].
     fn peer_authenticated(&self, _identity: &Identity, _address: SocketAddr, _hello: &Hello) {}
 
     /// Reports the address and negotiated version of a node on a new control connection. Called before

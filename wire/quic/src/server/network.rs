@@ -94,7 +94,8 @@ impl NetworkHandle {
         }
     }
 
-    /// Makes one attempt to connect to a node whose ID is unknown. [`InboundSink::peer_discovered`] reports the ID.
+    /// Makes one attempt to connect to a node whose ID is unknown. [`InboundSink::peer_discovered`] reports
+    /// the ID.
     pub fn dial_seed(&self, address: SocketAddr) {
         let shared = Arc::clone(&self.0);
         self.0.main.runtime.spawn(crate::server::peer::dialler::dial_seed(shared, address));
