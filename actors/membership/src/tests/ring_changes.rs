@@ -205,10 +205,7 @@ fn a_node_with_another_directory_gets_its_vote_back() {
     cluster.run_ms(5000);
     let newest = cluster.hosts[&cluster.ids[0]].ring.clone().unwrap();
     let seat = newest.entry(&member(2).node).unwrap().member;
-    assert_eq!(
-        (newest.step, seat.folder, newest.voters.contains(&seat)),
-        (RingVersion(2), directory, true)
-    );
+    assert_eq!((newest.step, seat.folder, newest.voters.contains(&seat)), (RingVersion(2), directory, true));
     cluster.stop(cluster.ids[0]);
     cluster.request_change(1, 7, create("logs"));
     cluster.run_ms(2000);

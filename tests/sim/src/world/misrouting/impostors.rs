@@ -34,11 +34,8 @@ impl World {
             );
         } else {
             self.coverage.sometimes(Situation::EmptyClone);
-            let mark = DirectoryMark {
-                directory: OUTSIDER.folder,
-                records: 0,
-                trust: DirectoryCheck::Unconfirmed,
-            };
+            let mark =
+                DirectoryMark { directory: OUTSIDER.folder, records: 0, trust: DirectoryCheck::Unconfirmed };
             self.post_gossip(
                 self.nodes[cloned].id(),
                 n,
