@@ -1,10 +1,11 @@
-//! Panics are healed: address and mailbox kept, everything admitted answered, nothing half-done carried out.
+//! Tests of restarts after a panic: the actor keeps its address and mailbox, every admitted request is
+//! answered, and the step that panicked has no effects.
 
 use super::*;
 use crate::RestartPolicy;
 
 #[test]
-fn a_panicking_machine_heals_and_messages_behind_the_poison_are_answered() {
+fn machine_restarts_after_a_panic_and_answers_the_queued_requests() {
     in_virtual_time(async {
         let fixture = Fixture::new(config());
         fixture.actor.deliver(vec![ask(1, "a"), ask(2, "hold"), ask(3, "poison"), ask(4, "b"), ask(5, "c")]);
@@ -16,14 +17,14 @@ fn a_panicking_machine_heals_and_messages_behind_the_poison_are_answered() {
         assert_eq!(fixture.log.of_generation(1), ["timeout", "b", "c", "d"]);
         let status = fixture.actor.status();
         assert!(status.up && status.restarts == 1 && status.mailbox_depth == 0, "{status:?}");
-        let said = status.last_panic.expect("words");
-        assert!(said.starts_with("poison at ") && said.contains("tests.rs"), "{said}");
+        let message = status.last_panic.expect("a panic message");
+        assert!(message.starts_with("poison at ") && message.contains("tests.rs"), "{message}");
         assert_eq!(fixture.actor.requests_inside(), (0, 0));
     });
 }
 
 #[test]
-fn a_message_that_no_prefetch_survives_holds_nothing_up_for_good() {
+fn message_that_always_panics_in_prefetch_does_not_block_the_mailbox() {
     in_virtual_time(async {
         let fixture = Fixture::new(config());
         fixture.actor.deliver(vec![ask(1, "a"), ask(2, "b"), ask(3, "omen"), ask(4, "c"), ask(5, "d")]);
@@ -34,21 +35,27 @@ fn a_message_that_no_prefetch_survives_holds_nothing_up_for_good() {
 }
 
 #[test]
-fn what_a_panic_leaves_unanswered_is_answered_in_a_fixed_order() {
+fn requests_unanswered_at_a_panic_are_refused_in_a_deterministic_order() {
     in_virtual_time(async {
         let fixture = Fixture::new(config());
-        let mut asked: Vec<Envelope> = (1..=20).rev().map(|seq| ask(seq, "hold")).collect();
-        asked.push(ask(21, "poison"));
-        fixture.actor.deliver(asked);
+        let mut requests: Vec<Envelope> = (1..=20).rev().map(|seq| ask(seq, "hold")).collect();
+        requests.push(ask(21, "poison"));
+        fixture.actor.deliver(requests);
         fixture.sent(21).await;
-        let sent: Vec<u64> =
-            fixture.recorder.sent.lock().expect("a desk").iter().map(|sent| sent.op.seq).collect();
+        let sent: Vec<u64> = fixture
+            .recorder
+            .sent
+            .lock()
+            .expect("an unpoisoned lock")
+            .iter()
+            .map(|sent| sent.op.seq)
+            .collect();
         assert_eq!(sent, (1..=21).collect::<Vec<u64>>());
     });
 }
 
 #[test]
-fn a_mint_is_answered_crashed_after_minted_since_minted_was_not_its_last_answer() {
+fn mint_is_refused_as_crashed_after_minted_because_that_reply_is_not_final() {
     in_virtual_time(async {
         let fixture = Fixture::new(config());
         fixture.actor.deliver(vec![ask(1, "mint"), ask(2, "a")]);
@@ -61,11 +68,11 @@ fn a_mint_is_answered_crashed_after_minted_since_minted_was_not_its_last_answer(
 }
 
 #[test]
-fn late_feedback_to_a_former_life_is_dropped() {
+fn late_feedback_for_an_earlier_generation_is_dropped() {
     in_virtual_time(async {
         let fixture = Fixture::new(config());
         fixture.actor.deliver(vec![ask(1, "poison")]);
-        // Life 0 is not over when this is queued, but is when it would be taken.
+        // Generation 0 is still current when this is queued, but has ended when it is dequeued.
         fixture.actor.feed(0, vec![Feedback::DiskFailed]);
         fixture.sent(1).await;
         assert_eq!(fixture.actor.generation(), 1);
@@ -80,7 +87,7 @@ fn late_feedback_to_a_former_life_is_dropped() {
 }
 
 #[test]
-fn the_newest_facts_are_told_again_to_a_rebuilt_machine_but_events_only_once() {
+fn restarted_machine_receives_the_latest_facts_but_no_past_events() {
     in_virtual_time(async {
         let fixture = Fixture::new(config());
         let address = "127.0.0.1:1".parse().expect("an address");
@@ -104,7 +111,7 @@ fn the_newest_facts_are_told_again_to_a_rebuilt_machine_but_events_only_once() {
 }
 
 #[test]
-fn rebuilds_pause_longer_each_time_and_too_many_count_as_down_for_a_while() {
+fn restarts_back_off_exponentially_and_exceeding_the_limit_marks_the_actor_down() {
     in_virtual_time(async {
         let restart =
             RestartPolicy { backoff_min_ms: 100, backoff_max_ms: 400, restarts_max: 3, window_ms: 5000 };
@@ -117,14 +124,14 @@ fn rebuilds_pause_longer_each_time_and_too_many_count_as_down_for_a_while() {
             assert!((expected..expected + 5).contains(pause), "{pauses:?}");
         }
         assert_eq!((pauses.len(), fixture.recorder.answers()), (5, answers(&[(1, "ok")])));
-        assert!(!fixture.actor.status().up, "it panicked five times in the window");
+        assert!(!fixture.actor.status().up, "five panics in the window exceed the limit");
         advance_ms(5000).await;
-        assert!(fixture.actor.status().up, "it has been well for a whole window");
+        assert!(fixture.actor.status().up, "a full window has passed without a panic");
     });
 }
 
 #[test]
-fn it_is_not_up_while_it_pauses_and_a_stop_ends_the_pause() {
+fn actor_is_down_during_backoff_and_a_stop_ends_the_backoff() {
     in_virtual_time(async {
         let restart =
             RestartPolicy { backoff_min_ms: 60_000, backoff_max_ms: 60_000, ..RestartPolicy::default() };
@@ -146,12 +153,12 @@ fn it_is_not_up_while_it_pauses_and_a_stop_ends_the_pause() {
 }
 
 #[test]
-fn a_factory_that_panics_is_tried_again() {
+fn panicking_factory_is_retried() {
     in_virtual_time(async {
         let (recorder, log) = (RecordingSink::new(), Arc::new(EventLog::default()));
         let toys = Arc::clone(&log);
         let factory: Factory = Arc::new(move |generation| {
-            assert!(generation > 2, "not yet");
+            assert!(generation > 2, "injected panic in the factory");
             Box::new(Toy { generation, log: Arc::clone(&toys), timeout: None, every_ms: None, faulty: false })
         });
         let sink = Arc::clone(&recorder) as Arc<dyn EffectSink>;
@@ -163,7 +170,7 @@ fn a_factory_that_panics_is_tried_again() {
 }
 
 #[test]
-fn a_shell_that_panics_kills_no_actor() {
+fn actor_survives_a_panic_in_its_effect_sink() {
     in_virtual_time(async {
         let fixture = Fixture::new(config());
         until(|| fixture.actor.status().up).await;
@@ -171,14 +178,14 @@ fn a_shell_that_panics_kills_no_actor() {
         fixture.actor.deliver(vec![ask(1, "a"), ask(2, "hold")]);
         fixture.actor.deliver(vec![ask(3, "a")]);
         fixture.sent(2).await;
-        // The answer to 1 was lost with the desk's panic, as in a network; its asker has a deadline.
+        // The sink's panic lost the reply to request 1, as a network might. The requester would time out.
         assert_eq!(fixture.recorder.answers(), answers(&[(2, "Crashed"), (3, "ok")]));
         assert_eq!(fixture.actor.requests_inside(), (0, 0));
     });
 }
 
 #[test]
-fn a_stopped_actor_answers_for_all_it_held_and_takes_nothing_more() {
+fn stopped_actor_refuses_unanswered_and_new_requests() {
     in_virtual_time(async {
         let fixture = Fixture::new(config());
         fixture.actor.deliver(vec![ask(1, "hold"), ask(2, "a")]);
@@ -193,7 +200,7 @@ fn a_stopped_actor_answers_for_all_it_held_and_takes_nothing_more() {
 
 #[cfg(feature = "faults")]
 #[test]
-fn an_injected_panic_is_a_real_one_even_in_an_idle_machine() {
+fn injected_panic_restarts_even_an_idle_machine() {
     in_virtual_time(async {
         let fixture = Fixture::new(config());
         until(|| fixture.actor.status().up).await;
