@@ -175,7 +175,7 @@ impl Peer {
         link.as_ref().filter(|link| !link.is_closed()).cloned()
     }
 
-    /// Connects, and waits at most `patience`. Concurrent callers share one dial.
+    /// Connects, and waits at most `wait_max`. Concurrent callers share one dial.
     async fn dial(
         self: &Arc<Self>,
         endpoint: &ClientEndpoint,

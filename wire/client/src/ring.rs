@@ -35,7 +35,8 @@ pub struct RingMember {
     /// Its partition replicas over all keyspaces. Keyspaces with the same replication setting share replica
     /// sets and count once.
     pub replicas: usize,
-    /// Whether the node should hold no replicas: it was drained, is leaving or is away.
+    /// Whether the node should hold no replicas: it was drained, is being decommissioned, or has been down
+    /// for a long time.
     pub is_drained: bool,
     /// Whether the node is being decommissioned. It leaves the cluster once its replicas have moved.
     pub is_leaving: bool,

@@ -1,7 +1,7 @@
 //! A reference model of the host for one machine, without actors, threads or timers.
 //!
-//! - Each mailbox message starts a drain: the timeout if due, steps up to the budget, and the timeout again
-//!   if due.
+//! - Each mailbox message starts a *drain*: the machine handles its timeout if due, then events up to the
+//!   step budget, then its timeout again if due.
 //! - A step that panics has no effects. Every request that the machine received but did not answer is refused
 //!   as crashed.
 //! - After a backoff, the next generation receives the latest facts and its timeout, then continues with the

@@ -1,4 +1,5 @@
-//! Delays the confirmation of a ring change until all live members have its record, for a bounded time.
+//! Delays the reply to an operator's ring change until all live members have the new ring record, or a short
+//! timeout expires.
 
 use crate::context::{Context, Sender};
 use crate::swim::{PeerTable, is_alive};

@@ -1,4 +1,4 @@
-//! Elections while members join, leave and stop.
+//! Tests of how the ring's Paxos voters are chosen while members join, leave and stop.
 
 use super::harness::{Cluster, address, config, member};
 use anser_model::ring::{Change, MemberChange, MemberChanges, NodeName};

@@ -1,7 +1,7 @@
 //! Discards and wipes the SSTables of a corrupt partition group, so that its partitions can be rebuilt.
 //!
-//! The whole group goes, because losing only a newer SSTable would uncover older versions. The rest of the
-//! shard keeps serving.
+//! The entire group is dropped, because losing only a newer SSTable would uncover older versions. The rest of
+//! the shard keeps serving.
 //!
 //! Invariant: the loss is durable before any SSTable is wiped, and before any state merged without the
 //! group is in the log. The shard then mints under a new instance ID.

@@ -3,8 +3,8 @@
 //! | request | the shard's action |
 //! |---|---|
 //! | `Fence` | durably refuses writes up to a timestamp, and messages of older GC generations |
-//! | `Hold` | selects dead keys, and makes their states durable on all replicas |
-//! | `Forget` | after a second fence on every member, erases those keys from all replicas |
+//! | `ReplicateTombstones` | selects dead keys, and makes their states durable on all replicas |
+//! | `PurgeTombstones` | after a second fence on every member, erases those keys from all replicas |
 //! | `InitFence` | sets the first fence of an empty data directory |
 //!
 //! [`run`] tracks the keys of the current run, and [`scan`] finds candidates that are not indexed.

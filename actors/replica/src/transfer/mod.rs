@@ -9,7 +9,7 @@
 //! | rebuild a lost replica | a job | the whole partition | `Rebuild` |
 //! | verify the peers of suspect SSTables | a job | the whole partition, without merging | `Rebuild` |
 //! | rebalancing, bootstrap | a job | Merkle tree differences | `Rebalance` |
-//! | anti-entropy, hinted handoff | a `CatchUp` request | Merkle tree differences | `Repair` |
+//! | anti-entropy, hinted handoff | a `RepairTree` request | Merkle tree differences | `Repair` |
 //!
 //! Deliberately absent: the source's side, which is an ordinary page scan in [`crate::request`].
 

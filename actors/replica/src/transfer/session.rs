@@ -322,7 +322,7 @@ impl Session {
         self.advance(shard, now, out)
     }
 
-    /// Handles the arrival of [`Session::due_at`].
+    /// Handles the timeout at [`Session::due_at`].
     pub fn on_timeout(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
         match self.state {
             State::Paused => self.advance(shard, now, out),

@@ -4,8 +4,8 @@
 //! it a majority of all replicas or of those in the data centre. There is no guarantee for writes with fewer
 //! acknowledgements.
 //!
-//! Each kind of job has preferred sources, which suffice on their own. After [`GRACE_MS`], it also settles
-//! for any sources that intersect every majority.
+//! Each kind of job has preferred sources, which suffice on their own. After [`GRACE_MS`], it also accepts
+//! any sources that intersect every majority.
 //!
 //! | job | preferred sources | does the local replica count? |
 //! |---|---|---|

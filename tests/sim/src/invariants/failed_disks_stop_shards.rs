@@ -1,4 +1,4 @@
-//! A shard whose disk has failed immediately reports that it is not serving, and refuses all requests until
+//! After a disk failure, a shard immediately reports that it is not serving, and refuses all requests until
 //! it restarts. Its memory may hold data that never becomes durable, and only an operator can fix the disk.
 
 use anser_proto::{Body, Envelope};

@@ -88,7 +88,7 @@ pub(crate) struct ActorHost {
     /// Whether its next step panics.
     pub panics: bool,
     pub panicked: u32,
-    /// Whether the current machine has been told that its disk failed.
+    /// Whether the current machine has been notified that its disk failed.
     pub disk_failed: bool,
     waiting: BTreeMap<(Address, OpId), PendingRequest>,
     expire_at: Tick,

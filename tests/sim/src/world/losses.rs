@@ -67,7 +67,7 @@ impl World {
         format!("{moves:?}; of {voters} voters, nodes {lost:?} have lost their votes")
     }
 
-    /// Tells a node without peers the addresses of all reachable nodes.
+    /// Sends the addresses of all reachable nodes to a node that has no peers.
     pub(super) fn dial_seeds(&mut self, n: usize) {
         let knows_nobody = self.nodes[n].view.as_ref().is_none_or(|view| view.is_empty());
         if !self.nodes[n].up || !knows_nobody {

@@ -57,7 +57,7 @@ impl Pages {
         Pages { locations: RwLock::default(), max, followed: Mutex::new(0) }
     }
 
-    /// Loads the table from a snapshot. If that cannot be parsed, the table stays empty for good.
+    /// Loads the table from a snapshot. If that cannot be parsed, the table stays empty permanently.
     pub fn of_snapshot(snapshot: &[u8], max: usize) -> Pages {
         let none = || Pages { followed: Mutex::new(u64::MAX), ..Pages::new(max) };
         Pages::read(snapshot, max).unwrap_or_else(none)

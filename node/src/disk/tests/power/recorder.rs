@@ -1,5 +1,5 @@
-//! The durable content of a file, as observed at the `fsync` and `fdatasync` calls of the C library
-//! (`recorder.c`).
+//! Runs power-loss tests with `recorder.c` preloaded, which saves a file's content at each `fsync` and
+//! `fdatasync` call, and reads those saved contents back.
 //!
 //! Invariant: no counter or hook of the store decides what survives a power cut, so a missing sync loses data
 //! here as on a real disk. Deliberately absent: the loss of directory entries.

@@ -1,5 +1,7 @@
 //! Assigns the replicas of one data centre to its members according to their quotas, with few moves.
 //!
+//! A *row* is one partition's replica set within the data centre.
+//!
 //! 1. Start from the previous rows, without the replicas that are no longer allowed.
 //! 2. Give each vacancy to the eligible member that is furthest below its quota.
 //! 3. Move replicas from members above their quota to members below it: directly, then through chains of
