@@ -1,6 +1,6 @@
 //! A replica that joins a replica set fetches the data of the one that leaves.
 
-use super::repair::{range, request_repair};
+use super::repair::{next_range_request, range, request_repair};
 use super::*;
 use anser_model::ring::{Keyspace, Move, MoveProgress};
 use anser_model::{KeyspaceId, PartitionId};
@@ -79,4 +79,33 @@ fn repairs_over_their_share_are_refused() {
     let mut bench = Bench::new();
     assert!((0..8).all(|_| request_repair(&mut bench, "k", 1).is_empty()));
     assert_eq!(request_repair(&mut bench, "k", 1), [(99, refused(Refusal::Busy))]);
+}
+
+#[test]
+fn moves_with_silent_sources_yield_their_slots() {
+    let mut bench = joining(3);
+    // Without a leaving replica a move has several sources, so that one of them is always out of backoff.
+    Arc::make_mut(&mut bench.ring).moves.iter_mut().for_each(|incoming| incoming.leaves = None);
+    advance_ring(&mut bench, true);
+    let mut partitions = std::collections::BTreeSet::new();
+    for _ in 0..30 {
+        partitions.extend(bench.asked().iter().map(|request| request.to.slot));
+        bench.pass_ms(1_000);
+    }
+    assert_eq!(partitions.len(), 3);
+}
+
+#[test]
+fn a_page_that_arrives_after_the_replica_has_left_is_not_merged() {
+    let mut bench = Bench::new();
+    assert_eq!(request_repair(&mut bench, "k", 1), []);
+    let (request, _) = next_range_request(&mut bench);
+    let (partition, profile) = (bench.place(&key("k")).partition, bench.ring.keyspaces[0].replicas.clone());
+    let lacks_it =
+        |ring: &Record| ring.placement.replicas(&profile, partition).all(|other| other != member(1));
+    bench.ring = Arc::new((4..20).map(ring_of).find(lacks_it).unwrap());
+    advance_ring(&mut bench, false);
+    let page = range(vec![bench.entry("k", &foreign(1, "v"))], None);
+    assert_eq!(bench.answer(&request, page), [(99, refused(Refusal::NotServing))]);
+    assert!(bench.disk.is_idle(), "nothing is stored");
 }

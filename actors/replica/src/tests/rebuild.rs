@@ -240,6 +240,28 @@ fn an_unreachable_peer_is_skipped_after_the_grace_period() {
     assert_eq!((bench.summary.serving, bench.summary.joining.len()), (8, 0));
 }
 
+#[test]
+fn a_slow_peer_is_abandoned_after_the_grace_period() {
+    let mut bench = Bench::cold(replacement_config(1), FakeDisk::default());
+    bench.ring = Arc::new(ring_of(["dc1", "dc1", "dc2", "dc2"], 8));
+    bench.adopt_ring();
+    bench.timeout();
+    bench.recover();
+    // Every partition reads its local peer first. The last peer that it asks always has another page.
+    let mut slow: BTreeMap<u32, BTreeSet<_>> = BTreeMap::new();
+    for _ in 0..1_000 {
+        bench.pass_ms(100);
+        for asked in bench.asked() {
+            let peers = slow.entry(slot(&asked)).or_default();
+            peers.insert(asked.to.node);
+            let entry = bench.entry("k", &foreign(1, "v"));
+            bench.answer(&asked, page(vec![entry], peers.len() == 3));
+            bench.run_until_idle();
+        }
+    }
+    assert_eq!((bench.summary.serving, bench.summary.joining.len()), (8, 0));
+}
+
 /// Two of three replicas are lost, and wait for each other.
 #[test]
 fn a_source_that_keeps_failing_is_reported() {

@@ -109,6 +109,8 @@ impl Jobs {
             };
             self.jobs.insert(id, job);
         }
+        let has_job = |id: JobId| self.jobs.contains_key(&id);
+        self.intact.retain(|at, _| has_job(JobId::Rebuild(*at)) || has_job(JobId::Verify(*at)));
     }
 
     pub fn is_empty(&self) -> bool {
@@ -124,14 +126,14 @@ impl Jobs {
     }
 
     /// The idle job of a priority with the earliest ready time. A job keeps that time while it makes
-    /// progress, so started jobs finish first; one whose sources all fail goes to the back.
+    /// progress, so started jobs finish first; one whose sources fail goes to the back.
     pub fn first_ready(&self, priority: Priority) -> Option<(Tick, &JobId)> {
         let idle = self.jobs.iter().filter(|(id, job)| id.priority() == priority && !job.is_running);
         idle.filter_map(|(id, job)| Some((job.ready_at?, id))).min()
     }
 
-    /// Returns the next session of a ready job. Otherwise postpones or completes the job.
-    pub fn advance(&mut self, shard: &mut Shard, now: Tick, id: &JobId) -> Option<Session> {
+    /// The next step of a job under the current ring.
+    fn choose(&mut self, shard: &Shard, now: Tick, id: &JobId) -> Option<Choice> {
         let (job, ring) = (self.jobs.get_mut(id)?, shard.assignment.as_ref()?);
         let sources = match id.rebuilt_partition() {
             Some(partition) => {
@@ -144,7 +146,14 @@ impl Jobs {
                 incoming.map(|incoming| Sources::of_move(incoming, shard.node()))
             }
         };
-        match (sources.map_or(Choice::Complete, |sources| job.choose(now, &sources, &self.dead)), id) {
+        Some(sources.map_or(Choice::Complete, |sources| job.choose(now, &sources, &self.dead)))
+    }
+
+    /// Returns the next session of a ready job. Otherwise postpones or completes the job.
+    pub fn advance(&mut self, shard: &mut Shard, now: Tick, id: &JobId) -> Option<Session> {
+        let choice = self.choose(shard, now, id)?;
+        let job = self.jobs.get_mut(id)?;
+        match (choice, id) {
             (Choice::Read(source, scope), _) => return Some(job.start_session(now, source, scope)),
             (Choice::Wait(until), _) => job.ready_at = Some(until),
             (Choice::Complete, JobId::Move(..)) => job.ready_at = None,
@@ -160,10 +169,20 @@ impl Jobs {
         None
     }
 
-    pub fn on_checkpoint(&mut self, id: &JobId, source: NodeId, cursor: PageKey) {
+    /// Records a durable page. Returns whether the job still needs the session: once the grace period is over,
+    /// or a loss is accepted, the sources that were already read may suffice.
+    pub fn on_checkpoint(
+        &mut self,
+        shard: &Shard,
+        now: Tick,
+        id: &JobId,
+        source: NodeId,
+        at: PageKey,
+    ) -> bool {
         if let Some(job) = self.jobs.get_mut(id) {
-            job.on_progress(source, Some(cursor));
+            job.on_progress(source, Some(at));
         }
+        !matches!(self.choose(shard, now, id), Some(Choice::Complete))
     }
 
     pub fn on_session_end(
@@ -178,8 +197,11 @@ impl Jobs {
         if job.on_session_end(now, session.source, session.scope, outcome) {
             self.unavailable_fallbacks.insert(session.source);
         }
-        if outcome.is_ok() && id.priority() == Priority::Rebalance {
-            shard.notify(Notice::StatusChanged);
+        match (id.priority(), outcome) {
+            (Priority::Rebalance, Ok(())) => shard.notify(Notice::StatusChanged),
+            // A move with several silent sources never waits for all of them, and would keep its slot.
+            (Priority::Rebalance, Err(_)) => job.ready_at = Some(now),
+            (Priority::Rebuild | Priority::Repair, _) => {}
         }
     }
 

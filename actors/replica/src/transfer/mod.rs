@@ -33,7 +33,7 @@ use anser_proto::{Body, OpId, Refusal, Role, Tick};
 use budget::{Budget, Priority};
 use jobs::{JobId, Jobs};
 pub(crate) use roots::RootsReport;
-use session::{Outcome, Scope, Session};
+use session::{Failure, Outcome, Scope, Session};
 
 /// How long a page is awaited after the source last reported it in transit.
 const STALL_MS: u64 = 10_000;
@@ -145,11 +145,13 @@ impl Transfers {
         shard: &mut Shard,
         now: Now,
         (owner, mut session): (Owner, Session),
-        outcome: Option<Outcome>,
+        mut outcome: Option<Outcome>,
         out: &mut Outbox,
     ) {
-        if let (Owner::Job(id), Some(cursor)) = (&owner, session.take_checkpoint()) {
-            self.jobs.on_checkpoint(id, session.source, cursor);
+        if let (Owner::Job(id), Some(cursor)) = (&owner, session.take_checkpoint())
+            && !self.jobs.on_checkpoint(shard, now.tick, id, session.source, cursor)
+        {
+            outcome.get_or_insert(Err(Failure::ABORTED));
         }
         let Some(outcome) = outcome else { return self.sessions.push((owner, session)) };
         if outcome.is_ok() {

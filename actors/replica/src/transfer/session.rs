@@ -64,7 +64,7 @@ pub(super) enum Failure {
 }
 
 impl Failure {
-    const ABORTED: Failure = Failure::Local(Refusal::NotServing);
+    pub const ABORTED: Failure = Failure::Local(Refusal::NotServing);
 
     pub fn refusal(self) -> Refusal {
         match self {
@@ -252,6 +252,8 @@ impl Session {
                 match self.read(shard, reply) {
                     None => Some(Err(Failure::of(side, Refusal::NotServing))),
                     Some(entries) if entries.is_empty() => self.on_page_durable(shard, now, out),
+                    // The states would be admitted as hints for a replica set that this node has left.
+                    Some(_) if !self.has_target(shard) => Some(Err(Failure::ABORTED)),
                     Some(entries) => {
                         self.merge(shard, requests, now, entries, gc_generation, out);
                         None
