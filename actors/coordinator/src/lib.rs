@@ -6,7 +6,7 @@
 //! Invariants:
 //!
 //! - I-7: a write that any replica holds or will hold is never reported as *failed*.
-//! - I-8: a strict quorum read sees every write that was acknowledged before it.
+//! - I-8: with strict quorums and R + W > N, a read sees every write that was acknowledged before it.
 //! - I-10: an acknowledged write is durable on as many nodes as its consistency level requires.
 //! - I-11: a receipt counts only replicas that acknowledged.
 //!

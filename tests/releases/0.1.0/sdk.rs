@@ -1,8 +1,8 @@
-//! A user's program against the SDK of release 0.1.0. **Never edit it**: where it does not compile or run any more, the SDK
-//! has broken what it promised.
+//! A user's program against the SDK of release 0.1.0. **Never edit it**: where it does not compile or run any
+//! more, the SDK has broken what it promised.
 //!
-//! It names only what `anser_client` gives its users. It builds every public struct by its fields, matches every public
-//! enum whole, and calls every public function.
+//! It names only what `anser_client` gives its users. It builds every public struct by its fields, matches
+//! every public enum whole, and calls every public function.
 
 // What is deprecated, or what lints say of it later, is no reason to edit it.
 #![allow(warnings, clippy::all)]

@@ -1,7 +1,8 @@
-//! A user's program against the API that release 0.2.0 added to the SDK. **Never edit it**: if it no longer compiles or runs,
-//! the SDK has broken compatibility.
+//! A user's program against the API that release 0.2.0 added to the SDK. **Never edit it**: if it no longer
+//! compiles or runs, the SDK has broken compatibility.
 //!
-//! It names only items that `anser_client` exports, destructures every exhaustive struct and matches every exhaustive enum.
+//! It names only items that `anser_client` exports, destructures every exhaustive struct and matches every
+//! exhaustive enum.
 
 // Later deprecations and lints are no reason to edit it.
 #![allow(warnings, clippy::all)]

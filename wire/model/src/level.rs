@@ -11,6 +11,9 @@ use core::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 /// A consistency level.
+///
+/// A read sees all earlier writes if R + W > N and no fallback node was counted, as in a keyspace with strict
+/// quorums. With the default sloppy quorum, a read can be stale during and shortly after an outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Level {
     /// A fixed number of replicas, at least 1 (`one`, `two`, `three`, or a number given to `--w` or `--r`).

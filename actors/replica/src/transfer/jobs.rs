@@ -169,8 +169,8 @@ impl Jobs {
         None
     }
 
-    /// Records a durable page. Returns whether the job still needs the session: once the grace period is over,
-    /// or a loss is accepted, the sources that were already read may suffice.
+    /// Records a durable page. Returns whether the job still needs the session: once the grace period is
+    /// over, or a loss is accepted, the sources that were already read may suffice.
     pub fn on_checkpoint(
         &mut self,
         shard: &Shard,

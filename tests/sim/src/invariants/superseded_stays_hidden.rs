@@ -1,5 +1,5 @@
 //! I-22 without tombstone GC: once a put whose context covers a version is acknowledged, no read with an
-//! intersecting quorum returns that version. In particular, deleted data never returns.
+//! intersecting quorum of real replicas returns that version. In particular, deleted data never returns.
 
 use super::{Read, short_id};
 use crate::oracle::{Oracle, WriteOutcome};

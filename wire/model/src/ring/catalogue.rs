@@ -20,7 +20,8 @@ pub enum Replicas {
 /// Whether fallback nodes count towards a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuorumKind {
-    /// A fallback node may substitute for an unreachable replica. The receipt reports when one did.
+    /// A fallback node may substitute for an unreachable replica. The receipt reports when one did. Until
+    /// hinted handoff completes, a read can miss such a write even if R + W > N.
     Sloppy,
     /// Only the key's own replicas count.
     Strict,
