@@ -3,7 +3,7 @@
 mod block_reader;
 mod commit_logs;
 mod conformance;
-mod damage;
+mod corruption;
 mod directories;
 mod formats;
 mod killed;
