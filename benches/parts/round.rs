@@ -108,7 +108,11 @@ impl Cluster {
         for role in [Role::Coordinator, Role::Replica] {
             self.todo.push_back((at, role, Event::Fact(Fact::RingAdopted(record.clone()))));
         }
-        self.todo.push_back((at, Role::Replica, Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Sound))));
+        self.todo.push_back((
+            at,
+            Role::Replica,
+            Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Current)),
+        ));
         self.todo.push_back((at, Role::Coordinator, Event::Fact(Fact::PeersChanged(Arc::new(peers)))));
         self.run();
         self.nodes[at].replica.handle_timeout(now(0), &mut self.out);

@@ -195,7 +195,7 @@ fn config(random_seed: u64) -> anser_membership::Config {
         generation: 7,
         random_seed,
         replace_after_ms: None,
-        speaks: Version::NEWEST,
+        protocol: Version::NEWEST,
         cluster_version: Version::ONE,
     }
 }
@@ -247,13 +247,13 @@ fn membership(seed: u64) -> u32 {
                 let rumours = rumours(&mut pair);
                 let answer = match asked.body {
                     Body::Gossip(Gossip::Probe { .. }) => {
-                        let heard = pair.pick(&[
+                        let remembered = pair.pick(&[
                             RememberedMark::Nothing,
                             RememberedMark::Nothing,
                             RememberedMark::Records(50),
                             RememberedMark::Replaced,
                         ]);
-                        Gossip::ProbeAck { rumours, mark: DirectoryMark::default(), heard }
+                        Gossip::ProbeAck { rumours, mark: DirectoryMark::default(), remembered }
                     }
                     Body::Gossip(Gossip::IndirectProbe { target, .. }) => {
                         Gossip::IndirectProbeAck { target, rumours }
@@ -389,7 +389,7 @@ fn replica(seed: u64) -> u32 {
     };
     let (mut pair, ring) = (Pair::new(seed, || Replica::new(config())), ring());
     pair.step(Some(Event::Fact(Fact::RingAdopted(ring.clone()))));
-    pair.step(Some(Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Sound))));
+    pair.step(Some(Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Current))));
     let place = KeyLocation {
         keyspace: KeyspaceId(1),
         partition: ring.partition_of(KeyspaceId(1), &key()),

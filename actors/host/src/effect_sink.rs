@@ -13,7 +13,7 @@ pub trait EffectSink: Send + Sync + 'static {
     /// with the same `generation`.
     fn disk(&self, role: Role, slot: u32, generation: u32, batch: Vec<DiskRequest>);
 
-    /// Broadcasts a fact to the node's actors, through [`crate::Handle::tell`].
+    /// Broadcasts a fact to the node's actors, through [`crate::Handle::publish_fact`].
     fn publish(&self, fact: Fact);
 
     /// Records a metric.

@@ -104,7 +104,7 @@ impl Handle {
     }
 
     /// Delivers a fact. It replaces a pending fact of the same kind.
-    pub fn tell(&self, fact: Fact) {
+    pub fn publish_fact(&self, fact: Fact) {
         let mut pending_facts = self.inner.shared.pending_facts();
         let first = pending_facts.is_empty();
         pending_facts.learn(fact);

@@ -131,10 +131,10 @@ pub struct AcceptedLoss {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectoryTrust {
     /// No member remembers a later state of the directory, so it contains every acknowledged write.
-    Sound,
+    Current,
     /// The directory is stale: members remember a later state of it, or a directory that replaced it. Its
     /// data must not be served.
-    Old {
+    Stale {
         /// Whether it may be quarantined and rebuilt, which requires that every other member's directory is
         /// sound.
         replaceable: bool,

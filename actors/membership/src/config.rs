@@ -34,7 +34,7 @@ pub struct Config {
     /// Seeds all random choices, such as the order of probes.
     pub random_seed: u64,
     /// The newest protocol version that this node supports.
-    pub speaks: Version,
+    pub protocol: Version,
     /// The cluster protocol version that is recorded in the data directory.
     pub cluster_version: Version,
 }

@@ -74,7 +74,7 @@ impl ProtocolVersions {
 
     /// The members that may keep the cluster below this node's version.
     pub fn outdated_members(&self, cx: &Context) -> Vec<NodeId> {
-        let own = cx.local.config.speaks;
+        let own = cx.local.config.protocol;
         let Some(record) = cx.record().filter(|_| self.cluster < own) else { return Vec::new() };
         let others = record.roster.iter().map(|entry| entry.member.node).filter(|node| *node != cx.me());
         others.filter(|node| self.peers.get(node).is_none_or(|version| *version < own)).collect()
@@ -112,7 +112,7 @@ impl ProtocolVersions {
 
     /// Saves a higher cluster version, if the known versions justify one.
     pub fn try_upgrade(&mut self, cx: &mut Context) {
-        let own = cx.local.config.speaks;
+        let own = cx.local.config.protocol;
         if self.cluster >= own || self.is_saving || self.retry_save_at.is_some() || cx.local.disk_failed {
             return;
         }

@@ -62,9 +62,9 @@ impl DiskHandle {
 
     /// Submits requests without blocking. An actor's appends and saves are executed in order, and a recovery
     /// runs after them.
-    pub fn submit(&self, asker: DiskClient, generation: u32, requests: Vec<DiskRequest>) {
-        let origin = (asker, generation);
-        self.port.generations.lock().unwrap_or_else(PoisonError::into_inner).insert(asker, generation);
+    pub fn submit(&self, client: DiskClient, generation: u32, requests: Vec<DiskRequest>) {
+        let origin = (client, generation);
+        self.port.generations.lock().unwrap_or_else(PoisonError::into_inner).insert(client, generation);
         let appends = requests.iter().filter(|request| matches!(request, DiskRequest::Append(_))).count();
         let (mut commits, mut flushes, mut fetches) = (Vec::with_capacity(appends), Vec::new(), Vec::new());
         let mut fetched = Vec::new();

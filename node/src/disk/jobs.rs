@@ -14,8 +14,8 @@ use std::sync::Arc;
 pub(super) type Origin = (DiskClient, u32);
 
 /// The shard that made a request. Fails for other actors, which have no log or SSTables.
-pub(super) fn shard_of((asker, _): Origin) -> Result<u32, StoreError> {
-    let DiskClient::Shard(shard) = asker else {
+pub(super) fn shard_of((client, _): Origin) -> Result<u32, StoreError> {
+    let DiskClient::Shard(shard) = client else {
         return Err(StoreError::Failed("only shards have a commit log and SSTables".into()));
     };
     Ok(shard)

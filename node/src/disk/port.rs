@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 /// `submit`, so it must neither block nor submit.
 pub trait FeedbackSink: Send + Sync {
     /// Delivers replies. `generation` is the one given with the requests.
-    fn feed(&self, asker: DiskClient, generation: u32, feedback: Vec<Feedback>);
+    fn feed(&self, client: DiskClient, generation: u32, feedback: Vec<Feedback>);
 }
 
 /// The job queues and the disk's status.
@@ -65,10 +65,11 @@ impl Port {
 
     /// Sends unsolicited feedback to a shard, unless it has not submitted anything yet.
     pub fn notify_shard(&self, shard: u32, feedback: Feedback) {
-        let asker = DiskClient::Shard(shard);
-        let generation = self.generations.lock().unwrap_or_else(PoisonError::into_inner).get(&asker).copied();
+        let client = DiskClient::Shard(shard);
+        let generation =
+            self.generations.lock().unwrap_or_else(PoisonError::into_inner).get(&client).copied();
         if let Some(generation) = generation {
-            self.feed((asker, generation), vec![feedback]);
+            self.feed((client, generation), vec![feedback]);
         }
     }
 
@@ -86,8 +87,8 @@ impl Port {
         Some(Feedback::Fetched { ticket: job.ticket, blocks })
     }
 
-    pub fn feed(&self, (asker, generation): Origin, feedback: Vec<Feedback>) {
-        self.sink.feed(asker, generation, feedback);
+    pub fn feed(&self, (client, generation): Origin, feedback: Vec<Feedback>) {
+        self.sink.feed(client, generation, feedback);
     }
 
     pub fn has_failed(&self) -> bool {

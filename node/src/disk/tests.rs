@@ -40,23 +40,23 @@ struct Replies {
 }
 
 impl FeedbackSink for Replies {
-    fn feed(&self, asker: DiskClient, generation: u32, feedback: Vec<Feedback>) {
+    fn feed(&self, client: DiskClient, generation: u32, feedback: Vec<Feedback>) {
         let mut all = self.all.lock().unwrap();
-        all.extend(feedback.into_iter().map(|feedback| (asker, generation, feedback)));
+        all.extend(feedback.into_iter().map(|feedback| (client, generation, feedback)));
         self.more.notify_all();
     }
 }
 
 impl Replies {
     /// Removes and maps the first reply to `asker` that `pick` accepts.
-    fn wait<T>(&self, asker: DiskClient, mut pick: impl FnMut(&Feedback) -> Option<T>) -> T {
+    fn wait<T>(&self, client: DiskClient, mut pick: impl FnMut(&Feedback) -> Option<T>) -> T {
         let mut picked = None;
         let all = self.all.lock().unwrap();
         let (mut all, timeout) = self
             .more
             .wait_timeout_while(all, WAIT, |all| {
                 let place = all.iter().position(|(of, _, feedback)| {
-                    if *of == asker {
+                    if *of == client {
                         picked = pick(feedback);
                     }
                     picked.is_some()
@@ -133,15 +133,15 @@ impl Node {
     }
 
     fn recover(&self, shard: u32) -> (Vec<StoredTable>, Vec<LogRecord>, Lsn) {
-        let asker = DiskClient::Shard(shard);
-        self.handle.submit(asker, 2, vec![DiskRequest::Recover]);
-        let tables = self.answers.wait(asker, |feedback| match feedback {
+        let client = DiskClient::Shard(shard);
+        self.handle.submit(client, 2, vec![DiskRequest::Recover]);
+        let tables = self.answers.wait(client, |feedback| match feedback {
             Feedback::RecoveredTables { tables, .. } => Some(tables.clone()),
             _ => None,
         });
         let mut all = Vec::new();
         loop {
-            let (records, next) = self.answers.wait(asker, |feedback| match feedback {
+            let (records, next) = self.answers.wait(client, |feedback| match feedback {
                 Feedback::RecoveredLog { records, next } => Some((records.clone(), *next)),
                 _ => None,
             });
@@ -154,9 +154,9 @@ impl Node {
 
     /// Wipes a partition group of shard 0. Panics if the store has stopped.
     fn wipe(&self, group: Group) {
-        let asker = DiskClient::Shard(0);
-        self.handle.submit(asker, 2, vec![DiskRequest::Wipe { group }]);
-        self.answers.wait(asker, |feedback| match feedback {
+        let client = DiskClient::Shard(0);
+        self.handle.submit(client, 2, vec![DiskRequest::Wipe { group }]);
+        self.answers.wait(client, |feedback| match feedback {
             Feedback::DiskFailed => panic!("the store has stopped"),
             Feedback::Wiped { .. } => Some(()),
             _ => None,

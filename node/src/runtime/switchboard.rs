@@ -147,14 +147,14 @@ impl EffectSink for Switchboard {
     }
 
     fn disk(&self, role: Role, slot: u32, generation: u32, batch: Vec<DiskRequest>) {
-        let asker = match role {
+        let client = match role {
             Role::Replica => DiskClient::Shard(slot),
             Role::Compactor => DiskClient::Compactor,
             Role::Membership | Role::Coordinator | Role::Hints | Role::Syncer | Role::Session => {
                 DiskClient::Control
             }
         };
-        self.disk.wait().submit(asker, generation, batch);
+        self.disk.wait().submit(client, generation, batch);
     }
 
     fn publish(&self, fact: Fact) {
@@ -166,7 +166,7 @@ impl EffectSink for Switchboard {
         self.meter.on_fact(&fact);
         self.peers.on_fact(&fact);
         for handle in self.actors.wait().all() {
-            handle.tell(fact.clone());
+            handle.publish_fact(fact.clone());
         }
     }
 
@@ -180,9 +180,9 @@ impl EffectSink for Switchboard {
 }
 
 impl FeedbackSink for Switchboard {
-    fn feed(&self, asker: DiskClient, generation: u32, batch: Vec<Feedback>) {
+    fn feed(&self, client: DiskClient, generation: u32, batch: Vec<Feedback>) {
         let actors = self.actors.wait();
-        let handle = match asker {
+        let handle = match client {
             DiskClient::Shard(shard) => {
                 usize::try_from(shard).ok().and_then(|shard| actors.replicas.get(shard))
             }

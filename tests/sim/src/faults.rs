@@ -361,7 +361,7 @@ impl World {
             self.coverage.inject(Injected::Upgrade);
             let n = old[rng.index(old.len())];
             self.kill(n, false);
-            self.nodes[n].speaks = Version::NEWEST;
+            self.nodes[n].protocol = Version::NEWEST;
             self.start_after(n, 10 * MS + rng.wait(500 * MS));
         }
     }
@@ -438,7 +438,7 @@ impl World {
             }
             if self.nodes[n].is_old() {
                 self.kill(n, false);
-                self.nodes[n].speaks = Version::NEWEST;
+                self.nodes[n].protocol = Version::NEWEST;
             }
             if !self.nodes[n].up {
                 self.start_after(n, MS);

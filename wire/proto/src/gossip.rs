@@ -30,7 +30,7 @@ pub enum Gossip {
         /// The state of the sender's data directory.
         mark: DirectoryMark,
         /// The sender's record of the data directory named in the probe.
-        heard: RememberedMark,
+        remembered: RememberedMark,
     },
     /// An indirect probe (SWIM's ping-req): asks the receiver to probe another node.
     IndirectProbe {

@@ -91,11 +91,11 @@ fn restarted_machine_receives_the_latest_facts_but_no_past_events() {
     in_virtual_time(async {
         let fixture = Fixture::new(config());
         let address = "127.0.0.1:1".parse().expect("an address");
-        fixture.actor.tell(Fact::ShardChanged { shard: 0, serving: true });
+        fixture.actor.publish_fact(Fact::ShardChanged { shard: 0, serving: true });
         until(|| fixture.log.of_generation(0).len() == 2).await;
-        fixture.actor.tell(Fact::ShardChanged { shard: 1, serving: true });
-        fixture.actor.tell(Fact::ShardChanged { shard: 0, serving: false });
-        fixture.actor.tell(Fact::PeerSeen { node: NodeId([1; 16]), address });
+        fixture.actor.publish_fact(Fact::ShardChanged { shard: 1, serving: true });
+        fixture.actor.publish_fact(Fact::ShardChanged { shard: 0, serving: false });
+        fixture.actor.publish_fact(Fact::PeerSeen { node: NodeId([1; 16]), address });
         until(|| fixture.log.of_generation(0).len() == 5).await;
         fixture.actor.deliver(vec![ask(1, "poison"), ask(2, "a")]);
         fixture.sent(2).await;

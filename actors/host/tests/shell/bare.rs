@@ -41,11 +41,11 @@ impl Runtime for Bare {
         self.settle();
         loop {
             let due = self.actors.values().filter_map(ModelActor::due).min();
-            let heard = self.emitted.iter().map(|emitted| emitted.ms + 1).min();
-            let next = [Some(until), due, heard].into_iter().flatten().min().unwrap();
+            let remembered = self.emitted.iter().map(|emitted| emitted.ms + 1).min();
+            let next = [Some(until), due, remembered].into_iter().flatten().min().unwrap();
             self.now = next.max(self.now);
             self.settle();
-            if self.now == until || heard.is_some_and(|heard| heard <= self.now) {
+            if self.now == until || remembered.is_some_and(|remembered| remembered <= self.now) {
                 return self.now;
             }
         }

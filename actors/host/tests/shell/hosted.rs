@@ -117,7 +117,7 @@ impl Runtime for Hosted {
         match entry {
             Input::Deliver(batch) => handle.deliver(batch),
             Input::Feed(generation, batch) => handle.feed(generation, batch),
-            Input::Tell(fact) => handle.tell(fact),
+            Input::Tell(fact) => handle.publish_fact(fact),
         }
     }
 

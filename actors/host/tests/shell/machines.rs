@@ -140,7 +140,7 @@ impl Boot {
                 generation,
                 random_seed: rng.u64(),
                 replace_after_ms: None,
-                speaks: Version::NEWEST,
+                protocol: Version::NEWEST,
                 cluster_version: Version::ONE,
             })),
             COORDINATOR => {

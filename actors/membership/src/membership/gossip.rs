@@ -29,12 +29,12 @@ impl Components {
         let (node, trusted) = (from.node(), self.own_directory.is_trusted());
         match gossip {
             Gossip::Probe { rumours, mark } => {
-                let heard = self.on_mark(cx, from, &mark, None);
-                self.swim.on_probe(cx, from, &rumours, heard);
+                let remembered = self.on_mark(cx, from, &mark, None);
+                self.swim.on_probe(cx, from, &rumours, remembered);
             }
-            Gossip::ProbeAck { rumours, mark, heard } => {
+            Gossip::ProbeAck { rumours, mark, remembered } => {
                 // An answer to a previous process may concern a different data directory.
-                self.on_mark(cx, from, &mark, cx.is_current(from.op).then_some(heard));
+                self.on_mark(cx, from, &mark, cx.is_current(from.op).then_some(remembered));
                 self.swim.on_ack(cx, from, node, &rumours);
             }
             Gossip::IndirectProbe { target, rumours } => {
@@ -74,12 +74,12 @@ impl Components {
         cx: &Context,
         from: Sender,
         mark: &DirectoryMark,
-        heard: Option<RememberedMark>,
+        remembered: Option<RememberedMark>,
     ) -> RememberedMark {
         if !cx.is_member(&from.node()) {
             return RememberedMark::Nothing;
         }
-        self.own_directory.on_report(from.node(), mark.trust, heard);
+        self.own_directory.on_report(from.node(), mark.trust, remembered);
         match from.ring_version {
             RingVersion(0) => self.peer_directories.observe_without_record(from.node(), mark),
             RingVersion(_) => self.peer_directories.observe(from.node(), mark),

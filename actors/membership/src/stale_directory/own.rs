@@ -18,7 +18,7 @@ const QUERY_INTERVAL_MS: u64 = 200;
 #[derive(Clone, Copy, Debug, Default)]
 struct Witness {
     /// The member's record of this node's directory, once it has answered.
-    heard: Option<RememberedMark>,
+    remembered: Option<RememberedMark>,
     /// The member's trust in its own directory.
     trust: DirectoryCheck,
     /// Whether it has confirmed to this process that this node's directory is current.
@@ -96,21 +96,23 @@ impl OwnDirectory {
     }
 
     /// Records a member's trust in its own directory and, if it has answered a probe, its record of this one.
-    pub fn on_report(&mut self, node: NodeId, trust: DirectoryCheck, heard: Option<RememberedMark>) {
-        let contradicts = heard.is_some_and(|heard| self.is_contradicted_by(heard));
-        let confirms =
-            heard.is_some() && !contradicts && self.is_recovered() && self.trust != DirectoryCheck::Stale;
+    pub fn on_report(&mut self, node: NodeId, trust: DirectoryCheck, remembered: Option<RememberedMark>) {
+        let contradicts = remembered.is_some_and(|remembered| self.is_contradicted_by(remembered));
+        let confirms = remembered.is_some()
+            && !contradicts
+            && self.is_recovered()
+            && self.trust != DirectoryCheck::Stale;
         let witness = self.witnesses.entry(node).or_default();
         let is_relevant = match self.trust {
             DirectoryCheck::Checking | DirectoryCheck::Stale => true,
-            DirectoryCheck::Unconfirmed => witness.heard.is_none() && heard.is_some(),
+            DirectoryCheck::Unconfirmed => witness.remembered.is_none() && remembered.is_some(),
             DirectoryCheck::Verified => false,
         };
         self.has_news |= is_relevant || contradicts;
         self.was_confirmed |= contradicts && witness.has_confirmed;
         witness.has_confirmed |= confirms;
         witness.trust = trust;
-        witness.heard = heard.or(witness.heard);
+        witness.remembered = remembered.or(witness.remembered);
     }
 
     /// Publishes the verdict if it has changed, and schedules the next query while the check is running.
@@ -158,12 +160,12 @@ impl OwnDirectory {
     pub(super) fn evaluate(&mut self, now: Tick, others: Option<&[OtherMember]>) -> Option<DirectoryTrust> {
         self.has_news = false;
         // A directory that has never been in a ring has acknowledged nothing.
-        let verdict = others.map_or(Some(DirectoryTrust::Sound), |others| self.verdict(now, others))?;
+        let verdict = others.map_or(Some(DirectoryTrust::Current), |others| self.verdict(now, others))?;
         let all_answered = others.into_iter().flatten().all(|other| self.has_answered(&other.node));
         self.trust = match verdict {
-            DirectoryTrust::Sound if all_answered => DirectoryCheck::Verified,
-            DirectoryTrust::Sound => self.trust.max(DirectoryCheck::Unconfirmed),
-            DirectoryTrust::Old { .. } | DirectoryTrust::Removed => DirectoryCheck::Stale,
+            DirectoryTrust::Current if all_answered => DirectoryCheck::Verified,
+            DirectoryTrust::Current => self.trust.max(DirectoryCheck::Unconfirmed),
+            DirectoryTrust::Stale { .. } | DirectoryTrust::Removed => DirectoryCheck::Stale,
         };
         self.was_confirmed |= self.trust == DirectoryCheck::Verified && others.is_some();
         (self.published.replace(verdict) != Some(verdict)).then_some(verdict)
@@ -171,8 +173,10 @@ impl OwnDirectory {
 
     fn verdict(&self, now: Tick, others: &[OtherMember]) -> Option<DirectoryTrust> {
         let answers = || others.iter().filter_map(|other| self.answer_of(&other.node));
-        if self.trust == DirectoryCheck::Stale || answers().any(|heard| self.is_contradicted_by(heard)) {
-            return Some(DirectoryTrust::Old {
+        if self.trust == DirectoryCheck::Stale
+            || answers().any(|remembered| self.is_contradicted_by(remembered))
+        {
+            return Some(DirectoryTrust::Stale {
                 replaceable: !self.was_confirmed && self.can_rebuild(others),
             });
         }
@@ -181,7 +185,7 @@ impl OwnDirectory {
             && others.iter().all(|other| other.is_dead || self.has_answered(&other.node));
         let timed_out = self.check_deadline.is_some_and(|deadline| deadline <= now);
         (self.is_trusted() || self.is_recovered() && (is_answered || timed_out))
-            .then_some(DirectoryTrust::Sound)
+            .then_some(DirectoryTrust::Current)
     }
 
     /// Whether a stale directory may be quarantined and rebuilt, which requires every other member to be
@@ -198,13 +202,13 @@ impl OwnDirectory {
     }
 
     fn answer_of(&self, node: &NodeId) -> Option<RememberedMark> {
-        self.witnesses.get(node)?.heard
+        self.witnesses.get(node)?.remembered
     }
 
-    fn is_contradicted_by(&self, heard: RememberedMark) -> bool {
+    fn is_contradicted_by(&self, remembered: RememberedMark) -> bool {
         // An unreadable log leaves no count to compare.
         let is_comparable = self.is_recovered() && self.records.values().all(Option::is_some);
-        match heard {
+        match remembered {
             RememberedMark::Nothing => false,
             RememberedMark::Records(records) => is_comparable && records > self.total_records(),
             RememberedMark::Replaced => true,

@@ -40,7 +40,7 @@ impl PeerDirectories {
     pub fn observe(&mut self, node: NodeId, mark: &DirectoryMark) -> RememberedMark {
         let DirectoryMark { directory, records, trust } = *mark;
         self.reports.insert(node, Report { directory, can_vote: trust != DirectoryCheck::Stale });
-        let heard = self.recall(&node, directory);
+        let remembered = self.recall(&node, directory);
         let first = DirectoryHistory { directory, records, replaced: Vec::new() };
         let history = self.histories.entry(node).or_insert(first);
         if directory == history.directory {
@@ -50,7 +50,7 @@ impl PeerDirectories {
             history.replaced.drain(..history.replaced.len().saturating_sub(REPLACED_MAX));
             (history.directory, history.records) = (directory, records);
         }
-        heard
+        remembered
     }
 
     /// Like [`Self::observe`], for a peer without a ring record. Its directory has acknowledged nothing, so

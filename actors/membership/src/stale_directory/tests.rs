@@ -67,7 +67,7 @@ fn alive(number: u8) -> OtherMember {
     OtherMember { node: node(number), is_dead: false }
 }
 
-const SOUND: Option<DirectoryTrust> = Some(DirectoryTrust::Sound);
+const SOUND: Option<DirectoryTrust> = Some(DirectoryTrust::Current);
 
 #[test]
 fn sound_directory_is_evaluated_again_after_a_contradiction() {
@@ -118,11 +118,11 @@ fn directory_is_sound_once_all_members_confirm_or_time_out() {
 #[test]
 fn contradicted_directory_is_permanently_stale() {
     let others = [alive(2), alive(3)];
-    let old = |replaceable| Some(DirectoryTrust::Old { replaceable });
-    for heard in [RememberedMark::Records(11), RememberedMark::Replaced] {
+    let old = |replaceable| Some(DirectoryTrust::Stale { replaceable });
+    for remembered in [RememberedMark::Records(11), RememberedMark::Replaced] {
         let mut own = own(10);
-        own.on_report(node(3), DirectoryCheck::Checking, Some(heard));
-        assert_eq!(own.evaluate(Tick(0), Some(&others)), old(false), "{heard:?}");
+        own.on_report(node(3), DirectoryCheck::Checking, Some(remembered));
+        assert_eq!(own.evaluate(Tick(0), Some(&others)), old(false), "{remembered:?}");
         own.on_log_length(0, Some(100));
         own.on_report(node(3), DirectoryCheck::Verified, Some(RememberedMark::Records(11)));
         assert_eq!(own.evaluate(Tick(0), Some(&others)), None, "node 2 has not reported");
@@ -153,7 +153,7 @@ fn directory_confirmed_by_all_members_is_never_quarantined() {
     assert_eq!(own.evaluate(Tick(0), Some(&others)), SOUND);
     // Another process runs with this node's key.
     own.on_report(node(2), DirectoryCheck::Verified, Some(RememberedMark::Replaced));
-    assert_eq!(own.evaluate(Tick(0), Some(&others)), Some(DirectoryTrust::Old { replaceable: false }));
+    assert_eq!(own.evaluate(Tick(0), Some(&others)), Some(DirectoryTrust::Stale { replaceable: false }));
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn unreadable_log_does_not_block_other_shards() {
     own.on_report(node(2), DirectoryCheck::Verified, Some(RememberedMark::Records(100)));
     assert_eq!(own.evaluate(Tick(0), Some(&others)), SOUND, "no count to compare");
     own.on_report(node(2), DirectoryCheck::Verified, Some(RememberedMark::Replaced));
-    assert!(matches!(own.evaluate(Tick(0), Some(&others)), Some(DirectoryTrust::Old { .. })));
+    assert!(matches!(own.evaluate(Tick(0), Some(&others)), Some(DirectoryTrust::Stale { .. })));
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn a_directory_superseded_while_its_node_runs_is_never_quarantined() {
             own.on_report(node(2), DirectoryCheck::Verified, Some(later));
             assert_eq!(
                 own.evaluate(Tick(0), Some(&others)),
-                Some(DirectoryTrust::Old { replaceable: false })
+                Some(DirectoryTrust::Stale { replaceable: false })
             );
         }
     }

@@ -22,10 +22,16 @@ impl Swim {
     }
 
     /// Acknowledges a probe. `heard` is this node's record of the sender's data directory.
-    pub fn on_probe(&mut self, cx: &mut Context, from: Sender, rumours: &[Rumour], heard: RememberedMark) {
+    pub fn on_probe(
+        &mut self,
+        cx: &mut Context,
+        from: Sender,
+        rumours: &[Rumour],
+        remembered: RememberedMark,
+    ) {
         self.merge_rumours(cx, from.node(), rumours);
         let rumours = self.piggyback(cx, &from.node());
-        cx.reply(from, Gossip::ProbeAck { rumours, mark: cx.mark, heard });
+        cx.reply(from, Gossip::ProbeAck { rumours, mark: cx.mark, remembered });
     }
 
     /// Probes `target` on behalf of the sender.

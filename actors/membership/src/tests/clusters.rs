@@ -233,7 +233,7 @@ fn trusts(cluster: &mut Cluster, ms: u64) -> Vec<Option<DirectoryTrust>> {
     cluster.ids.iter().map(|node| cluster.hosts[node].trust).collect()
 }
 
-const SOUND: Option<DirectoryTrust> = Some(DirectoryTrust::Sound);
+const SOUND: Option<DirectoryTrust> = Some(DirectoryTrust::Current);
 
 /// A cluster in which every log has 100 records, and all nodes have saved each other's marks.
 fn grown() -> Cluster {
@@ -251,7 +251,7 @@ fn stale_directory_is_detected_from_the_peers_marks() {
     let node = cluster.ids[1];
     cluster.hosts.get_mut(&node).unwrap().records = 99;
     cluster.restart(1);
-    let old = Some(DirectoryTrust::Old { replaceable: true });
+    let old = Some(DirectoryTrust::Stale { replaceable: true });
     assert_eq!(trusts(&mut cluster, 1000), [SOUND, old, SOUND]);
     // The current directory is accepted again.
     cluster.hosts.get_mut(&node).unwrap().records = 100;
@@ -272,7 +272,7 @@ fn no_directory_is_quarantined_if_all_are_stale() {
         cluster.hosts.get_mut(&node).unwrap().records = 90;
         cluster.restart(n);
     }
-    assert_eq!(trusts(&mut cluster, 5000), [Some(DirectoryTrust::Old { replaceable: false }); 3]);
+    assert_eq!(trusts(&mut cluster, 5000), [Some(DirectoryTrust::Stale { replaceable: false }); 3]);
 }
 
 #[test]
@@ -287,7 +287,7 @@ fn directory_is_trusted_after_a_timeout_if_all_peers_are_down() {
     assert_eq!(trusts(&mut cluster, 1000)[1], SOUND, "no peer answers");
     // It is detected as soon as the peers return.
     others.iter().for_each(|node| cluster.resume(*node));
-    assert_eq!(trusts(&mut cluster, 10_000)[1], Some(DirectoryTrust::Old { replaceable: true }));
+    assert_eq!(trusts(&mut cluster, 10_000)[1], Some(DirectoryTrust::Stale { replaceable: true }));
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn two_stale_directories_of_three_wait_for_an_operator() {
         cluster.hosts.get_mut(&node).unwrap().records = 80 + n as u64;
         cluster.restart(n);
     }
-    let waits = Some(DirectoryTrust::Old { replaceable: false });
+    let waits = Some(DirectoryTrust::Stale { replaceable: false });
     assert_eq!(trusts(&mut cluster, 10_000), [waits, waits, SOUND]);
 }
 
@@ -309,7 +309,7 @@ fn stale_directory_is_not_quarantined_while_a_member_is_down_or_rebuilding() {
     cluster.hosts.get_mut(&old).unwrap().records = 80;
     cluster.stop(other);
     cluster.restart(0);
-    let waits = Some(DirectoryTrust::Old { replaceable: false });
+    let waits = Some(DirectoryTrust::Stale { replaceable: false });
     assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "a member is down");
     cluster.restart(1);
     let joining = [PartitionId(3)].into();
@@ -318,5 +318,5 @@ fn stale_directory_is_not_quarantined_while_a_member_is_down_or_rebuilding() {
     assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "a member is rebuilding");
     let fact = Fact::ReplicasChanged { shard: 0, copies: ReplicaSummary::default().into() };
     cluster.step(other, Some(Event::Fact(fact)));
-    assert_eq!(trusts(&mut cluster, 10_000)[0], Some(DirectoryTrust::Old { replaceable: true }));
+    assert_eq!(trusts(&mut cluster, 10_000)[0], Some(DirectoryTrust::Stale { replaceable: true }));
 }

@@ -53,7 +53,7 @@ pub fn probe(rumours: Vec<Rumour>) -> Gossip {
 
 /// An acknowledgement with an empty directory mark.
 pub fn ack(rumours: Vec<Rumour>) -> Gossip {
-    Gossip::ProbeAck { rumours, mark: DirectoryMark::default(), heard: RememberedMark::Nothing }
+    Gossip::ProbeAck { rumours, mark: DirectoryMark::default(), remembered: RememberedMark::Nothing }
 }
 
 pub fn config(n: usize, seed: u64) -> Config {
@@ -70,7 +70,7 @@ pub fn config(n: usize, seed: u64) -> Config {
         generation: 0,
         random_seed: seed * 1000 + n as u64,
         replace_after_ms: None,
-        speaks: Version::NEWEST,
+        protocol: Version::NEWEST,
         cluster_version: Version::ONE,
     }
 }
@@ -119,7 +119,7 @@ pub struct Host {
     /// The node's verdict on its data directory.
     pub trust: Option<DirectoryTrust>,
     /// The cluster protocol version in the data directory.
-    pub speaks: Version,
+    pub protocol: Version,
     /// The error of the node's wall clock.
     pub clock_ms: i64,
     pub clocks: Arc<ClockOffsets>,
@@ -179,7 +179,7 @@ impl Cluster {
                 ring: None,
                 records: 0,
                 trust: None,
-                speaks: Version::ONE,
+                protocol: Version::ONE,
                 clock_ms: 0,
                 clocks: Arc::default(),
                 transitions: Vec::new(),
@@ -255,7 +255,7 @@ impl Cluster {
         let gone = |delivery: &Delivery| matches!(delivery, Delivery::Feedback(of, _) if *of == node);
         self.queue.retain(|_, delivery| !gone(delivery));
         let host = self.hosts.get_mut(&node).unwrap();
-        let config = Config { cluster_version: host.speaks, ..config(n, self.seed + self.now_us) };
+        let config = Config { cluster_version: host.protocol, ..config(n, self.seed + self.now_us) };
         let machine = Membership::new(config);
         host.machine = machine;
         host.running = true;
@@ -364,7 +364,7 @@ impl Cluster {
                         Feedback::Saved { slot }
                     }
                     DiskRequest::UpgradeFormat(version) => {
-                        host.speaks = version;
+                        host.protocol = version;
                         Feedback::FormatUpgraded(version)
                     }
                     other => panic!("unexpected disk request: {other:?}"),
@@ -400,7 +400,7 @@ impl Cluster {
                 self.enqueue(self.now_us, Delivery::Fact(node, Fact::ClocksCompared(clocks)));
             }
             Effect::Publish(Fact::ClusterProtocol(version)) => {
-                assert_eq!(self.hosts[&node].speaks, version, "durable before it is published");
+                assert_eq!(self.hosts[&node].protocol, version, "durable before it is published");
             }
             Effect::Publish(Fact::DirectoryChecked(trust)) => {
                 self.news = true;

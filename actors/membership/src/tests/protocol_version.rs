@@ -122,10 +122,10 @@ fn peers_at_version_1_are_never_polled() {
 fn single_node_cluster_upgrades_by_itself() {
     let mut cluster = Cluster::initialized(1, 1);
     let node = cluster.ids[0];
-    assert_eq!(cluster.hosts[&node].speaks, Version::NEWEST);
+    assert_eq!(cluster.hosts[&node].protocol, Version::NEWEST);
     cluster.restart(0);
     cluster.run_ms(1000);
-    assert_eq!(cluster.hosts[&node].speaks, Version::NEWEST, "also after a restart");
+    assert_eq!(cluster.hosts[&node].protocol, Version::NEWEST, "also after a restart");
 }
 
 /// Whether the node starts a ballot within five seconds, in which all members except `silent` are alive.

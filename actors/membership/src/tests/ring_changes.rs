@@ -160,7 +160,7 @@ fn lose_directory(cluster: &mut Cluster, n: usize, directory: DirectoryId) {
     cluster.restart(n);
     let mut fresh = config(n, 77);
     fresh.member.folder = directory;
-    fresh.cluster_version = cluster.hosts[&node].speaks;
+    fresh.cluster_version = cluster.hosts[&node].protocol;
     let host = cluster.hosts.get_mut(&node).unwrap();
     (host.machine, host.ring, host.records) = (Membership::new(fresh), None, 0);
     cluster.grow(n, 0);

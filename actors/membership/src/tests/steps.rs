@@ -66,7 +66,7 @@ fn startup_loads_the_slots_and_is_silent_until_the_incarnation_is_durable() {
     let effects = alone.receive(1, probe(vec![]));
     let mark = DirectoryMark { directory: member(0).folder, records: 0, trust: DirectoryCheck::Unconfirmed };
     let rumours = vec![rumour(0, 42, PeerState::Alive)];
-    let ack = Gossip::ProbeAck { rumours, mark, heard: RememberedMark::Nothing };
+    let ack = Gossip::ProbeAck { rumours, mark, remembered: RememberedMark::Nothing };
     assert_eq!(sent_gossip(&effects), [(member(1).node, OpId { generation: 5, seq: 77 }, ack)]);
 }
 

@@ -115,11 +115,11 @@ impl Recovery {
     /// The node has compared the data directory with its peers' records of it. The verdict may be revised.
     pub fn on_directory_checked(&mut self, shard: &mut Shard, trust: DirectoryTrust, out: &mut Outbox) {
         match trust {
-            DirectoryTrust::Sound => {
+            DirectoryTrust::Current => {
                 self.is_directory_trusted = true;
                 self.serve_if_trusted(shard, out);
             }
-            DirectoryTrust::Old { .. } | DirectoryTrust::Removed => shard.stop(Refusal::NotServing, out),
+            DirectoryTrust::Stale { .. } | DirectoryTrust::Removed => shard.stop(Refusal::NotServing, out),
         }
     }
 

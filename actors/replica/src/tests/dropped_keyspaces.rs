@@ -170,15 +170,15 @@ fn record(step: u64) -> Arc<Record> {
 }
 
 /// A shard recovered from `store`.
-fn started(store: &mut Store, instance_id: u64, step: u64, speaks: Version) -> Bench {
+fn started(store: &mut Store, instance_id: u64, step: u64, protocol: Version) -> Bench {
     let mut config = config(instance_id);
     config.limits.engine = EngineLimits { memtable_bytes: 30_000, frozen_max: 2, cache_bytes: 1 << 20 };
     let mut bench = Bench::cold(config, FakeDisk::default());
-    bench.step(Event::Fact(Fact::ClusterProtocol(speaks)));
+    bench.step(Event::Fact(Fact::ClusterProtocol(protocol)));
     bench.step(Event::Fact(Fact::RingAdopted(record(step))));
     bench.timeout();
     store.serve(&mut bench);
-    bench.check_directory(DirectoryTrust::Sound);
+    bench.check_directory(DirectoryTrust::Current);
     store.serve(&mut bench);
     assert_eq!(bench.facts.last(), Some(&true));
     bench

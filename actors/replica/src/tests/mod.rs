@@ -299,7 +299,7 @@ impl Bench {
     pub fn recover(&mut self) {
         self.read_back();
         self.fence();
-        assert_eq!(self.check_directory(DirectoryTrust::Sound), []);
+        assert_eq!(self.check_directory(DirectoryTrust::Current), []);
     }
 
     /// Delivers the node's verdict on its data directory.

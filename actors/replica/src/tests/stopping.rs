@@ -141,12 +141,12 @@ fn nothing_is_served_until_the_directory_is_known_not_to_be_stale() {
     assert_eq!(answers, [(read, refused(Refusal::NotServing))]);
     let (asked, answers) = bench.ask_page("k", None);
     assert_eq!(answers, [(asked, refused(Refusal::NotServing))]);
-    assert_eq!(bench.check_directory(DirectoryTrust::Sound), []);
+    assert_eq!(bench.check_directory(DirectoryTrust::Current), []);
     assert_eq!(bench.facts, [false, true]);
     let (_, answers) = bench.read("k", ReadMode::Full);
     assert!(matches!(answers[0].1, Body::Replicated(ReplicaReply::State { .. })), "{answers:?}");
     // A directory that turns out to be stale stops serving.
-    bench.check_directory(DirectoryTrust::Old { replaceable: false });
+    bench.check_directory(DirectoryTrust::Stale { replaceable: false });
     let (read, answers) = bench.read("k", ReadMode::Full);
     assert_eq!((answers, bench.facts.last()), (vec![(read, refused(Refusal::NotServing))], Some(&false)));
 }

@@ -269,8 +269,8 @@ impl Compaction {
         trees: &impl TreeStore,
         next_id: &mut dyn FnMut() -> TableId,
     ) -> Result<(), StoreError> {
-        let tells_nothing = self.deltas.iter().all(|(_, delta)| delta.leaves().is_empty());
-        if tells_nothing || self.writing.is_some() || !self.written.is_empty() {
+        let has_no_merkle_deltas = self.deltas.iter().all(|(_, delta)| delta.leaves().is_empty());
+        if has_no_merkle_deltas || self.writing.is_some() || !self.written.is_empty() {
             return Ok(());
         }
         // Use the input that has the output's age, so that the same drop markers hide the key.

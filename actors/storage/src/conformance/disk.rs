@@ -14,9 +14,9 @@ use bytes::Bytes;
 /// A disk under test, with its data directory. All requests come from the first generation of their actor.
 pub trait DiskUnderTest: Sized {
     /// Submits a request.
-    fn ask(&mut self, asker: DiskClient, request: DiskRequest);
+    fn ask(&mut self, client: DiskClient, request: DiskRequest);
     /// Waits for the next reply to the given actor.
-    fn answer(&mut self, asker: DiskClient) -> Feedback;
+    fn answer(&mut self, client: DiskClient) -> Feedback;
     /// Completes all requests, shuts down cleanly, and reopens the directory.
     fn reopened(self) -> Self;
     /// Simulates a process kill and reopens the directory. Writes that were not yet durable may survive.
@@ -58,11 +58,11 @@ pub fn upgrade_format(disk: &mut impl DiskUnderTest, version: Version) -> Versio
 }
 
 /// Recovers a shard: its SSTables, its unflushed records and its next LSN.
-fn recover(disk: &mut impl DiskUnderTest, asker: DiskClient) -> (Vec<StoredTable>, Vec<LogRecord>, Lsn) {
-    disk.ask(asker, DiskRequest::Recover);
+fn recover(disk: &mut impl DiskUnderTest, client: DiskClient) -> (Vec<StoredTable>, Vec<LogRecord>, Lsn) {
+    disk.ask(client, DiskRequest::Recover);
     let (mut found, mut log) = (Vec::new(), Vec::new());
     loop {
-        match disk.answer(asker) {
+        match disk.answer(client) {
             Feedback::RecoveredTables { tables, corrupt } => {
                 assert!(corrupt.is_empty(), "{corrupt:?}");
                 found = tables;
@@ -84,13 +84,13 @@ fn record(number: u64) -> LogRecord {
     LogRecord { lsn: Lsn(number), bytes: noise(number, 100 * usize::try_from(number % 7).unwrap()) }
 }
 
-fn append(disk: &mut impl DiskUnderTest, asker: DiskClient, numbers: core::ops::RangeInclusive<u64>) {
-    numbers.for_each(|number| disk.ask(asker, DiskRequest::Append(record(number))));
+fn append(disk: &mut impl DiskUnderTest, client: DiskClient, numbers: core::ops::RangeInclusive<u64>) {
+    numbers.for_each(|number| disk.ask(client, DiskRequest::Append(record(number))));
 }
 
-fn await_durable(disk: &mut impl DiskUnderTest, asker: DiskClient, last: u64) {
+fn await_durable(disk: &mut impl DiskUnderTest, client: DiskClient, last: u64) {
     loop {
-        match disk.answer(asker) {
+        match disk.answer(client) {
             Feedback::Durable { through } if through == Lsn(last) => return,
             Feedback::Durable { through } => assert!(through < Lsn(last), "{through:?}"),
             other => panic!("{other:?}"),
@@ -105,25 +105,25 @@ fn slots_survive_restarts<P: DiskUnderTest>(mut disk: P) {
         (SHARD, SlotName::ReplicaStatus),
         (DiskClient::Shard(1), SlotName::ReplicaStatus),
     ];
-    let load = |disk: &mut P, asker: DiskClient, slot: SlotName| -> Option<Bytes> {
-        disk.ask(asker, DiskRequest::Load { slot });
-        match disk.answer(asker) {
+    let load = |disk: &mut P, client: DiskClient, slot: SlotName| -> Option<Bytes> {
+        disk.ask(client, DiskRequest::Load { slot });
+        match disk.answer(client) {
             Feedback::Loaded { slot: of, bytes } if of == slot => bytes,
             other => panic!("{other:?}"),
         }
     };
-    for (asker, slot) in slots {
-        assert_eq!(load(&mut disk, asker, slot), None);
+    for (client, slot) in slots {
+        assert_eq!(load(&mut disk, client, slot), None);
     }
     for round in 0..4_u64 {
         let content = |number: usize| noise(round, 5_000 * number * usize::try_from(round).unwrap());
-        for (number, (asker, slot)) in slots.into_iter().enumerate() {
-            disk.ask(asker, DiskRequest::Save { slot, bytes: content(number) });
-            assert!(matches!(disk.answer(asker), Feedback::Saved { slot: of } if of == slot));
+        for (number, (client, slot)) in slots.into_iter().enumerate() {
+            disk.ask(client, DiskRequest::Save { slot, bytes: content(number) });
+            assert!(matches!(disk.answer(client), Feedback::Saved { slot: of } if of == slot));
         }
         disk = if round % 2 == 0 { disk.killed() } else { disk.reopened() };
-        for (number, (asker, slot)) in slots.into_iter().enumerate() {
-            assert_eq!(load(&mut disk, asker, slot), Some(content(number)), "{slot:?} of {asker:?}");
+        for (number, (client, slot)) in slots.into_iter().enumerate() {
+            assert_eq!(load(&mut disk, client, slot), Some(content(number)), "{slot:?} of {client:?}");
         }
     }
 }
@@ -140,18 +140,18 @@ fn format_upgrade_is_permanent<P: DiskUnderTest>(mut disk: P) {
 fn each_shard_recovers_its_log<P: DiskUnderTest>(mut disk: P) {
     let shards = [SHARD, DiskClient::Shard(1)];
     for round in 1..4 {
-        for (asker, records) in shards.into_iter().zip([10, 30]) {
-            append(&mut disk, asker, (round - 1) * records + 1..=round * records);
+        for (client, records) in shards.into_iter().zip([10, 30]) {
+            append(&mut disk, client, (round - 1) * records + 1..=round * records);
         }
-        for (asker, records) in shards.into_iter().zip([10, 30]) {
-            await_durable(&mut disk, asker, round * records);
+        for (client, records) in shards.into_iter().zip([10, 30]) {
+            await_durable(&mut disk, client, round * records);
         }
         disk = if round % 2 == 0 { disk.killed() } else { disk.reopened() };
-        for (asker, records) in shards.into_iter().zip([10, 30]) {
-            let (tables, log, next) = recover(&mut disk, asker);
+        for (client, records) in shards.into_iter().zip([10, 30]) {
+            let (tables, log, next) = recover(&mut disk, client);
             assert!(tables.is_empty());
             assert_eq!(next, Lsn(round * records + 1));
-            assert_eq!(log, (1..next.0).map(record).collect::<Vec<_>>(), "{asker:?}, round {round}");
+            assert_eq!(log, (1..next.0).map(record).collect::<Vec<_>>(), "{client:?}, round {round}");
         }
     }
 }

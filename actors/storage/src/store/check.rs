@@ -184,7 +184,7 @@ pub enum Finding {
         /// The location.
         place: Location,
         /// A description of the problem.
-        what: String,
+        description: String,
     },
 }
 
@@ -204,20 +204,22 @@ pub fn check(trees: &impl TreeStore, shards: u32, report: &mut Reporter<'_>) {
             report(Finding::Manifest(manifest.clone(), bytes));
             manifest
         }
-        Err(what) => return report(Finding::Corruption { place: Location::Manifest, what }),
+        Err(description) => return report(Finding::Corruption { place: Location::Manifest, description }),
     };
     match trees.names() {
         Ok(names) => {
             report(Finding::Unlisted(count(names.iter().filter(|name| !manifest.lists(**name)).count())))
         }
-        Err(error) => report(Finding::Corruption { place: Location::Manifest, what: message_of(error) }),
+        Err(error) => {
+            report(Finding::Corruption { place: Location::Manifest, description: message_of(error) })
+        }
     }
     slots(trees, report);
     let replaced = logs(trees, &manifest, shards, report);
     for entry in &manifest.tables {
         if entry.shard >= shards {
             let place = Location::Table { table: entry.id, shard: entry.shard };
-            report(Finding::Corruption { place, what: format!("the store has only {shards} shards") });
+            report(Finding::Corruption { place, description: format!("the store has only {shards} shards") });
         }
         table::check(trees, &manifest, entry, report);
     }
@@ -226,7 +228,9 @@ pub fn check(trees: &impl TreeStore, shards: u32, report: &mut Reporter<'_>) {
 
 fn message_of(error: StoreError) -> String {
     match error {
-        StoreError::Failed(what) | StoreError::Unreadable(what) | StoreError::Corrupt(what) => what,
+        StoreError::Failed(description)
+        | StoreError::Unreadable(description)
+        | StoreError::Corrupt(description) => description,
     }
 }
 
@@ -243,7 +247,7 @@ fn slots(trees: &impl TreeStore, report: &mut Reporter<'_>) {
         ControlFlow::Continue(())
     });
     if let Err(error) = walked {
-        report(Finding::Corruption { place: Location::Slots, what: message_of(error) });
+        report(Finding::Corruption { place: Location::Slots, description: message_of(error) });
     }
     for name in names {
         match (DurableCell { tree: TreeName::Slots, name }).read(trees) {
@@ -251,7 +255,7 @@ fn slots(trees: &impl TreeStore, report: &mut Reporter<'_>) {
                 report(Finding::Slot { name, bytes: content.map_or(0, |content| count(content.len())) });
             }
             Err(error) => {
-                report(Finding::Corruption { place: Location::Slot(name), what: message_of(error) })
+                report(Finding::Corruption { place: Location::Slot(name), description: message_of(error) })
             }
         }
     }
@@ -268,9 +272,9 @@ fn logs(trees: &impl TreeStore, manifest: &Manifest, shards: u32, report: &mut R
     for segment in manifest.segments.iter().copied() {
         match segment_of(trees, manifest, segment, shards, &mut positions) {
             Ok(seen) => report(Finding::Segment(seen)),
-            Err(what) => {
+            Err(description) => {
                 intact = false;
-                report(Finding::Corruption { place: Location::Segment(segment), what });
+                report(Finding::Corruption { place: Location::Segment(segment), description });
             }
         }
     }
@@ -279,8 +283,8 @@ fn logs(trees: &impl TreeStore, manifest: &Manifest, shards: u32, report: &mut R
         let expected = (manifest.flushed(*shard).0..).skip(1);
         let positions = positions.keys();
         if let Some((expected, _)) = expected.zip(positions).find(|(expected, found)| *expected != found.0) {
-            let what = format!("the record at LSN {expected} is missing, but later ones exist");
-            report(Finding::Corruption { place: Location::Log { shard: *shard }, what });
+            let description = format!("the record at LSN {expected} is missing, but later ones exist");
+            report(Finding::Corruption { place: Location::Log { shard: *shard }, description });
         }
     }
     let mut replaced = Replaced::default();
@@ -318,9 +322,9 @@ fn segment_of(
                 positions.entry(entry.shard).or_default().insert(entry.lsn, change);
             }
             Ok(_) => {}
-            Err(what) => {
+            Err(description) => {
                 first_wrong.get_or_insert(format!(
-                    "the record of shard {} at LSN {}: {what}",
+                    "the record of shard {} at LSN {}: {description}",
                     entry.shard, entry.lsn.0
                 ));
             }

@@ -83,7 +83,7 @@ fn json(survey: &Survey) -> CheckJson<'_> {
 fn text(survey: &Survey) -> String {
     let shown = survey.damages.iter();
     let mut lines: Vec<String> =
-        shown.map(|damage| format!("{}: {}; {}", damage.place, damage.what, damage.meaning)).collect();
+        shown.map(|damage| format!("{}: {}; {}", damage.place, damage.description, damage.meaning)).collect();
     let more = survey.damaged - survey.damages.len();
     if more > 0 {
         lines.push(format!("and {more} more"));
@@ -108,8 +108,11 @@ mod tests {
 
     #[test]
     fn prints_one_line_per_problem_and_a_summary() {
-        let damage =
-            ProblemJson { place: "table 3 of shard 0".into(), what: "gone".into(), meaning: "it is bad" };
+        let damage = ProblemJson {
+            place: "table 3 of shard 0".into(),
+            description: "gone".into(),
+            meaning: "it is bad",
+        };
         let survey = Survey { damages: vec![damage], damaged: 3, bytes: 5, ..Survey::default() };
         let text = text(&survey);
         let lines: Vec<&str> = text.lines().collect();

@@ -22,7 +22,8 @@ pub struct ProblemJson {
     /// The location of the corruption.
     pub place: String,
     /// The nature of the corruption.
-    pub what: String,
+    #[serde(rename = "what")]
+    pub description: String,
     /// Its consequence for the node.
     pub meaning: &'static str,
 }
@@ -92,7 +93,9 @@ impl Survey {
         match report {
             InspectEvent::DirectoryInfo(whose) => self.whose = Some(whose),
             InspectEvent::OnDisk(bytes) => self.on_disk = bytes,
-            InspectEvent::Corruption(damage) => self.damage(damage.place.into(), damage.what, damage.meaning),
+            InspectEvent::Corruption(damage) => {
+                self.damage(damage.place.into(), damage.description, damage.meaning)
+            }
             InspectEvent::Store(finding) => self.find(finding, bar),
         }
     }
@@ -120,16 +123,18 @@ impl Survey {
                 self.blocks += 1;
             }
             Finding::Table(table) => self.tables.push(table),
-            Finding::Corruption { place, what } => self.damage(place.to_string(), what, place.meaning()),
+            Finding::Corruption { place, description } => {
+                self.damage(place.to_string(), description, place.meaning())
+            }
         }
         self.bytes += verified;
         bar.inc(verified);
     }
 
-    fn damage(&mut self, place: String, what: String, meaning: &'static str) {
+    fn damage(&mut self, place: String, description: String, meaning: &'static str) {
         self.damaged += 1;
         if self.damages.len() < PROBLEMS_MAX {
-            self.damages.push(ProblemJson { place, what, meaning });
+            self.damages.push(ProblemJson { place, description, meaning });
         }
     }
 }

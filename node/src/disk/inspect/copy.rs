@@ -60,7 +60,7 @@ impl Scratch {
     pub async fn copy(store: &StoreFiles, parent: &Path) -> Result<Scratch, InspectError> {
         let copy_failed = |error: &io::Error| InspectError::CopyFailed {
             scratch: parent.to_path_buf(),
-            what: error.to_string(),
+            description: error.to_string(),
         };
         let space = Space::of(parent).map_err(|error| copy_failed(&error))?;
         let (needed, free) = (store.bytes + SPARE_BYTES, space.free_bytes);

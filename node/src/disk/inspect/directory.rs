@@ -13,7 +13,7 @@ use std::path::Path;
 const DATA_DIRECTORY: &str = "data";
 
 fn failed(path: &Path, error: &std::io::Error) -> InspectError {
-    InspectError::Failed { path: path.to_path_buf(), what: error.to_string() }
+    InspectError::Failed { path: path.to_path_buf(), description: error.to_string() }
 }
 
 /// Locks `dir`. Returns `None` if it has no lock file, in which case no node is using it.
@@ -47,7 +47,7 @@ pub(super) fn identity_info(
     report: &mut dyn FnMut(InspectEvent),
 ) -> Result<Option<DirectoryInfo>, InspectError> {
     let path = dir.join(IDENTITY);
-    let what = match fs::read(&path).map(String::from_utf8) {
+    let description = match fs::read(&path).map(String::from_utf8) {
         Ok(Ok(text)) => match Identity::parse(dir, &text) {
             Ok(identity) => {
                 let Identity { directory, node, shards, .. } = identity;
@@ -66,7 +66,7 @@ pub(super) fn identity_info(
         Err(error) => return Err(failed(&path, &error)),
     };
     let meaning = "the owner of the data is unknown, so no node will open it";
-    report(InspectEvent::Corruption(Corruption { place: "the identity", what, meaning }));
+    report(InspectEvent::Corruption(Corruption { place: "the identity", description, meaning }));
     Ok(None)
 }
 
@@ -76,14 +76,18 @@ pub(super) fn witness(
     report: &mut dyn FnMut(InspectEvent),
 ) -> Result<SyncedPositions, InspectError> {
     let path = dir.join(witness::NAME);
-    let what = match fs::read(&path).map(|stored| witness::decode(&stored)) {
+    let description = match fs::read(&path).map(|stored| witness::decode(&stored)) {
         Ok(Some(positions)) => return Ok(positions),
         Ok(None) => "checksum mismatch",
         Err(error) if error.kind() == ErrorKind::NotFound => "the file is missing",
         Err(error) => return Err(failed(&path, &error)),
     };
     let meaning = "a loss of the newest writes would go undetected";
-    report(InspectEvent::Corruption(Corruption { place: "the witness", what: what.into(), meaning }));
+    report(InspectEvent::Corruption(Corruption {
+        place: "the witness",
+        description: description.into(),
+        meaning,
+    }));
     Ok(SyncedPositions::default())
 }
 
@@ -97,10 +101,10 @@ pub(super) fn store(
     let Some(database) = missing else {
         let store = StoreFiles::list(&path).map_err(|error| failed(&path, &error))?;
         if store.has_blobs {
-            let what = "a value is in blobs/, which is never synced".into();
+            let description = "a value is in blobs/, which is never synced".into();
             report(InspectEvent::Corruption(Corruption {
                 place: report::STORE,
-                what,
+                description,
                 meaning: "no node will open it",
             }));
         }
@@ -109,7 +113,7 @@ pub(super) fn store(
     let meaning = "no node will open it, and the remaining files are unusable";
     report(InspectEvent::Corruption(Corruption {
         place: report::STORE,
-        what: format!("the {database} database is missing"),
+        description: format!("the {database} database is missing"),
         meaning,
     }));
     Ok(None)

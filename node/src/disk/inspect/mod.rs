@@ -56,14 +56,18 @@ pub async fn inspect(
     let (sender, mut found) = mpsc::channel(AHEAD_MAX);
     let shards = identity_info.map_or(u32::MAX, |identity_info| identity_info.shards);
     verify::start(copied.path.clone(), shards, positions, sender)
-        .map_err(|error| InspectError::Failed { path: dir.to_path_buf(), what: error.to_string() })?;
+        .map_err(|error| InspectError::Failed { path: dir.to_path_buf(), description: error.to_string() })?;
     loop {
         match tokio::time::timeout(timeout, found.recv()).await {
             Ok(Some(event)) => report(event),
             Ok(None) => return Ok(()),
             Err(_) => {
-                let what = format!("no response for {} s", timeout.as_secs());
-                report(InspectEvent::Corruption(Corruption { place: STORE, what, meaning: UNREADABLE }));
+                let description = format!("no response for {} s", timeout.as_secs());
+                report(InspectEvent::Corruption(Corruption {
+                    place: STORE,
+                    description,
+                    meaning: UNREADABLE,
+                }));
                 return Ok(());
             }
         }

@@ -42,7 +42,7 @@ pub struct Corruption {
     /// The affected part.
     pub place: &'static str,
     /// A description of the corruption.
-    pub what: String,
+    pub description: String,
     /// Its consequence for the node.
     pub meaning: &'static str,
 }
@@ -72,19 +72,19 @@ pub enum InspectError {
         free: u64,
     },
     /// Copying the store failed.
-    #[error("cannot copy the store to {} ({what}); choose another directory with --scratch", scratch.display())]
+    #[error("cannot copy the store to {} ({description}); choose another directory with --scratch", scratch.display())]
     CopyFailed {
         /// The parent directory of the copy.
         scratch: PathBuf,
         /// The OS error.
-        what: String,
+        description: String,
     },
     /// Any other OS error.
-    #[error("{}: {what}", path.display())]
+    #[error("{}: {description}", path.display())]
     Failed {
         /// The affected path.
         path: PathBuf,
         /// The OS error.
-        what: String,
+        description: String,
     },
 }

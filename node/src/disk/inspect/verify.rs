@@ -33,15 +33,19 @@ pub(super) fn start(
     std::thread::Builder::new().name("anser-inspect".into()).spawn(body).map(drop)
 }
 
-fn damage(what: String) -> InspectEvent {
-    InspectEvent::Corruption(Corruption { place: STORE, what, meaning: UNREADABLE })
+fn damage(description: String) -> InspectEvent {
+    InspectEvent::Corruption(Corruption { place: STORE, description, meaning: UNREADABLE })
 }
 
 fn read(store: PathBuf, shards: u32, positions: SyncedPositions, report: &mut dyn FnMut(InspectEvent)) {
     let trees = match guarded(|| StoreTrees::open(&store, CACHE_BYTES)) {
         Ok(trees) => Guarded(trees),
-        Err(StoreError::Failed(what) | StoreError::Unreadable(what) | StoreError::Corrupt(what)) => {
-            return report(damage(what));
+        Err(
+            StoreError::Failed(description)
+            | StoreError::Unreadable(description)
+            | StoreError::Corrupt(description),
+        ) => {
+            return report(damage(description));
         }
     };
     let mut opened = None;
@@ -58,18 +62,19 @@ fn read(store: PathBuf, shards: u32, positions: SyncedPositions, report: &mut dy
         if let Ok(found) = slot.generation(&trees)
             && found < saves
         {
-            let what = format!("slot {} was rolled back from write {saves} to write {found}", slot.name);
+            let description =
+                format!("slot {} was rolled back from write {saves} to write {found}", slot.name);
             let meaning = "the node would revoke state that it has announced to its peers";
-            report(InspectEvent::Corruption(Corruption { place: STORE, what, meaning }));
+            report(InspectEvent::Corruption(Corruption { place: STORE, description, meaning }));
         }
     }
     let SyncedPositions { changes, segment, pieces, saves: _ } = positions;
     if opened.is_some_and(|opened| !opened.has_reached(changes, segment, pieces)) {
-        let what = format!(
+        let description = format!(
             "synced data is missing: expected manifest change {changes}, and piece {pieces} of log segment {segment}"
         );
         let meaning = "acknowledged writes are missing, so no node will open it";
-        report(InspectEvent::Corruption(Corruption { place: STORE, what, meaning }));
+        report(InspectEvent::Corruption(Corruption { place: STORE, description, meaning }));
     }
 }
 

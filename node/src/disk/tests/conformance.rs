@@ -38,12 +38,12 @@ impl OnDisk {
 }
 
 impl DiskUnderTest for OnDisk {
-    fn ask(&mut self, asker: DiskClient, request: DiskRequest) {
-        self.node.handle.submit(asker, GENERATION, vec![request]);
+    fn ask(&mut self, client: DiskClient, request: DiskRequest) {
+        self.node.handle.submit(client, GENERATION, vec![request]);
     }
 
-    fn answer(&mut self, asker: DiskClient) -> Feedback {
-        self.node.answers.wait(asker, |feedback| Some(feedback.clone()))
+    fn answer(&mut self, client: DiskClient) -> Feedback {
+        self.node.answers.wait(client, |feedback| Some(feedback.clone()))
     }
 
     fn reopened(self) -> OnDisk {
@@ -84,8 +84,10 @@ pub fn reported_damage(dir: &Path) -> Vec<String> {
     let mut damages = Vec::new();
     let options = InspectOptions { scratch: None, timeout: Some(TIMEOUT) };
     let inspected = runtime.block_on(inspect(dir, &options, |event| match event {
-        InspectEvent::Corruption(damage) => damages.push(format!("{}: {}", damage.place, damage.what)),
-        InspectEvent::Store(Finding::Corruption { place, what }) => damages.push(format!("{place}: {what}")),
+        InspectEvent::Corruption(damage) => damages.push(format!("{}: {}", damage.place, damage.description)),
+        InspectEvent::Store(Finding::Corruption { place, description }) => {
+            damages.push(format!("{place}: {description}"))
+        }
         InspectEvent::Store(_) | InspectEvent::DirectoryInfo(_) | InspectEvent::OnDisk(_) => {}
     }));
     damages.extend(inspected.err().map(|error| error.to_string()));

@@ -287,7 +287,7 @@ fn unresponsive_store_is_reported() {
     let mut last = None;
     runtime.block_on(inspect(&ORIGINAL.dir, &no_timeout, |event| last = Some(event))).unwrap();
     assert!(
-        matches!(&last, Some(InspectEvent::Corruption(damage)) if damage.what.contains("no response")),
+        matches!(&last, Some(InspectEvent::Corruption(damage)) if damage.description.contains("no response")),
         "{last:?}"
     );
 }

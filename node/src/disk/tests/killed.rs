@@ -115,8 +115,8 @@ impl Shard {
         shard
     }
 
-    fn ask(&self, asker: DiskClient, request: DiskRequest) {
-        self.handle.submit(asker, 1, vec![request]);
+    fn ask(&self, client: DiskClient, request: DiskRequest) {
+        self.handle.submit(client, 1, vec![request]);
     }
 
     /// Processes one reply.

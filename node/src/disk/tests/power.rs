@@ -167,12 +167,12 @@ struct PowerCutDisk {
 }
 
 impl DiskUnderTest for PowerCutDisk {
-    fn ask(&mut self, asker: DiskClient, request: DiskRequest) {
-        self.disk.ask(asker, request);
+    fn ask(&mut self, client: DiskClient, request: DiskRequest) {
+        self.disk.ask(client, request);
     }
 
-    fn answer(&mut self, asker: DiskClient) -> Feedback {
-        self.disk.answer(asker)
+    fn answer(&mut self, client: DiskClient) -> Feedback {
+        self.disk.answer(client)
     }
 
     fn reopened(self) -> PowerCutDisk {

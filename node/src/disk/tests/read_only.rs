@@ -12,8 +12,8 @@ fn unwritable_disk_still_serves_reads() {
     let listed = node.flush(0, &[("k".to_owned(), Bytes::from_static(b"v"))], 1);
 
     node.opened.disk.port.stop_writes(&"injected error");
-    let wait = |asker, is_expected: fn(&Feedback) -> bool| {
-        node.answers.wait(asker, |feedback| is_expected(feedback).then_some(()));
+    let wait = |client, is_expected: fn(&Feedback) -> bool| {
+        node.answers.wait(client, |feedback| is_expected(feedback).then_some(()));
     };
     // Each actor is notified when writes stop, and again for each write that it submits.
     for lsn in [2, 3] {

@@ -18,8 +18,8 @@ const GROUP_JOBS_MAX: usize = 16_384;
 const RECLAIMED_SEGMENT_BYTES_MIN: u64 = 1 << 20;
 
 /// The cell that stores an actor's slot.
-fn cell_of(asker: DiskClient, slot: SlotName) -> DurableCell {
-    match asker {
+fn cell_of(client: DiskClient, slot: SlotName) -> DurableCell {
+    match client {
         DiskClient::Shard(shard) => DurableCell::of(slot, shard),
         DiskClient::Control | DiskClient::Compactor => DurableCell::of(slot, 0),
     }

@@ -95,7 +95,7 @@ fn membership(
             replace_after_ms: config.replace_after.map(millis),
             generation,
             random_seed: random_u64(),
-            speaks: Version::NEWEST,
+            protocol: Version::NEWEST,
             cluster_version,
         }))
     })

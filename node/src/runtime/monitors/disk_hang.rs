@@ -26,7 +26,7 @@ pub(crate) fn check(pending_for: Duration) -> Result<(), String> {
 
 /// Spawns the watchdog thread, which runs for the life of the process.
 pub(crate) fn watch(disk: DiskHandle) -> io::Result<JoinHandle<()>> {
-    Builder::new().name("silence".to_owned()).spawn(move || {
+    Builder::new().name("disk-watchdog".to_owned()).spawn(move || {
         let mut hung_for = Duration::ZERO;
         // Count polls rather than elapsed time, so that a process that was suspended gets the full grace
         // period.

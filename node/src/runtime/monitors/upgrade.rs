@@ -12,9 +12,9 @@ const WARN_AFTER: Duration = Duration::from_secs(30);
 
 /// The members that are not known to support the newest protocol version.
 fn old_members(facts: &Facts, me: NodeId) -> Vec<String> {
-    let speaks = |node: &NodeId| *node == me || facts.peer_versions.get(node) == Some(&Version::NEWEST);
+    let protocol = |node: &NodeId| *node == me || facts.peer_versions.get(node) == Some(&Version::NEWEST);
     let roster = facts.record.iter().flat_map(|record| &record.roster).map(|entry| entry.member.node);
-    roster.filter(|node| !speaks(node)).map(|node| facts.name_of(&node)).collect()
+    roster.filter(|node| !protocol(node)).map(|node| facts.name_of(&node)).collect()
 }
 
 /// Logs the old members once, unless the cluster reaches the newest version first.

@@ -79,7 +79,7 @@ impl PeerTracker {
             Fact::DirectoryChecked(trust) => {
                 facts.directory = Some(*trust);
                 messages::log_directory_status(*trust);
-                if *trust == (DirectoryTrust::Old { replaceable: true }) {
+                if *trust == (DirectoryTrust::Stale { replaceable: true }) {
                     self.replaceable.notify_one();
                 }
             }

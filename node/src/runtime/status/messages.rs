@@ -65,15 +65,15 @@ pub const REMOVED_REASON: &str = "this node was permanently removed from its clu
 /// Logs why the data directory cannot be used, if that is so.
 pub(crate) fn log_directory_status(trust: DirectoryTrust) {
     match trust {
-        DirectoryTrust::Sound => {}
-        DirectoryTrust::Old { replaceable: true } => {
+        DirectoryTrust::Current => {}
+        DirectoryTrust::Stale { replaceable: true } => {
             tracing::error!(
                 "the data directory is stale (restored from an older copy, or replaced): other members know of a newer \
                  state. Quarantining it"
             );
         }
         DirectoryTrust::Removed => tracing::error!("{REMOVED_REASON}"),
-        DirectoryTrust::Old { replaceable: false } => tracing::error!(
+        DirectoryTrust::Stale { replaceable: false } => tracing::error!(
             "the data directory is stale (restored from an older copy, or replaced): other members know of a newer \
              state. It serves no requests, and will be quarantined and rebuilt once all other members are up and \
              intact. If several directories were restored, restore them from the same point in time. If another \

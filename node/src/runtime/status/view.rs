@@ -63,8 +63,8 @@ impl View for NodeView {
             return Err(unknown_cluster(&self.quarantined, facts.clustered_peer.as_deref()));
         }
         match facts.directory {
-            Some(DirectoryTrust::Sound) => {}
-            Some(DirectoryTrust::Old { .. }) => {
+            Some(DirectoryTrust::Current) => {}
+            Some(DirectoryTrust::Stale { .. }) => {
                 return Err("the data directory is stale: other members know of a newer state; it will be quarantined and \
                             rebuilt once all other members are up and intact"
                     .to_owned());
@@ -97,7 +97,7 @@ impl View for NodeView {
     fn notes(&self) -> Value {
         let facts = self.switchboard.peers().facts();
         let (serving, joining, alone) = facts.copies();
-        let serves = facts.directory == Some(DirectoryTrust::Sound);
+        let serves = facts.directory == Some(DirectoryTrust::Current);
         let serving = if serves { serving } else { 0 };
         json!({
             "partitions": { "serving": serving, "joining": joining, "alone": alone, "gone": facts.gone().0 },

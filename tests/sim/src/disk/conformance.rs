@@ -11,8 +11,8 @@ const HEALTH: Health = Health { sync_us: 500, bad_blocks: 0, fails: false };
 const SEEDS: u64 = 200;
 const STEPS: usize = 80;
 
-fn index_of(asker: DiskClient) -> usize {
-    match asker {
+fn index_of(client: DiskClient) -> usize {
+    match client {
         DiskClient::Control => 0,
         DiskClient::Compactor => FIRST_SHARD - 1,
         DiskClient::Shard(shard) => FIRST_SHARD + usize::try_from(shard).unwrap(),
@@ -58,17 +58,17 @@ impl Simulated {
 }
 
 impl DiskUnderTest for Simulated {
-    fn ask(&mut self, asker: DiskClient, request: DiskRequest) {
-        let outcome = self.disk.submit((index_of(asker), 1), request);
+    fn ask(&mut self, client: DiskClient, request: DiskRequest) {
+        let outcome = self.disk.submit((index_of(client), 1), request);
         self.take(outcome);
     }
 
-    fn answer(&mut self, asker: DiskClient) -> Feedback {
+    fn answer(&mut self, client: DiskClient) -> Feedback {
         loop {
-            let index = self.answers.iter().position(|((of, _), _)| *of == index_of(asker));
+            let index = self.answers.iter().position(|((of, _), _)| *of == index_of(client));
             match index.and_then(|index| self.answers.remove(index)) {
                 Some((_, feedback)) => return feedback,
-                None => assert!(self.complete_next(), "no reply for {asker:?}"),
+                None => assert!(self.complete_next(), "no reply for {client:?}"),
             }
         }
     }

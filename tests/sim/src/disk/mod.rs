@@ -384,13 +384,13 @@ impl Disk {
     }
 
     fn notify_all(&self, outcome: &mut Outcome) {
-        let origins = self.requesters.iter().map(|(asker, generation)| (*asker, *generation));
+        let origins = self.requesters.iter().map(|(client, generation)| (*client, *generation));
         outcome.answers.extend(origins.map(|origin| (origin, self.refusal(origin.0))));
     }
 
     /// The feedback that tells an actor why its writes are refused.
-    fn refusal(&self, asker: usize) -> Feedback {
-        if self.failed || asker < FIRST_SHARD { Feedback::DiskFailed } else { Feedback::ReadOnly }
+    fn refusal(&self, client: usize) -> Feedback {
+        if self.failed || client < FIRST_SHARD { Feedback::DiskFailed } else { Feedback::ReadOnly }
     }
 
     fn sync_us(&mut self) -> u64 {

@@ -8,10 +8,10 @@ use anser_proto::{Body, Envelope};
 /// Checks a node's verdict on its own directory.
 pub(crate) fn check_trust(restore: bool, trust: DirectoryTrust) -> Result<(), String> {
     match trust {
-        DirectoryTrust::Old { .. } if !restore => {
+        DirectoryTrust::Stale { .. } if !restore => {
             Err("a directory that was not restored is considered stale".to_owned())
         }
-        DirectoryTrust::Sound | DirectoryTrust::Old { .. } | DirectoryTrust::Removed => Ok(()),
+        DirectoryTrust::Current | DirectoryTrust::Stale { .. } | DirectoryTrust::Removed => Ok(()),
     }
 }
 

@@ -360,8 +360,8 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         Fact::RingAdopted(record) => Some(format!("adopts ring version {}", record.step.0)),
         Fact::ShardChanged { shard, serving: true } => Some(format!("shard {shard} is serving")),
         Fact::ShardChanged { shard, serving: false } => Some(format!("shard {shard} is not serving")),
-        Fact::DirectoryChecked(DirectoryTrust::Sound) => Some("trusts its data directory".to_owned()),
-        Fact::DirectoryChecked(DirectoryTrust::Old { replaceable }) => Some(match replaceable {
+        Fact::DirectoryChecked(DirectoryTrust::Current) => Some("trusts its data directory".to_owned()),
+        Fact::DirectoryChecked(DirectoryTrust::Stale { replaceable }) => Some(match replaceable {
             true => "has a stale data directory, to be quarantined".to_owned(),
             false => "has a stale data directory".to_owned(),
         }),

@@ -24,7 +24,7 @@ const TIMEOUT_MS: u64 = 2_000;
 impl World {
     /// An operator at node `n` changes the rights of a client or an operator.
     pub(crate) fn change_access(&mut self, n: usize, rng: &mut SimRng) {
-        let has_capability = |n: usize| self.nodes[n].speaks.supports(Capability::AccessControl);
+        let has_capability = |n: usize| self.nodes[n].protocol.supports(Capability::AccessControl);
         if !self.nodes[n].up || !has_capability(n) {
             return;
         }
@@ -53,7 +53,7 @@ impl World {
     pub(super) fn enforce(&mut self, n: usize, record: &Arc<Record>) {
         self.nodes[n].enforced = Some(Arc::clone(record));
         let members = self.nodes.iter().filter(|node| record.entry(&node.id()).is_some());
-        let oldest = members.map(|node| node.speaks).min().unwrap_or(Version::NEWEST);
+        let oldest = members.map(|node| node.protocol).min().unwrap_or(Version::NEWEST);
         self.verify(Invariant::AccessIsEnforced, access_is_enforced::check_record(record, oldest));
     }
 

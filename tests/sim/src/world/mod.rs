@@ -131,7 +131,7 @@ fn begin_upgrade(nodes: &mut [Node], rng: &mut SimRng) {
         let released = [Version::ONE, Version::TWO];
         let old = released[rng.index(released.len())];
         for node in nodes.iter_mut().filter(|_| rng.chance(OLD_NODES)) {
-            node.speaks = old;
+            node.protocol = old;
         }
     }
 }

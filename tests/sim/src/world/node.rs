@@ -133,7 +133,7 @@ pub(crate) struct Node {
     pub step: RingVersion,
     pub announced: Announcement,
     /// The newest protocol version that its build supports.
-    pub speaks: Version,
+    pub protocol: Version,
     /// For each peer, the boot whose handshake this node has received.
     pub handshakes: BTreeMap<usize, u32>,
     born: u64,
@@ -173,7 +173,7 @@ impl Node {
             step_sent: RingVersion(0),
             step: RingVersion(0),
             announced: Announcement::default(),
-            speaks: Version::NEWEST,
+            protocol: Version::NEWEST,
             handshakes: BTreeMap::new(),
             born: 0,
             drift_ppm,
@@ -187,7 +187,7 @@ impl Node {
 
     /// Whether it runs an older protocol version.
     pub fn is_old(&self) -> bool {
-        self.speaks < Version::NEWEST
+        self.protocol < Version::NEWEST
     }
 
     /// Starts a process at virtual time `at`, which resets its monotonic clock.
@@ -253,7 +253,7 @@ impl Node {
                 replace_after_ms: self.bounds.replace_after_ms,
                 generation,
                 random_seed: self.draw_seed(),
-                speaks: self.speaks,
+                protocol: self.protocol,
                 cluster_version: self.disk.min_version(),
             }))),
             COORDINATOR => {

@@ -75,7 +75,7 @@ impl World {
             let result = removed_nodes_stay_out::check_report(&self.oracle.newest, &self.nodes[n].id());
             self.verify(Invariant::RemovedNodesStayOut, result);
         }
-        if let DirectoryTrust::Old { replaceable: true } = trust {
+        if let DirectoryTrust::Stale { replaceable: true } = trust {
             self.schedule.after(MS, Job::Quarantine { node: n, boot: self.nodes[n].boot });
         }
     }

@@ -12,14 +12,14 @@ impl World {
     /// Checks a peer's message against the negotiated version. The first message of each process implies the
     /// handshake, which publishes that version.
     pub(super) fn handshake(&mut self, from: usize, to: usize, body: &Body) {
-        let version = self.nodes[from].speaks.min(self.nodes[to].speaks);
+        let version = self.nodes[from].protocol.min(self.nodes[to].protocol);
         self.verify(
             Invariant::ProtocolVersionIsRespected,
             protocol_version_is_respected::check(body, version),
         );
         let boot = self.nodes[from].boot;
         if self.nodes[to].handshakes.insert(from, boot) != Some(boot) {
-            if self.nodes[from].speaks != self.nodes[to].speaks {
+            if self.nodes[from].protocol != self.nodes[to].protocol {
                 self.coverage.sometimes(Situation::MixedBuilds);
             }
             let node = self.nodes[from].id();
@@ -32,7 +32,7 @@ impl World {
         self.log(|| format!("node {n} adopts cluster protocol version {version}"));
         self.coverage.sometimes(Situation::Upgraded);
         let durable = self.nodes[n].disk.min_version() >= version;
-        let oldest = self.members().into_iter().map(|n| self.nodes[n].speaks).min().unwrap_or(Version::ONE);
+        let oldest = self.members().into_iter().map(|n| self.nodes[n].protocol).min().unwrap_or(Version::ONE);
         let result = protocol_version_is_respected::check_adoption(version, oldest, durable);
         self.verify(Invariant::ProtocolVersionIsRespected, result);
         if self.all_have_adopted(Version::TWO) && self.oracle.by_timestamp_from.is_none() {

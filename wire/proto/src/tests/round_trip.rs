@@ -155,7 +155,7 @@ fn probe_with_the_maximum_rumours_fits_a_datagram() {
         DirectoryMark { directory: DirectoryId([255; 16]), records: u64::MAX, trust: DirectoryCheck::Stale };
     for gossip in [
         Gossip::Probe { rumours: rumours.clone(), mark },
-        Gossip::ProbeAck { rumours: rumours.clone(), mark, heard: RememberedMark::Records(u64::MAX) },
+        Gossip::ProbeAck { rumours: rumours.clone(), mark, remembered: RememberedMark::Records(u64::MAX) },
         Gossip::IndirectProbe { target: node(1), rumours: rumours.clone() },
         Gossip::IndirectProbeAck { target: node(1), rumours: rumours.clone() },
     ] {

@@ -105,7 +105,7 @@ fn mark() -> DirectoryMark {
 fn gossip() -> Vec<Body> {
     let all = [
         Gossip::Probe { rumours: rumours(), mark: DirectoryMark::default() },
-        Gossip::ProbeAck { rumours: Vec::new(), mark: mark(), heard: RememberedMark::Records(300) },
+        Gossip::ProbeAck { rumours: Vec::new(), mark: mark(), remembered: RememberedMark::Records(300) },
         Gossip::IndirectProbe { target: node(5), rumours: rumours() },
         Gossip::IndirectProbeAck { target: node(5), rumours: Vec::new() },
         Gossip::PushPull { rumours: rumours() },

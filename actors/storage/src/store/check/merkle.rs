@@ -41,9 +41,9 @@ impl Replaced {
         match self.last.insert(key.clone(), fingerprint) {
             Some(before) if before != replaces => {
                 let group = group_of_key(&key.1).unwrap_or_default();
-                let what =
+                let description =
                     "a log record's previous fingerprint differs from the preceding record".to_string();
-                report(Finding::Corruption { place: Location::MerkleDeltas { shard, group }, what });
+                report(Finding::Corruption { place: Location::MerkleDeltas { shard, group }, description });
             }
             Some(_) => {}
             None => {
@@ -74,8 +74,8 @@ pub(super) fn check(
     for ((shard, group), mut tables) in groups {
         tables.sort_by_key(|entry| core::cmp::Reverse(entry.age));
         let found = of_group(trees, manifest, &tables, replaced.of_group(shard, group));
-        if let Ok(Some(what)) = found {
-            report(Finding::Corruption { place: Location::MerkleDeltas { shard, group }, what });
+        if let Ok(Some(description)) = found {
+            report(Finding::Corruption { place: Location::MerkleDeltas { shard, group }, description });
         }
     }
 }

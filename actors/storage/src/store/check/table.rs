@@ -38,7 +38,10 @@ pub(super) fn check(
             let hidden = DroppedTrees::of(manifest.dropped_in(entry));
             Reader::new(trees, entry, &table, hidden).read(bytes, report);
         }
-        Err(what) => report(Finding::Corruption { place, what: format!("index and Bloom filter: {what}") }),
+        Err(description) => report(Finding::Corruption {
+            place,
+            description: format!("index and Bloom filter: {description}"),
+        }),
     }
 }
 
@@ -93,16 +96,19 @@ impl<'a, T: TreeStore> Reader<'a, T> {
         for block in self.table.blocks() {
             match self.block(block) {
                 Ok(bytes) => report(Finding::Block { bytes }),
-                Err(what) => {
+                Err(description) => {
                     self.corrupt = true;
                     let TableEntry { id: table, shard, .. } = *self.entry;
-                    report(Finding::Corruption { place: Location::Block { table, shard, block }, what });
+                    report(Finding::Corruption {
+                        place: Location::Block { table, shard, block },
+                        description,
+                    });
                 }
             }
         }
-        if let Some(what) = self.check_totals().err().filter(|_| !self.corrupt) {
+        if let Some(description) = self.check_totals().err().filter(|_| !self.corrupt) {
             let place = Location::Table { table: self.entry.id, shard: self.entry.shard };
-            report(Finding::Corruption { place, what });
+            report(Finding::Corruption { place, description });
         }
         report(Finding::Table(self.seen));
     }

@@ -101,7 +101,7 @@ fn findings(trees: &Memory) -> Vec<Finding> {
 fn corruptions(trees: &Memory) -> Vec<(Location, String)> {
     let all = findings(trees).into_iter();
     all.filter_map(|finding| match finding {
-        Finding::Corruption { place, what } => Some((place, what)),
+        Finding::Corruption { place, description } => Some((place, description)),
         Finding::Manifest(..)
         | Finding::Unlisted(_)
         | Finding::Slot { .. }
@@ -348,9 +348,9 @@ fn wrong_previous_fingerprint_in_a_record_is_reported() {
     };
     let fingerprint = |number| fingerprint_of(key(number).as_bytes(), &state(number, 10)).unwrap();
     assert_eq!(append(&key(20), fingerprint(20)), []);
-    let of_group = |errors: &[(Location, String)], what: &str| {
+    let of_group = |errors: &[(Location, String)], description: &str| {
         assert!(
-            matches!(errors, [(Location::MerkleDeltas { shard: 0, group: 0 }, message)] if message.contains(what)),
+            matches!(errors, [(Location::MerkleDeltas { shard: 0, group: 0 }, message)] if message.contains(description)),
             "{errors:?}"
         );
     };
