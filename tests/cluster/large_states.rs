@@ -74,7 +74,12 @@ impl LargeKey {
                 let keyspace = KeyspaceName::new("pair").unwrap();
                 self.cluster.client().await.get(&keyspace, &name(&self.key), options).await
             });
-            !matches!(read, Err(GetError::Unavailable { .. }))
+            match &read {
+                // On a busy machine the fallback node may answer for a slow replica, so the read can be
+                // stale.
+                Ok(found) => found.receipt.fallbacks == 0 || found.versions.len() == usize::from(SIBLINGS),
+                Err(error) => !matches!(error, GetError::Unavailable { .. }),
+            }
         });
         let found = read.unwrap();
         assert_eq!(found.versions.len(), usize::from(SIBLINGS));
