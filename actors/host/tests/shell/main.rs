@@ -61,7 +61,7 @@ fn hosted_machines_match_the_reference_model() {
         "Refused(NotServing)",
         "crashes",
         "Flush {",
-        "Merge {",
+        "Compaction {",
         "Fetch {",
         "ForwardPut(",
         "Unknown {",
