@@ -224,7 +224,7 @@ fn change_is_refused_with_the_list_of_outdated_members() {
     assert_eq!(
         cluster.replies.last().unwrap().body,
         Body::Refused(Refusal::NotAllowed),
-        "only a node itself may request TakeSeat"
+        "only a node itself may request its rejoin"
     );
 }
 
