@@ -8,7 +8,7 @@ use crate::route::{Plan, Ring};
 use crate::timers::OpNumber;
 use alloc::sync::Arc;
 use anser_machine::{Outbox, Peers, Random};
-use anser_model::{GcGeneration, Hlc, KeyspaceId, NodeId, RingVersion, Token};
+use anser_model::{GcGeneration, Hlc, KeyState, KeyspaceId, NodeId, RingVersion, Token};
 use anser_proto::client::Failure;
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{KeyLocation, ReplicaRequest};
@@ -140,9 +140,17 @@ impl View {
         self.version >= Version::TWO
     }
 
-    /// Converts a token to the format that all members can read.
-    pub fn token(&self, token: Token) -> Token {
-        if self.version >= Version::TWO { token } else { token.into_version_1() }
+    /// Converts a token for `state` to the format that all members can read.
+    ///
+    /// A blind-write watermark proves that they support protocol 2, even if this node has not learned that
+    /// yet. Without the timestamps of that format, a write with the token could fall below the watermark and
+    /// be lost.
+    pub fn token(&self, token: Token, state: &KeyState) -> Token {
+        if self.version >= Version::TWO || state.watermark().is_some() {
+            token
+        } else {
+            token.into_version_1()
+        }
     }
 
     /// Sends a request to a node's replica actor.

@@ -104,7 +104,7 @@ impl Get {
         }
         Progress::Done(Outcome::Get(GetReply {
             versions,
-            context: cx.view.token(Token::of(state)).seal(mac_key, self.served.id, &self.request.key),
+            context: cx.view.token(Token::of(state), state).seal(mac_key, self.served.id, &self.request.key),
             receipt: GetReceipt {
                 replicas: count_u8(self.plan.current_replicas().count()),
                 answered: count_u8(

@@ -78,7 +78,7 @@ impl Put {
         let mac_key = view.ring.as_ref()?.record().mac_keys.first()?;
         let durable = self.acks.durable().filter(|node| self.plan.is_current_replica(node)).count();
         Some(PutReply {
-            context: view.token(Token::of_write(&state, &self.request.rid)).seal(
+            context: view.token(Token::of_write(&state, &self.request.rid), &state).seal(
                 mac_key,
                 self.keyspace,
                 &self.request.key,
