@@ -96,8 +96,12 @@ impl Oracle {
             self.lost[node].remove(&partition);
         }
         for slot in 0..self.slots.len() {
-            if self.slots[slot].partition() == partition && self.slots[slot].nodes.contains(&node) {
-                self.stores[node].undo_loss(slot, flushed);
+            if self.slots[slot].partition() != partition {
+                continue;
+            }
+            // This includes the data of an incoming replica, which `lose_group_hints` has cleared.
+            self.stores[node].undo_loss(slot, flushed);
+            if self.slots[slot].nodes.contains(&node) {
                 self.renew_guarantees(node, slot);
             }
         }
