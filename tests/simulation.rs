@@ -71,3 +71,8 @@ fn disks_that_skip_syncs_are_detected() {
     let broken = |seed| run(seed, &profile, &options).violation.is_some();
     assert!((0..10).any(broken), "no seed detected the lying disks");
 }
+
+#[test]
+fn oracle_restores_an_incoming_replica_whose_loss_a_crash_undid() {
+    passes(&run(263, &profile("ring").expect("a known profile"), &Options::default()));
+}
