@@ -311,6 +311,7 @@ impl Put {
             | Outcome::Ring(_)
             | Outcome::Cluster(_)
             | Outcome::Differences(_)
+            | Outcome::WanLinks(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)
             | Outcome::Repair(_) => Progress::Wait,

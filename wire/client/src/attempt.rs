@@ -39,6 +39,7 @@ fn of_outcome(outcome: Outcome) -> Attempt {
         | Outcome::Ring(_)
         | Outcome::Cluster(_)
         | Outcome::Differences(_)
+        | Outcome::WanLinks(_)
         | Outcome::Keyspaces(_)
         | Outcome::Record(_)
         | Outcome::Repair(_) => Attempt::Done(outcome),

@@ -161,6 +161,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         ClientRequest::DescribeRing
         | ClientRequest::DescribeCluster
         | ClientRequest::DescribeDifferences
+        | ClientRequest::DescribeWanLinks
         | ClientRequest::DescribeKeyspaces
         | ClientRequest::DescribeRecord => true,
     }

@@ -38,6 +38,9 @@ pub enum ClientRequest {
     DescribeKeyspaces,
     /// Asks for the ring record, including the moves in flight. Sent to membership. Since protocol 2.
     DescribeRecord,
+    /// Asks for the node's replication lag and traffic towards each other data centre. Addressed to
+    /// membership, and answered by the node's monitoring. Needs [`crate::Capability::WanStatus`].
+    DescribeWanLinks,
 }
 
 /// A request to write or delete a key.
@@ -116,6 +119,8 @@ pub enum Outcome {
     /// The reply to [`ClientRequest::DescribeRecord`]: the newest ring record, encoded, without its access
     /// list and with its MAC keys zeroed.
     Record(Bytes),
+    /// The reply to [`ClientRequest::DescribeWanLinks`], sorted by data centre.
+    WanLinks(Vec<WanLinkReport>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -220,6 +225,23 @@ pub struct DifferencesReply {
     pub clocks_ahead_ms: Vec<(NodeId, i64)>,
     /// Whether a majority of the members' clocks agrees.
     pub clocks_agreed: bool,
+}
+
+/// One node's replication lag and traffic towards another data centre. Bytes are those of whole IP packets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WanLinkReport {
+    /// The other data centre.
+    pub dc: DcName,
+    /// How far the node is behind that data centre, in milliseconds.
+    pub lag_ms: u64,
+    /// Bytes sent since the node started.
+    pub sent_bytes: u64,
+    /// Bytes received since the node started.
+    pub received_bytes: u64,
+    /// The recent send rate.
+    pub sent_bytes_per_second: u64,
+    /// The recent receive rate.
+    pub received_bytes_per_second: u64,
 }
 
 /// The progress of anti-entropy on one node. The counters run from the start of its syncer, so the result of
@@ -335,6 +357,7 @@ impl ClientRequest {
             ClientRequest::DescribeRing
             | ClientRequest::DescribeCluster
             | ClientRequest::DescribeDifferences
+            | ClientRequest::DescribeWanLinks
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeRecord
             | ClientRequest::Repair { .. } => 0,
@@ -352,6 +375,7 @@ impl ClientReply {
             }
             Outcome::Ring(RingReply { record, .. }) | Outcome::Record(record) => record.len(),
             Outcome::Keyspaces(keyspaces) => size_of_val(keyspaces.as_slice()),
+            Outcome::WanLinks(links) => size_of_val(links.as_slice()),
             Outcome::Cluster(_) | Outcome::Differences(_) | Outcome::Repair(_) | Outcome::Failed(_) => 0,
         }
     }

@@ -43,6 +43,8 @@ pub enum Capability {
     /// Frames up to [`crate::frame::MERGED_FRAME_BYTES_MAX`], for key states that merges have grown past the
     /// write limit.
     LargeStates,
+    /// Replication lag and WAN traffic per data centre, for `cluster status`.
+    WanStatus,
 }
 
 impl Capability {
@@ -51,6 +53,7 @@ impl Capability {
         match self {
             Capability::AccessControl
             | Capability::RemovalProof
+            | Capability::WanStatus
             | Capability::TransferProgress
             | Capability::LargeStates => Version::THREE,
         }

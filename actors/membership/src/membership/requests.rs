@@ -70,6 +70,8 @@ impl Components {
             (ClientRequest::Put(_) | ClientRequest::Get(_) | ClientRequest::Repair { .. }, _) => {
                 return cx.refuse(from, Refusal::NotAllowed);
             }
+            // The node answers this itself, since no machine knows the network's byte counts.
+            (ClientRequest::DescribeWanLinks, _) => return cx.refuse(from, Refusal::NotServing),
             (_, None) => Outcome::Failed(Failure::NotReady),
             (ClientRequest::DescribeRing, Some(record)) => Outcome::Ring(self.describe_ring(cx, &record)),
             (ClientRequest::DescribeRecord, Some(record)) => Outcome::Record(redact(&record).encode()),

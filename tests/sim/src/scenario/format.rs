@@ -91,7 +91,8 @@ pub(super) fn kind(body: &Body) -> &'static str {
             | ClientRequest::DescribeCluster
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeRecord
-            | ClientRequest::DescribeDifferences,
+            | ClientRequest::DescribeDifferences
+            | ClientRequest::DescribeWanLinks,
         ) => "Describe",
         Body::Client(ClientRequest::Repair { .. }) => "Repair",
         Body::ClientReply(_) => "Reply",
@@ -154,6 +155,7 @@ impl Names {
                 ClientRequest::DescribeRing
                 | ClientRequest::DescribeCluster
                 | ClientRequest::DescribeDifferences
+                | ClientRequest::DescribeWanLinks
                 | ClientRequest::DescribeKeyspaces
                 | ClientRequest::DescribeRecord
                 | ClientRequest::Repair { .. },
@@ -202,6 +204,7 @@ impl Names {
             Outcome::Ring(_)
             | Outcome::Cluster(_)
             | Outcome::Differences(_)
+            | Outcome::WanLinks(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)
             | Outcome::Repair(_) => "described".into(),

@@ -184,7 +184,8 @@ impl MockNode {
             | ClientRequest::DescribeCluster
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeRecord
-            | ClientRequest::DescribeDifferences => None,
+            | ClientRequest::DescribeDifferences
+            | ClientRequest::DescribeWanLinks => None,
         }
     }
 }

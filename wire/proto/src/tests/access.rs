@@ -81,6 +81,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             ClientRequest::DescribeRing
             | ClientRequest::DescribeCluster
             | ClientRequest::DescribeDifferences
+            | ClientRequest::DescribeWanLinks
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeRecord,
         ) => (Role::Membership, SESSIONS),

@@ -7,6 +7,7 @@ use crate::admin::{
 use crate::client::{
     ClientReply, ClientRequest, ClusterReply, ContextArg, DifferencesReply, Failure, GetReceipt, GetReply,
     GetRequest, MemberView, Outcome, PutReceipt, PutReply, PutRequest, RepairReply, RingReply, ShownVersion,
+    WanLinkReport,
 };
 use crate::gossip::{Ballot, DirectoryCheck, DirectoryMark, Gossip, PeerState, RememberedMark, Rumour};
 use crate::replicate::{KeyLocation, PageEntry, PageKey, ReadMode, ReplicaReply, ReplicaRequest};
@@ -236,6 +237,7 @@ fn client_requests() -> Vec<Body> {
         Body::Client(ClientRequest::DescribeRing),
         Body::Client(ClientRequest::DescribeCluster),
         Body::Client(ClientRequest::DescribeDifferences),
+        Body::Client(ClientRequest::DescribeWanLinks),
         Body::Client(ClientRequest::DescribeKeyspaces),
         Body::Client(ClientRequest::DescribeRecord),
         Body::Client(ClientRequest::Repair { begin: true, keyspace: Some(keyspace) }),
@@ -314,6 +316,14 @@ fn client_replies() -> Vec<Body> {
         }),
         Outcome::Keyspaces(vec![Keyspace { ttl_ms: Some(300), ..Keyspace::first() }]),
         Outcome::Record(Bytes::from_static(b"r")),
+        Outcome::WanLinks(vec![WanLinkReport {
+            dc: DcName::new("dc2").unwrap(),
+            lag_ms: 1500,
+            sent_bytes: 1,
+            received_bytes: 2,
+            sent_bytes_per_second: 3,
+            received_bytes_per_second: 4,
+        }]),
         Outcome::Differences(DifferencesReply {
             old: vec![node(2)],
             clocks_ahead_ms: vec![(node(3), -3_600_000)],
