@@ -250,6 +250,9 @@ impl Shard {
         self.engine.set_uncompressed(Arc::new(record.uncompressed_keyspaces()));
         let assignment = Assignment::new(record, &self.config);
         self.status.cancel_rebuilds(|partition| !assignment.holds(partition));
+        if let Some(previous) = &self.assignment {
+            self.status.narrow_losses(|partition| previous.is_joining(partition), &assignment);
+        }
         self.assignment = Some(assignment);
         self.notify(Notice::Reassigned);
     }

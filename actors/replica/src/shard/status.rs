@@ -181,6 +181,17 @@ impl ReplicaStatus {
         self.cancel_rebuilds(|at| ring.is_unreplicated(at) && !kept.contains(&at));
     }
 
+    /// Narrows the loss of a partition to its sole replicas, once the ring has abandoned the move for which
+    /// the shard `was_joining`. No rebuild clears such a partition, so every later move to it would fail too.
+    pub fn narrow_losses(&mut self, was_joining: impl Fn(PartitionId) -> bool, ring: &Assignment) {
+        let narrowed: BTreeSet<PartitionId> =
+            self.needing_rebuild().filter(|at| ring.is_unreplicated(*at) && was_joining(*at)).collect();
+        if !narrowed.is_empty() {
+            self.lost_sole.lose(ring.sole_replicas().filter(|tree| narrowed.contains(&tree.partition)));
+            self.cancel_rebuilds(|at| narrowed.contains(&at));
+        }
+    }
+
     /// Marks the matching lost partitions as rebuilt without reading any source.
     pub fn cancel_rebuilds(&mut self, matches: impl Fn(PartitionId) -> bool) {
         self.rebuilt.extend(self.lost.iter().filter(|at| matches(**at)).map(|at| (*at, 0)));

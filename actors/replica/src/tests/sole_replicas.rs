@@ -5,7 +5,7 @@ use super::*;
 use anser_machine::AcceptedLoss;
 use anser_model::PartitionId;
 use anser_model::merkle::TreeId;
-use anser_model::ring::{Keyspace, Placement, Replicas};
+use anser_model::ring::{DcName, Keyspace, Move, MoveProgress, Placement, Replicas};
 use std::collections::BTreeSet;
 
 /// Two keyspaces with one replica. `LATER` is created after the loss.
@@ -114,6 +114,34 @@ fn unreplicated_partitions_serve_again_once_all_losses_are_accepted() {
     bench.step(Event::Fact(Fact::LossAccepted(Arc::new(accepted))));
     bench.run_until_idle();
     assert_eq!((bench.summary.serving, bench.summary.alone, bench.summary.gone.len()), (count, 0, 0));
+}
+
+#[test]
+fn a_lost_sole_replica_does_not_block_moves_of_other_keyspaces() {
+    let dc = |name: &str| DcName::new(name).unwrap();
+    let profiles = [Replicas::Table(vec![(dc("dc1"), 1)]), Replicas::Table(vec![(dc("dc2"), 2)])];
+    let mut ring = ring_with(&[ONE]);
+    ring.roster.iter_mut().filter(|entry| entry.member != member(1)).for_each(|entry| entry.dc = dc("dc2"));
+    ring.placement = Placement::compute(RingVersion(1), 8, &profiles, &ring.roster, None).unwrap();
+    [ring.keyspaces[1].replicas, ring.keyspaces[0].replicas] = profiles.clone();
+    let (partition, profile) = (PartitionId(0), profiles[1].clone());
+    let joining = Move { partition, profile, leaves: None, joins: Some(member(1)) };
+    let progress_with = |bench: &mut Bench, moves: &[Move]| {
+        let step = RingVersion(bench.ring.step.0 + 1);
+        bench.ring = Arc::new(Record { step, moves: moves.to_vec(), ..ring.clone() });
+        bench.adopt_ring();
+        bench.run_until_idle();
+        bench.summary.arrivals.values().map(|(_, progress)| *progress).next()
+    };
+    let (moves, sole) = ([joining], TreeId { partition, keyspace: ONE });
+    let mut bench = started(1, FakeDisk::default(), &ring);
+    assert_eq!(progress_with(&mut bench, &moves), Some(MoveProgress::Failed));
+    assert_eq!(progress_with(&mut bench, &[]), None);
+    assert_eq!(progress_with(&mut bench, &moves), Some(MoveProgress::InFlight));
+    assert!(bench.summary.gone.contains(&sole) && !answers(&mut bench, sole));
+
+    let mut bench = started(2, bench.disk, &ring);
+    assert!(bench.summary.gone.contains(&sole) && !answers(&mut bench, sole), "the loss is still durable");
 }
 
 /// Adopts these ring records before any member has reported the GC fence, then receives the fence.
