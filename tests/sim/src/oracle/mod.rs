@@ -27,7 +27,7 @@ use bytes::Bytes;
 pub(crate) use guarantees::{Guarantee, min_required};
 pub(crate) use history::{KeyHistory, WriteHistory, WriteOutcome};
 pub(crate) use losses::Loss;
-pub(crate) use ring_history::RingHistory;
+pub(crate) use ring_history::{Removal, RingHistory};
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -185,7 +185,7 @@ impl Oracle {
     }
 
     /// Whether a fault may destroy data now. A rebuild needs all other replicas, so every node must be
-    /// intact, and no replica set smaller than it was initially.
+    /// intact and a member, and no replica set smaller than it was initially.
     pub fn may_lose_data(&self) -> bool {
         let at_first = |slot: &KeyHistory| {
             self.initial.keyspace_by_id(slot.keyspace).map_or(0, |keyspace| {
@@ -196,6 +196,7 @@ impl Oracle {
         !self.slots.iter().any(is_short)
             && self.directories.iter().all(|directory| *directory == DirectoryState::Intact)
             && self.lost.iter().all(BTreeMap::is_empty)
+            && !self.lacks_removed_replicas()
     }
 
     /// The partitions that a node holds in the keyspaces under test.

@@ -2,7 +2,7 @@
 
 use super::{Oracle, WriteOutcome};
 use anser_model::ring::{MemberState, Record};
-use anser_model::{Member, PartitionId};
+use anser_model::{Member, PartitionId, RingVersion};
 use std::sync::Arc;
 
 impl Oracle {
@@ -94,9 +94,32 @@ impl Oracle {
 
     /// Whether a node is a current or pending replica of a partition in a keyspace under test.
     pub fn holds(&self, node: usize, partition: PartitionId) -> bool {
+        self.holds_in(&self.newest, node, partition)
+    }
+
+    fn holds_in(&self, record: &Record, node: usize, partition: PartitionId) -> bool {
         let id = self.ids[node];
         let keyspaces = self.initial.keyspaces.iter();
-        let mut sets = keyspaces.flat_map(|keyspace| self.newest.replica_sets(&keyspace.replicas, partition));
+        let mut sets = keyspaces.flat_map(|keyspace| record.replica_sets(&keyspace.replicas, partition));
         sets.any(|set| set.iter().any(|site| site.node == id))
+    }
+
+    /// Whether a node's reply at `epoch` counts as that of a replica that has lost the partition. At an epoch
+    /// before the node joined the replica set, it replies as a fallback node, and hints are never rebuilt.
+    pub fn replies_as_lost(&self, node: usize, partition: PartitionId, epoch: RingVersion) -> bool {
+        self.lost[node].contains_key(&partition)
+            && self.rings.at(epoch).is_none_or(|record| self.holds_in(record, node, partition))
+    }
+
+    /// Whether a node that was removed as dead is still in a replica set, or may yet be removed. Its replicas
+    /// are as good as lost until they have moved.
+    pub(super) fn lacks_removed_replicas(&self) -> bool {
+        let (record, placement) = (&self.newest, &self.newest.placement);
+        let has_removed = |partition| {
+            let mut replicas =
+                placement.profiles().flat_map(|profile| placement.replicas(profile, partition));
+            replicas.any(|member| record.entry(&member.node).is_none())
+        };
+        self.rings.may_commit_removal() || (0..record.partitions).map(PartitionId).any(has_removed)
     }
 }

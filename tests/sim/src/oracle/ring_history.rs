@@ -8,6 +8,14 @@ use std::sync::Arc;
 /// A record lists only this many of the latest changes.
 const LISTED_CHANGES_MAX: usize = 64;
 
+/// An operator's request to remove a dead node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Removal {
+    pub id: ChangeId,
+    /// The newest ring version when the request timed out; `None` until then.
+    pub expired_at: Option<RingVersion>,
+}
+
 /// The ring records by version, and the changes that operators requested.
 #[derive(Debug, Default)]
 pub(crate) struct RingHistory {
@@ -18,6 +26,8 @@ pub(crate) struct RingHistory {
     pub asked: u64,
     /// The access changes that operators requested, committed or not.
     pub access_changes: BTreeMap<ChangeId, Change>,
+    /// The latest request to remove a dead node.
+    pub removal: Option<Removal>,
 }
 
 impl RingHistory {
@@ -45,6 +55,23 @@ impl RingHistory {
     /// Records that a change was reported as failed.
     pub fn record_failed(&mut self, id: ChangeId) {
         self.failed.insert(id);
+    }
+
+    /// Whether the latest removal of a dead node is undecided. After its timeout it may still be in a
+    /// proposal, which follows the newest adopted record, or one that was decided but not adopted yet.
+    pub fn may_commit_removal(&self) -> bool {
+        self.removal.zip(self.newest()).is_some_and(|(Removal { id, expired_at }, newest)| {
+            let is_overtaken = expired_at.is_some_and(|step| newest.step >= step.next().next());
+            !is_overtaken && !self.failed.contains(&id) && !newest.changes.contains(&id)
+        })
+    }
+
+    /// Records the timeout of a request to remove a dead node.
+    pub fn expire_removal(&mut self, id: ChangeId) {
+        let step = self.newest().map(|record| record.step);
+        if let Some(removal) = self.removal.as_mut().filter(|removal| removal.id == id) {
+            removal.expired_at = step;
+        }
     }
 
     /// A change that was committed although it was reported as failed.

@@ -1,8 +1,64 @@
-//! Tests the guarantee of a write that its replicas lose while the acknowledgement is in flight.
+//! Tests how the oracle judges data loss: which guarantees remain, and when a fault may cause more.
 
 use super::*;
 use crate::world::World;
 use crate::{Options, profile};
+use anser_model::ring::{ChangeId, Move};
+
+/// The oracle of a cluster with fallback nodes that has adopted its first record.
+fn initialized() -> Oracle {
+    let profile = profile("fallbacks").expect("a known profile");
+    let mut oracle = World::new(1, profile, Options::default()).oracle;
+    oracle.rings.adopt(&oracle.initial);
+    oracle
+}
+
+/// Adopts the next ring version, and returns it.
+fn advance(oracle: &mut Oracle, edit: impl FnOnce(&mut Record)) -> RingVersion {
+    let mut record = Record { step: oracle.newest.step.next(), ..(*oracle.newest).clone() };
+    edit(&mut record);
+    let record = oracle.rings.adopt(&Arc::new(record));
+    oracle.follow(&record);
+    record.step
+}
+
+#[test]
+fn no_data_is_destroyed_while_a_removed_node_is_in_a_replica_set() {
+    let mut oracle = initialized();
+    assert!(oracle.may_lose_data());
+    advance(&mut oracle, |record| drop(record.roster.pop()));
+    assert!(!oracle.may_lose_data());
+}
+
+#[test]
+fn no_data_is_destroyed_while_the_removal_of_a_dead_node_is_undecided() {
+    let mut oracle = initialized();
+    oracle.rings.removal = Some(Removal { id: ChangeId(1), expired_at: None });
+    (0..3).for_each(|_| _ = advance(&mut oracle, |_| ()));
+    oracle.rings.expire_removal(ChangeId(1));
+    for _ in 0..2 {
+        assert!(!oracle.may_lose_data());
+        advance(&mut oracle, |_| ());
+    }
+    assert!(oracle.may_lose_data());
+    oracle.rings.removal = Some(Removal { id: ChangeId(2), expired_at: None });
+    oracle.rings.record_failed(ChangeId(2));
+    assert!(oracle.may_lose_data());
+}
+
+#[test]
+fn a_joining_node_that_lost_the_partition_replies_as_a_fallback_at_earlier_epochs() {
+    let mut oracle = initialized();
+    let (partition, before) = (PartitionId(0), oracle.initial.step);
+    let node = (0..oracle.ids.len()).find(|node| !oracle.holds(*node, partition)).expect("a fallback node");
+    let joins = oracle.initial.entry(&oracle.ids[node]).map(|entry| entry.member);
+    let profile = oracle.initial.keyspaces[0].replicas.clone();
+    let joined =
+        advance(&mut oracle, |ring| ring.moves.push(Move { partition, profile, leaves: None, joins }));
+    oracle.lose(node, partition, 0, 0, None);
+    assert!(oracle.replies_as_lost(node, partition, joined));
+    assert!(!oracle.replies_as_lost(node, partition, before));
+}
 
 #[test]
 fn write_lost_before_its_ack_arrives_is_guaranteed_only_at_a_majority() {

@@ -164,6 +164,7 @@ impl Scenario {
             | Job::LongCrash { .. }
             | Job::Restore { .. }
             | Job::Quarantine { .. }
+            | Job::RemovalExpires(_)
             | Job::Seeds { .. }
             | Job::Fault(_)
             | Job::Undo(_) => self.run_traced(job),

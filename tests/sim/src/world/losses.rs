@@ -195,7 +195,7 @@ impl World {
     /// Checks a message if it comes from a rebuilding replica.
     pub(super) fn observe_rebuilding_replica(&mut self, n: usize, envelope: &Envelope) {
         let Ok(partition) = u16::try_from(envelope.from.slot).map(PartitionId) else { return };
-        if envelope.from.role == Role::Replica && self.oracle.lost[n].contains_key(&partition) {
+        if envelope.from.role == Role::Replica && self.oracle.replies_as_lost(n, partition, envelope.step) {
             if envelope.to.role == Role::Coordinator
                 && let Body::Replicated(ReplicaReply::Durable | ReplicaReply::DurableAll { .. }) =
                     envelope.body

@@ -39,6 +39,7 @@ use crate::scenario::TraceEvent;
 use crate::schedule::Schedule;
 use crate::{Options, setup};
 use anser_machine::Outbox;
+use anser_model::ring::ChangeId;
 use anser_proto::Version;
 use bytes::{Bytes, BytesMut};
 use host::Mail;
@@ -81,6 +82,8 @@ pub(crate) enum Job {
     Client { client: usize, generation: u64 },
     /// A client learns that its request was not sent.
     ClientNotSent { client: usize, generation: u64 },
+    /// An operator's request to remove a dead node times out.
+    RemovalExpires(ChangeId),
     /// The next occurrence of the profile's fault with this index.
     Fault(usize),
     /// A fault ends.
@@ -274,6 +277,7 @@ impl World {
             Job::LongCrash { node, us, lost } => self.stop_for_long(node, us, lost),
             Job::Restore { node, backup, tries } => self.restore(node, backup, tries),
             Job::Quarantine { node, boot } => self.quarantine(node, boot),
+            Job::RemovalExpires(id) => self.oracle.rings.expire_removal(id),
             Job::Fault(which) => self.next_fault(which),
             Job::Undo(number) => {
                 if let Some(undo) = self.faults.active.remove(&number) {
@@ -303,6 +307,7 @@ impl World {
             Job::Seeds { node, .. } => (14, *node, &[]),
             Job::LongCrash { node, .. } => (15, *node, &[]),
             Job::Quarantine { node, .. } => (16, *node, &[]),
+            Job::RemovalExpires(_) => (17, 0, &[]),
         };
         self.event_log.event(at, kind << 32 | index as u64, content);
     }

@@ -1,10 +1,11 @@
 //! Simulated operators, who change keyspaces and members, and intervene after data loss.
 
-use super::World;
 use super::host::Mail;
 use super::node::MEMBERSHIP;
 use super::route::OPERATOR;
+use super::{Job, World};
 use crate::coverage::{Injected, Situation};
+use crate::oracle::Removal;
 use crate::rng::SimRng;
 use crate::schedule::{MS, SECOND};
 use anser_model::merkle::TreeId;
@@ -83,12 +84,17 @@ impl World {
         // Replica sets may shrink and grow again, but never to one replica, which a disk fault could destroy.
         let holding = self.oracle.newest.roster.iter().filter(|entry| entry.state == MemberState::Serving);
         let fewer_replicas = rng.chance(FEWER) && holding.count() > 2;
+        let is_removal = change == MemberChange::RemoveDead;
         let changes = MemberChanges { changes: vec![(name, change)], since: None, fewer_replicas };
         let timeout_ms = rng.between(TIMEOUT_MS.0, TIMEOUT_MS.1);
         // Node `n` may be the one that was just killed.
         let n = if self.nodes[n].up { n } else { self.nodes.iter().position(|node| node.up).unwrap_or(n) };
         if self.nodes[n].up {
-            self.request_change(n, timeout_ms, Change::Members(changes));
+            let id = self.request_change(n, timeout_ms, Change::Members(changes));
+            if is_removal {
+                self.oracle.rings.removal = Some(Removal { id, expired_at: None });
+                self.schedule.after(timeout_ms * MS, Job::RemovalExpires(id));
+            }
         }
     }
 
