@@ -42,6 +42,9 @@ names! {
         ClockJump = "clock_jump",
         LossBurst = "packet_loss_burst",
         SlowLink = "slow_link",
+        LinkCut = "link_cut",
+        LinkOverload = "link_overload",
+        SiteCrash = "site_crash",
         LostDirectory = "lost_directory",
         LossAtWrite = "loss_at_write",
         StaleDirectory = "stale_directory",
@@ -137,6 +140,8 @@ names! {
         FallbackRead = "a fallback node served a read",
         FallbackMint = "a fallback node minted a write",
         HintsDropped = "hints were delivered and dropped",
+        LinkQueueFull = "a full queue between data centres refused a request",
+        ExpiredInLinkQueue = "a request expired in a queue between data centres",
         Rejoined = "a node rejoined with a new data directory",
     }
 }

@@ -4,6 +4,7 @@
 
 mod cuts;
 mod kind;
+mod sites;
 
 use crate::coverage::{Injected, Situation};
 use crate::disk::{FIRST_SHARD, FreeSpace};
@@ -14,6 +15,7 @@ use crate::world::host::Mail;
 use crate::world::node::SHARDS;
 use crate::world::stale_directories::StaleDirectory;
 use crate::world::targeted_loss::TargetedLoss;
+use crate::world::wan::LinkId;
 use crate::world::{Job, SYNC_US, World};
 use anser_machine::{Fact, Feedback, Group, SpaceLevel};
 use anser_proto::Version;
@@ -39,6 +41,8 @@ pub(crate) enum Undo {
     Restart(usize),
     Clock(usize),
     LossBurst,
+    /// The link, and the bandwidth that the overload leaves.
+    Overload(LinkId, u64),
 }
 
 /// The fault injector's state.
@@ -105,13 +109,7 @@ impl World {
             }
             Kind::LongCrash => self.long_crash(rng),
             Kind::ReplicasDown => self.crash_replicas(rng),
-            Kind::PowerLoss => {
-                self.coverage.inject(Injected::PowerLoss);
-                for n in 0..self.nodes.len() {
-                    self.kill(n, true);
-                    self.start_after(n, 10 * MS + rng.wait(500 * MS));
-                }
-            }
+            Kind::PowerLoss => self.cut_power(rng),
             Kind::Partition | Kind::LongPartition | Kind::OneWay | Kind::ClientCut => self.cut(kind, n, rng),
             Kind::Grey => {
                 self.coverage.inject(Injected::Grey);
@@ -160,6 +158,7 @@ impl World {
             }
             Kind::LostDirectory | Kind::StaleDirectory | Kind::FlippedBits => self.destroy_data(kind, n, rng),
             Kind::SlowLink => self.slow_down_link(),
+            Kind::LinkCut | Kind::LinkOverload | Kind::SiteCrash => self.inject_site_fault(kind, n, rng),
             Kind::Swizzle => self.swizzle(rng),
             Kind::Upgrade => self.upgrade(rng),
             Kind::LossAtWrite => self.target_next_write(n, rng),
@@ -407,6 +406,7 @@ impl World {
             }
             Undo::LowDiskSpace(n) => self.publish_disk_space(n, anser_machine::DiskSpace::default()),
             Undo::Clock(n) => self.nodes[n].wall_offset_ms = 0,
+            Undo::Overload(link, bandwidth) => self.wan.end_overload(link, bandwidth),
             Undo::LossBurst => {
                 (self.network.loss, self.network.late) = (self.profile.loss, self.profile.late)
             }

@@ -104,6 +104,8 @@ pub struct Report {
     pub checks: Vec<(&'static str, u64)>,
     /// The number of occurrences of each coverage situation.
     pub situations: Vec<(&'static str, u64)>,
+    /// The bytes that nodes sent to other data centres, by kind of message.
+    pub wan_bytes: Vec<(&'static str, u64)>,
     /// The number of fault occurrences, including skipped ones. [`Options::skip`] takes numbers below this.
     pub occurred: u64,
     /// The first violated invariant, if any.

@@ -159,11 +159,11 @@ impl World {
 
     /// Replicas must converge while the link is still slow. The final requests need it at full speed.
     fn converge_over_slow_link(&mut self) {
-        if self.network.slow_link {
+        if self.wan.is_slow {
             let equal = self.wait_for(SLOW_CONVERGENCE_US, |world| world.replicas_agree().is_ok());
             let equal = equal.map_err(|late| format!("{late}: {:?}", self.replicas_agree()));
             self.verify(Invariant::ReplicasConverge, equal);
-            self.network.slow_link = false;
+            self.wan.is_slow = false;
         }
     }
 
@@ -411,6 +411,7 @@ impl World {
             faults: self.coverage.injected().collect(),
             checks: self.checks.evaluated().collect(),
             situations: self.coverage.situations().collect(),
+            wan_bytes: self.wan.bytes.into_iter().collect(),
             occurred: self.faults.occurred,
             violation,
             lines: self.event_log.into_lines(),

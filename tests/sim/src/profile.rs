@@ -11,6 +11,10 @@ pub struct Profile {
     /// The number of data centres, and the inclusive range of nodes in each.
     pub(crate) dcs: usize,
     pub(crate) nodes_per_dc: (u64, u64),
+    /// Maximum number of data centres that a run has in addition to `dcs`.
+    pub(crate) extra_dcs: usize,
+    /// Whether the links between data centres have a limited bandwidth, and queues.
+    pub(crate) has_links: bool,
     /// Maximum number of spare nodes that may join.
     pub(crate) spares: u64,
     /// The number of partitions: few, so that keys share them, but enough for two partition groups.
@@ -21,6 +25,8 @@ pub struct Profile {
     pub(crate) keys: usize,
     /// Mean think time between a client's operations.
     pub(crate) think_ms: u64,
+    /// Probability, per million, that an operation uses a local consistency level instead of the usual mix.
+    pub(crate) local_levels: u64,
     /// Interval at which all clients switch to the next hot key; 0 disables this.
     pub(crate) hot_key_ms: u64,
     /// Duration of the fault phase.
@@ -233,6 +239,21 @@ const SLOW_LINK: &[(Kind, u64)] = &[
     (Kind::CorruptTable, 5_000),
     (Kind::LostDirectory, 12_000),
 ];
+/// Faults of data centres and their links.
+const WAN: &[(Kind, u64)] = &[
+    (Kind::LinkCut, 7_000),
+    (Kind::LinkOverload, 4_000),
+    (Kind::SiteCrash, 15_000),
+    (Kind::Crash, 6_000),
+    (Kind::OneWay, 6_000),
+    (Kind::Pause, 8_000),
+    (Kind::Panic, 2_500),
+    (Kind::SlowDisk, 6_000),
+    (Kind::CorruptTable, 6_000),
+    (Kind::LostDirectory, 30_000),
+    (Kind::ChangeRing, 3_000),
+    (Kind::Upgrade, 500),
+];
 const STALE_DIRECTORIES: &[(Kind, u64)] =
     &[(Kind::Crash, 2_000), (Kind::PowerLoss, 10_000), (Kind::StaleDirectory, 4_000)];
 
@@ -240,11 +261,14 @@ const FAULTS: Profile = Profile {
     name: "faults",
     dcs: 1,
     nodes_per_dc: (3, 5),
+    extra_dcs: 0,
+    has_links: false,
     spares: 0,
     partitions: 32,
     clients: 5,
     keys: 4,
     think_ms: 25,
+    local_levels: 0,
     hot_key_ms: 0,
     faults_ms: 15_000,
     loss: 10_000,
@@ -272,7 +296,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 18] = [
+pub const PROFILES: [Profile; 19] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: DISKS, ..FAULTS },
@@ -335,6 +359,19 @@ pub const PROFILES: [Profile; 18] = [
         think_ms: 100,
         has_gc: true,
         faults: SLOW_LINK,
+        ..FAULTS
+    },
+    Profile {
+        name: "wan",
+        dcs: 2,
+        extra_dcs: 1,
+        has_links: true,
+        nodes_per_dc: (2, 4),
+        clients: 6,
+        keys: 3,
+        local_levels: 500_000,
+        has_gc: true,
+        faults: WAN,
         ..FAULTS
     },
     Profile { name: "long", nodes_per_dc: (3, 7), faults_ms: 180_000, keys: 8, faults: LONG, ..FAULTS },

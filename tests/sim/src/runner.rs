@@ -25,6 +25,7 @@ struct Total {
     faults: BTreeMap<&'static str, u64>,
     checks: BTreeMap<&'static str, u64>,
     situations: BTreeMap<&'static str, u64>,
+    wan_bytes: BTreeMap<&'static str, u64>,
 }
 
 impl Total {
@@ -36,6 +37,7 @@ impl Total {
             (&mut self.faults, &report.faults),
             (&mut self.checks, &report.checks),
             (&mut self.situations, &report.situations),
+            (&mut self.wan_bytes, &report.wan_bytes),
         ];
         for (total, counts) in parts {
             for (name, count) in counts {
@@ -140,6 +142,7 @@ fn conclude(command: &Command, total: &Total, seconds: f64) -> ExitCode {
             "seeds": total.runs, "failed": failed, "virtual_seconds": virtual_seconds, "seconds": seconds,
             "events": total.events, "events_per_second": (total.events as f64 / seconds).round(),
             "faults": total.faults, "checks": total.checks, "situations": total.situations, "never": never,
+            "wan_bytes": total.wan_bytes,
         });
         println!("{document}");
     } else {

@@ -27,6 +27,11 @@ pub(crate) fn spares(seed: u64, first: usize, count: u64) -> impl Iterator<Item 
     (first..).take(usize::try_from(count).unwrap_or(0)).map(move |number| entry(&mut rng, number, 1))
 }
 
+/// The index of a generated data centre, counted from 0.
+pub(crate) fn dc_index(dc: &DcName) -> usize {
+    dc.as_str().trim_start_matches("dc").parse::<usize>().expect("a generated name") - 1
+}
+
 fn entry(rng: &mut SimRng, number: usize, dcs: usize) -> RosterEntry {
     let mut node = [0; 16];
     node[..8].copy_from_slice(&rng.u64().to_be_bytes());

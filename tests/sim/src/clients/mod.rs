@@ -5,6 +5,7 @@ mod answer;
 mod workload;
 
 use crate::invariants::ReadStart;
+use crate::profile::Profile;
 use crate::rng::SimRng;
 use anser_model::{Context, Hlc, Level};
 use anser_proto::OpId;
@@ -114,6 +115,8 @@ pub(crate) struct Client {
     pub hot: Option<usize>,
     /// Mean think time between operations.
     pub think_ms: u64,
+    /// See [`Profile::local_levels`].
+    pub local_levels: u64,
     /// Whether the client has stopped generating random operations.
     pub stopping: bool,
     /// Incremented for each new wait, which invalidates older timers.
@@ -121,10 +124,11 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub fn new(dc: usize, hot: Option<usize>, think_ms: u64, mut rng: SimRng) -> Client {
+    pub fn new(dc: usize, hot: Option<usize>, profile: &Profile, mut rng: SimRng) -> Client {
         Client {
             dc,
-            think_ms,
+            think_ms: profile.think_ms,
+            local_levels: profile.local_levels,
             writer: rng.u128(),
             offset_ms: i64::try_from(rng.below(401)).unwrap_or(0) - 200,
             rng,

@@ -57,6 +57,9 @@ impl Client {
     }
 
     fn level(&mut self, dcs: usize) -> Option<Level> {
+        if self.rng.chance(self.local_levels) {
+            return Some(if self.rng.below(4) == 0 { Level::LocalOne } else { Level::LocalQuorum });
+        }
         match self.rng.below(if dcs > 1 { 24 } else { 20 }) {
             0 => Some(Level::Count(1)),
             1 => Some(Level::Count(2)),

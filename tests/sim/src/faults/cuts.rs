@@ -16,7 +16,7 @@ impl World {
     /// Whether no active fault hinders communication between running nodes.
     pub(crate) fn all_are_reachable(&self) -> bool {
         let separates = |undo: &Undo| match undo {
-            Undo::Cuts(_) | Undo::Grey(_) | Undo::Pause(_) | Undo::LossBurst => true,
+            Undo::Cuts(_) | Undo::Grey(_) | Undo::Pause(_) | Undo::LossBurst | Undo::Overload(..) => true,
             Undo::Disk(_) | Undo::FullDisk(_) | Undo::LowDiskSpace(_) | Undo::Restart(_) | Undo::Clock(_) => {
                 false
             }

@@ -44,6 +44,12 @@ pub(crate) enum Kind {
     LossBurst,
     /// The link between the data centres becomes slow, until the replicas have converged over it.
     SlowLink,
+    /// The link between two data centres is cut, or all links of one.
+    LinkCut,
+    /// One direction of a link has less bandwidth than the clients' writes need.
+    LinkOverload,
+    /// All nodes of a data centre lose power.
+    SiteCrash,
     /// A node restarts with an empty data directory, and is rebuilt.
     LostDirectory,
     /// A data directory is restored from an earlier snapshot.
@@ -80,9 +86,12 @@ impl Kind {
             | Kind::LongCrash
             | Kind::Grey
             | Kind::Pause
+            | Kind::LinkCut
+            | Kind::LinkOverload
             | Kind::LossBurst => true,
             Kind::Crash
             | Kind::ReplicasDown
+            | Kind::SiteCrash
             | Kind::PowerLoss
             | Kind::ClientCut
             | Kind::Panic
@@ -114,6 +123,7 @@ impl Kind {
             Kind::Crash
             | Kind::LongCrash
             | Kind::ReplicasDown
+            | Kind::SiteCrash
             | Kind::PowerLoss
             | Kind::Panic
             | Kind::Poison
@@ -134,6 +144,8 @@ impl Kind {
             | Kind::Pause
             | Kind::Misrouted
             | Kind::SlowLink
+            | Kind::LinkCut
+            | Kind::LinkOverload
             | Kind::SlowDisk
             | Kind::LowDiskSpace
             | Kind::ClockJump

@@ -88,6 +88,9 @@ impl Scenario {
     fn new(dcs: usize, nodes_per_dc: usize, memtable_bytes: Option<usize>) -> Scenario {
         let nodes = nodes_per_dc as u64;
         let profile = Profile {
+            extra_dcs: 0,
+            has_links: false,
+            local_levels: 0,
             name: "scenario",
             dcs,
             nodes_per_dc: (nodes, nodes),
@@ -166,6 +169,7 @@ impl Scenario {
             | Job::Quarantine { .. }
             | Job::RemovalExpires(_)
             | Job::Seeds { .. }
+            | Job::Link(_)
             | Job::Fault(_)
             | Job::Undo(_) => self.run_traced(job),
         }

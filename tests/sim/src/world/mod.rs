@@ -18,12 +18,12 @@ mod process;
 mod reads;
 mod requests;
 pub(crate) mod route;
-mod slow_link;
 pub(crate) mod stale_directories;
 mod steps;
 pub(crate) mod targeted_loss;
 mod unflushed;
 mod upgrades;
+pub(crate) mod wan;
 
 use crate::checks::{Checks, Invariant};
 use crate::clients::Client;
@@ -47,6 +47,7 @@ use mints::Mints;
 use network::Network;
 use node::Node;
 use stale_directories::StaleDirectory;
+use wan::{LinkId, Wan};
 
 /// Mean duration of a sync on a healthy disk.
 pub(crate) const SYNC_US: u64 = 600;
@@ -56,6 +57,8 @@ pub(crate) const SYNC_US: u64 = 600;
 pub(crate) enum Job {
     /// A frame arrives at a node.
     Frame { from: usize, to: usize, boot: u32, bytes: Bytes },
+    /// A link between data centres is free for its next packet.
+    Link(LinkId),
     /// A frame arrives at a client.
     Reply { client: usize, from: usize, bytes: Bytes },
     /// An item leaves an actor's mailbox.
@@ -102,6 +105,7 @@ pub(crate) struct World {
     pub oracle: Oracle,
     pub nodes: Vec<Node>,
     pub network: Network,
+    pub wan: Wan,
     pub clients: Vec<Client>,
     pub faults: Faults,
     /// Which nodes have completed cluster initialization. Spare nodes count as complete.
@@ -141,7 +145,8 @@ fn begin_upgrade(nodes: &mut [Node], rng: &mut SimRng) {
 
 impl World {
     /// Creates a world in which no process has started yet.
-    pub fn new(seed: u64, profile: Profile, options: Options) -> World {
+    pub fn new(seed: u64, mut profile: Profile, options: Options) -> World {
+        profile.dcs += SimRng::new(seed, "data centres").index(profile.extra_dcs + 1);
         let mut rng = SimRng::new(seed, "world");
         let dcs = profile.dcs;
         let per_dc =
@@ -165,22 +170,17 @@ impl World {
         if profile.faults.iter().any(|(kind, _)| *kind == Kind::Upgrade) {
             begin_upgrade(&mut nodes[..founders], &mut SimRng::new(seed, "builds"));
         }
-        let dc_of = |node: &Node| usize::from(node.entry.dc.as_str() != "dc1");
+        let dc_of = |node: &Node| setup::dc_index(&node.entry.dc);
         // Half of all runs have a hot key, which gets enough writes to overflow its request ID history.
         let hot = rng.chance(500_000).then(|| rng.index(profile.keys * record.keyspaces.len()));
-        let clients: Vec<Client> = (0..profile.clients)
-            .map(|number| {
-                Client::new(
-                    number % dcs,
-                    hot,
-                    profile.think_ms,
-                    SimRng::new(seed, &format!("client-{number}")),
-                )
-            })
-            .collect();
+        let client = |number: usize| {
+            Client::new(number % dcs, hot, &profile, SimRng::new(seed, &format!("client-{number}")))
+        };
+        let clients: Vec<Client> = (0..profile.clients).map(client).collect();
         let ends = nodes.iter().map(dc_of).chain(clients.iter().map(|client| client.dc)).collect();
         World {
             network: Network::new(SimRng::new(seed, "network"), ends, profile.loss, profile.late),
+            wan: if profile.has_links { Wan::limited(SimRng::new(seed, "wan"), dcs) } else { Wan::default() },
             initialized: nodes.iter().map(|node| record.entry(&node.id()).is_none()).collect(),
             oracle: Oracle::new(record, profile.keys, nodes.iter().map(Node::id).collect()),
             trace: None,
@@ -270,6 +270,7 @@ impl World {
             | Job::Disk { .. }
             | Job::Start { .. }
             | Job::Seeds { .. } => {}
+            Job::Link(id) => self.wake_link(id),
             Job::Reply { client, from, bytes } => self.client_receives(client, from, &bytes),
             Job::Client { client, generation } => self.client_wakes(client, generation),
             Job::ClientNotSent { client, generation } => self.client_not_sent(client, generation),
@@ -308,6 +309,7 @@ impl World {
             Job::LongCrash { node, .. } => (15, *node, &[]),
             Job::Quarantine { node, .. } => (16, *node, &[]),
             Job::RemovalExpires(_) => (17, 0, &[]),
+            Job::Link((from, to)) => (18, from * 8 + to, &[]),
         };
         self.event_log.event(at, kind << 32 | index as u64, content);
     }

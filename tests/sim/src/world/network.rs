@@ -1,5 +1,5 @@
 //! The network between nodes and clients: long-tailed latency, distance between data centres, loss,
-//! duplication, and cuts in either direction.
+//! duplication, and cuts in either direction. Bandwidth is in [`super::wan`].
 
 use crate::rng::SimRng;
 use crate::schedule::MS;
@@ -34,8 +34,6 @@ pub(crate) struct Network {
     pub not_sent: u64,
     /// Whether all messages have the same latency.
     pub steady: bool,
-    /// Whether the link between the data centres is slow; see [`super::slow_link`].
-    pub slow_link: bool,
 }
 
 impl Network {
@@ -43,17 +41,7 @@ impl Network {
     pub fn new(mut rng: SimRng, dcs: Vec<usize>, loss: u64, late: u64) -> Network {
         let distance_us = rng.between(5, 60) * MS;
         let cuts = vec![vec![0; dcs.len()]; dcs.len()];
-        Network {
-            rng,
-            dcs,
-            distance_us,
-            cuts,
-            loss,
-            late,
-            not_sent: 500_000,
-            steady: false,
-            slow_link: false,
-        }
+        Network { rng, dcs, distance_us, cuts, loss, late, not_sent: 500_000, steady: false }
     }
 
     /// Adds a cut to a directed link, or removes one.
@@ -65,6 +53,11 @@ impl Network {
     /// Whether a directed link is cut.
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
         self.cuts[from][to] > 0
+    }
+
+    /// The data centre of an endpoint.
+    pub fn dc_of(&self, end: usize) -> usize {
+        self.dcs[end]
     }
 
     /// Whether two endpoints are in the same data centre.

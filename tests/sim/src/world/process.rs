@@ -106,6 +106,7 @@ impl World {
         let (writing, compaction) = (node.disk.is_flushing(), node.disk.is_compacting());
         node.hosts.clear();
         self.forget_mints(n);
+        self.wan.drop_queues_of(n);
         if self.oracle.crash(n) > 0 {
             self.coverage.sometimes(Situation::MemoryAckLost);
         }

@@ -79,7 +79,7 @@ impl World {
     }
 
     /// Posts a local message to its actor's mailbox, or refuses it if there is no such actor.
-    fn deliver(&mut self, n: usize, envelope: Envelope) {
+    pub(super) fn deliver(&mut self, n: usize, envelope: Envelope) {
         match actor_of(envelope.to.role, envelope.to.slot) {
             Some(actor) => self.post(n, actor, Mail::Message(Box::new(envelope))),
             None if envelope.body.is_request() => self.send(n, envelope.refusal(Refusal::NotServing)),
@@ -99,6 +99,24 @@ impl World {
     /// Sends a frame from an endpoint to a node. Returns `false` if the node is down or the network loses the
     /// frame; otherwise it may still arrive never, once or twice.
     pub(super) fn transmit(&mut self, from: usize, to: usize, envelope: &Envelope, now: Tick) -> bool {
+        match self.link_between(from, to) {
+            Some(link) if self.nodes[to].up && !self.network.is_cut(from, to) => {
+                self.enqueue(link, from, to, envelope);
+                true
+            }
+            Some(_) | None => self.propagate(from, to, envelope, now, 0),
+        }
+    }
+
+    /// Like [`World::transmit`], for a frame that is past all queues and takes `send_us` to leave.
+    pub(super) fn propagate(
+        &mut self,
+        from: usize,
+        to: usize,
+        envelope: &Envelope,
+        now: Tick,
+        send_us: u64,
+    ) -> bool {
         if !self.nodes[to].up {
             return false;
         }
@@ -113,12 +131,13 @@ impl World {
             self.coverage.inject(Injected::Late);
         }
         let bytes = self.encode(envelope, now);
-        let boot = self.nodes[to].boot;
+        self.count_wan_bytes(from, to, &envelope.body, bytes.len());
+        let (boot, extra_us) = (self.nodes[to].boot, send_us + slow_us);
         if let Some(us) = again_us {
             self.coverage.inject(Injected::Duplicated);
-            self.schedule.after(us + slow_us, Job::Frame { from, to, boot, bytes: bytes.clone() });
+            self.schedule.after(us + extra_us, Job::Frame { from, to, boot, bytes: bytes.clone() });
         }
-        self.schedule.after(us + slow_us, Job::Frame { from, to, boot, bytes });
+        self.schedule.after(us + extra_us, Job::Frame { from, to, boot, bytes });
         true
     }
 

@@ -3,15 +3,15 @@
 //! progress notices.
 //!
 //! The link stays slow after all other faults have ended, so a transfer that keeps restarting fails the run.
-//! Deliberately absent: bandwidth and queues, which the tests of `wire/quic` have. A cancelled page still
-//! arrives, as it may in a race.
+//! Large keys take no bandwidth from other messages. A cancelled page still arrives, as it may in a race.
 
-use super::{Job, World};
+use super::{NOTICE_US, notice_of};
 use crate::coverage::Injected;
-use crate::schedule::{MS, SECOND};
+use crate::schedule::SECOND;
+use crate::world::{Job, World};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
+use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Envelope, Role, Tick};
 
 /// One key in this many is large.
@@ -23,12 +23,12 @@ impl World {
     /// Injects the fault.
     pub(crate) fn slow_down_link(&mut self) {
         self.coverage.inject(Injected::SlowLink);
-        self.network.slow_link = true;
+        self.wan.is_slow = true;
     }
 
     /// The extra delay of a message in microseconds; `None` if no actor receives it. Schedules the notices of
     /// a slow page.
-    pub(super) fn cross_slow_link(
+    pub(crate) fn cross_slow_link(
         &mut self,
         from: usize,
         to: usize,
@@ -38,7 +38,7 @@ impl World {
         if envelope.body == Body::Synced(SyncReply::PageCancelled) {
             return None;
         }
-        if !self.network.slow_link || self.network.in_same_dc(from, to) {
+        if !self.wan.is_slow || self.network.in_same_dc(from, to) {
             return Some(0);
         }
         match &envelope.body {
@@ -50,13 +50,11 @@ impl World {
             Body::Replicated(ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. })
                 if entries.iter().any(|entry| self.is_large(entry.place.keyspace, &entry.place.key)) =>
             {
-                let notice =
-                    self.encode(&Envelope { body: Body::Synced(SyncReply::PageInTransit), ..*envelope }, now);
-                let (boot, interval_us) = (self.nodes[to].boot, PAGE_NOTICE_INTERVAL_MS * MS);
+                let (notice, boot) = (self.encode(&notice_of(envelope), now), self.nodes[to].boot);
                 // The last notice may arrive after its page.
-                for nth in 1..=PAGE_US / interval_us + 1 {
+                for nth in 1..=PAGE_US / NOTICE_US + 1 {
                     self.schedule
-                        .after(nth * interval_us, Job::Frame { from, to, boot, bytes: notice.clone() });
+                        .after(nth * NOTICE_US, Job::Frame { from, to, boot, bytes: notice.clone() });
                 }
                 Some(PAGE_US)
             }
