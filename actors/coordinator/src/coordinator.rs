@@ -10,8 +10,9 @@ use crate::get::Get;
 use crate::operation::{Cx, Operation, Progress};
 use crate::put::{Minters, Put, ValidatedPut};
 use crate::route::Ring;
+use crate::scan::{ScanPage, ScanThrottle};
 use crate::timers::{OpNumber, Timers};
-use crate::validate::{expiry, validate_get, validate_put};
+use crate::validate::{expiry, validate_get, validate_put, validate_scan};
 use crate::view::{Attempt, View, answer_by, split_seq};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -23,15 +24,17 @@ use anser_model::ring::Record;
 use anser_model::state::Body as ValueBody;
 use anser_proto::client::{ClientReply, ClientRequest, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::replicate::ReplicaReply;
+use anser_proto::scan::ScanRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 
-/// Runs puts, gets and deletes against a quorum of the key's replicas.
+/// Runs puts, gets, deletes and scans against a quorum of replicas.
 #[derive(Debug)]
 pub struct Coordinator {
     view: View,
     operations: BTreeMap<OpNumber, InFlight>,
     timers: Timers,
     last: OpNumber,
+    scans: ScanThrottle,
     /// The state of the local replicas, by shard.
     summaries: BTreeMap<u32, Arc<ReplicaSummary>>,
 }
@@ -114,6 +117,7 @@ impl Coordinator {
             operations: BTreeMap::new(),
             timers: Timers::default(),
             last: 0,
+            scans: ScanThrottle::default(),
             summaries: BTreeMap::new(),
         }
     }
@@ -133,6 +137,9 @@ impl Coordinator {
             }
             (Role::Session, Body::Client(ClientRequest::Get(request))) => {
                 self.get(requester, request, now, out)
+            }
+            (Role::Session, Body::Client(ClientRequest::Scan(request))) => {
+                self.scan(requester, *request, now, out);
             }
             (Role::Coordinator, Body::ForwardPut(_))
                 if step > self.view.step() && self.view.ring.is_some() =>
@@ -269,6 +276,24 @@ impl Coordinator {
         let mut get = Box::new(Get::new(op, answer_by, served, request, plan, now.tick));
         let progress = get.begin(&mut Cx { view: &mut self.view, now, out });
         self.add(op, requester, get, progress, now, out);
+    }
+
+    fn scan(&mut self, mut requester: Requester, request: ScanRequest, now: Now, out: &mut Outbox) {
+        let admitted =
+            self.admit(&requester, now).and_then(|by| Ok((by, validate_scan(&mut self.view, &request)?)));
+        let (answer_by, route) = match admitted {
+            Ok(order) => order,
+            Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
+        };
+        requester.keyspace = Some(request.keys.keyspace);
+        let op = self.next_number();
+        self.scans.retain(|page| self.operations.contains_key(page));
+        let Some(starts_at) = self.scans.admit(op, request.keys.first == 0, now.tick, answer_by) else {
+            return self.answer(requester, Outcome::Failed(Failure::Overloaded), now, out);
+        };
+        let mut page = Box::new(ScanPage::new(op, (starts_at, answer_by), request, route));
+        let progress = page.on_timeout(&mut Cx { view: &mut self.view, now, out });
+        self.add(op, requester, page, progress, now, out);
     }
 
     /// Checks that there is capacity and time for another operation, and returns the time by which to reply.

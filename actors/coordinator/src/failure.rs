@@ -135,6 +135,7 @@ pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
         | Outcome::WanLinks(_)
         | Outcome::Keyspaces(_)
         | Outcome::Record(_)
+        | Outcome::Scan(_)
         | Outcome::Repair(_) => OutcomeKind::Ok,
         Outcome::Failed(failure) => match failure {
             Failure::UnknownKeyspace

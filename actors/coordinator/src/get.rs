@@ -9,7 +9,7 @@ mod answers;
 mod finish;
 mod repair;
 mod requests;
-mod selection;
+pub(crate) mod selection;
 mod sloppy;
 
 use crate::config::{HEDGE_FREE_PARTS, HEDGE_US_MIN, RESTARTS_MAX, retry_delay_us};
@@ -27,6 +27,7 @@ use anser_proto::client::{Failure, GetRequest};
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Refusal, Role, Tick};
 use answers::{Answers, ReadChoice};
+pub(crate) use finish::shown;
 use repair::Repair;
 use requests::Requests;
 use selection::{arrange, candidates, probe_target};
@@ -254,6 +255,7 @@ impl Get {
             | ReplicaReply::Minted { .. }
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
+            | ReplicaReply::Keys(_)
             | ReplicaReply::Range { .. } => {
                 return Progress::Wait;
             }
@@ -277,6 +279,7 @@ impl Get {
             | ReplicaReply::Minted { .. }
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
+            | ReplicaReply::Keys(_)
             | ReplicaReply::Range { .. } => {}
         }
         self.decide(cx)

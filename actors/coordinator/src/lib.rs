@@ -1,4 +1,4 @@
-//! The coordinator: runs puts, gets and deletes against a quorum of the key's replicas.
+//! The coordinator: runs puts, gets, deletes and scans against a quorum of replicas.
 //!
 //! [`Coordinator`] is a sans-I/O state machine. Any node's coordinator accepts any request. It implements
 //! consistency levels, sloppy quorums, hedged reads and read repair.
@@ -27,6 +27,7 @@ mod probes;
 mod put;
 mod replication;
 mod route;
+mod scan;
 mod timers;
 mod validate;
 mod view;

@@ -1,4 +1,4 @@
-//! The interface between the coordinator and its operations in flight: puts and gets.
+//! The interface between the coordinator and its operations in flight: puts, gets and scan pages.
 
 use crate::view::{Attempt, View};
 use alloc::collections::BTreeSet;

@@ -250,6 +250,7 @@ impl Put {
             | ReplicaReply::Digest { .. }
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
+            | ReplicaReply::Keys(_)
             | ReplicaReply::Range { .. } => Progress::Wait,
         }
     }
@@ -314,6 +315,7 @@ impl Put {
             | Outcome::WanLinks(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)
+            | Outcome::Scan(_)
             | Outcome::Repair(_) => Progress::Wait,
         }
     }

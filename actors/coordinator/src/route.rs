@@ -192,7 +192,11 @@ impl Ring {
 
     /// The route of a key at a consistency level.
     pub fn plan(&mut self, served: &KeyspaceInfo, key: &Key, level: Level) -> Plan {
-        let partition = self.record.partition_of(served.id, key);
+        self.partition_plan(served, self.record.partition_of(served.id, key), level)
+    }
+
+    /// The route of a partition's keys at a consistency level.
+    pub fn partition_plan(&mut self, served: &KeyspaceInfo, partition: PartitionId, level: Level) -> Plan {
         let quorum = match self.profiles.get_mut(served.profile) {
             Some(profile) => profile.quorum(&self.record, &self.dc, partition, level),
             None => Arc::new(Quorum::nowhere(self.record.step, level)),

@@ -9,6 +9,7 @@ use anser_model::Token;
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::Supersedes;
 use anser_proto::client::{ContextArg, Failure, GetRequest, PutRequest, body_bytes};
+use anser_proto::scan::ScanRequest;
 
 /// Validates a put, and returns its route and the versions that it supersedes.
 pub(crate) fn validate_put(
@@ -45,6 +46,28 @@ pub(crate) fn validate_get(view: &mut View, request: &GetRequest) -> Result<(Key
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let served = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
     let plan = ring.plan(&served, &request.key, request.level.unwrap_or(served.read));
+    match &plan.need {
+        Ok(_) => Ok((served, plan)),
+        Err(why) => Err(unmeetable(*why)),
+    }
+}
+
+/// Validates a scan page, and returns its route.
+pub(crate) fn validate_scan(view: &mut View, request: &ScanRequest) -> Result<(KeyspaceInfo, Plan), Failure> {
+    let is_supported = view.supports_scans();
+    let ring = view.ring.as_mut().filter(|_| is_supported).ok_or(Failure::NotReady)?;
+    let keys = &request.keys;
+    if keys.keyspace > ring.record().last_keyspace {
+        // The client has seen a newer ring record.
+        return Err(Failure::NotReady);
+    }
+    // Grants were checked by name, so the ID must be that keyspace's.
+    let served = ring.keyspace(&request.keyspace).filter(|served| served.id == keys.keyspace);
+    let served = served.ok_or(Failure::UnknownKeyspace)?;
+    if keys.partition.0 >= ring.record().partitions || keys.first > keys.last {
+        return Err(Failure::BadContext("the scan's range is outside the ring".to_string()));
+    }
+    let plan = ring.partition_plan(&served, keys.partition, request.level.unwrap_or(served.read));
     match &plan.need {
         Ok(_) => Ok((served, plan)),
         Err(why) => Err(unmeetable(*why)),

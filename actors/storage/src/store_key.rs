@@ -34,6 +34,11 @@ pub(crate) fn group_of_key(key: &[u8]) -> Option<Group> {
     Some(group_of(PartitionId(u16::from_be_bytes(*partition))))
 }
 
+/// The start of an encoded key that all keys at its hash position share.
+pub(crate) fn position_prefix(key: &[u8]) -> &[u8] {
+    key.get(..PREFIX_BYTES).unwrap_or(key)
+}
+
 /// A key as stored: partition (u16), keyspace (u32) and hash position within the partition (u32), all big
 /// endian, followed by the user's key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -85,6 +90,12 @@ impl StoreKey {
         let (keyspace, _) = rest.split_first_chunk()?;
         let key = Key::new(self.as_bytes().slice_ref(self.as_bytes().get(PREFIX_BYTES..)?)).ok()?;
         Some((PartitionId(u16::from_be_bytes(*partition)), KeyspaceId(u32::from_be_bytes(*keyspace)), key))
+    }
+
+    /// The key's hash position within its partition.
+    pub fn position(&self) -> KeyPosition {
+        let position = position_prefix(self.as_bytes()).last_chunk().copied();
+        KeyPosition(position.map_or(0, u32::from_be_bytes))
     }
 
     /// The encoded key.

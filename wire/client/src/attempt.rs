@@ -42,6 +42,7 @@ fn of_outcome(outcome: Outcome) -> Attempt {
         | Outcome::WanLinks(_)
         | Outcome::Keyspaces(_)
         | Outcome::Record(_)
+        | Outcome::Scan(_)
         | Outcome::Repair(_) => Attempt::Done(outcome),
         Outcome::Failed(failure) => match failure {
             Failure::Overloaded => Attempt::Overloaded,

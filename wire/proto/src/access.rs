@@ -152,6 +152,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
     let has = |keyspace, needed| access.permission(name, keyspace) >= needed;
     match request {
         ClientRequest::Get(get) => has(&get.keyspace, Permission::Read),
+        ClientRequest::Scan(scan) => has(&scan.keyspace, Permission::Read),
         ClientRequest::Put(put) => has(&put.keyspace, Permission::Write),
         // Only reads counters and the disk state, which `cluster status` shows.
         ClientRequest::Repair { begin: false, .. } => true,

@@ -2,6 +2,7 @@
 //! to the syncer.
 
 use crate::gossip::PeerState;
+use crate::scan::{ScanReply, ScanRequest};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -41,6 +42,8 @@ pub enum ClientRequest {
     /// Asks for the node's replication lag and traffic towards each other data centre. Addressed to
     /// membership, and answered by the node's monitoring. Needs [`crate::Capability::WanStatus`].
     DescribeWanLinks,
+    /// Reads a page of keys. Sent to a coordinator. Since protocol 3.
+    Scan(Box<ScanRequest>),
 }
 
 /// A request to write or delete a key.
@@ -121,6 +124,8 @@ pub enum Outcome {
     Record(Bytes),
     /// The reply to [`ClientRequest::DescribeWanLinks`], sorted by data centre.
     WanLinks(Vec<WanLinkReport>),
+    /// The page met its consistency level.
+    Scan(ScanReply),
 }
 
 /// The reply to a write that met its consistency level.
@@ -354,6 +359,7 @@ impl ClientRequest {
         match self {
             ClientRequest::Put(put) => put.payload_bytes(),
             ClientRequest::Get(get) => get.key.as_bytes().len(),
+            ClientRequest::Scan(scan) => scan.keys.prefix.len(),
             ClientRequest::DescribeRing
             | ClientRequest::DescribeCluster
             | ClientRequest::DescribeDifferences
@@ -370,6 +376,7 @@ impl ClientReply {
     pub fn payload_bytes(&self) -> usize {
         match &self.outcome {
             Outcome::Put(put) => put.context.len(),
+            Outcome::Scan(page) => page.payload_bytes(),
             Outcome::Get(get) => {
                 get.context.len() + get.versions.iter().map(|version| version.value.len()).sum::<usize>()
             }

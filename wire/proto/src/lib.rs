@@ -20,6 +20,7 @@ pub mod gossip;
 pub mod hello;
 pub mod replicate;
 mod reply;
+pub mod scan;
 pub mod sync;
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@
 //! missed a write would otherwise keep the versions that it superseded. Every write therefore also repairs
 //! its key.
 
+use crate::scan::{KeyListing, ListKeys};
 use crate::sync::KeyRange;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -104,6 +105,9 @@ pub enum ReplicaRequest {
         /// The encoded state. Its values may be empty.
         state: Bytes,
     },
+    /// Lists keys for a quorum scan. Reply: `Keys`, once its states are durable on this replica. Since
+    /// protocol 3.
+    ListKeys(Box<ListKeys>),
 }
 
 /// A key with its keyspace. A partition is ordered by keyspace, then key hash, then key.
@@ -197,6 +201,8 @@ pub enum ReplicaReply {
         /// The key after which the range continues; `None` if it is complete.
         more: Option<Key>,
     },
+    /// A replica's part of a page of a quorum scan. Since protocol 3.
+    Keys(KeyListing),
 }
 
 impl PageKey {
@@ -217,6 +223,7 @@ impl ReplicaRequest {
             ReplicaRequest::ReadPage { partition, .. }
             | ReplicaRequest::ReadNodes { partition, .. }
             | ReplicaRequest::ReadRange { partition, .. } => *partition,
+            ReplicaRequest::ListKeys(request) => request.keys.partition,
         }
     }
 
@@ -231,6 +238,7 @@ impl ReplicaRequest {
             }
             ReplicaRequest::ReadState { key, .. } => key.as_bytes().len(),
             ReplicaRequest::ReadPage { after, .. } => after.as_ref().map_or(0, PageKey::bytes),
+            ReplicaRequest::ListKeys(request) => request.payload_bytes(),
             ReplicaRequest::ReadNodes { nodes, .. } => size_of_val(nodes.as_slice()),
             ReplicaRequest::ReadRange { range, except, .. } => range.bytes() + size_of_val(except.as_slice()),
         }
@@ -244,6 +252,7 @@ impl ReplicaReply {
             ReplicaReply::Minted { state, .. } | ReplicaReply::State { state, .. } => state.len(),
             ReplicaReply::Durable | ReplicaReply::InMemory | ReplicaReply::Digest { .. } => 0,
             ReplicaReply::DurableAll { seqs } => size_of_val(seqs.as_slice()),
+            ReplicaReply::Keys(listing) => listing.payload_bytes(),
             ReplicaReply::Nodes { children } => size_of_val(children.as_slice()),
             ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. } => {
                 entries.iter().map(|entry| entry.place.bytes() + entry.state.len()).sum()

@@ -38,6 +38,7 @@ impl Body {
                 | ReplicaReply::Digest { .. }
                 | ReplicaReply::Page { .. }
                 | ReplicaReply::Nodes { .. }
+                | ReplicaReply::Keys(_)
                 | ReplicaReply::Range { .. },
             )
             | Body::ForwardPutReply(_)

@@ -43,6 +43,8 @@ pub enum Capability {
     /// Frames up to [`crate::frame::MERGED_FRAME_BYTES_MAX`], for key states that merges have grown past the
     /// write limit.
     LargeStates,
+    /// The quorum scan.
+    Scan,
     /// Replication lag and WAN traffic per data centre, for `cluster status`.
     WanStatus,
 }
@@ -55,6 +57,7 @@ impl Capability {
             | Capability::RemovalProof
             | Capability::WanStatus
             | Capability::TransferProgress
+            | Capability::Scan
             | Capability::LargeStates => Version::THREE,
         }
     }

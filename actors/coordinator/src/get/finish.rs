@@ -118,7 +118,8 @@ impl Get {
     }
 }
 
-fn shown(version: &Version) -> Option<ShownVersion> {
+/// A version as a read returns it; `None` for a tombstone.
+pub(crate) fn shown(version: &Version) -> Option<ShownVersion> {
     let value = match &version.body {
         Body::Value(value) => value.clone(),
         Body::Tombstone => return None,

@@ -245,7 +245,8 @@ impl World {
             ReplicaRequest::PurgeState { .. }
             | ReplicaRequest::ReadPage { .. }
             | ReplicaRequest::ReadNodes { .. }
-            | ReplicaRequest::ReadRange { .. } => panic!("a coordinator never sends this request"),
+            | ReplicaRequest::ListKeys(_)
+            | ReplicaRequest::ReadRange { .. } => panic!("puts and gets never send this request"),
             ReplicaRequest::ReadState { key, want, .. } => {
                 let state = replica.memory.get(key).cloned().unwrap_or_default();
                 let gc_generation = GcGeneration(0);

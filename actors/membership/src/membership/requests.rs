@@ -67,7 +67,13 @@ impl Components {
     pub(super) fn on_client_request(&self, cx: &mut Context, from: Sender, request: &ClientRequest) {
         // A removed node receives no more records, so its last one is permanently stale.
         let outcome = match (request, cx.record().filter(|_| !self.consensus.is_removed())) {
-            (ClientRequest::Put(_) | ClientRequest::Get(_) | ClientRequest::Repair { .. }, _) => {
+            (
+                ClientRequest::Put(_)
+                | ClientRequest::Get(_)
+                | ClientRequest::Scan(_)
+                | ClientRequest::Repair { .. },
+                _,
+            ) => {
                 return cx.refuse(from, Refusal::NotAllowed);
             }
             // The node answers this itself, since no machine knows the network's byte counts.

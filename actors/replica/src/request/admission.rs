@@ -41,6 +41,22 @@ pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operatio
     check_gc_generation(shard, gc_generation)
 }
 
+/// Checks a coordinator's request to list keys. Unlike a read of one key, it is never served from hints.
+pub(super) fn admit_listing(
+    shard: &Shard,
+    requester: &Requester,
+    keyspace: KeyspaceId,
+    gc_generation: GcGeneration,
+) -> Result<(), Refusal> {
+    let (ring, partition) = (shard.serving()?, requester.partition);
+    check_sender(requester, ring.epoch(keyspace, partition), ring)?;
+    if !shard.status.serves_tree(TreeId { partition, keyspace }) || !ring.accepts_writes(keyspace, partition)
+    {
+        return Err(Refusal::NotServing);
+    }
+    check_gc_generation(shard, gc_generation)
+}
+
 /// Checks that the data a replica wants to read, of one keyspace or of all, is not lost. Hints never are.
 pub(super) fn check_intact(
     shard: &Shard,

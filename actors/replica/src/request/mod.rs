@@ -2,11 +2,13 @@
 //!
 //! A request for a key passes [`admission`], has its key looked up (waiting in [`fetches`] if a block must be
 //! read), and is executed by [`operation`]. Other replicas also read pages of keys ([`scans`]) and Merkle
-//! tree nodes ([`merkle_nodes`]). Writes accepted as a fallback node are tracked in [`hints`].
+//! tree nodes ([`merkle_nodes`]), and quorum scans list keys ([`listing`]). Writes accepted as a fallback node
+//! are tracked in [`hints`].
 
 mod admission;
 mod fetches;
 mod hints;
+mod listing;
 mod merge;
 mod merkle_nodes;
 mod mint;
@@ -34,6 +36,8 @@ pub(crate) use scans::{Scans, partition_end};
 #[derive(Default)]
 pub(crate) struct Requests {
     pub scans: Scans,
+    /// Quorum scans have their own limits, so that they never crowd out transfers.
+    listings: Scans,
     pub hints: Hints,
     fetches: Fetches,
 }
@@ -107,6 +111,14 @@ impl Requests {
                     PageRequest { requester, gc_generation, filter },
                     out,
                 );
+            }
+            ReplicaRequest::ListKeys(list) => {
+                let request = PageRequest {
+                    requester,
+                    gc_generation: list.gc_generation,
+                    filter: PageFilter::Listing(list),
+                };
+                return self.listings.on_request(shard, now, request, out);
             }
             ReplicaRequest::ReadNodes { gc_generation, keyspace, level, nodes, .. } => {
                 shard.follow_gc_generation(&requester.from.node, gc_generation, out);
@@ -195,7 +207,13 @@ impl Requests {
 
     /// The block that a lookup or scan reads with `ticket`.
     pub fn block_of(&self, ticket: Ticket) -> Option<BlockId> {
-        self.fetches.block_of(ticket).or_else(|| self.scans.block_of(ticket))
+        let scanned = || self.scans.block_of(ticket).or_else(|| self.listings.block_of(ticket));
+        self.fetches.block_of(ticket).or_else(scanned)
+    }
+
+    /// The scans among which one may have issued `ticket`.
+    fn scans_of(&mut self, ticket: Ticket) -> &mut Scans {
+        if self.listings.block_of(ticket).is_some() { &mut self.listings } else { &mut self.scans }
     }
 
     /// Resumes the lookup or scan that waited for `blocks`, which is empty if the SSTable no longer exists.
@@ -208,7 +226,7 @@ impl Requests {
         out: &mut Outbox,
     ) {
         let Some(search) = self.fetches.take_search(ticket) else {
-            return self.scans.on_fetched(shard, now, ticket, blocks, out);
+            return self.scans_of(ticket).on_fetched(shard, now, ticket, blocks, out);
         };
         let key = search.key().clone();
         let mut lookup = match blocks.into_iter().next() {
@@ -235,12 +253,16 @@ impl Requests {
     pub fn on_fetch_failed(&mut self, shard: &mut Shard, ticket: Ticket, out: &mut Outbox) {
         match self.fetches.take_search(ticket) {
             Some(search) => self.fetches.fail(shard, search.key(), out),
-            None => self.scans.on_fetch_failed(shard, ticket, out),
+            None => self.scans_of(ticket).on_fetch_failed(shard, ticket, out),
         }
     }
 
     /// Abandons all requests in progress, and returns their requesters.
     pub fn abort(&mut self, shard: &mut Shard) -> impl Iterator<Item = Requester> + use<> {
-        self.fetches.abort(shard).chain(self.scans.abort()).chain(self.hints.abort())
+        self.fetches
+            .abort(shard)
+            .chain(self.scans.abort())
+            .chain(self.listings.abort())
+            .chain(self.hints.abort())
     }
 }

@@ -1,22 +1,26 @@
-//! Serves pages of key states: the source side of every transfer.
+//! Serves pages of key states: the source side of every transfer, and the replica's side of quorum scans.
 //!
 //! A scan stays open between pages and reads ahead, so consecutive pages read no block twice.
 //!
 //! Invariant: only an intact replica returns pages, and a page is sent only once all of it is durable. The
 //! numbers of active and idle scans are bounded.
 
-use super::admission::{admit_transfer, check_intact};
+use super::admission::{admit_listing, admit_transfer, check_intact};
+use super::listing;
 use crate::recovery::discard_table;
 use crate::requester::Requester;
 use crate::shard::assignment::Assignment;
 use crate::shard::{BlockId, Shard};
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox, Ticket};
 use anser_model::merkle::{Fingerprint, short};
 use anser_model::ring::KeyPosition;
+use anser_model::state::BadState;
 use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
 use anser_proto::replicate::{PageEntry, PageKey, ReplicaReply};
+use anser_proto::scan::{KeySelection, ListKeys};
 use anser_proto::sync::KeyRange;
 use anser_proto::{Refusal, Tick};
 use anser_storage::{BlockRange, Page, Scan, ScanStep, StoreKey, fingerprint_of};
@@ -28,6 +32,8 @@ const ACTIVE_MAX: usize = 8;
 const OPEN_MAX: usize = 12;
 /// How long an idle scan waits for the request for its next page.
 const IDLE_MS: u64 = 10_000;
+/// A quorum scan that holds more blocks is closed after its page: its client may never ask for another.
+const IDLE_LISTING_BYTES_MAX: usize = 2 << 20;
 /// Maximum number of keys in a page. [`crate::Limits::page_bytes`] limits its size.
 const PAGE_ENTRIES_MAX: usize = 1024;
 
@@ -46,6 +52,8 @@ pub(super) enum PageFilter {
     After(Option<PageKey>),
     /// The keys of a range, except those with these fingerprints.
     Range { range: KeyRange, except: BTreeSet<u64> },
+    /// The keys that a quorum scan selects.
+    Listing(Box<ListKeys>),
 }
 
 /// An inclusive lower and an exclusive upper bound on stored keys.
@@ -120,7 +128,10 @@ impl Scans {
             self.last_id += 1;
             self.last_id
         });
-        let new = || Scan::between(from, to, PAGE_ENTRIES_MAX, shard.config.limits.page_bytes);
+        let new = || {
+            let scan = Scan::between(from, to, PAGE_ENTRIES_MAX, shard.config.limits.page_bytes);
+            if request.is_listing() { scan.with_whole_positions() } else { scan }
+        };
         let scan = self.open.remove(&id).map_or_else(new, |open| open.scan);
         self.open.insert(id, OpenScan { scan, request: Some(request), last_used: now.tick });
         self.advance(shard, now, id, out);
@@ -149,9 +160,14 @@ impl Scans {
         let stays_open = loop {
             match shard.engine.scan(&mut open.scan) {
                 ScanStep::Page(page) => {
-                    let (lsn, more) = (page.lsn, page.more);
-                    shard.log.return_when_synced(&requester, request.filter.reply(page), lsn, out);
-                    break more;
+                    let is_too_large =
+                        request.is_listing() && open.scan.held_bytes() > IDLE_LISTING_BYTES_MAX;
+                    let (lsn, continues) = (page.lsn, page.more && !is_too_large);
+                    let Ok(reply) = request.filter.reply(page) else {
+                        return shard.refuse(&requester, Refusal::DiskFailed, out);
+                    };
+                    shard.log.return_when_synced(&requester, reply, lsn, out);
+                    break continues;
                 }
                 ScanStep::Fetch(ranges) => {
                     for range in ranges {
@@ -214,10 +230,17 @@ impl Scans {
 }
 
 impl PageRequest {
+    fn is_listing(&self) -> bool {
+        matches!(self.filter, PageFilter::Listing(_))
+    }
+
     fn admit(&self, shard: &Shard) -> Result<(), Refusal> {
         let keyspace = match &self.filter {
             PageFilter::After(_) => None,
             PageFilter::Range { range, .. } => Some(range.keyspace),
+            PageFilter::Listing(request) => {
+                return admit_listing(shard, &self.requester, request.keys.keyspace, self.gc_generation);
+            }
         };
         check_intact(shard, &self.requester, keyspace)?;
         admit_transfer(shard, &self.requester, keyspace, self.gc_generation)
@@ -227,28 +250,33 @@ impl PageRequest {
         let partition = self.requester.partition;
         let at = |keyspace, within| StoreKey::before(partition, keyspace, KeyPosition(within));
         let behind = |keyspace, key: &Key| ring.store_key(partition, keyspace, key).behind();
+        let past = |keyspace: KeyspaceId, last: u32| {
+            (last.checked_add(1).map(|next| at(keyspace, next)))
+                .or_else(|| keyspace.0.checked_add(1).map(|next| at(KeyspaceId(next), 0)))
+                .or_else(|| partition_end(partition))
+        };
         match &self.filter {
             PageFilter::After(None) => (at(KeyspaceId(0), 0), partition_end(partition)),
             PageFilter::After(Some(last)) => (behind(last.keyspace, &last.key), partition_end(partition)),
             PageFilter::Range { range: KeyRange { keyspace, from, to, after, until }, .. } => {
                 let start = after.as_ref().map_or_else(|| at(*keyspace, *from), |key| behind(*keyspace, key));
-                let end = (until.as_ref().map(|key| behind(*keyspace, key)))
-                    .or_else(|| to.checked_add(1).map(|next| at(*keyspace, next)))
-                    .or_else(|| keyspace.0.checked_add(1).map(|next| at(KeyspaceId(next), 0)))
-                    .or_else(|| partition_end(partition));
-                (start, end)
+                (start, until.as_ref().map(|key| behind(*keyspace, key)).or_else(|| past(*keyspace, *to)))
+            }
+            PageFilter::Listing(request) => {
+                let KeySelection { keyspace, first, last, .. } = request.keys;
+                (at(keyspace, first), past(keyspace, last))
             }
         }
     }
 }
 
 impl PageFilter {
-    fn reply(self, page: Page) -> ReplicaReply {
+    fn reply(self, page: Page) -> Result<ReplicaReply, BadState> {
         let entry = |(key, state): (StoreKey, Bytes)| {
             let (_, keyspace, key) = key.parts()?;
             Some(PageEntry { place: PageKey { keyspace, key }, state })
         };
-        match self {
+        Ok(match self {
             PageFilter::After(_) => {
                 let entries = page.entries.into_iter().filter_map(entry).collect();
                 ReplicaReply::Page { entries, more: page.more }
@@ -264,6 +292,7 @@ impl PageFilter {
                 let entries = page.entries.into_iter().filter(is_missing).filter_map(entry).collect();
                 ReplicaReply::Range { entries, more }
             }
-        }
+            PageFilter::Listing(request) => ReplicaReply::Keys(listing::list(&request, page)?),
+        })
     }
 }

@@ -7,6 +7,7 @@ mod dropped_keyspaces;
 mod durability;
 mod fetch;
 mod interval;
+mod listings;
 mod rebalancing;
 mod rebuild;
 mod refusals;

@@ -17,6 +17,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{FETCH_BYTES_MAX, Lsn, MemtableKey, TableId};
 use anser_model::PartitionId;
+use anser_model::ring::KeyPosition;
 use bytes::Bytes;
 use core::ops::Range;
 
@@ -38,6 +39,8 @@ pub struct Scan {
     pub(super) to: Option<Bytes>,
     pub(super) entries_max: usize,
     pub(super) bytes_max: usize,
+    /// Whether keys with the same hash position stay on one page.
+    pub(super) has_whole_positions: bool,
     pub(super) fetched: FetchedBlocks,
     /// Blocks in flight.
     in_flight: BTreeSet<(TableId, u32)>,
@@ -96,6 +99,13 @@ impl Scan {
         Scan { from, to, entries_max: entries_max.max(1), bytes_max, ..Scan::default() }
     }
 
+    /// Keeps keys with the same hash position on one page, even beyond the page's limits. Each page then starts
+    /// at the position after the previous one. The scan's range must lie within one keyspace.
+    #[must_use]
+    pub fn with_whole_positions(self) -> Scan {
+        Scan { has_whole_positions: true, ..self }
+    }
+
     /// Whether the remaining range of the scan is exactly `from..to`.
     pub fn is_between(&self, from: &Bytes, to: Option<&Bytes>) -> bool {
         self.from == *from && self.to.as_ref() == to
@@ -108,6 +118,11 @@ impl Scan {
             self.needs.remove(&place);
         }
         self.fetched.hold(range, contents);
+    }
+
+    /// The size of the blocks that the scan holds.
+    pub fn held_bytes(&self) -> usize {
+        self.fetched.bytes()
     }
 
     /// Whether no block that the current page needs is still in flight.
@@ -136,7 +151,13 @@ impl Scan {
 
     /// Advances past a page, keeping only the blocks that the next page may need.
     fn advance_past(&mut self, last: &StoreKey, useful: &BTreeSet<(TableId, u32)>) {
-        self.from = last.behind();
+        let next = last.position().0.checked_add(1).filter(|_| self.has_whole_positions);
+        self.from = match next.zip(last.parts()) {
+            Some((next, (partition, keyspace, _))) => {
+                StoreKey::before(partition, keyspace, KeyPosition(next))
+            }
+            None => last.behind(),
+        };
         (self.rounds, self.has_read_ahead) = (0, false);
         self.fetched.retain(useful);
     }

@@ -3,7 +3,7 @@
 use super::scan::{Page, Scan};
 use super::scan_source::{PageError, Source};
 use crate::cache::Cache;
-use crate::store_key::StoreKey;
+use crate::store_key::{StoreKey, position_prefix};
 use crate::table::block::StateRef;
 use alloc::vec::Vec;
 use anser_machine::Lsn;
@@ -77,7 +77,9 @@ pub(super) fn fill_page(sources: &mut [Source<'_>], scan: &Scan, cache: &Cache) 
     let (mut page, mut builder) = (Page::default(), PageBuilder::default());
     while let Some(next) = smallest(sources).filter(|next| !scan.is_past(next.key)) {
         let is_full = builder.entries.len() >= scan.entries_max || builder.bytes >= scan.bytes_max;
-        if is_full && !builder.entries.is_empty() {
+        let splits_position =
+            || scan.has_whole_positions && position_prefix(next.key) == position_prefix(builder.last_key());
+        if is_full && !builder.entries.is_empty() && !splits_position() {
             page.more = true;
             break;
         }

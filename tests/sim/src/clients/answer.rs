@@ -31,6 +31,7 @@ pub(crate) fn answer(body: Body) -> Answer {
             | Outcome::WanLinks(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)
+            | Outcome::Scan(_)
             | Outcome::Repair(_) => Answer::Unknown,
         },
         Body::Refused(refusal) => of_refusal(refusal),

@@ -39,6 +39,7 @@ pub(crate) fn check_client(
     let (keyspace, needed) = match body {
         Body::Client(ClientRequest::Put(put)) => (&put.keyspace, Permission::Write),
         Body::Client(ClientRequest::Get(get)) => (&get.keyspace, Permission::Read),
+        Body::Client(ClientRequest::Scan(scan)) => (&scan.keyspace, Permission::Read),
         _ => return Ok(()),
     };
     let expected = expected_permission(history, name, keyspace);

@@ -17,6 +17,7 @@ pub(crate) fn check(rid: &RequestId, outcome: &Outcome) -> Result<(), String> {
         | Outcome::WanLinks(_)
         | Outcome::Keyspaces(_)
         | Outcome::Record(_)
+        | Outcome::Scan(_)
         | Outcome::Repair(_) => Ok(()),
         Outcome::Failed(failure) => {
             Err(format!("write {} may have been minted, but was reported as {failure:?}", short_id(rid)))

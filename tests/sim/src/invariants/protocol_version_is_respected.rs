@@ -24,6 +24,9 @@ fn since(body: &Body) -> Version {
         {
             Version::TWO
         }
+        Body::Replicate(ReplicaRequest::ListKeys(_)) | Body::Replicated(ReplicaReply::Keys(_)) => {
+            Version::THREE
+        }
         Body::Gossip(Gossip::RemovedWithProof { .. }) => Version::THREE,
         _ => Version::ONE,
     }

@@ -12,6 +12,7 @@ pub(crate) fn check(sent: &Envelope) -> Result<(), String> {
             | ReplicaReply::Digest { .. }
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
+            | ReplicaReply::Keys(_)
             | ReplicaReply::Range { .. },
         ) => Err(format!("a rebuilding replica sent {:?}", sent.body)),
         _ => Ok(()),

@@ -27,6 +27,7 @@ pub(crate) fn check_sent(sent: &Envelope) -> Result<(), String> {
             | ReplicaReply::Digest { .. }
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
+            | ReplicaReply::Keys(_)
             | ReplicaReply::Range { .. },
         ) => Err(format!("a replica in a stale directory sent {:?}", sent.body)),
         _ => Ok(()),

@@ -58,6 +58,8 @@ pub(super) fn kind(body: &Body) -> &'static str {
         Body::Replicate(ReplicaRequest::ReadPage { .. }) => "ReadPage",
         Body::Replicate(ReplicaRequest::ReadNodes { .. }) => "ReadNodes",
         Body::Replicate(ReplicaRequest::ReadRange { .. }) => "ReadRange",
+        Body::Replicate(ReplicaRequest::ListKeys(_)) => "ListKeys",
+        Body::Replicated(ReplicaReply::Keys(_)) => "Keys",
         Body::Replicated(ReplicaReply::Nodes { .. }) => "Nodes",
         Body::Replicated(ReplicaReply::Range { .. }) => "Range",
         Body::Sync(SyncRequest::CompareRoots { .. }) => "CompareRoots",
@@ -86,6 +88,7 @@ pub(super) fn kind(body: &Body) -> &'static str {
         Body::ForwardPutReply(_) => "ForwardPutReply",
         Body::Client(ClientRequest::Put(_)) => "Put",
         Body::Client(ClientRequest::Get(_)) => "Get",
+        Body::Client(ClientRequest::Scan(_)) => "Scan",
         Body::Client(
             ClientRequest::DescribeRing
             | ClientRequest::DescribeCluster
@@ -120,6 +123,7 @@ impl Names {
             Body::Replicated(ReplicaReply::Page { entries, more }) => {
                 format!("of {} keys{}", entries.len(), if *more { ", more follow" } else { "" })
             }
+            Body::Replicated(ReplicaReply::Keys(listing)) => format!("of {} keys", listing.entries.len()),
             Body::Replicated(ReplicaReply::Nodes { children }) => format!("of {} nodes", children.len()),
             Body::Replicated(ReplicaReply::Range { entries, .. }) => format!("of {} keys", entries.len()),
             Body::Sync(SyncRequest::CompareRoots { roots }) => format!("of {} trees", roots.len()),
@@ -143,6 +147,7 @@ impl Names {
             Body::Synced(SyncReply::TreeRepaired { keys, .. }) => format!("{keys} keys repaired"),
             Body::ForwardPut(put) | Body::Client(ClientRequest::Put(put)) => self.put(put),
             Body::Client(ClientRequest::Get(get)) => format_get(get),
+            Body::Client(ClientRequest::Scan(scan)) => format!("of partition {}", scan.keys.partition.0),
             Body::ClientReply(reply) | Body::ForwardPutReply(reply) => self.reply(reply),
             Body::Replicated(ReplicaReply::DurableAll { seqs }) => format!("of {} writes", seqs.len()),
             Body::Refused(refusal) => format!("{refusal:?}"),
@@ -207,6 +212,7 @@ impl Names {
             | Outcome::WanLinks(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)
+            | Outcome::Scan(_)
             | Outcome::Repair(_) => "described".into(),
         }
     }
@@ -225,6 +231,7 @@ impl Names {
                 Some(after) => format!("of partition {} after {}", partition.0, after.key),
                 None => format!("of partition {}", partition.0),
             },
+            ReplicaRequest::ListKeys(request) => format!("of partition {}", request.keys.partition.0),
             ReplicaRequest::ReadNodes { partition, nodes, .. } => {
                 format!("below {} nodes of partition {}", nodes.len(), partition.0)
             }

@@ -181,6 +181,7 @@ impl MockNode {
             }
             ClientRequest::Repair { .. } => Some(Outcome::Failed(Failure::NotReady)),
             ClientRequest::Get(_)
+            | ClientRequest::Scan(_)
             | ClientRequest::DescribeCluster
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeRecord

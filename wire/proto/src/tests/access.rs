@@ -73,7 +73,7 @@ const GOSSIPERS: &[Identity] = &[Member, MemberNamesake, NeverJoined, Removed, R
 fn rule(body: &Body) -> (Role, &'static [Identity]) {
     match body {
         Body::Client(ClientRequest::Put(_)) => (Role::Coordinator, WRITERS),
-        Body::Client(ClientRequest::Get(_)) => (Role::Coordinator, READERS),
+        Body::Client(ClientRequest::Get(_) | ClientRequest::Scan(_)) => (Role::Coordinator, READERS),
         Body::Client(ClientRequest::Repair { begin: false, .. }) => (Role::Syncer, SESSIONS),
         Body::Client(ClientRequest::Repair { keyspace: Some(_), .. }) => (Role::Syncer, WRITERS),
         Body::Client(ClientRequest::Repair { keyspace: None, .. }) => (Role::Syncer, UNRESTRICTED),
@@ -106,6 +106,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::ReadPage { .. }
             | ReplicaRequest::ReadNodes { .. }
             | ReplicaRequest::ReadRange { .. }
+            | ReplicaRequest::ListKeys(_)
             | ReplicaRequest::PurgeState { .. },
         )
         | Body::Sync(SyncRequest::RepairTree { .. }) => (Role::Replica, &[Member]),

@@ -6,3 +6,4 @@ mod malformed;
 mod names;
 mod round_trip;
 mod samples;
+mod scan_samples;

@@ -4,6 +4,7 @@ use crate::admin::{AdminReply, AdminRequest, NotChanged};
 use crate::client::{ClientRequest, ContextArg, Failure, Outcome};
 use crate::gossip::Gossip;
 use crate::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
+use crate::scan::WantedStates;
 use crate::sync::{KeyRange, SyncReply, SyncRequest};
 use crate::{Body, Refusal};
 use anser_model::ring::{AccessAction, Change, ChangeError};
@@ -26,6 +27,10 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaRequest::ReadState { want: ReadMode::Digest, .. } => "replicate read digest".into(),
             ReplicaRequest::ReadPage { after: None, .. } => "replicate read first page".into(),
             ReplicaRequest::ReadPage { after: Some(_), .. } => "replicate read next page".into(),
+            ReplicaRequest::ListKeys(request) => match request.states {
+                WantedStates::None => "replicate list fingerprints".into(),
+                WantedStates::Except(_) => "replicate list states".into(),
+            },
             ReplicaRequest::ReadNodes { .. } => "replicate read nodes".into(),
             ReplicaRequest::ReadRange { range, .. } => format!("replicate read {}", range_name(range)),
         },
@@ -38,6 +43,7 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaReply::Digest { .. } => "replicated digest".into(),
             ReplicaReply::Page { more: true, .. } => "replicated page".into(),
             ReplicaReply::Page { more: false, .. } => "replicated last page".into(),
+            ReplicaReply::Keys(_) => "replicated keys".into(),
             ReplicaReply::Nodes { .. } => "replicated nodes".into(),
             ReplicaReply::Range { more: Some(_), .. } => "replicated range".into(),
             ReplicaReply::Range { more: None, .. } => "replicated last range".into(),
@@ -69,6 +75,7 @@ fn client_name(request: &ClientRequest) -> String {
             ContextArg::Token(_) => "client put token".into(),
         },
         ClientRequest::Get(_) => "client get".into(),
+        ClientRequest::Scan(_) => "client scan".into(),
         ClientRequest::DescribeRing => "client describe ring".into(),
         ClientRequest::DescribeCluster => "client describe cluster".into(),
         ClientRequest::DescribeDifferences => "client describe differences".into(),
@@ -83,6 +90,7 @@ fn client_reply_name(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Put(_) => "client reply put".into(),
         Outcome::Get(_) => "client reply get".into(),
+        Outcome::Scan(_) => "client reply scan".into(),
         Outcome::Ring(_) => "client reply ring".into(),
         Outcome::Cluster(_) => "client reply cluster".into(),
         Outcome::Differences(_) => "client reply differences".into(),

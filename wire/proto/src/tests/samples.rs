@@ -483,6 +483,7 @@ pub(super) fn bodies() -> Vec<Body> {
         refusals(),
         sync(),
         access_control(),
+        super::scan_samples::scan(),
     ]
     .concat()
 }

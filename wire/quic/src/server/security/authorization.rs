@@ -53,6 +53,7 @@ impl Remote {
         let (request, keyspace) = match body {
             Some(Body::Client(ClientRequest::Put(put))) => ("write", Some(put.keyspace.as_str())),
             Some(Body::Client(ClientRequest::Get(get))) => ("read", Some(get.keyspace.as_str())),
+            Some(Body::Client(ClientRequest::Scan(scan))) => ("scan", Some(scan.keyspace.as_str())),
             Some(other) => (other.name(), None),
             None => ("connect", None),
         };

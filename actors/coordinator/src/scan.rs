@@ -1,0 +1,339 @@
+//! The state machine of one page of a quorum scan.
+//!
+//! It asks the replicas that a get would ask: one for states, the others for fingerprints. It then fetches the
+//! states that differ, and merges them ([`states`]). A replica that refuses or is late is replaced.
+//!
+//! Invariant: a page is merged from intact replicas that meet the consistency level, all read in one epoch
+//! and one GC generation. Otherwise it fails, so a scan never has a gap.
+//!
+//! Deliberately absent: fallback nodes, which hold only recent writes and so cannot list a range; and read
+//! repair, which would turn a scan of a stale replica into an unthrottled transfer.
+
+mod states;
+mod throttle;
+
+use crate::config::{RESTARTS_MAX, retry_delay_us};
+use crate::failure::{ReplicaRefusal, classify_refusal, count_u32};
+use crate::fallbacks::Fallbacks;
+use crate::get::selection::{arrange, candidates};
+use crate::operation::{Cx, Operation, Progress};
+use crate::route::{KeyspaceInfo, Plan};
+use crate::timers::{OpNumber, take_due};
+use crate::validate::validate_scan;
+use crate::view::{Attempt, RequestHeader};
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use anser_model::{GcGeneration, NodeId, PartitionId};
+use anser_proto::client::{Failure, Outcome};
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::scan::{KeyListing, ListKeys, ScanReply, ScanRequest, WantedStates};
+use anser_proto::{Address, Body, Refusal, Role, Tick};
+use states::{Listing, States};
+pub(crate) use throttle::ScanThrottle;
+
+/// A replica is late after the page's timeout divided by this number. It may still answer.
+const LATE_PARTS: u64 = 8;
+/// A page that reads all reachable replicas stops waiting for the surplus ones when its timeout divided by
+/// this number is left.
+const SETTLE_PARTS: u64 = 4;
+
+/// A page in flight.
+#[derive(Debug)]
+pub(crate) struct ScanPage {
+    op: OpNumber,
+    answer_by: Tick,
+    request: ScanRequest,
+    served: KeyspaceInfo,
+    plan: Plan,
+    late_after_us: u64,
+    /// Until this time, the page awaits replicas beyond those that the level requires.
+    awaits_all_until: Option<Tick>,
+    /// When the first or next attempt starts.
+    starts_at: Option<Tick>,
+    attempt: Attempt,
+    gc_generation: GcGeneration,
+    /// The live replicas, best first.
+    sources: Vec<Source>,
+    states: States,
+}
+
+/// One replica in the current attempt.
+#[derive(Debug)]
+struct Source {
+    node: NodeId,
+    status: Status,
+    retries: u8,
+}
+
+#[derive(Debug)]
+enum Status {
+    Unasked,
+    /// `late_at` is cleared once the replica is late.
+    Asked {
+        for_states: bool,
+        late_at: Option<Tick>,
+    },
+    /// The replica was busy, and is asked again at this time.
+    RetryAt(Tick),
+    Listed(Listing),
+    /// The replica is down, or not intact.
+    Unusable,
+}
+
+impl ScanPage {
+    /// Creates a page whose first attempt starts at `starts_at`, in [`Operation::on_timeout`].
+    pub fn new(
+        op: OpNumber,
+        (starts_at, answer_by): (Tick, Tick),
+        request: ScanRequest,
+        (served, plan): (KeyspaceInfo, Plan),
+    ) -> ScanPage {
+        let timeout_us = answer_by.since_us(starts_at);
+        let settles_at = starts_at.plus_us(timeout_us - timeout_us / SETTLE_PARTS);
+        ScanPage {
+            op,
+            answer_by,
+            served,
+            plan,
+            late_after_us: timeout_us / LATE_PARTS,
+            awaits_all_until: request.all_reachable.then_some(settles_at),
+            request,
+            starts_at: Some(starts_at),
+            attempt: Attempt::default(),
+            gc_generation: GcGeneration(0),
+            sources: Vec::new(),
+            states: States::default(),
+        }
+    }
+}
+
+impl Operation for ScanPage {
+    fn wakes_at(&self) -> Tick {
+        let sources = self.sources.iter().filter_map(|source| match source.status {
+            Status::Asked { late_at, .. } => late_at,
+            Status::RetryAt(at) => Some(at),
+            Status::Unasked | Status::Listed(_) | Status::Unusable => None,
+        });
+        sources.chain(self.starts_at).chain(self.awaits_all_until).fold(self.answer_by, Tick::min)
+    }
+
+    fn on_answer(&mut self, from: Address, attempt: Attempt, body: Body, cx: &mut Cx<'_>) -> Progress {
+        let is_awaited =
+            |source: &Source| source.node == from.node && matches!(source.status, Status::Asked { .. });
+        let is_current = attempt == self.attempt && from.role == Role::Replica;
+        let Some(at) = self.sources.iter().position(is_awaited).filter(|_| is_current) else {
+            return Progress::Wait;
+        };
+        if let Body::Refused(refusal) = body {
+            return self.on_refused(at, refusal, cx);
+        }
+        if let Body::Replicated(ReplicaReply::Keys(listing)) = body {
+            self.on_listing(at, listing);
+        }
+        self.advance(cx)
+    }
+
+    fn on_timeout(&mut self, cx: &mut Cx<'_>) -> Progress {
+        let now = cx.now.tick;
+        if now >= self.answer_by {
+            return Progress::failed(self.timed_out());
+        }
+        take_due(&mut self.awaits_all_until, now);
+        if take_due(&mut self.starts_at, now) {
+            return self.start(cx);
+        }
+        for at in 0..self.sources.len() {
+            match self.sources.get_mut(at).map(|source| &mut source.status) {
+                Some(Status::Asked { late_at, .. }) => *late_at = late_at.filter(|late_at| now < *late_at),
+                Some(Status::RetryAt(due)) if *due <= now => self.ask(at, cx),
+                Some(Status::RetryAt(_) | Status::Unasked | Status::Listed(_) | Status::Unusable) | None => {}
+            }
+        }
+        self.advance(cx)
+    }
+
+    fn on_deaths(&mut self, cx: &mut Cx<'_>) -> Progress {
+        for source in &mut self.sources {
+            if cx.view.is_dead(&source.node) && !matches!(source.status, Status::Listed(_)) {
+                source.status = Status::Unusable;
+            }
+        }
+        self.advance(cx)
+    }
+
+    /// Restarts the page if the local replica lost its data: the states that it returned may exist nowhere
+    /// else.
+    fn on_loss(&mut self, lost: &BTreeSet<PartitionId>, cx: &mut Cx<'_>) -> Progress {
+        let is_affected = lost.contains(&self.plan.partition) && self.starts_at.is_none();
+        if is_affected { self.start(cx) } else { Progress::Wait }
+    }
+
+    /// Restarts the page if the new ring record changed its epoch.
+    fn on_ring(&mut self, cx: &mut Cx<'_>) -> Progress {
+        let epoch = self.served.epoch(&self.plan);
+        match validate_scan(cx.view, &self.request) {
+            Ok((served, plan)) if served.epoch(&plan) == epoch => Progress::Wait,
+            Ok(_) | Err(_) => self.start(cx),
+        }
+    }
+}
+
+impl ScanPage {
+    /// Starts an attempt with the current ring record and GC generation, and discards all earlier answers.
+    fn start(&mut self, cx: &mut Cx<'_>) -> Progress {
+        if self.attempt > Attempt(RESTARTS_MAX) {
+            return Progress::failed(self.timed_out());
+        }
+        (self.served, self.plan) = match validate_scan(cx.view, &self.request) {
+            Ok(route) => route,
+            Err(failure) => return Progress::failed(failure),
+        };
+        let mut nodes = candidates(cx.view, &self.plan);
+        if let Ok(need) = &self.plan.need {
+            arrange(need, &Fallbacks::default(), &mut nodes);
+        }
+        if !self.plan.need.as_ref().is_ok_and(|need| need.met_by(&nodes)) {
+            return Progress::failed(cx.view.unavailable(&self.plan));
+        }
+        self.sources =
+            nodes.into_iter().map(|node| Source { node, status: Status::Unasked, retries: 0 }).collect();
+        self.gc_generation = cx.view.place(self.served.id, &self.plan).gc_generation;
+        (self.attempt, self.starts_at, self.states) = (self.attempt.next(), None, States::default());
+        self.advance(cx)
+    }
+
+    fn on_listing(&mut self, at: usize, listing: KeyListing) {
+        let Some(source) = self.sources.get_mut(at) else { return };
+        let is_for_states = matches!(source.status, Status::Asked { for_states: true, .. });
+        match self.states.add(listing) {
+            // A duplicate of the replica's earlier reply.
+            Ok(listing) if is_for_states && !self.states.cover(&listing, None) => {}
+            Ok(listing) => source.status = Status::Listed(listing),
+            Err(_) => source.status = Status::Unusable,
+        }
+    }
+
+    fn on_refused(&mut self, at: usize, refusal: Refusal, cx: &mut Cx<'_>) -> Progress {
+        let now = cx.now.tick;
+        let Some(source) = self.sources.get_mut(at) else { return Progress::Wait };
+        source.status = match classify_refusal(refusal) {
+            ReplicaRefusal::RingVersion => {
+                // A restart needs the newer ring record, which gossip should deliver soon.
+                self.sources.clear();
+                self.starts_at = Some(now.plus_us(retry_delay_us(self.attempt.0)));
+                return Progress::Wait;
+            }
+            ReplicaRefusal::GcGeneration(newer) => {
+                // An earlier answer may have a value whose tombstone the other replicas have since erased.
+                cx.view.learn_gc_generation(newer);
+                return self.start(cx);
+            }
+            ReplicaRefusal::Later if !matches!(refusal, Refusal::NotServing | Refusal::NotSent) => {
+                let delay_us = retry_delay_us(source.retries);
+                source.retries = source.retries.saturating_add(1);
+                Status::RetryAt(now.plus_us(delay_us))
+            }
+            ReplicaRefusal::Later | ReplicaRefusal::Never => Status::Unusable,
+        };
+        self.advance(cx)
+    }
+
+    /// Replies if the answers suffice. Otherwise sends the requests that are missing.
+    fn advance(&mut self, cx: &mut Cx<'_>) -> Progress {
+        if self.starts_at.is_some() {
+            return Progress::Wait;
+        }
+        let next = self.next_position();
+        let is_settled = |source: &Source| self.is_read(source, next) || !source.is_usable();
+        let awaits_more = self.awaits_all_until.is_some() && !self.sources.iter().all(is_settled);
+        if !awaits_more && self.meets_level(|source| self.is_read(source, next)) {
+            return self.finish(next, cx);
+        }
+        if !self.meets_level(Source::is_usable) {
+            let alive = count_u32(self.sources.iter().filter(|source| source.is_usable()).count());
+            return Progress::failed(Failure::Unavailable { needed: self.plan.needed(), alive });
+        }
+        while let Some(at) = self.next_to_ask(next) {
+            self.ask(at, cx);
+        }
+        Progress::Wait
+    }
+
+    /// A replica to ask: an unasked one if the level needs it, or one whose listing differs. States are
+    /// fetched from one replica at a time, since they often cover the other listings too.
+    fn next_to_ask(&self, next: Option<u32>) -> Option<usize> {
+        let needs_more = self.request.all_reachable || !self.meets_level(Source::is_expected);
+        let may_fetch = !self.expects_states();
+        self.sources.iter().position(|source| match &source.status {
+            Status::Unasked => needs_more,
+            Status::Listed(listing) => may_fetch && !self.states.cover(listing, next),
+            Status::Asked { .. } | Status::RetryAt(_) | Status::Unusable => false,
+        })
+    }
+
+    fn ask(&mut self, at: usize, cx: &mut Cx<'_>) {
+        let for_states = !self.expects_states();
+        let Some(source) = self.sources.get_mut(at) else { return };
+        let late_at = Some(cx.now.tick.plus_us(self.late_after_us));
+        source.status = Status::Asked { for_states, late_at };
+        let states = if for_states { WantedStates::Except(self.states.known()) } else { WantedStates::None };
+        let request = ListKeys { keys: self.request.keys.clone(), gc_generation: self.gc_generation, states };
+        let epoch = self.served.epoch(&self.plan);
+        let header = RequestHeader { op: self.op, attempt: self.attempt, epoch, deadline: self.answer_by };
+        cx.view.ask(source.node, header, ReplicaRequest::ListKeys(Box::new(request)), cx.out);
+    }
+
+    fn finish(&mut self, next: Option<u32>, cx: &mut Cx<'_>) -> Progress {
+        let is_read = |node: &NodeId| {
+            self.sources.iter().any(|source| source.node == *node && self.is_read(source, next))
+        };
+        let is_reported = |node: &NodeId| self.request.all_reachable && !is_read(node);
+        let unread = self.plan.current_replicas().copied().filter(is_reported).collect();
+        let entries =
+            core::mem::take(&mut self.states).merge(next, self.request.keys.has_values, cx.now.wall_ms);
+        Progress::Done(Outcome::Scan(ScanReply { entries, next, unread }))
+    }
+
+    /// The end of the page: the lowest position that a listing has not reached.
+    fn next_position(&self) -> Option<u32> {
+        self.sources.iter().filter_map(|source| source.listing()?.next).min()
+    }
+
+    /// Whether all of a replica's states before `next` are known.
+    fn is_read(&self, source: &Source, next: Option<u32>) -> bool {
+        source.listing().is_some_and(|listing| self.states.cover(listing, next))
+    }
+
+    fn expects_states(&self) -> bool {
+        let sends_states =
+            |source: &Source| matches!(source.status, Status::Asked { for_states: true, late_at: Some(_) });
+        self.sources.iter().any(sends_states)
+    }
+
+    fn meets_level(&self, counts: impl Fn(&Source) -> bool) -> bool {
+        let counts = |node: &NodeId| self.sources.iter().any(|source| source.node == *node && counts(source));
+        self.plan.need.as_ref().is_ok_and(|need| need.met_if(counts))
+    }
+
+    fn timed_out(&self) -> Failure {
+        let next = self.next_position();
+        let acked = count_u32(self.sources.iter().filter(|source| self.is_read(source, next)).count());
+        Failure::Unknown { acked, needed: self.plan.needed() }
+    }
+}
+
+impl Source {
+    fn listing(&self) -> Option<&Listing> {
+        if let Status::Listed(listing) = &self.status { Some(listing) } else { None }
+    }
+
+    fn is_usable(&self) -> bool {
+        !matches!(self.status, Status::Unusable)
+    }
+
+    /// Whether the replica has answered, or is likely to answer soon.
+    fn is_expected(&self) -> bool {
+        matches!(self.status, Status::Listed(_) | Status::Asked { late_at: Some(_), .. })
+    }
+}

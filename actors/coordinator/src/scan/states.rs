@@ -1,0 +1,75 @@
+//! Collects the key states of a page from its replicas, and merges them.
+
+use crate::get::shown;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use anser_model::state::BadState;
+use anser_model::{Key, KeyState};
+use anser_proto::replicate::FINGERPRINTS_MAX;
+use anser_proto::scan::{KeyContent, KeyFingerprint, KeyListing, ListedKey, ScannedKey};
+
+/// The fingerprints that one replica has listed.
+#[derive(Debug)]
+pub(super) struct Listing {
+    fingerprints: Vec<KeyFingerprint>,
+    /// The first position that is not listed; `None` if the listing reached the end of the requested range.
+    pub next: Option<u32>,
+}
+
+/// The distinct states that the replicas have sent.
+#[derive(Debug, Default)]
+pub(super) struct States(BTreeMap<KeyFingerprint, (Key, KeyState)>);
+
+impl States {
+    /// Keeps the states of a replica's reply, and returns the rest of it.
+    pub fn add(&mut self, KeyListing { entries, next }: KeyListing) -> Result<Listing, BadState> {
+        let mut fingerprints = Vec::with_capacity(entries.len());
+        for ListedKey { fingerprint, state } in entries {
+            fingerprints.push(fingerprint);
+            if let Some((key, state)) = state {
+                self.0.insert(fingerprint, (key, KeyState::decode_shared(&state)?));
+            }
+        }
+        Ok(Listing { fingerprints, next })
+    }
+
+    /// Whether every listed key before `next` has a known state.
+    pub fn cover(&self, listing: &Listing, next: Option<u32>) -> bool {
+        let mut in_page = listing.fingerprints.iter().filter(|listed| is_before(listed.position, next));
+        in_page.all(|listed| self.0.contains_key(listed))
+    }
+
+    /// The sorted fingerprints of states that a replica need not send.
+    pub fn known(&self) -> Vec<KeyFingerprint> {
+        self.0.keys().copied().take(FINGERPRINTS_MAX).collect()
+    }
+
+    /// Merges the states of each key before `next`, and returns the keys that have a value at `now_ms`.
+    pub fn merge(self, next: Option<u32>, has_values: bool, now_ms: u64) -> Vec<ScannedKey> {
+        let in_page = self.0.into_iter().take_while(|(listed, _)| is_before(listed.position, next));
+        let mut states: Vec<_> =
+            in_page.map(|(listed, (key, state))| ((listed.position, key), state)).collect();
+        states.sort_by(|(a, _), (b, _)| a.cmp(b));
+        states.dedup_by(|(key, other), (kept_key, kept)| {
+            let is_same_key = key == kept_key;
+            if is_same_key {
+                kept.merge(other);
+            }
+            is_same_key
+        });
+        let scanned = |((position, key), state): ((u32, Key), KeyState)| {
+            let mut visible = state.visible(now_ms).peekable();
+            visible.peek()?;
+            let content = match has_values {
+                true => KeyContent::Values(visible.filter_map(|(_, version)| shown(version)).collect()),
+                false => KeyContent::Omitted,
+            };
+            Some(ScannedKey { position, key, content })
+        };
+        states.into_iter().filter_map(scanned).collect()
+    }
+}
+
+fn is_before(position: u32, next: Option<u32>) -> bool {
+    next.is_none_or(|next| position < next)
+}
