@@ -2,7 +2,7 @@
 //!
 //! Invariant (I-7): an *unknown* outcome has its own exit status, which is never used for anything else.
 
-use anser_client::{ClusterError, ConnectError, GetError, HostError, ProfileError, PutError};
+use anser_client::{ClusterError, ConnectError, ErrorKind, GetError, HostError, ProfileError, PutError};
 use std::fmt;
 
 /// The category of a failure. Each has its own exit status.
@@ -81,6 +81,7 @@ impl From<anyhow::Error> for Failure {
         let line = format!("{error:#}");
         let kind = error.chain().find_map(|cause| {
             None.or_else(|| cause.downcast_ref::<Failure>().map(|failure| failure.kind))
+                .or_else(|| cause.downcast_ref().map(<anser_client::Error as HasKind>::kind))
                 .or_else(|| cause.downcast_ref().map(ConnectError::kind))
                 .or_else(|| cause.downcast_ref().map(HostError::kind))
                 .or_else(|| cause.downcast_ref().map(PutError::kind))
@@ -154,6 +155,25 @@ impl HasKind for GetError {
     }
 }
 
+impl HasKind for anser_client::Error {
+    fn kind(&self) -> FailureKind {
+        match self.kind() {
+            ErrorKind::Config
+            | ErrorKind::InvalidInput
+            | ErrorKind::UnknownKeyspace
+            | ErrorKind::Encode
+            | ErrorKind::Decode => FailureKind::Usage,
+            ErrorKind::Unavailable | ErrorKind::Overloaded | ErrorKind::DiskFull => FailureKind::Unavailable,
+            ErrorKind::Unconfirmed => FailureKind::Unknown,
+            ErrorKind::Conflict | ErrorKind::TooManySiblings => FailureKind::Conflict,
+            ErrorKind::NotAllowed => FailureKind::NotAllowed,
+            ErrorKind::Unreachable => FailureKind::Unreachable,
+            // `Internal`, and any kind that the SDK gains without a status here.
+            _ => FailureKind::Bug,
+        }
+    }
+}
+
 impl From<ClusterError> for Failure {
     fn from(ClusterError(error): ClusterError) -> Failure {
         Failure::from(error)
@@ -180,47 +200,49 @@ fn one_line(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn put(error: PutError) -> u8 {
-        exit_code(&Failure::from(error))
+    /// The exit status of an error, which has the same status and message as the SDK's general error.
+    fn status(error: impl Clone + Into<Failure> + Into<anser_client::Error>) -> u8 {
+        let (failure, general): (Failure, anser_client::Error) = (error.clone().into(), error.into());
+        assert_eq!(Failure::from(general.clone()), failure);
+        assert_eq!(Failure::from(anyhow::Error::from(general)), failure);
+        exit_code(&failure)
     }
 
     #[test]
     fn every_failed_put_has_its_exit_status() {
-        assert_eq!(put(PutError::ValueTooLarge { limit: 1 }), 2);
-        assert_eq!(put(PutError::UnknownKeyspace), 2);
-        assert_eq!(put(PutError::UnmeetableLevel { asked: 9, there: 3 }), 2);
-        assert_eq!(put(PutError::BadContext("damaged".to_owned())), 2);
-        assert_eq!(put(PutError::Unavailable { needed: 2, alive: 1 }), 3);
-        assert_eq!(put(PutError::Overloaded), 3);
-        assert_eq!(put(PutError::DiskFull), 3);
-        assert_eq!(put(PutError::NotReady), 3);
-        assert_eq!(put(PutError::Unknown { acked: 1, needed: 2, why: "silence".to_owned() }), 4);
-        assert_eq!(put(PutError::TooManySiblings), 5);
-        assert_eq!(put(PutError::NotAllowed), 6);
-        assert_eq!(put(PutError::Unreachable { tried: 3 }), 7);
+        assert_eq!(status(PutError::ValueTooLarge { limit: 1 }), 2);
+        assert_eq!(status(PutError::UnknownKeyspace), 2);
+        assert_eq!(status(PutError::UnmeetableLevel { asked: 9, there: 3 }), 2);
+        assert_eq!(status(PutError::BadContext("damaged".to_owned())), 2);
+        assert_eq!(status(PutError::Unavailable { needed: 2, alive: 1 }), 3);
+        assert_eq!(status(PutError::Overloaded), 3);
+        assert_eq!(status(PutError::DiskFull), 3);
+        assert_eq!(status(PutError::NotReady), 3);
+        assert_eq!(status(PutError::Unknown { acked: 1, needed: 2, why: "silence".to_owned() }), 4);
+        assert_eq!(status(PutError::TooManySiblings), 5);
+        assert_eq!(status(PutError::NotAllowed), 6);
+        assert_eq!(status(PutError::Unreachable { tried: 3 }), 7);
     }
 
     #[test]
     fn every_failed_get_has_its_exit_status() {
-        let get = |error: GetError| exit_code(&Failure::from(error));
-        assert_eq!(get(GetError::UnknownKeyspace), 2);
-        assert_eq!(get(GetError::Unavailable { needed: 2, alive: 1 }), 3);
-        assert_eq!(get(GetError::NotAnswered { answered: 1, needed: 2, why: "silence".to_owned() }), 4);
-        assert_eq!(get(GetError::NotAllowed), 6);
-        assert_eq!(get(GetError::Unreachable { tried: 3 }), 7);
-        assert_eq!(get(GetError::Nonsense("a ring".to_owned())), 70);
+        assert_eq!(status(GetError::UnknownKeyspace), 2);
+        assert_eq!(status(GetError::Unavailable { needed: 2, alive: 1 }), 3);
+        assert_eq!(status(GetError::NotAnswered { answered: 1, needed: 2, why: "silence".to_owned() }), 4);
+        assert_eq!(status(GetError::NotAllowed), 6);
+        assert_eq!(status(GetError::Unreachable { tried: 3 }), 7);
+        assert_eq!(status(GetError::Nonsense("a ring".to_owned())), 70);
     }
 
     #[test]
     fn every_failed_connection_has_its_exit_status() {
-        let connect = |error: ConnectError| exit_code(&Failure::from(error));
-        assert_eq!(connect(ConnectError::NoAddress), 2);
-        assert_eq!(connect(ConnectError::Credentials("no such file".to_owned())), 2);
+        assert_eq!(status(ConnectError::NoAddress), 2);
+        assert_eq!(status(ConnectError::Credentials("no such file".to_owned())), 2);
         assert_eq!(
-            connect(ConnectError::NotAllowed { why: "another authority".to_owned(), tried: vec![] }),
+            status(ConnectError::NotAllowed { why: "another authority".to_owned(), tried: vec![] }),
             6
         );
-        assert_eq!(connect(ConnectError::Unreachable { tried: vec![] }), 7);
+        assert_eq!(status(ConnectError::Unreachable { tried: vec![] }), 7);
     }
 
     #[test]

@@ -1,29 +1,36 @@
-//! Makes the first connection. Resolves and dials the profile's hosts with staggered starts, until one
-//! returns the ring.
+//! Makes the first connection. Resolves and dials the profile's hosts concurrently, until one returns the
+//! ring.
+//!
+//! The first host has a short head start, so that connecting to a healthy nearby cluster costs one handshake.
 
 use crate::attempt;
+use crate::builder::Tls;
 use crate::error::{ConnectError, HostError, Tried};
 use crate::peer::Peer;
-use crate::profile::HostProfile;
 use crate::retry::Attempt;
 use crate::routing::view::View;
 use anser_model::Hlc;
 use anser_proto::client::{ClientRequest, Failure, Outcome, RingReply};
 use anser_proto::{Body, Role};
 use anser_quic::{
-    ClientConnection, ClientEndpoint, ConnectError as DialError, CredentialFiles, Credentials, Rejection,
-    Unresolved,
+    ClientConnection, ClientEndpoint, ConnectError as DialError, CredentialFiles, Credentials, HostPort,
+    Rejection, Unresolved,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// The delay between the starts of consecutive hosts, and of consecutive groups of one host's addresses.
-const STAGGER: Duration = Duration::from_millis(150);
-/// The addresses of one name are dialled in groups of this size.
-const ADDRESS_FAMILIES: u32 = 2;
+/// The head start of the first host, and the interval between later waves of dials.
+const WAVE_INTERVAL: Duration = Duration::from_millis(20);
+/// Most dials that start in one wave.
+const WAVE_DIALS_MAX: usize = 32;
+/// The addresses of the first host that get the head start. A name often has an IPv4 and an IPv6 address, of
+/// which only one works.
+const ADDRESS_FAMILIES: usize = 2;
+/// How long the other hosts wait for the lookup of the first, whose address selects the home data centre.
+const FIRST_LOOKUP_WAIT: Duration = Duration::from_millis(150);
 /// The timeout of each step: DNS lookup, dial, and request for the ring.
 pub(crate) const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between requests to a node that is not ready or is overloaded.
@@ -32,76 +39,170 @@ const NOT_READY_RETRY: Duration = Duration::from_millis(100);
 /// The result of a successful bootstrap.
 pub(crate) struct Bootstrap {
     pub endpoint: ClientEndpoint,
-    /// The files that the credentials were loaded from.
-    pub files: CredentialFiles,
+    /// The files that the credentials were loaded from, if any.
+    pub files: Option<CredentialFiles>,
     pub view: View,
     pub clock: Hlc,
 }
 
-/// The dialled addresses, each with the index of its host in the profile.
-type Dialled = BTreeMap<SocketAddr, u32>;
+/// The resolved addresses, each with the index of its first host in the profile.
+type Positions = BTreeMap<SocketAddr, usize>;
 
 /// The result of one bootstrap task.
 enum Event {
     /// A DNS lookup finished for the host with this index in the profile.
-    Resolved(u32, Result<Vec<SocketAddr>, Unresolved>),
+    Resolved(usize, Result<Vec<SocketAddr>, Unresolved>),
     /// A request for the ring finished.
     Replied(SocketAddr, Box<Result<RingResponse, AddressError>>),
 }
 
+/// The lookups and dials of one bootstrap.
+struct Race {
+    endpoint: ClientEndpoint,
+    tasks: JoinSet<Event>,
+    positions: Positions,
+    /// The addresses that wait for a wave.
+    queued: VecDeque<SocketAddr>,
+    dialled: Vec<SocketAddr>,
+    next_wave: Instant,
+}
+
 /// Connects to the first address that returns the ring.
-pub(crate) async fn connect(profile: &HostProfile) -> Result<Bootstrap, HostError> {
-    if profile.hosts.is_empty() {
+pub(crate) async fn connect(hosts: &[HostPort], tls: &Tls) -> Result<Bootstrap, HostError> {
+    if hosts.is_empty() {
         return Err(HostError::new(ConnectError::NoAddress));
     }
-    let files = CredentialFiles::new(profile.ca.clone(), profile.cert.clone(), profile.key.clone());
-    let credentials = Credentials::load(&profile.ca, &profile.cert, &profile.key)
-        .map_err(|error| HostError::new(ConnectError::Credentials(error.to_string())))?;
+    let (files, credentials) = match tls {
+        Tls::Files { ca, cert, key } => (
+            Some(CredentialFiles::new(ca.clone(), cert.clone(), key.clone())),
+            Credentials::load(ca, cert, key),
+        ),
+        Tls::Pem { ca, cert, key } => (None, Credentials::from_pem(ca, cert, key)),
+    };
+    let credentials =
+        credentials.map_err(|error| HostError::new(ConnectError::Credentials(error.to_string())))?;
     let endpoint = ClientEndpoint::new(credentials);
-    let mut dials = JoinSet::new();
-    for (host, index) in profile.hosts.iter().cloned().zip(0u32..) {
-        dials.spawn(async move {
-            tokio::time::sleep(STAGGER.saturating_mul(index)).await;
-            Event::Resolved(index, host.resolve(ADDRESS_TIMEOUT).await)
-        });
-    }
+    let mut race = Race::start(endpoint.clone(), hosts);
     let (mut tried, mut unresolved, mut refused) = (Vec::new(), Vec::new(), None);
-    let mut dialled = Dialled::new();
-    while let Some(event) = dials.join_next().await {
+    while let Some(event) = race.next().await {
         match event {
-            Ok(Event::Resolved(index, Ok(addresses))) => {
-                let new = addresses.into_iter().filter(|address| dialled.insert(*address, index).is_none());
-                for (address, position) in new.zip(0u32..) {
-                    let endpoint = endpoint.clone();
-                    dials.spawn(async move {
-                        // A name often has an IPv4 and an IPv6 address, of which only one works.
-                        tokio::time::sleep(STAGGER.saturating_mul(position / ADDRESS_FAMILIES)).await;
-                        Event::Replied(address, Box::new(fetch_ring(&endpoint, address).await))
-                    });
-                }
+            Event::Resolved(index, addresses) => {
+                race.add(index, addresses.map_err(|error| unresolved.push(error)).unwrap_or_default());
             }
-            Ok(Event::Resolved(_, Err(error))) => unresolved.push(error),
-            Ok(Event::Replied(address, found)) => {
-                match (*found).and_then(|found| first_view(address, found, &dialled)) {
-                    Ok((view, clock)) => return Ok(Bootstrap { endpoint, files, view, clock }),
+            Event::Replied(address, found) => {
+                match (*found).and_then(|found| first_view(address, found, &race.positions)) {
+                    Ok((view, clock)) => {
+                        race.finish(&view);
+                        return Ok(Bootstrap { endpoint, files, view, clock });
+                    }
                     Err(AddressError { why, not_allowed }) => {
                         refused = refused.or_else(|| not_allowed.then(|| why.clone()));
                         tried.push(Tried { address, why });
                     }
                 }
             }
-            // A task panicked; another address may still succeed.
-            Err(_) => {}
         }
     }
-    let position =
-        |tried: &Tried| profile.hosts.iter().position(|host| host.address() == Some(tried.address));
+    let position = |tried: &Tried| hosts.iter().position(|host| host.address() == Some(tried.address));
     tried.sort_by_key(|tried| (position(tried), tried.address));
+    unresolved.sort_by_key(|name| hosts.iter().position(|host| *host == name.place));
     let error = match refused {
         Some(why) => ConnectError::NotAllowed { why, tried },
         None => ConnectError::Unreachable { tried },
     };
     Err(HostError { error, unresolved })
+}
+
+impl Race {
+    /// Starts the lookups of all hosts.
+    fn start(endpoint: ClientEndpoint, hosts: &[HostPort]) -> Race {
+        let mut tasks = JoinSet::new();
+        for (index, host) in hosts.iter().cloned().enumerate() {
+            tasks.spawn(async move { Event::Resolved(index, host.resolve(ADDRESS_TIMEOUT).await) });
+        }
+        let next_wave = Instant::now() + FIRST_LOOKUP_WAIT;
+        Race {
+            endpoint,
+            tasks,
+            positions: Positions::new(),
+            queued: VecDeque::new(),
+            dialled: Vec::new(),
+            next_wave,
+        }
+    }
+
+    /// Queues the addresses of the host with this index. Those with the head start are dialled immediately.
+    fn add(&mut self, index: usize, addresses: Vec<SocketAddr>) {
+        if index == 0 {
+            self.next_wave = Instant::now() + WAVE_INTERVAL;
+        }
+        for (nth, address) in addresses.into_iter().enumerate() {
+            if !self.positions.contains_key(&address) {
+                self.queued.push_back(address);
+            }
+            self.positions.entry(address).and_modify(|first| *first = index.min(*first)).or_insert(index);
+            if index == 0 && nth < ADDRESS_FAMILIES {
+                self.dial(address);
+            }
+        }
+    }
+
+    fn dial(&mut self, address: SocketAddr) {
+        if !self.dialled.contains(&address) {
+            self.dialled.push(address);
+            let endpoint = self.endpoint.clone();
+            self.tasks.spawn(async move {
+                Event::Replied(address, Box::new(fetch_ring(&endpoint, address).await))
+            });
+        }
+    }
+
+    /// Returns the next result, and starts the waves that are due meanwhile. `None` once all have failed.
+    async fn next(&mut self) -> Option<Event> {
+        loop {
+            let joined = if self.queued.is_empty() {
+                Some(self.tasks.join_next().await?)
+            } else {
+                tokio::time::timeout_at(self.next_wave.into(), self.tasks.join_next()).await.ok().flatten()
+            };
+            match joined {
+                Some(Ok(event)) => return Some(event),
+                // A task panicked; another address may still succeed.
+                Some(Err(_)) => {}
+                None => {
+                    let wave: Vec<_> = self.queued.drain(..self.queued.len().min(WAVE_DIALS_MAX)).collect();
+                    wave.into_iter().for_each(|address| self.dial(address));
+                    self.next_wave = Instant::now() + WAVE_INTERVAL;
+                }
+            }
+        }
+    }
+
+    /// Lets the other dials end in the background, and keeps their connections. Not aborted, since a node
+    /// logs an abandoned handshake as a rejected connection.
+    ///
+    /// Until they reply, these nodes rank last, so that the first requests do not wait for a dead one. That
+    /// applies only in the data centre that has replied; another one may just be further away.
+    fn finish(mut self, view: &View) {
+        let dc = |peer: &Peer| view.record.entry(&peer.node).map(|entry| &entry.dc);
+        let replied = view.peers.iter().find(|peer| peer.is_connected()).and_then(|peer| dc(peer));
+        let is_pending = |peer: &&Arc<Peer>| self.dialled.contains(&peer.address) && !peer.is_connected();
+        let pending: Vec<Arc<Peer>> = view.peers.iter().filter(is_pending).cloned().collect();
+        pending.iter().filter(|peer| dc(peer) == replied).for_each(|peer| peer.note_failure());
+        // Weak, so that dropping the client closes its connections immediately.
+        let pending: Vec<_> = pending.iter().map(Arc::downgrade).collect();
+        tokio::spawn(async move {
+            while let Some(event) = self.tasks.join_next().await {
+                if let Ok(Event::Replied(_, found)) = event
+                    && let Ok(RingResponse { connection, .. }) = *found
+                    && let Some(peer) =
+                        pending.iter().filter_map(Weak::upgrade).find(|peer| peer.node == connection.node())
+                {
+                    peer.adopt(connection);
+                }
+            }
+        });
+    }
 }
 
 /// Why an address did not return the ring.
@@ -176,7 +277,7 @@ fn dial_error(error: DialError) -> AddressError {
 fn first_view(
     address: SocketAddr,
     found: RingResponse,
-    dialled: &Dialled,
+    positions: &Positions,
 ) -> Result<(View, Hlc), AddressError> {
     let RingResponse { connection, mut ring, clock } = found;
     let node = connection.node();
@@ -186,7 +287,7 @@ fn first_view(
     let unusable = |why: String| AddressError { why, not_allowed: false };
     let view = View::update(None, ring).map_err(|error| unusable(error.to_string()))?;
     let mut view = view.ok_or_else(|| unusable("no ring".to_owned()))?;
-    let position = |peer: &Arc<Peer>| dialled.get(&peer.address).map(|position| (*position, peer.node));
+    let position = |peer: &Arc<Peer>| positions.get(&peer.address).map(|position| (*position, peer.node));
     let first = view.peers.iter().filter_map(position).min().map_or(node, |(_, first)| first);
     view.home = view.record.entry(&first).map(|entry| entry.dc.clone());
     if let Some(peer) = view.peer(&node) {

@@ -1,41 +1,46 @@
-//! The [`Client`] handle: connecting, and reading and writing keys. Administrative calls are in the module of
-//! their topic.
+//! The [`Client`]: its start and end, the cluster's status, and reads and writes with explicit options.
+//! Administrative calls are in the module of their topic.
 
 use crate::admin::differences::Differences;
+use crate::builder::Settings;
 use crate::error::{ClusterError, ConnectError, GetError, HostError, PutError};
 use crate::options::{Found, GetOptions, PutOptions, Written};
-use crate::peer::{OpKind, Peer};
+use crate::peer::Peer;
 use crate::profile::{HostProfile, Profile};
-use crate::retry::{Cause, OpError};
 use crate::routing::route;
 use crate::shared::Shared;
 use crate::{bootstrap, monitor, renewal};
-use anser_model::key::VALUE_BYTES_MAX;
-use anser_model::{Body as Value, Hlc, Key, KeyspaceName, RequestId};
-use anser_proto::client::{ClientRequest, ClusterReply, Failure, GetRequest, Outcome, PutRequest};
+use anser_model::{Body as Value, Key, KeyspaceName};
+use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
 use anser_proto::{Body, Role, Version};
 use bytes::Bytes;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The timeout of a request for the cluster's status.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Most reissues of a write whose timestamp was rejected. The first corrects a clock that runs ahead; the
-/// corrected timestamp may then be behind the version that it must supersede.
-const REISSUES_MAX: u32 = 2;
-
 /// How long `close` waits: enough to send the close frames, without waiting for their acknowledgement.
-const CLOSE_TIMEOUT: Duration = Duration::from_millis(5);
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// A client of one cluster. It supports any number of concurrent operations.
 ///
-/// Create one per process and clone it: clones are cheap, and share connections, clock and request IDs. See
-/// the [crate documentation](crate) for an example.
+/// Create one per process with [`connect`](crate::connect) or [`Client::builder`], and clone it: clones are
+/// cheap, and share connections, clock and request IDs. Read and write through [`Client::keyspace`].
+///
+/// [`Client::get`], [`Client::put`] and [`Client::delete`] are the lower-level calls, with raw bytes, option
+/// structs and an error enum each.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").field("hosts", &self.shared.hosts).finish_non_exhaustive()
+    }
 }
 
 /// A client's counters since it connected. Returned by [`Client::counts`].
@@ -68,12 +73,19 @@ impl Client {
     /// A [`HostError`] with the error that [`Client::connect`] would return, and the names that did not
     /// resolve.
     pub async fn connect_to_hosts(profile: HostProfile) -> Result<Client, HostError> {
+        Client::start(profile.into()).await
+    }
+
+    /// Makes the first connection, and spawns the background tasks.
+    pub(crate) async fn start(settings: Settings) -> Result<Client, HostError> {
         let writer = random_writer().map_err(|why| HostError::new(ConnectError::Credentials(why)))?;
-        let found = bootstrap::connect(&profile).await?;
-        let shared = Arc::new(Shared::new(found.endpoint, profile.hosts, found.view, writer));
+        let found = bootstrap::connect(&settings.hosts, &settings.tls).await?;
+        let shared = Arc::new(Shared::new(found.endpoint, settings, found.view, writer));
         shared.clock.compare(found.clock.ms());
         monitor::spawn(&shared);
-        renewal::spawn(&shared, found.files);
+        if let Some(files) = found.files {
+            renewal::spawn(&shared, files);
+        }
         Ok(Client { shared })
     }
 
@@ -93,12 +105,9 @@ impl Client {
         value: impl Into<Bytes>,
         options: PutOptions,
     ) -> Result<Written, PutError> {
-        let value = value.into();
-        if value.len() > VALUE_BYTES_MAX {
-            return Err(PutError::ValueTooLarge { limit: VALUE_BYTES_MAX as u64 });
-        }
-        self.shared.rotation.carried(value.len());
-        self.write(keyspace, key, Value::Value(value), options).await
+        self.shared
+            .write(keyspace, key, Value::Value(value.into()), &options.context, (&options).into())
+            .await
     }
 
     /// Deletes a key by writing a tombstone. Succeeds even if the key does not exist.
@@ -113,7 +122,7 @@ impl Client {
         key: &Key,
         options: PutOptions,
     ) -> Result<Written, PutError> {
-        self.write(keyspace, key, Value::Tombstone, options).await
+        self.shared.write(keyspace, key, Value::Tombstone, &options.context, (&options).into()).await
     }
 
     /// Reads all current versions of a key. A missing key is not an error: [`Found::versions`] is empty.
@@ -128,19 +137,7 @@ impl Client {
         key: &Key,
         options: GetOptions,
     ) -> Result<Found, GetError> {
-        let run = self.shared.rotation.next_run();
-        let (kind, order) =
-            route::get_order(&self.shared.view(), keyspace, key, run, &mut self.shared.random());
-        let request = || GetRequest { keyspace: keyspace.clone(), key: key.clone(), level: options.level };
-        let body = |_retry| Body::Client(ClientRequest::Get(request()));
-        let done = self.shared.execute(&order, Role::Coordinator, body, options.timeout, Some(kind)).await;
-        match done.map_err(GetError::of)? {
-            Outcome::Get(reply) => {
-                self.shared.rotation.carried(reply.versions.iter().map(|version| version.value.len()).sum());
-                Ok(Found { versions: reply.versions, context: reply.context, receipt: reply.receipt })
-            }
-            other => Err(GetError::Nonsense(format!("{other:?}"))),
-        }
+        self.shared.read(keyspace, key, options.level, options.timeout, GetError::of).await
     }
 
     /// Returns the members and their liveness, as seen by the first node that replies.
@@ -191,83 +188,6 @@ impl Client {
     async fn describe(&self, order: &[Arc<Peer>], request: ClientRequest) -> Result<Outcome, GetError> {
         let body = |_retry| Body::Client(request.clone());
         self.shared.execute(order, Role::Membership, body, CLUSTER_TIMEOUT, None).await.map_err(GetError::of)
-    }
-
-    /// Executes a put or delete. If a node rejects the timestamp, the write is reissued under a new request
-    /// ID: with the timestamp that the node asks for or, if it was too old for tombstone GC, with the current
-    /// time as learned from the reply.
-    async fn write(
-        &self,
-        keyspace: &KeyspaceName,
-        key: &Key,
-        value: Value,
-        options: PutOptions,
-    ) -> Result<Written, PutError> {
-        let started = Instant::now();
-        let clock = &self.shared.clock;
-        let mut issued = clock.stamp();
-        let mut result = self.write_once(keyspace, key, &value, &options, issued, options.timeout).await;
-        for _ in 0..REISSUES_MAX {
-            let Err(OpError { maybe_applied: false, cause: Cause::Denied(failure), .. }) = &result else {
-                break;
-            };
-            let (restamped, wait) = match failure {
-                Failure::BadClock { node_ms } => clock.restamp(issued, *node_ms),
-                Failure::TooOld => (clock.stamp(), Duration::ZERO),
-                _ => break,
-            };
-            let left = options.timeout.saturating_sub(started.elapsed() + wait);
-            if left.is_zero() {
-                break;
-            }
-            tokio::time::sleep(wait).await;
-            issued = restamped;
-            result = self.write_once(keyspace, key, &value, &options, issued, left).await;
-        }
-        match result.map_err(PutError::of)? {
-            Outcome::Put(reply) => Ok(Written { context: reply.context, receipt: reply.receipt }),
-            other => {
-                Err(PutError::Unknown { acked: 0, needed: 0, why: format!("a node answered {other:?}") })
-            }
-        }
-    }
-
-    async fn write_once(
-        &self,
-        keyspace: &KeyspaceName,
-        key: &Key,
-        value: &Value,
-        options: &PutOptions,
-        issued: Hlc,
-        timeout: Duration,
-    ) -> Result<Outcome, OpError> {
-        let shared = &self.shared;
-        // Reserve all candidate IDs in one step, right after the timestamp: nodes infer a wrong clock if IDs
-        // and timestamps are in different orders.
-        let first = RequestId {
-            writer: shared.writer,
-            seq: shared.seq.fetch_add(route::REQUEST_IDS_MAX, Ordering::Relaxed),
-        };
-        let (rid, order) = route::put_order(&shared.view(), keyspace, key, shared.rotation.next_run(), first);
-        let ttl_ms = options.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
-        let expires = ttl_ms.map(|ms| shared.clock.now_ms().saturating_add(ms));
-        let request = |retry| PutRequest {
-            keyspace: keyspace.clone(),
-            key: key.clone(),
-            rid,
-            issued,
-            expires,
-            body: value.clone(),
-            context: options.context.clone(),
-            level: options.level,
-            retry,
-        };
-        let body = |retry| Body::Client(ClientRequest::Put(Box::new(request(retry))));
-        let done = shared.execute(&order, Role::Coordinator, body, timeout, Some(OpKind::Write)).await;
-        if done.as_ref().map_or_else(|result| result.maybe_applied, |_| true) {
-            shared.clock.note_accepted(issued);
-        }
-        done
     }
 }
 

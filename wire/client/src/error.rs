@@ -1,7 +1,13 @@
-//! The errors of connecting, reading and writing: one enum per operation.
+//! The errors of connecting, reading and writing: one enum per operation, and the general [`Error`] that all
+//! of them convert to.
 //!
 //! Invariant (I-7): a write that a replica may hold is never reported as failed. One attempt with an
 //! unobserved outcome makes the whole write unknown, whatever later attempts return.
+
+mod convert;
+mod general;
+
+pub use general::{Error, ErrorKind, Result, Shortfall};
 
 use crate::retry::{Cause, OpError};
 use anser_model::state::{SIBLING_BYTES_MAX, SIBLINGS_MAX};

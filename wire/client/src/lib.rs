@@ -1,68 +1,97 @@
-//! The asynchronous Rust client for Anser, a Dynamo-style key-value store. It runs on Tokio and connects over
-//! QUIC with mutual TLS. It sends each request directly to a replica of the key, and fails over to other
-//! nodes.
+//! The Rust client for Anser, a Dynamo-style key-value store. It runs on Tokio and connects over QUIC with
+//! mutual TLS. It sends each request directly to a replica of the key, and fails over to other nodes.
 //!
-//! # Example
+//! # Getting started
+//!
+//! Start a local cluster with `anser dev`, and run this program in the same directory:
 //!
 //! ```no_run
-//! use anser_client::{Client, ContextArg, GetOptions, Key, KeyspaceName, Profile, PutOptions};
+//! #[derive(Debug, serde::Serialize, serde::Deserialize)]
+//! struct User {
+//!     name: String,
+//! }
 //!
-//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let client = Client::connect(Profile {
-//!     addresses: vec!["127.0.0.1:7400".parse()?],
-//!     ca: "certs/ca.pem".into(),
-//!     cert: "certs/client.pem".into(),
-//!     key: "certs/client.key".into(),
-//! })
-//! .await?;
-//! let (keyspace, key) = (KeyspaceName::new("default")?, Key::new("cart")?);
-//! client.put(&keyspace, &key, "bread", PutOptions::default()).await?;
-//!
-//! // To update a key, read it and write with the context of that read.
-//! let found = client.get(&keyspace, &key, GetOptions::default()).await?;
-//! let options = PutOptions { context: ContextArg::Token(found.context), ..PutOptions::default() };
-//! client.put(&keyspace, &key, "bread, milk", options).await?;
-//! client.close().await;
-//! # Ok(())
-//! # }
+//! #[tokio::main(flavor = "current_thread")]
+//! async fn main() -> anser_client::Result<()> {
+//!     let db = anser_client::connect().await?;
+//!     let users = db.keyspace("default").json::<User>();
+//!     users.put("ada", &User { name: "Ada Lovelace".into() }).await?;
+//!     println!("{:?}", users.get("ada").await?);
+//!     Ok(())
+//! }
 //! ```
+//!
+//! | to | use |
+//! |---|---|
+//! | connect | [`connect`], or [`Client::builder`] for your own hosts and credentials |
+//! | choose a keyspace and a value type | [`Client::keyspace`], [`Keyspace::text`], [`Keyspace::json`] |
+//! | read and write a key | [`Keyspace::get`], [`Keyspace::put`], [`Keyspace::delete`] |
+//! | change a value | [`Keyspace::update`] with [`Keyspace::resolve`] |
+//! | see siblings, times and contexts | [`Keyspace::entry`] |
+//! | read and write many keys | [`Keyspace::get_many`], [`Keyspace::put_many`] |
+//! | set a TTL, consistency level or timeout | the methods of a [`request`], or [`Keyspace::with_ttl`] |
+//! | manage the cluster | [`keyspaces`], [`ring`], [`access`], [`Client::repair`] |
 //!
 //! # Conflicts
 //!
-//! By default, concurrent writes to a key are all kept, as *siblings*. [`Client::get`] returns them in
-//! [`Found::versions`]. To resolve the conflict, merge their values and write the result with
-//! [`Found::context`]. The client neither merges siblings nor caches values.
+//! Anser takes no locks. If two clients update a key concurrently, both succeed, and the key keeps both
+//! values as *siblings*. A resolver tells the handle how to merge them:
+//!
+//! ```no_run
+//! use std::collections::BTreeSet;
+//!
+//! # async fn example(db: anser_client::Client) -> anser_client::Result<()> {
+//! let carts = db.keyspace("default").json::<BTreeSet<String>>().resolve(|a, b| &a | &b);
+//! let phone = carts.update("cart", |cart| { cart.insert("milk".into()); });
+//! let laptop = carts.update("cart", |cart| { cart.insert("eggs".into()); });
+//! tokio::try_join!(phone.send(), laptop.send())?;
+//! let cart = carts.get("cart").await?.unwrap_or_default();
+//! assert!(cart.contains("milk") && cart.contains("eggs"));
+//! # Ok(()) }
+//! ```
+//!
+//! Without a resolver, reading such a key is an [`ErrorKind::Conflict`] that carries the siblings.
 //!
 //! # Errors and retries
 //!
-//! The client retries an operation until its timeout, which is [`TIMEOUT_DEFAULT`] unless the options set
-//! another. All attempts of a write carry one request ID, by which replicas recognize a retry. If a write
-//! returns an error, [`PutError::certainty`] distinguishes two cases:
+//! The client retries a request until its timeout, which is [`TIMEOUT_DEFAULT`] unless you set another. All
+//! attempts of a write carry one request ID, by which replicas recognize a retry. An [`Error`] then tells a
+//! write that *failed* from one whose outcome is [*unknown*](Error::is_unknown), and a
+//! [temporary](Error::is_retryable) cause from a final one. Requests are [cancel-safe](request#cancellation).
 //!
-//! - [`Certainty::Failed`]: the write was not applied, and never will be.
-//! - [`Certainty::Unknown`]: the write may have been applied. Read the key to find out.
+//! # Cargo features
 //!
-//! # Administration
-//!
-//! [`Client`] also manages [`keyspaces`], the [`ring`] and [`access`] rights, and runs [`Client::repair`].
+//! | feature | adds |
+//! |---|---|
+//! | `blocking` | the module `blocking`, for programs without an async runtime |
+//! | `tracing` | a `DEBUG` span for each read and write, and an event for each failed attempt |
 
 pub mod access;
 mod admin;
 mod attempt;
+#[cfg(feature = "blocking")]
+pub mod blocking;
 mod bootstrap;
+mod builder;
 mod client;
 mod clock;
+pub mod codec;
+mod entry;
 mod error;
+mod handle;
 pub mod keyspaces;
 mod monitor;
+mod operations;
 mod options;
 mod peer;
 mod profile;
 mod renewal;
+pub mod request;
 mod retry;
 pub mod ring;
 mod routing;
 mod shared;
+mod trace;
 
 pub use admin::changes::RingError;
 pub use admin::differences::Differences;
@@ -72,7 +101,13 @@ pub use admin::repair::{Repair, RepairError};
 pub use anser_model::{Key, KeyspaceName, Level};
 pub use anser_proto::client::{ClusterReply, ContextArg, GetReceipt, MemberView, PutReceipt, ShownVersion};
 pub use anser_quic::{BadHostPort, HostPort, Unresolved};
+pub use builder::{ClientBuilder, connect};
+pub use bytes::Bytes;
 pub use client::{Client, Counts};
+pub use codec::IntoBytes;
+pub use entry::{Entry, Stored, Version};
 pub use error::{Certainty, ClusterError, ConnectError, GetError, HostError, PutError, Tried};
+pub use error::{Error, ErrorKind, Result, Shortfall};
+pub use handle::Keyspace;
 pub use options::{Found, GetOptions, PutOptions, TIMEOUT_DEFAULT, TIMEOUT_MAX, Written};
 pub use profile::{HostProfile, Profile, ProfileError};

@@ -11,6 +11,29 @@ pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// minutes, so that tombstone GC is safe.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
+/// The options of a request, and their defaults in a handle.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Options {
+    pub level: Option<Level>,
+    pub timeout: Duration,
+    pub expiry: Option<Expiry>,
+}
+
+/// The time at which a written value expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Expiry {
+    /// This long after the write.
+    After(Duration),
+    /// At this time, in milliseconds since the Unix epoch.
+    AtMs(u64),
+}
+
+impl From<&PutOptions> for Options {
+    fn from(options: &PutOptions) -> Options {
+        Options { level: options.level, timeout: options.timeout, expiry: options.ttl.map(Expiry::After) }
+    }
+}
+
 /// The options of [`Client::put`](crate::Client::put) and [`Client::delete`](crate::Client::delete).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PutOptions {

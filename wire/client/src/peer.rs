@@ -55,6 +55,14 @@ impl Peer {
         *self.link.write().unwrap_or_else(PoisonError::into_inner) = Some(link);
     }
 
+    /// Takes a connection on which the node has just replied, unless another one is open.
+    pub fn adopt(&self, link: ClientConnection) {
+        if !self.is_connected() {
+            self.set_link(link);
+        }
+        self.failures.store(0, Ordering::Relaxed);
+    }
+
     /// The moving average of the latency; zero if there is no sample yet.
     pub fn latency(&self, kind: OpKind) -> Duration {
         Duration::from_micros(self.cell(kind).load(Ordering::Relaxed))
@@ -164,7 +172,8 @@ impl Peer {
         *self.rejection.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note_failure(&self) {
+    /// Ranks the node last, until it replies to a request or a probe.
+    pub fn note_failure(&self) {
         let failures = self.failures().saturating_add(1);
         self.failures.store(failures, Ordering::Relaxed);
     }

@@ -4,12 +4,14 @@
 //! This is the I/O shell around the retry policy, which makes the decisions.
 
 use crate::attempt;
+use crate::builder::Settings;
 use crate::clock::Clock;
 use crate::options::TIMEOUT_MAX;
 use crate::peer::{OpKind, Peer};
 use crate::retry::{Attempt, Cause, Decision, OpError, RetryPolicy};
 use crate::routing::rotation::Rotation;
 use crate::routing::view::View;
+use crate::trace;
 use anser_model::RequestId;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::{Body, Role};
@@ -19,10 +21,20 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
+/// The reply to a cancelled attempt is overdue after this multiple of the node's usual latency.
+const OVERDUE_LATENCIES: u32 = 4;
+/// The lower bound of that time.
+const OVERDUE_MIN: Duration = Duration::from_millis(10);
+
 /// The state shared by all clones of a client and its background tasks.
 pub(crate) struct Shared {
     pub endpoint: ClientEndpoint,
     pub hosts: Vec<HostPort>,
+    /// The default timeout of keyspace handles.
+    pub timeout: Duration,
+    /// Set only in a blocking client.
+    #[cfg(feature = "blocking")]
+    pub driver: std::sync::OnceLock<crate::blocking::Driver>,
     pub clock: Clock,
     /// Wakes the monitor task, after a failure or a newer ring version.
     pub wake_monitor: Arc<Notify>,
@@ -42,11 +54,35 @@ pub(crate) struct Shared {
     pub refused: AtomicU64,
 }
 
+/// An attempt that awaits its reply. It is dropped only if the caller cancels the operation.
+///
+/// A caller whose own deadline is shorter than an attempt's never sees an attempt time out. An overdue reply
+/// therefore counts as a failure of the node, or that caller would never fail over.
+struct PendingAttempt<'a> {
+    shared: &'a Shared,
+    peer: &'a Peer,
+    started: Instant,
+    measure: Option<OpKind>,
+}
+
+impl Drop for PendingAttempt<'_> {
+    fn drop(&mut self) {
+        let usual = self.measure.map(|kind| self.peer.latency(kind)).unwrap_or_default();
+        if self.started.elapsed() >= OVERDUE_MIN.max(usual.saturating_mul(OVERDUE_LATENCIES)) {
+            self.peer.note_failure();
+            self.shared.wake_monitor.notify_one();
+        }
+    }
+}
+
 impl Shared {
-    pub fn new(endpoint: ClientEndpoint, hosts: Vec<HostPort>, view: View, writer: u128) -> Shared {
+    pub fn new(endpoint: ClientEndpoint, settings: Settings, view: View, writer: u128) -> Shared {
         Shared {
             endpoint,
-            hosts,
+            hosts: settings.hosts,
+            timeout: settings.timeout,
+            #[cfg(feature = "blocking")]
+            driver: std::sync::OnceLock::new(),
             clock: Clock::default(),
             wake_monitor: Arc::default(),
             used: AtomicBool::new(false),
@@ -141,8 +177,11 @@ impl Shared {
             let Some(peer) = order.get(candidate) else { continue };
             self.attempts.fetch_add(1, Ordering::Relaxed);
             let body = prebuilt.unwrap_or_else(|| body(retry));
+            let pending = PendingAttempt { shared: self, peer, started: attempt_started, measure };
             let result = peer.call_while_progressing(&self.endpoint, to, body, slice, left).await;
+            std::mem::forget(pending);
             let (answer, clock) = attempt::classify(result);
+            trace::attempt(peer, &answer);
             if let Some(clock) = clock {
                 self.clock.follow(clock);
             }

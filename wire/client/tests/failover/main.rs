@@ -2,6 +2,8 @@
 //! requests.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)] // Clippy does not treat an integration test's helpers as tests.
 
+mod cancellation;
+mod connecting;
 mod nodes;
 
 use anser_client::{

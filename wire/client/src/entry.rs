@@ -1,0 +1,50 @@
+//! The results of reads and writes through a [`Keyspace`](crate::Keyspace).
+
+use anser_model::Dot;
+use anser_proto::client::{GetReceipt, PutReceipt, ShownVersion};
+use bytes::Bytes;
+
+/// All current versions of a key. Returned by [`Keyspace::entry`](crate::Keyspace::entry).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry<V = Bytes> {
+    /// The versions: none if the key does not exist, and several (siblings) if concurrent writes conflict.
+    pub versions: Vec<Version<V>>,
+    /// The causal context of the read: an opaque token. A write that passes it to
+    /// [`context`](crate::request::Put::context) supersedes exactly these versions. A missing key also has
+    /// one.
+    pub context: String,
+    /// How many replicas replied.
+    pub receipt: GetReceipt,
+}
+
+/// One version of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Version<V = Bytes> {
+    /// The value.
+    pub value: V,
+    /// The unique ID of the write.
+    pub dot: Dot,
+    /// The time of the write, in milliseconds since the Unix epoch.
+    pub written_at_ms: u64,
+    /// The expiry time, in milliseconds since the Unix epoch; `None` if the value does not expire.
+    pub expires_at_ms: Option<u64>,
+}
+
+/// The acknowledgement of a put or delete.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stored {
+    /// The causal context of the write. A write that passes it to [`context`](crate::request::Put::context)
+    /// supersedes this one, but no sibling that the writer has not read.
+    pub context: String,
+    /// How many replicas had acknowledged the write when it returned.
+    pub receipt: PutReceipt,
+}
+
+impl From<ShownVersion> for Version {
+    fn from(ShownVersion { value, dot, written_at_ms, expires_at_ms }: ShownVersion) -> Version {
+        Version { value, dot, written_at_ms, expires_at_ms }
+    }
+}

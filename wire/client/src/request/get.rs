@@ -1,0 +1,97 @@
+//! Reads of one key.
+
+use super::parse_key;
+use crate::codec::{Codec, IntoBytes};
+use crate::entry::Entry;
+use crate::error::{Error, Result};
+use crate::handle::{Keyspace, Target};
+use crate::options::{Found, Options};
+use anser_model::Key;
+
+/// A read of one key, which returns a `T`. Created by [`Keyspace::get`] and [`Keyspace::entry`].
+#[must_use = "a request does nothing until it is awaited"]
+pub struct Get<C: Codec, T> {
+    keyspace: Keyspace<C>,
+    key: Result<Key>,
+    options: Options,
+    finish: fn(&Keyspace<C>, &Key, Found) -> Result<T>,
+}
+
+impl<C: Codec> Keyspace<C> {
+    /// Reads the value of a key. Returns `None` only if the key does not exist.
+    ///
+    /// ```no_run
+    /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {
+    /// match db.keyspace("default").text().get("greeting").await? {
+    ///     Some(greeting) => println!("{greeting}"),
+    ///     None => println!("no such key"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Conflict`](crate::ErrorKind::Conflict) if the key has siblings and the handle has no
+    /// [resolver](Self::resolve). [`Decode`](crate::ErrorKind::Decode) if a value has another type.
+    pub fn get(&self, key: impl IntoBytes) -> Get<C, Option<C::Value>> {
+        Get::value(self, parse_key(key), self.target.options)
+    }
+
+    /// Reads all versions of a key, with their times and the causal context. The resolver is not applied.
+    ///
+    /// ```no_run
+    /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {
+    /// let notes = db.keyspace("notes").text();
+    /// let entry = notes.entry("ideas").await?;
+    /// let lines: Vec<String> = entry.versions.into_iter().map(|version| version.value).collect();
+    /// notes.put("ideas", lines.join("\n")).context(entry.context).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Decode`](crate::ErrorKind::Decode) if a value has another type.
+    pub fn entry(&self, key: impl IntoBytes) -> Get<C, Entry<C::Value>> {
+        Get {
+            keyspace: self.clone(),
+            key: parse_key(key),
+            options: self.target.options,
+            finish: |keyspace, key, Found { versions, context, receipt }| {
+                Ok(Entry { versions: keyspace.decode(key, versions)?, context, receipt })
+            },
+        }
+    }
+}
+
+impl<C: Codec> Get<C, Option<C::Value>> {
+    /// A read that merges the key's versions into one value.
+    pub(super) fn value(keyspace: &Keyspace<C>, key: Result<Key>, options: Options) -> Self {
+        Get {
+            keyspace: keyspace.clone(),
+            key,
+            options,
+            finish: |keyspace, key, found| keyspace.merge(key, found.versions, Some(found.context)),
+        }
+    }
+}
+
+impl<C: Codec, T> Get<C, T> {
+    common_options!();
+
+    /// Sends the request, as `.await` does.
+    pub async fn send(self) -> Result<T> {
+        let key = self.key?;
+        let found = read(&self.keyspace.target, &key, self.options).await?;
+        (self.finish)(&self.keyspace, &key, found)
+    }
+}
+
+awaitable!([C: Codec, T: 'static] Get<C, T>, 'static, Result<T>, keyspace.target);
+
+/// Reads the stored versions of a key.
+pub(super) async fn read(target: &Target, key: &Key, options: Options) -> Result<Found> {
+    let name = target.name()?;
+    target
+        .client
+        .shared
+        .read(name, key, options.level, options.timeout, |last| Error::of_read(last, name))
+        .await
+}
