@@ -348,7 +348,7 @@ impl Components {
         }
         if self.topology.report(cx, self.swim.peers(), &self.shards, self.versions.allows_ring_changes()) {
             self.proposer().propose(cx);
-            self.topology.defer_proposal(cx.now);
+            self.topology.defer_proposal(cx);
         }
         if let Some(peers) = snapshot {
             cx.out.publish(Fact::PeersChanged(peers.into()));

@@ -28,6 +28,9 @@ use shards::MoveReport;
 const REPORT_INTERVAL_MS: u64 = 500;
 /// The minimum interval between proposals, so that each record completes many moves.
 const PROPOSAL_GAP_MS: u64 = 100;
+/// The same with several data centres. Each record crosses the WAN once per remote member, and a report is
+/// void if the next record overtakes it, so the gap must be well above the round-trip time.
+const WAN_PROPOSAL_GAP_MS: u64 = 600;
 /// After a failed transfer, its target is assigned no replica for this long.
 const COOLDOWN_MS: u64 = 5_000;
 
@@ -109,8 +112,10 @@ impl Topology {
         self.propose_at.is_some_and(|at| at <= now)
     }
 
-    pub fn defer_proposal(&mut self, now: Tick) {
-        self.propose_at = Some(now.plus_ms(PROPOSAL_GAP_MS));
+    pub fn defer_proposal(&mut self, cx: &Context) {
+        let spans_dcs = |record: &Record| record.roster.iter().any(|entry| entry.dc != cx.local.config.dc);
+        let is_wan = cx.record().is_some_and(|record| spans_dcs(&record));
+        self.propose_at = Some(cx.now.plus_ms(if is_wan { WAN_PROPOSAL_GAP_MS } else { PROPOSAL_GAP_MS }));
     }
 
     /// The record that follows `base`, if a member's state changes, a move starts or ends, or a drained

@@ -15,8 +15,9 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// Most concurrent incoming moves per member and replication setting. Not per member alone, since a keyspace
-/// whose replicas are up but unreadable would then block all other keyspaces.
-const JOINS_MAX: usize = 8;
+/// whose replicas are up but unreadable would then block all other keyspaces. It exceeds the number of
+/// concurrent transfers, so that they continue while the ring commits the finished ones.
+const JOINS_MAX: usize = 32;
 /// Maximum number of concurrent moves in the cluster.
 const MOVES_MAX: usize = 256;
 
